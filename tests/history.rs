@@ -248,12 +248,12 @@ async fn write(
     stop: Arc<AtomicBool>,
     outcomes: Arc<Mutex<BTreeMap<String, Vec<WriteOutcome>>>>,
 ) -> anyhow::Result<()> {
-    let mut number = 0_u64;
+    let mut sequence = 0_u64;
     let record = |result: WriteOutcome| outcomes.lock().unwrap().entry(name.clone()).or_default().push(result);
     loop {
-        number += 1;
+        sequence += 1;
         // `Some(None)` means that the writer was stopped.
-        let current = poll::found("a response to a read", MAX_OUTAGE, async || {
+        let current = poll::until_some("a response to a read", MAX_OUTAGE, async || {
             if stop.load(Ordering::Relaxed) {
                 return Some(None);
             }
@@ -261,7 +261,7 @@ async fn write(
             read.ok()?.ok().map(Some)
         });
         let Some(current) = current.await? else { return Ok(()) };
-        let outcome = tokio::time::timeout(Duration::from_secs(8), write_once(&api, &name, current, number)).await;
+        let outcome = tokio::time::timeout(Duration::from_secs(8), write_once(&api, &name, current, sequence)).await;
         match outcome {
             Ok(Ok(outcome)) => record(outcome),
             // Rejected, so nothing was written.
@@ -275,19 +275,19 @@ async fn write_once(
     api: &Api<ConfigMap>,
     name: &str,
     current: Option<ConfigMap>,
-    number: u64,
+    sequence: u64,
 ) -> Result<WriteOutcome, kube::Error> {
-    let data = BTreeMap::from([("counter".to_owned(), number.to_string())]);
+    let data = BTreeMap::from([("counter".to_owned(), sequence.to_string())]);
     let acknowledged = |object: &ConfigMap| WriteOutcome::Acknowledged {
         version: version(object).unwrap_or_default(),
-        counter: number,
+        counter: sequence,
     };
     match current {
         None => {
             let object = ConfigMap { metadata: object_meta(name), data: Some(data), ..ConfigMap::default() };
             api.create(&PostParams::default(), &object).await.map(|o| acknowledged(&o))
         }
-        Some(mut object) if !number.is_multiple_of(7) => {
+        Some(mut object) if !sequence.is_multiple_of(7) => {
             object.data = Some(data);
             api.replace(name, &PostParams::default(), &object).await.map(|o| acknowledged(&o))
         }
@@ -304,7 +304,8 @@ async fn watch(
     let params = WatchParams::default().labels(LABEL);
     // Runs until the history's end marker, which the check waits for.
     loop {
-        let stream = poll::found("a watch", MAX_OUTAGE, async || api.watch(&params, &last_version).await.ok()).await?;
+        let stream =
+            poll::until_some("a watch", MAX_OUTAGE, async || api.watch(&params, &last_version).await.ok()).await?;
         pin_mut!(stream);
         while let Some(Ok(event)) = stream.next().await {
             let (object, counter) = match event {
@@ -320,9 +321,9 @@ async fn watch(
                 WatchEvent::Error(e) => bail!("the watch failed: {e:?}"),
             };
             last_version = object.resource_version().context("resourceVersion")?;
-            let end = object.name_any() == "history-end";
+            let is_end = object.name_any() == "history-end";
             seen.lock().unwrap().push(ObservedEvent { version: version(&object)?, name: object.name_any(), counter });
-            if end && stop.load(Ordering::Relaxed) {
+            if is_end && stop.load(Ordering::Relaxed) {
                 return Ok(());
             }
         }

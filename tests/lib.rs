@@ -1,6 +1,6 @@
 //! End-to-end tests: `e2e/` starts clusters with `trireme up`, and `compose/` with Docker Compose. This library has the
-//! checks that both share (no acknowledged write is lost, and the trace of an apply is complete), and a user who
-//! requests a certificate.
+//! checks that both share (no acknowledged write is lost, and the trace of an apply is complete), and a helper that
+//! requests a user certificate.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests fail by panicking")]
 
 pub mod certificates;

@@ -49,9 +49,9 @@ pub fn complete_trace(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
         }
     }
     check_spans(&trace, &EXPECTED_SPANS)?;
-    let ready =
+    let status_updates =
         trace.iter().filter(|s| s.service == "apiserver" && s.name.starts_with("PATCH") && s.name.contains("status"));
-    if ready.count() < 2 {
+    if status_updates.count() < 2 {
         bail!("the kubelet's status updates are not in the trace");
     }
     check_no_orphans(&trace)?;
@@ -78,7 +78,7 @@ pub fn check_no_orphans(trace: &[Span]) -> anyhow::Result<()> {
 /// Checks for the expected spans, each given as a service, a name prefix and a minimum count.
 ///
 /// # Errors
-/// Lists the spans of which there are too few.
+/// Names the first kind of span that has too few occurrences.
 pub fn check_spans(spans: &[Span], expected: &[(&str, &str, usize)]) -> anyhow::Result<()> {
     for &(service, name, min) in expected {
         let count = spans.iter().filter(|s| s.service == service && s.name.starts_with(name)).count();

@@ -64,9 +64,11 @@ impl Admin {
 }
 
 /// Checks that an object's condition is True; the error is the condition's message.
-pub(crate) fn check_condition(object: &Value, kind: &str) -> anyhow::Result<()> {
+pub(crate) fn check_condition(object: &Value, condition_type: &str) -> anyhow::Result<()> {
     let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
-    let condition = conditions.find(|c| c["type"] == kind).with_context(|| format!("no {kind} condition yet"))?;
+    let condition = conditions
+        .find(|c| c["type"] == condition_type)
+        .with_context(|| format!("no {condition_type} condition yet"))?;
     if condition["status"] != "True" {
         bail!("{}", condition["message"].as_str().unwrap_or_default());
     }

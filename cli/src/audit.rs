@@ -106,7 +106,7 @@ async fn read(options: &Options) -> anyhow::Result<AuditLog> {
         ("until", &time(options.until)),
         ("limit", &options.limit.to_string()),
     ];
-    client::audit_log(&api, namespace, &query).await.map_err(client::explain)
+    client::audit_log(&api, namespace, &query).await.map_err(client::request_error)
 }
 
 fn table(records: &[AuditRecord]) -> String {

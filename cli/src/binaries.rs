@@ -51,8 +51,10 @@ fn search_path() -> OsString {
 /// Appends any missing Debian directories to a PATH.
 fn with_system_dirs(path: &OsStr) -> OsString {
     let configured: Vec<PathBuf> = env::split_paths(path).filter(|directory| directory.is_absolute()).collect();
-    let absent =
-        SYSTEM_DIRECTORIES.map(Path::new).into_iter().filter(|directory| !configured.iter().any(|g| g == directory));
+    let absent = SYSTEM_DIRECTORIES
+        .map(Path::new)
+        .into_iter()
+        .filter(|directory| !configured.iter().any(|entry| entry == directory));
     let directories: Vec<&Path> = configured.iter().map(PathBuf::as_path).chain(absent).collect();
     // Entries that were split at colons contain none.
     env::join_paths(directories).unwrap_or_else(|_| path.to_owned())

@@ -124,9 +124,9 @@ fn write_control_file(roots: &[PathBuf], file: &str, value: &str) {
 }
 
 /// Removes the cgroups, the deepest first.
-pub(crate) fn remove(id: &str) {
-    fn remove(directory: &Path) {
-        subdirectories(directory).iter().for_each(|child| remove(child));
+pub(crate) fn remove_tree(id: &str) {
+    fn remove_tree(directory: &Path) {
+        subdirectories(directory).iter().for_each(|child| remove_tree(child));
         // It is busy or already gone. An empty cgroup disappears at the next boot at the latest.
         let _busy = fs::remove_dir(directory);
     }
@@ -135,7 +135,7 @@ pub(crate) fn remove(id: &str) {
             // Otherwise systemd creates it again. It fails during a shutdown, which removes the slice anyway.
             let _shutting_down = crate::host::run("systemctl", &["stop", "--no-block", slice]);
         }
-        remove(&root);
+        remove_tree(&root);
     }
 }
 
@@ -151,7 +151,7 @@ mod tests {
         if freezer.is_dir() { freezer } else { MOUNT.into() }
     }
 
-    fn in_cgroup(name: &str) -> Child {
+    fn spawn_in_cgroup(name: &str) -> Child {
         let directory = hierarchy().join(name);
         fs::create_dir_all(&directory).unwrap();
         let script = format!("echo $$ > {}/cgroup.procs; while :; do sleep 1000 & wait; done", directory.display());
@@ -169,7 +169,7 @@ mod tests {
     fn only_processes_in_the_instances_cgroups_are_killed() {
         let id = format!("t{:x}", std::process::id());
         let (cgroup, other) = (format!("trireme-{id}-n1/kubepods/pod1/c"), format!("trireme-x{id}-n1"));
-        let (mut container, mut foreign) = (in_cgroup(&cgroup), in_cgroup(&other));
+        let (mut container, mut foreign) = (spawn_in_cgroup(&cgroup), spawn_in_cgroup(&other));
         let deadline = Instant::now() + Duration::from_secs(20);
         while pids_in(&cgroup).len() < 2 || pids_in(&other).len() < 2 {
             assert!(Instant::now() < deadline);
@@ -184,7 +184,7 @@ mod tests {
         reaped.join().unwrap().unwrap();
         while hierarchy().join(format!("trireme-{id}-n1")).exists() {
             assert!(Instant::now() < deadline);
-            remove(&id);
+            remove_tree(&id);
             std::thread::sleep(POLL_INTERVAL);
         }
         let reaped = std::thread::spawn(move || foreign.wait());
@@ -192,7 +192,7 @@ mod tests {
         reaped.join().unwrap().unwrap();
         while hierarchy().join(&other).exists() {
             assert!(Instant::now() < deadline);
-            remove(&format!("x{id}"));
+            remove_tree(&format!("x{id}"));
             std::thread::sleep(POLL_INTERVAL);
         }
     }

@@ -87,10 +87,10 @@ async fn remove_pod(
             tokio::time::sleep(RETRY_DELAY).await;
         }
     };
-    let limit = MAX_GRACE_PERIOD + TIMEOUT;
-    tokio::time::timeout(limit, stopping)
+    let timeout = MAX_GRACE_PERIOD + TIMEOUT;
+    tokio::time::timeout(timeout, stopping)
         .await
-        .with_context(|| format!("sandbox {id} did not stop in {} s", limit.as_secs()))?
+        .with_context(|| format!("sandbox {id} did not stop in {} s", timeout.as_secs()))?
         .with_context(|| format!("sandbox {id}"))?;
     Ok(())
 }

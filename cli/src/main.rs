@@ -114,7 +114,7 @@ fn main() -> ExitCode {
     if let Some(service) = multicall::invoked_service() {
         return service();
     }
-    let result = match Cli::parse_from(plugins::arguments(std::env::args_os())).command {
+    let result = match Cli::parse_from(plugins::rewrite_arguments(std::env::args_os())).command {
         Command::Up(options) => up::run(&options),
         Command::Status(options) => match status::run(&options) {
             Ok(code) => return code,

@@ -41,27 +41,27 @@ pub(crate) fn files(path: &Path, recursive: bool) -> anyhow::Result<Vec<PathBuf>
     if path == Path::new("-") || !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
-    let found = list(path, recursive)?;
-    ensure!(!found.is_empty(), "{} contains no files ending in {}", path.display(), EXTENSIONS.join(", "));
-    Ok(found)
+    let paths = list(path, recursive)?;
+    ensure!(!paths.is_empty(), "{} contains no files ending in {}", path.display(), EXTENSIONS.join(", "));
+    Ok(paths)
 }
 
 fn list(directory: &Path, recursive: bool) -> anyhow::Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(directory).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let mut entries = entries.with_context(|| format!("cannot read {}", directory.display()))?;
     entries.sort_by_key(std::fs::DirEntry::file_name);
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for entry in entries {
         // Links to directories are not followed, so the walk cannot loop.
         if entry.file_type()?.is_dir() {
             if recursive {
-                found.extend(list(&entry.path(), true)?);
+                paths.extend(list(&entry.path(), true)?);
             }
         } else if EXTENSIONS.iter().any(|extension| entry.file_name().to_string_lossy().ends_with(extension)) {
-            found.push(entry.path());
+            paths.push(entry.path());
         }
     }
-    Ok(found)
+    Ok(paths)
 }
 
 /// Reads a file, or standard input for `-`, up to the size limit.
@@ -107,13 +107,13 @@ pub(crate) fn yaml_document(text: &str) -> anyhow::Result<Value> {
 
 /// Input that starts with `{` is a JSON stream, unless its first or second value turns out to be YAML.
 fn documents(text: &str) -> anyhow::Result<Vec<Value>> {
-    let (mut found, mut offset) = (Vec::new(), 0);
+    let (mut values, mut offset) = (Vec::new(), 0);
     if text.trim_start().starts_with('{') {
         let mut stream = serde_json::Deserializer::from_str(text).into_iter::<Value>();
         while let Some(next) = stream.next() {
             match next {
-                Ok(value) => found.push(value),
-                Err(error) if found.len() > 1 => bail!("json: {error}"),
+                Ok(value) => values.push(value),
+                Err(error) if values.len() > 1 => bail!("json: {error}"),
                 Err(_) => break,
             }
             offset = stream.byte_offset();
@@ -121,16 +121,16 @@ fn documents(text: &str) -> anyhow::Result<Vec<Value>> {
     }
     let (json, rest) = text.split_at(offset);
     if !rest.trim().is_empty() {
-        found.extend(yaml_documents(rest, json.matches('\n').count())?);
+        values.extend(yaml_documents(rest, json.matches('\n').count())?);
     }
-    found.retain(|document| !document.is_null());
-    Ok(found)
+    values.retain(|document| !document.is_null());
+    Ok(values)
 }
 
-/// Splits at `---` lines. `skipped` lines of the file precede `text`.
-fn yaml_documents(text: &str, skipped: usize) -> anyhow::Result<Vec<Value>> {
-    let (mut found, mut document, mut start) = (Vec::new(), String::new(), skipped);
-    for (number, line) in (skipped + 1..).zip(text.lines().chain(["---"])) {
+/// Splits at `---` lines. `line_offset` lines of the file precede `text`.
+fn yaml_documents(text: &str, line_offset: usize) -> anyhow::Result<Vec<Value>> {
+    let (mut documents, mut document, mut start) = (Vec::new(), String::new(), line_offset);
+    for (number, line) in (line_offset + 1..).zip(text.lines().chain(["---"])) {
         let Some(rest) = line.strip_prefix("---").map(str::trim) else {
             document.extend([line, "\n"]);
             continue;
@@ -138,11 +138,11 @@ fn yaml_documents(text: &str, skipped: usize) -> anyhow::Result<Vec<Value>> {
         ensure!(rest.is_empty() || rest.starts_with('#'), "line {number}: only a comment may follow \"---\"");
         // A failed document is parsed again at its position, so that the error has the file's line number.
         let locate = |error| yaml_document(&("\n".repeat(start) + &document)).err().unwrap_or(error);
-        found.push(yaml_document(&document).map_err(locate)?);
+        documents.push(yaml_document(&document).map_err(locate)?);
         document.clear();
         start = number;
     }
-    Ok(found)
+    Ok(documents)
 }
 
 /// kubectl sends `1.0` as `1`, which integer fields accept.

@@ -37,7 +37,7 @@ pub(crate) fn invoked_service() -> Option<Main> {
 /// Links each service's name to this binary, in a directory below `root`, and returns that directory. A process that is
 /// started through a link has the service's name in `ps` and `top`.
 pub(crate) fn link(root: &Path) -> anyhow::Result<PathBuf> {
-    let (directory, binary) = (std::path::absolute(root)?.join("libexec"), this_binary()?);
+    let (directory, binary) = (std::path::absolute(root)?.join("libexec"), current_binary()?);
     fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
     for link in SERVICES.iter().map(|(name, _)| directory.join(name)) {
         if !fs::read_link(&link).is_ok_and(|target| target == binary) {
@@ -50,12 +50,12 @@ pub(crate) fn link(root: &Path) -> anyhow::Result<PathBuf> {
 
 /// Runs a service to completion. It needs no links, so it works when the state directory is gone.
 pub(crate) fn run(service: &str, arguments: &[String]) -> anyhow::Result<()> {
-    let output = binaries::command(this_binary()?).arg0(service).args(arguments).output();
+    let output = binaries::command(current_binary()?).arg0(service).args(arguments).output();
     let output = output.with_context(|| format!("failed to run {service}"))?;
     ensure!(output.status.success(), "{service} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(())
 }
 
-fn this_binary() -> anyhow::Result<PathBuf> {
+fn current_binary() -> anyhow::Result<PathBuf> {
     env::current_exe().context("failed to locate the trireme binary")
 }

@@ -22,7 +22,7 @@ pub(crate) struct Options {
 }
 
 /// Rewrites a plugin invocation: `kubectl-why pod/a` becomes `trireme why pod/a`.
-pub(crate) fn arguments(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub(crate) fn rewrite_arguments(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut args: Vec<OsString> = args.into_iter().collect();
     let name = args.first().and_then(|argv0| Path::new(argv0).file_name()).and_then(OsStr::to_str);
     let command = name.and_then(|name| name.strip_prefix("kubectl-")).filter(|name| COMMANDS.contains(name));
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn the_plugin_name_selects_the_command() {
-        let rewritten = |args: &[&str]| arguments(args.iter().map(OsString::from)).join(OsStr::new(" "));
+        let rewritten = |args: &[&str]| rewrite_arguments(args.iter().map(OsString::from)).join(OsStr::new(" "));
         assert_eq!(rewritten(&["/usr/local/bin/kubectl-why", "pod/a"]), "/usr/local/bin/kubectl-why why pod/a");
         assert_eq!(rewritten(&["trireme", "why", "pod/a"]), "trireme why pod/a");
         assert_eq!(rewritten(&["kubectl-other", "x"]), "kubectl-other x");

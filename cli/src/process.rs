@@ -89,7 +89,7 @@ struct PidFile {
     program: PathBuf,
     #[serde(default)]
     arguments: Vec<String>,
-    /// Absent in files from earlier versions.
+    /// The identity of the binary's file. Absent in pid files from earlier versions.
     #[serde(default)]
     file: Option<FileId>,
     #[serde(default)]
@@ -182,7 +182,7 @@ impl Process {
 
     /// Returns how the running process differs from this specification; `None` if it matches or is not running.
     pub(crate) fn drift(&self, state: &State) -> Option<&'static str> {
-        let PidFile { program, arguments, file, .. } = running(state, &self.name)?;
+        let PidFile { program, arguments, file, .. } = live_pid_file(state, &self.name)?;
         let rebuilt = program != self.binary || FileId::of(&self.binary).is_some_and(|current| file != Some(current));
         match (file.is_some() && arguments != self.arguments, rebuilt) {
             (false, false) => None,
@@ -204,7 +204,7 @@ impl Process {
 
 /// The pid of a process of the instance, if it is running.
 pub(crate) fn pid(state: &State, name: &str) -> anyhow::Result<Option<i32>> {
-    Ok(running(state, name).map(|r| r.pid))
+    Ok(live_pid_file(state, name).map(|record| record.pid))
 }
 
 /// The readiness check that was recorded when a process was started.
@@ -217,8 +217,9 @@ fn read_pid_file(state: &State, name: &str) -> Option<PidFile> {
     state::read_json(&pid_file_path(state, name)).ok().flatten()
 }
 
-fn running(state: &State, name: &str) -> Option<PidFile> {
-    read_pid_file(state, name).filter(|r| start_time(r.pid) == Some(r.start) && !is_foreign(state, name, r.pid))
+fn live_pid_file(state: &State, name: &str) -> Option<PidFile> {
+    read_pid_file(state, name)
+        .filter(|record| start_time(record.pid) == Some(record.start) && !is_foreign(state, name, record.pid))
 }
 
 /// Whether a pid file was copied from another state directory that still owns the process.
@@ -226,8 +227,9 @@ fn is_foreign(state: &State, name: &str, pid: i32) -> bool {
     if signal::kill(Pid::from_raw(pid), None) == Err(nix::errno::Errno::EPERM) {
         return true;
     }
-    let owner_at =
-        |root: &Path| State::existing(root).filter(|owner| read_pid_file(owner, name).is_some_and(|r| r.pid == pid));
+    let owner_at = |root: &Path| {
+        State::existing(root).filter(|owner| read_pid_file(owner, name).is_some_and(|record| record.pid == pid))
+    };
     // The path of the open log file follows a rename; the environment variable does not.
     let log = fs::read_link(format!("/proc/{pid}/fd/1")).unwrap_or_default();
     let owner = log.ancestors().nth(2).and_then(owner_at).or_else(|| owner_at(&state_dir_of(pid)?));
@@ -244,7 +246,7 @@ fn state_dir_of(pid: i32) -> Option<PathBuf> {
 
 /// The paths that the state directory had when its running processes were started, if it has moved since.
 pub(crate) fn former_roots(state: &State) -> anyhow::Result<BTreeSet<PathBuf>> {
-    let roots = names(state)?.into_iter().filter_map(|name| state_dir_of(running(state, &name)?.pid));
+    let roots = names(state)?.into_iter().filter_map(|name| state_dir_of(live_pid_file(state, &name)?.pid));
     Ok(roots.filter(|root| root != state.root()).collect())
 }
 
@@ -257,8 +259,8 @@ pub(crate) fn started_from(root: &Path) -> anyhow::Result<Vec<(i32, u64)>> {
 }
 
 /// The service of a process: its name without the number.
-pub(crate) fn service(process: &str) -> &str {
-    process.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches('-')
+pub(crate) fn service(process_name: &str) -> &str {
+    process_name.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches('-')
 }
 
 /// The names of every process that was started and not stopped.
@@ -281,13 +283,13 @@ pub(crate) fn names(state: &State) -> anyhow::Result<Vec<String>> {
 }
 
 /// The number of the instance's processes that are running.
-pub(crate) fn count(state: &State) -> anyhow::Result<usize> {
-    Ok(names(state)?.iter().filter(|name| running(state, name).is_some()).count())
+pub(crate) fn running_count(state: &State) -> anyhow::Result<usize> {
+    Ok(names(state)?.iter().filter(|name| live_pid_file(state, name).is_some()).count())
 }
 
 /// Whether any process of the instance is running.
 pub(crate) fn any_running(state: &State) -> anyhow::Result<bool> {
-    Ok(count(state)? > 0)
+    Ok(running_count(state)? > 0)
 }
 
 /// Stops the named processes concurrently, with SIGTERM and then SIGKILL after the grace period. Removes their pid
@@ -296,7 +298,7 @@ pub(crate) fn stop(state: &State, names: &[String]) -> anyhow::Result<()> {
     let mut running = Vec::new();
     for name in names {
         if let Some(pid) = pid(state, name)? {
-            signal(pid, Signal::SIGTERM)?;
+            send_signal(pid, Signal::SIGTERM)?;
             running.push((name.clone(), pid));
         }
     }
@@ -306,7 +308,7 @@ pub(crate) fn stop(state: &State, names: &[String]) -> anyhow::Result<()> {
     }
     for (name, original_pid) in running {
         if pid(state, &name)? == Some(original_pid) {
-            signal(original_pid, Signal::SIGKILL)?;
+            send_signal(original_pid, Signal::SIGKILL)?;
         }
     }
     for name in names {
@@ -326,14 +328,14 @@ pub(crate) fn stop_orphans(state: &State) -> anyhow::Result<usize> {
     let is_alive = |(pid, start): &&(i32, u64)| start_time(*pid) == Some(*start);
     for (pid, _) in &orphans {
         // A shim without its containerd has nothing to clean up, and ignores SIGTERM.
-        signal(*pid, if is_shim(*pid) { Signal::SIGKILL } else { Signal::SIGTERM })?;
+        send_signal(*pid, if is_shim(*pid) { Signal::SIGKILL } else { Signal::SIGTERM })?;
     }
     let deadline = Instant::now() + STOP_GRACE;
     while Instant::now() < deadline && orphans.iter().any(|orphan| is_alive(&orphan)) {
         std::thread::sleep(POLL_INTERVAL);
     }
     for (pid, _) in orphans.iter().filter(is_alive) {
-        signal(*pid, Signal::SIGKILL)?;
+        send_signal(*pid, Signal::SIGKILL)?;
     }
     Ok(orphans.len())
 }
@@ -349,20 +351,20 @@ pub(crate) fn is_running(pid: i32) -> bool {
 
 /// Sends SIGTERM.
 pub(crate) fn terminate(pid: i32) -> anyhow::Result<()> {
-    signal(pid, Signal::SIGTERM)
+    send_signal(pid, Signal::SIGTERM)
 }
 
 /// Sends SIGHUP to a process of the instance, if it is running.
 pub(crate) fn reload(state: &State, name: &str) -> anyhow::Result<()> {
-    pid(state, name)?.map_or(Ok(()), |pid| signal(pid, Signal::SIGHUP))
+    pid(state, name)?.map_or(Ok(()), |pid| send_signal(pid, Signal::SIGHUP))
 }
 
 /// Sends SIGKILL.
 pub(crate) fn kill(pid: i32) -> anyhow::Result<()> {
-    signal(pid, Signal::SIGKILL)
+    send_signal(pid, Signal::SIGKILL)
 }
 
-fn signal(pid: i32, signal: Signal) -> anyhow::Result<()> {
+fn send_signal(pid: i32, signal: Signal) -> anyhow::Result<()> {
     match signal::kill(Pid::from_raw(pid), signal) {
         Ok(()) | Err(nix::errno::Errno::ESRCH) => Ok(()),
         Err(e) => Err(e).with_context(|| format!("failed to signal process {pid}")),
@@ -454,7 +456,7 @@ mod tests {
         sleeper("/bin/sleep", "600").start(&original).unwrap();
         fs::create_dir(copy.pids()).unwrap();
         fs::copy(pid_file_path(&original, "sleeper"), pid_file_path(&copy, "sleeper")).unwrap();
-        let counts = || [&original, &copy, &moved].map(|state| count(state).unwrap());
+        let counts = || [&original, &copy, &moved].map(|state| running_count(state).unwrap());
         assert_eq!(counts(), [1, 0, 0]);
         fs::rename(original.root(), moved.root()).unwrap();
         assert_eq!(counts(), [0, 0, 1]);

@@ -23,10 +23,10 @@ pub(crate) async fn wait(
     state: &State,
     timeout: Duration,
 ) -> anyhow::Result<()> {
-    let ready = poll_until(&process.name, started, state, timeout, async || check(&process.ready).await).await;
-    match ready {
+    let result = poll_until(&process.name, started, state, timeout, async || check(&process.ready).await).await;
+    match result {
         Err(error) if ensure_running(started, state).is_ok() => bail!("{error:#}; {}", process.log_tail(state)),
-        ready => ready,
+        result => result,
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
     state_dir: PathBuf,
     /// Number of store members: 1, 3 or 5.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = up::store_members)]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = up::parse_store_members)]
     store_members: u8,
     /// The --data-dir of every store member, for a cluster without a state directory.
     #[arg(long, value_name = "DIRS", value_delimiter = ',', requires = "pki_dir")]
@@ -75,8 +75,12 @@ fn restore_state_directory(options: &Options) -> anyhow::Result<()> {
     let dir = options.state_dir.as_path();
     ensure_empty(&[dir])?;
     let flag = format!("--state-dir {}", shell::quoted(dir));
-    let is_idle = process::started_from(State::deleted(dir)?.root())?.is_empty();
-    ensure!(is_idle, "the cluster that was in {} is still running; stop it with `trireme down {flag}`", dir.display());
+    let is_stopped = process::started_from(State::deleted(dir)?.root())?.is_empty();
+    ensure!(
+        is_stopped,
+        "the cluster that was in {} is still running; stop it with `trireme down {flag}`",
+        dir.display()
+    );
     let backup = Backup::read(options)?;
 
     let state = State::open(dir)?;

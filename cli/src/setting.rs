@@ -18,7 +18,7 @@ impl FromStr for Setting {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let usage = || "SERVICE.FLAG=VALUE, such as controllers.node-monitor-grace-period=20s".to_owned();
+        let usage = || "expected SERVICE.FLAG=VALUE, such as controllers.node-monitor-grace-period=20s".to_owned();
         let (name, value) = text.split_once('=').ok_or_else(usage)?;
         let (service, flag) = name.split_once('.').ok_or_else(usage)?;
         if service.is_empty() || flag.is_empty() {

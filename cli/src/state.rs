@@ -136,7 +136,7 @@ impl State {
         self.root.join("kubeconfig")
     }
 
-    /// Exists once a token has been created.
+    /// The file with the address at which other machines reach this host. It exists once a join token has been created.
     pub(crate) fn join_address(&self) -> PathBuf {
         self.root.join("join-address")
     }

@@ -39,7 +39,7 @@ pub(crate) fn print_idle(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn kib(rollup: &str, name: &str) -> anyhow::Result<f64> {
-    let line = rollup.lines().find_map(|l| l.strip_prefix(name)).context(name.to_owned())?;
+fn kib(text: &str, name: &str) -> anyhow::Result<f64> {
+    let line = text.lines().find_map(|l| l.strip_prefix(name)).context(name.to_owned())?;
     Ok(line.trim().trim_end_matches("kB").trim().parse()?)
 }

@@ -23,7 +23,7 @@ pub(crate) async fn measure(cluster: &Cluster, collector: &Collector) -> anyhow:
     for i in 0..crate::PODS {
         let name = format!("figure-{i}");
         let (started, running) =
-            tokio::time::timeout(TIMEOUT, run(&pods, &name)).await.context("the Pod did not start in time")??;
+            tokio::time::timeout(TIMEOUT, start_pod(&pods, &name)).await.context("the Pod did not start in time")??;
         pods.delete(&name, &DeleteParams::default().grace_period(0)).await?;
         let spans = trace(collector, &name).await?;
         let runtime = runtime_nanos(&spans, started, running);
@@ -40,7 +40,7 @@ pub(crate) async fn measure(cluster: &Cluster, collector: &Collector) -> anyhow:
 }
 
 /// The Unix times, in nanoseconds, of the request and of the Running event.
-async fn run(pods: &Api<Pod>, name: &str) -> anyhow::Result<(u64, u64)> {
+async fn start_pod(pods: &Api<Pod>, name: &str) -> anyhow::Result<(u64, u64)> {
     let watch = pods.watch(&WatchParams::default().fields(&format!("metadata.name={name}")), "0").await?;
     pin_mut!(watch);
     let pod: Pod = serde_json::from_value(json!({
@@ -89,10 +89,10 @@ fn runtime_nanos(spans: &[Span], from: u64, to: u64) -> u64 {
         .map(|s| (s.start.clamp(from, to), s.end.clamp(from, to)))
         .collect();
     calls.sort_unstable();
-    let (mut sum, mut reached) = (0, from);
+    let (mut sum, mut covered_until) = (0, from);
     for (start, end) in calls {
-        sum += end.saturating_sub(start.max(reached));
-        reached = reached.max(end);
+        sum += end.saturating_sub(start.max(covered_until));
+        covered_until = covered_until.max(end);
     }
     sum
 }
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_that_overlap_count_once() {
+    fn overlapping_calls_count_once() {
         let span = |start, end| Span {
             service: "kubelet".into(),
             name: "cri.StartContainer".into(),

@@ -19,7 +19,7 @@ pub(crate) fn measure(runtime: &tokio::runtime::Runtime) -> anyhow::Result<Clust
         let up = scope.spawn(|| cluster.start());
         let ready_times = runtime.block_on(async { tokio::time::timeout(TIMEOUT, wait_ready(&cluster)).await });
         up.join().map_err(|_| anyhow::anyhow!("`trireme up` panicked"))??;
-        ready_times.context("not ready in time")?
+        ready_times.context("timed out waiting for readiness")?
     })?;
     let started = first_start(&cluster)?;
     println!("| time from first process start to API ready | {:.2} s |", api.duration_since(started)?.as_secs_f64());
@@ -67,6 +67,6 @@ fn first_start(cluster: &Cluster) -> anyhow::Result<SystemTime> {
         let start: f64 = fields.split_whitespace().nth(19).context("starttime")?.parse()?;
         first = Some(first.map_or(start / ticks, |f| f.min(start / ticks)));
     }
-    let Some(first) = first else { bail!("nothing was started") };
+    let Some(first) = first else { bail!("no process was started") };
     Ok(now - Duration::from_secs_f64((uptime - first).max(0.0)))
 }

@@ -87,7 +87,7 @@ fn parse_descriptions(source: &str, lines: &mut BTreeMap<String, String>) {
             // More deeply nested keys belong to a field's schema, whatever their name.
             match field_indent {
                 None => field_indent = Some(indent + INDENT),
-                Some(fields) if indent == fields => field = key.trim_matches('"'),
+                Some(expected) if indent == expected => field = key.trim_matches('"'),
                 Some(_) => {}
             }
         }

@@ -8,7 +8,7 @@ use trireme_tests::trace::complete_trace;
 
 use crate::{jaeger, stack::Stack};
 
-/// The path of a request from a Pod: DNS, and the rules of its node.
+/// Covers the path of a request from a Pod: cluster DNS, and its node's proxy rules.
 #[test]
 fn a_pod_finds_a_service_by_its_name() -> anyhow::Result<()> {
     let stack = Stack::up()?;

@@ -24,12 +24,12 @@ use trireme_testkit::{
 
 const CLUSTER_ID: u64 = 7;
 
-/// The image of the Compose file: name and tag.
+/// The name and tag of the Compose file's NATS image.
 fn image() -> anyhow::Result<(&'static str, &'static str)> {
     let file = include_str!("../../docker-compose.yml");
     let tag = file
         .lines()
-        .find_map(|tag| tag.trim().strip_prefix("image: nats:"))
+        .find_map(|line| line.trim().strip_prefix("image: nats:"))
         .context("no nats image in the Compose file")?;
     Ok(("nats", tag))
 }
@@ -56,7 +56,7 @@ impl Fixture {
         let url = format!("nats://127.0.0.1:{port}");
         let publisher_bus = Bus::nats(&NatsOptions::new(url.clone(), "store")).await?;
         let subscriber_bus = Bus::nats(&NatsOptions::new(url, "apiserver")).await?;
-        poll::holds("connections", || publisher_bus.connected() && subscriber_bus.connected()).await?;
+        poll::until_true("connections", || publisher_bus.connected() && subscriber_bus.connected()).await?;
         let subscriber = subscriber_bus.subscribe(CLUSTER_ID).await?;
         let head = Arc::new(AtomicI64::new(0));
         let revision = Arc::clone(&head);
@@ -68,9 +68,9 @@ impl Fixture {
     }
 
     /// Publishes revisions up to this one. It never blocks, regardless of the server's state.
-    fn publish_up_to(&self, upto: i64) {
+    fn publish_up_to(&self, last_revision: i64) {
         let started = Instant::now();
-        for revision in self.head.load(Ordering::SeqCst) + 1..=upto {
+        for revision in self.head.load(Ordering::SeqCst) + 1..=last_revision {
             let message = BusMessage {
                 cluster_id: CLUSTER_ID,
                 incarnation: "a".to_owned(),
@@ -81,7 +81,7 @@ impl Fixture {
             };
             self.publisher.publish(message, None);
         }
-        self.head.store(upto, Ordering::SeqCst);
+        self.head.store(last_revision, Ordering::SeqCst);
         assert!(started.elapsed() < Duration::from_secs(1), "publishing took {:?}", started.elapsed());
     }
 
@@ -108,7 +108,8 @@ async fn reconnects_after_a_server_restart() -> anyhow::Result<()> {
     fixture.wait_for_interruption().await?;
     fixture.publish_up_to(20);
     fixture.server.start().await?;
-    poll::holds("reconnection", || fixture.publisher_bus.connected() && fixture.subscriber_bus.connected()).await?;
+    poll::until_true("reconnection", || fixture.publisher_bus.connected() && fixture.subscriber_bus.connected())
+        .await?;
     fixture.publish_up_to(30);
     fixture.wait_for_head(30).await
 }

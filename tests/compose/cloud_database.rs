@@ -51,14 +51,14 @@ async fn survives_faults(url: &str, empty_url: &str, postgres: Option<&Postgres>
     let client = client(&cluster).await?;
     let services = &Api::<Service>::default_namespaced(client.clone());
     let (allocations, is_loading) = (AtomicUsize::new(0), AtomicBool::new(true));
-    let progress = async || {
+    let wait_for_progress = async || {
         let target = allocations.load(Ordering::Relaxed) + POOL_SIZE;
         wait_until("more allocations", async || Ok(allocations.load(Ordering::Relaxed) >= target)).await
     };
 
     let faults = async {
         let mut controller = Controller::start(&cluster, url)?;
-        progress().await?;
+        wait_for_progress().await?;
         if let Some(postgres) = postgres {
             postgres.kill()?;
             let events = Api::<Event>::default_namespaced(client);
@@ -70,18 +70,18 @@ async fn survives_faults(url: &str, empty_url: &str, postgres: Option<&Postgres>
             })
             .await?;
             postgres.restart().await?;
-            progress().await?;
+            wait_for_progress().await?;
         }
         for url in [url, empty_url] {
             drop(controller);
             controller = Controller::start(&cluster, url)?;
-            progress().await?;
+            wait_for_progress().await?;
         }
         is_loading.store(false, Ordering::Relaxed);
         Ok(controller)
     };
     let scenario = async {
-        let (controller, ()) = tokio::try_join!(faults, load(services, &is_loading))?;
+        let (controller, ()) = tokio::try_join!(faults, generate_load(services, &is_loading))?;
         wait_until_consistent(services, empty_url, LIVE_SERVICES).await?;
 
         // The database still has the row of a Service that is deleted without its finalizer.
@@ -107,7 +107,7 @@ async fn survives_faults(url: &str, empty_url: &str, postgres: Option<&Postgres>
 }
 
 /// Replaces the oldest Service as soon as it has had an address, in a loop.
-async fn load(services: &Api<Service>, is_loading: &AtomicBool) -> anyhow::Result<()> {
+async fn generate_load(services: &Api<Service>, is_loading: &AtomicBool) -> anyhow::Result<()> {
     for n in (0..).take_while(|_| is_loading.load(Ordering::Relaxed)) {
         create(services, &format!("load-{n}")).await?;
         if n >= LIVE_SERVICES {
@@ -165,7 +165,8 @@ async fn wait_until_consistent(services: &Api<Service>, url: &str, count: usize)
 }
 
 async fn wait_until(description: &str, condition: impl AsyncFn() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    poll::found(description, TIMEOUT, || async { condition().await.is_ok_and(|holds| holds).then_some(()) }).await
+    poll::until_some(description, TIMEOUT, || async { condition().await.is_ok_and(|is_met| is_met).then_some(()) })
+        .await
 }
 
 async fn create(services: &Api<Service>, name: &str) -> anyhow::Result<()> {

@@ -25,7 +25,7 @@ fn stdout(command: &mut Command) -> anyhow::Result<String> {
 fn nginx_is_pulled_over_https_traced_and_served_on_localhost() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     let _registries = Registries::start()?;
-    let cli = |args: &str| stack.compose(&["run", "--rm", "-T", "cli", "sh", "-ec", args]);
+    let cli = |script: &str| stack.compose(&["run", "--rm", "-T", "cli", "sh", "-ec", script]);
     // The dry run comes first, so that the newest trace of a Deployment is nginx's.
     cli("kubectl apply --dry-run=server -f examples/web.yaml
          kubectl create deployment nginx --image=public.test/nginx:1

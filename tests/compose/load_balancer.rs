@@ -29,7 +29,7 @@ fn localhost_reaches_a_pod_through_a_load_balancer_and_through_traefik() -> anyh
     let stack = Stack::up()?;
     let kubectl = |args: &str, input: &str| stack.kubectl_with(&format!("--namespace=balanced {args}"), input)?.ok();
     kubectl("apply -f -", "apiVersion: v1\nkind: Namespace\nmetadata: {name: balanced}")?;
-    // The example ends in its Service's spec.
+    // The example ends with its Service's spec, so these fields are appended to it.
     kubectl("apply -f -", &format!("{WEB}  type: LoadBalancer\n  externalTrafficPolicy: Local\n"))?;
     wait_for_response("http://localhost:8080/", &["pod: web-"])?;
     let address = kubectl("get service web -o jsonpath={.status.loadBalancer.ingress[0].ip}", "")?;
@@ -117,7 +117,7 @@ fn wait_for_response(url: &str, texts: &[&str]) -> anyhow::Result<()> {
 /// Gives node-1 the real Traefik binary under the name of the official image, which cannot be pulled here. The binary
 /// is large, so the archive is built by hand and goes to one node only.
 fn load_traefik_image(stack: &Stack) -> anyhow::Result<()> {
-    let image = TRAEFIK.lines().find_map(|args| args.trim().strip_prefix("image: ")).context("no image")?;
+    let image = TRAEFIK.lines().find_map(|line| line.trim().strip_prefix("image: ")).context("no image")?;
     let binary = fs::canonicalize(installed("bin/traefik")).context("no Traefik: run `cargo xtask setup`")?;
     let directory = tempfile::tempdir()?;
     let layer = directory.path().join("layer.tar");

@@ -26,7 +26,7 @@ fn each_change_is_recorded_once_on_postgres() -> anyhow::Result<()> {
     let runtime = Runtime::new()?;
     let _context = runtime.enter();
     let postgres = runtime.block_on(Postgres::start())?;
-    suite(&runtime, &postgres.url(), |load| {
+    run_suite(&runtime, &postgres.url(), |load| {
         postgres.kill()?;
         load.wait_for_progress()?;
         runtime.block_on(postgres.restart())
@@ -36,10 +36,14 @@ fn each_change_is_recorded_once_on_postgres() -> anyhow::Result<()> {
 #[test]
 fn each_change_is_recorded_once_on_sqlite() -> anyhow::Result<()> {
     // SQLite runs in the recorder, and is killed with it.
-    suite(&Runtime::new()?, "sqlite", |_| Ok(()))
+    run_suite(&Runtime::new()?, "sqlite", |_| Ok(()))
 }
 
-fn suite(runtime: &Runtime, url: &str, database_outage: impl Fn(&Load) -> anyhow::Result<()>) -> anyhow::Result<()> {
+fn run_suite(
+    runtime: &Runtime,
+    url: &str,
+    database_outage: impl Fn(&Load) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     // No trace is sampled: a change must get its user without one.
     let options = format!("--only store,apiserver,recorder --set apiserver.trace-sampling=0 --database-url {url}");
     let cluster = Cluster::up(Options::new(&options))?;
@@ -70,7 +74,7 @@ fn assert_changes_appear_once(cluster: &Cluster, acknowledged: &[Vec<i64>]) -> a
     Ok(())
 }
 
-/// API servers retry audit batches only for a while. On a slow machine an outage can outlast that, and is then a gap.
+/// API servers retry audit batches only for a while. On a slow machine an outage can last longer, which leaves a gap.
 fn assert_requests_appear_once(cluster: &Cluster, acknowledged: &[i64]) -> anyhow::Result<()> {
     poll::until("the audit log is complete or has a gap", TIMEOUT, || {
         let log =
@@ -99,7 +103,7 @@ fn assert_compaction_leaves_a_gap(cluster: &Cluster, earlier_changes: usize) -> 
 
     let changed = history(cluster, "load-0")?;
     let later: Vec<&Value> = list(&changed["changes"]).skip(earlier_changes).collect();
-    assert!(matches!(later[..], [found] if found["action"] == "Observed" && found["user"] == ""), "{later:?}");
+    assert!(matches!(later[..], [change] if change["action"] == "Observed" && change["user"] == ""), "{later:?}");
     assert!(later[0]["diff"].as_str().is_some_and(|diff| diff.contains("step: \"2\"")), "{later:?}");
     let deleted = history(cluster, "load-1")?;
     assert_eq!(list(&deleted["changes"]).last().context("no changes")?["action"], "Deleted");

@@ -14,7 +14,7 @@ use crate::stack::docker;
 pub(crate) const NGINX: &str = "trireme.test/nginx:1";
 /// Allows anonymous pulls and mirrors `mirrored.test`. Its CA is in the nodes' system bundle.
 const PUBLIC_HOST: &str = "public.test";
-/// Requires a password. Only containerd's settings for this host name its CA.
+/// Requires a password. Its CA is only in containerd's settings for this host.
 const PRIVATE_HOST: &str = "private.test";
 
 /// The directory with the certificates and the nodes' registry settings. It is created once, since nodes read CAs at

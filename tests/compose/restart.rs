@@ -35,7 +35,7 @@ fn down_and_up_keeps_everything() -> anyhow::Result<()> {
         resources.iter().map(|resources| Ok(uids(&stack.items(resources)?))).collect::<anyhow::Result<Vec<_>>>()
     };
     let before = snapshot(&stack)?;
-    let traced = poll::until("an apply in Jaeger", TIMEOUT, jaeger::latest_deployment_trace)?;
+    let spans = poll::until("an apply in Jaeger", TIMEOUT, jaeger::latest_deployment_trace)?;
     stack.compose(&["down"])?;
     assert_eq!(stack.compose(&["ps", "--all", "--quiet"])?, "");
 
@@ -48,7 +48,7 @@ fn down_and_up_keeps_everything() -> anyhow::Result<()> {
     stack.wait_for_rollout("life")?;
     assert_eq!(snapshot(&stack)?, before);
     check_storage_and_metrics(&stack)?;
-    let retained = jaeger::trace(&traced.first().context("no spans")?.trace)?;
-    assert!(retained.len() >= traced.len(), "of {} spans Jaeger kept {}", traced.len(), retained.len());
+    let retained = jaeger::trace(&spans.first().context("no spans")?.trace)?;
+    assert!(retained.len() >= spans.len(), "of {} spans Jaeger kept {}", spans.len(), retained.len());
     stack.kubectl("delete namespace life --wait=false")?.ok().map(drop)
 }

@@ -93,9 +93,9 @@ impl Stack {
         Ok(list["items"].as_array().context("not a list")?.clone())
     }
 
-    /// The running containers of a service, or of all.
-    pub(crate) fn containers(&self, service: &[&str]) -> anyhow::Result<Vec<Container>> {
-        let output = self.compose(&[&["ps", "--format=json"], service].concat())?;
+    /// The running containers of these services, or of all services if the list is empty.
+    pub(crate) fn containers(&self, services: &[&str]) -> anyhow::Result<Vec<Container>> {
+        let output = self.compose(&[&["ps", "--format=json"], services].concat())?;
         let lines = output.lines().map(|line| {
             let container: Value = serde_json::from_str(line)?;
             let text = |field: &str| anyhow::Ok(container[field].as_str().context("docker compose ps")?.to_owned());

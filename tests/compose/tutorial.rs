@@ -8,8 +8,8 @@ use regex::Regex;
 use crate::stack::Stack;
 
 const TUTORIAL: &str = include_str!("../../docs/tutorial.md");
-/// The test's engine has its own client. Spans and history arrive shortly after a change, which a reader never notices.
-/// With cgroup v1, runc can fail to freeze a container whose processes are forking.
+/// Wraps `docker` to use the test engine's client, to wait for spans and history (which arrive shortly after a change),
+/// and to retry `pause`: with cgroup v1, runc can fail to freeze a container whose processes are forking.
 const PRELUDE: &str = r#"set -eu
 docker() {
     case "$*" in *"trireme trace"* | *"trireme history"*) sleep 5 ;; esac

@@ -17,7 +17,7 @@ const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/logbook");
 const IMAGE: &str = "trireme.test/debian-apps:1";
 const FAST_AUTOSCALING: &str =
     "--set metrics-server.metric-resolution=10s --set controllers.horizontal-pod-autoscaler-sync-period=2s";
-/// Longer than the minute that the CronJob can take to be due.
+/// Longer than the minute that may pass before the CronJob is due.
 const CRON_JOB_TIMEOUT: Duration = Duration::from_secs(150);
 
 #[test]

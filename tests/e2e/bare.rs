@@ -152,7 +152,7 @@ impl Machine {
         Ok(machine)
     }
 
-    /// `unshare` forks: its child is the machine's process 1.
+    /// `unshare` forks, and its child is the machine's PID 1.
     fn init_pid(&self) -> anyhow::Result<u32> {
         let file = format!("/proc/{0}/task/{0}/children", self.init.id());
         let children = fs::read_to_string(&file)?;

@@ -1,4 +1,5 @@
-//! Access control of the bus. Published messages end up in API server caches, including roles.
+//! Access control of the bus. It matters because published messages, including roles, end up in the API servers'
+//! caches.
 
 use std::{
     io::{BufRead as _, BufReader},

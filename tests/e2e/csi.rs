@@ -206,8 +206,8 @@ fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
         ensure!(kubectl("get events")?.contains("already exclusively attached"));
         Ok(())
     })?;
-    let size = json!({"spec": {"capacity": {"storage": "2Gi"}}});
-    kubectl(&format!("patch pv disk -p {size}"))?;
+    let resize = json!({"spec": {"capacity": {"storage": "2Gi"}}});
+    kubectl(&format!("patch pv disk -p {resize}"))?;
     let pending = json!({"status": {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}});
     kubectl(&format!("patch pvc data --subresource=status -p {pending}"))?;
     // This kubelet has already read the claim, and would notice the expansion only at its next refresh.

@@ -100,10 +100,10 @@ fn encode_name(name: &str) -> Vec<u8> {
 }
 
 /// Queries the cluster's DNS server and returns the raw response.
-fn query(server: &str, name: &str, kind: u16) -> anyhow::Result<Vec<u8>> {
-    // An ID, recursion desired, one question; its type and the class IN.
+fn query(server: &str, name: &str, record_type: u16) -> anyhow::Result<Vec<u8>> {
+    // An ID, recursion desired and one question. The name is followed by its record type and the class IN.
     let header = [0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-    let question = [&header[..], &encode_name(name), &kind.to_be_bytes(), &[0, 1]].concat();
+    let question = [&header[..], &encode_name(name), &record_type.to_be_bytes(), &[0, 1]].concat();
     let socket = UdpSocket::bind("0.0.0.0:0")?;
     socket.set_read_timeout(Some(Duration::from_secs(2)))?;
     socket.connect(server)?;
@@ -125,11 +125,11 @@ fn start_resolver() -> anyhow::Result<SocketAddr> {
             let (_, from) = socket.recv_from(&mut buffer)?;
             let name = buffer[12..].split_inclusive(|byte| *byte == 0).next().context("no name")?;
             let is_known = name.to_ascii_lowercase() == known_name;
-            let kind = &buffer[12 + name.len()..][..2];
+            let record_type = &buffer[12 + name.len()..][..2];
             let question = &buffer[12..12 + name.len() + 4];
             // A pointer to the question's name, type A, class IN, a TTL of 60 s, and four bytes of data.
             let record = [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4, 192, 0, 2, 53];
-            let record = if is_known && kind == [0, 1] { &record[..] } else { &[] };
+            let record = if is_known && record_type == [0, 1] { &record[..] } else { &[] };
             let (code, count) = (if is_known { 0 } else { NXDOMAIN }, u8::from(!record.is_empty()));
             let header = [buffer[0], buffer[1], 0x81, 0x80 | code, 0, 1, 0, count, 0, 0, 0, 0];
             socket.send_to(&[&header[..], question, record].concat(), from)?;

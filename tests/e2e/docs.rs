@@ -53,7 +53,8 @@ fn root() -> PathBuf {
 /// The flags that a page names but the binary's help does not.
 fn missing_flags(page: &str, help: &str) -> anyhow::Result<Vec<String>> {
     let flag = Regex::new(r"`(--[a-z0-9-]+)")?;
-    let has = |flag: &str| help.split(|c: char| c.is_whitespace() || "=[],".contains(c)).any(|word| word == flag);
+    let is_in_help =
+        |flag: &str| help.split(|c: char| c.is_whitespace() || "=[],".contains(c)).any(|word| word == flag);
     let documented = flag.captures_iter(page).filter_map(|captures| captures.get(1)).map(|found| found.as_str());
-    Ok(documented.filter(|flag| !has(flag)).map(str::to_owned).collect())
+    Ok(documented.filter(|flag| !is_in_help(flag)).map(str::to_owned).collect())
 }

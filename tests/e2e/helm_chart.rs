@@ -51,7 +51,7 @@ fn a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback() -> anyhow::R
     })?;
 
     let stored = hosted("get configmaps --output=name")?;
-    let stored: BTreeSet<&str> = stored.lines().filter_map(|args| args.strip_prefix("configmap/")).collect();
+    let stored: BTreeSet<&str> = stored.lines().filter_map(|line| line.strip_prefix("configmap/")).collect();
     let lost: Vec<&String> = acknowledged.iter().filter(|name| !stored.contains(name.as_str())).collect();
     ensure!(acknowledged.len() >= 5 && lost.is_empty(), "of {} writes, these were lost: {lost:?}", acknowledged.len());
     ensure!(scale(&release, 3)?.is_superset(&first_pods), "a Pod was replaced");
@@ -80,16 +80,17 @@ fn machines_join_a_hosted_cluster() -> anyhow::Result<()> {
     let exposed = "--set=apiserver.service.type=NodePort,apiserver.service.nodePort=30443";
     release.helm("upgrade", &[CHART, VALUES, "--wait", exposed])?;
     let kubeconfig = release.kubeconfig_for(&format!("{}:30443", machines::HOST_IP))?;
-    let join_output = poll::until("a token", LONG_TIMEOUT, || machines::token(&kubeconfig, "create"))?;
+    let join_command = poll::until("a token", LONG_TIMEOUT, || machines::token(&kubeconfig, "create"))?;
 
     let mut joined = [router.machine("east", 81)?, router.machine("west", 82)?];
-    joined.iter_mut().try_for_each(|machine| machine.join(&join_output))?;
+    joined.iter_mut().try_for_each(|machine| machine.join(&join_command))?;
     let kubectl = |args: &str| release.hosted(args);
     ["east", "west"].iter().try_for_each(|node| machines::deploy_echo_on(&kubectl, node))?;
     machines::check_connectivity(&kubectl, &["east", "west"])
 }
 
-/// The recorder was replaced twice too, and keeps its position in PostgreSQL.
+/// Checks that a write is recorded exactly once. The recorder was also replaced twice, and stores its position in
+/// PostgreSQL.
 fn check_recorded_once(release: &Release<'_>, config_map: &str) -> anyhow::Result<()> {
     let args = format!("get --raw=/apis/history.trireme.dev/v1/namespaces/default/histories/configmaps:{config_map}");
     poll::until(&format!("the history of {config_map}"), LONG_TIMEOUT * 2, || {

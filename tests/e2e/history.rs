@@ -65,7 +65,7 @@ fn a_broken_deployment_is_traced_to_its_change(cluster: &Cluster) -> anyhow::Res
 
     poll::until("history shows the diff and the rollout", LONG_TIMEOUT, || {
         let text = trireme(cluster, "history deploy web")?.ok()?;
-        let has_line = |sign, part| text.lines().any(|args| args.trim_start().starts_with(sign) && args.contains(part));
+        let has_line = |sign, part| text.lines().any(|line| line.trim_start().starts_with(sign) && line.contains(part));
         ensure!(has_line('-', "image: trireme.local/echo:1") && has_line('+', "image: trireme.local/none:1"), "{text}");
         ensure!(text.contains("updated by ann") && text.contains("Normal ScalingReplicaSet"), "{text}");
         Ok(())
@@ -194,7 +194,7 @@ fn the_cluster_works_without_the_recorder(cluster: &Cluster) -> anyhow::Result<(
         "{diagnosis}"
     );
 
-    // An edit makes the aggregator check the server at once.
+    // An edit makes the aggregator check the server immediately.
     cluster
         .kubectl("patch apiservice v1.history.trireme.dev --type=merge -p {\"spec\":{\"versionPriority\":7}}")?
         .ok()?;

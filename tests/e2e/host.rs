@@ -12,7 +12,7 @@ use crate::support::{LONG_TIMEOUT, WEB, ready_pods};
 /// Moves this thread, and everything it starts, onto a host with no other instance and no route out.
 pub(crate) fn isolate() -> anyhow::Result<()> {
     unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)?;
-    // Detached from the real host's mounts, then shared as under systemd.
+    // Detach from the real host's mounts, then make them shared, as systemd does.
     sh("mount --make-rprivate /; mount --make-rshared /; ip link set lo up
         for d in /run/trireme /run/netns; do mkdir -p $d; mount -t tmpfs tmpfs $d; done")
     .map(drop)

@@ -102,7 +102,8 @@ fn joined_machines_survive_certificate_rotation() -> anyhow::Result<()> {
         ensure!(seen.len() >= 40, "{} certificates were seen", seen.len());
         Ok(())
     })?;
-    // New Services, so that the proxies must have followed the API server with renewed certificates.
+    // Recreate the Services, which the proxies see only if they still watch the API server with their renewed
+    // certificates.
     kubectl("delete pods,services --selector=run")?.ok()?;
     kubectl("delete services on-east on-west on-node-1 on-node-2 --ignore-not-found")?.ok()?;
     nodes.iter().try_for_each(|node| deploy_echo_on(&kubectl, node))?;

@@ -90,10 +90,10 @@ fn run(kubeconfig: &Path, directory: &Path, session: &str, mode: Mode) -> anyhow
             writeln!(out, "{line}")?;
             line = lines.next().context("no command after <")?;
         }
-        let (retries, command) = (line.starts_with("~ "), line.get(2..).unwrap_or_default());
+        let (should_retry, command) = (line.starts_with("~ "), line.get(2..).unwrap_or_default());
         let expected: String = lines.fold(String::new(), |s, l| s + l + "\n");
         let run_once = || -> anyhow::Result<String> { Ok(normalizer.apply(&shell(kubeconfig, command, &input)?)) };
-        let output = match (retries, mode) {
+        let output = match (should_retry, mode) {
             (false, _) => run_once()?,
             (true, Mode::Replay) => {
                 let mut last = String::new();

@@ -97,7 +97,7 @@ fn only_a_removed_node_is_deleted(cluster: &Cluster, node_2: &str) -> anyhow::Re
     assert!(pod_routes()?.starts_with("10.244."), "node-2 has no route");
     cluster.kill("kubelet-1")?;
     trireme(cluster, "down --node node-2")?;
-    let only_node_1 = || {
+    let check_only_node_1 = || {
         let nodes = items(cluster, "get nodes -o json")?;
         let states: Vec<_> =
             nodes.iter().map(|node| (text(&node["metadata"]["name"]), condition(node, "Ready"))).collect();
@@ -105,12 +105,12 @@ fn only_a_removed_node_is_deleted(cluster: &Cluster, node_2: &str) -> anyhow::Re
         ensure!(pod_routes()?.is_empty(), "node-2 still has a route");
         Ok(())
     };
-    poll::until("node-2 to be deleted", LONG_TIMEOUT, only_node_1)?;
+    poll::until("node-2 to be deleted", LONG_TIMEOUT, check_only_node_1)?;
     wait_for_events(cluster, "node-2", &["DeletingNode"])?;
     // Longer than the removal delay, and ten checks of the instance.
-    let observed = Instant::now();
-    while observed.elapsed() < Duration::from_secs(2) {
-        only_node_1()?;
+    let started = Instant::now();
+    while started.elapsed() < Duration::from_secs(2) {
+        check_only_node_1()?;
     }
     cluster.start()?;
     wait_for_node_init(cluster, "node-2").map(drop)

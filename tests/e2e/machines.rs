@@ -61,7 +61,7 @@ impl Router {
 
 impl Drop for Router {
     fn drop(&mut self) {
-        // The kernel removes a namespace's links later, when the next test may already want the name.
+        // The kernel removes a namespace's links asynchronously, and the next test may need the name sooner.
         let _absent = ip("link delete lan0");
     }
 }

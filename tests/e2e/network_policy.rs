@@ -9,7 +9,7 @@ use trireme_testkit::{Cluster, Collector, Options, poll, trireme_binary};
 
 use crate::support::{KillOnDrop, LONG_TIMEOUT, ready_pods};
 
-/// Lets only Pods with the label `access=web` connect to `app=web`, and those only to the DNS.
+/// Allows only Pods with the label `access=web` to connect to `app=web`, and allows `app=web` to connect only to DNS.
 const POLICY: &str = include_str!("../../examples/network-policy/web.yaml");
 const SERVICE: &str = "web/";
 /// A request that has no response after this long counts as blocked.

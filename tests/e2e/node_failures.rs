@@ -56,9 +56,9 @@ fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
     let kubelet_pods = cluster.kubectl("get --raw /api/v1/nodes/node-2:10250/proxy/pods")?.json()?;
     assert_eq!(kubelet_pods["kind"], "PodList", "{kubelet_pods}");
     let node = pods[0]["spec"]["nodeName"].as_str().context("nodeName")?.to_owned();
-    let number = node.trim_start_matches("node-");
+    let node_index = node.trim_start_matches("node-");
     let evicted: Vec<&Value> = pods.iter().filter(|p| p["spec"]["nodeName"] == node.as_str()).collect();
-    cluster.signal(&format!("kubelet-{number}"), Signal::SIGKILL)?;
+    cluster.signal(&format!("kubelet-{node_index}"), Signal::SIGKILL)?;
 
     poll::until("NotReady with taints", LONG_TIMEOUT, || {
         let node = cluster.kubectl(&format!("get node {node} -o json"))?.json()?;
@@ -92,7 +92,7 @@ fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
             bail!("Ready is {}, taints {}", condition(&object, "Ready"), object["spec"]["taints"]);
         }
         for pod in &evicted {
-            if containers::is_running(&cluster, number.parse()?, &containers::id(pod)?)? {
+            if containers::is_running(&cluster, node_index.parse()?, &containers::id(pod)?)? {
                 bail!("{} is still running", text(&pod["metadata"]["name"]));
             }
         }

@@ -113,7 +113,7 @@ const RESIZABLE: &str = "
 #[test]
 fn a_resize_is_enforced_before_it_is_reported() -> anyhow::Result<()> {
     const STATUS: &str = ".status.containerStatuses[0]";
-    const ERROR: &str = r#".status.conditions[?(@.type=="PodResizeInProgress")].reason"#;
+    const RESIZE_REASON: &str = r#".status.conditions[?(@.type=="PodResizeInProgress")].reason"#;
     let cluster = Cluster::up(Options::new(""))?;
     let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     let resize = |resources: &str| {
@@ -133,7 +133,7 @@ fn a_resize_is_enforced_before_it_is_reported() -> anyhow::Result<()> {
     }
 
     resize(r#"{"requests":{"memory":"8Ki"},"limits":{"memory":"8Ki"}}"#)?;
-    wait(&cluster, "app", ERROR, "Error")?;
+    wait(&cluster, "app", RESIZE_REASON, "Error")?;
     wait(&cluster, "app", &format!("{STATUS}.resources.limits.memory"), "48Mi")?;
     wait(&cluster, "app", &format!("{STATUS}.restartCount"), "0")?;
 

@@ -74,7 +74,7 @@ fn a_lost_cluster_token_is_recovered_and_the_original_starts_after_its_copy() ->
         Cluster::up(Options::new("--only store,apiserver --set store.initial-cluster-token=trireme-000abc"))?;
     original.kubectl("create secret generic s --from-literal k=v")?.ok()?;
     original.stop()?;
-    // As an earlier version left a moved directory: no file has the token that the store's data depends on.
+    // Simulate a directory moved under an earlier version: no file has the token that the store's data depends on.
     fs::remove_file(original.state().join("store.json"))?;
     let copied = Cluster::new(Options::new("--only store,apiserver"))?;
     copy(&original, &copied)?;

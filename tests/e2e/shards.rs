@@ -32,7 +32,7 @@ use workers::Workers;
 const LEASE_DURATION: Duration = Duration::from_secs(10);
 /// How long faults are injected.
 const FAULT_DURATION: Duration = Duration::from_secs(60);
-/// Each has one Deployment, whose Pods never run because there is no node.
+/// The number of namespaces with one Deployment each. Their Pods never run, because there is no node.
 const NAMESPACES: usize = 12;
 /// The number of Deployments in one more namespace, whose shard is split.
 const SHARED_DEPLOYMENTS: usize = 18;
@@ -65,7 +65,7 @@ fn invariants_hold_under_worker_faults() -> anyhow::Result<()> {
     workers.resume_all()?;
     // Both API servers reject any write that the paused workers still had pending.
     for endpoint in workers.endpoints() {
-        runtime.block_on(assert_fenced(&cluster, endpoint, workers.stale()))?;
+        runtime.block_on(assert_fenced(&cluster, endpoint, workers.stale_fences()))?;
     }
     poll::until("the workers share the shards evenly", LONG_TIMEOUT, || workers.check_balanced())?;
     poll::until("`trireme status` shows that each worker has a part of the split shard", LONG_TIMEOUT, || {

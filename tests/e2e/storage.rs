@@ -7,7 +7,7 @@ use trireme_testkit::{Cluster, Options, poll};
 
 use crate::support::{LONG_TIMEOUT, items, ready_pods};
 
-/// The volume is of another class than the claim, since a bound volume would be protected too.
+/// The volume and the claim have different classes, since a bound volume would be protected too.
 const STORAGE: &str = "
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -26,7 +26,7 @@ driverName: example.com
 parameters: {iops: '100'}
 ";
 /// Bound to a node that does not exist, so that only the test terminates it.
-const USER: &str = "
+const CONSUMER_POD: &str = "
 apiVersion: v1
 kind: Pod
 metadata: {name: user}
@@ -86,7 +86,7 @@ fn a_claim_without_a_class_has_a_directory_until_it_is_deleted() -> anyhow::Resu
 fn a_claim_in_use_is_protected_from_deletion() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver,controllers --nodes 0"))?;
     cluster.apply(STORAGE)?;
-    poll::until("the default ServiceAccount", LONG_TIMEOUT, || cluster.apply(USER))?;
+    poll::until("the default ServiceAccount", LONG_TIMEOUT, || cluster.apply(CONSUMER_POD))?;
     cluster.kubectl("delete pvc/data pv/disk volumeattributesclass/fast --wait=false")?.ok()?;
     for object in ["pv/disk", "volumeattributesclass/fast"] {
         wait_for_deletion(&cluster, object)?;

@@ -27,15 +27,15 @@ fn exec(cluster: &Cluster, pod: &str, tool: &str) -> anyhow::Result<Output> {
 }
 
 /// Checks that the output survives kubectl's first ping, which it sends after five seconds. By then the command has
-/// exited, but the end of its output is still in the buffers on the way.
+/// exited, but the end of its output is still buffered in transit.
 fn read_slowly(mut kubectl: Command) -> anyhow::Result<()> {
     const SIZE: usize = 8_000_000;
     const CHUNK: u64 = 100_000;
     let mut input = tempfile::tempfile()?;
     input.write_all(&vec![b'x'; SIZE])?;
     input.rewind()?;
-    let mut running = Background(kubectl.stdin(input).stdout(Stdio::piped()).spawn()?);
-    let mut stdout = running.0.stdout.take().context("standard output")?;
+    let mut process = Background(kubectl.stdin(input).stdout(Stdio::piped()).spawn()?);
+    let mut stdout = process.0.stdout.take().context("standard output")?;
     let mut output = Vec::new();
     while (&mut stdout).take(CHUNK).read_to_end(&mut output)? > 0 {
         std::thread::sleep(Duration::from_millis(100));
@@ -109,8 +109,8 @@ fn streaming_works_over_spdy() -> anyhow::Result<()> {
     let (_attached, lines) = Background::start(spdy_kubectl(&cluster, &["attach", name]))?;
     poll::until("the container's output", LONG_TIMEOUT, || {
         http_get(address, 8080, "/attached")?;
-        let output = lines.try_iter().find(|line| line == "GET /attached 200");
-        output.context("nothing yet").map(drop)
+        let log_line = lines.try_iter().find(|line| line == "GET /attached 200");
+        log_line.context("nothing yet").map(drop)
     })?;
 
     let (_forwards, lines) = Background::start(spdy_kubectl(&cluster, &["port-forward", name, ":8080"]))?;

@@ -40,7 +40,7 @@ pub(crate) fn is_ready(object: &Value) -> bool {
     condition(object, "Ready") == "True"
 }
 
-/// The status of a condition, empty if there is none.
+/// The status of a condition, or an empty string if it is absent.
 pub(crate) fn condition<'a>(object: &'a Value, kind: &str) -> &'a str {
     object["status"]["conditions"]
         .as_array()

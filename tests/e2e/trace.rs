@@ -36,7 +36,7 @@ fn a_hop_that_drops_the_cause_is_detected() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// All spans of an apply. Its effects are complete, and the services have flushed their spans in a graceful shutdown.
+/// Collects all spans of an apply, once its effects are complete and the services have flushed their spans on shutdown.
 fn trace_apply(environment: &[(&str, &str)]) -> anyhow::Result<Collector> {
     let collector = Collector::start()?;
     let mut options = Options::new(&format!("--otlp {}", collector.url()));

@@ -64,7 +64,7 @@ fn identifies_the_component_at_fault() -> anyhow::Result<()> {
     write_foreign_files(&cluster)?;
     checker.check_all(&OBJECTS);
     checker.check_all(&REJECTED);
-    // Both renew their Leases every ten seconds. Other cases run until the missed renewals show.
+    // Both renew their Leases every ten seconds. Run other cases until the missed renewals become visible.
     cluster.kill("proxy-1")?;
     cluster.kill("dns")?;
     check_taint(&mut checker)?;
@@ -143,8 +143,8 @@ fn run_json(cluster: &Cluster, args: &str) -> anyhow::Result<Value> {
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
-/// Writes another cluster's keys, kubeconfigs that each use half of them, and three manifests: an invalid one, one for
-/// something new, and one that creates the namespace it needs.
+/// Writes another cluster's keys, two kubeconfigs (one with its CA, one with its client certificate), and three
+/// manifests: an invalid one, one for a new object, and one that creates the namespace it needs.
 fn write_foreign_files(cluster: &Cluster) -> anyhow::Result<()> {
     let directory = cluster.state().join("foreign");
     let server = format!("https://127.0.0.1:{}", cluster.port("apiserver")?);

@@ -62,7 +62,7 @@ fn a_job_reaches_each_member_of_a_statefulset_and_a_drain_respects_its_budget() 
     Ok(())
 }
 
-const SIMULATED: &str = "
+const JOB_AND_STATEFULSET: &str = "
 apiVersion: batch/v1
 kind: Job
 metadata: {name: job}
@@ -85,7 +85,7 @@ spec:
 struct SimulatedNode {
     /// The UIDs of the Job's Pods.
     completed: BTreeSet<String>,
-    /// The UID that runs under each of the StatefulSet's names.
+    /// The UID of the running Pod for each of the StatefulSet's Pod names.
     running: BTreeMap<String, String>,
     stopped: usize,
 }
@@ -127,7 +127,7 @@ fn killed_workers_count_each_completion_once_and_never_duplicate_an_ordinal() ->
     let runtime = tokio::runtime::Runtime::new()?;
     let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("", "v1", "Pod"));
     let pods = Api::default_namespaced_with(runtime.block_on(support::client(&cluster))?, &resource);
-    cluster.apply(SIMULATED)?;
+    cluster.apply(JOB_AND_STATEFULSET)?;
 
     let mut node = SimulatedNode::default();
     for target in [40, 80, 120, 160, 200] {
@@ -186,7 +186,7 @@ spec:
             spec: {storageClassName: slow, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 ";
 
-const PROVISIONED: &str = "
+const PROVISIONED_VOLUME: &str = "
 apiVersion: v1
 kind: PersistentVolume
 metadata: {name: disk}
@@ -217,7 +217,7 @@ fn pods_wait_for_their_provisioner_without_blocking_the_scheduler() -> anyhow::R
         Ok(())
     })?;
 
-    cluster.apply(PROVISIONED)?;
+    cluster.apply(PROVISIONED_VOLUME)?;
     kubectl("wait pod/set-7 --for=condition=PodScheduled --timeout=60s")?;
     assert_eq!(kubectl("get pods --field-selector=spec.nodeName=simulated -o name")?.trim(), "pod/set-7");
 

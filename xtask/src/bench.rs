@@ -10,9 +10,9 @@ use crate::{
 /// Builds what is missing and prints the tables that `arguments` select (`node` by default).
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
     let wants_help = arguments.iter().any(|argument| matches!(argument.as_str(), "help" | "--help" | "-h"));
-    let peers = arguments.first().map(|benchmark| peers(benchmark)).unwrap_or_default();
-    if !peers.is_empty() && !wants_help {
-        return run_with_peers(arguments, peers);
+    let baselines = arguments.first().map(|benchmark| baselines_for(benchmark)).unwrap_or_default();
+    if !baselines.is_empty() && !wants_help {
+        return run_with_baselines(arguments, baselines);
     }
     if !wants_help {
         build::services(Profile::Release)?;
@@ -27,7 +27,7 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
 }
 
 /// The upstream binaries that a benchmark compares Trireme with.
-fn peers(benchmark: &str) -> &'static [GoBinary] {
+fn baselines_for(benchmark: &str) -> &'static [GoBinary] {
     match benchmark {
         "api" => &[ETCD, KUBE_APISERVER],
         "scheduler" => &[KUBE_SCHEDULER],
@@ -38,14 +38,14 @@ fn peers(benchmark: &str) -> &'static [GoBinary] {
     }
 }
 
-/// Runs the benchmark with its peers, which are built on first use.
-fn run_with_peers(arguments: &[String], peers: &[GoBinary]) -> anyhow::Result<()> {
+/// Runs the benchmark against its upstream baselines, which are built on first use.
+fn run_with_baselines(arguments: &[String], baselines: &[GoBinary]) -> anyhow::Result<()> {
     build::services(Profile::Release)?;
     // The load generator shares the CPUs with the servers, so it is built with optimization.
     execute(cargo().args(["build", "--locked", "--release", "--package", "trireme-load-tests"]))?;
-    peers.iter().try_for_each(GoBinary::ensure)?;
+    baselines.iter().try_for_each(GoBinary::ensure)?;
     let mut bench = command(Profile::Release.directory().join("figures"));
     bench.env("TRIREME_BIN", Profile::Release.directory());
-    bench.envs(peers.iter().map(|peer| (peer.env_var(), peer.path())));
+    bench.envs(baselines.iter().map(|peer| (peer.env_var(), peer.path())));
     execute(bench.args(arguments))
 }

@@ -1,4 +1,4 @@
-//! Building the services.
+//! Builds the services.
 
 use std::path::PathBuf;
 

@@ -14,10 +14,10 @@ const CI_FAULT_COUNT: u32 = 10;
 /// Options of `cargo xtask faults`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Number of faults.
+    /// Number of faults to inject.
     #[arg(long, value_name = "N", default_value_t = 500)]
     count: u32,
-    /// Seed of the sequence of faults and operations.
+    /// Random seed for the sequence of faults and operations.
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
     /// Start with the store of this commit, and first upgrade the members one at a time.

@@ -50,14 +50,14 @@ pub(crate) fn cargo() -> Command {
     command(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
-/// Runs a module of the project's Python environment.
+/// A command that runs a module in the project's Python environment.
 pub(crate) fn python(module: &str) -> Command {
     let mut python = command(paths::venv().join("bin/python"));
     python.args(["-B", "-m", module]);
     python
 }
 
-/// Evaluates every result, and fails with all of their errors.
+/// Collects the results and fails with all of their errors, if there are any.
 pub(crate) fn all(results: impl IntoIterator<Item = anyhow::Result<()>>) -> anyhow::Result<()> {
     let errors: Vec<String> = results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
     if errors.is_empty() { Ok(()) } else { bail!("{}", errors.join("\n")) }

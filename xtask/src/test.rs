@@ -139,7 +139,7 @@ pub(crate) fn drop_in(arguments: &[String]) -> anyhow::Result<()> {
     tools::COMPONENTS.iter().try_for_each(tools::GoBinary::ensure)?;
     build_tests()?;
     let mut tests = nextest::select_ignored(nextest::DROP_IN);
-    tests.envs(tools::COMPONENTS.iter().map(|program| (program.env_var(), program.path())));
+    tests.envs(tools::COMPONENTS.iter().map(|binary| (binary.env_var(), binary.path())));
     netns::isolated(|| run(tests.args(arguments)))
 }
 

@@ -106,8 +106,8 @@ impl GoBinary {
         // Use a temporary module, because `go install` cannot build a module with `replace` directives.
         let module = tempfile::tempdir()?;
         let exclude = self.exclude.map(|version| format!("exclude {version}\n")).unwrap_or_default();
-        let replaced = self.staging_version.map(replacements).transpose()?.unwrap_or_default();
-        fs::write(module.path().join("go.mod"), format!("module tools\n\ngo 1.26\n\n{exclude}{replaced}"))?;
+        let replace = self.staging_version.map(replacements).transpose()?.unwrap_or_default();
+        fs::write(module.path().join("go.mod"), format!("module tools\n\ngo 1.26\n\n{exclude}{replace}"))?;
         let go = || {
             let mut go = command("nice");
             go.args(["-n", "10", "go"]).current_dir(module.path());

@@ -16,7 +16,7 @@ use super::options::Access;
 use super::proxy::Proxy;
 
 /// The directory where a Pod's service account credentials are mounted.
-const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// The kubeconfig entries in use.
 struct Selection {
@@ -35,7 +35,7 @@ pub(super) fn resolve(flags: &Access) -> anyhow::Result<(kube::Config, Option<Pr
     }
     let is_tls = config.cluster_url.scheme_str() == Some("https");
     if is_tls {
-        config.root_cert = cluster.data("certificate-authority")?.as_deref().map(certificates).transpose()?;
+        config.root_cert = cluster.data("certificate-authority")?.as_deref().map(parse_certificates).transpose()?;
         config.accept_invalid_certs = cluster.get("insecure-skip-tls-verify")?.unwrap_or_default();
         let conflict = config.accept_invalid_certs && config.root_cert.is_some();
         ensure!(!conflict, "insecure-skip-tls-verify cannot be combined with a certificate-authority");
@@ -51,7 +51,7 @@ pub(super) fn resolve(flags: &Access) -> anyhow::Result<(kube::Config, Option<Pr
         None => Credentials::default(),
     };
     config.auth_info = credentials.into_auth_info()?;
-    impersonate(&mut config.auth_info, &user, flags)?;
+    set_impersonation(&mut config.auth_info, &user, flags)?;
     let proxy = Proxy::select(cluster.text("proxy-url")?, &config.cluster_url, env_var)?;
     Ok((config, proxy))
 }
@@ -93,13 +93,14 @@ fn in_cluster(user: Option<Section>, namespace: Option<String>) -> anyhow::Resul
         .zip(env_var("KUBERNETES_SERVICE_PORT"))
         .context("no cluster is selected; set KUBECONFIG to an existing file (`trireme up` writes .trireme/kubeconfig), or use --kubeconfig or --context")?;
     let host = if host.contains(':') { format!("[{host}]") } else { host };
-    let directory = Path::new(SERVICE_ACCOUNT);
+    let directory = Path::new(SERVICE_ACCOUNT_DIR);
     let cluster = json!({"server": format!("https://{host}:{port}"), "certificate-authority": "ca.crt"});
-    let mounted = || non_empty(std::fs::read_to_string(directory.join("namespace")).ok().as_deref().map(str::trim));
+    let mounted_namespace =
+        || non_empty(std::fs::read_to_string(directory.join("namespace")).ok().as_deref().map(str::trim));
     Ok(Selection {
         cluster: Section::new(cluster, directory)?,
         user: user.map_or_else(|| Section::new(json!({"tokenFile": "token"}), directory), Ok)?,
-        namespace: namespace.or_else(|| env_var("POD_NAMESPACE")).or_else(mounted),
+        namespace: namespace.or_else(|| env_var("POD_NAMESPACE")).or_else(mounted_namespace),
     })
 }
 
@@ -111,15 +112,15 @@ fn server_url(server: &str) -> anyhow::Result<Uri> {
     Ok(url)
 }
 
-fn certificates(pem: &[u8]) -> anyhow::Result<Vec<Vec<u8>>> {
-    let found =
+fn parse_certificates(pem: &[u8]) -> anyhow::Result<Vec<Vec<u8>>> {
+    let certificates =
         CertificateDer::pem_slice_iter(pem).map(|der| der.map(|der| der.to_vec())).collect::<Result<Vec<_>, _>>();
-    let found = found.map_err(|_| anyhow!("certificate-authority is not valid PEM"))?;
-    ensure!(!found.is_empty(), "certificate-authority contains no certificate");
-    Ok(found)
+    let certificates = certificates.map_err(|_| anyhow!("certificate-authority is not valid PEM"))?;
+    ensure!(!certificates.is_empty(), "certificate-authority contains no certificate");
+    Ok(certificates)
 }
 
-fn impersonate(auth: &mut AuthInfo, user: &Section, flags: &Access) -> anyhow::Result<()> {
+fn set_impersonation(auth: &mut AuthInfo, user: &Section, flags: &Access) -> anyhow::Result<()> {
     let groups = [flags.impersonate_groups.clone(), user.get("as-groups")?.unwrap_or_default()];
     auth.impersonate = non_empty(flags.impersonate.as_deref()).or(user.text("as")?);
     auth.impersonate_groups = groups.into_iter().find(|groups| !groups.is_empty());

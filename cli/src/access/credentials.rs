@@ -25,7 +25,7 @@ impl Credentials {
     /// Static credentials take precedence over an exec plugin.
     pub(super) fn load(user: &Section, cluster: &Section) -> anyhow::Result<Self> {
         let basic = user.text("username")?.zip(Some(user.text("password")?.unwrap_or_default()));
-        let (token, certificate) = (token(user)?, user.data("client-certificate")?);
+        let (token, certificate) = (load_token(user)?, user.data("client-certificate")?);
         ensure!(token.is_none() || basic.is_none(), "the user has both a token and a username");
         let key = if certificate.is_some() { user.data("client-key")? } else { None };
         match user.section("exec")? {
@@ -55,8 +55,8 @@ impl Credentials {
     }
 }
 
-/// A readable `tokenFile` wins over `token`, and both win over an auth provider.
-fn token(user: &Section) -> anyhow::Result<Option<String>> {
+/// A readable `tokenFile` wins over `load_token`, and both win over an auth provider.
+fn load_token(user: &Section) -> anyhow::Result<Option<String>> {
     let from_file = user.file("tokenFile").and_then(|file| {
         let token = file.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
         ensure!(token.as_deref() != Some(""), "the file named by tokenFile is empty");

@@ -13,14 +13,14 @@ use super::credentials::Credentials;
 use super::kubeconfig::Section;
 use crate::manifests;
 
-const VERSIONS: [&str; 2] = ["client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1"];
+const API_VERSIONS: [&str; 2] = ["client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1"];
 /// The cluster extension that is passed to the plugin.
 const EXTENSION: &str = "client.authentication.k8s.io/exec";
 
 /// Runs the plugin that a user's `exec` field describes.
 pub(super) fn run(plugin: &Section, cluster: &Section) -> anyhow::Result<Credentials> {
     let version = plugin.text("apiVersion")?.unwrap_or_default();
-    ensure!(VERSIONS.contains(&version.as_str()), "apiVersion must be {}", VERSIONS.join(" or "));
+    ensure!(API_VERSIONS.contains(&version.as_str()), "apiVersion must be {}", API_VERSIONS.join(" or "));
     let interactive = is_interactive(plugin)?;
     let mut request = json!({"apiVersion": version, "kind": "ExecCredential", "spec": {"interactive": interactive}});
     if plugin.get("provideClusterInfo")? == Some(true) {
@@ -37,7 +37,7 @@ pub(super) fn run(plugin: &Section, cluster: &Section) -> anyhow::Result<Credent
     let hint = plugin.text("installHint")?.map(|hint| format!("\n{hint}")).unwrap_or_default();
     let output = command.output().map_err(|error| anyhow!("cannot run {name}: {error}{hint}"))?;
     ensure!(output.status.success(), "{name} failed ({})", output.status);
-    parse(&output.stdout, &version).with_context(|| format!("invalid output from {name}"))
+    parse_credentials(&output.stdout, &version).with_context(|| format!("invalid output from {name}"))
 }
 
 fn is_interactive(plugin: &Section) -> anyhow::Result<bool> {
@@ -66,7 +66,7 @@ fn cluster_info(cluster: &Section) -> anyhow::Result<Value> {
     Ok(info)
 }
 
-fn parse(output: &[u8], version: &str) -> anyhow::Result<Credentials> {
+fn parse_credentials(output: &[u8], version: &str) -> anyhow::Result<Credentials> {
     let response = Section::new(manifests::yaml_document(&manifests::decode(output))?, Path::new(""))?;
     ensure!(response.text("apiVersion")?.is_none_or(|found| found == version), "apiVersion must be {version}");
     let status = response.section("status")?.unwrap_or_default();

@@ -59,7 +59,7 @@ impl Api {
     /// The kubeconfig is unusable.
     pub(crate) async fn open(options: &Access) -> Result<Self, Outcome> {
         // This fails harmlessly if a provider is already installed.
-        let _installed_before = rustls::crypto::ring::default_provider().install_default();
+        let _already_installed = rustls::crypto::ring::default_provider().install_default();
         let flags = options.clone();
         // A credential plugin may wait for the user.
         let resolved =

@@ -20,7 +20,7 @@ pub(crate) struct Resource {
     pub(crate) kind: String,
     pub(crate) namespaced: bool,
     singular: String,
-    short_name: Vec<String>,
+    short_names: Vec<String>,
 }
 
 /// All resources, in the API server's order.
@@ -53,8 +53,9 @@ impl Resource {
         let query = query.to_lowercase();
         let (name, group) = query.split_once('.').unwrap_or((&query, ""));
         let group = group.strip_prefix(&format!("{}.", self.version)).unwrap_or(group);
-        let is_match =
-            name == self.plural || name == self.singular || self.short_name.iter().any(|short_name| short_name == name);
+        let is_match = name == self.plural
+            || name == self.singular
+            || self.short_names.iter().any(|short_name| short_name == name);
         (is_match || name == self.kind.to_lowercase()) && self.group.starts_with(group)
     }
 }
@@ -102,7 +103,7 @@ fn group_resources(group: &Value) -> Vec<Resource> {
                 kind: text(&resource["responseKind"]["kind"]),
                 namespaced: resource["scope"] == "Namespaced",
                 singular: text(&resource["singularResource"]),
-                short_name: resource["shortNames"].as_array().into_iter().flatten().map(text).collect(),
+                short_names: resource["shortNames"].as_array().into_iter().flatten().map(text).collect(),
             });
         }
     }

@@ -98,7 +98,7 @@ struct Cluster {
     endpoints: Vec<String>,
     pki: PathBuf,
     nodes: Option<usize>,
-    /// Whether the API server was given another encryption configuration than the one in `pki`.
+    /// Whether the API server was given an encryption configuration other than the one in `pki`.
     has_external_keys: bool,
 }
 
@@ -111,10 +111,10 @@ impl Cluster {
         let state = State::existing(&options.state_dir).with_context(not_found)?;
         let instance = state.instance()?.with_context(not_found)?;
         let ports = state.ports()?;
-        let clients = (1..=instance.store_members).filter_map(|n| ports.get(&crate::up::store_port(n, "")));
+        let client_ports = (1..=instance.store_members).filter_map(|n| ports.get(&crate::up::store_port(n, "")));
         let settings = fs::read_to_string(state.root().join("options")).unwrap_or_default();
         Ok(Self {
-            endpoints: clients.map(|port| format!("https://127.0.0.1:{port}")).collect(),
+            endpoints: client_ports.map(|port| format!("https://127.0.0.1:{port}")).collect(),
             pki: state.pki(),
             nodes: Some(instance.nodes.len()),
             has_external_keys: settings.contains("apiserver.encryption-provider-config"),
@@ -131,7 +131,7 @@ impl Backup<'_> {
     fn save_to_stdout(&self) -> anyhow::Result<()> {
         ensure!(!io::stdout().is_terminal(), "standard output is a terminal; redirect it to a file");
         let revision = self.write(&mut io::stdout().lock())?;
-        eprintln!("backed up revision {revision} ({})", self.protection());
+        eprintln!("backed up revision {revision} ({})", self.encryption_note());
         Ok(())
     }
 
@@ -157,8 +157,8 @@ impl Backup<'_> {
             File::open(dir)?.sync_all()?;
             Ok(size)
         };
-        let (size, protection) = (HumanBytes(persist().with_context(write_error)?), self.protection());
-        terminal::line(format_args!("backed up revision {revision} to {} ({size}, {protection})", path.display()))
+        let (size, encryption_note) = (HumanBytes(persist().with_context(write_error)?), self.encryption_note());
+        terminal::line(format_args!("backed up revision {revision} to {} ({size}, {encryption_note})", path.display()))
     }
 
     /// Writes a backup and returns its revision.
@@ -180,7 +180,7 @@ impl Backup<'_> {
         format::write(output, self.passphrase.as_ref(), &manifest, |snapshot| source.download(snapshot))
     }
 
-    fn protection(&self) -> &'static str {
+    fn encryption_note(&self) -> &'static str {
         if self.passphrase.is_some() { "encrypted" } else { "not encrypted: it holds the cluster's keys" }
     }
 }

@@ -36,7 +36,7 @@ impl Source {
         let tls = tls::client_config(&CaBundle::from_file(pki.join("store-ca.crt"))?, Some(&identity), tls::ALPN_H2)?;
         let check = async |endpoint: &String| {
             let channel = tls::channel(endpoint, Some(tls.clone()), None)?;
-            let revision = tokio::time::timeout(CONNECT_TIMEOUT, revision(channel.clone(), allow_stale)).await;
+            let revision = tokio::time::timeout(CONNECT_TIMEOUT, member_revision(channel.clone(), allow_stale)).await;
             let revision = revision.unwrap_or_else(|_| Err(anyhow!("timed out"))).with_context(|| endpoint.clone())?;
             anyhow::Ok((revision, channel))
         };
@@ -74,7 +74,7 @@ impl Source {
 }
 
 /// A member's revision. Unless `allow_stale`, the member first catches up with the leader.
-async fn revision(channel: Channel, allow_stale: bool) -> anyhow::Result<i64> {
+async fn member_revision(channel: Channel, allow_stale: bool) -> anyhow::Result<i64> {
     let revision = if allow_stale {
         let status = MaintenanceClient::new(channel).status(StatusRequest {}).await;
         status.map(|status| status.into_inner().header.unwrap_or_default().revision)

@@ -67,8 +67,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 /// Stops the instance, whose lock the caller holds. Returns the number of processes stopped.
 pub(crate) fn stop(state: &State) -> anyhow::Result<usize> {
     let mut errors = Errors::default();
-    let mut count = process::count(state)?;
-    let former: Vec<State> = process::former_roots(state)?.into_iter().map(State::moved_from).collect();
+    let mut count = process::running_count(state)?;
+    let former_locations: Vec<State> = process::former_roots(state)?.into_iter().map(State::moved_from).collect();
     // Containers outlive containerd: stop them while it still runs, but after the kubelet, which would restart them.
     let (runtimes, others): (Vec<_>, Vec<_>) =
         process::names(state)?.into_iter().partition(|n| n.starts_with("containerd-"));
@@ -76,14 +76,14 @@ pub(crate) fn stop(state: &State) -> anyhow::Result<usize> {
         errors.record(process::stop(state, &stage));
     }
     // After a move containerd cannot find its files; the containers are stopped through their cgroups instead.
-    if former.is_empty() {
+    if former_locations.is_empty() {
         stop_pods(state, &runtimes, &mut errors);
     }
     errors.record(process::stop(state, &runtimes));
     let instance = errors.record(state.instance()).flatten();
     let had_nodes =
         instance.as_ref().map_or_else(|| binaries::find("nft").is_some(), |instance| !instance.nodes.is_empty());
-    for location in former.iter().chain([state]) {
+    for location in former_locations.iter().chain([state]) {
         count += errors.record(process::stop_orphans(location)).unwrap_or_default();
         if host::is_root() {
             if had_nodes {
@@ -109,15 +109,15 @@ pub(crate) fn stop_joined_node(state: &State) -> anyhow::Result<()> {
 
 /// Releases the host network and, after the last instance, removes the files that all instances share.
 fn remove_shared_files(state: &State) {
-    let run = Path::new(RUN_DIR);
+    let run_dir = Path::new(RUN_DIR);
     // Best effort: if the lock is held, another instance is starting and needs them.
-    let Ok(Some(_lock)) = lock::try_acquire(run) else { return };
+    let Ok(Some(_lock)) = lock::try_acquire(run_dir) else { return };
     up::release_host_network(state);
-    if fs::read_dir(run).is_ok_and(|entries| entries.count() == 1) {
+    if fs::read_dir(run_dir).is_ok_and(|entries| entries.count() == 1) {
         for directory in SHARED_DIRECTORIES {
             let _not_empty = fs::remove_dir(directory);
         }
-        let _absent = fs::remove_file(run.join("lock"));
+        let _absent = fs::remove_file(run_dir.join("lock"));
     }
 }
 
@@ -152,7 +152,7 @@ fn clean_up_nodes(state: &State, location: &State, instance: Option<&Instance>, 
     errors.record(unmount_below(&[state.root().join("nodes"), location.root().join("nodes"), location.run_dir()]));
     host::remove(&id, errors);
     host::remove_pod_namespaces(&stopped.namespaces, errors);
-    cgroup::remove(&id);
+    cgroup::remove_tree(&id);
     match fs::remove_dir_all(location.run_dir()) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             errors.record::<()>(Err(error).context("run directory"));

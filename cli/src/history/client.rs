@@ -47,7 +47,7 @@ pub(crate) async fn audit_log(api: &Api, namespace: &str, query: &[(&str, &str)]
 }
 
 /// Describes a failed request.
-pub(crate) fn explain(failure: Outcome) -> anyhow::Error {
+pub(crate) fn request_error(failure: Outcome) -> anyhow::Error {
     match failure {
         Outcome::Refused(status) if status.code < 500 => anyhow!("{} ({})", status.message, status.code),
         Outcome::Refused(_) | Outcome::Silence(_) => {

@@ -97,7 +97,7 @@ async fn read_pages(api: &Api, target: &Target<'_>, options: &Options) -> anyhow
         let skip_status = if options.skip_status { "true" } else { "" };
         let query = [("limit", remaining.as_str()), ("continue", &token), ("skipStatus", skip_status)];
         // Each page has the Events and gaps from its oldest change until now.
-        let mut page = client::history(api, target, &query).await.map_err(client::explain)?;
+        let mut page = client::history(api, target, &query).await.map_err(client::request_error)?;
         page.changes.append(&mut history.changes);
         history = page;
         if history.continue_token.is_none() || (options.limit > 0 && history.changes.len() >= options.limit) {
@@ -107,7 +107,7 @@ async fn read_pages(api: &Api, target: &Target<'_>, options: &Options) -> anyhow
 }
 
 async fn print_object(api: &Api, target: &Target<'_>, at: Timestamp, output: Output) -> anyhow::Result<()> {
-    let history = client::history(api, target, &[("at", &at.to_string())]).await.map_err(client::explain)?;
+    let history = client::history(api, target, &[("at", &at.to_string())]).await.map_err(client::request_error)?;
     warn_if_behind(&history);
     warn_of_gaps(&history);
     let Some(change) = history.changes.first() else {

@@ -80,7 +80,7 @@ pub(crate) fn ensure_bridge(instance: &Instance) -> anyhow::Result<()> {
     run("ip", &["link", "set", &bridge, "up"])?;
     firewall::allow_forwarding(&bridge)?;
     std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("failed to enable IPv4 forwarding")?;
-    let table = table(instance);
+    let table = nat_table_name(instance);
     let [a, b, c] = instance.network;
     // The last is the bridge of node 1's Pods, when that node uses the host network.
     let within_host = format!("\"{bridge}\", \"lo\", \"trireme-{}\"", instance.id);
@@ -108,7 +108,7 @@ pub(crate) fn ensure_namespace(instance: &Instance, n: u8) -> anyhow::Result<()>
         run("ip", &args)
     };
     ip_in_netns(&["link", "set", "lo", "up"])?;
-    let veth = veth(instance, n);
+    let veth = veth_name(instance, n);
     if !has_link(&veth) {
         let mtu = link_mtu(&instance.bridge()).unwrap_or(ETHERNET_MTU).to_string();
         let peer = ["peer", "name", "eth0", "mtu", &mtu, "netns", &namespace];
@@ -126,7 +126,7 @@ pub(crate) fn ensure_namespace(instance: &Instance, n: u8) -> anyhow::Result<()>
 
 /// Disconnects node `n` from the bridge. Its namespace stays for [`ensure_namespace`], because the relay listens in it.
 pub(crate) fn disconnect(instance: &Instance, n: u8) -> anyhow::Result<()> {
-    let veth = veth(instance, n);
+    let veth = veth_name(instance, n);
     if has_link(&veth) {
         run("ip", &["link", "set", &veth, "down"])?;
     }
@@ -182,16 +182,17 @@ fn links() -> Vec<String> {
     devices.lines().filter_map(|line| line.split_once(':')).map(|(device, _)| device.trim().to_owned()).collect()
 }
 
-/// The network agent has a table in the same family, `trireme-<id>`, which it replaces as a whole.
-fn table(instance: &Instance) -> String {
+/// The name of the NAT table. It differs from the network agent's `trireme-<id>` in the same family, which the agent
+/// replaces as a whole.
+fn nat_table_name(instance: &Instance) -> String {
     format!("trn-{}", instance.id)
 }
 
-fn veth(instance: &Instance, n: u8) -> String {
+fn veth_name(instance: &Instance, n: u8) -> String {
     format!("trv-{}-{n}", instance.id)
 }
 
-/// One nft transaction.
+/// Applies the rules in one nft transaction.
 fn apply_rules(rules: &str) -> anyhow::Result<()> {
     use std::io::Write as _;
     let mut nft = binaries::command("nft")

@@ -34,7 +34,7 @@ pub(crate) fn register(state: &State) -> anyhow::Result<()> {
     write_stop_script(state, &stop_script(state, &binary)).context(RUN_DIR)?;
     if !is_active(&service) {
         let script = stop_script_path(state);
-        start(
+        start_transient_unit(
             &service,
             &[
                 &["Description", "s", "Trireme cluster"],
@@ -100,7 +100,7 @@ fn stop_script(state: &State, binary: &Path) -> String {
 
 fn enter_scope(state: &State) -> anyhow::Result<()> {
     let scope = format!("trireme-{}-{}.scope", state.id(), jiff::Timestamp::now().as_millisecond());
-    start(
+    start_transient_unit(
         &scope,
         &[
             &["Description", "s", "Trireme processes"],
@@ -124,7 +124,7 @@ fn enter_scope(state: &State) -> anyhow::Result<()> {
 }
 
 /// Starts a transient unit. Each property is a name, a D-Bus signature and a value, in `busctl` syntax.
-fn start(unit: &str, properties: &[&[&str]]) -> anyhow::Result<()> {
+fn start_transient_unit(unit: &str, properties: &[&[&str]]) -> anyhow::Result<()> {
     let manager = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
     let method = ["StartTransientUnit", "ssa(sv)a(sa(sv))", unit, "fail", &properties.len().to_string()];
     run("busctl", &[&["call", "--"][..], &manager, &method, &properties.concat(), &["0"]].concat()).map(drop)

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 /// The size limit of an archive's `manifest.json` and `index.json`.
 const MAX_INDEX_BYTES: u64 = 16 << 20;
-const INVALID: &str = "not a complete image archive; create one with `docker save`";
+const INVALID_ARCHIVE: &str = "not a complete image archive; create one with `docker save`";
 
 /// Undoes gzip compression, if any.
 pub(super) fn decompressed<'a>(input: impl Read + 'a) -> anyhow::Result<Box<dyn Read + 'a>> {
@@ -33,15 +33,15 @@ pub(super) fn names(archive: impl Read) -> anyhow::Result<BTreeSet<String>> {
     let (mut docker, mut oci) = (Value::Null, Value::Null);
     for entry in tar::Archive::new(archive).entries()? {
         // The tar crate's errors quote the bytes of the file, whatever it is.
-        let entry = entry.ok().context(INVALID)?;
+        let entry = entry.ok().context(INVALID_ARCHIVE)?;
         let index = match &*entry.path_bytes() {
             b"manifest.json" | b"./manifest.json" => &mut docker,
             b"index.json" | b"./index.json" => &mut oci,
             _ => continue,
         };
-        *index = serde_json::from_reader(entry.take(MAX_INDEX_BYTES)).context(INVALID)?;
+        *index = serde_json::from_reader(entry.take(MAX_INDEX_BYTES)).context(INVALID_ARCHIVE)?;
     }
-    ensure!(!docker.is_null() || !oci.is_null(), INVALID);
+    ensure!(!docker.is_null() || !oci.is_null(), INVALID_ARCHIVE);
     let mut names: BTreeSet<&str> =
         items(&docker).flat_map(|image| items(&image["RepoTags"])).filter_map(Value::as_str).collect();
     if names.is_empty() {
@@ -87,10 +87,10 @@ mod tests {
     }
 
     #[test]
-    fn unusable_archives_are_rejected_with_the_cause() {
+    fn unusable_archives_are_rejected_with_a_reason() {
         let truncated = &docker_archive(r#"[{"RepoTags": ["app:1"]}]"#)[..3000];
         for input in [b"", "password\n".repeat(200).as_bytes(), truncated] {
-            assert_eq!(read(input).unwrap_err(), INVALID);
+            assert_eq!(read(input).unwrap_err(), INVALID_ARCHIVE);
         }
         assert!(read(&docker_archive(r#"[{"RepoTags": null}]"#)[..]).unwrap_err().contains("names no image"));
         assert!(read(&b"\x28\xb5\x2f\xfd"[..]).unwrap_err().contains("only gzip"));

@@ -70,7 +70,7 @@ fn load(image: &str, target: &Target) -> anyhow::Result<()> {
     // A directory is often named like the image that is built from it.
     match fs::metadata(image) {
         _ if image == "-" => target.load(&mut io::stdin()),
-        Ok(file) if !file.is_dir() => target.load(&mut File::open(image)?),
+        Ok(metadata) if !metadata.is_dir() => target.load(&mut File::open(image)?),
         _ => docker::save(image, |archive| target.load(archive)),
     }
 }
@@ -91,12 +91,12 @@ impl Target {
             (Some(directory), ..) => Self::local(directory),
             (_, Some(project), _) => docker::node_container(project).map(Self::Compose),
             (.., Some(directory)) => Ok(Self::Pool(directory.clone())),
-            _ => Self::local(Path::new(".trireme")).or_else(|local| {
+            _ => Self::local(Path::new(".trireme")).or_else(|local_error| {
                 let project = std::env::var("COMPOSE_PROJECT_NAME").unwrap_or_else(|_| "trireme".to_owned());
                 let container = docker::node_container(&project);
                 container
                     .map(Self::Compose)
-                    .map_err(|compose| anyhow::anyhow!("no cluster found: {local:#}; {compose:#}"))
+                    .map_err(|compose_error| anyhow::anyhow!("no cluster found: {local_error:#}; {compose_error:#}"))
             }),
         }
     }

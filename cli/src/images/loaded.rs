@@ -47,8 +47,8 @@ impl LoadedImages {
     }
 
     /// Imports the archives that the node with this directory has not imported yet, oldest first.
-    pub(crate) fn sync(&self, node: &Path, socket: &Path) -> anyhow::Result<()> {
-        let markers = node.join("containerd/imported");
+    pub(crate) fn sync(&self, node_dir: &Path, socket: &Path) -> anyhow::Result<()> {
+        let markers = node_dir.join("containerd/imported");
         for path in self.archives()? {
             let marker = markers.join(path.file_stem().unwrap_or_default());
             if !marker.exists() {

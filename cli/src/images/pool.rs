@@ -18,19 +18,20 @@ const SOCKET: &str = "images.sock";
 const OK: &str = "ok";
 
 /// Imports the stored archives, then serves requests in the background until the process exits.
-pub(crate) fn serve(loaded: LoadedImages, node: &Path, containerd: &Path) -> anyhow::Result<()> {
-    let path = node.join(SOCKET);
+pub(crate) fn serve(loaded: LoadedImages, node_dir: &Path, containerd_socket: &Path) -> anyhow::Result<()> {
+    let path = node_dir.join(SOCKET);
     // The node's lock is held, so a socket here is stale.
     let _absent = fs::remove_file(&path);
     let listener = UnixListener::bind(&path).with_context(|| path.display().to_string())?;
-    let (node, containerd) = (node.to_owned(), containerd.to_owned());
-    if let Err(error) = loaded.sync(&node, &containerd) {
+    let (node_dir, containerd_socket) = (node_dir.to_owned(), containerd_socket.to_owned());
+    if let Err(error) = loaded.sync(&node_dir, &containerd_socket) {
         eprintln!("warning: {error:#}");
     }
     std::thread::spawn(move || {
         for mut client in listener.incoming().flatten() {
-            let response =
-                loaded.sync(&node, &containerd).map_or_else(|error| format!("{error:#}"), |()| OK.to_owned());
+            let response = loaded
+                .sync(&node_dir, &containerd_socket)
+                .map_or_else(|error| format!("{error:#}"), |()| OK.to_owned());
             let _disconnected = client.write_all(response.as_bytes());
         }
     });

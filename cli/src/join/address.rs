@@ -36,7 +36,7 @@ pub(super) fn resolve(server: &Uri) -> anyhow::Result<Ipv4Addr> {
 pub(super) fn node_ip(configured: Option<Ipv4Addr>, server: &Uri) -> anyhow::Result<Ipv4Addr> {
     let address = match configured {
         Some(address) => address,
-        None => source_towards(resolve(server)?).context("no route to the API server")?,
+        None => source_address_for(resolve(server)?).context("no route to the API server")?,
     };
     ensure!(UdpSocket::bind((address, 0)).is_ok(), "--node-ip {address} is not an address of this machine");
     ensure!(!address.is_loopback() && !address.is_unspecified(), "the cluster cannot reach {address}; use --node-ip");
@@ -44,7 +44,7 @@ pub(super) fn node_ip(configured: Option<Ipv4Addr>, server: &Uri) -> anyhow::Res
 }
 
 /// The address that this machine sends from to reach `destination`. Nothing is sent.
-fn source_towards(destination: Ipv4Addr) -> Option<Ipv4Addr> {
+fn source_address_for(destination: Ipv4Addr) -> Option<Ipv4Addr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect((destination, API_PORT)).ok()?;
     ipv4(socket.local_addr().ok()?.ip())

@@ -40,7 +40,7 @@ pub(crate) struct Options {
 #[derive(clap::Parser)]
 pub(super) struct Flags {
     /// OTLP/gRPC endpoint for traces, such as `http://192.0.2.1:4317`.
-    #[arg(long, value_name = "URL", value_parser = up::otlp_endpoint)]
+    #[arg(long, value_name = "URL", value_parser = up::parse_otlp_endpoint)]
     otlp: Option<String>,
     /// Directory of image archives (*.tar) to import at each start, in addition to the built-in images.
     #[arg(long, value_name = "DIR")]
@@ -60,7 +60,9 @@ impl Flags {
         if let Some(directory) = &self.images {
             arguments.push(format!("--images={}", std::path::absolute(directory).context("--images")?.display()));
         }
-        arguments.extend(self.set.iter().map(|set| format!("--set={}.{}={}", set.service, set.flag, set.value)));
+        arguments.extend(
+            self.set.iter().map(|setting| format!("--set={}.{}={}", setting.service, setting.flag, setting.value)),
+        );
         Ok(arguments)
     }
 
@@ -72,10 +74,10 @@ impl Flags {
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     up::check_node_prerequisites()?;
-    serve(&State::existing(&options.state_dir).with_context(|| not_joined(&options.state_dir))?)
+    serve(&State::existing(&options.state_dir).with_context(|| not_joined_message(&options.state_dir))?)
 }
 
-fn not_joined(directory: &Path) -> String {
+fn not_joined_message(directory: &Path) -> String {
     format!("{} holds no joined node; run the command that `trireme token create` prints", directory.display())
 }
 
@@ -94,7 +96,7 @@ pub(super) fn check(state: &State, settings: &NodeSettings) -> anyhow::Result<()
 
 /// Runs the node until SIGTERM or SIGINT. Then stops its Pods and reverts its changes to the host.
 pub(super) fn serve(state: &State) -> anyhow::Result<()> {
-    let mut settings = NodeSettings::read(state)?.with_context(|| not_joined(state.root()))?;
+    let mut settings = NodeSettings::read(state)?.with_context(|| not_joined_message(state.root()))?;
     let fixed = settings.address_is_fixed.then_some(settings.address);
     settings.address = super::address::node_ip(fixed, &settings.server.parse()?)?;
     let _lock = lock::try_acquire(state.root())?.context("this node is already running")?;
@@ -150,7 +152,7 @@ fn client_flags(state: &State, settings: &NodeSettings, certificate: &Certificat
 }
 
 fn node_config(state: &State, settings: &NodeSettings, flags: &Flags) -> anyhow::Result<NodeConfig> {
-    let client = |identity| client_flags(state, settings, &certificate(state, identity));
+    let flags_for = |identity| client_flags(state, settings, &certificate(state, identity));
     Ok(NodeConfig {
         name: settings.name.clone(),
         address: settings.address,
@@ -164,11 +166,11 @@ fn node_config(state: &State, settings: &NodeSettings, flags: &Flags) -> anyhow:
         ports: Ports::DEFAULT,
         containerd: flags.containerd.clone(),
         apparmor: true,
-        common: flags.otlp.iter().map(|url| format!("--otlp-endpoint={url}")).collect(),
-        kubelet_client: client_flags(state, settings, &settings.node_certificate())?,
-        proxy_client: client(Identity::proxy())?,
-        network_client: client(Identity::network())?,
-        local_path_client: client(Identity::local_path())?,
+        common_flags: flags.otlp.iter().map(|url| format!("--otlp-endpoint={url}")).collect(),
+        kubelet_client_flags: client_flags(state, settings, &settings.node_certificate())?,
+        proxy_client_flags: flags_for(Identity::proxy())?,
+        network_client_flags: flags_for(Identity::network())?,
+        local_path_client_flags: flags_for(Identity::local_path())?,
         serving: None,
         client_ca: settings.write_ca(state)?,
     })

@@ -31,7 +31,7 @@ pub(super) struct Overrides {
 
 /// Applies everything but the token, and returns the cluster's CA. `local` is the state directory of a cluster on this
 /// host.
-pub(super) async fn cluster(
+pub(super) async fn prepare_cluster(
     api: &Api,
     server: &Uri,
     local: Option<&State>,
@@ -46,7 +46,7 @@ pub(super) async fn cluster(
         let endpoint = server.host().zip(port).map(|(host, port)| format!("https://{host}:{port}"));
         overrides.resources_endpoint = overrides.resources_endpoint.or(endpoint);
     }
-    let settings = settings(api, overrides).await?;
+    let settings = resolve_settings(api, overrides).await?;
 
     for mut object in manifests::parse("rbac.yaml", RBAC)? {
         if let Some(agents) = object.pointer_mut("/rules/1/resourceNames").and_then(Value::as_array_mut)
@@ -83,7 +83,7 @@ async fn mark_gateway(api: &Api, state: &State, address: Ipv4Addr) -> anyhow::Re
     response.map(drop).map_err(|outcome| anyhow!("failed to label node-1: {outcome}"))
 }
 
-async fn settings(api: &Api, overrides: Overrides) -> anyhow::Result<ClusterSettings> {
+async fn resolve_settings(api: &Api, overrides: Overrides) -> anyhow::Result<ClusterSettings> {
     let previous = get(api, &format!("/api/v1/namespaces/kube-system/configmaps/{CONFIG_MAP}")).await?;
     let previous = previous.and_then(|map| serde_json::from_str(map["data"][CONFIG_KEY].as_str()?).ok());
     let mut settings = match previous {
@@ -128,13 +128,13 @@ async fn get(api: &Api, path: &str) -> anyhow::Result<Option<Value>> {
 pub(super) async fn apply(api: &Api, object: &Value) -> anyhow::Result<()> {
     let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
     let (version, kind, name) = (text("/apiVersion"), text("/kind"), text("/metadata/name"));
-    let group = if version == "v1" { "api" } else { "apis" };
+    let prefix = if version == "v1" { "api" } else { "apis" };
     let scope = match text("/metadata/namespace") {
         "" => String::new(),
         namespace => format!("/namespaces/{namespace}"),
     };
     let resource = format!("{}s", kind.to_lowercase()).replace("policys", "policies");
-    let path = format!("/{group}/{version}{scope}/{resource}/{name}?fieldManager=trireme&force=true");
+    let path = format!("/{prefix}/{version}{scope}/{resource}/{name}?fieldManager=trireme&force=true");
     let body = RequestBody { content_type: "application/apply-patch+yaml", body: object.to_string().into_bytes() };
     let response = api.call(Method::PATCH, &path, "application/json", Some(body)).await;
     response.map(drop).map_err(|outcome| anyhow!("failed to apply {kind} {name}: {outcome}"))

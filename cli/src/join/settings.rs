@@ -54,14 +54,14 @@ pub(super) struct NodeSettings {
 
 impl NodeSettings {
     pub(super) fn read(state: &State) -> anyhow::Result<Option<Self>> {
-        let settings: Option<Self> = state::read_json(&file(state))?;
+        let settings: Option<Self> = state::read_json(&settings_file(state))?;
         let is_newer = settings.as_ref().is_some_and(|settings| settings.version > VERSION);
-        anyhow::ensure!(!is_newer, "{} was written by a newer version of Trireme", file(state).display());
+        anyhow::ensure!(!is_newer, "{} was written by a newer version of Trireme", settings_file(state).display());
         Ok(settings)
     }
 
     pub(super) fn write(&self, state: &State) -> anyhow::Result<()> {
-        state::write_json(&file(state), self)
+        state::write_json(&settings_file(state), self)
     }
 
     /// The node's client certificate, in the file that its kubelet renews.
@@ -100,7 +100,7 @@ impl NodeSettings {
     }
 }
 
-fn file(state: &State) -> PathBuf {
+fn settings_file(state: &State) -> PathBuf {
     state.root().join("node.json")
 }
 
@@ -111,5 +111,5 @@ pub(crate) fn kubelet_dir(state: &State) -> anyhow::Result<Option<PathBuf>> {
 
 /// Whether the directory belongs to a joined node.
 pub(crate) fn is_joined_node(directory: &Path) -> bool {
-    State::existing(directory).is_some_and(|state| file(&state).exists())
+    State::existing(directory).is_some_and(|state| settings_file(&state).exists())
 }

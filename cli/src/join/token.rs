@@ -25,7 +25,7 @@ impl Token {
 }
 
 /// Extracts the ID from a full token or a bare ID.
-pub(super) fn id(text: &str) -> anyhow::Result<&str> {
+pub(super) fn parse_id(text: &str) -> anyhow::Result<&str> {
     let id = text.split('.').next().filter(|id| is_valid_part(id, ID_LENGTH));
     id.ok_or_else(|| anyhow::anyhow!("a token's ID is 6 lowercase letters or digits; `trireme token list` shows them"))
 }
@@ -61,10 +61,10 @@ mod tests {
     fn generated_token_parses_and_errors_do_not_leak_input() {
         let token = Token::generate().to_string();
         assert_eq!(token.parse::<Token>().unwrap().to_string(), token);
-        assert_eq!(id(&token).unwrap(), &token[..6]);
+        assert_eq!(parse_id(&token).unwrap(), &token[..6]);
         for text in ["abcdef.s3cret", "ABCDEF.s3cret0123456789", "s3cret"] {
             assert!(!text.parse::<Token>().err().unwrap().to_string().contains("s3cret"), "{text}");
         }
-        assert!(id("../x").is_err());
+        assert!(parse_id("../x").is_err());
     }
 }

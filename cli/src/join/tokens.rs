@@ -88,7 +88,7 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<()> {
             Command::Create(options) => create(options).await,
             Command::List(target) => list(&target.open().await?.0).await,
             Command::Delete { id, target } => {
-                let id = token::id(id)?;
+                let id = token::parse_id(id)?;
                 delete(&target.open().await?.0, id).await?;
                 terminal::line(format_args!("token {id} deleted"))
             }
@@ -99,20 +99,20 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<()> {
 impl Target {
     /// A client, and the state directory if the cluster is on this host.
     async fn open(&self) -> anyhow::Result<(Api, Option<State>)> {
-        let with_cluster = |directory: &Path| State::existing(directory).filter(|state| state.kubeconfig().exists());
+        let cluster_state = |directory: &Path| State::existing(directory).filter(|state| state.kubeconfig().exists());
         let local = match &self.state_dir {
             Some(directory) => Some(
-                with_cluster(directory).with_context(|| format!("there is no cluster in {}", directory.display()))?,
+                cluster_state(directory).with_context(|| format!("there is no cluster in {}", directory.display()))?,
             ),
             None if self.kubeconfig.is_some() || self.context.is_some() => None,
-            None => with_cluster(STATE_DIR.as_ref()),
+            None => cluster_state(STATE_DIR.as_ref()),
         };
         let kubeconfig = local.as_ref().map(State::kubeconfig).or_else(|| self.kubeconfig.clone());
         // The kubeconfig of `trireme up` is in its state directory.
         let local = local.or_else(|| {
             let first =
                 kubeconfig.clone().or_else(|| std::env::split_paths(&std::env::var_os("KUBECONFIG")?).next())?;
-            with_cluster(first.canonicalize().ok()?.parent()?).filter(|state| matches!(state.instance(), Ok(Some(_))))
+            cluster_state(first.canonicalize().ok()?.parent()?).filter(|state| matches!(state.instance(), Ok(Some(_))))
         });
         let access = Access { kubeconfig, context: self.context.clone(), ..Access::default() };
         Ok((Api::open(&access).await.map_err(|outcome| anyhow!("{outcome}"))?, local))
@@ -137,9 +137,10 @@ async fn create(options: &Create) -> anyhow::Result<()> {
             .as_ref()
             .map(|url| format!("https://{}", address::authority(url))),
     };
-    let hash = CaHash::of(prepare::cluster(&api, &server, local.as_ref(), overrides).await?.as_bytes())?;
+    let hash = CaHash::of(prepare::prepare_cluster(&api, &server, local.as_ref(), overrides).await?.as_bytes())?;
 
-    for (id, _) in tokens(&api).await?.iter().filter(|(_, expiry)| expiry.is_some_and(|at| at < Timestamp::now())) {
+    for (id, _) in fetch_tokens(&api).await?.iter().filter(|(_, expiry)| expiry.is_some_and(|at| at < Timestamp::now()))
+    {
         delete(&api, id).await?;
     }
     let token = Token::generate();
@@ -180,7 +181,7 @@ fn advertised_url(specified: Option<&str>, current: &Uri, is_local: bool) -> any
 }
 
 async fn list(api: &Api) -> anyhow::Result<()> {
-    let tokens = tokens(api).await?;
+    let tokens = fetch_tokens(api).await?;
     terminal::line("ID       EXPIRES")?;
     tokens.iter().try_for_each(|(id, expiry)| match expiry {
         Some(at) if *at < Timestamp::now() => terminal::line(format_args!("{id}   expired")),
@@ -190,13 +191,13 @@ async fn list(api: &Api) -> anyhow::Result<()> {
 }
 
 /// Each token's ID and expiry. An invalid expiry is in the past, as it is for the API server.
-async fn tokens(api: &Api) -> anyhow::Result<Vec<(String, Option<Timestamp>)>> {
+async fn fetch_tokens(api: &Api) -> anyhow::Result<Vec<(String, Option<Timestamp>)>> {
     let response = api.get(&format!("{SECRETS}?fieldSelector=type%3D{SECRET_TYPE}")).await;
     let mut list = response.map_err(|outcome| anyhow!("failed to list tokens: {outcome}"))?.body;
     // The parser's error could quote a token.
     let secrets: Vec<Secret> = serde_json::from_value(list["items"].take()).ok().context("invalid list of Secrets")?;
     let token = |secret: Secret| {
-        let id = token::id(secret.metadata.name.as_deref()?.strip_prefix("bootstrap-token-")?).ok()?.to_owned();
+        let id = token::parse_id(secret.metadata.name.as_deref()?.strip_prefix("bootstrap-token-")?).ok()?.to_owned();
         let expiry = secret.data?.remove("expiration").filter(|text| !text.0.is_empty());
         Some((id, expiry.map(|text| String::from_utf8_lossy(&text.0).parse().unwrap_or(Timestamp::UNIX_EPOCH))))
     };

@@ -21,7 +21,8 @@ use crate::{
 /// The Pod CIDR of the cluster.
 const CLUSTER_CIDR_FLAG: &str = "--cluster-cidr=10.244.0.0/16";
 
-/// Without plugins a node can still run host-network Pods; the network agent reports what is missing.
+/// The directory of the CNI plugins. Without them a node can still run host-network Pods; the network agent reports
+/// what is missing.
 fn cni_plugins() -> PathBuf {
     features::cni_directory().unwrap_or_else(|| features::CNI_DIRECTORIES[0].into())
 }
@@ -66,15 +67,15 @@ pub(crate) struct NodeConfig {
     /// Whether containerd uses AppArmor where the host has it. A node in a container must not load profiles.
     pub(crate) apparmor: bool,
     /// Flags of every service.
-    pub(crate) common: Vec<String>,
+    pub(crate) common_flags: Vec<String>,
     /// The kubelet's API server connection flags.
-    pub(crate) kubelet_client: Vec<String>,
+    pub(crate) kubelet_client_flags: Vec<String>,
     /// The proxy's API server connection flags.
-    pub(crate) proxy_client: Vec<String>,
+    pub(crate) proxy_client_flags: Vec<String>,
     /// The network agent's API server connection flags.
-    pub(crate) network_client: Vec<String>,
+    pub(crate) network_client_flags: Vec<String>,
     /// The volume provisioner's API server connection flags.
-    pub(crate) local_path_client: Vec<String>,
+    pub(crate) local_path_client_flags: Vec<String>,
     /// The kubelet's serving certificate. Without one, it requests and renews its certificates itself.
     pub(crate) serving: Option<Pair>,
     /// The CA of the kubelet's clients.
@@ -108,7 +109,7 @@ impl NodeConfig {
         Process {
             name: name.to_owned(),
             binary: self.binaries.join(format!("trireme-{name}")),
-            arguments: [arguments, self.common.clone()].concat(),
+            arguments: [arguments, self.common_flags.clone()].concat(),
             environment: Vec::new(),
             namespace: None,
             niceness: 0,
@@ -135,10 +136,10 @@ impl NodeConfig {
             socket: &self.socket,
             cni: &cni,
             cni_plugins: &cni_plugins(),
-            stream: self.ports.stream,
+            stream_port: self.ports.stream,
             apparmor: self.apparmor,
             overlay,
-            lower_oom_score: features::can_lower_oom_score(),
+            can_lower_oom_score: features::can_lower_oom_score(),
         };
         let (name, text) = self.containerd.configuration(&node)?;
         let config = directory.join(name);
@@ -156,7 +157,7 @@ impl NodeConfig {
 
     pub(crate) fn network(&self) -> Process {
         let port = self.ports.network;
-        let mut arguments = self.network_client.clone();
+        let mut arguments = self.network_client_flags.clone();
         arguments.extend([
             format!("--hostname-override={}", self.name),
             format!("--health-bind-address={}:{port}", self.health_address),
@@ -165,10 +166,10 @@ impl NodeConfig {
         self.service("network", port, arguments)
     }
 
-    /// With a cloud-controller, a new Node stays tainted until that has initialized it.
+    /// With a cloud-controller, a new Node stays tainted until the cloud-controller has initialized it.
     pub(crate) fn kubelet(&self, has_cloud_controller: bool) -> Process {
         let port = self.ports.kubelet_health;
-        let mut arguments = self.kubelet_client.clone();
+        let mut arguments = self.kubelet_client_flags.clone();
         arguments.extend([
             format!("--hostname-override={}", self.name),
             format!("--node-ip={}", self.address),
@@ -201,7 +202,7 @@ impl NodeConfig {
 
     pub(crate) fn local_path(&self) -> Process {
         let port = self.ports.local_path;
-        let mut arguments = self.local_path_client.clone();
+        let mut arguments = self.local_path_client_flags.clone();
         arguments.extend([
             format!("--hostname-override={}", self.name),
             self.local_path_dir_flag(),
@@ -217,7 +218,7 @@ impl NodeConfig {
 
     pub(crate) fn proxy(&self) -> Process {
         let port = self.ports.proxy;
-        let mut arguments = self.proxy_client.clone();
+        let mut arguments = self.proxy_client_flags.clone();
         arguments.extend([
             format!("--hostname-override={}", self.name),
             format!("--health-bind-address={}:{port}", self.health_address),

@@ -56,7 +56,7 @@ impl FromStr for Handler {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let usage = || "NAME=TYPE, such as kata=io.containerd.kata.v2".to_owned();
+        let usage = || "expected NAME=TYPE, such as kata=io.containerd.kata.v2".to_owned();
         let (name, shim) = text.split_once('=').ok_or_else(usage)?;
         // The name is a DNS label in a RuntimeClass, and both are quoted in the configuration.
         let is_label = name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
@@ -98,7 +98,7 @@ impl Containerd {
     }
 
     /// The part of the configuration that depends on the command line.
-    fn extra(&self) -> anyhow::Result<String> {
+    fn extra_configuration(&self) -> anyhow::Result<String> {
         let path = toml_string(&self.registry_path()?)?;
         let mut text = format!("\n[plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = {path}\n");
         if self.cgroup_driver == CgroupDriver::Systemd {
@@ -116,8 +116,8 @@ impl Containerd {
     /// The name and contents of the configuration file. The name depends on the options, so that changing one changes
     /// containerd's arguments and restarts it.
     pub(crate) fn configuration(&self, node: &Node<'_>) -> anyhow::Result<(String, String)> {
-        let extra = self.extra()?;
-        let name = match extra == Self::default().extra()? {
+        let extra = self.extra_configuration()?;
+        let name = match extra == Self::default().extra_configuration()? {
             true => "config.toml".to_owned(),
             false => {
                 let digest = Sha256::digest(extra.as_bytes());
@@ -137,7 +137,7 @@ pub(crate) struct Node<'a> {
     /// The CNI configuration.
     pub(crate) cni: &'a Path,
     /// The port of the streaming server for `exec` and similar requests.
-    pub(crate) stream: u16,
+    pub(crate) stream_port: u16,
     /// The CNI binaries.
     pub(crate) cni_plugins: &'a Path,
     /// Use AppArmor if containerd finds it on the host.
@@ -145,7 +145,7 @@ pub(crate) struct Node<'a> {
     /// overlayfs works below `root`.
     pub(crate) overlay: bool,
     /// Negative OOM scores are permitted.
-    pub(crate) lower_oom_score: bool,
+    pub(crate) can_lower_oom_score: bool,
 }
 
 /// A path as a TOML basic string, which has JSON's escapes but also forbids a literal DEL.
@@ -202,12 +202,12 @@ runtime_type = "io.containerd.runc.v2"
             state = toml_string(&self.socket.with_extension(""))?,
             socket = toml_string(self.socket)?,
             ttrpc = toml_string(&self.socket.with_added_extension("ttrpc"))?,
-            stream = self.stream,
+            stream_port = self.stream_port,
             cni = toml_string(self.cni)?,
             cni_plugins = toml_string(self.cni_plugins)?,
             disable_apparmor = !self.apparmor,
-            restrict_oom_score = !self.lower_oom_score,
-            oom_score = if self.lower_oom_score { -999 } else { 0 },
+            restrict_oom_score = !self.can_lower_oom_score,
+            oom_score = if self.can_lower_oom_score { -999 } else { 0 },
             snapshotter = if self.overlay { "overlayfs" } else { "native" },
         ))
     }
@@ -224,10 +224,10 @@ mod tests {
             socket,
             cni,
             cni_plugins: cni,
-            stream: 10_011,
+            stream_port: 10_011,
             apparmor: true,
             overlay: true,
-            lower_oom_score: true,
+            can_lower_oom_score: true,
         };
         containerd.configuration(&node).unwrap()
     }
@@ -263,7 +263,9 @@ mod tests {
         };
         let (name, text) = configuration(&options);
         assert_ne!(name, default_name);
-        let extra = text.strip_prefix(base.strip_suffix(&Containerd::default().extra().unwrap()).unwrap()).unwrap();
+        let extra = text
+            .strip_prefix(base.strip_suffix(&Containerd::default().extra_configuration().unwrap()).unwrap())
+            .unwrap();
         assert_eq!(
             extra,
             r#"
@@ -282,7 +284,7 @@ runtime_type = "io.containerd.kata.v2"
     }
 
     #[test]
-    fn handlers_are_names_and_types() {
+    fn invalid_handlers_are_rejected() {
         for text in ["kata", "=io.containerd.kata.v2", "kata=", "Kata=x", "a\"b=x", "kata=x\"", "runc=x"] {
             assert!(text.parse::<Handler>().is_err(), "{text}");
         }

@@ -24,7 +24,7 @@ pub(crate) fn share_mounts() -> anyhow::Result<()> {
 }
 
 /// Mounts the directory `source` at `target`, creating both.
-pub(crate) fn bind(source: &Path, target: &Path) -> anyhow::Result<()> {
+pub(crate) fn bind_mount(source: &Path, target: &Path) -> anyhow::Result<()> {
     for directory in [source, target] {
         fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
     }
@@ -85,7 +85,7 @@ fn enable_controllers(cgroup: &Path) -> std::io::Result<()> {
 pub(crate) fn assign_address(address: Ipv4Addr) -> anyhow::Result<()> {
     let text = address.to_string();
     let route = host::run("ip", &["-4", "-o", "route", "get", &text])?;
-    let interface = interface(&route).with_context(|| format!("no route to {address}: {route}"))?;
+    let interface = route_interface(&route).with_context(|| format!("no route to {address}: {route}"))?;
     // An address that an earlier start added is routed as local.
     if interface == "lo" {
         return Ok(());
@@ -107,7 +107,7 @@ fn enable_proxy_arp(interface: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn interface(route: &str) -> Option<&str> {
+fn route_interface(route: &str) -> Option<&str> {
     route.split_whitespace().skip_while(|word| *word != "dev").nth(1)
 }
 
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     /// Where cgroup v2 is mounted, alongside v1 or alone.
-    fn unified() -> Option<PathBuf> {
+    fn unified_mount() -> Option<PathBuf> {
         let candidates = [Path::new(CGROUP_MOUNT).join("unified"), CGROUP_MOUNT.into()];
         candidates.into_iter().find(|mount| mount.join("cgroup.controllers").exists())
     }
@@ -127,10 +127,10 @@ mod tests {
     #[test]
     #[ignore = "needs root and a cgroup v2 mount"]
     fn the_cgroups_of_pods_can_be_limited() {
-        let unified = unified().expect("cgroup v2 is not mounted");
+        let unified = unified_mount().expect("cgroup v2 is not mounted");
         // This controller is available on v2 even if the host's other controllers are on v1.
         let _unsupported = fs::write(unified.join("cgroup.subtree_control"), "+hugetlb");
-        let root = unified.join(format!("trireme-room-{}", std::process::id()));
+        let root = unified.join(format!("trireme-test-{}", std::process::id()));
         fs::create_dir(&root).unwrap();
         let mut container = Command::new("sleep").arg("1000").spawn().unwrap();
         fs::write(root.join("cgroup.procs"), container.id().to_string()).unwrap();
@@ -153,9 +153,9 @@ mod tests {
 
     #[test]
     fn parses_the_interface_of_a_route() {
-        assert_eq!(interface("10.87.255.1 dev eth0 src 10.87.0.5 uid 0 \\    cache "), Some("eth0"));
-        assert_eq!(interface("10.0.0.1 via 10.87.0.1 dev eth1 src 10.87.0.5"), Some("eth1"));
-        assert_eq!(interface("local 10.87.255.1 dev lo table local src 10.87.255.1"), Some("lo"));
-        assert_eq!(interface("unreachable"), None);
+        assert_eq!(route_interface("10.87.255.1 dev eth0 src 10.87.0.5 uid 0 \\    cache "), Some("eth0"));
+        assert_eq!(route_interface("10.0.0.1 via 10.87.0.1 dev eth1 src 10.87.0.5"), Some("eth1"));
+        assert_eq!(route_interface("local 10.87.255.1 dev lo table local src 10.87.255.1"), Some("lo"));
+        assert_eq!(route_interface("unreachable"), None);
     }
 }

@@ -77,7 +77,7 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let (name, address, _lock) = options.pool.acquire(&options.dir)?;
     if let Some(directory) = &options.kubelet_dir {
-        machine::bind(&options.dir.join(&name).join("kubelet"), directory)?;
+        machine::bind_mount(&options.dir.join(&name).join("kubelet"), directory)?;
     }
     machine::share_mounts()?;
     machine::delegate_cgroups()?;
@@ -137,7 +137,7 @@ pub(crate) async fn supervise(
 fn node_config(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<NodeConfig> {
     let directory = options.dir.join(name);
     let file = |name: String| options.pki.join(name);
-    let client = |identity: &str| {
+    let client_flags = |identity: &str| {
         let kubeconfig = file(format!("{identity}.kubeconfig"));
         let mut flags = vec![format!("--kubeconfig={}", kubeconfig.display())];
         flags.extend(options.resources_endpoint.iter().map(|url| format!("--resources-endpoint={url}")));
@@ -145,7 +145,7 @@ fn node_config(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Resu
     };
     let resolv_conf = directory.join("resolv.conf");
     std::fs::write(&resolv_conf, RESOLV_CONF).with_context(|| resolv_conf.display().to_string())?;
-    let mut kubelet_client = client(&format!("kubelet-{name}"));
+    let mut kubelet_client = client_flags(&format!("kubelet-{name}"));
     kubelet_client.push(format!("--resolv-conf={}", resolv_conf.display()));
     let serving = format!("kubelet-{name}-server");
     Ok(NodeConfig {
@@ -161,12 +161,16 @@ fn node_config(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Resu
         ports: Ports::DEFAULT,
         containerd: options.containerd.clone(),
         apparmor: false,
-        common: Vec::new(),
-        kubelet_client,
-        proxy_client: client("proxy"),
+        common_flags: Vec::new(),
+        kubelet_client_flags: kubelet_client,
+        proxy_client_flags: client_flags("proxy"),
         // In a directory that an earlier release generated, the agent has no identity of its own.
-        network_client: client(if file("network.kubeconfig".to_owned()).exists() { "network" } else { "proxy" }),
-        local_path_client: client("local-path"),
+        network_client_flags: client_flags(if file("network.kubeconfig".to_owned()).exists() {
+            "network"
+        } else {
+            "proxy"
+        }),
+        local_path_client_flags: client_flags("local-path"),
         serving: Some(Pair { cert: file(format!("{serving}.crt")), key: file(format!("{serving}.key")) }),
         client_ca: file("ca.crt".to_owned()),
     })

@@ -21,7 +21,7 @@ impl FromStr for Pool {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let usage = || "a range of 2 to 254 addresses, such as 10.87.255.0/27".to_owned();
+        let usage = || "expected a range of 2 to 254 addresses, such as 10.87.255.0/27".to_owned();
         let (network, prefix) = text.split_once('/').ok_or_else(usage)?;
         let (network, prefix): (Ipv4Addr, u8) =
             (network.parse().map_err(|_| usage())?, prefix.parse().map_err(|_| usage())?);
@@ -48,7 +48,7 @@ impl Pool {
                 return Ok((name, address, lock));
             }
         }
-        bail!("all {} nodes of the pool are up", self.nodes().count())
+        bail!("all {} nodes of the pool are already running", self.nodes().count())
     }
 }
 

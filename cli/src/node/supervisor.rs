@@ -96,7 +96,7 @@ mod tests {
         }
     }
 
-    async fn lines(file: &Path, count: usize) -> Vec<String> {
+    async fn wait_for_lines(file: &Path, count: usize) -> Vec<String> {
         let deadline = Instant::now() + Duration::from_secs(60);
         loop {
             let text = std::fs::read_to_string(file).unwrap_or_default();
@@ -117,8 +117,8 @@ mod tests {
             "trap 'echo end >> {path}; exit' TERM; echo start >> {path}; \
              [ $(wc -l < {path}) -lt 2 ] && exit 1; while :; do sleep 0.05; done"
         )));
-        assert_eq!(lines(&log, 2).await, ["start", "start"]);
+        assert_eq!(wait_for_lines(&log, 2).await, ["start", "start"]);
         supervised.stop().await;
-        assert_eq!(lines(&log, 3).await, ["start", "start", "end"]);
+        assert_eq!(wait_for_lines(&log, 3).await, ["start", "start", "end"]);
     }
 }

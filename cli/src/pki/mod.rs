@@ -197,7 +197,7 @@ pub(crate) fn issue_component(
     Ok(file)
 }
 
-/// The kubeconfig of `admin_kubeconfig` (system:masters), by token.
+/// The kubeconfig of the user `admin` (system:masters), which authenticates with a token.
 pub(crate) fn admin_kubeconfig(pki: &Pki, server: &str) -> anyhow::Result<Kubeconfig> {
     Ok(Kubeconfig {
         cluster: "trireme".to_owned(),

@@ -85,7 +85,7 @@ impl Secrets {
         Ok(())
     }
 
-    /// A share without its source belongs to a cluster whose data a new encryption key could not read.
+    /// Fails if a service's Secret exists without the source: new keys could not decrypt that cluster's data.
     async fn ensure_first_run(&self) -> anyhow::Result<()> {
         for name in self.shares.iter().map(|share| self.name_of(share)) {
             ensure!(
@@ -102,12 +102,12 @@ impl Secrets {
         format!("{}-{}", self.name, share.name)
     }
 
-    fn collection(&self) -> String {
+    fn collection_path(&self) -> String {
         format!("/api/v1/namespaces/{}/secrets", escape(&self.api.namespace))
     }
 
     async fn get(&self, name: &str) -> anyhow::Result<Option<Secret>> {
-        match self.api.get(&format!("{}/{}", self.collection(), escape(name))).await {
+        match self.api.get(&format!("{}/{}", self.collection_path(), escape(name))).await {
             // The parser's error could quote a key.
             Ok(response) => {
                 serde_json::from_value(response.body).map(Some).map_err(|_| anyhow!("{name} is not a Secret"))
@@ -125,15 +125,15 @@ impl Secrets {
             secret.metadata.labels.get_or_insert_default().insert(key.clone(), value.clone());
         }
         secret.data = Some(files);
-        let (method, path, result) = match current {
-            None => (Method::POST, self.collection(), "created"),
+        let (method, path, action) = match current {
+            None => (Method::POST, self.collection_path(), "created"),
             Some(current) if current == secret => return terminal::line(format_args!("secret/{name} unchanged")),
-            Some(_) => (Method::PUT, format!("{}/{}", self.collection(), escape(name)), "updated"),
+            Some(_) => (Method::PUT, format!("{}/{}", self.collection_path(), escape(name)), "updated"),
         };
         let body = RequestBody { content_type: JSON, body: serde_json::to_vec(&secret)? };
         let response = self.api.call(method, &path, JSON, Some(body)).await;
         response.map_err(|outcome| anyhow!("failed to write Secret {name}: {outcome}"))?;
-        terminal::line(format_args!("secret/{name} {result}"))
+        terminal::line(format_args!("secret/{name} {action}"))
     }
 }
 

@@ -59,7 +59,8 @@ impl Share {
         share
     }
 
-    /// The share of a name in `--secret-shares`. `store` is for all members, and has the CA of their metrics' clients.
+    /// The files for one name in `--secret-shares`. `store` covers all members, and includes the CA that signs the
+    /// clients of their metrics endpoints.
     pub(super) fn for_secret(name: &str, members: &[&str]) -> anyhow::Result<Self> {
         let entries = || SHARES.iter().chain(SECRET_SHARES);
         if let Some((_, patterns)) = entries().find(|(service, _)| *service == name) {
@@ -106,9 +107,9 @@ fn replace(from: &Path, to: &Path) -> io::Result<()> {
     if fs::read(to).is_ok_and(|existing| fs::read(from).is_ok_and(|desired| desired == existing)) {
         return Ok(());
     }
-    let new = to.with_extension("new");
-    fs::copy(from, &new)?;
-    fs::rename(&new, to)
+    let temporary = to.with_extension("new");
+    fs::copy(from, &temporary)?;
+    fs::rename(&temporary, to)
 }
 
 #[cfg(test)]

@@ -28,15 +28,15 @@ struct DebugEndpoint {
 }
 
 /// Returns the spans of a trace that the services still hold, and a note if they could not be found.
-pub(super) async fn trace(api: &Api, state: &Path, id: &str) -> anyhow::Result<(Vec<Span>, Option<String>)> {
+pub(super) async fn trace(api: &Api, state_dir: &Path, id: &str) -> anyhow::Result<(Vec<Span>, Option<String>)> {
     let path = format!("/debug/spans?trace={id}");
-    let endpoints = match State::existing(state) {
+    let endpoints = match State::existing(state_dir) {
         Some(state) => endpoints(&state)?,
         None => Vec::new(),
     };
-    let gap = endpoints
+    let warning = endpoints
         .is_empty()
-        .then(|| format!("showing API server spans only: no cluster found in {} (--state-dir)", state.display()));
+        .then(|| format!("showing API server spans only: no cluster found in {} (--state-dir)", state_dir.display()));
     // A thread each, since a thread that entered a namespace stays there.
     let requests: Vec<_> = endpoints
         .into_iter()
@@ -51,7 +51,7 @@ pub(super) async fn trace(api: &Api, state: &Path, id: &str) -> anyhow::Result<(
     };
     // Skip services that are down.
     spans.extend(requests.into_iter().filter_map(|thread| thread.join().ok()?.ok()).flatten());
-    Ok((spans, gap))
+    Ok((spans, warning))
 }
 
 impl DebugEndpoint {

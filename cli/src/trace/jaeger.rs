@@ -124,12 +124,12 @@ mod tests {
     /// Serves only `/api/v3` and, like Jaeger 2.13, ignores attributes in a search.
     fn mock_jaeger() -> String {
         const OPERATION: &str = "PUT /api/v1/nodes/{name}";
-        let write = |trace: &str, name: &str, start: &str| {
+        let write_span = |trace: &str, name: &str, start: &str| {
             let attributes = [("k8s.resource", "nodes"), ("k8s.object.name", name)];
             let attributes = attributes.map(|(key, value)| json!({"key": key, "value": {"stringValue": value}}));
             json!({"traceId": trace, "name": OPERATION, "startTimeUnixNano": start, "attributes": attributes})
         };
-        let spans = [write("new", "a", "2000"), write("old", "a", "1000"), write("other", "b", "3000")];
+        let spans = [write_span("new", "a", "2000"), write_span("old", "a", "1000"), write_span("other", "b", "3000")];
         let traces = json!({"result": {"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]}});
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());

@@ -78,19 +78,20 @@ async fn show(options: &Options) -> anyhow::Result<()> {
     let api = Api::open(&options.access).await.map_err(api_error)?;
     let resources = Resources::read(&api).await.map_err(api_error)?;
     let resource = resources.by_name(kind).with_context(|| format!("the API server has no resource named {kind:?}"))?;
-    let diagnosis = why::explain_one(&api, &resources, kind, name).await?;
+    let diagnosis = why::explain_object(&api, &resources, kind, name).await?;
     let jaeger = jaeger::Jaeger::connect(options.jaeger.as_deref().filter(|url| !url.is_empty())).await?;
-    let (id, spans, gap) = fetch_spans(options, &api, resource, name, jaeger.as_ref()).await?;
+    let (id, spans, warning) = fetch_spans(options, &api, resource, name, jaeger.as_ref()).await?;
     match options.output {
         Output::Json => {
             let components = times::by_service(&spans);
-            let report = json!({"trace": id, "spans": spans, "components": components, "gap": gap, "now": diagnosis});
+            let report =
+                json!({"trace": id, "spans": spans, "components": components, "gap": warning, "now": diagnosis});
             terminal::line(serde_json::to_string_pretty(&report)?)
         }
         Output::Text => {
             let chart = waterfall::draw(&spans, waterfall::width(), options.all);
-            let gap = gap.map(|gap| format!("\n{gap}")).unwrap_or_default();
-            terminal::line(terminal::sanitize(&format!("trace {id}{gap}\n\n{chart}\n{}", status_line(&diagnosis))))
+            let warning = warning.map(|warning| format!("\n{warning}")).unwrap_or_default();
+            terminal::line(terminal::sanitize(&format!("trace {id}{warning}\n\n{chart}\n{}", status_line(&diagnosis))))
         }
     }
 }
@@ -116,15 +117,15 @@ async fn fetch_spans(
         Some(jaeger) => jaeger.trace(&id).await?,
         None => Vec::new(),
     };
-    let mut gap = None;
+    let mut warning = None;
     if spans.is_empty() {
-        (spans, gap) = in_memory::trace(api, &options.state_dir, &id).await?;
+        (spans, warning) = in_memory::trace(api, &options.state_dir, &id).await?;
     }
     if spans.is_empty() {
         bail!("trace {id} was not found; without Jaeger, only recent spans are available");
     }
     spans.sort_by_key(|span| (span.start, u64::MAX - span.duration));
-    Ok((id, spans, gap))
+    Ok((id, spans, warning))
 }
 
 fn status_line(diagnosis: &Diagnosis) -> String {

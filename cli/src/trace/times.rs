@@ -53,9 +53,9 @@ fn merge(mut intervals: Vec<Interval>) -> Vec<Interval> {
 fn subtract((start, end): Interval, intervals: Vec<Interval>) -> Vec<Interval> {
     let mut gaps = Vec::new();
     let mut from = start;
-    for (start, until) in intervals.into_iter().filter(|(child_start, _)| *child_start < end) {
-        gaps.push((from, start.max(from)));
-        from = from.max(until);
+    for (child_start, child_end) in intervals.into_iter().filter(|(child_start, _)| *child_start < end) {
+        gaps.push((from, child_start.max(from)));
+        from = from.max(child_end);
     }
     gaps.push((from.min(end), end));
     gaps.retain(|(start, end)| start < end);

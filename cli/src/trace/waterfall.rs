@@ -22,16 +22,16 @@ pub(super) fn width() -> usize {
 }
 
 /// Renders the waterfall and each component's time.
-pub(super) fn draw(spans: &[Span], width: usize, all: bool) -> String {
+pub(super) fn draw(spans: &[Span], width: usize, show_all: bool) -> String {
     let begin = spans.iter().map(|span| span.start).min().unwrap_or_default();
     let end = spans.iter().map(Span::end).max().unwrap_or_default();
     let total = (end - begin).max(1);
-    let axis = width.saturating_sub(SERVICE_WIDTH + NAME_WIDTH + DURATION_WIDTH + 4).max(MIN_AXIS_WIDTH);
-    let visible: Vec<Span> = if all { spans.to_vec() } else { outline(spans, total / SHORT_SPAN_DIVISOR) };
+    let axis_width = width.saturating_sub(SERVICE_WIDTH + NAME_WIDTH + DURATION_WIDTH + 4).max(MIN_AXIS_WIDTH);
+    let visible: Vec<Span> = if show_all { spans.to_vec() } else { outline(spans, total / SHORT_SPAN_DIVISOR) };
     let mut text = String::new();
     for (depth, span) in depth_first(&visible) {
         let name = truncate(&format!("{}{}", "  ".repeat(depth.min(12)), short_name(&span.name)), NAME_WIDTH);
-        let bar = bar(span.start - begin, span.duration, total, axis);
+        let bar = bar(span.start - begin, span.duration, total, axis_width);
         // Writing to a String cannot fail.
         let _ = writeln!(
             text,
@@ -87,14 +87,14 @@ fn outline(spans: &[Span], min_duration: u64) -> Vec<Span> {
 }
 
 /// Shortens a request to its verb and resource: `POST deployments`, `PATCH pods/status`.
-fn short_name(short_name: &str) -> String {
-    let Some((verb, path)) = short_name.split_once(" /api") else { return short_name.to_owned() };
+fn short_name(name: &str) -> String {
+    let Some((verb, path)) = name.split_once(" /api") else { return name.to_owned() };
     let path = match path.split_once("/{namespace}/") {
         Some((_, path)) => path,
         // `/v1/nodes`, `s/storage.k8s.io/v1/storageclasses`
         None => path.splitn(if path.starts_with('s') { 4 } else { 3 }, '/').last().unwrap_or(path),
     };
-    format!("{verb} {}", path.replace("/{short_name}", ""))
+    format!("{verb} {}", path.replace("/{name}", ""))
 }
 
 /// Orders every span after its parent, with its depth. Orphans are at the top level.
@@ -119,10 +119,11 @@ fn depth_first(spans: &[Span]) -> Vec<(usize, &Span)> {
     ordered
 }
 
-fn bar(start: u64, duration: u64, total: u64, axis: usize) -> String {
-    let column = |at: u64| usize::try_from(u128::from(at) * axis as u128 / u128::from(total)).unwrap_or(axis);
-    let from = column(start).min(axis - 1);
-    let to = column(start + duration).clamp(from + 1, axis);
+fn bar(start: u64, duration: u64, total: u64, axis_width: usize) -> String {
+    let column =
+        |at: u64| usize::try_from(u128::from(at) * axis_width as u128 / u128::from(total)).unwrap_or(axis_width);
+    let from = column(start).min(axis_width - 1);
+    let to = column(start + duration).clamp(from + 1, axis_width);
     format!("{}{}", " ".repeat(from), "█".repeat(to - from))
 }
 

@@ -4,7 +4,7 @@
 use anyhow::ensure;
 use serde_json::Value;
 
-use super::{TIMEOUT, screen::Screen};
+use super::{READY_TIMEOUT, screen::Screen};
 use crate::{
     admin::{self, Admin},
     process::{self, Process},
@@ -36,7 +36,7 @@ impl Server {
     ) -> anyhow::Result<()> {
         if started.iter().any(|process| process.name == self.name) {
             let available =
-                ready::poll_until(self.group, started, state, TIMEOUT, async || self.check_available(api).await);
+                ready::poll_until(self.group, started, state, READY_TIMEOUT, async || self.check_available(api).await);
             return screen.step_async(self.group, available).await;
         }
         if process::pid(state, self.name)?.is_none() {

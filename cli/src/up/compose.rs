@@ -86,8 +86,8 @@ fn services_have_the_same_flags_under_compose() -> anyhow::Result<()> {
         binaries: PathBuf::new(),
         otlp: None,
         containerd: &options.containerd,
-        nats: true,
-        recorder: true,
+        has_nats: true,
+        has_recorder: true,
     };
     let pki_dir = state.pki().display().to_string();
     for (heading, process) in [

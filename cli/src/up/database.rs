@@ -51,7 +51,8 @@ impl Choice {
     }
 }
 
-/// Two clusters would corrupt each other's rows, and a copied state directory cannot be distinguished from a moved one.
+/// Requires `--database-url` again after a move or copy. Two clusters would corrupt each other's rows, and a copied
+/// state directory cannot be distinguished from a moved one.
 pub(super) fn confirm_after_relocation(state: &State, choice: Option<&Choice>) -> anyhow::Result<()> {
     ensure!(
         choice.is_some() || !Files::new(state).url.exists(),

@@ -41,13 +41,13 @@ pub(super) fn load(options: &Options, is_first_start: bool) -> anyhow::Result<Ve
         ensure!(!text(&metadata["name"]).is_empty(), "--examples: a {} has no metadata.name", text(&object["kind"]));
         let is_valid = matches!(metadata["annotations"], Value::Null | Value::Object(_))
             && matches!(metadata["namespace"], Value::Null | Value::String(_));
-        ensure!(is_valid, "--examples: {}: the namespace must be a string and annotations a map", name(object));
+        ensure!(is_valid, "--examples: {}: the namespace must be a string and annotations a map", display_name(object));
     }
     Ok(objects)
 }
 
 /// `kind/name`.
-fn name(object: &Value) -> String {
+fn display_name(object: &Value) -> String {
     format!("{}/{}", text(&object["kind"]).to_lowercase(), text(&object["metadata"]["name"]))
 }
 
@@ -55,9 +55,9 @@ fn name(object: &Value) -> String {
 pub(super) async fn apply(api: &Admin, objects: &[Value]) -> anyhow::Result<Vec<(String, String)>> {
     let mut deployments = Vec::new();
     for object in objects {
-        let path = apply_one(api, object).await.with_context(|| format!("failed to apply {}", name(object)))?;
+        let path = apply_one(api, object).await.with_context(|| format!("failed to apply {}", display_name(object)))?;
         if object["apiVersion"] == "apps/v1" && object["kind"] == "Deployment" {
-            deployments.push((name(object), path));
+            deployments.push((display_name(object), path));
         }
     }
     Ok(deployments)
@@ -74,7 +74,7 @@ pub(super) async fn check_available(api: &Admin, path: &str) -> anyhow::Result<(
 async fn apply_one(api: &Admin, object: &Value) -> anyhow::Result<String> {
     let deadline = Instant::now() + APPLY_RETRY_TIMEOUT;
     loop {
-        let error = match locate(api, object).await {
+        let error = match resolve_path(api, object).await {
             Ok((path, namespace)) => match api.apply(&path, &with_last_applied(object, namespace)).await {
                 Err(error) if error.to_string().contains("error looking up service account") => error,
                 result => return result.map(|_| path),
@@ -89,17 +89,17 @@ async fn apply_one(api: &Admin, object: &Value) -> anyhow::Result<String> {
 }
 
 /// The object's API path and, for a namespaced kind, its namespace.
-async fn locate<'a>(api: &Admin, object: &'a Value) -> anyhow::Result<(String, Option<&'a str>)> {
+async fn resolve_path<'a>(api: &Admin, object: &'a Value) -> anyhow::Result<(String, Option<&'a str>)> {
     let escape = |segment: &str| utf8_percent_encode(segment, PATH_SEGMENT).to_string();
     let base = match text(&object["apiVersion"]).split_once('/') {
         Some((group, version)) => format!("/apis/{}/{}", escape(group), escape(version)),
         None => format!("/api/{}", escape(text(&object["apiVersion"]))),
     };
-    let unknown = || format!("no matches for kind {} in version {}", object["kind"], object["apiVersion"]);
-    let discovery = api.get(&base).await.with_context(unknown)?;
+    let unknown_kind = || format!("no matches for kind {} in version {}", object["kind"], object["apiVersion"]);
+    let discovery = api.get(&base).await.with_context(unknown_kind)?;
     let mut resources = discovery["resources"].as_array().into_iter().flatten();
     let resource = resources.find(|r| r["kind"] == object["kind"] && !text(&r["name"]).contains('/'));
-    let resource = resource.with_context(unknown)?;
+    let resource = resource.with_context(unknown_kind)?;
     let specified = object["metadata"]["namespace"].as_str().filter(|namespace| !namespace.is_empty());
     let namespace = (resource["namespaced"] == true).then_some(specified.unwrap_or("default"));
     let scope = namespace.map(|namespace| format!("/namespaces/{}", escape(namespace))).unwrap_or_default();
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn the_example_is_applied_once_and_later_only_on_request() {
         let names = |args: &[&str], is_first_start| {
-            load(&options(args), is_first_start).unwrap().iter().map(name).collect::<Vec<_>>()
+            load(&options(args), is_first_start).unwrap().iter().map(display_name).collect::<Vec<_>>()
         };
         assert_eq!(names(&[], true), ["deployment/web", "service/web"]);
         assert_eq!(names(&["--examples"], false), ["deployment/web", "service/web"]);

@@ -18,10 +18,10 @@ pub(crate) const OWNER_FILE: &str = "/run/trireme/host-network";
 /// # Errors
 /// The file cannot be written.
 pub(crate) fn acquire_host_network(state: &State, owner_file: &Path) -> anyhow::Result<bool> {
-    if let Ok(other) = fs::read_to_string(owner_file)
-        && Path::new(&other) != state.root()
+    if let Ok(owner) = fs::read_to_string(owner_file)
+        && Path::new(&owner) != state.root()
         // Match by environment variable, not by pid file: the state directory may have been moved.
-        && !process::started_from(Path::new(&other))?.is_empty()
+        && !process::started_from(Path::new(&owner))?.is_empty()
     {
         return Ok(false);
     }

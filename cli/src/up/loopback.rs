@@ -30,10 +30,11 @@ pub(super) fn relay(plan: &Plan<'_>, options: &Options) -> anyhow::Result<Option
     let namespaced: Vec<u8> =
         instance.nodes.iter().filter(|(_, host_network)| !**host_network).map(|(n, _)| *n).collect();
     let mut arguments: Vec<String> =
-        resolvers(&host_resolv_conf()).iter().map(|resolver| format!("--resolver={resolver}")).collect();
+        loopback_resolvers(&host_resolv_conf()).iter().map(|resolver| format!("--resolver={resolver}")).collect();
     if !namespaced.is_empty() {
         let hosts = fs::read_to_string("/etc/hosts").unwrap_or_default();
-        let services: BTreeSet<_> = urls(options).iter().flat_map(|url| addresses(url, &hosts)).collect();
+        let services: BTreeSet<_> =
+            dependency_urls(options).iter().flat_map(|url| loopback_addresses(url, &hosts)).collect();
         arguments.extend(services.iter().map(|address| format!("--tcp={address}")));
     }
     if arguments.is_empty() || instance.nodes.is_empty() {
@@ -64,7 +65,7 @@ pub(super) fn write_resolv_conf(plan: &Plan<'_>) -> anyhow::Result<Option<PathBu
 
 /// Whether one of the host's name servers is on its loopback interface.
 pub(crate) fn resolves_through_loopback() -> bool {
-    !resolvers(&host_resolv_conf()).is_empty()
+    !loopback_resolvers(&host_resolv_conf()).is_empty()
 }
 
 fn host_resolv_conf() -> String {
@@ -76,37 +77,39 @@ fn nameserver(line: &str) -> Option<&str> {
 }
 
 /// The loopback address that a connection to `text` goes to.
-fn loopback(text: &str) -> Option<IpAddr> {
+fn parse_loopback(text: &str) -> Option<IpAddr> {
     let address: IpAddr = text.parse().ok()?;
     if address.is_unspecified() { Some(Ipv4Addr::LOCALHOST.into()) } else { address.is_loopback().then_some(address) }
 }
 
 /// The loopback name servers of a resolv.conf. A file that lists no server means 127.0.0.1.
-fn resolvers(resolv_conf: &str) -> Vec<IpAddr> {
+fn loopback_resolvers(resolv_conf: &str) -> Vec<IpAddr> {
     let nameservers: Vec<&str> = resolv_conf.lines().filter_map(nameserver).collect();
     if nameservers.is_empty() {
         vec![Ipv4Addr::LOCALHOST.into()]
     } else {
-        nameservers.into_iter().filter_map(loopback).collect()
+        nameservers.into_iter().filter_map(parse_loopback).collect()
     }
 }
 
-fn pod_resolv_conf(host: &str, bridge: Ipv4Addr) -> Option<String> {
-    if resolvers(host).is_empty() {
+fn pod_resolv_conf(host_conf: &str, bridge: Ipv4Addr) -> Option<String> {
+    if loopback_resolvers(host_conf).is_empty() {
         return None;
     }
-    let is_loopback = |line: &&str| nameserver(line).and_then(loopback).is_some();
+    let is_loopback = |line: &&str| nameserver(line).and_then(parse_loopback).is_some();
     let relay = format!("nameserver {bridge}");
-    let mut lines: Vec<&str> = host.lines().filter(|line| !is_loopback(line)).collect();
-    lines.insert(host.lines().position(|line| is_loopback(&line)).unwrap_or_default(), &relay);
+    let mut lines: Vec<&str> = host_conf.lines().filter(|line| !is_loopback(line)).collect();
+    lines.insert(host_conf.lines().position(|line| is_loopback(&line)).unwrap_or_default(), &relay);
     Some(lines.join("\n") + "\n")
 }
 
 /// The collector, proxies, and the configured registries with their mirrors.
-fn urls(options: &Options) -> Vec<String> {
+fn dependency_urls(options: &Options) -> Vec<String> {
     let mut urls: Vec<String> = URL_VARIABLES.iter().filter_map(|name| env::var(name).ok()).collect();
     urls.extend(options.otlp.clone());
-    urls.extend(options.set.iter().filter(|set| set.flag == "otlp-endpoint").map(|set| set.value.clone()));
+    urls.extend(
+        options.set.iter().filter(|setting| setting.flag == "otlp-endpoint").map(|setting| setting.value.clone()),
+    );
     for registry in options.containerd.registry_directories().iter().flat_map(fs::read_dir).flatten().flatten() {
         urls.push(registry.file_name().to_string_lossy().into_owned());
         let text = fs::read_to_string(registry.path().join("hosts.toml")).unwrap_or_default();
@@ -117,7 +120,7 @@ fn urls(options: &Options) -> Vec<String> {
 }
 
 /// The loopback addresses of a URL or `HOST[:PORT]`, given the content of /etc/hosts.
-fn addresses(url: &str, hosts: &str) -> Vec<SocketAddr> {
+fn loopback_addresses(url: &str, hosts: &str) -> Vec<SocketAddr> {
     let Ok(url) = url.parse::<http::Uri>() else { return Vec::new() };
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("http") { 80 } else { 443 });
@@ -126,7 +129,7 @@ fn addresses(url: &str, hosts: &str) -> Vec<SocketAddr> {
         fields.next().filter(|_| fields.any(|name| name.eq_ignore_ascii_case(host)))
     });
     let literal = if host == "localhost" || host.ends_with(".localhost") { "127.0.0.1" } else { host };
-    from_hosts.chain([literal]).filter_map(loopback).map(|address| (address, port).into()).collect()
+    from_hosts.chain([literal]).filter_map(parse_loopback).map(|address| (address, port).into()).collect()
 }
 
 #[cfg(test)]
@@ -158,7 +161,11 @@ mod tests {
             ("http://remote:4317", &[]),
             ("", &[]),
         ] {
-            assert_eq!(addresses(url, hosts).iter().map(ToString::to_string).collect::<Vec<_>>(), expected, "{url}");
+            assert_eq!(
+                loopback_addresses(url, hosts).iter().map(ToString::to_string).collect::<Vec<_>>(),
+                expected,
+                "{url}"
+            );
         }
     }
 }

@@ -44,8 +44,8 @@ pub(crate) use self::{
     host_network::release_host_network,
     loopback::resolves_through_loopback,
     node::cleanup_commands,
-    options::{Options, otlp_endpoint, parse_store_members as store_members},
-    preflight::{check_node_prerequisites, flags as check_flags, host_warnings},
+    options::{Options, parse_otlp_endpoint, parse_store_members},
+    preflight::{check_flags, check_node_prerequisites, host_warnings},
     services::store_port,
 };
 use crate::{
@@ -58,11 +58,11 @@ use crate::{
 };
 
 /// The timeout for a service to become ready.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an example Deployment may take to become available, including its image pulls.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The version of `instance.json`.
-const VERSION: u32 = 1;
+const INSTANCE_VERSION: u32 = 1;
 
 /// Brings an instance up.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
@@ -121,17 +121,17 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         otlp: options.otlp.as_deref(),
         containerd: &options.containerd,
         // A running bus stays in use, whichever components are requested now.
-        nats: process::pid(&state, "nats")?.is_some()
+        has_nats: process::pid(&state, "nats")?.is_some()
             || components.contains(&Component::Nats) && binaries::find("nats-server").is_some(),
-        recorder: components.contains(&Component::Recorder)
+        has_recorder: components.contains(&Component::Recorder)
             || !options.no_recorder && process::pid(&state, RECORDER.name)?.is_some(),
     };
     pki.issue(&services::apiserver_identity(&instance))?;
     crate::pki::issue_control_plane(&pki, &[instance.host_address().to_string()])?;
     let server = plan.server_url(std::net::Ipv4Addr::LOCALHOST)?;
     crate::pki::admin_kubeconfig(&pki, &server)?.write(&state.kubeconfig())?;
-    let processes = processes(&plan, &components, options)?;
-    preflight::flags(&processes, &plan.binaries, &options.set)?;
+    let processes = plan_processes(&plan, &components, options)?;
+    preflight::check_flags(&processes, &plan.binaries, &options.set)?;
     previous_options::save(&state, options)?;
     prepare_host(&state, &instance, &screen)?;
 
@@ -155,9 +155,9 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         }
     }
     runtime.block_on(async {
-        start(&state, &processes, &screen).await?;
+        start_processes(&state, &processes, &screen).await?;
         drop(host_lock);
-        wait(&state, &processes, &screen).await?;
+        wait_until_ready(&state, &processes, &screen).await?;
         if components.contains(&Component::Containerd) {
             for n in instance.nodes.keys() {
                 let node = Node::new(&plan, *n);
@@ -171,7 +171,7 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
             for n in instance.nodes.keys() {
                 let name = Node::new(&plan, *n).name();
                 let check = async || admin::check_condition(&api.get(&format!("/api/v1/nodes/{name}")).await?, "Ready");
-                screen.step_async(&name, ready::poll_until(&name, &process_refs, &state, TIMEOUT, check)).await?;
+                screen.step_async(&name, ready::poll_until(&name, &process_refs, &state, READY_TIMEOUT, check)).await?;
             }
         }
         if components.contains(&Component::Apiserver) {
@@ -219,7 +219,7 @@ fn prepare_host(state: &State, instance: &Instance, screen: &Screen) -> anyhow::
 /// Describes what a failed `up` left running, and how to stop it.
 fn still_running_hint(directory: &Path) -> Option<String> {
     let state = State::existing(directory)?;
-    let count = process::count(&state).ok().filter(|count| *count > 0)?;
+    let count = process::running_count(&state).ok().filter(|count| *count > 0)?;
     let (subject, pronoun) = if count == 1 { ("process is", "it") } else { ("processes are", "them") };
     Some(format!("{count} {subject} still running; stop {pronoun} with `trireme down{}`", options::state_flag(&state)))
 }
@@ -239,11 +239,12 @@ fn update_instance(
         (Some(stored), _) => stored.store_members,
         (None, requested) => requested.unwrap_or(1),
     };
-    let mut nodes: BTreeMap<u8, bool> = stored.as_ref().map(|k| k.nodes.clone()).unwrap_or_default();
+    let mut nodes: BTreeMap<u8, bool> = stored.as_ref().map(|stored| stored.nodes.clone()).unwrap_or_default();
     if has_node_components {
         // Containers may be using the node's own network namespace until `down` removes it.
-        let stays_isolated =
-            stored.as_ref().is_some_and(|k| k.nodes.get(&1) == Some(&false) && host::has_namespace(&k.namespace(1)));
+        let stays_isolated = stored
+            .as_ref()
+            .is_some_and(|stored| stored.nodes.get(&1) == Some(&false) && host::has_namespace(&stored.namespace(1)));
         let host_network = !stays_isolated && host_network::acquire_host_network(state, owner_file)?;
         for n in 1..=options.nodes {
             nodes.entry(n).or_insert(n == 1 && host_network);
@@ -260,7 +261,7 @@ fn update_instance(
         // A copy, or any other interface, may have taken it while this instance was down.
         stored => find_free_network(&id, stored.map(|stored| stored.network))?,
     };
-    let instance = Instance { version: VERSION, id, network, store_members, nodes, was_up };
+    let instance = Instance { version: INSTANCE_VERSION, id, network, store_members, nodes, was_up };
     state.write_instance(&instance)?;
     Ok(instance)
 }
@@ -269,7 +270,7 @@ fn update_instance(
 pub(crate) fn record_restored(state: &State, store_members: u8) -> anyhow::Result<()> {
     let (id, nodes) = (state.id(), BTreeMap::new());
     let network = find_free_network(&id, None)?;
-    state.write_instance(&Instance { version: VERSION, id, network, store_members, nodes, was_up: true })
+    state.write_instance(&Instance { version: INSTANCE_VERSION, id, network, store_members, nodes, was_up: true })
 }
 
 /// A /24 of 10.200.0.0/13 that no interface uses: `preferred`, else the next one from a start that the ID selects.
@@ -282,10 +283,14 @@ fn find_free_network(id: &str, preferred: Option<[u8; 3]>) -> anyhow::Result<[u8
     free.context("every /24 network of 10.200.0.0/13 is in use on this host")
 }
 
-fn processes(plan: &Plan<'_>, components: &BTreeSet<Component>, options: &Options) -> anyhow::Result<Vec<Process>> {
+fn plan_processes(
+    plan: &Plan<'_>,
+    components: &BTreeSet<Component>,
+    options: &Options,
+) -> anyhow::Result<Vec<Process>> {
     let has = |component| components.contains(&component);
     let mut processes = Vec::new();
-    if plan.nats {
+    if plan.has_nats {
         processes.push(plan.nats()?);
     }
     if has(Component::Store) {
@@ -356,7 +361,7 @@ fn surplus_workers(running: Vec<String>, desired: &[Process]) -> Vec<String> {
 
 /// Starts the stopped processes, and restarts those whose flags or binary changed. Only kubelets are delayed, because
 /// they exit if their runtime is unavailable.
-async fn start(state: &State, processes: &[Process], screen: &Screen) -> anyhow::Result<()> {
+async fn start_processes(state: &State, processes: &[Process], screen: &Screen) -> anyhow::Result<()> {
     let changed: Vec<_> = processes.iter().filter_map(|p| Some((&p.name, p.drift(state)?))).collect();
     for stage in stages(&changed.iter().map(|(name, _)| (*name).clone()).collect::<Vec<_>>()) {
         process::stop(state, &stage)?;
@@ -370,7 +375,7 @@ async fn start(state: &State, processes: &[Process], screen: &Screen) -> anyhow:
         }
     }
     for runtime in others.iter().filter(|p| service(&p.name) == "containerd") {
-        ready::wait(runtime, &others, state, TIMEOUT).await?;
+        ready::wait(runtime, &others, state, READY_TIMEOUT).await?;
     }
     for kubelet in kubelets {
         kubelet.start(state)?;
@@ -382,10 +387,10 @@ async fn start(state: &State, processes: &[Process], screen: &Screen) -> anyhow:
 }
 
 /// Waits until all processes are ready.
-async fn wait(state: &State, processes: &[Process], screen: &Screen) -> anyhow::Result<()> {
+async fn wait_until_ready(state: &State, processes: &[Process], screen: &Screen) -> anyhow::Result<()> {
     let process_refs: Vec<&Process> = processes.iter().collect();
     for process in processes {
-        screen.step_async(&process.name, ready::wait(process, &process_refs, state, TIMEOUT)).await?;
+        screen.step_async(&process.name, ready::wait(process, &process_refs, state, READY_TIMEOUT)).await?;
     }
     Ok(())
 }

@@ -39,7 +39,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "PORT")]
     pub(crate) api_port: Option<u16>,
     /// OTLP/gRPC endpoint for traces, such as `http://127.0.0.1:4317`.
-    #[arg(long, value_name = "URL", value_parser = otlp_endpoint)]
+    #[arg(long, value_name = "URL", value_parser = parse_otlp_endpoint)]
     pub(crate) otlp: Option<String>,
     /// How the nodes' proxies implement Services. Changing it removes the other mode's rules.
     #[arg(long, value_name = "MODE", value_enum, default_value_t)]
@@ -129,7 +129,7 @@ impl Options {
 }
 
 /// Validates a collector's URL early, since the services would reject it only after starting.
-pub(crate) fn otlp_endpoint(text: &str) -> Result<String, String> {
+pub(crate) fn parse_otlp_endpoint(text: &str) -> Result<String, String> {
     let url: Option<http::Uri> = text.parse().ok();
     let is_valid = |url: &http::Uri| {
         matches!(url.scheme_str(), Some("http" | "https")) && url.host().is_some_and(|h| !h.is_empty())
@@ -175,10 +175,10 @@ mod tests {
     #[test]
     fn the_collector_url_is_validated() {
         for url in ["http://127.0.0.1:4317", "https://collector.example/otlp", "http://[::1]:4317"] {
-            assert_eq!(otlp_endpoint(url).as_deref(), Ok(url));
+            assert_eq!(parse_otlp_endpoint(url).as_deref(), Ok(url));
         }
         for text in ["notaurl", "127.0.0.1:4317", "grpc://127.0.0.1:4317", "http://", "", "/x"] {
-            assert!(otlp_endpoint(text).is_err(), "{text}");
+            assert!(parse_otlp_endpoint(text).is_err(), "{text}");
         }
     }
 }

@@ -43,23 +43,23 @@ impl Ports {
         let is_running = process::pid(state, "apiserver")?.is_some();
         let previous = ports.get("apiserver").copied();
         let deadline = Instant::now() + RELEASE_TIMEOUT;
-        let api = match options.api_port {
+        let api_port = match options.api_port {
             Some(requested) if is_running && previous != Some(requested) => {
                 bail!("the API server runs on port {}: stop it with `trireme down` first", previous.unwrap_or(API_PORT))
             }
-            Some(requested) if is_running || wait_until_free(is_free, requested, deadline) => requested,
+            Some(requested) if is_running || wait_until_free(is_tcp_free, requested, deadline) => requested,
             Some(requested) => bail!("port {requested} is in use; choose another with --api-port"),
             None => match previous {
-                Some(previous) if is_running || wait_until_free(is_free, previous, deadline) => previous,
+                Some(previous) if is_running || wait_until_free(is_tcp_free, previous, deadline) => previous,
                 Some(previous) if serves_a_copy(state, previous)? => find_free_port()?,
                 Some(previous) => {
                     bail!("the API server's port {previous} is in use; free it, or choose another with --api-port")
                 }
-                None if is_free(API_PORT) => API_PORT,
+                None if is_tcp_free(API_PORT) => API_PORT,
                 None => find_free_port()?,
             },
         };
-        ports.insert("apiserver".to_owned(), api);
+        ports.insert("apiserver".to_owned(), api_port);
         for name in names {
             let (previous, is_running) = (ports.get(name).copied(), process::pid(state, &owner(name))?.is_some());
             if let Some(host_network) = kubelet_node(name).and_then(|n| nodes.get(&n))
@@ -68,21 +68,22 @@ impl Ports {
                 let had_default = previous == Some(KUBELET_PORT);
                 let is_available = || {
                     if had_default {
-                        wait_until_free(is_unused, KUBELET_PORT, deadline)
+                        wait_until_free(is_tcp_and_udp_free, KUBELET_PORT, deadline)
                     } else {
-                        is_unused(KUBELET_PORT)
+                        is_tcp_and_udp_free(KUBELET_PORT)
                     }
                 };
-                if !host_network || api != KUBELET_PORT && is_available() {
+                if !host_network || api_port != KUBELET_PORT && is_available() {
                     ports.insert(name.clone(), KUBELET_PORT);
                     continue;
                 }
             }
             let is_idle_store = name.starts_with("store") && !options.components().contains(&Component::Store);
-            let is_reusable =
-                previous.is_some_and(|port| is_idle_store || is_running || wait_until_free(is_unused, port, deadline));
+            let is_reusable = previous.is_some_and(|port| {
+                is_idle_store || is_running || wait_until_free(is_tcp_and_udp_free, port, deadline)
+            });
             if !is_reusable {
-                if let Some(port) = previous.filter(|_| is_fixed(name, &ports)) {
+                if let Some(port) = previous.filter(|_| is_fixed_peer_port(name, &ports)) {
                     bail!(
                         "the store's peer port {port} is in use, perhaps by a copy of this cluster; \
                          a store with several members cannot change its peer ports"
@@ -113,13 +114,13 @@ pub(super) fn release(state: &State) -> anyhow::Result<()> {
     let previous = state.ports()?;
     let mut ports = previous.clone();
     ports.retain(|name, port| {
-        is_fixed(name, &previous) || matches!(name.as_str(), "apiserver" | "resources") && is_free(*port)
+        is_fixed_peer_port(name, &previous) || matches!(name.as_str(), "apiserver" | "resources") && is_tcp_free(*port)
     });
     state.write_ports(&ports)
 }
 
-/// Store members dial each other at the URLs in their Raft log.
-fn is_fixed(name: &str, ports: &BTreeMap<String, u16>) -> bool {
+/// Whether the named port cannot change: store members dial each other at the URLs in their Raft log.
+fn is_fixed_peer_port(name: &str, ports: &BTreeMap<String, u16>) -> bool {
     name.ends_with("-peer") && ports.contains_key("store-2-peer")
 }
 
@@ -131,16 +132,16 @@ fn serves_a_copy(state: &State, port: u16) -> anyhow::Result<bool> {
 }
 
 /// The node whose kubelet listens on the named port.
-fn kubelet_node(port: &str) -> Option<u8> {
-    port.strip_prefix("kubelet-")?.parse().ok()
+fn kubelet_node(port_name: &str) -> Option<u8> {
+    port_name.strip_prefix("kubelet-")?.parse().ok()
 }
 
 /// The process that listens on the named port.
-fn owner(port: &str) -> String {
-    match port {
+fn owner(port_name: &str) -> String {
+    match port_name {
         "resources" => "apiserver".to_owned(),
         "store" | "store-peer" | "store-health" => "store-1".to_owned(),
-        port => port.replace("-peer", "").replace("-health", "").replace("-stream", ""),
+        port_name => port_name.replace("-peer", "").replace("-health", "").replace("-stream", ""),
     }
 }
 
@@ -155,13 +156,13 @@ fn wait_until_free(is_available: fn(u16) -> bool, port: u16, deadline: Instant) 
     true
 }
 
-fn is_free(port: u16) -> bool {
+fn is_tcp_free(port: u16) -> bool {
     TcpListener::bind(("0.0.0.0", port)).is_ok()
 }
 
 /// Also checks UDP, since DNS serves both protocols.
-fn is_unused(port: u16) -> bool {
-    is_free(port) && UdpSocket::bind(("0.0.0.0", port)).is_ok()
+fn is_tcp_and_udp_free(port: u16) -> bool {
+    is_tcp_free(port) && UdpSocket::bind(("0.0.0.0", port)).is_ok()
 }
 
 /// Finds an unused port below the kernel's ephemeral range.
@@ -175,7 +176,7 @@ fn find_free_port() -> anyhow::Result<u16> {
     let start = u16::try_from(std::process::id().wrapping_mul(PID_STRIDE) % u32::from(PORT_COUNT))?;
     for _ in 0..PORT_COUNT {
         let port = FIRST_PORT + (start.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed))) % PORT_COUNT;
-        if is_unused(port) {
+        if is_tcp_and_udp_free(port) {
             return Ok(port);
         }
     }
@@ -237,10 +238,10 @@ mod tests {
             let ports = ports.unwrap();
             names.each_ref().map(|name| ports.get(name).unwrap() == KUBELET_PORT)
         };
-        let other = TcpListener::bind(("0.0.0.0", KUBELET_PORT));
+        let listener = TcpListener::bind(("0.0.0.0", KUBELET_PORT));
         assert_eq!(choose(), [false, true, true, false]);
         // Only if this test held the port, rather than a cluster on this host.
-        if other.map(drop).is_ok() {
+        if listener.map(drop).is_ok() {
             assert_eq!(choose(), [true, true, true, false]);
         }
     }

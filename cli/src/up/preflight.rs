@@ -67,7 +67,7 @@ fn missing_prerequisites(
 ) -> Vec<String> {
     let needed = REQUIRED_BINARIES
         .iter()
-        .filter(|(users, _)| users.iter().any(|component| components.contains(component)))
+        .filter(|(needed_by, _)| needed_by.iter().any(|component| components.contains(component)))
         .flat_map(|(_, binaries)| *binaries);
     let mut missing: Vec<_> =
         needed.filter(|name| !is_installed(name)).map(|name| binaries::not_installed_message(name)).collect();
@@ -111,7 +111,8 @@ pub(crate) fn check_store(
     options: &Options,
     state: Option<&State>,
 ) -> anyhow::Result<()> {
-    let has_external_store = options.set.iter().any(|set| set.service == "apiserver" && set.flag == "etcd-servers");
+    let has_external_store =
+        options.set.iter().any(|setting| setting.service == "apiserver" && setting.flag == "etcd-servers");
     if !components.contains(&Component::Apiserver) || components.contains(&Component::Store) || has_external_store {
         return Ok(());
     }
@@ -129,13 +130,13 @@ pub(crate) fn check_store(
 ///
 /// # Errors
 /// A binary is missing, or a service rejects its flags.
-pub(crate) fn flags(processes: &[Process], binaries: &Path, settings: &[Setting]) -> anyhow::Result<()> {
+pub(crate) fn check_flags(processes: &[Process], binaries: &Path, settings: &[Setting]) -> anyhow::Result<()> {
     for process in processes.iter().filter(|process| process.binary.starts_with(binaries)) {
         let name = &process.name;
         if !process.binary.is_file() {
             bail!("{} is not built: run `cargo xtask build`", process.binary.display());
         }
-        if !settings.iter().any(|set| set.service == process::service(name)) {
+        if !settings.iter().any(|setting| setting.service == process::service(name)) {
             continue;
         }
         let output =
@@ -198,7 +199,7 @@ mod tests {
             ready: ReadinessCheck::Tcp(1),
         };
         let check = |flag: &str, args: &[&str]| {
-            flags(&[process(flag)], directory.path(), &options(args).set).map_err(|error| error.to_string())
+            check_flags(&[process(flag)], directory.path(), &options(args).set).map_err(|error| error.to_string())
         };
         assert!(check("--a=1", &[]).unwrap_err().contains("cargo xtask build"));
         fs::write(&binary, "#!/bin/sh\n[ \"$1 $2\" = '--a=1 --help' ] && exit\necho \"no $1\" >&2\nexit 2\n").unwrap();

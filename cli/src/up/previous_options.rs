@@ -9,7 +9,7 @@ use crate::state::{self, State};
 
 /// One option on each line. Values are left out, since they may be secret.
 const OPTIONS_FILE: &str = "options";
-/// The recorder would delete history at once under a lower default.
+/// Omitting one of these is an error: with a lower default, the recorder would delete history immediately.
 const RETENTION_OPTIONS: [&str; 2] = ["--set recorder.retention", "--set recorder.retention-size"];
 
 /// Returns a warning if options were omitted, and fails if that would lose data.

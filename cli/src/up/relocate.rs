@@ -11,7 +11,9 @@ use nix::{
     sched::{CloneFlags, unshare},
 };
 
-use super::{TIMEOUT, database, node::Node, ports, screen::Screen, services::Plan, store_identity::StoreIdentity};
+use super::{
+    READY_TIMEOUT, database, node::Node, ports, screen::Screen, services::Plan, store_identity::StoreIdentity,
+};
 use crate::{
     cri, down,
     process::{self, Process},
@@ -72,7 +74,7 @@ pub(super) fn reset_node(plan: &Plan<'_>, n: u8, runtime: &tokio::runtime::Runti
     let placeholder = cni.join("00-none.conflist");
     fs::write(&placeholder, NO_NETWORK)?;
     let result = start_isolated(&containerd, state)
-        .and_then(|()| runtime.block_on(ready::wait(&containerd, &[&containerd], state, TIMEOUT)))
+        .and_then(|()| runtime.block_on(ready::wait(&containerd, &[&containerd], state, READY_TIMEOUT)))
         .and_then(|()| cri::remove_pods(&node.socket()));
     process::stop(state, &processes)?;
     fs::remove_file(&placeholder)?;

@@ -40,7 +40,7 @@ impl Screen {
     /// Prints a line of progress.
     pub(crate) fn progress(&self, line: &str) {
         // A closed standard error must not interrupt the start.
-        let _closed = self.bar.suspend(|| writeln!(io::stderr(), "{}", terminal::sanitize(line)));
+        let _ignored = self.bar.suspend(|| writeln!(io::stderr(), "{}", terminal::sanitize(line)));
     }
 
     /// Reports the result of a step and passes it on.

@@ -1,4 +1,4 @@
-//! The command lines of the control plane's processes. Pure: builds processes from ports, files and names.
+//! Builds the command lines of the control plane's processes from ports, files and names.
 
 use std::{fs, net::Ipv4Addr, path::PathBuf};
 
@@ -26,9 +26,9 @@ pub(crate) struct Plan<'a> {
     /// The user's options for the nodes' containerd.
     pub(crate) containerd: &'a Containerd,
     /// Whether the bus is running.
-    pub(crate) nats: bool,
+    pub(crate) has_nats: bool,
     /// Whether the recorder is running, and so receives audit events.
-    pub(crate) recorder: bool,
+    pub(crate) has_recorder: bool,
 }
 
 const LOOPBACK: Ipv4Addr = Ipv4Addr::LOCALHOST;
@@ -135,7 +135,7 @@ impl Plan<'_> {
 
     /// The flags that connect a client with this certificate to the bus, if there is one.
     fn bus_flags(&self, Pair { cert, key }: &Pair) -> anyhow::Result<Vec<String>> {
-        if !self.nats {
+        if !self.has_nats {
             return Ok(Vec::new());
         }
         Ok(vec![
@@ -154,7 +154,7 @@ impl Plan<'_> {
         let Pair { cert, key } = &pair;
         let ca = self.pki.ca_file(CaName::Store);
         let StoreIdentity { token, peer_urls } = self.store;
-        let members: Vec<_> = peer_urls.iter().zip(1..).map(|(url, m)| format!("store-{m}={url}")).collect();
+        let members: Vec<_> = peer_urls.iter().zip(1..).map(|(url, member)| format!("store-{member}={url}")).collect();
         // Nothing dials a single member, so it can listen on a port other than the advertised one.
         let advertised = peer_urls.get(usize::from(n) - 1).context("store.json lacks a member")?;
         let mut arguments = vec![
@@ -224,7 +224,7 @@ impl Plan<'_> {
             format!("--encryption-provider-config={}", self.pki.encryption_config().display()),
         ];
         arguments.extend(self.bus_flags(&store)?);
-        if self.recorder {
+        if self.has_recorder {
             let recorder = self.ports.get("recorder")?;
             arguments.extend(crate::pki::audit::configure(self.pki, &self.state.pki(), "127.0.0.1", recorder)?);
             arguments.extend(RECORDER_FLAGS.map(str::to_owned));

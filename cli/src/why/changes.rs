@@ -14,7 +14,12 @@ use crate::history::summary;
 /// How many of an object's latest changes are considered.
 const MAX_CHANGES: &str = "20";
 
-pub(super) async fn cite(api: &Api, resources: &Resources, facts: &Facts, diagnosis: Diagnosis) -> Diagnosis {
+pub(super) async fn cite_preceding_change(
+    api: &Api,
+    resources: &Resources,
+    facts: &Facts,
+    diagnosis: Diagnosis,
+) -> Diagnosis {
     if !client::is_installed(resources) || diagnosis.component == Component::Recorder {
         return diagnosis;
     }

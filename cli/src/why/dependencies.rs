@@ -1,5 +1,5 @@
-//! Dependencies between manifests. A dry run creates nothing, so the API server misses objects that an apply would
-//! create.
+//! Dependencies between manifests. A dry run creates nothing, so the API server does not find objects that an apply
+//! would create.
 
 use serde_json::Value;
 

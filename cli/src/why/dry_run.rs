@@ -37,7 +37,11 @@ pub(super) async fn explain(
                 let subject = Subject { kind: "File".to_owned(), name, ..Subject::default() };
                 // The outermost context is the file name.
                 let causes: Vec<String> = error.chain().skip(1).map(ToString::to_string).collect();
-                return Ok(rejected(subject, "YAML", Status::failure(400, Reason::BadRequest, causes.join(": "))));
+                return Ok(diagnose_rejected(
+                    subject,
+                    "YAML",
+                    Status::failure(400, Reason::BadRequest, causes.join(": ")),
+                ));
             }
         }
     }
@@ -73,8 +77,11 @@ fn subject_of(api: &Api, resources: &Resources, manifest: &Value) -> Subject {
 
 fn rejected_by_kubectl(subject: Subject, problem: &client_side::Problem) -> Diagnosis {
     let status = Status::failure(422, Reason::Invalid, &problem.message);
-    let mut diagnosis =
-        rejected(subject, "kubectl apply", status.with_cause("FieldValueInvalid", &problem.message, problem.field));
+    let mut diagnosis = diagnose_rejected(
+        subject,
+        "kubectl apply",
+        status.with_cause("FieldValueInvalid", &problem.message, problem.field),
+    );
     diagnosis.next = vec![problem.remedy.to_owned()];
     diagnosis
 }
@@ -84,39 +91,39 @@ async fn explain_at(api: &Api, resources: &Resources, subject: Subject, objects:
     let manifest = &objects[at];
     let (version, kind) = (manifest["apiVersion"].as_str().unwrap_or_default(), subject.kind.as_str());
     // Objects are created in order.
-    let before = &objects[..at];
+    let earlier_objects = &objects[..at];
     let Some(resource) = resources.by_kind(version, kind) else {
-        if dependencies::defines_kind(before, version, kind) {
-            let mut diagnosis = accepted(subject);
+        if dependencies::defines_kind(earlier_objects, version, kind) {
+            let mut diagnosis = diagnose_accepted(subject);
             diagnosis.next = vec![APPLY_TWICE.to_owned()];
             return diagnosis;
         }
         let field = if version.is_empty() { "apiVersion" } else { "kind" };
         let message = format!("no matches for kind {kind:?} in version {version:?}");
         let status = Status::failure(400, Reason::BadRequest, &message).with_cause("FieldValueInvalid", message, field);
-        return rejected(subject, "GET /apis", status);
+        return diagnose_rejected(subject, "GET /apis", status);
     };
     for (field, segment) in [("metadata.name", &subject.name), ("metadata.namespace", &subject.namespace)] {
         if let Some(message) = names::is_path_segment(segment).first() {
             let status =
                 Status::failure(400, Reason::BadRequest, message).with_cause("FieldValueInvalid", message, field);
-            return rejected(subject.clone(), "GET /apis", status);
+            return diagnose_rejected(subject.clone(), "GET /apis", status);
         }
     }
     let (request, result) = create_or_patch(api, resource, &subject, manifest).await;
     let desired = match result {
         Ok(desired) => desired,
-        Err(Outcome::Refused(status)) if dependencies::creates_missing(before, &status.message) => {
+        Err(Outcome::Refused(status)) if dependencies::creates_missing(earlier_objects, &status.message) => {
             return validate_in_default_namespace(api, resource, subject, manifest).await;
         }
-        Err(outcome) => return failed(api, subject, request, outcome).await,
+        Err(outcome) => return diagnose_failed(api, subject, request, outcome).await,
     };
     let mut facts = gather::facts(api, resource, &subject.namespace, &subject.name).await;
-    let pods = PodChange::between(facts.subject(), &desired);
-    if pods != PodChange::Unchanged
+    let pod_change = PodChange::between(facts.subject(), &desired);
+    if pod_change != PodChange::Unchanged
         && let Some(diagnosis) = check_pod_template(api, &subject, manifest, objects).await
         // Replaced Pods free their quota.
-        && (pods == PodChange::Added || diagnosis.reason != "ExceededQuota")
+        && (pod_change == PodChange::Added || diagnosis.reason != "ExceededQuota")
     {
         return diagnosis;
     }
@@ -147,25 +154,25 @@ async fn create_or_patch(
         return (request, created);
     }
     // Lists are replaced, as an apply would leave them, but a Pod's lists have entries that are not in its manifest.
-    let kind = match resource.kind.as_str() {
+    let content_type = match resource.kind.as_str() {
         "Pod" => "application/strategic-merge-patch+json",
         _ => "application/merge-patch+json",
     };
-    let content = RequestBody { content_type: kind, body: manifest.to_string().into_bytes() };
-    let patched = api.call(Method::PATCH, &format!("{path}?{DRY_RUN_QUERY}"), "application/json", Some(content)).await;
+    let body = RequestBody { content_type, body: manifest.to_string().into_bytes() };
+    let patched = api.call(Method::PATCH, &format!("{path}?{DRY_RUN_QUERY}"), "application/json", Some(body)).await;
     (format!("PATCH {path}?dryRun=All"), patched.map(|response| response.body))
 }
 
 async fn create(api: &Api, resource: &Resource, namespace: &str, manifest: &Value) -> (String, Result<Value, Outcome>) {
     let collection = resource.path(namespace, "");
-    // kubectl drops the version of an exported object when it creates it.
+    // kubectl drops the resourceVersion of an exported object when it creates it.
     let mut manifest = manifest.clone();
     if let Some(metadata) = manifest.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("resourceVersion");
     }
-    let content = RequestBody { content_type: "application/json", body: manifest.to_string().into_bytes() };
+    let body = RequestBody { content_type: "application/json", body: manifest.to_string().into_bytes() };
     let created =
-        api.call(Method::POST, &format!("{collection}?{DRY_RUN_QUERY}"), "application/json", Some(content)).await;
+        api.call(Method::POST, &format!("{collection}?{DRY_RUN_QUERY}"), "application/json", Some(body)).await;
     (format!("POST {collection}?dryRun=All"), created.map(|response| response.body))
 }
 
@@ -189,13 +196,13 @@ async fn validate_in_default_namespace(
         if let Err(Outcome::Refused(status)) = result
             && has_invalid_field(&status)
         {
-            let diagnosis = rejected(subject.clone(), &request, *status);
+            let diagnosis = diagnose_rejected(subject.clone(), &request, *status);
             if diagnosis.component == Component::Validation {
                 return diagnosis;
             }
         }
     }
-    accepted(subject)
+    diagnose_accepted(subject)
 }
 
 /// What an apply would do to the Pods of an object.
@@ -231,9 +238,9 @@ async fn check_pod_template(api: &Api, subject: &Subject, manifest: &Value, obje
     pod["apiVersion"] = json!("v1");
     pod["kind"] = json!("Pod");
     pod["metadata"]["generateName"] = json!(format!("{}-", subject.name));
-    let content = RequestBody { content_type: "application/json", body: pod.to_string().into_bytes() };
+    let body = RequestBody { content_type: "application/json", body: pod.to_string().into_bytes() };
     let path = format!("/api/v1/namespaces/{}/pods", escape(&subject.namespace));
-    let result = api.call(Method::POST, &format!("{path}?dryRun=All"), "application/json", Some(content)).await;
+    let result = api.call(Method::POST, &format!("{path}?dryRun=All"), "application/json", Some(body)).await;
     let Err(Outcome::Refused(status)) = result else { return None };
     // The caller's lack of permission to create Pods does not apply to the controller, which also retries until the
     // whole file is applied.
@@ -244,7 +251,7 @@ async fn check_pod_template(api: &Api, subject: &Subject, manifest: &Value, obje
         return None;
     }
     let subject = Subject { kind: "a Pod of".to_owned(), namespace: String::new(), name: display_name(subject) };
-    let diagnosis = rejected(subject, &format!("POST {path}?dryRun=All"), *status);
+    let diagnosis = diagnose_rejected(subject, &format!("POST {path}?dryRun=All"), *status);
     is_problem(&diagnosis).then_some(diagnosis)
 }
 
@@ -252,7 +259,7 @@ fn display_name(subject: &Subject) -> String {
     format!("{} {}/{}", subject.kind, subject.namespace, subject.name)
 }
 
-async fn failed(api: &Api, subject: Subject, request: String, outcome: Outcome) -> Diagnosis {
+async fn diagnose_failed(api: &Api, subject: Subject, request: String, outcome: Outcome) -> Diagnosis {
     let mut facts = Facts::new(Timestamp::now(), subject);
     facts.expired = api.expired.clone();
     facts.failing = gather::failing_checks(api).await;
@@ -260,7 +267,7 @@ async fn failed(api: &Api, subject: Subject, request: String, outcome: Outcome) 
     diagnose(&facts)
 }
 
-fn rejected(subject: Subject, request: &str, status: Status) -> Diagnosis {
+fn diagnose_rejected(subject: Subject, request: &str, status: Status) -> Diagnosis {
     let mut facts = Facts::new(Timestamp::now(), subject);
     let outcome = Outcome::Refused(Box::new(status));
     facts.calls.push(Call { request: request.to_owned(), purpose: Purpose::Try, outcome });
@@ -268,7 +275,7 @@ fn rejected(subject: Subject, request: &str, status: Status) -> Diagnosis {
 }
 
 /// The diagnosis for an accepted manifest.
-fn accepted(subject: Subject) -> Diagnosis {
+fn diagnose_accepted(subject: Subject) -> Diagnosis {
     diagnose(&Facts::new(Timestamp::now(), subject))
 }
 

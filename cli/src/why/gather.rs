@@ -36,7 +36,7 @@ pub(super) async fn facts(api: &Api, resource: &Resource, namespace: &str, name:
     let is_down =
         matches!(&result, Err(Outcome::Silence(_))) || matches!(&result, Err(Outcome::Refused(s)) if s.code >= 500);
     let result = match result {
-        Err(first) if is_down => api.get(&format!("{path}?resourceVersion=0")).await.map_err(|_| first),
+        Err(first_error) if is_down => api.get(&format!("{path}?resourceVersion=0")).await.map_err(|_| first_error),
         result => result,
     };
     match result {
@@ -166,7 +166,7 @@ fn related_lists(kind: &str, namespace: &str, name: &str) -> Vec<RelatedList> {
         is_complete: true,
     };
     let cluster = |kind, path: &str| RelatedList { kind, path: path.to_owned(), is_complete: true };
-    let dns = |kind, query: &str| RelatedList {
+    let kube_system = |kind, query: &str| RelatedList {
         kind,
         path: format!("/api/v1/namespaces/kube-system/{query}"),
         is_complete: false,
@@ -224,8 +224,8 @@ fn related_lists(kind: &str, namespace: &str, name: &str) -> Vec<RelatedList> {
             lists.push(namespaced("NetworkPolicy", "apis/networking.k8s.io/v1", "networkpolicies"));
             let path = format!("/api/v1/namespaces?fieldSelector=metadata.name%3D{namespace}");
             lists.push(RelatedList { kind: "Namespace", path, is_complete: false });
-            lists.push(dns("Service", "services?fieldSelector=metadata.name%3Dkube-dns"));
-            lists.push(dns("Pod", "pods?labelSelector=k8s-app%3Dkube-dns"));
+            lists.push(kube_system("Service", "services?fieldSelector=metadata.name%3Dkube-dns"));
+            lists.push(kube_system("Pod", "pods?labelSelector=k8s-app%3Dkube-dns"));
         }
         "Ingress" => {
             lists.extend([events(), pods(), namespaced("Service", "api/v1", "services")]);

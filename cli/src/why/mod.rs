@@ -69,14 +69,14 @@ async fn explain(options: &Options) -> anyhow::Result<Diagnosis> {
     };
     if options.filename.is_empty() {
         let (kind, name) = parse_object_ref(&options.object)?;
-        return explain_one(&api, &resources, kind, name).await;
+        return explain_object(&api, &resources, kind, name).await;
     }
     let namespace = options.access.namespace.as_deref().filter(|namespace| !namespace.is_empty());
-    dry_run::explain(&api, &resources, &files(options)?, namespace).await
+    dry_run::explain(&api, &resources, &manifest_files(options)?, namespace).await
 }
 
 /// Expands the `-f` arguments. Each is an existing path or a comma-separated list.
-fn files(options: &Options) -> anyhow::Result<Vec<PathBuf>> {
+fn manifest_files(options: &Options) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for argument in &options.filename {
         let list = argument.to_str().filter(|_| !argument.exists());
@@ -88,23 +88,28 @@ fn files(options: &Options) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Diagnoses what blocks this object.
-pub(crate) async fn explain_one(api: &Api, resources: &Resources, kind: &str, name: &str) -> anyhow::Result<Diagnosis> {
+pub(crate) async fn explain_object(
+    api: &Api,
+    resources: &Resources,
+    kind: &str,
+    name: &str,
+) -> anyhow::Result<Diagnosis> {
     let resource = resources.by_name(kind).with_context(|| format!("the API server has no resource named {kind:?}"))?;
     let namespace = if resource.namespaced { api.namespace.as_str() } else { "" };
     check_path_segment("name", name)?;
     check_path_segment("namespace", namespace)?;
     let facts = gather::facts(api, resource, namespace, name).await;
-    Ok(changes::cite(api, resources, &facts, diagnose(&facts)).await)
+    Ok(changes::cite_preceding_change(api, resources, &facts, diagnose(&facts)).await)
 }
 
 /// Parses `KIND/NAME` or `KIND NAME`.
 pub(crate) fn parse_object_ref(args: &[String]) -> anyhow::Result<(&str, &str)> {
-    let found = match args {
+    let parsed = match args {
         [arg] => arg.split_once('/'),
         [kind, name] => Some((kind.as_str(), name.as_str())),
         _ => None,
     };
-    match found {
+    match parsed {
         Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok((kind, name)),
         _ => bail!("specify one object, such as deployment/web"),
     }

@@ -9,7 +9,7 @@ use trireme_machinery::status::Status;
 use trireme_service::access::Caller;
 
 /// The aggregator's availability checks come from this group, so they do not depend on an authorizer.
-const MASTERS: &str = "system:masters";
+const MASTERS_GROUP: &str = "system:masters";
 
 /// The action to authorize.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct ResourceAccess<'a> {
 /// # Errors
 /// 403 if access is denied, 500 if the review failed.
 pub async fn authorize(client: &Client, caller: &Caller, access: &Access<'_>) -> Result<(), Status> {
-    if caller.groups.iter().any(|group| group == MASTERS) {
+    if caller.groups.iter().any(|group| group == MASTERS_GROUP) {
         return Ok(());
     }
     let review = DynObject::new(json!({"spec": review_spec(caller, access)})).map_err(Status::internal)?;

@@ -63,7 +63,7 @@ impl Registrar {
         loop {
             let state = match untraced(self.sync()).await {
                 Ok(state) => state,
-                // The registration outlasts an outage of the API server.
+                // The registration stays valid during an outage of the API server.
                 Err(error) if ready.get() && error.is_outcome_unknown() => {
                     tokio::time::sleep(SYNC_INTERVAL).await;
                     continue;
@@ -113,7 +113,7 @@ impl Registrar {
                 desired["metadata"]["resourceVersion"] = current["metadata"]["resourceVersion"].clone();
             }
             applied.push(match current {
-                Some(current) if contains(current, &desired) => current.clone(),
+                Some(current) if has_desired_fields(current, &desired) => current.clone(),
                 _ => self.apply(&self.api_services, desired, current.is_some()).await?,
             });
         }
@@ -123,7 +123,7 @@ impl Registrar {
     /// Reads before it writes: even a write that changes nothing is traced and audited.
     async fn ensure(&self, api: &DynApi, desired: Value) -> Result<(), Error> {
         let existing = api.get(meta::name(&desired)).await;
-        if !existing.is_ok_and(|existing| contains(existing.value(), &desired)) {
+        if !existing.is_ok_and(|existing| has_desired_fields(existing.value(), &desired)) {
             self.apply(api, desired, true).await?;
         }
         Ok(())
@@ -182,14 +182,14 @@ async fn delete(api: &DynApi, name: &str, params: &DeleteParams) -> Result<(), E
 }
 
 /// Whether `existing` has every field of `desired`. Extra fields, such as defaults, are ignored.
-fn contains(existing: &Value, desired: &Value) -> bool {
+fn has_desired_fields(existing: &Value, desired: &Value) -> bool {
     match (existing, desired) {
         (Value::Object(_), Value::Object(desired)) => {
-            desired.iter().all(|(key, value)| contains(&existing[key], value))
+            desired.iter().all(|(key, value)| has_desired_fields(&existing[key], value))
         }
         (Value::Array(existing), Value::Array(desired)) => {
             existing.len() == desired.len()
-                && existing.iter().zip(desired).all(|(existing, desired)| contains(existing, desired))
+                && existing.iter().zip(desired).all(|(existing, desired)| has_desired_fields(existing, desired))
         }
         _ => existing == desired,
     }
@@ -208,7 +208,7 @@ fn availability(api_services: &[Value]) -> State {
     State::Unavailable(format!("APIService {}: {}", meta::name(failing), message.unwrap_or("not checked yet")))
 }
 
-fn family(endpoint: SocketAddr) -> &'static str {
+fn address_type(endpoint: SocketAddr) -> &'static str {
     if endpoint.is_ipv4() { "IPv4" } else { "IPv6" }
 }
 
@@ -241,7 +241,7 @@ fn endpoint_slice(group: &ApiGroup, endpoint: SocketAddr) -> Value {
         "apiVersion": "discovery.k8s.io/v1",
         "kind": "EndpointSlice",
         "metadata": {"name": group.service_name(), "namespace": NAMESPACE, "labels": labels},
-        "addressType": family(endpoint),
+        "addressType": address_type(endpoint),
         "endpoints": [{"addresses": [endpoint.ip().to_string()], "conditions": {"ready": true}}],
         "ports": [{"name": "https", "protocol": "TCP", "port": endpoint.port()}],
     })
@@ -287,9 +287,9 @@ mod tests {
         let desired = service(&GROUP, "10.0.0.1:4443".parse().unwrap());
         let mut existing = desired.clone();
         existing["spec"]["clusterIP"] = json!("10.96.0.9");
-        assert!(contains(&existing, &desired));
+        assert!(has_desired_fields(&existing, &desired));
         existing["spec"]["ports"][0]["targetPort"] = json!(1);
-        assert!(!contains(&existing, &desired));
+        assert!(!has_desired_fields(&existing, &desired));
     }
 
     #[test]

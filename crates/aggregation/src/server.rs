@@ -94,8 +94,8 @@ impl From<Status> for Response {
 }
 
 impl From<EndpointResponse> for Response {
-    fn from(page: EndpointResponse) -> Self {
-        Self { code: page.status, content_type: page.content_type, body: page.body.into() }
+    fn from(response: EndpointResponse) -> Self {
+        Self { code: response.status, content_type: response.content_type, body: response.body.into() }
     }
 }
 

@@ -9,7 +9,7 @@ pub(crate) fn parse(list: &str) -> std::io::Result<Vec<ServerAddr>> {
 }
 
 /// Adds the first `user:password@` or `token@` in the URLs to the options. async-nats ignores credentials in a URL.
-pub(crate) fn authenticate(options: ConnectOptions, servers: &[ServerAddr]) -> ConnectOptions {
+pub(crate) fn with_credentials(options: ConnectOptions, servers: &[ServerAddr]) -> ConnectOptions {
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     match servers.iter().find_map(|server| Some((server.username()?, server.password()))) {
         Some((user, Some(password))) => options.user_and_password(decode(user), decode(password)),

@@ -1,6 +1,6 @@
 //! Errors of the bus.
 
-/// A bus error. An unreachable server is not an error: the bus is silent until it reconnects.
+/// A bus error. An unreachable server is not an error: the bus delivers nothing until it reconnects.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The server's address or credentials are invalid.

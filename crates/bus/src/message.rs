@@ -60,7 +60,7 @@ impl From<Head> for BusMessage {
 
 /// An encoded message: payload and headers.
 #[derive(Clone, Debug)]
-pub(crate) struct Wire {
+pub(crate) struct WireMessage {
     pub(crate) payload: Bytes,
     pub(crate) kind: Kind,
     pub(crate) span: Option<TraceParent>,
@@ -87,7 +87,7 @@ const KIND: &str = "kind";
 const HEAD: &str = "head";
 const REVISION: &str = "revision";
 
-impl Wire {
+impl WireMessage {
     pub(crate) fn new(mut message: BusMessage, kind: Kind, span: Option<TraceParent>) -> Self {
         if message.encoded_len() > MAX_MESSAGE_BYTES {
             message.events.clear();
@@ -134,7 +134,7 @@ pub(crate) fn decode(payload: Bytes, headers: Option<&HeaderMap>) -> Option<Hint
 }
 
 /// Like [`decode`], for a message from the in-process transport.
-pub(crate) fn decode_local(wire: &Wire) -> Option<Hint> {
+pub(crate) fn decode_local(wire: &WireMessage) -> Option<Hint> {
     let message = BusMessage::decode(wire.payload.clone()).ok()?;
     Some(match wire.kind {
         Kind::Head => head_hint(message),
@@ -162,9 +162,12 @@ mod tests {
     use super::*;
     use trireme_proto::mvccpb::{Event, KeyValue};
 
-    fn message(bytes: usize) -> BusMessage {
-        let kv =
-            KeyValue { key: Bytes::from_static(b"/registry/x"), value: vec![7; bytes].into(), ..KeyValue::default() };
+    fn message(value_len: usize) -> BusMessage {
+        let kv = KeyValue {
+            key: Bytes::from_static(b"/registry/x"),
+            value: vec![7; value_len].into(),
+            ..KeyValue::default()
+        };
         BusMessage {
             cluster_id: 1,
             incarnation: "a".to_owned(),
@@ -179,7 +182,7 @@ mod tests {
     #[test]
     fn messages_round_trip() {
         let span = TraceParent::new([1; 16], [2; 8], true);
-        let wire = Wire::new(message(10), Kind::Revision, span);
+        let wire = WireMessage::new(message(10), Kind::Revision, span);
         let expected = Hint::Revision { message: message(10), span };
         assert_eq!(decode(wire.payload.clone(), Some(&wire.headers())), Some(expected.clone()));
         assert_eq!(decode_local(&wire), Some(expected));
@@ -187,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_large_message_is_sent_without_its_events() {
-        let wire = Wire::new(message(MAX_MESSAGE_BYTES), Kind::Revision, None);
+        let wire = WireMessage::new(message(MAX_MESSAGE_BYTES), Kind::Revision, None);
         assert!(wire.payload.len() < 100);
         let Some(Hint::Revision { message, .. }) = decode_local(&wire) else { panic!("no revision") };
         assert!(message.headers_only && message.events.is_empty());
@@ -196,7 +199,7 @@ mod tests {
 
     #[test]
     fn foreign_messages_are_ignored() {
-        let wire = Wire::new(message(1), Kind::Revision, None);
+        let wire = WireMessage::new(message(1), Kind::Revision, None);
         assert_eq!(decode(wire.payload.clone(), None), None);
         assert_eq!(decode(Bytes::from_static(b"\xff\xff"), Some(&wire.headers())), None);
     }

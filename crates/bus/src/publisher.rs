@@ -9,7 +9,7 @@ use trireme_proto::store::v1::BusMessage;
 use trireme_telemetry::attributes::REVISION;
 use trireme_telemetry::{Kind as SpanKind, Parent, SpanExt as _, TraceParent, span};
 
-use crate::message::{Head, Kind, Wire};
+use crate::message::{Head, Kind, WireMessage};
 use crate::transport::Bus;
 
 /// How often the head is published.
@@ -73,7 +73,7 @@ impl Bus {
     /// Publishes the leader's position. It is dropped if the bus is disconnected, since another one follows.
     pub async fn publish_head(&self, head: Head) {
         let cluster_id = head.cluster_id;
-        let _ = self.send(cluster_id, Wire::new(head.into(), Kind::Head, None)).await;
+        let _ = self.send(cluster_id, WireMessage::new(head.into(), Kind::Head, None)).await;
     }
 
     /// Publishes a revision, as a child of `parent` (the span that applied it). It is dropped if the bus is
@@ -90,7 +90,7 @@ impl Bus {
         });
         let cluster_id = message.cluster_id;
         let parent = span.as_ref().and_then(|span| span.trace_parent());
-        let wire = Wire::new(message, Kind::Revision, parent);
+        let wire = WireMessage::new(message, Kind::Revision, parent);
         if self.send(cluster_id, wire).await.is_err() {
             metrics::counter!("trireme_bus_dropped_total", "reason" => "disconnected").increment(1);
             if let Some(span) = span {

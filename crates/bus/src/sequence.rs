@@ -38,7 +38,7 @@ pub struct Position<'a> {
 pub enum Verdict {
     /// Deliver it: it is the next one.
     Deliver,
-    /// Drop it: its revision was already delivered.
+    /// A duplicate. Drop it: its revision was already delivered.
     Known,
     /// Read and deliver the revisions `from` to `to` inclusive from the store, [`Sequence::advance`] to `to`, and then
     /// submit the message again.
@@ -66,11 +66,11 @@ pub enum Missing {
         /// The last missing revision.
         to: i64,
     },
-    /// No head has arrived for too long; follow the store's watch while [`Sequence::silent`] is true.
+    /// The head timeout expired. Follow the store's watch while [`Sequence::silent`] is true.
     Silent,
 }
 
-/// The state of one reader.
+/// The state of one subscriber.
 #[derive(Clone, Debug)]
 pub struct Sequence {
     cluster_id: u64,
@@ -78,16 +78,16 @@ pub struct Sequence {
     term: u64,
     delivered: i64,
     /// The oldest target that has not been reached, and when it was set.
-    behind: Option<(i64, Instant)>,
+    oldest_target: Option<(i64, Instant)>,
     /// The highest target, and when it was set.
     target: (i64, Instant),
     last_head: Instant,
     /// [`Missing::Silent`] has been reported since the last head.
-    silence_reported: bool,
+    timeout_reported: bool,
 }
 
 impl Sequence {
-    /// A reader that has everything up to `revision` of this cluster and incarnation.
+    /// Creates the state of a subscriber that has everything up to `revision` of this cluster and incarnation.
     #[must_use]
     pub fn new(cluster_id: u64, incarnation: impl Into<String>, revision: i64, now: Instant) -> Self {
         Self {
@@ -95,10 +95,10 @@ impl Sequence {
             incarnation: incarnation.into(),
             term: 0,
             delivered: revision,
-            behind: None,
+            oldest_target: None,
             target: (revision, now),
             last_head: now,
-            silence_reported: false,
+            timeout_reported: false,
         }
     }
 
@@ -140,7 +140,7 @@ impl Sequence {
             return rejection;
         }
         self.last_head = now;
-        self.silence_reported = false;
+        self.timeout_reported = false;
         self.raise_target(head.revision, now);
         Verdict::Known
     }
@@ -153,23 +153,23 @@ impl Sequence {
     /// Records that everything up to `revision` was delivered from the store.
     pub fn advance(&mut self, revision: i64) {
         self.delivered = self.delivered.max(revision);
-        if self.behind.is_some_and(|(target, _)| target <= self.delivered) {
-            self.behind = (self.target.0 > self.delivered).then_some(self.target);
+        if self.oldest_target.is_some_and(|(target, _)| target <= self.delivered) {
+            self.oldest_target = (self.target.0 > self.delivered).then_some(self.target);
         }
     }
 
-    /// Returns what is due at `now`. A gap is reported again if it persists for another [`MAX_LAG`]; a silence is
+    /// Returns what is due at `now`. A gap is reported again if it persists for another [`MAX_LAG`]; a head timeout is
     /// reported once.
     pub fn due(&mut self, now: Instant) -> Option<Missing> {
-        if let Some((_, since)) = self.behind
+        if let Some((_, since)) = self.oldest_target
             && now.duration_since(since) >= MAX_LAG
         {
             let to = self.target.0;
-            self.behind = Some((to, now));
+            self.oldest_target = Some((to, now));
             return Some(Missing::Gap { from: self.delivered + 1, to });
         }
-        if self.silent(now) && !self.silence_reported {
-            self.silence_reported = true;
+        if self.silent(now) && !self.timeout_reported {
+            self.timeout_reported = true;
             return Some(Missing::Silent);
         }
         None
@@ -179,9 +179,9 @@ impl Sequence {
     /// anything.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        let behind = self.behind.map(|(_, since)| since + MAX_LAG);
-        let silence = (!self.silence_reported).then(|| self.last_head + HEAD_TIMEOUT);
-        behind.into_iter().chain(silence).min()
+        let lag_deadline = self.oldest_target.map(|(_, since)| since + MAX_LAG);
+        let head_deadline = (!self.timeout_reported).then(|| self.last_head + HEAD_TIMEOUT);
+        lag_deadline.into_iter().chain(head_deadline).min()
     }
 
     /// Whether no head has arrived for [`HEAD_TIMEOUT`].
@@ -208,8 +208,8 @@ impl Sequence {
         if revision > self.target.0 {
             self.target = (revision, now);
         }
-        if self.behind.is_none() && revision > self.delivered {
-            self.behind = Some((revision, now));
+        if self.oldest_target.is_none() && revision > self.delivered {
+            self.oldest_target = Some((revision, now));
         }
     }
 }
@@ -242,7 +242,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn at(term: u64, previous: i64, revision: i64) -> Position<'static> {
+    fn position_at(term: u64, previous: i64, revision: i64) -> Position<'static> {
         Position { cluster_id: 1, incarnation: "a", term, revision, previous, headers_only: false }
     }
 
@@ -258,28 +258,28 @@ mod tests {
     #[test]
     fn delivers_next_revision_and_drops_old_ones() {
         let (mut seq, now) = sequence_at(10);
-        assert_eq!(seq.message(&at(1, 8, 9), now), Verdict::Known);
-        assert_eq!(seq.message(&at(1, 10, 11), now), Verdict::Deliver);
-        assert_eq!(seq.message(&at(1, 10, 11), now), Verdict::Known);
+        assert_eq!(seq.message(&position_at(1, 8, 9), now), Verdict::Known);
+        assert_eq!(seq.message(&position_at(1, 10, 11), now), Verdict::Deliver);
+        assert_eq!(seq.message(&position_at(1, 10, 11), now), Verdict::Known);
         // Revisions need not be consecutive; only the previous revision matters.
-        assert_eq!(seq.message(&at(1, 11, 15), now), Verdict::Deliver);
+        assert_eq!(seq.message(&position_at(1, 11, 15), now), Verdict::Deliver);
         assert_eq!(seq.revision(), 15);
     }
 
     #[test]
     fn a_gap_is_read_from_the_store() {
         let (mut seq, now) = sequence_at(10);
-        assert_eq!(seq.message(&at(1, 12, 13), now), Verdict::Gap { from: 11, to: 12 });
+        assert_eq!(seq.message(&position_at(1, 12, 13), now), Verdict::Gap { from: 11, to: 12 });
         seq.advance(12);
-        assert_eq!(seq.message(&at(1, 12, 13), now), Verdict::Deliver);
+        assert_eq!(seq.message(&position_at(1, 12, 13), now), Verdict::Deliver);
         // The overtaken message arrives too late.
-        assert_eq!(seq.message(&at(1, 11, 12), now), Verdict::Known);
+        assert_eq!(seq.message(&position_at(1, 11, 12), now), Verdict::Known);
     }
 
     #[test]
     fn a_message_without_events_is_a_gap() {
         let (mut seq, now) = sequence_at(10);
-        let large = Position { headers_only: true, ..at(1, 10, 11) };
+        let large = Position { headers_only: true, ..position_at(1, 10, 11) };
         assert_eq!(seq.message(&large, now), Verdict::Gap { from: 11, to: 11 });
         seq.advance(11);
         assert_eq!(seq.message(&large, now), Verdict::Known);
@@ -289,12 +289,15 @@ mod tests {
     fn lower_terms_other_incarnations_and_other_clusters_are_dropped() {
         let (mut seq, now) = sequence_at(10);
         assert_eq!(seq.head(&head(3, 10), now), Verdict::Known);
-        assert_eq!(seq.message(&at(2, 10, 11), now), Verdict::StaleTerm);
+        assert_eq!(seq.message(&position_at(2, 10, 11), now), Verdict::StaleTerm);
         assert_eq!(seq.head(&head(2, 99), now), Verdict::StaleTerm);
-        assert_eq!(seq.message(&Position { incarnation: "b", ..at(9, 10, 11) }, now), Verdict::OtherIncarnation);
-        assert_eq!(seq.message(&Position { cluster_id: 2, ..at(9, 10, 11) }, now), Verdict::OtherCluster);
+        assert_eq!(
+            seq.message(&Position { incarnation: "b", ..position_at(9, 10, 11) }, now),
+            Verdict::OtherIncarnation
+        );
+        assert_eq!(seq.message(&Position { cluster_id: 2, ..position_at(9, 10, 11) }, now), Verdict::OtherCluster);
         // None of them moved the term or the target.
-        assert_eq!(seq.message(&at(3, 10, 11), now), Verdict::Deliver);
+        assert_eq!(seq.message(&position_at(3, 10, 11), now), Verdict::Deliver);
         assert_eq!(seq.due(now + MAX_LAG), None);
     }
 
@@ -313,20 +316,20 @@ mod tests {
     }
 
     #[test]
-    fn catching_up_in_time_is_no_gap() {
+    fn catching_up_in_time_is_not_a_gap() {
         let (mut seq, now) = sequence_at(10);
         seq.head(&head(1, 11), now);
         seq.head(&head(1, 12), now + MAX_LAG / 2);
-        assert_eq!(seq.message(&at(1, 10, 11), now + MAX_LAG / 2), Verdict::Deliver);
+        assert_eq!(seq.message(&position_at(1, 10, 11), now + MAX_LAG / 2), Verdict::Deliver);
         // The timer for 12 started only with its own head.
         assert_eq!(seq.due(now + MAX_LAG), None);
         assert_eq!(seq.deadline(), Some(now + MAX_LAG / 2 + MAX_LAG));
-        assert_eq!(seq.message(&at(1, 11, 12), now + MAX_LAG), Verdict::Deliver);
+        assert_eq!(seq.message(&position_at(1, 11, 12), now + MAX_LAG), Verdict::Deliver);
         assert_eq!(seq.deadline(), Some(now + MAX_LAG / 2 + HEAD_TIMEOUT));
     }
 
     #[test]
-    fn a_read_index_counts_like_a_head_but_does_not_end_silence() {
+    fn a_read_index_raises_the_target_but_does_not_reset_the_head_timeout() {
         let (mut seq, now) = sequence_at(10);
         seq.expect(11, now);
         assert_eq!(seq.due(now + MAX_LAG), Some(Missing::Gap { from: 11, to: 11 }));
@@ -361,7 +364,7 @@ mod tests {
         /// Despite lost, duplicated or late messages, each revision is delivered once and in order, and all are
         /// delivered after a head.
         #[test]
-        fn each_revision_once_and_in_order(
+        fn delivers_each_revision_once_and_in_order(
             steps in prop::collection::vec((1i64..4, delivery(), any::<bool>(), 0u64..2), 1..60),
         ) {
             // The store's history: revisions with gaps, in rising terms.
@@ -373,7 +376,7 @@ mod tests {
                 revision += jump;
                 term += term_increment;
                 history.push(revision);
-                let position = Position { headers_only: *headers_only, ..at(term, previous, revision) };
+                let position = Position { headers_only: *headers_only, ..position_at(term, previous, revision) };
                 match delivery {
                     Delivery::Arrives => arrivals.push((index, position)),
                     Delivery::Lost => {}

@@ -7,7 +7,7 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::Hint;
-use crate::message::{Wire, decode, decode_local};
+use crate::message::{WireMessage, decode, decode_local};
 
 /// Receives the messages published for a cluster.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub struct Subscriber {
 #[derive(Debug)]
 enum Source {
     Nats { messages: async_nats::Subscriber, interruptions: broadcast::Receiver<()> },
-    Local { cluster_id: u64, messages: broadcast::Receiver<(u64, Wire)> },
+    Local { cluster_id: u64, messages: broadcast::Receiver<(u64, WireMessage)> },
 }
 
 impl Subscriber {
@@ -26,7 +26,7 @@ impl Subscriber {
         Self { source: Source::Nats { messages, interruptions } }
     }
 
-    pub(crate) fn local(cluster_id: u64, messages: broadcast::Receiver<(u64, Wire)>) -> Self {
+    pub(crate) fn local(cluster_id: u64, messages: broadcast::Receiver<(u64, WireMessage)>) -> Self {
         Self { source: Source::Local { cluster_id, messages } }
     }
 

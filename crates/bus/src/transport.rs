@@ -8,7 +8,7 @@ use async_nats::connection::State;
 use futures::StreamExt as _;
 use tokio::sync::broadcast;
 
-use crate::message::{Wire, subject};
+use crate::message::{WireMessage, subject};
 use crate::publisher::{HeadSource, Publisher};
 use crate::{Error, Subscriber, address};
 
@@ -27,7 +27,7 @@ pub struct NatsOptions {
     pub address: String,
     /// Name of this client, for the server's operator.
     pub name: String,
-    /// CA of the server's certificate; with it the connection must be TLS.
+    /// CA of the server's certificate. If set, TLS is required.
     pub ca_file: Option<PathBuf>,
     /// Client certificate and key.
     pub identity: Option<(PathBuf, PathBuf)>,
@@ -52,7 +52,7 @@ pub struct Bus {
 #[derive(Clone, Debug)]
 pub(crate) enum Transport {
     Nats { client: async_nats::Client, interruptions: broadcast::Sender<()> },
-    Local(broadcast::Sender<(u64, Wire)>),
+    Local(broadcast::Sender<(u64, WireMessage)>),
 }
 
 impl Bus {
@@ -65,7 +65,7 @@ impl Bus {
         let (interruptions, _) = broadcast::channel(8);
         let events = interruptions.clone();
         let warned = AtomicBool::new(false);
-        let mut connect = async_nats::ConnectOptions::new()
+        let mut connect_options = async_nats::ConnectOptions::new()
             .name(&options.name)
             .retry_on_initial_connect()
             .max_reconnects(None)
@@ -81,20 +81,20 @@ impl Bus {
                 async {}
             });
         if let Some(ca) = &options.ca_file {
-            connect = connect.add_root_certificates(ca.clone()).require_tls(true);
+            connect_options = connect_options.add_root_certificates(ca.clone()).require_tls(true);
         }
         if let Some((cert, key)) = &options.identity {
-            connect = connect.add_client_certificate(cert.clone(), key.clone());
+            connect_options = connect_options.add_client_certificate(cert.clone(), key.clone());
         }
         if let Some(file) = &options.credentials_file {
-            connect = connect
+            connect_options = connect_options
                 .credentials_file(file)
                 .await
                 .map_err(|error| invalid(format!("{}: {error}", file.display())))?;
         }
         let addresses = address::parse(&options.address).map_err(|error| invalid(error.to_string()))?;
-        let connect = address::authenticate(connect, &addresses);
-        let client = connect.connect(addresses).await.map_err(|error| invalid(error.to_string()))?;
+        let connect_options = address::with_credentials(connect_options, &addresses);
+        let client = connect_options.connect(addresses).await.map_err(|error| invalid(error.to_string()))?;
         Ok(Self { transport: Transport::Nats { client, interruptions } })
     }
 
@@ -140,7 +140,7 @@ impl Bus {
     }
 
     /// Sends the message immediately, or drops it.
-    pub(crate) async fn send(&self, cluster_id: u64, wire: Wire) -> Result<(), Dropped> {
+    pub(crate) async fn send(&self, cluster_id: u64, wire: WireMessage) -> Result<(), Dropped> {
         match &self.transport {
             Transport::Nats { client, .. } => {
                 // The client would buffer messages until it reconnects, when they are useless.

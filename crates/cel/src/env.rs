@@ -19,7 +19,7 @@ pub type FindObject = fn(&str) -> Option<Arc<ObjectType>>;
 pub struct Env {
     functions: &'static HashMap<&'static str, Arc<Function>>,
     variables: BTreeMap<Arc<str>, Type>,
-    objects: Option<FindObject>,
+    find_object: Option<FindObject>,
     bind_enabled: bool,
 }
 
@@ -39,7 +39,7 @@ impl Env {
     /// An environment with Kubernetes' functions and no variables.
     #[must_use]
     pub fn kubernetes() -> Self {
-        Self { functions: &FUNCTIONS, variables: BTreeMap::new(), objects: None, bind_enabled: false }
+        Self { functions: &FUNCTIONS, variables: BTreeMap::new(), find_object: None, bind_enabled: false }
     }
 
     /// Adds a variable. Its name may have dots.
@@ -59,7 +59,7 @@ impl Env {
     /// Enables object construction, `Name{field: value}`, and `jsonpatch.escapeKey` for patch paths.
     #[must_use]
     pub fn objects(mut self, find: FindObject) -> Self {
-        self.objects = Some(find);
+        self.find_object = Some(find);
         self
     }
 
@@ -83,11 +83,11 @@ impl Env {
     }
 
     pub(crate) fn object_type(&self, name: &str) -> Option<Arc<ObjectType>> {
-        self.objects.and_then(|find| find(name))
+        self.find_object.and_then(|find| find(name))
     }
 
     pub(crate) fn function(&self, name: &str) -> Option<Arc<Function>> {
-        let is_enabled = self.objects.is_some() || !name.starts_with("jsonpatch.");
+        let is_enabled = self.find_object.is_some() || !name.starts_with("jsonpatch.");
         self.functions.get(name).filter(|_| is_enabled).cloned()
     }
 }

@@ -83,8 +83,8 @@ impl Node {
         self.size.unwrap_or(Range::UNKNOWN)
     }
 
-    /// The path of a child. As in cel-go, if the node has no path, the step takes the place of the variable's name. So
-    /// an element of `self.split('/')` is estimated to be as large as `self`, and CRDs rely on that.
+    /// The path of a child. As in cel-go, if the node has no path, the step is used as the variable's name. So an
+    /// element of `self.split('/')` is estimated to be as large as `self`, and CRDs rely on that.
     fn child_path(&self, step: &str) -> Vec<Rc<str>> {
         self.path.iter().cloned().chain([step.into()]).collect()
     }
@@ -103,23 +103,23 @@ impl Estimator<'_> {
                 Some((_, node)) => Node { cost: Range::ONE, ..node.clone() },
                 None => Node { path: vec![name.trim_start_matches('.').into()], ..Node::with_cost(Range::ONE) },
             },
-            Kind::Select { operand, field, access: how } => {
-                let is_free = match how {
+            Kind::Select { operand, field, access: access } => {
+                let is_free = match access {
                     Access::Has => true,
                     Access::Optional => false,
                     Access::Value => !matches!(operand.ty, Type::Map(..) | Type::Object(_) | Type::Param(_)),
                 };
                 let operand = self.estimate_expr(operand);
-                let path = if *how == Access::Optional { Vec::new() } else { operand.child_path(field) };
+                let path = if *access == Access::Optional { Vec::new() } else { operand.child_path(field) };
                 Node { path, ..Node::with_cost(operand.cost.plus(if is_free { Range::ZERO } else { Range::ONE })) }
             }
             Kind::Call(call) => self.call(call),
             Kind::List(items) => {
                 let items: Vec<Node> = items.iter().map(|item| self.estimate_expr(&item.value)).collect();
                 let cost = items.iter().fold(Range::exactly(10), |sum, item| sum.plus(item.cost));
-                let item = items.iter().map(Node::size).reduce(Range::union).unwrap_or(Range::ZERO);
+                let item_size = items.iter().map(Node::size).reduce(Range::union).unwrap_or(Range::ZERO);
                 let size = Some(Range::exactly(items.len() as u64));
-                Node { size, entry_sizes: Some((Range::ONE, item)), ..Node::with_cost(cost) }
+                Node { size, entry_sizes: Some((Range::ONE, item_size)), ..Node::with_cost(cost) }
             }
             Kind::Map(entries) => {
                 let entries: Vec<_> = entries
@@ -127,15 +127,16 @@ impl Estimator<'_> {
                     .map(|entry| (self.estimate_expr(&entry.key), self.estimate_expr(&entry.value)))
                     .collect();
                 let cost = entries.iter().fold(Range::exactly(30), |sum, (k, v)| sum.plus(k.cost).plus(v.cost));
-                let key = entries.iter().map(|(key, _)| key.size()).reduce(Range::union).unwrap_or(Range::ZERO);
-                let value = entries.iter().map(|(_, value)| value.size()).reduce(Range::union).unwrap_or(Range::ZERO);
+                let key_size = entries.iter().map(|(key, _)| key.size()).reduce(Range::union).unwrap_or(Range::ZERO);
+                let value_size =
+                    entries.iter().map(|(_, value)| value.size()).reduce(Range::union).unwrap_or(Range::ZERO);
                 let size = Some(Range::exactly(entries.len() as u64));
-                Node { size, entry_sizes: Some((key, value)), ..Node::with_cost(cost) }
+                Node { size, entry_sizes: Some((key_size, value_size)), ..Node::with_cost(cost) }
             }
             Kind::Struct { fields, .. } => {
-                let cost = |sum: Range, field| sum.plus(field);
+                let add_cost = |sum: Range, field| sum.plus(field);
                 Node::with_cost(
-                    fields.iter().map(|field| self.estimate_expr(&field.value).cost).fold(Range::exactly(40), cost),
+                    fields.iter().map(|field| self.estimate_expr(&field.value).cost).fold(Range::exactly(40), add_cost),
                 )
             }
             Kind::Fold(fold) => self.fold(fold),
@@ -144,7 +145,7 @@ impl Estimator<'_> {
         if let Some(max) = self.size_bound(&node.path).filter(|_| is_unbounded) {
             node.size = Some(Range { min: 0, max });
         } else if node.size.is_none() {
-            node.size = size_of(&expr.ty);
+            node.size = fixed_size(&expr.ty);
         }
         node
     }
@@ -229,11 +230,11 @@ impl Estimator<'_> {
             }
             _ => None,
         };
-        let number = match &expr.kind {
+        let literal = match &expr.kind {
             Kind::Literal(Value::Int(number)) => Some(u64::try_from(*number).unwrap_or(0)),
             _ => None,
         };
-        ArgEstimate { size: arg.size(), item_size, literal: number }
+        ArgEstimate { size: arg.size(), item_size, literal }
     }
 
     fn fold(&mut self, fold: &Fold) -> Node {
@@ -282,7 +283,7 @@ fn literal_size(value: &Value) -> Range {
 }
 
 /// The size of a type's values, if the type determines it.
-fn size_of(ty: &Type) -> Option<Range> {
+fn fixed_size(ty: &Type) -> Option<Range> {
     match ty {
         Type::Null
         | Type::Bool
@@ -292,7 +293,7 @@ fn size_of(ty: &Type) -> Option<Range> {
         | Type::Duration
         | Type::Timestamp
         | Type::Type(_) => Some(Range::ONE),
-        Type::Opaque(OPTIONAL, params) => params.first().and_then(size_of),
+        Type::Opaque(OPTIONAL, params) => params.first().and_then(fixed_size),
         Type::Opaque("kubernetes.NamedFormat", _) => Some(Range { min: 1, max: 64 }),
         Type::Opaque(_, _) => Some(Range::ONE),
         _ => None,

@@ -40,7 +40,7 @@ pub(crate) struct Evaluator<'a> {
     locals: Vec<Local<'a>>,
     /// The weight of the allocated values that the enclosing steps still hold.
     live_weight: u64,
-    /// The same for the values in [`Local::Computed`].
+    /// The weight of the values in [`Local::Computed`].
     bound_weight: u64,
 }
 
@@ -72,14 +72,14 @@ impl<'a> Evaluator<'a> {
                 self.meter.charge(*cost)?;
                 self.read_local(*slot)
             }
-            Node::Select { operand, field, access: how, cost } => {
+            Node::Select { operand, field, access: access, cost } => {
                 let operand = self.eval_operand(operand, *cost)?;
-                if *how == Access::Has {
+                if *access == Access::Has {
                     self.meter.charge(*cost)?;
                     let found = self.find(&operand, field, true)?;
                     return Ok(Value::Bool(!matches!(found, None | Some(Value::Optional(None)))));
                 }
-                self.select(&operand, field, *how == Access::Optional, *cost)
+                self.select(&operand, field, *access == Access::Optional, *cost)
             }
             Node::Index { operand, index, optional, cost } => {
                 let operand = self.eval_operand(operand, *cost)?;
@@ -97,13 +97,13 @@ impl<'a> Evaluator<'a> {
                 let [condition, if_true, if_false] = &**parts;
                 if self.eval(condition)?.as_bool()? { self.eval(if_true) } else { self.eval(if_false) }
             }
-            Node::Equals { operands, is_eq: same } => {
+            Node::Equals { operands, is_eq: is_eq } => {
                 let [a, b] = &**operands;
                 let (a, b) = (propagate_fatal(self.eval(a))?, propagate_fatal(self.eval(b))?);
                 let size = |side: &Result<Value, Error>| side.as_ref().map_or(1, Value::size);
-                let is_opaque_eq = *same && matches!(a, Ok(Value::Opaque(_)));
+                let is_opaque_eq = *is_eq && matches!(a, Ok(Value::Opaque(_)));
                 self.meter.charge(if is_opaque_eq { 1 } else { size(&a).min(size(&b)).div_ceil(10) })?;
-                Ok(Value::Bool(a?.equals(&b?) == *same))
+                Ok(Value::Bool(a?.equals(&b?) == *is_eq))
             }
             Node::NotStrictlyFalse(term) => {
                 self.meter.charge(1)?;
@@ -113,11 +113,11 @@ impl<'a> Evaluator<'a> {
                     _ => Ok(Value::Bool(true)),
                 }
             }
-            Node::OptionalOr { operands, unwraps: plain } => {
+            Node::OptionalOr { operands, unwraps: unwraps } => {
                 let [first, second] = &**operands;
                 match self.eval(first)? {
                     Value::Optional(None) => self.eval(second),
-                    Value::Optional(Some(value)) if *plain => Ok(value.as_ref().clone()),
+                    Value::Optional(Some(value)) if *unwraps => Ok(value.as_ref().clone()),
                     value @ Value::Optional(_) => Ok(value),
                     _ => Err(Error::no_such_overload()),
                 }
@@ -161,9 +161,10 @@ impl<'a> Evaluator<'a> {
                 self.check_limits(Value::Map(map))
             }
             Node::Fold(fold) => self.fold(fold),
-            Node::Bind { parts, is_lazy: waits } => {
+            Node::Bind { parts, is_lazy: is_lazy } => {
                 let [value, result] = &**parts;
-                let value = if *waits { Local::Lazy(value) } else { Local::Ready(propagate_fatal(self.eval(value))?) };
+                let value =
+                    if *is_lazy { Local::Lazy(value) } else { Local::Ready(propagate_fatal(self.eval(value))?) };
                 let slot = self.locals.len();
                 self.locals.push(value);
                 let result = self.eval(result);
@@ -189,18 +190,18 @@ impl<'a> Evaluator<'a> {
         self.eval(node).or_else(|error| self.charge_unless_fatal(cost.saturating_sub(1), Err(error)))
     }
 
-    fn eval_items(&mut self, eval_items: &'a [(Node, bool)]) -> Result<Vec<Value>, Error> {
-        let mut list = Vec::with_capacity(eval_items.len());
-        for (item, optional) in eval_items {
+    fn eval_items(&mut self, items: &'a [(Node, bool)]) -> Result<Vec<Value>, Error> {
+        let mut list = Vec::with_capacity(items.len());
+        for (item, optional) in items {
             let value = self.eval(item)?;
             list.extend(entry_value(value, *optional, "list element")?);
         }
         Ok(list)
     }
 
-    fn eval_entries(&mut self, eval_entries: &'a [(Node, Node, bool)]) -> Result<BTreeMap<Key, Value>, Error> {
+    fn eval_entries(&mut self, entries: &'a [(Node, Node, bool)]) -> Result<BTreeMap<Key, Value>, Error> {
         let mut map = BTreeMap::new();
-        for (key, value, optional) in eval_entries {
+        for (key, value, optional) in entries {
             let key = Key::new(&self.eval(key)?)?;
             let value = self.eval(value)?;
             if let Some(value) = entry_value(value, *optional, "entry")? {
@@ -423,7 +424,7 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// Separates errors that abort the evaluation from results that a loop can carry.
+/// Separates errors that abort the evaluation from results that a loop can store in its accumulator.
 fn propagate_fatal(result: Result<Value, Error>) -> Result<Result<Value, Error>, Error> {
     match result {
         Err(error) if error.is_fatal() => Err(error),

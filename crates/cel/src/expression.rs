@@ -43,9 +43,9 @@ impl Expression {
         fn has_selection(expr: &Expr, variable: &str, field: &str) -> bool {
             let is_variable =
                 |operand: &Expr| matches!(&operand.kind, Kind::Ident(name) if name.trim_start_matches('.') == variable);
-            let mut exists = matches!(&expr.kind, Kind::Select { operand, field: name, .. } if **name == *field && is_variable(operand));
-            expr.for_each_child(&mut |child| exists = exists || has_selection(child, variable, field));
-            exists
+            let mut found = matches!(&expr.kind, Kind::Select { operand, field: name, .. } if **name == *field && is_variable(operand));
+            expr.for_each_child(&mut |child| found = found || has_selection(child, variable, field));
+            found
         }
         has_selection(&self.tree, variable, field)
     }

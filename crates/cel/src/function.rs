@@ -132,8 +132,8 @@ impl Function {
 
     /// Whether a call stops at the first failing argument, without evaluating the rest. cel-go does so except for
     /// operators, and for functions of up to two arguments that the checker resolved to one overload.
-    pub(crate) fn stops_early(&self, matching: usize, args: usize) -> bool {
-        args > 2 || self.name == "format" || (matching > 1 && !self.name.starts_with(['_', '@', '!', '-']))
+    pub(crate) fn stops_early(&self, overload_count: usize, arg_count: usize) -> bool {
+        arg_count > 2 || self.name == "format" || (overload_count > 1 && !self.name.starts_with(['_', '@', '!', '-']))
     }
 
     fn add_overload(mut self, member: bool, params: &[Type], result: Type, body: Body) -> Self {
@@ -157,15 +157,15 @@ impl fmt::Debug for Overload {
 
 /// Common cost formulas, as in cel-go.
 pub(crate) mod cost {
-    /// Reading `size` characters, bytes or elements of text: a tenth each, rounded up.
+    /// The cost of reading `size` characters or bytes: a tenth each, rounded up.
     #[must_use]
     pub(crate) fn traverse(size: u64) -> u64 {
         size.div_ceil(10)
     }
 
-    /// Matching `text` characters against a regular expression of `pattern` characters.
+    /// The cost of matching `text` characters against a regular expression of `pattern` characters.
     #[must_use]
-    pub(crate) fn matching(text: u64, pattern: u64) -> u64 {
+    pub(crate) fn regex_match(text: u64, pattern: u64) -> u64 {
         traverse(text.saturating_add(1)).saturating_mul(pattern.div_ceil(4))
     }
 }

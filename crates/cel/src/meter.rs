@@ -50,9 +50,9 @@ impl Meter {
         self.spent
     }
 
-    /// Charges for a value of this [weight](crate::Value) if it exceeds any request's size. The limit is the same, but
-    /// is counted separately from what is [spent](Self::spent). Upstream's costs let such values grow almost for free,
-    /// and reading one would never finish.
+    /// Charges for a value of this [weight](crate::Value) if it exceeds the maximum request size. This cost has the
+    /// same limit, but is counted separately from [`Self::spent`]. Upstream's costs let such values grow almost for
+    /// free, and traversing one would never finish.
     pub(crate) fn charge_size(&mut self, weight: u64) -> Result<(), Error> {
         self.size_cost = self.size_cost.saturating_add(weight.saturating_sub(MAX_REQUEST_SIZE) / 10);
         if self.size_cost > self.limit { Err(Error::Cost) } else { Ok(()) }

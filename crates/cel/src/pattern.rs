@@ -23,15 +23,15 @@ const CACHE_CAPACITY_BYTES: u64 = 256 << 20;
 type Compiled = Result<Arc<Regex>, Error>;
 
 /// Creates a cache of at most `capacity` bytes, which evicts the least recently used pattern first.
-fn cache(capacity: u64) -> Cache<String, Compiled> {
+fn new_cache(capacity: u64) -> Cache<String, Compiled> {
     Cache::builder()
         .max_capacity(capacity)
-        .weigher(|pattern: &String, compiled| size(pattern, compiled))
+        .weigher(|pattern: &String, compiled| entry_size(pattern, compiled))
         .eviction_policy(EvictionPolicy::lru())
         .build()
 }
 
-fn size(pattern: &str, compiled: &Compiled) -> u32 {
+fn entry_size(pattern: &str, compiled: &Compiled) -> u32 {
     let bytes =
         SEARCH_CACHE_BYTES + pattern.len() + compiled.as_ref().map_or(pattern.len(), |regex| regex.memory_usage());
     u32::try_from(bytes).unwrap_or(u32::MAX)
@@ -42,7 +42,7 @@ fn size(pattern: &str, compiled: &Compiled) -> u32 {
 /// # Errors
 /// The pattern is invalid, or takes more than 32 MiB.
 pub fn compile(pattern: &str) -> Result<Arc<Regex>, Error> {
-    static CACHE: LazyLock<Cache<String, Compiled>> = LazyLock::new(|| cache(CACHE_CAPACITY_BYTES));
+    static CACHE: LazyLock<Cache<String, Compiled>> = LazyLock::new(|| new_cache(CACHE_CAPACITY_BYTES));
     compile_in(&CACHE, pattern)
 }
 
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn cache_is_bounded_and_admits_new_patterns() {
         // Room for three small patterns and not for four.
-        let cache = cache(4 * SEARCH_CACHE_BYTES as u64);
+        let cache = new_cache(4 * SEARCH_CACHE_BYTES as u64);
         for pattern in ["a", "a", "b", "c", "a", "d"] {
             compile_in(&cache, pattern).unwrap();
         }

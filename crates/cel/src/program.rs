@@ -245,25 +245,25 @@ impl Planner {
                 Node::List(items).constant_fold(has_constant_args)
             }
             Kind::Map(entries) => {
-                let entry = |e: &Entry| (self.plan(&e.key), self.plan(&e.value), e.optional);
-                let entries: Vec<_> = entries.iter().map(entry).collect();
+                let plan_entry = |e: &Entry| (self.plan(&e.key), self.plan(&e.value), e.optional);
+                let entries: Vec<_> = entries.iter().map(plan_entry).collect();
                 let is_constant_entry =
                     |(key, value, optional): &(Node, Node, bool)| key.is_constant() && value.is_constant() && !optional;
                 let has_constant_args = entries.iter().all(is_constant_entry);
                 Node::Map { entries, object: None }.constant_fold(has_constant_args)
             }
-            Kind::Struct { fields, object_type: of, .. } => {
-                let field =
+            Kind::Struct { fields, object_type: object_type, .. } => {
+                let plan_field =
                     |f: &Field| (Node::Constant(Value::String(f.name.clone())), self.plan(&f.value), f.optional);
-                Node::Map { entries: fields.iter().map(field).collect(), object: of.clone() }
+                Node::Map { entries: fields.iter().map(plan_field).collect(), object: object_type.clone() }
             }
             Kind::Fold(fold) => self.plan_fold(fold),
         }
     }
 
-    fn plan_call(&mut self, plan_call: &Call) -> Node {
-        let args: Vec<&Expr> = plan_call.target.as_deref().into_iter().chain(&plan_call.args).collect();
-        match (&*plan_call.function, args.as_slice()) {
+    fn plan_call(&mut self, call: &Call) -> Node {
+        let args: Vec<&Expr> = call.target.as_deref().into_iter().chain(&call.args).collect();
+        match (&*call.function, args.as_slice()) {
             (operator::AND, args) => return Node::All(self.plan_all(args.iter().copied())),
             (operator::OR, args) => return Node::Any(self.plan_all(args.iter().copied())),
             (operator::IF, [condition, if_true, if_false]) => {
@@ -307,8 +307,8 @@ impl Planner {
             }
             _ => {}
         }
-        // The checker leaves none unresolved.
-        let Some((function, matching)) = &plan_call.resolved else { return Node::Constant(Value::Null) };
+        // The checker has resolved every call.
+        let Some((function, matching)) = &call.resolved else { return Node::Constant(Value::Null) };
         let mut args = self.plan_all(args);
         if let (operator::IN, [_], [_, Node::Constant(Value::List(list))]) =
             (function.name, matching.as_slice(), args.as_slice())
@@ -336,22 +336,22 @@ impl Planner {
         }
     }
 
-    fn plan_fold(&mut self, plan_fold: &Fold) -> Node {
-        if matches!(plan_fold.condition.kind, Kind::Literal(Value::Bool(false))) {
-            return self.plan_bind(plan_fold);
+    fn plan_fold(&mut self, fold: &Fold) -> Node {
+        if matches!(fold.condition.kind, Kind::Literal(Value::Bool(false))) {
+            return self.plan_bind(fold);
         }
-        let (range, init) = (self.plan(&plan_fold.range), self.plan(&plan_fold.init));
-        self.locals.push(plan_fold.accumulator.clone());
+        let (range, init) = (self.plan(&fold.range), self.plan(&fold.init));
+        self.locals.push(fold.accumulator.clone());
         let outer_len = self.locals.len();
-        self.locals.push(plan_fold.variable.clone());
-        self.locals.extend(plan_fold.second.clone());
-        let (condition, step) = (self.plan(&plan_fold.condition), self.plan(&plan_fold.step));
+        self.locals.push(fold.variable.clone());
+        self.locals.extend(fold.second.clone());
+        let (condition, step) = (self.plan(&fold.condition), self.plan(&fold.step));
         self.locals.truncate(outer_len);
-        let result = self.plan(&plan_fold.result);
+        let result = self.plan(&fold.result);
         self.locals.pop();
         Node::Fold(Box::new(FoldNode {
             range,
-            has_two_variables: plan_fold.second.is_some(),
+            has_two_variables: fold.second.is_some(),
             init,
             condition,
             step,
@@ -376,7 +376,7 @@ fn is_primitive(value: &Value) -> bool {
     matches!(value, Value::Bool(_) | Value::Int(_) | Value::Uint(_) | Value::Double(_) | Value::String(_))
 }
 
-/// An object of a type, or a map.
+/// An object if it has a type, or else a map.
 pub(crate) fn map_or_object(object: Option<&Arc<ObjectType>>, entries: BTreeMap<Key, Value>) -> Value {
     Value::Map(match object {
         Some(object) => Map::object(entries, object.clone()),

@@ -106,7 +106,7 @@ fn unused_bindings_are_free() {
     }
 }
 
-/// As the cases of `pkg/admission/plugin/cel/condition_test.go` in k8s.io/apiserver, which run in the server's
+/// Follows `pkg/admission/plugin/cel/condition_test.go` in k8s.io/apiserver, whose cases run in the server's
 /// environment.
 #[test]
 fn runtime_cost_in_the_server() {
@@ -220,7 +220,7 @@ fn estimated_cost() {
         ("'a' == 'b'", 1, 1),
         ("x.all(s, s == 'aaaaaaaaaa')", 2, 52),
         ("x.all(s, true)", 2, 32),
-        // Its length is unbounded, and each character costs a tenth.
+        // The length of `y` is unbounded, and each character costs a tenth.
         ("y.contains('a')", 1, u64::MAX / 10 + 2),
         ("true ? 1 > 0 : [1, 2].size() > 1", 1, 12),
     ] {
@@ -230,7 +230,7 @@ fn estimated_cost() {
 
 /// Each of these lists has a million elements, and costs a thousand.
 #[test]
-fn held_memory_is_bounded_and_released_memory_is_not_counted() {
+fn only_live_memory_counts_against_the_limit() {
     let env = Env::kubernetes().variable("x", Type::list(Type::list(Type::Int))).bindings();
     let x = [("x", Value::list(vec![Value::list(vec![Value::Int(0); 1000]); 1000]))];
     let run = |text: &str| env.compile(text).unwrap().program().evaluate(&x, &mut Meter::new(limit::CALL));

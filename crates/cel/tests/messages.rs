@@ -82,7 +82,7 @@ fn type_errors() {
         ("[1].exists(y, y > 10) && y < 5", &["1:26: undeclared reference to 'y' (in container '')"]),
         ("fun()", &["1:4: undeclared reference to 'fun' (in container '')"]),
         ("'string'.fun()", &["1:13: undeclared reference to 'fun' (in container '')"]),
-        // Only stored expressions may use it.
+        // Only stored expressions may use `includes`.
         ("[1].includes(1)", &["1:13: undeclared reference to 'includes' (in container '')"]),
         ("int{}", &["1:4: 'int' is not a message type"]),
         ("Msg{}", &["1:4: undeclared reference to 'Msg' (in container '')"]),

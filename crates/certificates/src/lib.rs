@@ -71,7 +71,7 @@ impl Certificate {
     /// Requests a certificate for a new key, waits up to `timeout` for it, and replaces the file.
     ///
     /// # Errors
-    /// The request was not issued, or the file cannot be written. The previous certificate then stays.
+    /// No certificate was issued, or the file cannot be written. The previous certificate is left in place.
     pub async fn obtain(&self, client: &Client, timeout: Duration) -> Result<(), Error> {
         let key = rcgen::KeyPair::generate()?;
         let chain = request::submit(client, &self.identity, &key, timeout).await?;
@@ -108,10 +108,10 @@ impl Certificate {
         let write = || {
             let directory = self.file.parent().unwrap_or(Path::new("."));
             std::fs::create_dir_all(directory)?;
-            let mut new = tempfile::NamedTempFile::new_in(directory)?;
-            new.write_all(&[chain, b"\n", key].concat())?;
-            new.as_file().sync_all()?;
-            new.persist(&self.file)?;
+            let mut temp_file = tempfile::NamedTempFile::new_in(directory)?;
+            temp_file.write_all(&[chain, b"\n", key].concat())?;
+            temp_file.as_file().sync_all()?;
+            temp_file.persist(&self.file)?;
             Ok(())
         };
         write().map_err(|source| Error::Write { path: self.file.clone(), source })

@@ -102,13 +102,13 @@ mod tests {
 
     #[test]
     fn a_request_is_pending_until_it_is_signed_or_rejected() {
-        let outcome = |status: serde_json::Value| {
+        let outcome_for = |status: serde_json::Value| {
             let request = json!({"metadata": {}, "spec": {"request": "", "signerName": ""}, "status": status});
             outcome(serde_json::from_value(request).unwrap())
         };
         let condition = |kind: &str| json!({"conditions": [{"type": kind, "status": "True", "message": "unknown"}]});
-        assert_eq!((outcome(json!({})), outcome(condition("Approved"))), (None, None));
-        assert_eq!(outcome(json!({"certificate": "YQ=="})), Some(Ok(b"a".to_vec())));
-        assert_eq!(outcome(condition("Denied")), Some(Err("is Denied: unknown".to_owned())));
+        assert_eq!((outcome_for(json!({})), outcome_for(condition("Approved"))), (None, None));
+        assert_eq!(outcome_for(json!({"certificate": "YQ=="})), Some(Ok(b"a".to_vec())));
+        assert_eq!(outcome_for(condition("Denied")), Some(Err("is Denied: unknown".to_owned())));
     }
 }

@@ -82,7 +82,8 @@ impl Client {
         }
     }
 
-    /// Whether the gRPC endpoint responded that an extension API server serves the resource.
+    /// Whether the gRPC endpoint responded that an extension API server serves the resource. If so, later requests use
+    /// REST.
     fn detect_aggregated<T>(&self, resource: &ApiResource, result: &Result<T, Error>) -> bool {
         let is_aggregated = result.as_ref().is_err_and(|error| error.has_cause(cause::SERVED_ELSEWHERE));
         if is_aggregated {
@@ -100,7 +101,7 @@ impl Client {
     /// Whether the server supports fences, and so rejects writes under a shard lease that has moved.
     #[must_use]
     pub fn fences(&self) -> bool {
-        self.inner.grpc.as_ref().is_some_and(Transport::fences)
+        self.inner.grpc.as_ref().is_some_and(Transport::supports_fences)
     }
 
     /// Sends a GET to any REST path, such as discovery, the version or logs.
@@ -170,7 +171,7 @@ impl Client {
         result
     }
 
-    /// The warnings that are logged.
+    /// The response's warnings, or none if logging them is disabled.
     fn warnings_to_log<'a>(&self, response: &'a Response) -> &'a [String] {
         if self.inner.config.warnings { &response.warnings } else { &[] }
     }
@@ -276,14 +277,14 @@ mod tests {
     #[tokio::test]
     async fn subresource_writes_are_recorded() {
         let namespaces = ApiResource::of::<k8s_openapi::api::core::v1::Namespace>();
-        let written = async {
+        let record_writes = async {
             for (subresource, revision) in [("", 4), ("status", 5), ("finalize", 6), ("token", 0)] {
                 let mut request = Request::new("update", &namespaces, "", "a");
                 subresource.clone_into(&mut request.subresource);
                 record_write(&request, &Response { revision, ..Response::default() });
             }
         };
-        let ((), writes) = context::scoped(None, None, false, written).await;
+        let ((), writes) = context::scoped(None, None, false, record_writes).await;
         let revisions = writes.iter().map(|write| match write.effect {
             Effect::Revision(revision) | Effect::Deleted { revision, .. } => revision,
         });

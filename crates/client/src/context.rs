@@ -61,7 +61,7 @@ pub async fn fenced<F: Future>(fence: Fence, future: F) -> F::Output {
     scoped(Some(fence), None, false, future).await.0
 }
 
-/// Runs `future` without traces of its calls: for heartbeats.
+/// Runs `future` without tracing its calls, for example for heartbeats.
 pub async fn untraced<F: Future>(future: F) -> F::Output {
     let (fence, guard) = SCOPE.try_with(|scope| (scope.fence.clone(), scope.guard.clone())).unwrap_or_default();
     SCOPE.scope(Arc::new(Scope { fence, guard, untraced: true, ..Scope::default() }), future).await

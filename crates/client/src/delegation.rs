@@ -22,8 +22,8 @@ use crate::tasks::Tasks;
 const NAMESPACE: &str = "kube-system";
 const AUTH_CONFIGMAP: &str = "extension-apiserver-authentication";
 
-/// The guard of a component's endpoints, if the flags configure one. As upstream, a missing kubeconfig defaults to the
-/// Pod's service account.
+/// The authentication and authorization guard of a component's endpoints, if the flags configure one. As in upstream, a
+/// missing kubeconfig defaults to the Pod's service account.
 ///
 /// # Errors
 /// A file that a flag names is unusable.
@@ -52,8 +52,8 @@ fn client(kubeconfig: Option<&Path>) -> Result<Option<Client>, Error> {
 
 /// Passes the published CAs to the guard, now and whenever they change.
 async fn watch_client_cas(client: Client, guard: Guard, tasks: Tasks) {
-    let name = format!("metadata.name={AUTH_CONFIGMAP}");
-    let informer = Informer::<ConfigMap>::builder(&client).namespace(NAMESPACE).fields(name).start(&tasks);
+    let field_selector = format!("metadata.name={AUTH_CONFIGMAP}");
+    let informer = Informer::<ConfigMap>::builder(&client).namespace(NAMESPACE).fields(field_selector).start(&tasks);
     let mut changes = informer.subscribe();
     while let Some(event) = changes.recv().await {
         if let Change::Added(map) | Change::Updated { new: map, .. } = &event.change

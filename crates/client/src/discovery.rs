@@ -1,4 +1,4 @@
-//! Which resources an API server serves.
+//! Discovers the resources that an API server serves.
 
 use serde::Deserialize;
 
@@ -75,9 +75,9 @@ impl Client {
     /// # Errors
     /// The server does not respond.
     pub async fn discover(&self) -> Result<Discovery, Error> {
-        let mut found = Discovery::default();
+        let mut discovery = Discovery::default();
         let core: Resources = self.get_json("/api/v1").await?;
-        add(&mut found, "", "v1", core);
+        add_resources(&mut discovery, "", "v1", core);
         let groups: Groups = self.get_json("/apis").await?;
         for group in groups.groups {
             // A resource that the preferred version lacks is taken from another one.
@@ -85,23 +85,23 @@ impl Client {
             let others = group.versions.iter().filter(|v| v.version != preferred.version);
             for version in std::iter::once(preferred).chain(others) {
                 match self.get_json::<Resources>(&format!("/apis/{}", version.group_version)).await {
-                    Ok(resources) => add(&mut found, &group.name, &version.version, resources),
-                    Err(error) => found.failed.push((version.group_version.clone(), error.to_string())),
+                    Ok(resources) => add_resources(&mut discovery, &group.name, &version.version, resources),
+                    Err(error) => discovery.failed.push((version.group_version.clone(), error.to_string())),
                 }
             }
         }
-        Ok(found)
+        Ok(discovery)
     }
 }
 
-fn add(found: &mut Discovery, group: &str, version: &str, resources: Resources) {
+fn add_resources(discovery: &mut Discovery, group: &str, version: &str, resources: Resources) {
     for resource in resources.resources.into_iter().filter(|r| !r.name.contains('/')) {
         let is_duplicate =
-            found.resources.iter().any(|f| f.resource.group == group && f.resource.plural == resource.name);
+            discovery.resources.iter().any(|f| f.resource.group == group && f.resource.plural == resource.name);
         if is_duplicate {
             continue;
         }
-        found.resources.push(ServedResource {
+        discovery.resources.push(ServedResource {
             resource: ApiResource {
                 group: group.to_owned(),
                 version: version.to_owned(),

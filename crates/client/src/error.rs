@@ -30,7 +30,7 @@ pub enum Error {
     /// A response could not be decoded.
     #[error("cannot read {what}: {source}")]
     Decode {
-        /// What was expected.
+        /// A description of the content that was being decoded.
         what: String,
         /// The underlying error.
         source: Source,

@@ -61,7 +61,7 @@ pub trait Object: Clone + Send + Sync + Serialize + DeserializeOwned + 'static {
     fn revision(&self) -> i64 {
         parse_revision(self.meta().resource_version.as_deref())
     }
-    /// It has a deletion timestamp.
+    /// Whether it has a deletion timestamp.
     fn is_deleting(&self) -> bool {
         self.meta().deletion_timestamp.is_some()
     }
@@ -73,7 +73,7 @@ pub trait Cacheable: Clone + Send + Sync + DeserializeOwned + 'static {
     fn identity(&self) -> Identity<'_>;
     /// Its resourceVersion as a revision; 0 when it has none.
     fn revision(&self) -> i64;
-    /// It has a deletion timestamp.
+    /// Whether it has a deletion timestamp.
     fn is_deleting(&self) -> bool;
     /// Drops the fields that no informer caches.
     fn trim(&mut self) {}
@@ -230,10 +230,10 @@ impl<'de> Deserialize<'de> for DynObject {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MetaObject {
-    /// As in "apps/v1"; empty inside a list of some servers.
+    /// Such as "apps/v1". Some servers leave it empty in list items.
     #[serde(default)]
     pub api_version: String,
-    /// As in "Deployment"; empty inside a list of some servers.
+    /// Such as "Deployment". Some servers leave it empty in list items.
     #[serde(default)]
     pub kind: String,
     /// Its metadata.

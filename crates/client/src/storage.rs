@@ -114,7 +114,7 @@ pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Opt
     Some(reason.to_owned())
 }
 
-/// Whether the volume is set aside for the claim and can serve it. Such a volume wins over any other.
+/// Whether the volume is pre-bound to the claim and satisfies it. Such a volume takes precedence over any other.
 #[must_use]
 pub fn is_reserved_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     refers_to(volume, claim) && mismatch(volume, claim).is_none()

@@ -127,7 +127,7 @@ impl SyncReporter {
         Self { changed }
     }
 
-    /// Reports soon that a change has taken effect.
+    /// Signals that a change has taken effect, so that the Lease is renewed early.
     pub fn changed(&self) {
         self.changed.notify_one();
     }
@@ -191,7 +191,7 @@ impl Writer {
         }
         let lease = self.settings.lease(self.written.as_ref(), self.revision, self.settings.clock.now());
         let params = PostParams::default();
-        // After a failure it is read again.
+        // If the write fails, the Lease is read again on the next attempt.
         let written = match self.written.take() {
             Some(_) => self.leases.update(&params, &lease).await?,
             None => self.leases.create(&params, &lease).await?,

@@ -69,7 +69,7 @@ impl Bearer {
         }
         let refreshed = match &self.source {
             Source::Fixed(header) => Ok((REREAD_INTERVAL, header.clone())),
-            Source::File(path) => read_header(path).map(|token| (REREAD_INTERVAL, token)),
+            Source::File(path) => read_header(path).map(|header| (REREAD_INTERVAL, header)),
             Source::Requested(issuer) => {
                 issuer.issue().await.map(|(lifetime, token)| (lifetime, format!("Bearer {token}")))
             }

@@ -138,11 +138,11 @@ mod tests {
         TraceParent::new([id; 16], [id; 8], true).unwrap()
     }
 
-    fn write(id: u8, time: i64) -> Cause {
+    fn intent_write(id: u8, time: i64) -> Cause {
         Cause::intent(span(id), time * SECOND)
     }
 
-    fn status(id: u8, time: i64, base: Cause) -> Cause {
+    fn status_write(id: u8, time: i64, base: Cause) -> Cause {
         Cause { cause: Some(span(id)), cause_time: time * SECOND, ..base }
     }
 
@@ -154,7 +154,8 @@ mod tests {
 
     #[test]
     fn prefers_the_newest_unhandled_intent() {
-        let pending = triggers(&[write(1, 1000), write(2, 1002), status(3, 1005, write(1, 1000))]);
+        let pending =
+            triggers(&[intent_write(1, 1000), intent_write(2, 1002), status_write(3, 1005, intent_write(1, 1000))]);
         let (parent, links) = super::parent(&pending, &HandledIntents::default(), 1010 * SECOND, WINDOW);
         assert_eq!(parent, Parent::Remote(span(2)));
         assert_eq!(links, [span(1), span(3)]);
@@ -163,8 +164,9 @@ mod tests {
     #[test]
     fn falls_back_to_the_newest_cause() {
         let mut handled = HandledIntents::default();
-        handled.record(&triggers(&[write(1, 1000)]));
-        let pending = triggers(&[status(3, 1005, write(1, 1000)), status(4, 1006, write(1, 1000))]);
+        handled.record(&triggers(&[intent_write(1, 1000)]));
+        let pending =
+            triggers(&[status_write(3, 1005, intent_write(1, 1000)), status_write(4, 1006, intent_write(1, 1000))]);
         let (parent, links) = super::parent(&pending, &handled, 1010 * SECOND, WINDOW);
         assert_eq!(parent, Parent::Remote(span(4)));
         assert_eq!(links, [span(3)]);
@@ -172,7 +174,7 @@ mod tests {
 
     #[test]
     fn an_old_cause_is_only_linked() {
-        let pending = triggers(&[write(1, 1000)]);
+        let pending = triggers(&[intent_write(1, 1000)]);
         let (parent, links) = super::parent(&pending, &HandledIntents::default(), 2000 * SECOND, WINDOW);
         assert_eq!(parent, Parent::Root);
         assert_eq!(links, [span(1)]);
@@ -186,9 +188,9 @@ mod tests {
 
     #[test]
     fn merging_keeps_the_newest_causes() {
-        let causes: Vec<Cause> = (1..=40).map(|i| write(i, i64::from(i))).collect();
+        let causes: Vec<Cause> = (1..=40).map(|i| intent_write(i, i64::from(i))).collect();
         let merged = triggers(&causes);
         assert_eq!(merged.causes().len(), MAX_CAUSES);
-        assert_eq!(merged.causes().last(), Some(&write(40, 40)));
+        assert_eq!(merged.causes().last(), Some(&intent_write(40, 40)));
     }
 }

@@ -24,21 +24,21 @@ over_both_transports!(
     an_unsynced_informer_does_not_block_after_the_timeout,
 );
 
-/// Keeps a number of ConfigMaps per Secret, given by the length of its text.
+/// Maintains a number of ConfigMaps per Secret, determined by the length of the Secret's text.
 struct ChildReconciler {
     client: Client,
     parents: Store<Secret>,
     children: Store<ConfigMap>,
 }
 
-fn desired(secret: &Secret) -> usize {
+fn desired_children(secret: &Secret) -> usize {
     serde_json::to_value(secret).unwrap()["data"]["text"].as_str().and_then(|t| t.len().checked_sub(1)).unwrap_or(0)
 }
 
 #[async_trait::async_trait]
 impl Reconciler for ChildReconciler {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
-        let desired = self.parents.get(key).map_or(0, |p| desired(&p));
+        let desired = self.parents.get(key).map_or(0, |p| desired_children(&p));
         let mut existing = self.children.in_namespace(&key.namespace);
         existing.retain(|c| c.metadata.name.as_deref().is_some_and(|n| n.starts_with(&key.name)));
         let api = self.client.namespaced::<ConfigMap>(&key.namespace);
@@ -78,11 +78,11 @@ async fn creates_no_duplicate_children(fixture: Fixture) {
             for parent in ["p", "q", "r"] {
                 fixture.fake.put("secrets", "default", parent, size);
             }
-            poll::holds("the children to be created", || created() == expected).await.unwrap();
+            poll::until_true("the children to be created", || created() == expected).await.unwrap();
         }
         // Its events are queued last, so once its children exist the others have been handled.
         fixture.fake.put("secrets", "default", &format!("z{step}"), "AAAA");
-        poll::holds("the last parent's children", || created() == expected + 3).await.unwrap();
+        poll::until_true("the last parent's children", || created() == expected + 3).await.unwrap();
         fixture.fake.release();
         parents.refresh().await;
         children.refresh().await;
@@ -93,11 +93,11 @@ async fn creates_no_duplicate_children(fixture: Fixture) {
     assert_eq!(fixture.fake.writes(), writes);
     // All keys queued so far are reconciled before this one.
     fixture.fake.put("secrets", "default", "end", "AAAA");
-    poll::holds("the final parent's children", || created() == 3 * 11 + 4 * 3 + 3).await.unwrap();
+    poll::until_true("the final parent's children", || created() == 3 * 11 + 4 * 3 + 3).await.unwrap();
     assert_eq!(fixture.fake.writes(), writes + 1 + 3, "the controller made extra writes");
 }
 
-struct Flaky {
+struct FlakyReconciler {
     reconciles: Mutex<BTreeMap<String, usize>>,
     behavior: Behavior,
 }
@@ -110,24 +110,24 @@ enum Behavior {
     Succeeds,
 }
 
-impl Flaky {
+impl FlakyReconciler {
     fn reconciles(&self, name: &str) -> usize {
         self.reconciles.lock().unwrap().get(name).copied().unwrap_or_default()
     }
 }
 
 #[async_trait::async_trait]
-impl Reconciler for Flaky {
+impl Reconciler for FlakyReconciler {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
-        let round = {
+        let attempt = {
             let mut reconciles = self.reconciles.lock().unwrap();
-            let round = reconciles.entry(key.name.clone()).or_default();
-            *round += 1;
-            *round
+            let attempt = reconciles.entry(key.name.clone()).or_default();
+            *attempt += 1;
+            *attempt
         };
         match self.behavior {
-            // "b" takes one round more than "a".
-            _ if round == 5 + usize::from(key.name == "b") => Ok(Action::Done),
+            // "b" takes one attempt more than "a".
+            _ if attempt == 5 + usize::from(key.name == "b") => Ok(Action::Done),
             Behavior::Fails => Err(ReconcileError::other("not yet")),
             Behavior::Panics => panic!("not yet"),
             Behavior::Succeeds => Ok(Action::Done),
@@ -139,13 +139,13 @@ impl Reconciler for Flaky {
 async fn check_retries(fixture: Fixture, behavior: Behavior) {
     fixture.fake.put("configmaps", "default", "a", "1");
     let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
-    let flaky = Arc::new(Flaky { reconciles: Mutex::default(), behavior });
+    let flaky = Arc::new(FlakyReconciler { reconciles: Mutex::default(), behavior });
     let controller = Controller::new("flaky").watch(&maps, |m| vec![m.key()]);
     fixture.tasks.spawn("controller", controller.run(2, flaky.clone()));
-    poll::holds("five rounds", || flaky.reconciles("a") == 5).await.unwrap();
+    poll::until_true("five attempts", || flaky.reconciles("a") == 5).await.unwrap();
     // "b" starts after "a" is done and retries once more, which outlasts any further retry of "a".
     fixture.fake.put("configmaps", "default", "b", "1");
-    poll::holds("six rounds", || flaky.reconciles("b") == 6).await.unwrap();
+    poll::until_true("six attempts", || flaky.reconciles("b") == 6).await.unwrap();
     assert_eq!(flaky.reconciles("a"), 5);
 }
 
@@ -164,17 +164,17 @@ async fn requeues_after(fixture: Fixture) {
 async fn resyncs_periodically(fixture: Fixture) {
     fixture.fake.put("configmaps", "default", "a", "1");
     let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
-    let flaky = Arc::new(Flaky { reconciles: Mutex::default(), behavior: Behavior::Succeeds });
+    let flaky = Arc::new(FlakyReconciler { reconciles: Mutex::default(), behavior: Behavior::Succeeds });
     let controller = Controller::new("flaky").watch(&maps, |m| vec![m.key()]).resync(Duration::from_millis(10));
     fixture.tasks.spawn("controller", controller.run(2, flaky.clone()));
-    poll::holds("periodic resyncs", || flaky.reconciles("a") > 3).await.unwrap();
+    poll::until_true("periodic resyncs", || flaky.reconciles("a") > 3).await.unwrap();
 }
 
 async fn a_lagging_controller_resyncs(fixture: Fixture) {
     fixture.fake.put("secrets", "default", "parent", "AAAA");
     let parents = Informer::<Secret>::builder(&fixture.client).start(&fixture.tasks);
     let children = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
-    let flaky = Arc::new(Flaky { reconciles: Mutex::default(), behavior: Behavior::Succeeds });
+    let flaky = Arc::new(FlakyReconciler { reconciles: Mutex::default(), behavior: Behavior::Succeeds });
     let (open, gate) = std::sync::mpsc::channel::<()>();
     let gate = Mutex::new(gate);
     let controller = Controller::new("flaky").watch(&parents, |p| vec![p.key()]).watch(&children, move |child| {
@@ -186,7 +186,7 @@ async fn a_lagging_controller_resyncs(fixture: Fixture) {
         is_child.then(|| ObjectKey::new("default", "parent")).into_iter().collect()
     });
     fixture.tasks.spawn("controller", controller.run(2, flaky.clone()));
-    poll::holds("the first round", || flaky.reconciles("parent") == 1).await.unwrap();
+    poll::until_true("the first reconcile", || flaky.reconciles("parent") == 1).await.unwrap();
     // The child is created and deleted, and coalescing leaves no event for it.
     fixture.fake.put("configmaps", "default", "gate", "0");
     fixture.fake.put("configmaps", "default", "child", "1");
@@ -196,7 +196,7 @@ async fn a_lagging_controller_resyncs(fixture: Fixture) {
     }
     children.refresh().await;
     drop(open);
-    poll::holds("a resync after the coalesced events", || flaky.reconciles("parent") > 1).await.unwrap();
+    poll::until_true("a resync after the coalesced events", || flaky.reconciles("parent") > 1).await.unwrap();
 }
 
 async fn an_unsynced_informer_does_not_block_after_the_timeout(fixture: Fixture) {
@@ -206,14 +206,14 @@ async fn an_unsynced_informer_does_not_block_after_the_timeout(fixture: Fixture)
     maps.synced().await;
     fixture.fake.hold_lists(true);
     let secrets = Informer::<Secret>::builder(&fixture.client).start(&fixture.tasks);
-    let flaky = Arc::new(Flaky { reconciles: Mutex::default(), behavior: Behavior::Succeeds });
+    let flaky = Arc::new(FlakyReconciler { reconciles: Mutex::default(), behavior: Behavior::Succeeds });
     let controller = Controller::new("flaky")
         .watch(&maps, |map| vec![map.key()])
         .watch(&secrets, |secret| vec![secret.key()])
         .sync_timeout(Duration::from_millis(50));
     fixture.tasks.spawn("controller", controller.run(2, flaky.clone()));
-    poll::holds("a reconcile from the synced informer", || flaky.reconciles("a") > 0).await.unwrap();
+    poll::until_true("a reconcile from the synced informer", || flaky.reconciles("a") > 0).await.unwrap();
     assert_eq!(flaky.reconciles("late"), 0);
     fixture.fake.hold_lists(false);
-    poll::holds("a reconcile from the late informer", || flaky.reconciles("late") > 0).await.unwrap();
+    poll::until_true("a reconcile from the late informer", || flaky.reconciles("late") > 0).await.unwrap();
 }

@@ -23,7 +23,7 @@ fn pod(name: &str) -> Pod {
     serde_json::from_value(json!({"metadata": {"name": name, "namespace": "default", "uid": "u"}})).unwrap()
 }
 
-fn count(fixture: &Fixture) -> usize {
+fn event_count(fixture: &Fixture) -> usize {
     fixture.fake.list("events", "default").0.len()
 }
 
@@ -40,7 +40,7 @@ async fn events_of_one_second_are_listed_in_order(fixture: Fixture) {
     for (reason, recorder) in reasons.iter().zip(recorders.iter().cycle()) {
         recorder.event(&pod("web"), EventType::Normal, reason, "text");
     }
-    poll::holds("all are written", || count(&fixture) == reasons.len()).await.unwrap();
+    poll::until_true("all are written", || event_count(&fixture) == reasons.len()).await.unwrap();
     let events = list_events(&fixture).await;
     assert_eq!(events.iter().map(|event| event.reason.clone().unwrap()).collect::<Vec<_>>(), reasons);
     for event in events {
@@ -55,7 +55,7 @@ async fn a_lost_response_creates_no_duplicate(fixture: Fixture) {
     fixture.fake.lose_responses(1);
     recorder.event(&pod("web"), EventType::Warning, "BackOff", "again");
     recorder.event(&pod("web"), EventType::Warning, "BackOff", "again");
-    poll::holds("both are written", || fixture.fake.writes() == 2).await.unwrap();
+    poll::until_true("both are written", || fixture.fake.writes() == 2).await.unwrap();
     let events = list_events(&fixture).await;
     assert_eq!(events.iter().map(|event| event.count).collect::<Vec<_>>(), [Some(2)]);
 }
@@ -70,9 +70,11 @@ async fn a_failing_event_does_not_block_later_ones(fixture: Fixture) {
         recorder.event(&pod(name), EventType::Normal, "Told", "text");
         series.event(&pod(name), None, EventType::Normal, ("Scheduled", "Binding"), "note");
     }
-    // Twelve tries, as many as upstream makes, would take more than a minute.
-    let later = poll::found("the later events", Duration::from_secs(30), async || (count(&fixture) == 2).then_some(()));
-    later.await.unwrap();
+    // Twelve attempts, as many as upstream makes, would take more than a minute.
+    let later_events = poll::until_some("the later events", Duration::from_secs(30), async || {
+        (event_count(&fixture) == 2).then_some(())
+    });
+    later_events.await.unwrap();
     let (written, _) = fixture.fake.list("events", "default");
     assert!(written.iter().all(|(event, _)| event["metadata"]["name"].as_str().unwrap().starts_with("web.")));
 }
@@ -95,7 +97,7 @@ async fn series_events_have_no_last_timestamp(fixture: Fixture) {
         let events = api.list(&ListParams::default()).await.unwrap().items;
         events.iter().any(|event| event.series.is_some()).then_some(events)
     };
-    let events = poll::found("the series is written", poll::TIMEOUT, with_series).await.unwrap();
+    let events = poll::until_some("the series is written", poll::TIMEOUT, with_series).await.unwrap();
     let [event] = events.as_slice() else { panic!("{events:?}") };
     assert_eq!(event.series.as_ref().map(|series| series.count), Some(2));
     assert_eq!((event.action.as_deref(), event.reason.as_deref()), (Some("Binding"), Some("Scheduled")));
@@ -118,7 +120,7 @@ async fn events_carry_their_trace_id_if_enabled(fixture: Fixture) {
             series.event(&pod(names[1]), None, EventType::Normal, ("Scheduled", "Binding"), "note");
         });
     }
-    poll::holds("all are written", || count(&fixture) == 4).await.unwrap();
+    poll::until_true("all are written", || event_count(&fixture) == 4).await.unwrap();
     for (event, _) in fixture.fake.list("events", "default").0 {
         let (name, annotations) = (event["metadata"]["name"].as_str().unwrap(), &event["metadata"]["annotations"]);
         let expected = if name.starts_with(['c', 'd']) { json!({"trireme.dev/trace-id": trace}) } else { json!(null) };

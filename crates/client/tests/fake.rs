@@ -50,7 +50,7 @@ struct State {
     watch_opens: usize,
 }
 
-/// Handle of the server; clones are the same server.
+/// A handle to the server; clones share its state.
 #[derive(Debug, Clone)]
 pub(crate) struct FakeServer {
     state: Arc<Mutex<State>>,
@@ -143,7 +143,7 @@ impl FakeServer {
         self.state.lock().unwrap().watch_opens
     }
 
-    /// How many lists were made.
+    /// The number of list requests.
     pub(crate) fn lists(&self) -> usize {
         self.state.lock().unwrap().lists
     }
@@ -190,8 +190,13 @@ impl FakeServer {
         if revision < state.compacted {
             return Err(Status::expired(format!("too old resource version: {revision} ({})", state.compacted)));
         }
-        let new = state.history.iter().filter(|h| h.revision > revision && h.resource == resource).cloned().collect();
-        Ok((new, state.revision))
+        let events = state
+            .history
+            .iter()
+            .filter(|event| event.revision > revision && event.resource == resource)
+            .cloned()
+            .collect();
+        Ok((events, state.revision))
     }
 
     /// Objects with their causes, and the revision.
@@ -251,7 +256,9 @@ impl ShardFilter {
     }
 
     pub(crate) fn selects(&self, resource: &str, object: &Value) -> bool {
-        self.0.as_ref().is_none_or(|selector| selector.selects(&group_resource(resource), Identity::of(object)))
+        self.0
+            .as_ref()
+            .is_none_or(|selector| selector.selects(&group_resource(resource), Identity::from_object(object)))
     }
 }
 
@@ -267,32 +274,32 @@ impl State {
             request.name.clone()
         };
         let key = (request.resource.clone(), request.namespace.clone(), name.clone());
-        let group = group_resource(&request.resource);
+        let resource = group_resource(&request.resource);
         self.authorization.clone_from(&request.authorization);
         if let Some(review) = review_response(&request) {
             return Ok((review, 0));
         }
         if request.subresource == "token" {
-            self.objects.get(&key).ok_or_else(|| Status::not_found(&group, &name))?;
+            self.objects.get(&key).ok_or_else(|| Status::not_found(&resource, &name))?;
             return Ok((json!({"kind": "TokenRequest", "status": {"token": format!("token-of-{name}")}}), 0));
         }
         if request.verb == "get" {
-            let found = self.objects.get(&key).ok_or_else(|| Status::not_found(&group, &name))?;
+            let found = self.objects.get(&key).ok_or_else(|| Status::not_found(&resource, &name))?;
             return Ok((found.0.clone(), self.revision));
         }
         if let Some((lease_name, epoch)) = &request.fence {
             let lease = self.objects.get(&("leases".into(), "kube-system".into(), lease_name.clone()));
             if lease.map_or(0, |l| revision_of(&l.0)) != *epoch {
-                let status = Status::conflict(&group, &name, "the shard lease moved");
+                let status = Status::conflict(&resource, &name, "the shard lease moved");
                 return Err(status.with_cause(cause::CLAIM_LOST, "the shard lease moved", ""));
             }
         }
         if self.failing_prefix.is_some_and(|prefix| name.starts_with(prefix)) {
-            return Err(Status::internal("it fails"));
+            return Err(Status::internal("injected failure"));
         }
         let old = self.objects.get(&key).map(|found| found.0.clone());
         let (kind, mut object) = match request.verb.as_str() {
-            "create" if old.is_some() => return Err(Status::already_exists(&group, &name)),
+            "create" if old.is_some() => return Err(Status::already_exists(&resource, &name)),
             "create" => {
                 let mut object = request.body.clone();
                 object["metadata"]["uid"] = json!(format!("uid-{}", self.revision + 1));
@@ -300,32 +307,32 @@ impl State {
                 ("ADDED", object)
             }
             "update" => {
-                let old = old.ok_or_else(|| Status::not_found(&group, &name))?;
+                let old = old.ok_or_else(|| Status::not_found(&resource, &name))?;
                 let expected_version = request.body.pointer("/metadata/resourceVersion").and_then(Value::as_str);
-                if expected_version
-                    .is_some_and(|w| Some(w) != old.pointer("/metadata/resourceVersion").and_then(Value::as_str))
-                {
-                    return Err(Status::conflict(&group, &name, "the object has been modified"));
+                if expected_version.is_some_and(|version| {
+                    Some(version) != old.pointer("/metadata/resourceVersion").and_then(Value::as_str)
+                }) {
+                    return Err(Status::conflict(&resource, &name, "the object has been modified"));
                 }
                 let mut object = request.body.clone();
                 object["metadata"]["uid"] = old["metadata"]["uid"].clone();
                 ("MODIFIED", object)
             }
             "patch" => {
-                let mut object = old.ok_or_else(|| Status::not_found(&group, &name))?;
+                let mut object = old.ok_or_else(|| Status::not_found(&resource, &name))?;
                 merge(&mut object, &request.body);
                 ("MODIFIED", object)
             }
             "delete" => {
-                let old = old.ok_or_else(|| Status::not_found(&group, &name))?;
+                let old = old.ok_or_else(|| Status::not_found(&resource, &name))?;
                 let uid = request.options.pointer("/preconditions/uid");
                 if uid.is_some_and(|u| *u != old["metadata"]["uid"]) {
-                    return Err(Status::conflict(&group, &name, "the UID in the precondition does not match"));
+                    return Err(Status::conflict(&resource, &name, "the UID in the precondition does not match"));
                 }
                 let version = request.options.pointer("/preconditions/resourceVersion");
                 if version.is_some_and(|v| *v != old["metadata"]["resourceVersion"]) {
                     return Err(Status::conflict(
-                        &group,
+                        &resource,
                         &name,
                         "the resourceVersion in the precondition does not match",
                     ));

@@ -33,7 +33,7 @@ fn to_grpc_status(status: &trireme_machinery::status::Status) -> Status {
     Status::with_details(tonic::Code::Aborted, status.message.clone(), details.into())
 }
 
-fn convert(request: proto::Request, trace: String) -> ApiRequest {
+fn to_api_request(request: proto::Request, trace: String) -> ApiRequest {
     ApiRequest {
         verb: request.verb,
         resource: request.resource,
@@ -73,7 +73,7 @@ impl Resources for Service {
         let trace = request.metadata().get("traceparent").and_then(|t| t.to_str().ok()).unwrap_or_default().to_owned();
         let authorization =
             request.metadata().get("authorization").and_then(|a| a.to_str().ok()).unwrap_or_default().to_owned();
-        let mut api_request = convert(request.into_inner(), trace);
+        let mut api_request = to_api_request(request.into_inner(), trace);
         api_request.authorization = authorization;
         let (object, revision) = self.0.handle(api_request).map_err(|s| to_grpc_status(&s))?;
         let body = serde_json::to_vec(&object).unwrap().into();
@@ -118,27 +118,27 @@ type EventSender = mpsc::Sender<Result<proto::WatchEvent, Status>>;
 async fn serve_watches(fake: FakeServer, mut requests: Streaming<proto::WatchRequest>, out: EventSender) {
     let (mut changed, mut disconnect, mut held) =
         (fake.changed.subscribe(), fake.disconnect.subscribe(), fake.held.subscribe());
-    let mut open: HashMap<u64, (String, i64, ShardFilter)> = HashMap::new();
+    let mut watches: HashMap<u64, (String, i64, ShardFilter)> = HashMap::new();
     let mut awaiting_progress: Vec<u64> = Vec::new();
     loop {
         let held_resource = *held.borrow_and_update();
         changed.mark_unchanged();
-        for (id, (resource, seen, shards)) in
-            open.iter_mut().filter(|(_, (resource, ..))| held_resource != Some(resource.as_str()))
+        for (id, (resource, last_revision, shards)) in
+            watches.iter_mut().filter(|(_, (resource, ..))| held_resource != Some(resource.as_str()))
         {
-            if !send_new(&fake, *id, resource, seen, shards, &out).await {
+            if !send_new_events(&fake, *id, resource, last_revision, shards, &out).await {
                 return;
             }
         }
-        open.retain(|_, (_, seen, _)| *seen >= 0);
+        watches.retain(|_, (_, last_revision, _)| *last_revision >= 0);
         for id in std::mem::take(&mut awaiting_progress) {
-            let Some((resource, seen, shards)) = open.get_mut(&id) else { continue };
+            let Some((resource, last_revision, shards)) = watches.get_mut(&id) else { continue };
             if held_resource == Some(resource.as_str()) {
                 awaiting_progress.push(id);
                 continue;
             }
             let revision = fake.revision();
-            if !send_new(&fake, id, resource, seen, shards, &out).await {
+            if !send_new_events(&fake, id, resource, last_revision, shards, &out).await {
                 return;
             }
             let event = proto::WatchEvent { id, r#type: Type::Progress.into(), revision, ..Default::default() };
@@ -154,9 +154,9 @@ async fn serve_watches(fake: FakeServer, mut requests: Streaming<proto::WatchReq
                         let options: Value = serde_json::from_slice(&selection.options).unwrap();
                         let from = options["resourceVersion"].as_str().unwrap().parse().unwrap();
                         let shards = shards(&selection);
-                        open.insert(command.id, (selection.resource, from, shards));
+                        watches.insert(command.id, (selection.resource, from, shards));
                     }
-                    Some(Command::Close(command)) => { open.remove(&command.id); }
+                    Some(Command::Close(command)) => { watches.remove(&command.id); }
                     Some(Command::Progress(command)) => {
                         awaiting_progress.push(command.id);
                         fake.count_progress_request();
@@ -168,25 +168,25 @@ async fn serve_watches(fake: FakeServer, mut requests: Streaming<proto::WatchReq
             _ = changed.changed() => {}
             _ = held.changed() => {}
             _ = disconnect.changed() => {
-                let _ = out.send(Err(Status::unavailable("cut"))).await;
+                let _ = out.send(Err(Status::unavailable("disconnected"))).await;
                 return;
             }
         }
     }
 }
 
-async fn send_new(
+async fn send_new_events(
     fake: &FakeServer,
     id: u64,
     resource: &str,
-    seen: &mut i64,
+    last_revision: &mut i64,
     shards: &ShardFilter,
     out: &EventSender,
 ) -> bool {
-    let events = match fake.events_since(*seen, resource) {
+    let events = match fake.events_since(*last_revision, resource) {
         Ok((events, _)) => events,
         Err(status) => {
-            *seen = -1;
+            *last_revision = -1;
             let object = serde_json::to_vec(&status).unwrap().into();
             let event = proto::WatchEvent { id, r#type: Type::Error.into(), object, ..Default::default() };
             return out.send(Ok(event)).await.is_ok();
@@ -198,7 +198,7 @@ async fn send_new(
             "MODIFIED" => Type::Modified,
             _ => Type::Deleted,
         };
-        *seen = change.revision;
+        *last_revision = change.revision;
         if !shards.selects(resource, &change.object) {
             continue;
         }

@@ -39,7 +39,7 @@ async fn lists_then_watches(fixture: Fixture) {
     assert_eq!(informer.store().len(), 1);
     fixture.fake.put("configmaps", "default", "b", "2");
     fixture.fake.remove("configmaps", "default", "a");
-    poll::holds("only b to remain", || {
+    poll::until_true("only b to remain", || {
         let store = informer.store();
         store.len() == 1 && store.find("default", "b").is_some()
     })
@@ -113,7 +113,7 @@ async fn lists_again_after_a_gap(fixture: Fixture) {
     fixture.fake.compact();
     fixture.fake.release();
     fixture.fake.disconnect();
-    poll::holds("the difference", || {
+    poll::until_true("the difference", || {
         let store = informer.store();
         store.find("default", "a").is_none() && store.find("default", "d").is_some()
     })
@@ -147,7 +147,7 @@ async fn a_restart_yields_the_differences(fixture: Fixture) {
 
     fixture.fake.hold_lists(false);
     fixture.fake.release();
-    // A watch that was just being opened may have escaped the hold.
+    // A watch that was just being opened may not have been held back.
     if !reached_early {
         timeout(TIMEOUT, waiting).await.unwrap();
     }
@@ -198,8 +198,8 @@ async fn waits_for_a_revision(fixture: Fixture) {
     fixture.fake.put("secrets", "default", "s", "1");
     timeout(TIMEOUT, informer.reached(fixture.fake.revision())).await.unwrap();
     // Progress reports do not release a waiter for a future revision.
-    let ahead = fixture.fake.revision() + 1;
-    let mut waiting = pin!(informer.reached(ahead));
+    let future_revision = fixture.fake.revision() + 1;
+    let mut waiting = pin!(informer.reached(future_revision));
     for _ in 0..3 {
         assert!(futures::poll!(&mut waiting).is_pending());
         informer.refresh().await;
@@ -224,7 +224,9 @@ async fn refreshes_up_to_now(fixture: Fixture) {
         let progress_requests = fixture.fake.progress_requests();
         let mut waiting = pin!(informer.refresh());
         assert!(futures::poll!(&mut waiting).is_pending());
-        poll::holds("the progress request", || fixture.fake.progress_requests() > progress_requests).await.unwrap();
+        poll::until_true("the progress request", || fixture.fake.progress_requests() > progress_requests)
+            .await
+            .unwrap();
         assert!(futures::poll!(&mut waiting).is_pending(), "the held event has not been seen");
         // The stream breaks, so the progress request is repeated.
         fixture.fake.disconnect();

@@ -57,7 +57,7 @@ async fn one_worker_holds_the_lease_until_it_releases_it(fixture: Fixture) {
     let id = first.identity().rsplit_once('_').unwrap().1;
     let heartbeat_lease =
         if fixture.transport == Transport::Grpc { format!("trireme-worker-{id}") } else { LEASE_NAME.to_owned() };
-    poll::holds("the holder renews beyond the lease duration", || {
+    poll::until_true("the holder renews beyond the lease duration", || {
         let renewals = history(&fixture, &heartbeat_lease);
         let last = renewals.last().unwrap().1;
         renewals.first().is_some_and(|first| last.duration_since(first.1).unsigned_abs() > DURATION * 3 / 2)
@@ -90,14 +90,14 @@ async fn expiry_honors_the_holders_duration(fixture: Fixture) {
 async fn check_takeover_after(fixture: Fixture, duration: Duration) {
     // The first worker is disconnected permanently.
     let first_client = connect(fixture.transport, &fixture.fake).await;
-    let dead = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let first = {
         let client = first_client.clone();
-        let _entered = dead.enter();
+        let _entered = runtime.enter();
         ShardLease::start(&client, settings().duration(duration), &fixture.tasks)
     };
     let old = first.entered("").await.epoch();
-    dead.shutdown_background();
+    runtime.shutdown_background();
     let started = Instant::now();
     let second = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
     let new = timeout(TIMEOUT, second.entered("")).await.unwrap().epoch();
@@ -143,7 +143,7 @@ async fn a_former_holder_cannot_write(fixture: Fixture) {
 
 const SHARDS: u32 = 6;
 
-fn sharded() -> Settings {
+fn sharded_settings() -> Settings {
     Settings::sharded("trireme-test", SHARDS, "host").duration(DURATION)
 }
 
@@ -152,35 +152,37 @@ fn held_shards(shard_lease: &ShardLease) -> Vec<u32> {
 }
 
 async fn shards_are_shared(fixture: Fixture) {
-    let first = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
+    let first = ShardLease::start(&fixture.client, sharded_settings(), &fixture.tasks);
     if fixture.transport == Transport::Rest {
         // Other API servers do not support fences, so one leader holds everything.
         timeout(TIMEOUT, first.entered("")).await.unwrap();
         assert_eq!((first.holdings().shards(), held_shards(&first)), (1, vec![0]));
         return;
     }
-    poll::holds("the first worker holds all shards", || held_shards(&first).len() == SHARDS as usize).await.unwrap();
+    poll::until_true("the first worker holds all shards", || held_shards(&first).len() == SHARDS as usize)
+        .await
+        .unwrap();
     // Key counts determine the balance: one shard weighs as much as all others.
     first.report_key_counts((0..SHARDS).map(|shard| (shard, if shard == 2 { 500 } else { 100 })).collect());
-    poll::holds("the keys are counted", || first.overview().workers.iter().any(|w| w.keys == 1000)).await.unwrap();
-    let busy = first.entered("team-a").await;
+    poll::until_true("the keys are counted", || first.overview().workers.iter().any(|w| w.keys == 1000)).await.unwrap();
+    let guard = first.entered("team-a").await;
     let tasks = Tasks::new(CancellationToken::new());
     // The first worker fixed the number of shards.
     let second =
         ShardLease::start(&fixture.client, Settings::sharded("trireme-test", 99, "host").duration(DURATION), &tasks);
-    poll::holds("the second worker holds a shard", || held_shards(&second) == [2]).await.unwrap();
+    poll::until_true("the second worker holds a shard", || held_shards(&second) == [2]).await.unwrap();
     assert_eq!(second.holdings().shards(), SHARDS);
-    drop(busy);
+    drop(guard);
     // A graceful shutdown releases everything.
     tasks.shutdown().await;
     assert!(held_shards(&second).is_empty());
-    poll::holds("the first worker holds all shards again", || held_shards(&first).len() == SHARDS as usize)
+    poll::until_true("the first worker holds all shards again", || held_shards(&first).len() == SHARDS as usize)
         .await
         .unwrap();
 }
 
 async fn the_overview_reports_holders(fixture: Fixture) {
-    let shard_lease = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
+    let shard_lease = ShardLease::start(&fixture.client, sharded_settings(), &fixture.tasks);
     timeout(TIMEOUT, shard_lease.entered("team-a")).await.unwrap();
     let is_reported_fully = || {
         let overview = serde_json::to_value(shard_lease.overview()).unwrap();
@@ -190,18 +192,18 @@ async fn the_overview_reports_holders(fixture: Fixture) {
             |shard: &serde_json::Value| shard["holder"] == shard_lease.identity() && shard["since"].is_string();
         is_complete && shards.iter().all(is_reported) && overview["workers"][0]["shards"] == shards.len()
     };
-    poll::holds("the overview lists the holders", is_reported_fully).await.unwrap();
+    poll::until_true("the overview lists the holders", is_reported_fully).await.unwrap();
 }
 
 async fn an_earlier_election_does_not_block_sharding(fixture: Fixture) {
-    let (tasks, foreign) = (Tasks::new(CancellationToken::new()), connect(Transport::Rest, &fixture.fake).await);
-    let before = ShardLease::start(&foreign, sharded(), &tasks);
+    let (tasks, rest_client) = (Tasks::new(CancellationToken::new()), connect(Transport::Rest, &fixture.fake).await);
+    let before = ShardLease::start(&rest_client, sharded_settings(), &tasks);
     timeout(TIMEOUT, before.entered("")).await.unwrap();
     tasks.shutdown().await;
     // The election's Lease has the group's name, and is left behind.
-    let after = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
+    let after = ShardLease::start(&fixture.client, sharded_settings(), &fixture.tasks);
     let expected = if fixture.transport == Transport::Rest { 1 } else { SHARDS };
-    poll::holds("all shards are held", || held_shards(&after).len() == expected as usize).await.unwrap();
+    poll::until_true("all shards are held", || held_shards(&after).len() == expected as usize).await.unwrap();
 }
 
 async fn a_cancelled_handover_starts_a_new_epoch(fixture: Fixture) {
@@ -209,23 +211,25 @@ async fn a_cancelled_handover_starts_a_new_epoch(fixture: Fixture) {
         // There is only one shard over REST, so nothing moves.
         return;
     }
-    let first = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
-    poll::holds("the first worker holds all shards", || held_shards(&first).len() == SHARDS as usize).await.unwrap();
+    let first = ShardLease::start(&fixture.client, sharded_settings(), &fixture.tasks);
+    poll::until_true("the first worker holds all shards", || held_shards(&first).len() == SHARDS as usize)
+        .await
+        .unwrap();
     let before = first.holdings();
     // Start an operation in every shard.
-    let mut busy = Vec::new();
+    let mut guards = Vec::new();
     for shard in 0..SHARDS {
         let namespace =
             (0..).map(|n| format!("team-{n}")).find(|namespace| before.shard_of(namespace) == shard).unwrap();
-        busy.push(first.entered(&namespace).await);
+        guards.push(first.entered(&namespace).await);
     }
     let tasks = Tasks::new(CancellationToken::new());
-    let second = ShardLease::start(&fixture.client, sharded(), &tasks);
-    poll::holds("a handover has started", || held_shards(&first).len() < SHARDS as usize).await.unwrap();
+    let second = ShardLease::start(&fixture.client, sharded_settings(), &tasks);
+    poll::until_true("a handover has started", || held_shards(&first).len() < SHARDS as usize).await.unwrap();
     let draining = (0..SHARDS).find(|shard| first.holdings().epoch(*shard).is_none()).unwrap();
     tasks.shutdown().await;
     assert!(held_shards(&second).is_empty());
-    poll::holds("the first worker holds all shards again", || held_shards(&first).len() == SHARDS as usize)
+    poll::until_true("the first worker holds all shards again", || held_shards(&first).len() == SHARDS as usize)
         .await
         .unwrap();
     // Without a new epoch, a controller would never reconcile the keys that it dropped.
@@ -245,19 +249,19 @@ fn patch_lease(fixture: &Fixture, lease: &str, patch: &Value) {
     fixture.fake.handle(request).unwrap();
 }
 
-fn role(value: &str) -> Value {
+fn role_patch(value: &str) -> Value {
     json!({"metadata": {"labels": {"trireme.dev/lease": value}}})
 }
 
-fn group(value: &str) -> Value {
+fn group_patch(value: &str) -> Value {
     json!({"metadata": {"labels": {"trireme.dev/claims": value}}})
 }
 
-fn holder(value: &str) -> Value {
+fn holder_patch(value: &str) -> Value {
     json!({"spec": {"holderIdentity": value}})
 }
 
-fn shards(value: &str) -> Value {
+fn shard_count_patch(value: &str) -> Value {
     json!({"metadata": {"annotations": {"trireme.dev/shards": value}}})
 }
 
@@ -277,7 +281,7 @@ fn is_consistent(fixture: &Fixture, shard_lease: &ShardLease, shards: u32) -> bo
     let has_holder = |lease: &&Value| lease["spec"]["holderIdentity"] == shard_lease.identity();
     let holdings = shard_lease.holdings();
     let is_held = |shard: u32| {
-        let keys = Range::of(shard, shards).unwrap().to_string();
+        let keys = Range::for_shard(shard, shards).unwrap().to_string();
         find(&format!("trireme-test-{shard}"), "claim").filter(has_holder).is_some_and(|record| {
             record["metadata"]["annotations"][SELECTOR] == keys && holdings.epoch(shard) == Some(revision_of(record))
         })
@@ -295,39 +299,39 @@ async fn edited_leases_are_rewritten(fixture: Fixture) {
         // There is only one Lease, which its holder rewrites at every renewal.
         return;
     }
-    let shard_lease = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
-    poll::holds("all shards are held", || is_consistent(&fixture, &shard_lease, SHARDS)).await.unwrap();
+    let shard_lease = ShardLease::start(&fixture.client, sharded_settings(), &fixture.tasks);
+    poll::until_true("all shards are held", || is_consistent(&fixture, &shard_lease, SHARDS)).await.unwrap();
     let worker = worker_lease(&shard_lease);
     let same_id = format!("x_{}", shard_lease.identity().rsplit_once('_').unwrap().1);
     let patches = [
-        ("trireme-test-0", role("x")),
-        ("trireme-test-1", role("shards")),
-        ("trireme-test-2", role("worker")),
-        ("trireme-test-3", group("x")),
-        ("trireme-test-4", holder(&same_id)),
+        ("trireme-test-0", role_patch("x")),
+        ("trireme-test-1", role_patch("shards")),
+        ("trireme-test-2", role_patch("worker")),
+        ("trireme-test-3", group_patch("x")),
+        ("trireme-test-4", holder_patch(&same_id)),
         ("trireme-test-5", json!({"metadata": {"annotations": {SELECTOR: "x"}}})),
-        ("trireme-test", role("x")),
-        ("trireme-test", shards("0")),
-        ("trireme-test", shards("x")),
-        ("trireme-test", shards("4000000000")),
-        (worker.as_str(), role("x")),
-        (worker.as_str(), group("x")),
-        (worker.as_str(), holder("x")),
+        ("trireme-test", role_patch("x")),
+        ("trireme-test", shard_count_patch("0")),
+        ("trireme-test", shard_count_patch("x")),
+        ("trireme-test", shard_count_patch("4000000000")),
+        (worker.as_str(), role_patch("x")),
+        (worker.as_str(), group_patch("x")),
+        (worker.as_str(), holder_patch("x")),
         // Another shard count changes the key ranges.
-        ("trireme-test", shards("4")),
-        ("trireme-test", shards("6")),
+        ("trireme-test", shard_count_patch("4")),
+        ("trireme-test", shard_count_patch("6")),
     ];
     for (lease, patch) in patches {
         patch_lease(&fixture, lease, &patch);
-        let shard_count = if patch == shards("4") { 4 } else { SHARDS };
+        let shard_count = if patch == shard_count_patch("4") { 4 } else { SHARDS };
         let description = format!("{lease} after {patch}");
-        poll::holds(&description, || is_consistent(&fixture, &shard_lease, shard_count)).await.unwrap();
+        poll::until_true(&description, || is_consistent(&fixture, &shard_lease, shard_count)).await.unwrap();
     }
 }
 
 async fn an_edited_single_lease_is_reacquired(fixture: Fixture) {
     let shard_lease = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
-    for patch in [role("x"), group("x")] {
+    for patch in [role_patch("x"), group_patch("x")] {
         let before = timeout(TIMEOUT, shard_lease.entered("")).await.unwrap();
         patch_lease(&fixture, LEASE_NAME, &patch);
         if fixture.transport == Transport::Grpc {
@@ -343,27 +347,31 @@ async fn a_dead_worker_expires_despite_an_edited_holder(fixture: Fixture) {
         return;
     }
     let client = connect(fixture.transport, &fixture.fake).await;
-    let process = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let dead = {
-        let _entered = process.enter();
-        ShardLease::start(&client, sharded(), &fixture.tasks)
+        let _entered = runtime.enter();
+        ShardLease::start(&client, sharded_settings(), &fixture.tasks)
     };
-    poll::holds("the first worker holds all shards", || held_shards(&dead).len() == SHARDS as usize).await.unwrap();
-    process.shutdown_background();
-    patch_lease(&fixture, &worker_lease(&dead), &holder("x"));
-    let next = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
-    poll::holds("the next worker holds all shards", || is_consistent(&fixture, &next, SHARDS)).await.unwrap();
+    poll::until_true("the first worker holds all shards", || held_shards(&dead).len() == SHARDS as usize)
+        .await
+        .unwrap();
+    runtime.shutdown_background();
+    patch_lease(&fixture, &worker_lease(&dead), &holder_patch("x"));
+    let next = ShardLease::start(&fixture.client, sharded_settings(), &fixture.tasks);
+    poll::until_true("the next worker holds all shards", || is_consistent(&fixture, &next, SHARDS)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_election_yields_to_fenced_workers() {
     let fixture = Fixture::new(Transport::Rest).await;
-    let elected = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
+    let elected = ShardLease::start(&fixture.client, sharded_settings(), &fixture.tasks);
     let guard = timeout(TIMEOUT, elected.entered("")).await.unwrap();
     let tasks = Tasks::new(CancellationToken::new());
-    let fenced = ShardLease::start(&connect(Transport::Grpc, &fixture.fake).await, sharded(), &tasks);
+    let fenced = ShardLease::start(&connect(Transport::Grpc, &fixture.fake).await, sharded_settings(), &tasks);
     timeout(TIMEOUT, guard.lost()).await.unwrap();
-    poll::holds("the fenced worker holds all shards", || held_shards(&fenced).len() == SHARDS as usize).await.unwrap();
+    poll::until_true("the fenced worker holds all shards", || held_shards(&fenced).len() == SHARDS as usize)
+        .await
+        .unwrap();
     assert!(held_shards(&elected).is_empty());
     tasks.shutdown().await;
     timeout(TIMEOUT, elected.entered("")).await.unwrap();

@@ -100,7 +100,7 @@ async fn handle_http(fake: &FakeServer, request: http::Request<Incoming>) -> htt
 }
 
 fn watch(fake: FakeServer, resource: String, query: &HashMap<String, String>) -> http::Response<Body> {
-    let mut seen: i64 = query["resourceVersion"].parse().unwrap();
+    let mut last_revision: i64 = query["resourceVersion"].parse().unwrap();
     let shards = ShardFilter::parse(query.get("shardSelector").map(String::as_str));
     let (sender, receiver) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(1);
     tokio::spawn(async move {
@@ -109,15 +109,16 @@ fn watch(fake: FakeServer, resource: String, query: &HashMap<String, String>) ->
         loop {
             let _ = held.wait_for(|held| *held != Some(resource.as_str())).await;
             changed.mark_unchanged();
-            let lines = match fake.events_since(seen, &resource) {
-                Ok((events, _)) => {
-                    events.into_iter().map(|h| (h.revision, json!({"type": h.kind, "object": h.object}))).collect()
-                }
+            let lines = match fake.events_since(last_revision, &resource) {
+                Ok((events, _)) => events
+                    .into_iter()
+                    .map(|event| (event.revision, json!({"type": event.kind, "object": event.object})))
+                    .collect(),
                 Err(status) => vec![(-1, json!({"type": "ERROR", "object": status}))],
             };
             for (revision, line) in lines {
                 if revision >= 0 && !shards.selects(&resource, &line["object"]) {
-                    seen = revision;
+                    last_revision = revision;
                     continue;
                 }
                 let text = Bytes::from(format!("{line}\n"));
@@ -131,7 +132,7 @@ fn watch(fake: FakeServer, resource: String, query: &HashMap<String, String>) ->
                 if revision < 0 {
                     return;
                 }
-                seen = revision;
+                last_revision = revision;
             }
             tokio::select! {
                 _ = changed.changed() => {}

@@ -68,36 +68,38 @@ pub(crate) fn start(
 async fn queued_keys_survive_a_restart(fixture: Fixture) {
     fixture.fake.put("configmaps", "default", "slow", "1");
     let controller = Controller::new("restarted");
-    let external = controller.queue();
+    let queue = controller.queue();
     let (handle, reconciler) = start(&fixture, controller, 1);
-    poll::holds("the only worker is busy", || reconciler.started("slow") == 1).await.unwrap();
+    poll::until_true("the only worker is busy", || reconciler.started("slow") == 1).await.unwrap();
     // No resync would find these keys, since they have no object.
     let names = ["first", "second", "third"];
     for name in names {
-        external.add(ObjectKey::new("default", name), Triggers::default());
+        queue.add(ObjectKey::new("default", name), Triggers::default());
     }
-    poll::holds("the keys are handed over", || external.is_empty()).await.unwrap();
+    poll::until_true("the dispatcher has received the keys", || queue.is_empty()).await.unwrap();
 
     for _ in 0..2 {
         timeout(TIMEOUT, handle.inject_panic()).await.unwrap();
     }
     assert_eq!(names.map(|name| reconciler.started(name)), [0; 3], "the worker is still busy");
     reconciler.open();
-    poll::holds("every key is reconciled", || names.iter().all(|name| reconciler.started(name) > 0)).await.unwrap();
+    poll::until_true("every key is reconciled", || names.iter().all(|name| reconciler.started(name) > 0))
+        .await
+        .unwrap();
 }
 
 async fn a_key_in_flight_stays_busy_through_a_restart(fixture: Fixture) {
     fixture.fake.put("configmaps", "default", "slow", "1");
     let (handle, reconciler) = start(&fixture, Controller::new("restarted"), 4);
-    poll::holds("the key is in flight", || reconciler.started("slow") == 1).await.unwrap();
+    poll::until_true("the key is in flight", || reconciler.started("slow") == 1).await.unwrap();
 
     timeout(TIMEOUT, handle.inject_panic()).await.unwrap();
     fixture.fake.put("configmaps", "default", "slow", "2");
     fixture.fake.put("configmaps", "default", "later", "1");
-    poll::holds("a later change is reconciled", || reconciler.started("later") > 0).await.unwrap();
+    poll::until_true("a later change is reconciled", || reconciler.started("later") > 0).await.unwrap();
     assert_eq!(reconciler.started("slow"), 1);
     reconciler.open();
-    poll::holds("the key is reconciled again", || reconciler.started("slow") == 2).await.unwrap();
+    poll::until_true("the key is reconciled again", || reconciler.started("slow") == 2).await.unwrap();
 }
 
 async fn a_restarted_lease_resumes_in_a_new_epoch(fixture: Fixture) {
@@ -105,12 +107,12 @@ async fn a_restarted_lease_resumes_in_a_new_epoch(fixture: Fixture) {
     let settings = Settings::sharded("trireme-test", 4, "host").duration(Duration::from_secs(10));
     let lease = ShardLease::start(&fixture.client, settings, &fixture.tasks);
     let (_, reconciler) = start(&fixture, Controller::new("restarted").lease(&lease), 1);
-    poll::holds("the key is in flight", || reconciler.started("slow") > 0).await.unwrap();
+    poll::until_true("the key is in flight", || reconciler.started("slow") > 0).await.unwrap();
     let (before, started) = (lease.entered("default").await, reconciler.started("slow"));
 
     timeout(TIMEOUT, lease.inject_panic()).await.unwrap();
     timeout(TIMEOUT, before.lost()).await.unwrap();
     let after = timeout(TIMEOUT, lease.entered("default")).await.unwrap();
     assert!(after.epoch() > before.epoch(), "writes that were in flight must be fenced off");
-    poll::holds("the aborted key is reconciled again", || reconciler.started("slow") > started).await.unwrap();
+    poll::until_true("the aborted key is reconciled again", || reconciler.started("slow") > started).await.unwrap();
 }

@@ -91,17 +91,17 @@ async fn caches_only_held_shards(fixture: Fixture) {
     fake_lease.set(3, Some(fixture.fake.revision()));
     let expected =
         |shards: &[u32]| shards.iter().map(|shard| format!("{}/a", namespace_in(*shard, 0))).collect::<BTreeSet<_>>();
-    poll::holds("both shards", || names(&store) == expected(&[1, 3])).await.unwrap();
+    poll::until_true("both shards", || names(&store) == expected(&[1, 3])).await.unwrap();
     fixture.fake.put("configmaps", &namespace_in(0, 0), "b", "1");
     fixture.fake.put("configmaps", &namespace_in(3, 0), "b", "1");
     timeout(TIMEOUT, informer.reached(fixture.fake.revision())).await.unwrap();
     assert_eq!(store.len(), 3);
     fake_lease.set(3, None);
-    poll::holds("only the remaining shard's objects", || names(&store) == expected(&[1])).await.unwrap();
+    poll::until_true("only the remaining shard's objects", || names(&store) == expected(&[1])).await.unwrap();
     timeout(TIMEOUT, informer.refresh()).await.unwrap();
     assert_eq!(names(&store), expected(&[1]));
     fake_lease.set(1, None);
-    poll::holds("an empty store", || store.is_empty()).await.unwrap();
+    poll::until_true("an empty store", || store.is_empty()).await.unwrap();
 }
 
 async fn a_lost_shard_is_dropped_while_a_watch_opens(fixture: Fixture) {
@@ -115,15 +115,15 @@ async fn a_lost_shard_is_dropped_while_a_watch_opens(fixture: Fixture) {
     let mut fake_lease = FakeLease::new(&[(0, 1), (1, 1)]);
     let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&fake_lease.lease).start(&fixture.tasks);
     let store = informer.store();
-    poll::holds("both shards, watched", || store.len() == 2 && fixture.fake.watch_opens() == 1).await.unwrap();
+    poll::until_true("both shards, watched", || store.len() == 2 && fixture.fake.watch_opens() == 1).await.unwrap();
     fixture.fake.watches_blocked.send_replace(true);
     fixture.fake.disconnect();
-    poll::holds("the next watch", || fixture.fake.watch_opens() == 2).await.unwrap();
+    poll::until_true("the next watch", || fixture.fake.watch_opens() == 2).await.unwrap();
     fake_lease.set(1, None);
-    poll::holds("only the remaining shard's objects", || store.len() == 1).await.unwrap();
+    poll::until_true("only the remaining shard's objects", || store.len() == 1).await.unwrap();
     fixture.fake.watches_blocked.send_replace(false);
     fixture.fake.put("configmaps", &namespace_in(0, 0), "b", "1");
-    poll::holds("the watch continues", || store.len() == 2).await.unwrap();
+    poll::until_true("the watch continues", || store.len() == 2).await.unwrap();
 }
 
 async fn listing_a_new_shard_does_not_block_the_others(fixture: Fixture) {
@@ -138,16 +138,16 @@ async fn listing_a_new_shard_does_not_block_the_others(fixture: Fixture) {
     let lists = fixture.fake.lists();
     fixture.fake.hold_lists(true);
     fake_lease.set(1, Some(fixture.fake.revision()));
-    poll::holds("the list", || fixture.fake.lists() > lists).await.unwrap();
+    poll::until_true("the list", || fixture.fake.lists() > lists).await.unwrap();
     // The list response is in flight while these writes happen.
     fixture.fake.put("configmaps", &new, "changes", "2");
     fixture.fake.remove("configmaps", &new, "goes");
     fixture.fake.put("configmaps", &new, "late", "1");
     fixture.fake.put("configmaps", &old, "a", "1");
-    poll::holds("an event of the other shard", || store.find(&old, "a").is_some()).await.unwrap();
+    poll::until_true("an event of the other shard", || store.find(&old, "a").is_some()).await.unwrap();
     assert_eq!(store.len(), 1);
     fixture.fake.hold_lists(false);
-    poll::holds("the new shard's objects", || store.find(&new, "late").is_some()).await.unwrap();
+    poll::until_true("the new shard's objects", || store.find(&new, "late").is_some()).await.unwrap();
     timeout(TIMEOUT, informer.refresh()).await.unwrap();
     assert!(store.find(&new, "goes").is_none() && store.len() == 5);
     assert_eq!(text(&store.find(&new, "changes").unwrap()), "2");
@@ -175,7 +175,7 @@ async fn acquires_a_shard_while_the_watch_lags_or_expires(fixture: Fixture) {
     fixture.fake.put("configmaps", &new, "a", "1");
     fixture.fake.put("configmaps", &old, "a", "1");
     fake_lease.set(1, Some(fixture.fake.revision()));
-    poll::holds("the new shard", || store.find(&new, "a").is_some()).await.unwrap();
+    poll::until_true("the new shard", || store.find(&new, "a").is_some()).await.unwrap();
     let mut catch_up = pin!(informer.reached(fixture.fake.revision()));
     if fixture.transport == Transport::Grpc {
         assert!(futures::poll!(&mut catch_up).is_pending(), "the old shard's watch is behind");
@@ -201,7 +201,7 @@ async fn acquires_a_shard_while_the_watch_lags_or_expires(fixture: Fixture) {
     fixture.fake.disconnect();
     fixture.fake.release();
     let expected: BTreeSet<_> = [1, 2].map(|shard| format!("{}/a", namespace_in(shard, 0))).into();
-    poll::holds("the store matches the server", || names(&store) == expected).await.unwrap();
+    poll::until_true("the store matches the server", || names(&store) == expected).await.unwrap();
 }
 
 async fn sees_each_version_once_while_shards_move(fixture: Fixture) {
@@ -235,8 +235,8 @@ async fn sees_each_version_once_while_shards_move(fixture: Fixture) {
         .map(|map| (map.key(), map.revision()))
         .collect();
     let store = informer.store();
-    let seen = || store.list().iter().map(|map| (map.key(), map.revision())).collect::<BTreeMap<_, _>>();
-    poll::holds("the store matches the server", || seen() == expected).await.unwrap();
+    let cached = || store.list().iter().map(|map| (map.key(), map.revision())).collect::<BTreeMap<_, _>>();
+    poll::until_true("the store matches the server", || cached() == expected).await.unwrap();
     while let Ok(event) = events.try_recv() {
         let key = event.change.object().key();
         match event.change {
@@ -251,8 +251,8 @@ async fn sees_each_version_once_while_shards_move(fixture: Fixture) {
     assert_eq!(replayed, expected, "the events match the store");
 }
 
-/// Records its reconciliations. For a ConfigMap whose text starts with "wait", it then creates a Secret named after
-/// that.
+/// Records its reconciliations. For a ConfigMap whose text starts with "wait", it waits for the gate and then creates a
+/// Secret named after that text.
 struct RecordingReconciler {
     client: trireme_client::Client,
     maps: Store<ConfigMap>,
@@ -283,9 +283,9 @@ impl Reconciler for RecordingReconciler {
         if text.starts_with("wait") {
             let _ = self.gate.subscribe().wait_for(|gate| *gate == text).await;
             // Its object must still be cached.
-            let seen = self.maps.get(key).is_some();
+            let is_cached = self.maps.get(key).is_some();
             let secret: Secret =
-                serde_json::from_value(json!({"metadata": {"name": format!("{text}-{seen}")}})).unwrap();
+                serde_json::from_value(json!({"metadata": {"name": format!("{text}-{is_cached}")}})).unwrap();
             let created =
                 self.client.namespaced::<Secret>(&key.namespace).create(&PostParams::default(), &secret).await;
             self.results.lock().push(created.map(drop));
@@ -308,23 +308,23 @@ async fn reconciles_only_held_and_synced_shards(fixture: Fixture) {
     fixture.fake.put("configmaps", &b, "m", "1");
     let mut fake_lease = FakeLease::new(&[(0, 1)]);
     let reconciler = start(&fixture, &fake_lease.lease, 2);
-    poll::holds("the shard that is held", || reconciler.reconciles(&a) == 1).await.unwrap();
+    poll::until_true("the shard that is held", || reconciler.reconciles(&a) == 1).await.unwrap();
     fixture.fake.hold_lists(true);
     let lists = fixture.fake.lists();
     fake_lease.set(1, Some(fixture.fake.revision()));
-    poll::holds("the second shard's list", || fixture.fake.lists() > lists).await.unwrap();
+    poll::until_true("the second shard's list", || fixture.fake.lists() > lists).await.unwrap();
     fixture.fake.put("configmaps", &a, "m", "2");
-    poll::holds("the first shard is still reconciled", || reconciler.reconciles(&a) == 2).await.unwrap();
+    poll::until_true("the first shard is still reconciled", || reconciler.reconciles(&a) == 2).await.unwrap();
     assert_eq!(reconciler.reconciles(&b), 0, "no reconcile before the shard is listed");
     fixture.fake.hold_lists(false);
-    poll::holds("the second shard is reconciled", || reconciler.reconciles(&b) == 1).await.unwrap();
+    poll::until_true("the second shard is reconciled", || reconciler.reconciles(&b) == 1).await.unwrap();
     // After reacquiring a shard, all of its keys are reconciled, and no others.
     fake_lease.set(1, Some(fixture.fake.revision() + 1));
-    poll::holds("the next term", || reconciler.reconciles(&b) == 2).await.unwrap();
+    poll::until_true("the next term", || reconciler.reconciles(&b) == 2).await.unwrap();
     fake_lease.set(1, None);
     fixture.fake.put("configmaps", &b, "m", "2");
     fixture.fake.put("configmaps", &a, "m", "3");
-    poll::holds("only the first shard is reconciled", || reconciler.reconciles(&a) == 3).await.unwrap();
+    poll::until_true("only the first shard is reconciled", || reconciler.reconciles(&a) == 3).await.unwrap();
     assert_eq!(reconciler.reconciles(&b), 2);
     assert!(reconciler.reconciles.lock().iter().all(|(_, text)| text.is_some()), "no reconcile ran in a lost shard");
 }
@@ -335,19 +335,19 @@ async fn losing_a_shard_aborts_only_its_reconciles(fixture: Fixture) {
     fixture.fake.put("configmaps", &b, "m", "wait-b");
     let mut fake_lease = FakeLease::new(&[(0, 1), (1, 1)]);
     let reconciler = start(&fixture, &fake_lease.lease, 2);
-    poll::holds("both reconciles are running", || reconciler.reconciles(&a) + reconciler.reconciles(&b) == 2)
+    poll::until_true("both reconciles are running", || reconciler.reconciles(&a) + reconciler.reconciles(&b) == 2)
         .await
         .unwrap();
     fake_lease.set(0, None);
     fixture.fake.put("configmaps", &b, "other", "1");
-    poll::holds("the aborted reconcile frees its worker", || reconciler.reconciles(&b) == 2).await.unwrap();
+    poll::until_true("the aborted reconcile frees its worker", || reconciler.reconciles(&b) == 2).await.unwrap();
     reconciler.gate.send_replace("wait-a".to_owned());
     reconciler.gate.send_replace("wait-b".to_owned());
-    poll::holds("the remaining shard's write", || reconciler.results.lock().len() == 1).await.unwrap();
+    poll::until_true("the remaining shard's write", || reconciler.results.lock().len() == 1).await.unwrap();
     assert_eq!(fixture.fake.list("secrets", &a).0.len(), 0);
     // The dropped key is reconciled again.
     fake_lease.set(0, Some(9));
-    poll::holds("the next term", || reconciler.reconciles(&a) == 2).await.unwrap();
+    poll::until_true("the next term", || reconciler.reconciles(&a) == 2).await.unwrap();
 }
 
 async fn objects_stay_cached_during_a_handover(fixture: Fixture) {
@@ -362,14 +362,14 @@ async fn objects_stay_cached_during_a_handover(fixture: Fixture) {
     let settings = || Settings::sharded("trireme-test", SHARDS, "host").duration(Duration::from_secs(30));
     let lease = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
     let reconciler = start(&fixture, &lease, SHARDS as usize);
-    poll::holds("every shard has a running reconcile", || reconciler.reconciles.lock().len() == SHARDS as usize)
+    poll::until_true("every shard has a running reconcile", || reconciler.reconciles.lock().len() == SHARDS as usize)
         .await
         .unwrap();
     let _other = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
     let is_handing_over = || lease.holdings().iter().count() < SHARDS as usize;
-    poll::holds("a handover has started", is_handing_over).await.unwrap();
+    poll::until_true("a handover has started", is_handing_over).await.unwrap();
     reconciler.gate.send_replace("wait".to_owned());
-    poll::holds("running reconciles finish", || reconciler.results.lock().len() == SHARDS as usize).await.unwrap();
+    poll::until_true("running reconciles finish", || reconciler.results.lock().len() == SHARDS as usize).await.unwrap();
     assert!(reconciler.results.lock().iter().all(Result::is_ok));
     let (created, _) = fixture.fake.list("secrets", "");
     assert!(created.iter().all(|(secret, _)| secret["metadata"]["name"] == "wait-true"), "{created:?}");
@@ -387,12 +387,12 @@ async fn an_acquired_shard_does_not_wait_for_the_backlog(fixture: Fixture) {
     let controller = Controller::new(name).lease(&fake_lease.lease).watch(&maps, |map| vec![map.key()]);
     crate::init_telemetry();
     fixture.tasks.spawn(name, controller.run(1, reconciler.clone()));
-    poll::holds("the only worker is busy", || reconciler.reconciles(&old) == 1).await.unwrap();
+    poll::until_true("the only worker is busy", || reconciler.reconciles(&old) == 1).await.unwrap();
     fake_lease.set(1, Some(fixture.fake.revision()));
     let queued = format!("workqueue_depth{{name=\"{name}\"}} 21\n");
-    poll::holds("its key is queued", || trireme_telemetry::metrics_text().contains(&queued)).await.unwrap();
+    poll::until_true("its key is queued", || trireme_telemetry::metrics_text().contains(&queued)).await.unwrap();
     reconciler.gate.send_replace("wait".to_owned());
-    poll::holds("all keys", || reconciler.reconciles.lock().len() >= 22).await.unwrap();
+    poll::until_true("all keys", || reconciler.reconciles.lock().len() >= 22).await.unwrap();
     assert_eq!(reconciler.reconciles.lock()[1].0, ObjectKey::new(new, "m"));
 }
 
@@ -438,9 +438,9 @@ async fn workers_share_a_large_namespace_until_it_shrinks(fixture: Fixture) {
         let holders = lease.splits().into_iter().flat_map(|split| split.holders).flatten();
         holders.filter(|holder| **holder == *lease.identity()).count() == PARTS as usize / 2
     };
-    poll::holds("each worker has half of the parts", || leases.iter().all(is_even)).await.unwrap();
+    poll::until_true("each worker has half of the parts", || leases.iter().all(is_even)).await.unwrap();
     write_all("split");
-    poll::holds("each worker reconciles its own keys", || {
+    poll::until_true("each worker reconciles its own keys", || {
         let (owned, reconciled) = (leases.each_ref().map(owned), reconciled(&workers, "split"));
         owned[0].len() + owned[1].len() == KEYS
             && (0..2).all(|at| !owned[at].is_empty() && owned[at].is_subset(&reconciled[at]))
@@ -448,15 +448,17 @@ async fn workers_share_a_large_namespace_until_it_shrinks(fixture: Fixture) {
     .await
     .unwrap();
     let has_all = || reconciled(&by_namespace, "split").iter().any(|keys| keys.len() == KEYS);
-    poll::holds("one worker has all keys of a by-namespace controller", has_all).await.unwrap();
+    poll::until_true("one worker has all keys of a by-namespace controller", has_all).await.unwrap();
     let guard = leases.iter().find_map(|lease| lease.enter(&namespace)).unwrap();
     assert_eq!(guard.fence("undivided", &format!("{namespace}/m-0")).key, namespace);
     drop(guard);
 
     resize(0);
-    poll::holds("one worker has all keys", || leases.iter().any(|lease| owned(lease).len() == KEYS)).await.unwrap();
+    poll::until_true("one worker has all keys", || leases.iter().any(|lease| owned(lease).len() == KEYS))
+        .await
+        .unwrap();
     write_all("merged");
-    poll::holds("that worker reconciles all keys", || {
+    poll::until_true("that worker reconciles all keys", || {
         reconciled(&workers, "merged").iter().any(|keys| keys.len() == KEYS)
     })
     .await

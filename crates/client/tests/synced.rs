@@ -31,24 +31,24 @@ async fn changes_are_published_promptly(fixture: Fixture) {
     let reporter = SyncReporter::start(&fixture.client, settings(), &fixture.tasks, move || {
         std::future::ready(current.load(Ordering::SeqCst))
     });
-    poll::holds("the revision is published", || published_revision(&fixture) == Some(7)).await.unwrap();
+    poll::until_true("the revision is published", || published_revision(&fixture) == Some(7)).await.unwrap();
     let lease = lease(&fixture).unwrap();
     assert_eq!(lease["metadata"]["labels"]["trireme.dev/lease"], "proxy");
     assert_eq!(lease["spec"]["holderIdentity"], "n1");
 
     // Many changes are coalesced into a few writes.
-    let (written, started) = (fixture.fake.writes(), tokio::time::Instant::now());
+    let (writes_before, started) = (fixture.fake.writes(), tokio::time::Instant::now());
     for next in 8..=1000 {
         revision.store(next, Ordering::SeqCst);
         reporter.changed();
     }
-    poll::holds("the last change is published", || published_revision(&fixture) == Some(1000)).await.unwrap();
+    poll::until_true("the last change is published", || published_revision(&fixture) == Some(1000)).await.unwrap();
     assert!(started.elapsed() < std::time::Duration::from_secs(9), "only the regular renewal published it");
-    assert!(fixture.fake.writes() - written <= 2);
+    assert!(fixture.fake.writes() - writes_before <= 2);
 }
 
 /// A proxy that cannot write its rules still renews its Lease.
 async fn a_stuck_component_keeps_renewing(fixture: Fixture) {
     let _reporter = SyncReporter::start(&fixture.client, settings(), &fixture.tasks, std::future::pending);
-    poll::holds("a lease without a revision", || published_revision(&fixture) == Some(0)).await.unwrap();
+    poll::until_true("a lease without a revision", || published_revision(&fixture) == Some(0)).await.unwrap();
 }

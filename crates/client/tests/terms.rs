@@ -41,16 +41,18 @@ async fn an_aborted_key_is_reconciled_in_the_next_term(fixture: Fixture) {
     let reconciler = Arc::new(StuckReconciler::default());
     let controller = Controller::new("stuck").watch(&maps, |m| vec![m.key()]).lease(&lease);
     fixture.tasks.spawn("controller", controller.run(1, reconciler.clone()));
-    poll::holds("the first round begins", || reconciler.reconciles.load(Ordering::SeqCst) == 1).await.unwrap();
+    poll::until_true("the first reconcile starts", || reconciler.reconciles.load(Ordering::SeqCst) == 1).await.unwrap();
 
     // Another worker takes the lease and never renews, so it is reacquired.
-    let before = lease.entered("").await;
+    let first_term = lease.entered("").await;
     fixture.fake.steal_lease(LEASE_NAME);
     lease.report_fenced_write();
-    timeout(TIMEOUT, before.lost()).await.unwrap();
+    timeout(TIMEOUT, first_term.lost()).await.unwrap();
     let new_epoch = timeout(TIMEOUT, lease.entered("")).await.unwrap().epoch();
-    assert!(new_epoch > before.epoch());
-    poll::holds("a round in the next term", || reconciler.reconciles.load(Ordering::SeqCst) > 1).await.unwrap();
+    assert!(new_epoch > first_term.epoch());
+    poll::until_true("a reconcile in the next term", || reconciler.reconciles.load(Ordering::SeqCst) > 1)
+        .await
+        .unwrap();
 }
 
 /// A panic in a key function would otherwise go unnoticed.

@@ -48,10 +48,10 @@ async fn watch_skips_undecodable_objects(fixture: Fixture) {
     fixture.fake.compact();
     fixture.fake.disconnect();
     fixture.fake.put("configmaps", "default", "c", "1");
-    poll::holds("the list after the gap", || store.find("default", "c").is_some()).await.unwrap();
+    poll::until_true("the list after the gap", || store.find("default", "c").is_some()).await.unwrap();
     assert_eq!(store.len(), 3);
     fixture.fake.remove("configmaps", "default", "a");
-    poll::holds("its deletion", || store.find("default", "a").is_none()).await.unwrap();
+    poll::until_true("its deletion", || store.find("default", "a").is_none()).await.unwrap();
     let mut received = Vec::new();
     while let Ok(event) = events.try_recv() {
         let name = event.change.object().metadata.name.clone().unwrap();

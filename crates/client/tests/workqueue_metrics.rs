@@ -13,7 +13,7 @@ fn metric(name: &str) -> f64 {
 }
 
 async fn wait_for_metric(name: &str, value: f64) {
-    poll::holds(&format!("workqueue_{name} is {value}"), || metric(name) == value).await.unwrap();
+    poll::until_true(&format!("workqueue_{name} is {value}"), || metric(name) == value).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -22,16 +22,16 @@ async fn metrics_update_while_all_workers_hang() {
     let fixture = Fixture::new(Transport::Grpc).await;
     fixture.fake.put("configmaps", "default", "slow-1", "1");
     let (_, reconciler) = start(&fixture, Controller::new("measured"), 2);
-    poll::holds("the first key hangs", || reconciler.started("slow-1") == 1).await.unwrap();
+    poll::until_true("the first key hangs", || reconciler.started("slow-1") == 1).await.unwrap();
     for name in ["slow-2", "waits", "waits", "fails-once"] {
         fixture.fake.put("configmaps", "default", name, "1");
     }
     wait_for_metric("depth", 2.0).await;
     wait_for_metric("adds_total", 4.0).await;
     wait_for_metric("queue_duration_seconds_count", 2.0).await;
-    poll::holds("the oldest key ages", || metric("longest_running_processor_seconds") > 1.0).await.unwrap();
-    let is_a_sum = || metric("unfinished_work_seconds") > metric("longest_running_processor_seconds") + 0.5;
-    poll::holds("both keys count as unfinished", is_a_sum).await.unwrap();
+    poll::until_true("the oldest key ages", || metric("longest_running_processor_seconds") > 1.0).await.unwrap();
+    let counts_both_keys = || metric("unfinished_work_seconds") > metric("longest_running_processor_seconds") + 0.5;
+    poll::until_true("both keys count as unfinished", counts_both_keys).await.unwrap();
 
     reconciler.open();
     wait_for_metric("work_duration_seconds_count", 5.0).await;

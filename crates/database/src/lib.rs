@@ -113,28 +113,29 @@ mod tests {
 
     use super::*;
 
-    const fn step(version: i64, sqlite: &'static str) -> Migration {
+    const fn migration(version: i64, sqlite: &'static str) -> Migration {
         Migration { version, description: "test", sqlite, postgres: "" }
     }
-    const STEPS: [Migration; 2] = [step(1, "CREATE TABLE a (n BIGINT)"), step(2, "INSERT INTO a VALUES (7)")];
+    const MIGRATIONS: [Migration; 2] =
+        [migration(1, "CREATE TABLE a (n BIGINT)"), migration(2, "INSERT INTO a VALUES (7)")];
 
     #[tokio::test]
     async fn migrations_run_once_and_a_newer_schema_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("odd ?#% name/a.db");
         let database = Database::at(Location::sqlite(&file).unwrap(), "first").unwrap();
-        database.migrate(&STEPS).await.unwrap();
-        database.migrate(&STEPS).await.unwrap();
+        database.migrate(&MIGRATIONS).await.unwrap();
+        database.migrate(&MIGRATIONS).await.unwrap();
         let rows: Vec<i64> = sqlx::query_scalar("SELECT n FROM a").fetch_all(database.pool()).await.unwrap();
         assert_eq!(rows, [7]);
         let metadata = std::fs::metadata(&file).unwrap();
         assert!(metadata.len() > 0);
         assert_eq!(metadata.permissions().mode() & 0o777, 0o600);
 
-        let error = database.migrate(&STEPS[..1]).await.unwrap_err();
+        let error = database.migrate(&MIGRATIONS[..1]).await.unwrap_err();
         assert!(format!("{error:#}").contains("schema version 2"), "{error:#}");
 
         let other = Database::at(Location::sqlite(&file).unwrap(), "second").unwrap();
-        other.migrate(&[step(1, "CREATE TABLE b (n BIGINT)")]).await.unwrap();
+        other.migrate(&[migration(1, "CREATE TABLE b (n BIGINT)")]).await.unwrap();
     }
 }

@@ -71,7 +71,7 @@ impl Location {
     /// The SQLite database in this file.
     ///
     /// # Errors
-    /// The path is empty, or the working directory is gone.
+    /// The path is empty, or the working directory does not exist.
     pub fn sqlite(file: &Path) -> anyhow::Result<Self> {
         let file = std::path::absolute(file).context("invalid path of the SQLite file")?;
         Ok(Self(format!("sqlite://{}", percent_encode(file.as_os_str().as_bytes(), PATH_ESCAPES)).parse()?))
@@ -100,7 +100,7 @@ impl Location {
         Ok(self)
     }
 
-    /// Creates a missing SQLite file for its owner only. SQLite gives its journal the same mode.
+    /// Creates the SQLite file with mode 0600 if it is missing. SQLite gives its journal the same mode.
     pub(crate) fn create_file(&self) -> anyhow::Result<()> {
         if self.dialect() != Dialect::Sqlite {
             return Ok(());

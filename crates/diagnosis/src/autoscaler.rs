@@ -13,12 +13,12 @@ const REQUIRED_CONDITIONS: [&str; 2] = ["AbleToScale", "ScalingActive"];
 /// The seconds within which a controller with the default sync period has evaluated a change.
 const EVALUATION_TIMEOUT_SECS: i64 = 30;
 
-/// Why it cannot scale.
+/// Diagnoses an autoscaler that cannot scale.
 pub(crate) fn diagnose(facts: &Facts, hpa: &Object) -> Option<Diagnosis> {
     diagnose_unevaluated(facts, hpa).or_else(|| diagnose_conditions(facts, hpa))
 }
 
-/// Its status is missing, or left over from controllers that have stopped.
+/// The autoscaler's status is missing, or stale because the controllers have stopped.
 fn diagnose_unevaluated(facts: &Facts, hpa: &Object) -> Option<Diagnosis> {
     if matches!(Leader::Controllers.state(facts), LeaderState::Expired(_)) {
         return Some(workload::diagnose_controller(facts, hpa, "does not evaluate it"));
@@ -62,7 +62,7 @@ fn diagnose_conditions(facts: &Facts, hpa: &Object) -> Option<Diagnosis> {
     let (kind, name) = (reference("kind"), reference("name"));
     let mentions = |text: &str| failed.message.contains(text);
     let is_metrics_failure = failed.reason.starts_with("FailedGet") && failed.reason != "FailedGetScale";
-    // Pods that do not run are not measured.
+    // Pods that are not running have no metrics.
     let target = facts.find(kind, hpa.namespace(), name).filter(|_| is_metrics_failure);
     if let Some(cause) = target.and_then(|target| workload::diagnose(facts, target)) {
         return Some(cause.condition(hpa, &failed));

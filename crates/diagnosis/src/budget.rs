@@ -68,13 +68,13 @@ pub(crate) fn diagnose_cordoned(facts: &Facts, node: &Object) -> Option<Diagnosi
 
 /// A Pod that a drain of the node cannot evict now, and the budget that protects it.
 fn blocking_budget<'a>(facts: &'a Facts, node: &Object) -> Option<(&'a Object, &'a Object)> {
-    let is_drained = |pod: &&Object| {
+    let is_drain_target = |pod: &&Object| {
         let is_daemon = |owner: &serde_json::Value| owner["kind"] == "DaemonSet" && owner["controller"] == true;
         let is_skipped =
             !pod.annotation(MIRROR).is_empty() || pod.list("/metadata/ownerReferences").iter().any(is_daemon);
         pod.text("/spec/nodeName") == node.name() && !is_skipped
     };
-    facts.all("Pod").filter(is_drained).find_map(|pod| {
+    facts.all("Pod").filter(is_drain_target).find_map(|pod| {
         let blocks = |budget: &&Object| covers(budget, pod) && protects(budget, pod);
         Some((facts.all("PodDisruptionBudget").find(blocks)?, pod))
     })
@@ -86,7 +86,7 @@ fn is_unobserved(budget: &Object) -> bool {
         < budget.number("/metadata/generation").unwrap_or_default()
 }
 
-/// `it needs 1 healthy, and has 1`.
+/// Describes the desired and current healthy Pods: `it needs 1 healthy, and has 1`.
 fn describe_counts(budget: &Object) -> String {
     if is_unobserved(budget) {
         return "its Pods have not been counted yet".to_owned();

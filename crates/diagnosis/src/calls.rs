@@ -65,7 +65,7 @@ fn diagnose_call(facts: &Facts, call: &Call) -> Option<Diagnosis> {
         Outcome::Outdated(message) => {
             let sentence = "The API server's certificate has expired, by this machine's clock.";
             let diagnosis = Diagnosis::new(Component::Apiserver, "CertificateExpired", sentence);
-            (diagnosis.next("renew the API server's certificate, and start it again"), message)
+            (diagnosis.next("renew the API server's certificate, and restart it"), message)
         }
         Outcome::Premature(message) => {
             let sentence = "The API server's certificate is not valid yet, by this machine's clock.";
@@ -114,16 +114,16 @@ fn diagnose_rejection(facts: &Facts, call: &Call, status: &Status) -> Option<Dia
 }
 
 fn diagnose_unauthorized(facts: &Facts) -> Diagnosis {
-    let renew = "get new credentials, and put them into the kubeconfig's user";
+    let renew_hint = "get new credentials and update the user in the kubeconfig";
     match &facts.expired {
         Some((credential, at)) => {
             let sentence = format!("The caller's {credential} expired at {}.", time::format(*at));
-            Diagnosis::new(Component::Authentication, "Expired", sentence).since(Some(*at)).next(renew)
+            Diagnosis::new(Component::Authentication, "Expired", sentence).since(Some(*at)).next(renew_hint)
         }
         None => {
             let sentence = "The API server rejected the token or certificate: it belongs to another cluster or was \
                             revoked.";
-            Diagnosis::new(Component::Authentication, "Unauthorized", sentence).next(renew)
+            Diagnosis::new(Component::Authentication, "Unauthorized", sentence).next(renew_hint)
         }
     }
 }
@@ -161,14 +161,14 @@ pub(crate) fn diagnose_not_found(facts: &Facts) -> Option<Diagnosis> {
     if facts.subject().is_some() {
         return None;
     }
-    let missing = |call: &&Call| matches!(&call.outcome, Outcome::Refused(s) if s.code == 404 && call.purpose == Purpose::Subject);
-    let call = facts.calls.iter().find(missing)?;
+    let is_not_found = |call: &&Call| matches!(&call.outcome, Outcome::Refused(s) if s.code == 404 && call.purpose == Purpose::Subject);
+    let call = facts.calls.iter().find(is_not_found)?;
     let Outcome::Refused(status) = &call.outcome else { return None };
     let subject = &facts.about;
-    let elsewhere: Vec<&str> =
+    let other_namespaces: Vec<&str> =
         facts.all(&subject.kind).filter(|o| o.name() == subject.name).map(crate::Object::namespace).collect();
     let diagnosis = Diagnosis::new(Component::Client, "NotFound", format!("{} does not exist.", facts.subject_name()));
-    let diagnosis = match elsewhere.first() {
+    let diagnosis = match other_namespaces.first() {
         Some(namespace) => diagnosis
             .next(format!("there is one in namespace {namespace}: use{}", crate::text::namespace_arg(namespace))),
         None => diagnosis

@@ -1,4 +1,4 @@
-//! Which recorded change preceded a fault.
+//! Finds the recorded change that preceded a fault.
 
 use jiff::{SignedDuration, Timestamp};
 use trireme_machinery::{meta, time};
@@ -11,9 +11,9 @@ use crate::object::{Object, display_name};
 const LOOKBACK: SignedDuration = SignedDuration::from_hours(1);
 /// Conditions and Events round their times down to seconds.
 const ROUNDING: SignedDuration = SignedDuration::from_secs(1);
-const WORKLOADS: [&str; 4] = ["Deployment", "StatefulSet", "DaemonSet", "Job"];
+const WORKLOAD_KINDS: [&str; 4] = ["Deployment", "StatefulSet", "DaemonSet", "Job"];
 const MAX_RELATED: usize = 4;
-/// The control plane only reacts to changes.
+/// Prefixes of control plane users, whose writes only react to other changes and are not cited.
 const CONTROL_PLANE_USERS: [&str; 6] = [
     "system:apiserver",
     "system:cloud-controller-manager",
@@ -32,7 +32,7 @@ pub struct Change {
     pub revision: i64,
     /// When it was made.
     pub time: Timestamp,
-    /// Who made it.
+    /// The user who made it.
     pub user: String,
     /// What changed, as in `spec.replicas: 2 → 3`.
     pub summary: String,
@@ -49,7 +49,7 @@ pub fn related_objects(facts: &Facts, diagnosis: &Diagnosis) -> Vec<Subject> {
         let prefix = format!("{object} ");
         diagnosis.evidence.iter().any(|evidence| evidence.reference.starts_with(&prefix))
     };
-    let workloads = WORKLOADS.iter().flat_map(|kind| facts.all(kind)).filter(is_cited);
+    let workloads = WORKLOAD_KINDS.iter().flat_map(|kind| facts.all(kind)).filter(is_cited);
     let workloads = workloads.map(|object| in_same_namespace(object, object.kind(), object.name()));
     let pods = facts.all("Pod").filter(is_cited);
     let controllers = std::iter::once(subject).chain(pods).filter_map(controller);

@@ -1,4 +1,4 @@
-//! A claim that waits for a volume.
+//! Diagnoses a PersistentVolumeClaim that is waiting for a volume.
 
 use trireme_machinery::quantity::Quantity;
 
@@ -10,10 +10,10 @@ use crate::object::Object;
 const PENDING_REASONS: [&str; 5] =
     ["ProvisioningFailed", "FailedBinding", "WaitForFirstConsumer", "WaitForPodScheduled", "ExternalProvisioning"];
 /// The annotation of the default StorageClass.
-const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
+const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
 /// The node to provision a volume on. The scheduler sets it once a Pod that uses the claim fits there.
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-const HOSTNAME: &str = "kubernetes.io/hostname";
+const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 /// The provisioner of classes whose volumes are created by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
@@ -37,9 +37,9 @@ pub(crate) fn diagnose_missing_node(facts: &Facts, volume: &Object) -> Option<Di
     let requirements = ["matchFields", "matchExpressions"].iter().filter_map(|field| term[field].as_array()).flatten();
     let node = requirements.filter(|requirement| requirement["operator"] == "In").find_map(|requirement| {
         let [node] = requirement["values"].as_array()?.as_slice() else { return None };
-        node.as_str().filter(|_| requirement["key"] == HOSTNAME || requirement["key"] == "metadata.name")
+        node.as_str().filter(|_| requirement["key"] == HOSTNAME_LABEL || requirement["key"] == "metadata.name")
     })?;
-    if !facts.lacks("Node", |other| other.name() == node || other.label(HOSTNAME) == node) {
+    if !facts.lacks("Node", |other| other.name() == node || other.label(HOSTNAME_LABEL) == node) {
         return None;
     }
     let sentence = format!("{volume} is on the node {node}, which no longer exists.");
@@ -63,7 +63,7 @@ pub(crate) fn consumers<'a>(facts: &'a Facts, claim: &'a Object) -> impl Iterato
     facts.all("Pod").filter(in_namespace).filter(move |pod| claim_names(pod).any(|name| name == claim.name()))
 }
 
-/// The claim that keeps the Pod from being scheduled.
+/// Diagnoses the claim that prevents the Pod from being scheduled.
 pub(crate) fn diagnose_pod_claims(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     claim_names(pod).find_map(|name| {
         match facts.find("PersistentVolumeClaim", pod.namespace(), &name) {
@@ -165,12 +165,12 @@ fn resolve_class<'a>(facts: &'a Facts, claim: &Object) -> Class<'a> {
     let found = match class_name {
         Some("") => return Class::None,
         Some(name) => facts.find("StorageClass", "", name),
-        None => facts.all("StorageClass").find(|class| class.annotation(DEFAULT_CLASS) == "true"),
+        None => facts.all("StorageClass").find(|class| class.annotation(DEFAULT_CLASS_ANNOTATION) == "true"),
     };
     match (found, class_name) {
         (Some(class), _) => Class::Found(class),
         _ if !facts.is_fully_listed("StorageClass") => Class::Unreadable,
-        // A volume may be of a class that exists by name only.
+        // Static volumes may use a class name for which no StorageClass exists.
         (None, Some(name)) if facts.all("PersistentVolume").any(|v| v.text("/spec/storageClassName") == name) => {
             Class::None
         }

@@ -12,7 +12,7 @@ use crate::object::Object;
 use crate::text::{namespace_arg, quoted};
 use crate::{leaders, workload};
 
-/// How late a controller may be.
+/// How late the controller may start a Job before the run counts as missed.
 const START_TOLERANCE: SignedDuration = SignedDuration::from_secs(15);
 
 pub(crate) fn diagnose(facts: &Facts, cronjob: &Object) -> Option<Diagnosis> {
@@ -47,8 +47,8 @@ pub(crate) fn diagnose(facts: &Facts, cronjob: &Object) -> Option<Diagnosis> {
     Some(Diagnosis { since: Some(due), ..diagnosis }.field(cronjob, "status.lastScheduleTime", last_schedule))
 }
 
-/// The zones that the schedule may be evaluated in. Without one of its own it is UTC in Trireme, but in Kubernetes it
-/// is the controller manager's local zone, which the API does not show.
+/// The time zones that the schedule may be evaluated in. If the CronJob specifies none, Trireme uses UTC, but
+/// kube-controller-manager uses its local zone, which the API does not expose.
 fn zones(facts: &Facts, cronjob: &Object, schedule: &Schedule) -> Vec<TimeZone> {
     match schedule.zone.as_deref().or(cronjob.at("/spec/timeZone").as_str()) {
         Some(name) => time::zone(name).into_iter().collect(),

@@ -11,11 +11,11 @@ use crate::text::quoted;
 use crate::{claim, namespace, node};
 
 /// Seconds by which a Pod's termination may exceed its grace period.
-const TERMINATION_SLACK: i64 = 10;
+const TERMINATION_SLACK_SECS: i64 = 10;
 
 /// The built-in finalizers, and the components that remove them.
 const BUILT_IN_FINALIZERS: [(&str, Component, &str); 9] = [
-    ("foregroundDeletion", Component::Controllers, "the garbage collector, once all that it owns is gone"),
+    ("foregroundDeletion", Component::Controllers, "the garbage collector, once its dependents are deleted"),
     ("orphan", Component::Controllers, "the garbage collector"),
     ("kubernetes", Component::Controllers, "the namespace controller"),
     ("kubernetes.io/pvc-protection", Component::Controllers, "the controller that protects claims in use"),
@@ -23,7 +23,11 @@ const BUILT_IN_FINALIZERS: [(&str, Component, &str); 9] = [
     ("batch.kubernetes.io/job-tracking", Component::Controllers, "the job controller"),
     ("service.kubernetes.io/load-balancer-cleanup", Component::CloudController, "the cloud controller"),
     ("external-provisioner.volume.kubernetes.io/finalizer", Component::Volume, "the volume's provisioner"),
-    ("customresourcecleanup.apiextensions.k8s.io", Component::Apiserver, "the API server, once its objects are gone"),
+    (
+        "customresourcecleanup.apiextensions.k8s.io",
+        Component::Apiserver,
+        "the API server, once its custom resources are deleted",
+    ),
 ];
 
 /// What blocks the deletion of an object.
@@ -39,31 +43,32 @@ pub(crate) fn diagnose(facts: &Facts, object: &Object) -> Option<Diagnosis> {
     if object.kind() == "Pod" { Some(diagnose_terminating(facts, object)) } else { None }
 }
 
-/// Finalizers block it. Being in use is reported first, since removing a finalizer would then delete it under its user.
+/// Diagnoses a deletion that finalizers block. An object in use is reported first, since removing its finalizer would
+/// delete it while it is still needed.
 fn diagnose_finalizers(facts: &Facts, object: &Object, finalizers: &[&str]) -> Diagnosis {
-    let by_user = finalizers.iter().find_map(|finalizer| diagnose_in_use(facts, object, finalizer));
-    let by_dependent =
+    let in_use = finalizers.iter().find_map(|finalizer| diagnose_in_use(facts, object, finalizer));
+    let blocked_dependent =
         || if finalizers.contains(&"foregroundDeletion") { diagnose_dependents(facts, object) } else { None };
-    // Built-in finalizers are removed while their components run. For a third party's, that is not certain.
-    let foreign = finalizers.iter().copied().find(|finalizer| built_in(finalizer).is_none());
-    let diagnosis = by_user
-        .or_else(by_dependent)
-        .unwrap_or_else(|| diagnose_finalizer(facts, object, foreign.unwrap_or(finalizers[0])));
+    // Built-in finalizers are removed as long as their components run, so a third-party one is the likelier cause.
+    let third_party = finalizers.iter().copied().find(|finalizer| find_built_in(finalizer).is_none());
+    let diagnosis = in_use
+        .or_else(blocked_dependent)
+        .unwrap_or_else(|| diagnose_finalizer(facts, object, third_party.unwrap_or(finalizers[0])));
     finalizers.iter().fold(diagnosis, |diagnosis, finalizer| diagnosis.field(object, "metadata.finalizers", *finalizer))
 }
 
-fn built_in(finalizer: &str) -> Option<(Component, &'static str)> {
+fn find_built_in(finalizer: &str) -> Option<(Component, &'static str)> {
     BUILT_IN_FINALIZERS
         .iter()
         .find(|(name, _, _)| *name == finalizer)
         .map(|(_, component, remover)| (*component, *remover))
 }
 
-/// The finalizer's owner has to remove it.
+/// Diagnoses a single finalizer, which its owner has to remove.
 fn diagnose_finalizer(facts: &Facts, object: &Object, finalizer: &str) -> Diagnosis {
-    let built_in = built_in(finalizer);
-    let setter = finalizer_manager(object, finalizer);
-    let (component, remover) = match (built_in, setter) {
+    let built_in = find_built_in(finalizer);
+    let field_manager = finalizer_manager(object, finalizer);
+    let (component, remover) = match (built_in, field_manager) {
         (Some((component, remover)), _) => (component, remover.to_owned()),
         (None, Some(manager)) if is_interactive(manager) => (Component::Client, format!("its owner ({manager})")),
         (None, Some(manager)) => (Component::Controllers, manager.to_owned()),
@@ -80,7 +85,7 @@ fn diagnose_finalizer(facts: &Facts, object: &Object, finalizer: &str) -> Diagno
     if built_in.is_some() {
         return diagnosis;
     }
-    let step = "if that controller is gone, clean up its resources manually, then run:";
+    let step = "if that controller no longer exists, clean up its resources manually, then run:";
     diagnosis.next(step).next(removal_command(object, finalizer))
 }
 
@@ -102,7 +107,7 @@ fn diagnose_in_use(facts: &Facts, object: &Object, finalizer: &str) -> Option<Di
     let user = match finalizer {
         "kubernetes.io/pvc-protection" => {
             let pod = claim::consumers(facts, object).find(|pod| protects(pod, object))?;
-            // The user is being deleted too, and may be blocked itself.
+            // If the Pod is being deleted too, it may itself be blocked.
             if let Some(cause) = diagnose(facts, pod) {
                 return Some(cause);
             }
@@ -139,8 +144,8 @@ fn diagnose_dependents(facts: &Facts, object: &Object) -> Option<Diagnosis> {
 /// The field manager that wrote the finalizer.
 fn finalizer_manager<'a>(object: &'a Object, finalizer: &str) -> Option<&'a str> {
     let path = format!("/fieldsV1/f:metadata/f:finalizers/v:\"{}\"", finalizer.replace('~', "~0").replace('/', "~1"));
-    let wrote = |manager: &&Value| manager.pointer(&path).is_some();
-    object.list("/metadata/managedFields").iter().find(wrote)?["manager"].as_str()
+    let owns_finalizer = |manager: &&Value| manager.pointer(&path).is_some();
+    object.list("/metadata/managedFields").iter().find(owns_finalizer)?["manager"].as_str()
 }
 
 /// Whether the field manager is an interactive client.
@@ -150,7 +155,7 @@ fn is_interactive(manager: &str) -> bool {
         .any(|name| manager.starts_with(name))
 }
 
-/// The owner of a finalizer or gate, judging by its name: a built-in controller or third-party software.
+/// Infers the owner of a finalizer or scheduling gate from its name: a built-in controller or third-party software.
 pub(crate) fn owner_component(name: &str) -> Component {
     let domain = name.split('/').next().unwrap_or_default();
     let is_built_in = domain == "kubernetes.io" || domain.ends_with(".kubernetes.io") || domain.ends_with(".k8s.io");
@@ -169,11 +174,11 @@ fn diagnose_terminating(facts: &Facts, pod: &Object) -> Diagnosis {
         );
         let diagnosis = Diagnosis { sentence, ..node_fault };
         return diagnosis.next(format!(
-            "if that machine is gone for good: kubectl delete node {}",
+            "if that machine is permanently lost: kubectl delete node {}",
             quoted(pod.text("/spec/nodeName"))
         ));
     }
-    let is_overdue = due.is_some_and(|at| facts.age(at) > TERMINATION_SLACK);
+    let is_overdue = due.is_some_and(|at| facts.age(at) > TERMINATION_SLACK_SECS);
     let deadline = due.map(time::format).unwrap_or_default();
     if pod.text("/spec/nodeName").is_empty() || !is_overdue {
         let hook = crate::pod::pre_stop_note(pod);

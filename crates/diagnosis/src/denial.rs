@@ -42,10 +42,10 @@ pub(crate) fn diagnose(subject: &str, message: &str) -> Option<Diagnosis> {
     let rejecter = rejecting_rule(reason, message)
         .map(|rejecter| format!("{rejecter} rejected {subject}"))
         .unwrap_or(format!("{subject} was rejected"));
-    Some(Diagnosis::new(Component::Admission, *reason, format!("{rejecter}: {}", strip_prefix(message))))
+    Some(Diagnosis::new(Component::Admission, *reason, format!("{rejecter}: {}", strip_forbidden_prefix(message))))
 }
 
-/// Which quota, webhook or policy it was.
+/// Names the quota, webhook or policy that rejected the request.
 fn rejecting_rule(reason: &str, message: &str) -> Option<String> {
     let extract = |before, after, kind: &str| Some(format!("{kind} {}", between(message, before, after)?));
     match reason {
@@ -59,7 +59,7 @@ fn rejecting_rule(reason: &str, message: &str) -> Option<String> {
 }
 
 /// The message without the prefix that all rejections have.
-fn strip_prefix(message: &str) -> &str {
+fn strip_forbidden_prefix(message: &str) -> &str {
     message.split_once(" is forbidden: ").map_or(message, |(_, reason)| reason)
 }
 

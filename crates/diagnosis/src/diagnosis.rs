@@ -52,7 +52,7 @@ pub struct Diagnosis {
     pub reason: String,
     /// The human-readable explanation.
     pub sentence: String,
-    /// Since when, if that is known.
+    /// When the fault began, if known.
     #[serde(serialize_with = "serialize_seconds")]
     pub since: Option<Timestamp>,
     /// The evidence, most relevant first.

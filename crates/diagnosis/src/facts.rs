@@ -11,7 +11,7 @@ use crate::object::{Object, display_name};
 /// The object to diagnose.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Subject {
-    /// As in "Deployment".
+    /// The kind, such as "Deployment".
     pub kind: String,
     /// Empty for a cluster-scoped object.
     pub namespace: String,
@@ -122,14 +122,14 @@ impl Facts {
         }
     }
 
-    /// Adds the complete list of a kind, for the cluster or the subject's namespace. Any other object of it does not
-    /// exist.
+    /// Adds the complete list of a kind, for the cluster or the subject's namespace. Objects that are not in it are
+    /// known not to exist.
     pub fn add(&mut self, kind: &str, objects: impl IntoIterator<Item = Object>) {
         self.add_some(kind, objects);
         self.fully_listed.insert(kind.to_owned());
     }
 
-    /// Adds a partial list of a kind; other objects of it may exist.
+    /// Adds a partial list of a kind; other objects of that kind may exist.
     pub fn add_some(&mut self, kind: &str, objects: impl IntoIterator<Item = Object>) {
         let stored = self.objects.entry(kind.to_owned()).or_default();
         for mut object in objects {

@@ -1,20 +1,21 @@
-//! Kinds without rules of their own, such as custom resources: the conventional conditions.
+//! Diagnoses kinds without specific rules, such as custom resources, from their conventional conditions.
 
 use crate::diagnosis::{Component, Diagnosis};
 use crate::object::{Condition, Object};
 
 /// Conditions that are True when the object is healthy.
-const POSITIVE: [&str; 7] = ["Ready", "Available", "Established", "Synced", "Accepted", "Programmed", "ResolvedRefs"];
+const POSITIVE_CONDITIONS: [&str; 7] =
+    ["Ready", "Available", "Established", "Synced", "Accepted", "Programmed", "ResolvedRefs"];
 /// Conditions that are True when something is wrong.
-const NEGATIVE: [&str; 3] = ["Stalled", "Degraded", "Failed"];
+const NEGATIVE_CONDITIONS: [&str; 3] = ["Stalled", "Degraded", "Failed"];
 
 pub(crate) fn diagnose(object: &Object) -> Option<Diagnosis> {
     let find = |kinds: &[&str], is_bad: fn(&str) -> bool| {
         kinds.iter().filter_map(|kind| object.condition(kind)).find(|condition| is_bad(condition.status))
     };
-    let (condition, negation) = match find(&POSITIVE, |status| status != "True") {
+    let (condition, negation) = match find(&POSITIVE_CONDITIONS, |status| status != "True") {
         Some(condition) => (condition, "not "),
-        None => match find(&NEGATIVE, |status| status == "True") {
+        None => match find(&NEGATIVE_CONDITIONS, |status| status == "True") {
             Some(condition) => (condition, ""),
             None => return diagnose_stale_status(object),
         },
@@ -26,7 +27,10 @@ pub(crate) fn diagnose(object: &Object) -> Option<Diagnosis> {
 
 /// The condition by which the object reports that it is healthy.
 pub(crate) fn healthy_condition(object: &Object) -> Option<Condition<'_>> {
-    POSITIVE.into_iter().filter_map(|kind| object.condition(kind)).find(|condition| condition.status == "True")
+    POSITIVE_CONDITIONS
+        .into_iter()
+        .filter_map(|kind| object.condition(kind))
+        .find(|condition| condition.status == "True")
 }
 
 /// The status describes an earlier spec.

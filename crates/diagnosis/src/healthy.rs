@@ -21,7 +21,7 @@ const DATA_ONLY_KINDS: [&str; 11] = [
 ];
 
 pub(crate) fn diagnose(facts: &Facts, object: &Object) -> Diagnosis {
-    if let Some(gap) = unchecked(facts, object) {
+    if let Some(gap) = unchecked_reason(facts, object) {
         let diagnosis =
             Diagnosis::new(Component::None, NOT_CHECKED, format!("No fault was found in {object}, but {gap}."));
         let failed = facts.calls.iter().filter(|call| call.purpose == Purpose::Surroundings);
@@ -35,8 +35,8 @@ pub(crate) fn diagnose(facts: &Facts, object: &Object) -> Diagnosis {
     hints.into_iter().fold(diagnosis, Diagnosis::next)
 }
 
-/// What was not checked, as the end of a sentence.
-fn unchecked(facts: &Facts, object: &Object) -> Option<String> {
+/// Why the object could not be checked fully, as a clause for the diagnosis.
+fn unchecked_reason(facts: &Facts, object: &Object) -> Option<String> {
     let needed: &[&str] = match object.kind() {
         "Service" if object.text("/spec/type") != "ExternalName" => &["EndpointSlice"],
         "Ingress" if !ingress::has_address(object) => {

@@ -8,7 +8,7 @@ use crate::object::Object;
 use crate::service;
 use crate::text::namespace_arg;
 
-const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
+const DEFAULT_CLASS_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
 /// The predecessor of `spec.ingressClassName`. It needs no IngressClass.
 const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
@@ -19,12 +19,12 @@ pub(crate) fn diagnose(facts: &Facts, ingress: &Object) -> Option<Diagnosis> {
         .or_else(|| diagnose_missing_class(facts, ingress))
 }
 
-/// Whether some controller has published an address for it.
+/// Whether a controller has published an address for the Ingress.
 pub(crate) fn has_address(ingress: &Object) -> bool {
     !ingress.list("/status/loadBalancer/ingress").is_empty()
 }
 
-/// The Services that its rules and its default backend name.
+/// The Service backends of the Ingress's rules and its default backend.
 fn backends(ingress: &Object) -> impl Iterator<Item = &Value> {
     let paths =
         ingress.list("/spec/rules").iter().flat_map(|rule| rule["http"]["paths"].as_array().into_iter().flatten());
@@ -69,7 +69,7 @@ fn diagnose_missing_certificate(facts: &Facts, ingress: &Object) -> Option<Diagn
     Some(diagnosis.next("create the Secret, or check the controller that should issue it"))
 }
 
-/// It has no address, and no IngressClass assigns it to a controller.
+/// Diagnoses an Ingress without an address that no IngressClass assigns to a controller.
 fn diagnose_missing_class(facts: &Facts, ingress: &Object) -> Option<Diagnosis> {
     if has_address(ingress) || !facts.is_fully_listed("IngressClass") {
         return None;
@@ -81,7 +81,7 @@ fn diagnose_missing_class(facts: &Facts, ingress: &Object) -> Option<Diagnosis> 
                 .next("install an ingress controller")
         }
         "" if ingress.annotation(CLASS_ANNOTATION).is_empty()
-            && facts.lacks("IngressClass", |class| class.annotation(DEFAULT_CLASS) == "true") =>
+            && facts.lacks("IngressClass", |class| class.annotation(DEFAULT_CLASS_ANNOTATION) == "true") =>
         {
             let sentence = format!("{ingress} has no address: it names no class, and no IngressClass is the default.");
             Diagnosis::new(Component::Client, "NoIngressClass", sentence)

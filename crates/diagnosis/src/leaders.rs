@@ -8,7 +8,7 @@ use crate::object::Object;
 /// The namespace of the components' Leases.
 const NAMESPACE: &str = "kube-system";
 /// The label that gives the role of a Trireme-specific Lease.
-const ROLE: &str = "trireme.dev/lease";
+const ROLE_LABEL: &str = "trireme.dev/lease";
 /// Seconds that a renewal may be late before its holder counts as unavailable.
 const RENEWAL_TOLERANCE_SECS: i64 = 3;
 
@@ -32,7 +32,7 @@ pub(crate) enum LeaderState {
 }
 
 impl Leader {
-    fn names(self) -> [&'static str; 2] {
+    fn lease_prefixes(self) -> [&'static str; 2] {
         match self {
             Self::Scheduler => ["kube-scheduler", "trireme-scheduler"],
             Self::Controllers => ["kube-controller-manager", "trireme-controllers"],
@@ -43,10 +43,11 @@ impl Leader {
     /// Whether the component has a leader.
     pub(crate) fn state(self, facts: &Facts) -> LeaderState {
         // One Trireme-specific Lease holds only the number of shards.
-        let belongs = |lease: &&Object| {
-            self.names().iter().any(|name| lease.name().starts_with(name)) && lease.label(ROLE) != "shards"
+        let belongs_to_component = |lease: &&Object| {
+            self.lease_prefixes().iter().any(|name| lease.name().starts_with(name))
+                && lease.label(ROLE_LABEL) != "shards"
         };
-        let records = leases(facts).filter(belongs);
+        let records = leases(facts).filter(belongs_to_component);
         let states: Vec<LeaderState> = records.map(|record| holder_state(facts, record)).collect();
         if states.contains(&LeaderState::Alive) {
             return LeaderState::Alive;
@@ -55,7 +56,7 @@ impl Leader {
         states.iter().filter_map(expired_at).max().map_or(LeaderState::Unknown, LeaderState::Expired)
     }
 
-    /// The end of a sentence that gives the time since which there is no leader.
+    /// A sentence suffix that reports since when there has been no leader, or an empty string.
     pub(crate) fn outage_note(self, facts: &Facts) -> String {
         match self.state(facts) {
             LeaderState::Expired(at) => format!("; its leader has not renewed its lease{}", crate::text::since(at)),
@@ -64,9 +65,9 @@ impl Leader {
     }
 }
 
-/// Whether the cluster's controllers are Trireme's alone.
+/// Whether only Trireme's controllers run in the cluster, without kube-controller-manager.
 pub(crate) fn has_only_trireme_controllers(facts: &Facts) -> bool {
-    let [upstream, trireme] = Leader::Controllers.names();
+    let [upstream, trireme] = Leader::Controllers.lease_prefixes();
     let has = |name: &str| leases(facts).any(|lease| lease.name().starts_with(name));
     has(trireme) && !has(upstream)
 }
@@ -81,13 +82,14 @@ fn holder_state(facts: &Facts, record: &Object) -> LeaderState {
     if holder.is_empty() {
         return LeaderState::Expired(record.time("/spec/renewTime"));
     }
-    let is_worker = |lease: &&Object| lease.label(ROLE) == "worker" && lease.text("/spec/holderIdentity") == holder;
+    let is_worker =
+        |lease: &&Object| lease.label(ROLE_LABEL) == "worker" && lease.text("/spec/holderIdentity") == holder;
     let worker = leases(facts).find(is_worker);
     if is_live(facts, worker.unwrap_or(record)) {
         return LeaderState::Alive;
     }
     // A worker that shut down cleanly has deleted its Lease, but the leader record still has its start time.
-    let last = worker.or(Some(record).filter(|record| record.label(ROLE).is_empty()));
+    let last = worker.or(Some(record).filter(|record| record.label(ROLE_LABEL).is_empty()));
     LeaderState::Expired(last.and_then(|lease| lease.time("/spec/renewTime")))
 }
 
@@ -99,7 +101,7 @@ fn is_live(facts: &Facts, lease: &Object) -> bool {
 
 /// The Leases of components that report which revision they have applied.
 pub(crate) fn followers<'a>(facts: &'a Facts, role: &'a str) -> impl Iterator<Item = &'a Object> {
-    leases(facts).filter(move |lease| lease.label(ROLE) == role)
+    leases(facts).filter(move |lease| lease.label(ROLE_LABEL) == role)
 }
 
 /// How a follower lags.
@@ -111,12 +113,12 @@ pub(crate) enum Lag {
     Behind(Timestamp),
 }
 
-/// A change this shortly before a renewal may still be in progress.
-const IN_PROGRESS_SLACK: i64 = 5;
+/// A change made this many seconds or less before a renewal may still be in progress.
+const IN_PROGRESS_SLACK_SECS: i64 = 5;
 /// A healthy follower reports a change within this time.
-const REPORT_TIMEOUT: i64 = 20;
+const REPORT_TIMEOUT_SECS: i64 = 20;
 
-/// Whether a follower has applied the current revisions of these objects.
+/// Returns how a follower lags, or `None` if it has applied the current revisions of these objects.
 pub(crate) fn lag(facts: &Facts, lease: &Object, objects: &[&Object]) -> Option<Lag> {
     let renewed = lease.time("/spec/renewTime");
     if !is_live(facts, lease) {
@@ -125,6 +127,7 @@ pub(crate) fn lag(facts: &Facts, lease: &Object, objects: &[&Object]) -> Option<
     let synced: i64 = lease.annotation("trireme.dev/synced-revision").parse().ok()?;
     let missing = objects.iter().filter(|object| object.revision().is_some_and(|revision| revision > synced));
     let changed = missing.filter_map(|object| object.last_written()).min()?;
-    let is_late = renewed?.duration_since(changed).as_secs() > IN_PROGRESS_SLACK || facts.age(changed) > REPORT_TIMEOUT;
+    let is_late =
+        renewed?.duration_since(changed).as_secs() > IN_PROGRESS_SLACK_SECS || facts.age(changed) > REPORT_TIMEOUT_SECS;
     is_late.then_some(Lag::Behind(changed))
 }

@@ -1,7 +1,7 @@
 //! Finds the component that blocks an object, from the object and related ones.
 //!
 //! The crate does no I/O and has no clock but [`Facts::now`]. The caller reads the API as the user, fills in [`Facts`],
-//! and calls [`diagnose`] for an [`Diagnosis`].
+//! and calls [`diagnose`] for a [`Diagnosis`].
 //!
 //! The rules follow an object's path through the cluster, and report the first fault:
 //!

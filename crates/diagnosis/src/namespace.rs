@@ -38,8 +38,8 @@ pub(crate) fn diagnose(facts: &Facts, namespace: &Object) -> Diagnosis {
     let sentence = format!("{namespace} is stuck terminating: {}", condition.message);
     let diagnosis =
         Diagnosis::new(component, condition.reason, sentence).since(deleted).condition(namespace, &condition);
-    let rest = CONDITIONS.iter().filter_map(|kind| namespace.condition(kind)).filter(|c| c.status == "True");
-    let diagnosis = rest.fold(diagnosis, |diagnosis, condition| diagnosis.condition(namespace, &condition));
+    let all_active = CONDITIONS.iter().filter_map(|kind| namespace.condition(kind)).filter(|c| c.status == "True");
+    let diagnosis = all_active.fold(diagnosis, |diagnosis, condition| diagnosis.condition(namespace, &condition));
     diagnosis.next(format!(
         "inspect the remaining objects: kubectl get KIND{} -o yaml, and its metadata.finalizers",
         text::namespace_arg(namespace.name())

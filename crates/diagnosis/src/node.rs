@@ -35,7 +35,7 @@ pub(crate) fn diagnose(facts: &Facts, node: &Object) -> Option<Diagnosis> {
     fault(facts, node).map(|diagnosis| with_eviction(node, diagnosis)).or_else(|| diagnose_proxy(facts, node))
 }
 
-/// What keeps the node's Pods from running or from being reported.
+/// Finds a fault that prevents the node from running its Pods or reporting their status.
 pub(crate) fn fault(facts: &Facts, node: &Object) -> Option<Diagnosis> {
     heartbeat_lost(facts, node).or_else(|| diagnose_not_ready(node)).or_else(|| diagnose_pressure(node))
 }
@@ -73,7 +73,7 @@ pub(crate) fn heartbeat_lost(facts: &Facts, node: &Object) -> Option<Diagnosis> 
     )
 }
 
-/// When it got a taint that evicts Pods.
+/// When the `NoExecute` taint with this key was added to the node.
 fn taint_time(node: &Object, key: &str) -> Option<Timestamp> {
     let taint = node.list("/spec/taints").iter().find(|taint| taint["key"] == key && taint["effect"] == "NoExecute")?;
     time::parse(taint["timeAdded"].as_str()?).ok()
@@ -83,8 +83,11 @@ fn taint_time(node: &Object, key: &str) -> Option<Timestamp> {
 fn with_eviction(node: &Object, diagnosis: Diagnosis) -> Diagnosis {
     match taint_time(node, UNREACHABLE).and_then(|at| at.checked_add(DEFAULT_TOLERATION).ok()) {
         Some(due) => {
-            let sentence =
-                format!("{} Pods with the usual toleration are evicted at {}.", diagnosis.sentence, time::format(due));
+            let sentence = format!(
+                "{} Pods with the default toleration are evicted at {}.",
+                diagnosis.sentence,
+                time::format(due)
+            );
             Diagnosis { sentence, ..diagnosis }
         }
         None => diagnosis,
@@ -164,8 +167,9 @@ fn diagnose_proxy(facts: &Facts, node: &Object) -> Option<Diagnosis> {
     let lease =
         leaders::followers(facts, "proxy").find(|lease| lease.name().ends_with(&format!("-{}", node.name())))?;
     let Some(Lag::Expired(since)) = leaders::lag(facts, lease, &[]) else { return None };
-    let sentence =
-        format!("The service proxy of {node} has not renewed its lease: Services keep the endpoints they had there.");
+    let sentence = format!(
+        "The service proxy of {node} has not renewed its lease: Service endpoints on that node are no longer updated."
+    );
     let diagnosis = Diagnosis::new(Component::Proxy, "ProxySilent", sentence).since(since);
     Some(diagnosis.field(lease, "spec.renewTime", since.map(time::format).unwrap_or_default()))
 }

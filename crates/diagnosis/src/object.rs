@@ -43,7 +43,7 @@ impl Object {
         self.text("/metadata/uid")
     }
 
-    /// Its resourceVersion, where it is a number.
+    /// The resourceVersion, if it is a number.
     pub(crate) fn revision(&self) -> Option<i64> {
         self.text("/metadata/resourceVersion").parse().ok()
     }
@@ -114,7 +114,7 @@ impl Object {
 
     // --- Events, in either API version
 
-    /// Its message.
+    /// The event's message.
     pub(crate) fn note(&self) -> &str {
         match self.text("/note") {
             "" => self.text("/message"),
@@ -128,7 +128,7 @@ impl Object {
         involved[field].as_str().unwrap_or_default()
     }
 
-    /// The display name of the object that it is about.
+    /// The display name of the event's involved object.
     pub(crate) fn regarding(&self) -> String {
         display_name(self.involved_field("kind"), self.involved_field("namespace"), self.involved_field("name"))
     }
@@ -140,17 +140,17 @@ impl Object {
         }
     }
 
-    /// The container that it is about, if any.
+    /// The container that the event refers to, if any.
     pub(crate) fn event_container(&self) -> Option<&str> {
         between(self.involved_field("fieldPath"), "{", "}")
     }
 
-    /// When it was first recorded.
+    /// When the event was first recorded.
     pub(crate) fn event_first_seen(&self) -> Option<Timestamp> {
         ["/deprecatedFirstTimestamp", "/firstTimestamp", "/eventTime"].iter().find_map(|path| self.time(path))
     }
 
-    /// When it was last recorded.
+    /// When the event was last recorded.
     pub(crate) fn event_last_seen(&self) -> Option<Timestamp> {
         let paths = ["/series/lastObservedTime", "/deprecatedLastTimestamp", "/lastTimestamp", "/eventTime"];
         paths.iter().filter_map(|path| self.time(path)).max().or_else(|| self.created())

@@ -1,4 +1,4 @@
-//! The recorder is unavailable. Nothing but `history` and `audit` depends on it.
+//! Diagnoses an unavailable recorder. Only `history` and `audit` depend on it.
 
 use crate::diagnosis::{Component, Diagnosis, Source};
 use crate::facts::Outcome;

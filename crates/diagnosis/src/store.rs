@@ -3,8 +3,8 @@
 use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 
-/// The API server's checks of the store.
-const CHECKS: [&str; 2] = ["etcd", "etcd-readiness"];
+/// The API server's `/readyz` checks of the store.
+const STORE_CHECKS: [&str; 2] = ["etcd", "etcd-readiness"];
 
 /// Store errors as an API server passes them on.
 const STORE_ERRORS: [&str; 7] = [
@@ -20,7 +20,7 @@ const STORE_ERRORS: [&str; 7] = [
 /// Whether a failing check is about the store. Others may fail while reads still work.
 #[must_use]
 pub fn is_store_check(check: &str) -> bool {
-    CHECKS.contains(&check)
+    STORE_CHECKS.contains(&check)
 }
 
 /// The API server reports that its store is unavailable.

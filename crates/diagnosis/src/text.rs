@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use trireme_machinery::time;
 
-/// `1 Pod`, `2 Pods`.
-pub(crate) fn count(n: usize, noun: &str) -> String {
+/// Formats a count with its noun: `1 Pod`, `2 Pods`.
+pub(crate) fn pluralize(n: usize, noun: &str) -> String {
     if n == 1 { format!("1 {noun}") } else { format!("{n} {noun}s") }
 }
 

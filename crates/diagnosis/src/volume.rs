@@ -18,7 +18,10 @@ pub(crate) fn diagnose(facts: &Facts, volume: &Object) -> Option<Diagnosis> {
             let sentence =
                 format!("The claim of {volume} was deleted. Its data is retained, and no other claim binds to it.");
             let patch = r#"--type=merge -p '{"spec":{"claimRef":null}}'"#;
-            let next = format!("to offer it again, with its data: kubectl patch pv {} {patch}", quoted(volume.name()));
+            let next = format!(
+                "to make it available again, with its data: kubectl patch pv {} {patch}",
+                quoted(volume.name())
+            );
             Diagnosis::new(Component::Client, "VolumeReleased", sentence).next(next)
         }
         "Released" => {

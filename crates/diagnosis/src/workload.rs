@@ -6,16 +6,16 @@ use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::leaders::{Leader, LeaderState};
 use crate::object::Object;
-use crate::text::{count as counted, quoted};
+use crate::text::{pluralize, quoted};
 use crate::{calls, cronjob, deletion, denial, pod};
 
 /// Kinds whose controllers create Pods or other workloads.
-const KINDS: [&str; 7] =
+const WORKLOAD_KINDS: [&str; 7] =
     ["Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "ReplicationController", "Job", "CronJob"];
 
-/// Whether the kind is one of these.
+/// Whether the kind is a workload kind.
 pub(crate) fn is_workload(kind: &str) -> bool {
-    KINDS.contains(&kind)
+    WORKLOAD_KINDS.contains(&kind)
 }
 
 /// Diagnoses a workload.
@@ -45,7 +45,7 @@ fn with_state(workload: &Object, diagnosis: Diagnosis) -> Diagnosis {
     }
 }
 
-/// `1 of 2 Pods are ready`.
+/// Describes the workload's progress, such as `1 of 2 Pods are ready`.
 pub(crate) fn describe_progress(workload: &Object) -> String {
     let number = |path: &str| workload.number(path).unwrap_or_default();
     match workload.kind() {
@@ -54,8 +54,8 @@ pub(crate) fn describe_progress(workload: &Object) -> String {
             format!("{ready} of {desired} Pods are ready")
         }
         "Job" => {
-            let (done, desired) = (number("/status/succeeded"), workload.number("/spec/completions").unwrap_or(1));
-            format!("{done} of {desired} Pods have succeeded")
+            let (succeeded, desired) = (number("/status/succeeded"), workload.number("/spec/completions").unwrap_or(1));
+            format!("{succeeded} of {desired} Pods have succeeded")
         }
         "CronJob" => format!("it runs at {}", workload.text("/spec/schedule")),
         _ => format!("{} of {} Pods are ready", number("/status/readyReplicas"), desired_pods(workload)),
@@ -72,24 +72,25 @@ fn desired_pods(workload: &Object) -> i64 {
     }
 }
 
-/// Its controller's request to create an object was rejected.
+/// Diagnoses a rejected create request of the workload's controller.
 fn creation_rejected(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     let subject = format!("a Pod of {workload}");
     if let Some(failure) = workload.condition("ReplicaFailure").filter(|condition| condition.status == "True") {
         let diagnosis = denial::diagnose(&subject, failure.message)?;
         return Some(diagnosis.condition(workload, &failure));
     }
-    // Without such a condition, the event counts while Pods are missing.
+    // Kinds without a `ReplicaFailure` condition report this in an event, which is relevant only while Pods are
+    // missing.
     let has_condition = matches!(workload.kind(), "Deployment" | "ReplicaSet" | "ReplicationController");
-    let is_short = is_below(owned_pods(facts, workload).len(), desired_pods(workload).max(1));
-    if has_condition || is_finished(workload) || !is_short {
+    let lacks_pods = is_below(owned_pods(facts, workload).len(), desired_pods(workload).max(1));
+    if has_condition || is_finished(workload) || !lacks_pods {
         return None;
     }
     let event = facts.latest_event(workload, &["FailedCreate"])?;
     denial::diagnose(&subject, event.note()).map(|diagnosis| diagnosis.event(event))
 }
 
-/// A Job that the Job controller leaves to another, which has not started it.
+/// Diagnoses a Job whose external controller (`spec.managedBy`) has not started it.
 fn managed_elsewhere(job: &Object) -> Option<Diagnosis> {
     let manager = job.at("/spec/managedBy").as_str().filter(|manager| *manager != "kubernetes.io/job-controller")?;
     let sentence = format!("{job} is managed by {manager}, which has not started it.");
@@ -99,7 +100,7 @@ fn managed_elsewhere(job: &Object) -> Option<Diagnosis> {
         .then(|| diagnosis.next(format!("check that {manager} is running")))
 }
 
-/// Its controller has not observed its current generation.
+/// Diagnoses a workload whose controller has not observed its current generation.
 fn unobserved(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     let generation = workload.number("/metadata/generation").unwrap_or_default();
     let (is_behind, path) = match workload.kind() {
@@ -110,9 +111,9 @@ fn unobserved(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
             "status.observedGeneration",
         ),
     };
-    let seen = workload.at(&format!("/{}", path.replace('.', "/")));
-    let behind = format!("{seen} (metadata.generation is {generation})");
-    is_behind.then(|| diagnose_controller(facts, workload, "has not acted on it yet").field(workload, path, behind))
+    let observed = workload.at(&format!("/{}", path.replace('.', "/")));
+    let evidence = format!("{observed} (metadata.generation is {generation})");
+    is_behind.then(|| diagnose_controller(facts, workload, "has not acted on it yet").field(workload, path, evidence))
 }
 
 /// The diagnosis of a workload that is waiting for its controller.
@@ -142,7 +143,7 @@ fn failed_job(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     Some(diagnosis.condition(workload, &failed))
 }
 
-/// An object that it owns is blocked: another workload, or a Pod.
+/// Diagnoses the objects that the workload owns: other workloads, or Pods.
 fn blocked_dependent(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     let owned_kind = match workload.kind() {
         "Deployment" => "ReplicaSet",
@@ -158,13 +159,13 @@ fn blocked_dependent(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     owned.into_iter().filter(|child| desired_pods(child) > 0).find_map(|child| diagnose(facts, child))
 }
 
-/// Diagnoses its active Pods, or its failed Pods if too few are active.
+/// Diagnoses the workload's active Pods, or its finished Pods if too few are active.
 fn diagnose_owned_pods(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     let (finished, active): (Vec<&Object>, Vec<&Object>) = owned_pods(facts, workload)
         .into_iter()
         .partition(|pod| matches!(pod.text("/status/phase"), "Succeeded" | "Failed"));
-    let is_short = workload.kind() == "Job" || is_below(active.len(), desired_pods(workload));
-    diagnose_pods(facts, &active).or_else(|| if is_short { diagnose_pods(facts, &finished) } else { None })
+    let lacks_pods = workload.kind() == "Job" || is_below(active.len(), desired_pods(workload));
+    diagnose_pods(facts, &active).or_else(|| if lacks_pods { diagnose_pods(facts, &finished) } else { None })
 }
 
 /// Whether there are fewer than desired.
@@ -200,12 +201,12 @@ fn is_suspended(workload: &Object) -> bool {
     workload.at("/spec/suspend") == true
 }
 
-/// It is paused or suspended.
+/// Diagnoses a paused or suspended workload.
 fn paused_or_suspended(workload: &Object) -> Option<Diagnosis> {
     let kind = workload.kind().to_lowercase();
     let namespace_flag = crate::text::namespace_arg(workload.namespace());
     if is_suspended(workload) {
-        let sentence = format!("{workload} is suspended: it starts nothing.");
+        let sentence = format!("{workload} is suspended: it creates no Pods.");
         let diagnosis =
             Diagnosis::new(Component::Client, "Suspended", sentence).field(workload, "spec.suspend", "true");
         let patch = "--type=merge -p '{\"spec\":{\"suspend\":false}}'";
@@ -222,10 +223,14 @@ fn paused_or_suspended(workload: &Object) -> Option<Diagnosis> {
     })
 }
 
-/// A StatefulSet replaces a Pod only once it is gone, and so does a Job that is configured to wait.
+/// A StatefulSet replaces a Pod only after it has been deleted, and so does a Job with `podReplacementPolicy: Failed`.
 fn awaits_termination(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
-    let waits = workload.kind() == "StatefulSet" || workload.text("/spec/podReplacementPolicy") == "Failed";
-    owned_pods(facts, workload).into_iter().filter(|_| waits).find_map(|pod| deletion::diagnose(facts, pod))
+    let waits_for_deletion =
+        workload.kind() == "StatefulSet" || workload.text("/spec/podReplacementPolicy") == "Failed";
+    owned_pods(facts, workload)
+        .into_iter()
+        .filter(|_| waits_for_deletion)
+        .find_map(|pod| deletion::diagnose(facts, pod))
 }
 
 /// With the `OnDelete` strategy, a new template reaches only the Pods that a user deletes.
@@ -271,19 +276,20 @@ fn incomplete(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     let existing = owned_pods(facts, workload).into_iter().filter(|pod| pod.deleted().is_none()).count();
     let missing = usize::try_from(desired_pods(workload)).unwrap_or_default().saturating_sub(existing);
     // Jobs near completion and ordered StatefulSets create fewer Pods at a time.
-    let is_steady = matches!(workload.kind(), "ReplicaSet" | "ReplicationController" | "DaemonSet") || existing == 0;
-    (missing > 0 && is_steady && facts.is_fully_listed("Pod"))
-        .then(|| diagnose_controller(facts, workload, &format!("has yet to create {}", counted(missing, "Pod"))))
+    let creates_all_pods =
+        matches!(workload.kind(), "ReplicaSet" | "ReplicationController" | "DaemonSet") || existing == 0;
+    (missing > 0 && creates_all_pods && facts.is_fully_listed("Pod"))
+        .then(|| diagnose_controller(facts, workload, &format!("has yet to create {}", pluralize(missing, "Pod"))))
 }
 
-/// Its own status says that Pods are not ready, and no Pod shows why.
+/// The workload's status reports unready Pods, but no Pod has a fault.
 fn unready_in_status(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
-    let ready = match workload.kind() {
+    let ready_path = match workload.kind() {
         "DaemonSet" => "/status/numberReady",
         "Job" | "CronJob" => return None,
         _ => "/status/readyReplicas",
     };
-    if workload.number(ready).unwrap_or_default() >= desired_pods(workload) {
+    if workload.number(ready_path).unwrap_or_default() >= desired_pods(workload) {
         return None;
     }
     if facts.is_fully_listed("Pod") {

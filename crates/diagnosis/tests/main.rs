@@ -42,7 +42,8 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
-/// The facts of a case: `shared` objects and its own; `unseen` kinds could not be read.
+/// Builds the facts of a case from the `shared` objects and the case's own. The kinds in its "unseen" list could not be
+/// read.
 fn facts(shared: &Value, case: &Value) -> Facts {
     let subject = text(&case["why"]);
     let mut parts = subject.split('/').map(str::to_owned);
@@ -52,8 +53,8 @@ fn facts(shared: &Value, case: &Value) -> Facts {
         (name, None) => (String::new(), name),
     };
     let mut facts = Facts::new(time::parse(NOW).unwrap(), Subject { kind, namespace, name });
-    let unseen: Vec<String> = list(&case["unseen"]).map(text).collect();
-    for kind in KINDS.into_iter().filter(|kind| !unseen.iter().any(|name| name == kind)) {
+    let unreadable: Vec<String> = list(&case["unseen"]).map(text).collect();
+    for kind in KINDS.into_iter().filter(|kind| !unreadable.iter().any(|name| name == kind)) {
         facts.add(kind, []);
     }
     let case_objects: Vec<&Value> = list(&case["objects"]).collect();
@@ -62,7 +63,7 @@ fn facts(shared: &Value, case: &Value) -> Facts {
     let others = list(shared).filter(|object| !case_objects.iter().any(|other| id(other) == id(object)));
     for object in case_objects.iter().copied().chain(others) {
         let (kind, _) = id(object);
-        if !unseen.contains(&kind) {
+        if !unreadable.contains(&kind) {
             facts.add_some(&kind, [Object(object.clone())]);
         }
     }

@@ -29,9 +29,9 @@ const MAX_HEADER_BLOCK: usize = 1 << 20;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct GoawayHandle(Rc<Cell<bool>>);
 
-/// Makes an HTTP/2 client use a new connection for its next requests, if the server's
-/// [settings](crate::Settings::retires) allow it. Requests in flight continue. Does nothing for HTTP/1.1, which has a
-/// header for this.
+/// Sends a GOAWAY, so that an HTTP/2 client uses a new connection for its next requests, if the server's
+/// [settings](crate::Settings::retires) allow it. Requests in flight continue. Does nothing for HTTP/1.1, which has
+/// `Connection: close` for this.
 pub fn retire(http: &HttpRequest) {
     if let Some(goaway_handle) = http.conn_data::<GoawayHandle>() {
         goaway_handle.0.set(true);
@@ -227,11 +227,11 @@ mod tests {
         for size in [1, 4, 9, 100] {
             for requested in 0..all.len() {
                 let (mut written, mut out, mut writer) = (0, Vec::new(), FrameWriter::new());
-                let mut retired_at = None;
+                let mut goaway_at = None;
                 while written < all.len() {
-                    if written >= requested && retired_at.is_none() {
+                    if written >= requested && goaway_at.is_none() {
                         writer.goaway_handle().0.set(true);
-                        retired_at = Some(written);
+                        goaway_at = Some(written);
                     }
                     let part = &all[written..all.len().min(written + size)];
                     written += match written % 2 {
@@ -243,7 +243,7 @@ mod tests {
                     };
                 }
                 let boundary =
-                    [settings, response].into_iter().find(|boundary| retired_at.is_some_and(|at| at <= *boundary));
+                    [settings, response].into_iter().find(|boundary| goaway_at.is_some_and(|at| at <= *boundary));
                 let expected = match boundary {
                     Some(boundary) => [&all[..boundary], GOAWAY, &all[boundary..]].concat(),
                     None => all.clone(),

@@ -5,7 +5,7 @@
 //! inspected (`inspect`), and a SPDY upgrade is presented to actix as a WebSocket one. [`Upgrade::requested`] returns
 //! the original protocol, and [`relay`] relays the stream to a backend without parsing it.
 //!
-//! [`retire`] makes an HTTP/2 client reconnect, which actix cannot do either (`frames`).
+//! [`retire`] sends a GOAWAY that makes an HTTP/2 client reconnect, which actix cannot do either (`frames`).
 
 mod frames;
 mod inspect;

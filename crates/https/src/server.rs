@@ -21,10 +21,10 @@ use crate::inspect::Inspected;
 use crate::linger::Linger;
 
 /// A connection after its TLS handshake.
-type Accepted = Inspected<Linger<TlsStream<TcpStream>>>;
+type AcceptedStream = Inspected<Linger<TlsStream<TcpStream>>>;
 
-/// The maximum concurrent handshakes per thread, equal to actix's connection limit. With its lower default, silent
-/// clients soon use up all slots and lock everyone out.
+/// The maximum concurrent handshakes per thread, equal to actix's connection limit. With actix's lower default, idle
+/// clients soon use up all slots and block new connections.
 const MAX_CONCURRENT_HANDSHAKES: usize = 25_600;
 /// actix panics with more workers than this, or with none.
 const MAX_WORKERS: usize = 512;
@@ -38,11 +38,11 @@ pub struct Settings {
     pub workers: usize,
     /// How long an idle connection stays open.
     pub keep_alive: Duration,
-    /// How long the head of a connection's first request may take. actix sets no limit for later ones.
+    /// The timeout for reading the head of a connection's first request. actix sets no limit for later ones.
     pub head: Duration,
     /// The graceful shutdown timeout, in seconds.
     pub shutdown: u64,
-    /// Whether clients can be [asked to reconnect](crate::retire).
+    /// Whether HTTP/2 clients can be sent a GOAWAY with [`retire`](crate::retire).
     pub retires: bool,
 }
 
@@ -88,7 +88,7 @@ where
             .keep_alive(settings.keep_alive)
             .client_request_timeout(settings.head)
             .client_disconnect_timeout(DISCONNECT_TIMEOUT)
-            .on_connect_ext(move |io: &Accepted, data: &mut Extensions| {
+            .on_connect_ext(move |io: &AcceptedStream, data: &mut Extensions| {
                 data.insert(io.spdy());
                 if let Some(goaway_handle) = io.goaway_handle() {
                     data.insert(goaway_handle);
@@ -107,7 +107,7 @@ where
 }
 
 /// Wraps a connection after its handshake.
-fn wrap_connection(io: TlsStream<TcpStream>, allows_goaway: bool) -> (Accepted, Protocol, Option<SocketAddr>) {
+fn wrap_connection(io: TlsStream<TcpStream>, allows_goaway: bool) -> (AcceptedStream, Protocol, Option<SocketAddr>) {
     let (tcp, session) = io.get_ref();
     let http2 = session.alpn_protocol() == Some(b"h2".as_slice());
     // A failure only makes the connection slower.

@@ -59,10 +59,10 @@ struct RateLimiter(Option<Rc<TokenBucket>>);
 /// Why a backend's response could not be relayed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It neither switched protocols nor returned an error.
+    /// Invalid upgrade response: the backend neither switched protocols nor returned an error. Holds the status code.
     #[error("invalid upgrade response: status code {0}")]
     Answer(u16),
-    /// The connection to it was lost.
+    /// The connection to the backend was lost.
     #[error("unable to upgrade connection: {0}")]
     Lost(#[from] hyper::Error),
 }
@@ -75,7 +75,7 @@ impl RateLimiter {
         Self((bytes_per_second > 0).then(|| Rc::new(TokenBucket::new(rate, (rate * BURST_SECONDS) as u32))))
     }
 
-    /// Waits until `bytes` bytes may pass.
+    /// Waits until `bytes` more bytes may be sent.
     fn throttle(&self, bytes: usize) -> impl Future<Output = ()> + use<> {
         let bucket = self.0.clone();
         async move {
@@ -92,11 +92,12 @@ impl Upgrade {
     /// The upgrade that a request specifies, if any. SPDY is detected only behind [`serve`](crate::serve).
     #[must_use]
     pub fn requested(http: &HttpRequest) -> Option<Self> {
-        let lower = |name: header::HeaderName| {
+        let lowercase_header = |name: header::HeaderName| {
             let value = http.headers().get(name).and_then(|value| value.to_str().ok());
             value.unwrap_or_default().to_ascii_lowercase()
         };
-        if !lower(header::CONNECTION).contains("upgrade") || lower(header::UPGRADE) != "websocket" {
+        if !lowercase_header(header::CONNECTION).contains("upgrade") || lowercase_header(header::UPGRADE) != "websocket"
+        {
             return None;
         }
         let spdy = http.conn_data::<SpdyFlag>().is_some_and(SpdyFlag::requested);

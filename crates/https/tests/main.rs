@@ -36,9 +36,9 @@ async fn app(http: HttpRequest, body: web::Payload) -> HttpResponse {
 /// Runs a test with the port of a running server.
 fn with_server(test: impl AsyncFnOnce(u16)) {
     System::new().block_on(async {
-        let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-        let key = generated.signing_key.serialize_pem();
-        let identity = Identity::from_pem(generated.cert.pem().as_bytes(), key.as_bytes()).unwrap();
+        let certified_key = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+        let key = certified_key.signing_key.serialize_pem();
+        let identity = Identity::from_pem(certified_key.cert.pem().as_bytes(), key.as_bytes()).unwrap();
         let tls = tls::server_config(&identity, &ClientAuth::None, tls::ALPN_HTTP).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -68,11 +68,11 @@ async fn connect(port: u16) -> TlsStream<TcpStream> {
 
 /// Reads up to this text.
 async fn read_until(stream: &mut TlsStream<TcpStream>, end: &str) -> String {
-    let mut read = Vec::new();
-    while !read.ends_with(end.as_bytes()) {
-        read.push(stream.read_u8().await.unwrap());
+    let mut received = Vec::new();
+    while !received.ends_with(end.as_bytes()) {
+        received.push(stream.read_u8().await.unwrap());
     }
-    String::from_utf8(read).unwrap()
+    String::from_utf8(received).unwrap()
 }
 
 #[test]
@@ -89,14 +89,14 @@ fn upgrades_to_the_requested_protocol() {
             // Larger than any buffer on the way, and not valid HTTP.
             let sent: Vec<u8> = (0..1_000_000_u32).map(|number| (number % 251) as u8).collect();
             let (mut reader, mut writer) = tokio::io::split(client);
-            let mut read = vec![0; sent.len()];
+            let mut received = vec![0; sent.len()];
             let write = async {
                 writer.write_all(&sent).await.unwrap();
                 writer.flush().await.unwrap();
             };
-            let ((), result) = tokio::join!(write, reader.read_exact(&mut read));
+            let ((), result) = tokio::join!(write, reader.read_exact(&mut received));
             result.unwrap();
-            assert!(read == sent, "{protocol}: the echo differs from the input");
+            assert!(received == sent, "{protocol}: the echo differs from the input");
         }
     });
 }

@@ -42,7 +42,7 @@ fn check_pair(name: &str, json: Value, message: &[u8]) {
     let (api_version, kind) =
         (json["apiVersion"].as_str().unwrap_or_default(), json["kind"].as_str().unwrap_or_default());
     let Some(ty) = registry.type_of(api_version, kind) else {
-        eprintln!("{name}: no type");
+        eprintln!("{name}: unknown type");
         return;
     };
     let text = json.to_string();

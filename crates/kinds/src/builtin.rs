@@ -6,7 +6,7 @@ use trireme_machinery::schema::{DefaultFn, Schema};
 
 use crate::{Error, Registry, facts};
 
-/// The committed table of facts.
+/// The checked-in schema table.
 const FACTS: &str = include_str!("../facts.txt");
 
 /// All built-in kinds. A kind whose type is missing from the table is omitted; a test checks that none is.

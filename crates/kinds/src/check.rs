@@ -75,12 +75,12 @@ impl<'a> Node<'a> {
         self.value.as_str().unwrap_or_default()
     }
 
-    /// The number of the field `key`, 0 if there is none.
+    /// The integer in the field `key`, 0 if there is none.
     pub(crate) fn int(&self, key: &str) -> i64 {
         self.opt_int(key).unwrap_or_default()
     }
 
-    /// The number of the field `key`, if there is one.
+    /// The integer in the field `key`, if there is one.
     pub(crate) fn opt_int(&self, key: &str) -> Option<i64> {
         self.value.get(key).and_then(Value::as_i64)
     }
@@ -163,7 +163,7 @@ impl<'a> Node<'a> {
 
     /// The field must be a valid CSI driver name.
     pub(crate) fn csi_driver(&self, key: &str, errors: &mut ErrorList) {
-        csi_driver(self.str(key), &self.path.child(key), errors);
+        validate_csi_driver_name(self.str(key), &self.path.child(key), errors);
     }
 
     /// The string must not be longer than `max` bytes.
@@ -231,15 +231,15 @@ impl<'a> Node<'a> {
 }
 
 /// The name must be a valid CSI driver name.
-pub(crate) fn csi_driver(name: &str, at: &Path, errors: &mut ErrorList) {
+pub(crate) fn validate_csi_driver_name(name: &str, path: &Path, errors: &mut ErrorList) {
     const MAX_DRIVER_NAME_LEN: usize = 63;
     if name.is_empty() {
-        return errors.push(field::required(at, ""));
+        return errors.push(field::required(path, ""));
     }
     if name.len() > MAX_DRIVER_NAME_LEN {
-        errors.push(field::too_long(at, MAX_DRIVER_NAME_LEN));
+        errors.push(field::too_long(path, MAX_DRIVER_NAME_LEN));
     }
-    errors.extend(names::is_dns1123_subdomain(&name.to_lowercase()).into_iter().map(|m| field::invalid(at, name, m)));
+    errors.extend(names::is_dns1123_subdomain(&name.to_lowercase()).into_iter().map(|m| field::invalid(path, name, m)));
 }
 
 /// The message for a negative number.

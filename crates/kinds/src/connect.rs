@@ -48,7 +48,7 @@ core.v1.ServiceProxyOptions v1.ServiceProxyOptions
  path 1 empty string
 ";
 
-const NAMES: [&str; 6] = [
+const KIND_NAMES: [&str; 6] = [
     "PodAttachOptions",
     "PodExecOptions",
     "PodPortForwardOptions",
@@ -60,7 +60,7 @@ const NAMES: [&str; 6] = [
 static KINDS: LazyLock<Registry> = LazyLock::new(|| {
     let schema = Arc::new(facts::parse(FACTS).map(SchemaBuilder::build).unwrap_or_default());
     let mut kinds = Registry::new(schema.clone());
-    for name in NAMES {
+    for name in KIND_NAMES {
         let kind = Definition::new("", "v1", name, &name.to_lowercase()).not_stored().bind(&schema);
         kind.into_iter().for_each(|kind| kinds.insert(Arc::new(kind)));
     }

@@ -16,7 +16,7 @@ pub(crate) fn immutable(new: &Node<'_>, old: &Node<'_>, key: &str, errors: &mut 
 }
 
 /// The field must be a driver name: a short, case-insensitive subdomain.
-pub(crate) fn driver(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
+pub(crate) fn validate_driver_name(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
     if !parent.required(key, errors) {
         return;
     }
@@ -33,7 +33,7 @@ pub(crate) fn driver(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
 }
 
 /// Exactly one of the `members` must be set.
-pub(crate) fn union(parent: &Node<'_>, members: &[&str], errors: &mut ErrorList) {
+pub(crate) fn validate_union(parent: &Node<'_>, members: &[&str], errors: &mut ErrorList) {
     let present: Vec<&str> = members.iter().copied().filter(|member| parent.has(member)).collect();
     let (bad_value, quantifier) = match present.len() {
         0 => (String::new(), "one"),

@@ -44,7 +44,7 @@ impl Definition {
                 short_names: Vec::new(),
                 categories: Vec::new(),
                 namespaced: true,
-                verbs: owned(&ALL_VERBS),
+                verbs: to_strings(&ALL_VERBS),
                 deprecation: None,
                 subresources: Vec::new(),
                 scale: None,
@@ -68,7 +68,7 @@ impl Definition {
 
     /// Sets the short names.
     pub(crate) fn short_names(mut self, names: &[&str]) -> Self {
-        self.kind.short_names = owned(names);
+        self.kind.short_names = to_strings(names);
         self
     }
 
@@ -193,14 +193,14 @@ impl Definition {
 
     /// Serves a subresource.
     pub(crate) fn subresource(mut self, name: &str, kind: GroupVersionKind, verbs: &[&str]) -> Self {
-        self.kind.subresources.push(Subresource { name: name.to_owned(), kind, verbs: owned(verbs) });
+        self.kind.subresources.push(Subresource { name: name.to_owned(), kind, verbs: to_strings(verbs) });
         self.kind.subresources.sort_by(|a, b| a.name.cmp(&b.name));
         self
     }
 
     /// Restricts the kind to these verbs.
     pub(crate) fn only_verbs(mut self, verbs: &[&str]) -> Self {
-        self.kind.verbs = owned(verbs);
+        self.kind.verbs = to_strings(verbs);
         self
     }
 
@@ -222,7 +222,7 @@ impl Definition {
         self
     }
 
-    /// What `kubectl get` shows.
+    /// Sets the columns of `kubectl get`.
     pub(crate) fn table(self, columns: &'static [TableColumn]) -> Self {
         self.with_fn_hooks(|hooks| hooks.table = columns)
     }
@@ -284,6 +284,6 @@ pub(crate) fn type_name(group: &str, version: &str, kind: &str) -> String {
     }
 }
 
-fn owned(list: &[&str]) -> Vec<String> {
+fn to_strings(list: &[&str]) -> Vec<String> {
     list.iter().map(|s| (*s).to_owned()).collect()
 }

@@ -41,7 +41,7 @@ const FIELDS: &[Fields] = &[
     ("storage.v1.CSINodeStatus", &["storageHealth"]),
 ];
 
-/// The paths of such fields from the root of a kind.
+/// The paths of the disabled fields from the root of a kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Disabled {
     paths: Vec<FieldLocation>,

@@ -83,7 +83,7 @@ impl Empties {
     }
 
     /// The decoded object with the empty values restored.
-    pub fn within<'a>(&self, object: &'a Value) -> Cow<'a, Value> {
+    pub fn restored<'a>(&self, object: &'a Value) -> Cow<'a, Value> {
         if self.0.is_empty() {
             return Cow::Borrowed(object);
         }
@@ -111,6 +111,16 @@ fn prefixed(segment: impl Display, found: Vec<(String, Value)>) -> Vec<(String, 
     found.into_iter().map(|(path, empty)| (format!("/{segment}{path}"), empty)).collect()
 }
 
+// === Deprecated aliases ===
+
+impl Empties {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `restored`")]
+    pub fn within<'a>(&self, object: &'a Value) -> Cow<'a, Value> {
+        self.restored(object)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -134,7 +144,7 @@ mod tests {
         empties.put_back(&mut decoded);
         kind.default(&mut decoded);
         kind.prepare_create(&mut decoded, &Context::internal(Timestamp::UNIX_EPOCH));
-        let validated = empties.within(&decoded).into_owned();
+        let validated = empties.restored(&decoded).into_owned();
         (kind, decoded, validated)
     }
 
@@ -153,7 +163,7 @@ mod tests {
         messages(&kind.validate_update(&validated, &old, &Context::internal(Timestamp::UNIX_EPOCH)))
     }
 
-    /// An object of this type with these parts.
+    /// An object of this type with these top-level fields.
     fn object(api_version: &str, kind: &str, parts: Value) -> Value {
         let metadata = json!({"name": "web", "namespace": "a", "uid": "u", "resourceVersion": "1"});
         let mut object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata});
@@ -260,7 +270,7 @@ mod tests {
         assert_eq!((decoded["spec"].get("rules"), &validated["spec"]["rules"]), (None, &json!([])));
     }
 
-    /// As recorded from Kubernetes 1.37.2: the owners are rejected, and the rest is unchanged.
+    /// As recorded from Kubernetes 1.37.2: the owner references are rejected, and the rest is unchanged.
     #[test]
     fn empty_list_does_not_violate_immutability() {
         let template = |metadata: Value| {

@@ -29,41 +29,41 @@ const PREFIX: &str = "io.k8s.api.";
 
 /// Parses the table.
 pub(crate) fn parse(text: &str) -> Result<SchemaBuilder, Error> {
-    let mut reader = Reader { builder: SchemaBuilder::default(), line: 0, anonymous: HashMap::new() };
+    let mut parser = Parser { builder: SchemaBuilder::default(), line: 0, anonymous: HashMap::new() };
     let headers: Vec<(usize, &str)> =
         text.lines().enumerate().filter(|(_, l)| !l.is_empty() && !l.starts_with([' ', '#'])).collect();
     // Register all names first, so that a field can refer to a later type.
     let mut ids = Vec::with_capacity(headers.len());
     for (line, header) in &headers {
-        reader.line = line + 1;
+        parser.line = line + 1;
         let mut tokens = header.split(' ');
         let (Some(name), Some(go)) = (tokens.next(), tokens.next()) else {
-            return Err(reader.error("expected a type name and a Go name"));
+            return Err(parser.error("expected a type name and a Go name"));
         };
         let (mut atomic, mut union) = (false, None);
         for flag in tokens {
             match flag.split_once('=').unwrap_or((flag, "")) {
                 ("atomic", _) => atomic = true,
                 ("union", field) => union = Some(field),
-                _ => return Err(reader.error("unknown flag")),
+                _ => return Err(parser.error("unknown flag")),
             }
         }
-        ids.push((reader.builder.reserve(&full_name(name), go), atomic, union));
+        ids.push((parser.builder.reserve(&full_name(name), go), atomic, union));
     }
     let mut lines = text.lines().enumerate().filter(|(_, l)| !l.is_empty() && !l.starts_with('#')).peekable();
     for (id, atomic, union) in ids {
         lines.next();
         let mut fields = Vec::new();
         while let Some((line, field)) = lines.next_if(|(_, l)| l.starts_with(' ')) {
-            reader.line = line + 1;
-            fields.push(reader.field(field.trim_start())?);
+            parser.line = line + 1;
+            fields.push(parser.field(field.trim_start())?);
         }
         let mut object = Object::new(fields);
         object.atomic = atomic;
         object.union = union.map(Into::into);
-        reader.builder.define(id, Shape::Object(object));
+        parser.builder.define(id, Shape::Object(object));
     }
-    Ok(reader.builder)
+    Ok(parser.builder)
 }
 
 /// The name a type is published under.
@@ -71,14 +71,14 @@ pub(crate) fn full_name(name: &str) -> String {
     if name.starts_with("io.") { name.to_owned() } else { format!("{PREFIX}{name}") }
 }
 
-struct Reader {
+struct Parser {
     builder: SchemaBuilder,
     line: usize,
     /// Anonymous types, each created once.
     anonymous: HashMap<(String, ListKind, bool), TypeId>,
 }
 
-impl Reader {
+impl Parser {
     fn error(&self, problem: &str) -> Error {
         Error::Facts { line: self.line, problem: problem.to_owned() }
     }

@@ -15,7 +15,7 @@ pub(crate) enum Step {
 /// The steps from the root of a kind to a field.
 pub(crate) type FieldLocation = Vec<Step>;
 
-/// A type (`core.v1.PodSpec`), and fields of it or further below (`resources.claims`).
+/// A type name (`core.v1.PodSpec`) and the dotted paths of fields below it (`resources.claims`).
 pub(crate) type Fields = (&'static str, &'static [&'static str]);
 
 /// Finds these fields below a type, including nested occurrences.

@@ -17,7 +17,7 @@ pub(crate) type Warn = fn(&Value) -> Vec<String>;
 /// A kind's hooks, as a set of functions.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FnHooks {
-    /// What `kubectl get` shows.
+    /// The columns of `kubectl get`.
     pub(crate) table: &'static [TableColumn],
     /// Validates a new object.
     pub(crate) check: Option<Check>,

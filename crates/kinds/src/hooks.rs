@@ -30,7 +30,7 @@ pub struct Context<'a> {
     pub now: Timestamp,
     /// The requesting user; `None` for the API server itself.
     pub requester: Option<&'a Requester>,
-    /// Interrupts rule evaluation when the response is no longer awaited.
+    /// Interrupts rule evaluation when the request is canceled.
     pub interrupt: Option<&'a Interrupt>,
 }
 
@@ -50,7 +50,7 @@ pub trait Hooks: fmt::Debug + Send + Sync {
         let _ = obj;
     }
 
-    /// Warnings about what [`Hooks::prepare_create`] is going to rewrite. They are also returned with an error.
+    /// Warnings about the fields that [`Hooks::prepare_create`] will rewrite. They are also returned with an error.
     fn warnings_before_create(&self, obj: &Value) -> Vec<String> {
         let _ = obj;
         Vec::new()
@@ -88,7 +88,7 @@ pub trait Hooks: fmt::Debug + Send + Sync {
         self.validate(new, ctx)
     }
 
-    /// Removes fields that are validated but not stored. Runs after validation.
+    /// Normalizes an object for storage, by removing fields that are validated but not stored. Runs after validation.
     fn settle_stored(&self, obj: &mut Value) {
         let _ = obj;
     }

@@ -58,7 +58,7 @@ pub(crate) fn format(ty: &str, value: &Value) -> String {
 
 /// Reprints an error's value in this form if it is a struct within the object.
 pub(crate) fn reformat_error(schema: &Schema, ty: TypeId, object: &Value, error: &mut field::Error) {
-    let Some(bad @ (Value::Object(_) | Value::Array(_))) = &error.bad_value else { return };
+    let Some(bad_value @ (Value::Object(_) | Value::Array(_))) = &error.bad_value else { return };
     if error.shown.is_some() || !schema.get(ty).name.starts_with("io.k8s.api.") {
         return;
     }
@@ -67,12 +67,12 @@ pub(crate) fn reformat_error(schema: &Schema, ty: TypeId, object: &Value, error:
         Shape::Object(object) => {
             Some((object.fields.iter().find(|field| &*field.name == segment)?.ty, value.get(segment)?))
         }
-        Shape::List { of: new, .. } => Some((*new, value.get(segment.parse::<usize>().ok()?)?)),
-        Shape::Map { of: new, .. } => Some((*new, value.get(segment)?)),
+        Shape::List { of: item_type, .. } => Some((*item_type, value.get(segment.parse::<usize>().ok()?)?)),
+        Shape::Map { of: value_type, .. } => Some((*value_type, value.get(segment)?)),
         _ => None,
     });
-    if let Some((ty, _)) = found.filter(|(_, value)| *value == bad) {
-        Tree::new(schema, ty, bad).write(None, error.shown.insert(String::new()));
+    if let Some((ty, _)) = found.filter(|(_, value)| *value == bad_value) {
+        Tree::new(schema, ty, bad_value).write(None, error.shown.insert(String::new()));
     }
 }
 
@@ -115,12 +115,12 @@ impl Tree {
                     all_fields(schema, ty, object, map)
                 })
             }
-            (Shape::List { of: new, .. }, Value::Array(items)) => {
-                Self::List(items.iter().map(|item| Self::new(schema, *new, item)).collect())
+            (Shape::List { of: item_type, .. }, Value::Array(items)) => {
+                Self::List(items.iter().map(|item| Self::new(schema, *item_type, item)).collect())
             }
-            (Shape::Map { of: new, .. }, Value::Object(map)) => {
-                Self::Fields(map.iter().map(|(key, value)| (key.clone(), Self::new(schema, *new, value))).collect())
-            }
+            (Shape::Map { of: value_type, .. }, Value::Object(map)) => Self::Fields(
+                map.iter().map(|(key, value)| (key.clone(), Self::new(schema, *value_type, value))).collect(),
+            ),
             _ => Self::Leaf(go::json(value)),
         }
     }
@@ -187,9 +187,9 @@ fn all_fields(schema: &Schema, ty: TypeId, object: &Object, map: &Map<String, Va
             // A struct held by value has its fields even if it was not set.
             None => Tree::new(schema, field.ty, &zero::zero(schema, field.ty)),
         };
-        let special =
+        let irregular =
             IRREGULAR_NAMES_BY_TYPE.iter().find(|(prefix, json, _)| owner.starts_with(prefix) && *json == &*field.name);
-        fields.push((special.map_or_else(|| go_name(&field.name), |(.., name)| (*name).to_owned()), tree));
+        fields.push((irregular.map_or_else(|| go_name(&field.name), |(.., name)| (*name).to_owned()), tree));
     }
     fields
 }

@@ -1,7 +1,7 @@
 //! Validates IP addresses and CIDRs (upstream's `util/validation/ip.go`, with `StrictIPCIDRValidation`).
 //!
 //! Ambiguous forms (`010.0.0.1`, `::ffff:10.0.0.1`, `10.0.0.1/8`) used to be valid. They are rejected now, but an
-//! existing object may [keep](tolerate) them.
+//! existing object may [keep](allow_existing_legacy_forms) them.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -48,7 +48,7 @@ fn is_mapped(ip: IpAddr) -> bool {
 }
 
 /// Validates an address.
-pub(crate) fn address(path: &Path, text: &str) -> ErrorList {
+pub(crate) fn validate_address(path: &Path, text: &str) -> ErrorList {
     let detail = match text.parse() {
         Ok(ip) if is_mapped(ip) => MAPPED,
         Ok(_) => return ErrorList::new(),
@@ -59,7 +59,7 @@ pub(crate) fn address(path: &Path, text: &str) -> ErrorList {
 }
 
 /// Validates a CIDR.
-pub(crate) fn range(path: &Path, text: &str) -> ErrorList {
+pub(crate) fn validate_cidr(path: &Path, text: &str) -> ErrorList {
     let detail = match cidr::parse(text) {
         Some((ip, _)) if is_mapped(ip) => CIDR_MAPPED,
         Some((ip, bits)) if cidr::network(ip, bits) != ip => HOST_BITS,
@@ -71,13 +71,13 @@ pub(crate) fn range(path: &Path, text: &str) -> ErrorList {
 }
 
 /// Validates an address in a field that accepts only canonical forms.
-pub(crate) fn canonical_address(path: &Path, text: &str) -> ErrorList {
-    require_canonical(address(path, text), path, text, parse(text).map(|ip| ip.to_string()))
+pub(crate) fn validate_canonical_address(path: &Path, text: &str) -> ErrorList {
+    require_canonical(validate_address(path, text), path, text, parse(text).map(|ip| ip.to_string()))
 }
 
 /// Validates a CIDR in a field that accepts only canonical forms.
-pub(crate) fn canonical_range(path: &Path, text: &str) -> ErrorList {
-    require_canonical(range(path, text), path, text, parse_cidr(text).map(|(ip, bits)| format!("{ip}/{bits}")))
+pub(crate) fn validate_canonical_cidr(path: &Path, text: &str) -> ErrorList {
+    require_canonical(validate_cidr(path, text), path, text, parse_cidr(text).map(|(ip, bits)| format!("{ip}/{bits}")))
 }
 
 fn require_canonical(errors: ErrorList, path: &Path, text: &str, canonical: Option<String>) -> ErrorList {
@@ -88,7 +88,7 @@ fn require_canonical(errors: ErrorList, path: &Path, text: &str, canonical: Opti
 }
 
 /// Removes the errors about legacy forms that are among the old object's `existing` values.
-pub(crate) fn tolerate<'a>(existing: impl IntoIterator<Item = &'a str>, errors: &mut ErrorList) {
+pub(crate) fn allow_existing_legacy_forms<'a>(existing: impl IntoIterator<Item = &'a str>, errors: &mut ErrorList) {
     let existing: HashSet<&str> = existing.into_iter().collect();
     errors.retain(|error| {
         let is_legacy_form =
@@ -100,32 +100,33 @@ pub(crate) fn tolerate<'a>(existing: impl IntoIterator<Item = &'a str>, errors: 
 
 /// Warns about an address that is not in canonical form.
 pub(crate) fn address_warning(node: &Node<'_>) -> Option<String> {
-    let (at, text) = (&node.path, node.text());
+    let (path, text) = (&node.path, node.text());
     let canonical = parse(text).map(|ip| ip.to_string()).filter(|canonical| canonical != text)?;
-    Some(if address(at, text).is_empty() {
-        format!("{at}: IPv6 address {text:?} should be in RFC 5952 canonical format ({canonical:?})")
+    Some(if validate_address(path, text).is_empty() {
+        format!("{path}: IPv6 address {text:?} should be in RFC 5952 canonical format ({canonical:?})")
     } else {
-        format!("{at}: non-standard IP address {text:?} is invalid: use {canonical:?}")
+        format!("{path}: non-standard IP address {text:?} is invalid: use {canonical:?}")
     })
 }
 
 /// Warns about a CIDR that is not in canonical form.
-pub(crate) fn range_warnings(node: &Node<'_>) -> Vec<String> {
-    let (at, text, mut warnings) = (&node.path, node.text(), Vec::new());
+pub(crate) fn cidr_warnings(node: &Node<'_>) -> Vec<String> {
+    let (path, text, mut warnings) = (&node.path, node.text(), Vec::new());
     let Some((ip, bits)) = parse_cidr(text) else { return warnings };
     let network = cidr::network(ip, bits);
     let canonical = format!("{network}/{bits}");
     if network != ip {
         let single = format!("{ip}/{}", if ip.is_ipv4() { 32 } else { 128 });
         warnings.push(format!(
-            "{at}: CIDR value {text:?} is ambiguous in this context (should be {canonical:?} or {single:?}?)"
+            "{path}: CIDR value {text:?} is ambiguous in this context (should be {canonical:?} or {single:?}?)"
         ));
     }
     if cidr::parse(text).is_none_or(|(ip, _)| is_mapped(ip)) {
-        warnings.push(format!("{at}: non-standard CIDR value {text:?} is invalid: use {canonical:?}"));
+        warnings.push(format!("{path}: non-standard CIDR value {text:?} is invalid: use {canonical:?}"));
     }
     if warnings.is_empty() && canonical != text {
-        warnings.push(format!("{at}: IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({canonical:?})"));
+        warnings
+            .push(format!("{path}: IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({canonical:?})"));
     }
     warnings
 }

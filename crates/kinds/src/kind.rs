@@ -248,8 +248,8 @@ impl Kind {
 
     /// Warnings for the response to a create or update. `old` is the previous object.
     pub fn warnings(&self, obj: &Value, old: Option<&Value>, ctx: &Context<'_>) -> Vec<String> {
-        let name = old.and_then(|_| self.rules.names.warning(meta::name(obj)));
-        name.into_iter().chain(self.hooks.warnings(obj, old, ctx)).collect()
+        let name_warning = old.and_then(|_| self.rules.names.warning(meta::name(obj)));
+        name_warning.into_iter().chain(self.hooks.warnings(obj, old, ctx)).collect()
     }
 
     /// The fields that a field selector may use, with their values.

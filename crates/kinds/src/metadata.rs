@@ -19,9 +19,10 @@ const IMMUTABLE: &str = "field is immutable";
 
 /// Validates the metadata of a new object, whose name has already been generated.
 pub(crate) fn validate(kind: &Kind, obj: &Value) -> ErrorList {
-    let (metadata, at) = (&obj["metadata"], Path::new("metadata"));
-    let mut errors = validate_with(metadata, kind.namespaced, |name, prefix| kind.rules.names.check(name, prefix), &at);
-    errors.extend(standard_finalizers(kind, metadata, &at));
+    let (metadata, path) = (&obj["metadata"], Path::new("metadata"));
+    let mut errors =
+        validate_with(metadata, kind.namespaced, |name, prefix| kind.rules.names.check(name, prefix), &path);
+    errors.extend(validate_standard_finalizers(kind, metadata, &path));
     errors
 }
 
@@ -30,7 +31,7 @@ pub(crate) fn validate_with(
     metadata: &Value,
     namespaced: bool,
     name_rule: impl Fn(&str, bool) -> Vec<String>,
-    at: &Path,
+    path: &Path,
 ) -> ErrorList {
     let mut errors = ErrorList::new();
     let text = |key: &str| metadata[key].as_str().unwrap_or_default();
@@ -40,31 +41,31 @@ pub(crate) fn validate_with(
         errors.extend(
             name_rule(generate_name, true)
                 .into_iter()
-                .map(|m| field::invalid(&at.child("generateName"), generate_name, m)),
+                .map(|m| field::invalid(&path.child("generateName"), generate_name, m)),
         );
     }
     let name = text("name");
     if name.is_empty() {
-        errors.push(field::required(&at.child("name"), "name or generateName is required"));
+        errors.push(field::required(&path.child("name"), "name or generateName is required"));
     } else {
-        errors.extend(name_rule(name, false).into_iter().map(|m| field::invalid(&at.child("name"), name, m)));
+        errors.extend(name_rule(name, false).into_iter().map(|m| field::invalid(&path.child("name"), name, m)));
     }
     let namespace = text("namespace");
     if !namespaced {
         if !namespace.is_empty() {
-            errors.push(field::forbidden(&at.child("namespace"), "not allowed on this type"));
+            errors.push(field::forbidden(&path.child("namespace"), "not allowed on this type"));
         }
     } else if namespace.is_empty() {
-        errors.push(field::required(&at.child("namespace"), ""));
+        errors.push(field::required(&path.child("namespace"), ""));
     } else {
         errors.extend(
             names::is_dns1123_label(namespace)
                 .into_iter()
-                .map(|m| field::invalid(&at.child("namespace"), namespace, m)),
+                .map(|m| field::invalid(&path.child("namespace"), namespace, m)),
         );
     }
-    errors.extend(common(metadata, at));
-    errors.extend(finalizers(metadata, &at.child("finalizers")));
+    errors.extend(validate_common(metadata, path));
+    errors.extend(validate_finalizers(metadata, &path.child("finalizers")));
     errors
 }
 
@@ -83,7 +84,7 @@ pub(crate) fn validate_template(metadata: &Node<'_>, errors: &mut ErrorList) {
 
 /// Validates a metadata update.
 pub(crate) fn validate_update(kind: &Kind, new: &Value, old: &Value) -> ErrorList {
-    let at = Path::new("metadata");
+    let path = Path::new("metadata");
     let (new, old) = (&new["metadata"], &old["metadata"]);
     let mut errors = ErrorList::new();
 
@@ -95,16 +96,16 @@ pub(crate) fn validate_update(kind: &Kind, new: &Value, old: &Value) -> ErrorLis
         if !added.is_empty() {
             let list = added.iter().map(|f| format!("{f:?}")).collect::<Vec<_>>().join(", ");
             let detail = "no new finalizers can be added if the object is being deleted, found new finalizers";
-            errors.push(field::forbidden(&at.child("finalizers"), format!("{detail} []string{{{list}}}")));
+            errors.push(field::forbidden(&path.child("finalizers"), format!("{detail} []string{{{list}}}")));
         }
     }
     if new["resourceVersion"].as_str().unwrap_or_default().is_empty() {
-        errors.push(field::invalid(&at.child("resourceVersion"), "", "must be specified for an update"));
+        errors.push(field::invalid(&path.child("resourceVersion"), "", "must be specified for an update"));
     }
     let (new_generation, old_generation) =
         (new["generation"].as_i64().unwrap_or_default(), old["generation"].as_i64().unwrap_or_default());
     if new_generation < old_generation {
-        errors.push(field::invalid(&at.child("generation"), &new_generation, "must not be decremented"));
+        errors.push(field::invalid(&path.child("generation"), &new_generation, "must not be decremented"));
     }
     for key in ["name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         if new[key] != old[key] {
@@ -113,79 +114,79 @@ pub(crate) fn validate_update(kind: &Kind, new: &Value, old: &Value) -> ErrorLis
             } else {
                 new[key].clone()
             };
-            errors.push(field::invalid(&at.child(key), &bad_value, IMMUTABLE));
+            errors.push(field::invalid(&path.child(key), &bad_value, IMMUTABLE));
         }
     }
-    errors.extend(common(new, &at));
-    errors.extend(finalizers(new, &at.child("finalizers")));
-    errors.extend(standard_finalizers(kind, new, &at));
+    errors.extend(validate_common(new, &path));
+    errors.extend(validate_finalizers(new, &path.child("finalizers")));
+    errors.extend(validate_standard_finalizers(kind, new, &path));
     errors
 }
 
 /// The checks common to create and update.
-fn common(metadata: &Value, at: &Path) -> ErrorList {
+fn validate_common(metadata: &Value, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     let generation = metadata["generation"].as_i64().unwrap_or_default();
     if generation < 0 {
-        errors.push(field::invalid(&at.child("generation"), &generation, "must be greater than or equal to 0"));
+        errors.push(field::invalid(&path.child("generation"), &generation, "must be greater than or equal to 0"));
     }
-    errors.extend(labels(&metadata["labels"], &at.child("labels")));
-    errors.extend(annotations(&metadata["annotations"], &at.child("annotations")));
-    errors.extend(owner_references(&metadata["ownerReferences"], &at.child("ownerReferences")));
-    errors.extend(managed_fields(&metadata["managedFields"], &at.child("managedFields")));
+    errors.extend(labels(&metadata["labels"], &path.child("labels")));
+    errors.extend(annotations(&metadata["annotations"], &path.child("annotations")));
+    errors.extend(validate_owner_references(&metadata["ownerReferences"], &path.child("ownerReferences")));
+    errors.extend(validate_managed_fields(&metadata["managedFields"], &path.child("managedFields")));
     errors
 }
 
 /// Validates labels.
-pub fn labels(labels: &Value, at: &Path) -> ErrorList {
+pub fn labels(labels: &Value, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     for (key, value) in pairs(labels) {
-        errors.extend(names::is_qualified_name(key).into_iter().map(|m| field::invalid(at, key, m)));
-        errors.extend(names::is_label_value(value).into_iter().map(|m| field::invalid(at, value, m)));
+        errors.extend(names::is_qualified_name(key).into_iter().map(|m| field::invalid(path, key, m)));
+        errors.extend(names::is_label_value(value).into_iter().map(|m| field::invalid(path, value, m)));
     }
     errors
 }
 
 /// Validates annotations.
-pub fn annotations(annotations: &Value, at: &Path) -> ErrorList {
+pub fn annotations(annotations: &Value, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut size = 0;
     for (key, value) in pairs(annotations) {
         size += key.len() + value.len();
-        errors.extend(names::is_qualified_name(&key.to_lowercase()).into_iter().map(|m| field::invalid(at, key, m)));
+        errors.extend(names::is_qualified_name(&key.to_lowercase()).into_iter().map(|m| field::invalid(path, key, m)));
     }
     if size > MAX_ANNOTATIONS_BYTES {
-        errors.push(field::too_long(at, MAX_ANNOTATIONS_BYTES));
+        errors.push(field::too_long(path, MAX_ANNOTATIONS_BYTES));
     }
     errors
 }
 
-fn owner_references(references: &Value, at: &Path) -> ErrorList {
+fn validate_owner_references(references: &Value, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut controller: Option<String> = None;
     for (i, reference) in references.as_array().into_iter().flatten().enumerate() {
-        let path = at.index(i);
+        let item_path = path.index(i);
         let text = |key: &str| reference[key].as_str().unwrap_or_default();
         let (api_version, kind) = (text("apiVersion"), text("kind"));
         let well_formed = api_version.matches('/').count() < 2 && api_version != "/" && !api_version.ends_with('/');
         if api_version.is_empty() {
-            errors.push(field::required(&path.child("apiVersion"), "must not be empty"));
+            errors.push(field::required(&item_path.child("apiVersion"), "must not be empty"));
         } else if !well_formed {
             errors.push(field::invalid(
-                &path.child("apiVersion"),
+                &item_path.child("apiVersion"),
                 api_version,
                 "must be <group>/<version> or <version>",
             ));
         }
         for key in ["kind", "name", "uid"] {
             if text(key).is_empty() {
-                errors.push(field::required(&path.child(key), "must not be empty"));
+                errors.push(field::required(&item_path.child(key), "must not be empty"));
             }
         }
         if api_version == "v1" && kind == "Event" {
             let gvk = GroupVersionKind::from_api_version(api_version, kind);
             errors.push(field::invalid(
-                &path,
+                &item_path,
                 &go_owner(reference),
                 format!("{gvk} is disallowed from being an owner"),
             ));
@@ -194,7 +195,7 @@ fn owner_references(references: &Value, at: &Path) -> ErrorList {
             let name = format!("{kind}/{}", text("name"));
             match &controller {
                 Some(first) => errors.push(field::invalid(
-                    at,
+                    path,
                     references,
                     format!("Only one reference can have Controller set to true. Found \"true\" in references for {first} and {name}"),
                 )),
@@ -213,36 +214,42 @@ fn go_owner(reference: &Value) -> Value {
     Value::Object(map)
 }
 
-fn finalizers(metadata: &Value, at: &Path) -> ErrorList {
+fn validate_finalizers(metadata: &Value, path: &Path) -> ErrorList {
     let list = strings(&metadata["finalizers"]);
-    let mut errors: ErrorList =
-        list.iter().flat_map(|f| names::is_qualified_name(f).into_iter().map(|m| field::invalid(at, *f, m))).collect();
+    let mut errors: ErrorList = list
+        .iter()
+        .flat_map(|f| names::is_qualified_name(f).into_iter().map(|m| field::invalid(path, *f, m)))
+        .collect();
     if list.contains(&"orphan") && list.contains(&"foregroundDeletion") {
-        errors.push(field::invalid(at, &list, "finalizer orphan and foregroundDeletion cannot be both set"));
+        errors.push(field::invalid(path, &list, "finalizer orphan and foregroundDeletion cannot be both set"));
     }
     errors
 }
 
 /// Validates a finalizer name on a built-in kind, which must be a standard one or be qualified by a domain.
-pub(crate) fn finalizer(name: &str, at: &Path) -> ErrorList {
+pub(crate) fn validate_finalizer_name(name: &str, path: &Path) -> ErrorList {
     let mut errors: ErrorList =
-        names::is_qualified_name(name).into_iter().map(|m| field::invalid(at, name, m)).collect();
-    errors.extend(standard_finalizer(name, at));
+        names::is_qualified_name(name).into_iter().map(|m| field::invalid(path, name, m)).collect();
+    errors.extend(validate_standard_finalizer(name, path));
     errors
 }
 
-fn standard_finalizer(name: &str, at: &Path) -> Option<field::Error> {
+fn validate_standard_finalizer(name: &str, path: &Path) -> Option<field::Error> {
     let is_valid = name.contains('/') || matches!(name, "kubernetes" | "orphan" | "foregroundDeletion");
-    (!is_valid).then(|| field::invalid(at, name, "name is neither a standard finalizer name nor is it fully qualified"))
+    (!is_valid)
+        .then(|| field::invalid(path, name, "name is neither a standard finalizer name nor is it fully qualified"))
 }
 
 /// Validates the finalizers of a built-in kind.
-fn standard_finalizers(kind: &Kind, metadata: &Value, at: &Path) -> ErrorList {
+fn validate_standard_finalizers(kind: &Kind, metadata: &Value, path: &Path) -> ErrorList {
     if !kind.rules.standard_finalizers {
         return ErrorList::new();
     }
     let list = strings(&metadata["finalizers"]);
-    list.into_iter().enumerate().filter_map(|(i, f)| standard_finalizer(f, &at.child("finalizers").index(i))).collect()
+    list.into_iter()
+        .enumerate()
+        .filter_map(|(i, f)| validate_standard_finalizer(f, &path.child("finalizers").index(i)))
+        .collect()
 }
 
 /// Removes duplicate errors, keeping the first.
@@ -252,35 +259,35 @@ pub(crate) fn dedup_errors(errors: ErrorList) -> ErrorList {
     errors.into_iter().zip(is_new).filter_map(|(error, is_new)| is_new.then_some(error)).collect()
 }
 
-fn managed_fields(entries: &Value, at: &Path) -> ErrorList {
+fn validate_managed_fields(entries: &Value, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     for (i, entry) in entries.as_array().into_iter().flatten().enumerate() {
-        let path = at.index(i);
+        let item_path = path.index(i);
         let text = |key: &str| entry[key].as_str().unwrap_or_default();
         match text("operation") {
-            "" => errors.push(field::required(&path.child("operation"), "must not be empty")),
+            "" => errors.push(field::required(&item_path.child("operation"), "must not be empty")),
             "Apply" | "Update" => {}
-            other => errors.push(field::not_supported(&path.child("operation"), &other, ["Apply", "Update"])),
+            other => errors.push(field::not_supported(&item_path.child("operation"), &other, ["Apply", "Update"])),
         }
         if !matches!(text("fieldsType"), "" | "FieldsV1") {
-            errors.push(field::invalid(&path.child("fieldsType"), text("fieldsType"), "must be `FieldsV1`"));
+            errors.push(field::invalid(&item_path.child("fieldsType"), text("fieldsType"), "must be `FieldsV1`"));
         }
-        errors.extend(field_manager(text("manager"), &path.child("manager")));
+        errors.extend(field_manager(text("manager"), &item_path.child("manager")));
         if text("subresource").len() > MAX_SUBRESOURCE_NAME_LEN {
-            errors.push(field::too_long(&path.child("subresource"), MAX_SUBRESOURCE_NAME_LEN));
+            errors.push(field::too_long(&item_path.child("subresource"), MAX_SUBRESOURCE_NAME_LEN));
         }
     }
     errors
 }
 
 /// Validates a field manager name.
-pub fn field_manager(name: &str, at: &Path) -> ErrorList {
+pub fn field_manager(name: &str, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     if name.len() > MAX_FIELD_MANAGER_LEN {
-        errors.push(field::too_long(at, MAX_FIELD_MANAGER_LEN));
+        errors.push(field::too_long(path, MAX_FIELD_MANAGER_LEN));
     }
     if let Some((i, c)) = name.char_indices().find(|(_, c)| c.is_control()) {
-        errors.push(field::invalid(at, name, format!("invalid character U+{:04X} (at position {i})", u32::from(c))));
+        errors.push(field::invalid(path, name, format!("invalid character U+{:04X} (at position {i})", u32::from(c))));
     }
     errors
 }

@@ -9,7 +9,7 @@ use crate::ip;
 
 /// The name suffix reserved for admission configurations loaded from files.
 const STATIC_SUFFIX: &str = ".static.k8s.io";
-const RESERVED: &str = "names ending with \".static.k8s.io\" are reserved for static manifest-based configurations and cannot be \
+const RESERVED_NAME_MESSAGE: &str = "names ending with \".static.k8s.io\" are reserved for static manifest-based configurations and cannot be \
                         managed via the API";
 
 /// What happens to dependents when a client specifies no propagation policy.
@@ -38,7 +38,7 @@ pub enum NameRule {
     PathSegment,
     /// An IP address in canonical form.
     IpAddress,
-    /// Left to the kind's own validation.
+    /// No generic rule: the kind's own validation checks the name.
     OfKind,
 }
 
@@ -49,9 +49,9 @@ pub struct Rules {
     pub generation: bool,
     /// A new object's status is emptied.
     pub empties_status: bool,
-    /// An update of the object keeps the old status.
+    /// An update of the main resource preserves the old status.
     pub keeps_status: bool,
-    /// An update of the object keeps the old spec.
+    /// An update of the main resource preserves the old spec.
     pub keeps_spec: bool,
     /// Whether an update may omit the resourceVersion.
     pub unconditional_update: bool,
@@ -68,14 +68,14 @@ pub struct Rules {
     pub terminates: bool,
     /// A delete returns the object instead of a Status.
     pub returns_deleted: bool,
-    /// The status tracks the usage that requests consume. The API server writes it as itself, whichever user made the
-    /// request.
+    /// The status tracks usage (quota accounting). The API server writes it under its own identity, whichever user made
+    /// the request.
     pub keeps_account: bool,
     /// Only the standard finalizers may lack a domain.
     pub standard_finalizers: bool,
     /// Fields that are dropped when an object is written.
     pub disabled: Disabled,
-    /// Lists and maps for which empty is distinguished from nil.
+    /// The lists and maps for which an empty value is distinct from an unset (nil) one.
     pub told: EmptyFields,
 }
 
@@ -110,7 +110,7 @@ impl NameRule {
             Self::DeclaredSubdomain if !prefix => names::is_long_name(name),
             Self::Subdomain | Self::DeclaredSubdomain => names::is_dns1123_subdomain(&masked),
             Self::Configuration => {
-                let reserved = (!prefix && name.ends_with(STATIC_SUFFIX)).then(|| RESERVED.to_owned());
+                let reserved = (!prefix && name.ends_with(STATIC_SUFFIX)).then(|| RESERVED_NAME_MESSAGE.to_owned());
                 names::is_dns1123_subdomain(&masked).into_iter().chain(reserved).collect()
             }
             Self::Label => names::is_dns1123_label(&masked),
@@ -119,13 +119,16 @@ impl NameRule {
             }
             Self::PathSegment => names::is_path_segment(name),
             Self::OfKind => Vec::new(),
-            Self::IpAddress => ip::canonical_address(&Path::nil(), name).into_iter().map(|e| e.detail).collect(),
+            Self::IpAddress => {
+                ip::validate_canonical_address(&Path::nil(), name).into_iter().map(|e| e.detail).collect()
+            }
         }
     }
 
     /// The warning for an update of an object whose name predates the rule that now rejects it.
     pub(crate) fn warning(self, name: &str) -> Option<String> {
-        (self == Self::Configuration && name.ends_with(STATIC_SUFFIX)).then(|| format!("metadata.name: {RESERVED}"))
+        (self == Self::Configuration && name.ends_with(STATIC_SUFFIX))
+            .then(|| format!("metadata.name: {RESERVED_NAME_MESSAGE}"))
     }
 }
 

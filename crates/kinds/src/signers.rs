@@ -35,9 +35,10 @@ pub(crate) fn validate_name(signer: &Node<'_>, errors: &mut ErrorList) {
 
 /// Reports the first invalid label.
 fn validate_labels(segment: &str, rule: fn(&str) -> Vec<String>, signer: &Node<'_>, errors: &mut ErrorList) {
-    let messages = segment.split('.').map(|label| (label, rule(label))).find(|(_, messages)| !messages.is_empty());
+    let first_invalid =
+        segment.split('.').map(|label| (label, rule(label))).find(|(_, first_invalid)| !first_invalid.is_empty());
     for (label, detail) in
-        messages.into_iter().flat_map(|(label, messages)| messages.into_iter().map(move |detail| (label, detail)))
+        first_invalid.into_iter().flat_map(|(label, messages)| messages.into_iter().map(move |detail| (label, detail)))
     {
         errors.push(field::invalid(&signer.path, segment, format!("validating label {label:?}: {detail}")));
     }
@@ -69,17 +70,17 @@ pub(crate) fn annotations(annotations: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates a ClusterTrustBundle name. If the bundle has a signer, its name must start with the signer's, with colons
-/// for slashes. With `prefix` it is a generateName.
-pub(crate) fn validate_bundle_name(signer: &str, name: &str, prefix: bool) -> Vec<String> {
+/// for slashes. With `is_prefix` it is a generateName.
+pub(crate) fn validate_bundle_name(signer: &str, name: &str, is_prefix: bool) -> Vec<String> {
     if signer.is_empty() {
         return match name.contains(':') {
             true => vec!["ClusterTrustBundle without signer name must not have \":\" in its name".to_owned()],
-            false => NameRule::Subdomain.check(name, prefix),
+            false => NameRule::Subdomain.check(name, is_prefix),
         };
     }
     let name_prefix = format!("{}:", signer.replace('/', ":"));
     match name.strip_prefix(&name_prefix) {
-        Some(rest) => NameRule::Subdomain.check(rest, prefix),
+        Some(rest) => NameRule::Subdomain.check(rest, is_prefix),
         None => vec![format!("ClusterTrustBundle for signerName {signer} must be named with prefix {name_prefix}")],
     }
 }

@@ -1,4 +1,4 @@
-//! Tables: what `kubectl get` shows of a kind, column by column.
+//! The columns of a Table, which `kubectl get` prints for a kind.
 
 use jiff::Timestamp;
 use serde_json::Value;

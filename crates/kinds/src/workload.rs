@@ -8,17 +8,17 @@ use trireme_machinery::names;
 use crate::check::{NOT_NEGATIVE, Node};
 use crate::core::pod_spec;
 
-/// A workload's selector must be set and non-empty. `kind` is used in the error for an empty one.
-pub(crate) fn selector(spec: &Node<'_>, kind: &str, errors: &mut ErrorList) {
+/// Validates that a workload's selector is set and non-empty. `kind` is used in the error for an empty one.
+pub(crate) fn validate_selector(spec: &Node<'_>, kind: &str, errors: &mut ErrorList) {
     if !spec.has("selector") {
         errors.push(field::required(&spec.path.child("selector"), ""));
         return;
     }
-    non_empty_selector(spec, kind, errors);
+    validate_non_empty_selector(spec, kind, errors);
 }
 
-/// The selector of a workload, if there is one, must be valid and not be empty.
-pub(crate) fn non_empty_selector(spec: &Node<'_>, kind: &str, errors: &mut ErrorList) {
+/// Validates that a workload's selector, if it is set, is well-formed and non-empty.
+pub(crate) fn validate_non_empty_selector(spec: &Node<'_>, kind: &str, errors: &mut ErrorList) {
     let Some(selector) = spec.get_opt("selector") else { return };
     spec.selector("selector", errors);
     if selector.is_empty("matchLabels") && selector.is_empty("matchExpressions") {
@@ -28,18 +28,18 @@ pub(crate) fn non_empty_selector(spec: &Node<'_>, kind: &str, errors: &mut Error
 
 /// The template's labels must match the selector; with `check_empty`, an empty selector is checked too.
 /// `invalid_detail` is the message for an invalid selector.
-pub(crate) fn template_labels(
+pub(crate) fn validate_template_labels(
     spec: &Node<'_>,
     check_empty: bool,
     invalid_detail: Option<&str>,
     errors: &mut ErrorList,
 ) {
-    let raw = spec.get("selector");
-    let selector = match Selector::from_label_selector(raw.value) {
+    let selector_node = spec.get("selector");
+    let selector = match Selector::from_label_selector(selector_node.value) {
         Ok(selector) => selector,
         Err(_) => {
             if let Some(invalid_detail) = invalid_detail {
-                errors.push(field::invalid(&raw.path, raw.value, invalid_detail));
+                errors.push(field::invalid(&selector_node.path, selector_node.value, invalid_detail));
             }
             return;
         }
@@ -55,7 +55,7 @@ pub(crate) fn template_labels(
 }
 
 /// Validates a template whose Pods must always restart. `kind` names the workload.
-pub(crate) fn restart_policy_always(spec: &Node<'_>, template: &Node<'_>, kind: &str, errors: &mut ErrorList) {
+pub(crate) fn validate_restart_policy_always(spec: &Node<'_>, template: &Node<'_>, kind: &str, errors: &mut ErrorList) {
     let _ = spec;
     let pod = template.get("spec");
     if pod.str("restartPolicy") != "Always" {
@@ -65,12 +65,12 @@ pub(crate) fn restart_policy_always(spec: &Node<'_>, template: &Node<'_>, kind: 
 }
 
 /// Validates a workload's template.
-pub(crate) fn template(spec: &Node<'_>, errors: &mut ErrorList) {
-    errors.extend(pod_spec::template(&spec.get("template")));
+pub(crate) fn validate_template(spec: &Node<'_>, errors: &mut ErrorList) {
+    errors.extend(pod_spec::validate_template(&spec.get("template")));
 }
 
 /// The value must be a non-negative number or a percentage.
-pub(crate) fn number_or_percent(node: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_int_or_percent(node: &Node<'_>, errors: &mut ErrorList) {
     match node.value {
         Value::String(text) => {
             errors.extend(names::is_percent(text).into_iter().map(|m| field::invalid(&node.path, node.value, m)))
@@ -84,7 +84,7 @@ pub(crate) fn number_or_percent(node: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// A percentage must not exceed 100.
-pub(crate) fn at_most_100_percent(node: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_at_most_100_percent(node: &Node<'_>, errors: &mut ErrorList) {
     if percent(node).is_some_and(|p| p > 100) {
         errors.push(field::invalid(&node.path, node.value, "must not be greater than 100%"));
     }
@@ -101,12 +101,17 @@ pub(crate) fn int_or_percent_value(node: &Node<'_>) -> i64 {
 }
 
 /// Validates the status of a ReplicaSet or ReplicationController.
-pub(crate) fn replicas_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    status_counts(new, &["fullyLabeledReplicas", "readyReplicas", "availableReplicas"], "readyReplicas", errors);
+pub(crate) fn validate_replicas_status(new: &Value, _: &Value, errors: &mut ErrorList) {
+    validate_status_counts(
+        new,
+        &["fullyLabeledReplicas", "readyReplicas", "availableReplicas"],
+        "readyReplicas",
+        errors,
+    );
 }
 
 /// Validates the counts of a status: none is negative or above `replicas`, and available does not exceed ready.
-pub(crate) fn status_counts(obj: &Value, counts: &[&str], ready: &str, errors: &mut ErrorList) {
+pub(crate) fn validate_status_counts(obj: &Value, counts: &[&str], ready_label: &str, errors: &mut ErrorList) {
     let status = Node::field(obj, "status");
     for key in counts.iter().chain(&["replicas", "observedGeneration", "collisionCount", "terminatingReplicas"]) {
         status.nonnegative(key, errors);
@@ -116,17 +121,17 @@ pub(crate) fn status_counts(obj: &Value, counts: &[&str], ready: &str, errors: &
         status.invalid(key, "cannot be greater than status.replicas", errors);
     }
     if exceeds("availableReplicas", "readyReplicas") {
-        status.invalid("availableReplicas", format!("cannot be greater than {ready}"), errors);
+        status.invalid("availableReplicas", format!("cannot be greater than {ready_label}"), errors);
     }
 }
 
 /// The collision count must not decrease.
-pub(crate) fn collision_count(new: &Value, old: &Value, errors: &mut ErrorList) {
+pub(crate) fn validate_collision_count(new: &Value, old: &Value, errors: &mut ErrorList) {
     let count = |obj: &Value| obj["status"]["collisionCount"].as_i64();
     if let Some(previous) = count(old)
         && count(new).is_none_or(|current| current < previous)
     {
-        let at = Node::field(new, "status").path.child("collisionCount");
-        errors.push(field::invalid(&at, &count(new).unwrap_or_default(), "cannot be decremented"));
+        let path = Node::field(new, "status").path.child("collisionCount");
+        errors.push(field::invalid(&path, &count(new).unwrap_or_default(), "cannot be decremented"));
     }
 }

@@ -28,8 +28,8 @@ fn the_registry_matches_discovery() {
     assert_eq!(actual.difference(&expected).collect::<Vec<_>>(), Vec::<&String>::new(), "unexpected");
 }
 
-fn describe_resource(group: &str, version: &str, r: &Value) -> String {
-    let subresources: Vec<String> = r["subresources"]
+fn describe_resource(group: &str, version: &str, resource: &Value) -> String {
+    let subresources: Vec<String> = resource["subresources"]
         .as_array()
         .into_iter()
         .flatten()
@@ -47,13 +47,13 @@ fn describe_resource(group: &str, version: &str, r: &Value) -> String {
         .collect();
     format!(
         "{group}/{version} {} {} {} namespaced={} {:?} {:?} {:?} {:?}",
-        r["resource"].as_str().unwrap(),
-        r["responseKind"]["kind"].as_str().unwrap(),
-        r["singularResource"].as_str().unwrap(),
-        r["scope"] == "Namespaced",
-        strings(&r["verbs"]),
-        strings(&r["shortNames"]),
-        strings(&r["categories"]),
+        resource["resource"].as_str().unwrap(),
+        resource["responseKind"]["kind"].as_str().unwrap(),
+        resource["singularResource"].as_str().unwrap(),
+        resource["scope"] == "Namespaced",
+        strings(&resource["verbs"]),
+        strings(&resource["shortNames"]),
+        strings(&resource["categories"]),
         subresources,
     )
 }

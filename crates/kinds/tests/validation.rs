@@ -44,17 +44,17 @@ fn webhooks() {
         create_errors("admissionregistration.k8s.io", "ValidatingWebhookConfiguration", json!({"webhooks": [hook]}))
     };
     assert_eq!(errors_for(json!({})), "");
-    let rule = |change: Value| {
+    let rule_errors = |change: Value| {
         let rule = json!({"operations": ["CREATE"], "apiGroups": ["a"], "apiVersions": ["a"], "resources": ["a"]});
         errors_for(json!({"rules": [merge_json(&rule, &change)]}))
     };
-    assert_eq!(rule(json!({})), "");
-    let service = |change: Value| {
+    assert_eq!(rule_errors(json!({})), "");
+    let service_errors = |change: Value| {
         let service = merge_json(&json!({"namespace": "ns", "name": "n"}), &change);
         errors_for(json!({"clientConfig": {"url": null, "service": service}}))
     };
-    assert_eq!(service(json!({})), "");
-    let url = |url: &str| errors_for(json!({"clientConfig": {"url": url}}));
+    assert_eq!(service_errors(json!({})), "");
+    let url_errors = |url_errors: &str| errors_for(json!({"clientConfig": {"url": url_errors}}));
     for (actual, expected) in [
         (
             errors_for(json!({"name": "k8s.io"})),
@@ -93,68 +93,68 @@ fn webhooks() {
             "webhooks[0].clientConfig: Required value: exactly one of url or service is required",
         ),
         (
-            url("http://host"),
+            url_errors("http://host"),
             r#"webhooks[0].clientConfig.url: Invalid value: "http": 'https' is the only allowed URL scheme; desired format: https://host[/path]"#,
         ),
         (
-            url("https:///fancy/webhook"),
+            url_errors("https:///fancy/webhook"),
             r#"webhooks[0].clientConfig.url: Invalid value: "": host must be specified; desired format: https://host[/path]"#,
         ),
         (
-            url("https://harry.potter@example.com/"),
+            url_errors("https://harry.potter@example.com/"),
             r#"webhooks[0].clientConfig.url: Invalid value: "harry.potter": user information is not permitted in the URL"#,
         ),
         (
-            url("https://example.com/#bookmark"),
+            url_errors("https://example.com/#bookmark"),
             r#"webhooks[0].clientConfig.url: Invalid value: "bookmark": fragments are not permitted in the URL"#,
         ),
         (
-            url("https://example.com?arg=value"),
+            url_errors("https://example.com?arg=value"),
             r#"webhooks[0].clientConfig.url: Invalid value: "arg=value": query parameters are not permitted in the URL"#,
         ),
         (
-            service(json!({"path": "foo/"})),
+            service_errors(json!({"path": "foo/"})),
             r#"webhooks[0].clientConfig.service.path: Invalid value: "foo/": must start with a '/'"#,
         ),
         (
-            service(json!({"path": "//"})),
+            service_errors(json!({"path": "//"})),
             r#"webhooks[0].clientConfig.service.path: Invalid value: "//": segment[0] may not be empty"#,
         ),
         (
-            service(json!({"path": "/foo//bar/"})),
+            service_errors(json!({"path": "/foo//bar/"})),
             r#"webhooks[0].clientConfig.service.path: Invalid value: "/foo//bar/": segment[1] may not be empty"#,
         ),
         (
-            service(json!({"path": "/foo/bar//"})),
+            service_errors(json!({"path": "/foo/bar//"})),
             r#"webhooks[0].clientConfig.service.path: Invalid value: "/foo/bar//": segment[2] may not be empty"#,
         ),
         (
-            service(json!({"port": 65536})),
+            service_errors(json!({"port": 65536})),
             "webhooks[0].clientConfig.service.port: Invalid value: 65536: port is not valid: must be between 1 and 65535, inclusive",
         ),
-        (rule(json!({"operations": []})), "webhooks[0].rules[0].operations: Required value"),
+        (rule_errors(json!({"operations": []})), "webhooks[0].rules[0].operations: Required value"),
         (
-            rule(json!({"operations": ["PATCH"]})),
+            rule_errors(json!({"operations": ["PATCH"]})),
             r#"webhooks[0].rules[0].operations[0]: Unsupported value: "PATCH": supported values: "*", "CONNECT", "CREATE", "DELETE", "UPDATE""#,
         ),
         (
-            rule(json!({"operations": ["CREATE", "*"]})),
+            rule_errors(json!({"operations": ["CREATE", "*"]})),
             r#"webhooks[0].rules[0].operations: Invalid value: ["CREATE","*"]: if '*' is present, must not specify other operations"#,
         ),
         (
-            rule(json!({"resources": ["*", "a"]})),
+            rule_errors(json!({"resources": ["*", "a"]})),
             r#"webhooks[0].rules[0].resources: Invalid value: ["*","a"]: if '*' is present, must not specify other resources without subresources"#,
         ),
         (
-            rule(json!({"resources": ["a/*", "a/x"]})),
+            rule_errors(json!({"resources": ["a/*", "a/x"]})),
             r#"webhooks[0].rules[0].resources[1]: Invalid value: "a/x": if 'a/*' is present, must not specify a/x"#,
         ),
         (
-            rule(json!({"resources": ["*/a", "x/a"]})),
+            rule_errors(json!({"resources": ["*/a", "x/a"]})),
             r#"webhooks[0].rules[0].resources[1]: Invalid value: "x/a": if '*/a' is present, must not specify x/a"#,
         ),
         (
-            rule(json!({"resources": ["*/*", "a"]})),
+            rule_errors(json!({"resources": ["*/*", "a"]})),
             r#"webhooks[0].rules[0].resources: Invalid value: ["*/*","a"]: if '*/*' is present, must not specify other resources"#,
         ),
         (
@@ -175,14 +175,14 @@ fn policies_and_their_bindings() {
         }]},
         "validations": [{"expression": "true"}],
     }});
-    let policy = |spec: Value| {
+    let policy_errors = |spec: Value| {
         create_errors(
             "admissionregistration.k8s.io",
             "ValidatingAdmissionPolicy",
             merge_json(&valid, &json!({"spec": spec})),
         )
     };
-    let binding = |spec: Value| {
+    let binding_errors = |spec: Value| {
         let valid = json!({"spec": {
             "policyName": "xyzlimit-scale.example.com",
             "paramRef": {"name": "xyzlimit-scale-setting.example.com", "parameterNotFoundAction": "Deny"},
@@ -194,55 +194,58 @@ fn policies_and_their_bindings() {
             merge_json(&valid, &json!({"spec": spec})),
         )
     };
-    assert_eq!(policy(json!({})), "");
-    assert_eq!(binding(json!({})), "");
+    assert_eq!(policy_errors(json!({})), "");
+    assert_eq!(binding_errors(json!({})), "");
     let long = "x".repeat(5 * 1024 + 1);
     for (actual, expected) in [
-        (policy(json!({"matchConstraints": null})), "spec.matchConstraints: Required value"),
+        (policy_errors(json!({"matchConstraints": null})), "spec.matchConstraints: Required value"),
         (
-            policy(json!({"matchConstraints": {"resourceRules": []}})),
+            policy_errors(json!({"matchConstraints": {"resourceRules": []}})),
             "spec.matchConstraints.resourceRules: Required value",
         ),
         (
-            policy(json!({"validations": []})),
+            policy_errors(json!({"validations": []})),
             "spec.validations: Required value: validations or auditAnnotations must contain at least one item\n\
              spec.auditAnnotations: Required value: validations or auditAnnotations must contain at least one item",
         ),
         (
-            policy(json!({"validations": [{"expression": "true", "reason": "other"}]})),
+            policy_errors(json!({"validations": [{"expression": "true", "reason": "other"}]})),
             "spec.validations[0].reason: Unsupported value: \"other\": supported values: \"Forbidden\", \"Invalid\", \
              \"RequestEntityTooLarge\"",
         ),
         (
-            policy(json!({"validations": [{"expression": " "}]})),
+            policy_errors(json!({"validations": [{"expression": " "}]})),
             "spec.validations[0].expression: Required value: expression is not specified",
         ),
-        (policy(json!({"paramKind": {"apiVersion": "rules.example.com/v1"}})), "spec.paramKind.kind: Required value"),
         (
-            policy(json!({"variables": [{"name": "true", "expression": "1"}]})),
+            policy_errors(json!({"paramKind": {"apiVersion": "rules.example.com/v1"}})),
+            "spec.paramKind.kind: Required value",
+        ),
+        (
+            policy_errors(json!({"variables": [{"name": "true", "expression": "1"}]})),
             "spec.variables[0].name: Invalid value: \"true\": must be a valid CEL identifier",
         ),
         (
-            policy(json!({"auditAnnotations": [{"key": "k", "valueExpression": long}]})),
+            policy_errors(json!({"auditAnnotations": [{"key": "k", "valueExpression": long}]})),
             "spec.auditAnnotations[0].valueExpression: Required value: must not exceed 5120 bytes in length",
         ),
-        (binding(json!({"policyName": ""})), "spec.policyName: Required value"),
+        (binding_errors(json!({"policyName": ""})), "spec.policyName: Required value"),
         (
-            binding(json!({"paramRef": {"name": null}})),
+            binding_errors(json!({"paramRef": {"name": null}})),
             "spec.paramRef: Required value: one of name or selector must be specified",
         ),
         (
-            binding(json!({"paramRef": {"selector": {}}})),
+            binding_errors(json!({"paramRef": {"selector": {}}})),
             "spec.paramRef.name: Forbidden: name and selector are mutually exclusive\n\
              spec.paramRef.selector: Forbidden: name and selector are mutually exclusive",
         ),
         (
-            binding(json!({"validationActions": ["Deny", "Warn"]})),
+            binding_errors(json!({"validationActions": ["Deny", "Warn"]})),
             "spec.validationActions: Invalid value: [\"Deny\",\"Warn\"]: must not contain both Deny and Warn (repeating the \
              same validation failure information in the API response and headers serves no purpose)",
         ),
         (
-            binding(json!({"validationActions": ["Deny", "Deny"]})),
+            binding_errors(json!({"validationActions": ["Deny", "Deny"]})),
             "spec.validationActions[1]: Duplicate value: \"Deny\"",
         ),
     ] {
@@ -276,40 +279,40 @@ fn flow_schemas_and_priority_levels() {
             "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}],
         }],
     }});
-    let schema = |spec: Value| {
+    let schema_errors = |spec: Value| {
         create_errors("flowcontrol.apiserver.k8s.io", "FlowSchema", merge_json(&valid, &json!({"spec": spec})))
     };
-    let level = |queuing: Value| {
+    let level_errors = |queuing: Value| {
         let limited = json!({"nominalConcurrencyShares": 100, "limitResponse": {"type": "Queue", "queuing": queuing}});
         let level = json!({"spec": {"type": "Limited", "limited": limited}});
         create_errors("flowcontrol.apiserver.k8s.io", "PriorityLevelConfiguration", level)
     };
-    assert_eq!(schema(json!({})), "");
-    assert_eq!(level(json!({"queues": 128, "handSize": 5, "queueLengthLimit": 100})), "");
+    assert_eq!(schema_errors(json!({})), "");
+    assert_eq!(level_errors(json!({"queues": 128, "handSize": 5, "queueLengthLimit": 100})), "");
     for (actual, expected) in [
         (
-            schema(json!({"matchingPrecedence": 1})),
+            schema_errors(json!({"matchingPrecedence": 1})),
             "spec.matchingPrecedence: Invalid value: 1: only the schema named 'exempt' may have matchingPrecedence 1",
         ),
         (
-            schema(json!({"matchingPrecedence": 10001})),
+            schema_errors(json!({"matchingPrecedence": 10001})),
             "spec.matchingPrecedence: Invalid value: 10001: must not be greater than 10000",
         ),
         (
-            schema(json!({"priorityLevelConfiguration": {"name": ""}})),
+            schema_errors(json!({"priorityLevelConfiguration": {"name": ""}})),
             "spec.priorityLevelConfiguration.name: Required value: must reference a priority level",
         ),
         (
-            schema(json!({"rules": [{"subjects": [{"kind": "User", "user": {"name": "noxu"}}]}]})),
+            schema_errors(json!({"rules": [{"subjects": [{"kind": "User", "user": {"name": "noxu"}}]}]})),
             "spec.rules[0]: Required value: at least one of resourceRules and nonResourceRules has to be non-empty",
         ),
         (
-            level(json!({"queues": 512, "handSize": 8, "queueLengthLimit": 100})),
+            level_errors(json!({"queues": 512, "handSize": 8, "queueLengthLimit": 100})),
             "spec.limited.limitResponse.queuing.handSize: Invalid value: 8: required entropy bits of deckSize 512 and \
              handSize 8 should not be greater than 60",
         ),
         (
-            level(json!({"queues": 128, "handSize": 10, "queueLengthLimit": 100})),
+            level_errors(json!({"queues": 128, "handSize": 10, "queueLengthLimit": 100})),
             "spec.limited.limitResponse.queuing.handSize: Invalid value: 10: required entropy bits of deckSize 128 and \
              handSize 10 should not be greater than 60",
         ),
@@ -320,7 +323,7 @@ fn flow_schemas_and_priority_levels() {
 
 #[test]
 fn api_services() {
-    let service = |name: &str, spec: Value| {
+    let errors_for = |name: &str, spec: Value| {
         let valid = json!({
             "group": "example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 100,
             "service": {"namespace": "ns", "name": "n", "port": 443},
@@ -328,22 +331,22 @@ fn api_services() {
         let service = json!({"metadata": {"name": name}, "spec": merge_json(&valid, &spec)});
         create_errors("apiregistration.k8s.io", "APIService", service)
     };
-    assert_eq!(service("v1.example.com", json!({})), "");
+    assert_eq!(errors_for("v1.example.com", json!({})), "");
     for (actual, expected) in [
         (
-            service("v2.example.com", json!({})),
+            errors_for("v2.example.com", json!({})),
             r#"metadata.name: Invalid value: "v2.example.com": must be `spec.version+"."+spec.group`: "v1.example.com""#,
         ),
         (
-            service("v1.example.com", json!({"groupPriorityMinimum": 20001})),
+            errors_for("v1.example.com", json!({"groupPriorityMinimum": 20001})),
             "spec.groupPriorityMinimum: Invalid value: 20001: must be positive and less than 20000",
         ),
         (
-            service("v1.example.com", json!({"insecureSkipTLSVerify": true, "caBundle": "YQ=="})),
+            errors_for("v1.example.com", json!({"insecureSkipTLSVerify": true, "caBundle": "YQ=="})),
             "spec.insecureSkipTLSVerify: Invalid value: true: may not be true if caBundle is present",
         ),
         (
-            service("v1.example.com", json!({"service": null, "insecureSkipTLSVerify": true})),
+            errors_for("v1.example.com", json!({"service": null, "insecureSkipTLSVerify": true})),
             "spec.insecureSkipTLSVerify: Invalid value: true: local APIServices may not have insecureSkipTLSVerify",
         ),
     ] {

@@ -77,17 +77,17 @@ impl Schedule {
 
     /// The last scheduled time in `(after, until]`. Its cost does not grow with the number of times in between.
     pub fn latest(&self, after: Timestamp, until: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
-        let due = |second| self.next(Timestamp::from_second(second).ok()?, zone).filter(|time| *time <= until);
+        let next_due = |second| self.next(Timestamp::from_second(second).ok()?, zone).filter(|time| *time <= until);
         let (mut low, mut high) = (after.as_second(), until.as_second());
-        due(low)?;
+        next_due(low)?;
         if let Rule::Every(period) = self.rule {
             return Timestamp::from_second(high - (high - low) % period).ok();
         }
         while high - low > 1 {
             let middle = low.midpoint(high);
-            if due(middle).is_some() { low = middle } else { high = middle }
+            if next_due(middle).is_some() { low = middle } else { high = middle }
         }
-        due(low)
+        next_due(low)
     }
 }
 

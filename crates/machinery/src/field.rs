@@ -53,7 +53,8 @@ pub struct Error {
     pub field: String,
     /// The invalid value; `None` if it is omitted.
     pub bad_value: Option<Value>,
-    /// Overrides how the value is printed. Kubernetes sometimes prints its own types, with fields in declaration order.
+    /// The formatted value, which overrides `bad_value` in messages. Kubernetes sometimes prints its own types, with
+    /// fields in declaration order.
     pub shown: Option<String>,
     /// Details; may be empty.
     pub detail: String,

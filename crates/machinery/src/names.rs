@@ -16,9 +16,9 @@ const LABEL_PATTERN: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
 const SUBDOMAIN_PATTERN: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*";
 const LABEL_KEY_PATTERN: &str = "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]";
 
-/// A DNS label (RFC 1123): lower case letters, digits and dashes, at most 63.
+/// A DNS label (RFC 1123): at most 63 lowercase letters, digits and dashes.
 pub fn is_dns1123_label(value: &str) -> Vec<String> {
-    let mut errors = too_long(value, MAX_LABEL_LEN);
+    let mut errors = length_errors(value, MAX_LABEL_LEN);
     if !matches_label(value) {
         errors.push(if matches_subdomain(value) {
             "must not contain dots".to_owned()
@@ -33,9 +33,9 @@ pub fn is_dns1123_label(value: &str) -> Vec<String> {
     errors
 }
 
-/// A DNS subdomain (RFC 1123): labels with dots between, at most 253 characters.
+/// A DNS subdomain (RFC 1123): dot-separated labels, at most 253 characters.
 pub fn is_dns1123_subdomain(value: &str) -> Vec<String> {
-    let mut errors = too_long(value, MAX_SUBDOMAIN_LEN);
+    let mut errors = length_errors(value, MAX_SUBDOMAIN_LEN);
     if !matches_subdomain(value) {
         errors.push(regex_error(
             "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character",
@@ -48,12 +48,12 @@ pub fn is_dns1123_subdomain(value: &str) -> Vec<String> {
 
 /// A DNS subdomain whose labels may also hold underscores.
 pub fn is_dns1123_subdomain_with_underscore(value: &str) -> Vec<String> {
-    let label = |label: &str| {
-        let rest = label.strip_prefix('_').unwrap_or(label);
+    let is_valid_label = |is_valid_label: &str| {
+        let rest = is_valid_label.strip_prefix('_').unwrap_or(is_valid_label);
         matches_charset(rest, is_lower_alphanumeric, |b| is_lower_alphanumeric(b) || b == b'-' || b == b'_')
     };
-    let mut errors = too_long(value, MAX_SUBDOMAIN_LEN);
-    if !value.split('.').all(label) {
+    let mut errors = length_errors(value, MAX_SUBDOMAIN_LEN);
+    if !value.split('.').all(is_valid_label) {
         errors.push(regex_error(
             "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' or '.', and must start and end with an alphanumeric character",
             "_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?(\\._?[a-z0-9]([-_a-z0-9]*[a-z0-9])?)*",
@@ -65,7 +65,7 @@ pub fn is_dns1123_subdomain_with_underscore(value: &str) -> Vec<String> {
 
 /// A DNS subdomain under a wildcard: `*.example.com`.
 pub fn is_wildcard_dns1123_subdomain(value: &str) -> Vec<String> {
-    let mut errors = too_long(value, MAX_SUBDOMAIN_LEN);
+    let mut errors = length_errors(value, MAX_SUBDOMAIN_LEN);
     if !value.strip_prefix("*.").is_some_and(matches_subdomain) {
         errors.push(regex_error(
             "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric character",
@@ -78,7 +78,7 @@ pub fn is_wildcard_dns1123_subdomain(value: &str) -> Vec<String> {
 
 /// A DNS label (RFC 1035): like [`is_dns1123_label`], but it starts with a letter.
 pub fn is_dns1035_label(value: &str) -> Vec<String> {
-    let mut errors = too_long(value, MAX_LABEL_LEN);
+    let mut errors = length_errors(value, MAX_LABEL_LEN);
     if !matches_label(value) || !value.starts_with(|c: char| c.is_ascii_lowercase()) {
         errors.push(regex_error(
             "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and end with an alphanumeric character",
@@ -137,7 +137,7 @@ pub fn is_long_name(value: &str) -> Vec<String> {
     errors
 }
 
-/// The value of a label: empty, or letters, digits, `-`, `_` and `.`, at most 63.
+/// A label value: empty, or at most 63 letters, digits, `-`, `_` and `.`.
 pub fn is_label_value(value: &str) -> Vec<String> {
     let mut errors = Vec::new();
     if value.len() > MAX_LABEL_LEN {
@@ -184,7 +184,7 @@ pub fn is_env_var_name(value: &str) -> Vec<String> {
 
 /// A key of a ConfigMap or Secret.
 pub fn is_config_map_key(value: &str) -> Vec<String> {
-    let mut errors = too_long(value, MAX_SUBDOMAIN_LEN);
+    let mut errors = length_errors(value, MAX_SUBDOMAIN_LEN);
     if value.is_empty() || !value.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.')) {
         errors.push(regex_error(
             "a valid config key must consist of alphanumeric characters, '-', '_' or '.'",
@@ -203,7 +203,7 @@ pub fn is_port_number(port: i64) -> Vec<String> {
 
 /// The name of a port (an IANA service name).
 pub fn is_port_name(name: &str) -> Vec<String> {
-    let mut errors = too_long(name, 15);
+    let mut errors = length_errors(name, 15);
     if name.is_empty() || !name.bytes().all(|b| is_lower_alphanumeric(b) || b == b'-') {
         errors.push("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".to_owned());
     }
@@ -320,7 +320,7 @@ fn max_bytes_error(max: usize) -> String {
     format!("must be no more than {max} bytes")
 }
 
-fn too_long(value: &str, max: usize) -> Vec<String> {
+fn length_errors(value: &str, max: usize) -> Vec<String> {
     if value.len() > max { vec![max_len_error(max)] } else { Vec::new() }
 }
 

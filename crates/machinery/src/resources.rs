@@ -72,17 +72,17 @@ pub fn effective_for_pod(pod: &Value, field: &str) -> Resources {
     let (spec, status) = (&pod["spec"], &pod["status"]);
     let is_infeasible = items(&status["conditions"])
         .any(|condition| condition["type"] == "PodResizePending" && condition["reason"] == "Infeasible");
-    let running = |name: &Value| {
+    let find_status = |name: &Value| {
         let mut statuses = items(&status["containerStatuses"]).chain(items(&status["initContainerStatuses"]));
-        statuses.find(|running| running["name"] == *name && running["resources"].is_object())
+        statuses.find(|entry| entry["name"] == *name && entry["resources"].is_object())
     };
     let resources = total(spec, field, |container| {
         let desired = read(&container["resources"][field]);
-        let Some(running) = running(&container["name"]) else { return desired };
+        let Some(container_status) = find_status(&container["name"]) else { return desired };
         let mut amounts = if is_infeasible { Resources::new() } else { desired };
-        merge_max(&mut amounts, &read(&running["resources"][field]));
+        merge_max(&mut amounts, &read(&container_status["resources"][field]));
         if field == "requests" {
-            merge_max(&mut amounts, &read(&running["allocatedResources"]));
+            merge_max(&mut amounts, &read(&container_status["allocatedResources"]));
         }
         amounts
     });

@@ -41,7 +41,7 @@ pub fn hash(key: &str) -> u64 {
     mix(fnv(key))
 }
 
-/// The part that a reconciled key is in if its shard is split. A key without a namespace is in none.
+/// The part that a reconciled key belongs to if its shard is split. `None` for a key without a namespace.
 #[must_use]
 pub fn part(namespace: &str, name: &str) -> Option<u32> {
     (!namespace.is_empty()).then(|| (hash(name) % u64::from(PARTS)) as u32)
@@ -62,7 +62,7 @@ fn mix(mut hash: u64) -> u64 {
 /// An object's shard key. Empty for a cluster-scoped object without a UID, which is in no shard yet.
 #[must_use]
 pub fn shard_key<'a>(resource: &GroupResource, object: &'a Value) -> &'a str {
-    Identity::of(object).shard_key(resource)
+    Identity::from_object(object).shard_key(resource)
 }
 
 /// The fields that identify an object and determine its shard.
@@ -79,7 +79,7 @@ pub struct Identity<'a> {
 impl<'a> Identity<'a> {
     /// An object's identity.
     #[must_use]
-    pub fn of(object: &'a Value) -> Self {
+    pub fn from_object(object: &'a Value) -> Self {
         Self { namespace: meta::namespace(object), name: meta::name(object), uid: meta::uid(object) }
     }
 
@@ -109,7 +109,7 @@ impl Range {
 
     /// One of `shards` ranges of equal size. Returns `None` if `shard` is out of range.
     #[must_use]
-    pub fn of(shard: u32, shards: u32) -> Option<Self> {
+    pub fn for_shard(shard: u32, shards: u32) -> Option<Self> {
         if shard >= shards {
             return None;
         }
@@ -173,6 +173,22 @@ impl Range {
     }
 }
 
+impl<'a> Identity<'a> {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `from_object`")]
+    pub fn of(object: &'a Value) -> Self {
+        Self::from_object(object)
+    }
+}
+
+impl Range {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `for_shard`")]
+    pub fn of(shard: u32, shards: u32) -> Option<Self> {
+        Self::for_shard(shard, shards)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -190,7 +206,7 @@ mod tests {
 
     #[test]
     fn keys_map_to_one_shard_and_spread_evenly() {
-        let ranges: Vec<Range> = (0..64).map(|shard| Range::of(shard, 64).unwrap()).collect();
+        let ranges: Vec<Range> = (0..64).map(|shard| Range::for_shard(shard, 64).unwrap()).collect();
         let mut counts = [0; 64];
         for n in 0..6400 {
             let key = format!("team-{n}");
@@ -199,13 +215,13 @@ mod tests {
             counts[matching[0]] += 1;
         }
         assert!(counts.iter().all(|counts| (50..200).contains(counts)), "{counts:?}");
-        assert_eq!(Range::of(64, 64), None);
-        assert_eq!(Range::of(0, 1), Some(Range::EVERYTHING));
-        assert_eq!(Range::of(2, 3).unwrap().end, END);
+        assert_eq!(Range::for_shard(64, 64), None);
+        assert_eq!(Range::for_shard(0, 1), Some(Range::EVERYTHING));
+        assert_eq!(Range::for_shard(2, 3).unwrap().end, END);
     }
 
     #[test]
-    fn the_names_of_one_namespace_spread_over_all_parts() {
+    fn names_spread_over_all_parts() {
         let mut counts = [0; PARTS as usize];
         (0..100 * PARTS).for_each(|n| counts[part("default", &format!("web-{n}")).unwrap() as usize] += 1);
         assert!(counts.iter().all(|counts| (60..140).contains(counts)), "{counts:?}");
@@ -215,10 +231,11 @@ mod tests {
     #[test]
     fn range_round_trips_through_text() {
         assert_eq!(Range::EVERYTHING.to_string(), "namespaceRange('0x0000000000000000', '0x10000000000000000')");
-        for range in [Range::EVERYTHING, Range::of(5, 64).unwrap()] {
+        for range in [Range::EVERYTHING, Range::for_shard(5, 64).unwrap()] {
             assert_eq!(range.to_string().parse::<Range>().unwrap(), range);
         }
-        let two_shards = Selector::from(vec![Range::of(1, 64).unwrap(), Range::of(5, 64).unwrap()]).to_string();
+        let two_shards =
+            Selector::from(vec![Range::for_shard(1, 64).unwrap(), Range::for_shard(5, 64).unwrap()]).to_string();
         for invalid in ["", "namespaceRange('0x0000000000000000')", &two_shards] {
             assert!(invalid.parse::<Range>().is_err(), "{invalid}");
         }
@@ -232,7 +249,7 @@ mod tests {
         let node = json!({"metadata": {"name": "n", "uid": "u"}});
         assert_eq!(shard_key(&resource("", "nodes"), &node), "u");
         assert_eq!(shard_key(&resource("", "namespaces"), &node), "n");
-        assert!(!Range::of(0, 2).unwrap().contains_key("") && !Range::of(1, 2).unwrap().contains_key(""));
+        assert!(!Range::for_shard(0, 2).unwrap().contains_key("") && !Range::for_shard(1, 2).unwrap().contains_key(""));
         assert!(Range::EVERYTHING.contains_key(""));
     }
 }

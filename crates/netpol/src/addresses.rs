@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn exceptions_are_cut_out_of_a_block() {
+    fn block_excludes_its_exceptions() {
         let middle = block("10.0.0.0/8", &["10.1.0.0/16", "10.1.2.0/24", "192.168.0.0/16"]);
         assert_eq!(text(&middle), ["10.0.0.0-10.0.255.255", "10.2.0.0-10.255.255.255"]);
         let edges = block("0.0.0.0/0", &["0.0.0.0/8", "255.0.0.0/8"]);

@@ -63,7 +63,7 @@ mod tests {
     }
 
     /// Which of `x/a`, `y/a` and `y/b` may connect to `x/server`.
-    fn clients(specs: &[Value], port: PortRange) -> Vec<String> {
+    fn allowed_clients(specs: &[Value], port: PortRange) -> Vec<String> {
         let team = |name: &str| (name.to_owned(), labels(&json!({"metadata": {"labels": {"team": name}}})));
         let namespaces = Namespaces::from([team("x"), team("y")]);
         let policies: Vec<Policy> = specs.iter().map(policy).collect();
@@ -77,8 +77,8 @@ mod tests {
     }
 
     #[test]
-    fn peers() {
-        let from = |peers: Value| clients(&[json!({"ingress": [{"from": peers}]})], PortRange::single(Tcp, 80));
+    fn matches_peers() {
+        let from = |peers: Value| allowed_clients(&[json!({"ingress": [{"from": peers}]})], PortRange::single(Tcp, 80));
         let (app, team) = (json!({"matchLabels": {"app": "a"}}), json!({"matchLabels": {"team": "y"}}));
         assert_eq!(from(json!([])), ["x/a", "y/a", "y/b"]);
         assert_eq!(from(json!([{"podSelector": app}])), ["x/a"]);
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn ports() {
+    fn matches_ports() {
         for (port, protocol, number, expected) in [
             (json!({"port": 80}), Tcp, 80, true),
             (json!({"port": 80}), Udp, 80, false),
@@ -103,14 +103,15 @@ mod tests {
             (json!({"port": "http", "protocol": "UDP"}), Udp, 8080, false),
             (json!({"port": "unknown"}), Tcp, 8080, false),
         ] {
-            let allowed = clients(&[json!({"ingress": [{"ports": [port]}]})], PortRange::single(protocol, number));
+            let allowed =
+                allowed_clients(&[json!({"ingress": [{"ports": [port]}]})], PortRange::single(protocol, number));
             assert_eq!(!allowed.is_empty(), expected, "{port} for {protocol} {number}");
         }
     }
 
     #[test]
     fn policy_types_decide_the_direction_and_policies_are_additive() {
-        let allowed = |specs: &[Value]| clients(specs, PortRange::single(Tcp, 80));
+        let allowed = |specs: &[Value]| allowed_clients(specs, PortRange::single(Tcp, 80));
         assert!(allowed(&[json!({})]).is_empty());
         assert_eq!(allowed(&[json!({}), json!({"ingress": [{}]})]).len(), 3);
         assert!(allowed(&[json!({}), json!({"policyTypes": ["Egress"], "ingress": [{}]})]).is_empty());
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn host_network_and_finished_pods_are_outside_policies() {
+    fn ignores_host_network_and_finished_pods() {
         assert_eq!(Pod::parse(&json!({"spec": {"hostNetwork": true}})), None);
         assert_eq!(Pod::parse(&json!({"status": {"phase": "Succeeded", "podIP": "10.0.0.1"}})), None);
     }

@@ -1,7 +1,7 @@
 //! Evaluates NetworkPolicies, without I/O.
 //!
-//! The network agent compiles [`Policy`]s into firewall rules, and `trireme why` asks which of them block a
-//! [`Connection`]. Both use this crate, so that they read a policy in the same way.
+//! The network agent compiles [`Policy`]s into firewall rules, and `trireme why` reports which of them block a
+//! [`Connection`]. Both use this crate, so that they interpret a policy in the same way.
 //!
 //! Parsing never fails. The API server validates policies, and any part that is still malformed allows nothing.
 

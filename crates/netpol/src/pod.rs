@@ -63,7 +63,7 @@ impl Pod {
         })
     }
 
-    /// The ports that `port` stands for when this Pod is the destination.
+    /// Resolves `port` to numbers, with this Pod as the destination.
     #[must_use]
     pub fn resolve(&self, port: &Port) -> Option<PortRange> {
         match port {
@@ -78,6 +78,6 @@ impl Pod {
 }
 
 fn named_port(port: &Value) -> Option<(String, PortRange)> {
-    let range = PortRange::single(Protocol::of(port)?, port::number(&port["containerPort"])?);
+    let range = PortRange::single(Protocol::from_port(port)?, port::number(&port["containerPort"])?);
     Some((port["name"].as_str()?.to_owned(), range))
 }

@@ -53,7 +53,7 @@ pub enum Peer {
         /// Selects the Pods in them.
         pods: Selector,
     },
-    /// An `ipBlock`, without its exceptions.
+    /// The addresses of an `ipBlock`, minus its exceptions.
     Block(AddressSet),
 }
 
@@ -140,7 +140,7 @@ impl Peer {
         }
     }
 
-    /// Whether `pod` is this peer.
+    /// Whether `pod` matches this peer.
     #[must_use]
     pub fn matches(&self, pod: &Pod, namespace_labels: &Namespaces) -> bool {
         match self {

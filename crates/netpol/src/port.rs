@@ -17,7 +17,7 @@ pub enum Protocol {
 impl Protocol {
     /// The `protocol` field of any kind of port, which defaults to TCP.
     #[must_use]
-    pub fn of(port: &Value) -> Option<Self> {
+    pub fn from_port(port: &Value) -> Option<Self> {
         match tree::text(port, &["protocol"]) {
             "" | "TCP" => Some(Self::Tcp),
             "UDP" => Some(Self::Udp),
@@ -71,7 +71,7 @@ pub enum Port {
 
 impl Port {
     pub(crate) fn parse(port: &Value) -> Option<Self> {
-        let protocol = Protocol::of(port)?;
+        let protocol = Protocol::from_port(port)?;
         let (first, last) = match (&port["port"], &port["endPort"]) {
             (Value::String(name), _) => return Some(Self::Named(protocol, name.clone())),
             (Value::Null, _) => (0, u16::MAX),

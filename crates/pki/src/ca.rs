@@ -165,7 +165,7 @@ fn is_reusable(path: &Path, pem: &str, ca_pem: &str, identity: &Identity) -> Res
     let ca_block = x509_parser::pem::parse_x509_pem(ca_pem.as_bytes()).map_err(|e| unreadable(e.to_string()))?.1;
     let certificate = block.parse_x509().map_err(|e| unreadable(e.to_string()))?;
     let ca = ca_block.parse_x509().map_err(|e| unreadable(e.to_string()))?;
-    let is_long_lived =
+    let outlasts_renewal_window =
         certificate.validity().not_after.timestamp() > (OffsetDateTime::now_utc() + RENEW_BEFORE).unix_timestamp();
     let is_signed_by_ca = certificate.verify_signature(Some(ca.public_key())).is_ok();
     let addresses: Vec<String> = certificate
@@ -174,7 +174,7 @@ fn is_reusable(path: &Path, pem: &str, ca_pem: &str, identity: &Identity) -> Res
         .flatten()
         .map(|san| san.value.general_names.iter().filter_map(address_of).collect())
         .unwrap_or_default();
-    Ok(is_long_lived
+    Ok(outlasts_renewal_window
         && is_signed_by_ca
         && has_subject(certificate.subject(), identity)
         && has_usage(&certificate, identity.usage)

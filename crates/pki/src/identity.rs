@@ -56,7 +56,7 @@ pub struct Identity {
     pub common_name: String,
     /// The subject's O: the group of a client.
     pub organization: Option<String>,
-    /// DNS names and IP addresses a server is reached by.
+    /// The DNS names and IP addresses of a server (its SANs).
     pub addresses: Vec<String>,
     /// Client, server or both.
     pub usage: Usage,
@@ -118,13 +118,13 @@ impl Identity {
         )
     }
 
-    /// The API server in front of aggregated API servers.
+    /// The API server as a client of aggregated API servers.
     #[must_use]
     pub fn front_proxy_client() -> Self {
         Self::client("front-proxy-client", CaName::FrontProxy, "front-proxy-client", None)
     }
 
-    /// A member of the store, to clients and to its peers.
+    /// A store member's certificate, for both client and peer connections.
     #[must_use]
     pub fn store_member(name: &str, addresses: &[String]) -> Self {
         let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];

@@ -42,7 +42,7 @@ pub struct Kubeconfig {
     pub cluster: String,
     /// `https://host:port` of the API server.
     pub server: String,
-    /// The CA's certificate as PEM, which is embedded.
+    /// The CA certificate as PEM, embedded as `certificate-authority-data`.
     pub authority: String,
     /// Name of the user.
     pub user: String,

@@ -9,10 +9,10 @@
 //! | `front-proxy-ca.crt` | the API server as a client of aggregated API servers |
 //!
 //! Names follow Kubernetes' PKI conventions (`system:kube-scheduler`, `system:node:<name>` in `system:nodes`,
-//! `system:masters`), so upstream's RBAC defaults apply. Filling a directory is idempotent: valid files are left alone,
+//! `system:masters`), so upstream's RBAC defaults apply. Generation is idempotent: valid files are left alone,
 //! and a certificate that expires within thirty days or lacks a required address is reissued for the same key.
 //!
-//! Invariants: private keys are written with mode 0600, each file atomically; nothing here talks to a network.
+//! Invariants: private keys are written with mode 0600, each file atomically; this crate makes no network calls.
 
 mod ca;
 mod encryption;

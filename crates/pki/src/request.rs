@@ -16,7 +16,7 @@ use yasna::{DERWriter, Tag};
 use crate::ca::{CLOCK_SKEW, attribute_strings};
 use crate::{Ca, Error, Usage};
 
-/// A certificate with a shorter lifetime is backdated without expiring earlier.
+/// Certificates with a shorter lifetime get their full lifetime from now; backdating does not shorten it.
 const SHORT_VALIDITY: Duration = Duration::from_secs(8 * 3600);
 
 /// A request whose signature has been verified.
@@ -52,11 +52,11 @@ pub enum Name {
 pub struct SigningOptions {
     /// The extended key usage.
     pub usage: Usage,
-    /// The digital signature key usage.
+    /// Whether to set the `digitalSignature` key usage.
     pub signs: bool,
-    /// The key encipherment key usage.
+    /// Whether to set the `keyEncipherment` key usage.
     pub enciphers: bool,
-    /// The lifetime, limited by the CA's.
+    /// The validity period, limited by the CA's.
     pub lasts: Duration,
 }
 
@@ -94,7 +94,7 @@ impl Request {
 }
 
 impl Name {
-    /// Other kinds of name are not certified.
+    /// Converts a GeneralName. Other kinds of name are dropped.
     fn from_general_name(name: &GeneralName<'_>) -> Option<Self> {
         match name {
             GeneralName::IPAddress(bytes) => Some(Self::Address(bytes.to_vec())),

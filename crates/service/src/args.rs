@@ -80,8 +80,8 @@ fn default_threads() -> usize {
     threads_for(std::thread::available_parallelism().map_or(1, usize::from))
 }
 
-/// At least two, so that one busy thread blocks nothing. Idle threads use memory, and most services on a large machine
-/// have little work, so more must be requested explicitly.
+/// At least two, so that one busy thread does not stall the service. At most 16, because idle threads use memory and
+/// most services on a large machine have little work.
 fn threads_for(cores: usize) -> usize {
     cores.clamp(2, 16)
 }
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn durations() {
+    fn parses_durations() {
         for (text, millis) in [("40s", 40_000), ("1m30s", 90_000), ("500ms", 500), ("1.5h", 5_400_000), ("0", 0)] {
             assert_eq!(parse_duration(text), Ok(Duration::from_millis(millis)), "{text}");
         }
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn ratios() {
+    fn parses_ratios() {
         assert_eq!((parse_ratio("0"), parse_ratio("0.01"), parse_ratio("1")), (Ok(0.0), Ok(0.01), Ok(1.0)));
         for text in ["", "1%", "-0.1", "1.1", "NaN"] {
             assert!(parse_ratio(text).is_err(), "{text}");

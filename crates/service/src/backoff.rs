@@ -16,7 +16,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// A backoff without failures.
+    /// Creates a backoff that starts at `initial` and is capped at `max`.
     #[must_use]
     pub fn new(initial: Duration, max: Duration) -> Self {
         let delays = ExponentialBuilder::new().with_min_delay(initial.min(max)).with_max_delay(max).without_max_times();

@@ -21,7 +21,7 @@ pub struct Context {
     pub shutdown: CancellationToken,
     /// The service's health checks.
     pub health: Health,
-    /// The service's additional endpoints.
+    /// The service's additional HTTP endpoints under `/debug/`.
     pub pages: endpoints::DebugEndpoints,
     /// The service's background tasks.
     pub tasks: Tasks,

@@ -1,6 +1,6 @@
 //! The health, metrics and span endpoints, and a small server for them.
 //!
-//! A service with its own HTTP server mounts [`answer`]; the others call [`serve`].
+//! A service with its own HTTP server mounts [`handle`]; the others call [`serve`].
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -148,7 +148,7 @@ pub async fn serve(
             Ok(accepted) => accepted,
             Err(error) => {
                 // Most likely out of file descriptors, so accepts will keep failing until some are closed.
-                tracing::warn!(%error, "cannot accept a connection");
+                tracing::warn!(%error, "failed to accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }

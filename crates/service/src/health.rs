@@ -40,7 +40,7 @@ struct Entry {
     check: Check,
 }
 
-/// A check that its owner sets.
+/// A check whose result is set explicitly with [`Flag::pass`] and [`Flag::fail`].
 #[derive(Clone, Debug)]
 pub struct Flag {
     state: Arc<RwLock<Result<(), String>>>,

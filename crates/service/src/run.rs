@@ -116,13 +116,13 @@ async fn supervise(
     force_exit: &CancellationToken,
     service: impl Future<Output = anyhow::Result<()>>,
 ) -> ExitCode {
-    let limit = context.args.shutdown_timeout;
+    let shutdown_timeout = context.args.shutdown_timeout;
     let shutdown_started = Cell::new(None);
     let deadline = async {
         context.shutdown.cancelled().await;
         shutdown_started.set(Some(Instant::now()));
         tokio::select! {
-            () = tokio::time::sleep(limit) => {}
+            () = tokio::time::sleep(shutdown_timeout) => {}
             () = force_exit.cancelled() => {}
         }
     };
@@ -132,12 +132,12 @@ async fn supervise(
             tracing::error!("{} failed: {error:#}", context.name);
             code = ExitCode::FAILURE;
         },
-        () = deadline => tracing::warn!("{} did not exit within {limit:?}", context.name),
+        () = deadline => tracing::warn!("{} did not exit within {shutdown_timeout:?}", context.name),
     }
     context.shutdown.cancel();
     if !force_exit.is_cancelled() {
         let elapsed = shutdown_started.get().map_or(Duration::ZERO, |started| started.elapsed());
-        let remaining = limit.saturating_sub(elapsed).max(Duration::from_secs(1));
+        let remaining = shutdown_timeout.saturating_sub(elapsed).max(Duration::from_secs(1));
         for name in context.tasks.finish(remaining).await {
             tracing::warn!(task = name, "task did not finish in time");
         }

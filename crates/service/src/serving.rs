@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_certificate_it_binds_only_to_loopback() {
+    fn binds_only_to_loopback_without_a_certificate() {
         let args = |address: Option<&str>| ServingArgs {
             bind_address: address.map(|address| address.parse().unwrap()),
             ..ServingArgs::default()

@@ -1,7 +1,7 @@
 //! The stack size of a service's threads.
 //!
 //! Objects, schemas and expressions are processed recursively. Their depth is limited when they are parsed, and every
-//! thread has room for the deepest, because a stack overflow aborts the process.
+//! thread's stack must fit the maximum depth, because a stack overflow aborts the process.
 
 use std::{io, panic, thread};
 

@@ -106,10 +106,10 @@ impl Tasks {
         })
     }
 
-    /// Waits up to `limit` for all tasks to exit. Returns the names of those still running.
-    pub async fn finish(&self, limit: Duration) -> Vec<String> {
+    /// Waits up to `timeout` for all tasks to exit. Returns the names of those still running.
+    pub async fn finish(&self, timeout: Duration) -> Vec<String> {
         self.tracker.close();
-        if tokio::time::timeout(limit, self.tracker.wait()).await.is_ok() {
+        if tokio::time::timeout(timeout, self.tracker.wait()).await.is_ok() {
             return Vec::new();
         }
         self.running.names.lock().values().map(|name| name.to_string()).collect()
@@ -154,13 +154,13 @@ impl Drop for Entry {
 /// Restart backoff: no delay at first, then doubling from 10 ms. It resets after a minute without a failure.
 #[derive(Debug)]
 pub(crate) struct RestartDelay {
-    limit: Duration,
+    max_delay: Duration,
     failures: u32,
 }
 
 impl RestartDelay {
-    pub(crate) fn new(limit: Duration) -> Self {
-        Self { limit, failures: 0 }
+    pub(crate) fn new(max_delay: Duration) -> Self {
+        Self { max_delay, failures: 0 }
     }
 
     /// The delay after a run that lasted `uptime`.
@@ -170,9 +170,9 @@ impl RestartDelay {
         }
         let delay = match self.failures {
             0 => Duration::ZERO,
-            n => crate::backoff::exponential(Duration::from_millis(10), self.limit, n - 1),
+            n => crate::backoff::exponential(Duration::from_millis(10), self.max_delay, n - 1),
         };
         self.failures = self.failures.saturating_add(1);
-        delay.min(self.limit)
+        delay.min(self.max_delay)
     }
 }

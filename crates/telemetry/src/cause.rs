@@ -6,8 +6,9 @@ use crate::{Hop, TraceParent};
 
 /// The trace context of a write, stored with its revision and forwarded with its watch event.
 ///
-/// The *cause* is the span that wrote this version. The *intent* is the span that last wrote more than the status; a
-/// write of the status or managed fields copies it from the previous version. A reaction is a child of the intent.
+/// The *cause* is the span that wrote this version. The *intent* is the span that last changed more than the status; a
+/// write of the status or managed fields copies it from the previous version. A span that reacts to the write is a
+/// child of the intent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Cause {
@@ -38,7 +39,17 @@ impl Cause {
 
     /// This cause as it arrives after `hop`: unchanged, or empty when a test has cut that hop.
     #[must_use]
-    pub fn over(self, hop: Hop) -> Self {
+    pub fn after_hop(self, hop: Hop) -> Self {
         if hop.is_cut() { Self::default() } else { self }
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Cause {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `after_hop`")]
+    pub fn over(self, hop: Hop) -> Self {
+        self.after_hop(hop)
     }
 }

@@ -180,8 +180,8 @@ const SERVER_ERROR_CODES: [tonic::Code; 6] = [
 fn record_status<R, E: std::fmt::Display>(span: &tracing::Span, result: &Result<::http::Response<R>, E>, kind: Kind) {
     match result {
         Ok(response) => {
-            // An error without a message comes in the headers. One after a message comes in the trailers, which end the
-            // stream.
+            // An error without a response message arrives in the headers. An error after a message arrives in the
+            // trailers, which are not inspected here.
             let Some(status) = tonic::Status::from_header_map(response.headers()) else { return };
             let code = status.code();
             span.attribute(RPC_STATUS, i64::from(i32::from(code)));

@@ -11,13 +11,13 @@ const CUT_ENV: &str = "TRIREME_TRACE_CUT";
 /// A hop of a trace context from one process, or one part of a process, to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Hop {
-    /// API server to store: metadata of the call and the causes that a write carries.
+    /// API server to store: the call's metadata and the causes attached to a write.
     Store,
     /// Store to API server over the watch event bus (or the store's watch).
     Bus,
     /// API server to a watching client: the cause of each event.
     Watch,
-    /// Within a client, from an informer's event to the reaction to it.
+    /// Within a client, from an informer's event to the reconcile that it triggers.
     Informer,
     /// A component's request to the API server.
     Apiserver,

@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_and_directives() {
+    fn accepts_levels_and_directives() {
         assert!(log_filter("info").is_ok());
         assert!(log_filter("warn,trireme_store=trace").is_ok());
         assert!(log_filter("=;=").is_err());

@@ -28,7 +28,7 @@ pub(crate) fn install() {
     });
 }
 
-/// Aggregates histograms periodically for the life of the process.
+/// Aggregates histograms periodically until the process exits.
 pub(crate) async fn run_upkeep_loop() {
     loop {
         tokio::time::sleep(UPKEEP_INTERVAL).await;

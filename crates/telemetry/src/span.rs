@@ -135,7 +135,7 @@ impl Builder {
         for link in self.links.into_iter().filter(|_| is_sampled) {
             span.add_link(link.to_context());
         }
-        // Neither call fails: the span was made above and is not built yet, or there is no OpenTelemetry layer.
+        // Neither call can fail: the span was just created and is not built yet, or there is no OpenTelemetry layer.
         match self.parent {
             Parent::Current => {}
             Parent::Remote(parent) => {

@@ -192,7 +192,7 @@ impl Cluster {
         kill(Pid::from_raw(self.pid(process)?), signal).with_context(|| format!("signal to {process}"))
     }
 
-    /// `kill -9`.
+    /// Sends SIGKILL to a process that `up` started.
     ///
     /// # Errors
     /// As [`Self::signal`].

@@ -7,9 +7,9 @@
 //! - [`golden()`]: the directory with upstream's protobuf fixtures and API documents.
 //! - [`Collector`]: receives spans over OTLP and groups them by trace.
 //! - [`MockApi`]: an in-memory API server, for testing a service's loop without a cluster.
-//! - [`netns`]: network namespaces as nodes, Pods and neighbours.
+//! - [`netns`]: network namespaces that simulate nodes, Pods and external hosts.
 //! - [`poll`]: waits for a condition with a deadline. Nothing here sleeps instead of polling.
-//! - [`ports`]: ports for processes that need theirs before they start.
+//! - [`ports`]: reserves ports for processes before they start.
 
 mod cluster;
 mod collector;

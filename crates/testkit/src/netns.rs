@@ -1,4 +1,4 @@
-//! Network namespaces of this machine, in which tests build nodes, Pods and their neighbours. They need root.
+//! Network namespaces in which tests simulate nodes, Pods and external hosts. They need root.
 
 use std::fs::{self, File};
 use std::future::poll_fn;

@@ -15,7 +15,7 @@ const INTERVAL: Duration = Duration::from_millis(50);
 /// The polling interval for cheap checks.
 const SHORT_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Polls `check` until it succeeds, for at most `timeout`. An `Err` from `check` explains why it has not yet.
+/// Polls `check` until it succeeds, for at most `timeout`. An `Err` from `check` explains why it has not succeeded yet.
 ///
 /// # Errors
 /// The last error, once the deadline has passed.
@@ -40,7 +40,7 @@ pub fn until<T>(
 ///
 /// # Errors
 /// The deadline has passed.
-pub async fn found<T, F>(description: &str, timeout: Duration, mut check: impl FnMut() -> F) -> anyhow::Result<T>
+pub async fn until_some<T, F>(description: &str, timeout: Duration, mut check: impl FnMut() -> F) -> anyhow::Result<T>
 where
     F: Future<Output = Option<T>>,
 {
@@ -60,8 +60,25 @@ where
 ///
 /// # Errors
 /// The deadline has passed.
-pub async fn holds(description: &str, mut condition: impl FnMut() -> bool) -> anyhow::Result<()> {
-    found(description, TIMEOUT, || std::future::ready(condition().then_some(()))).await
+pub async fn until_true(description: &str, mut condition: impl FnMut() -> bool) -> anyhow::Result<()> {
+    until_some(description, TIMEOUT, || std::future::ready(condition().then_some(()))).await
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `until_some`")]
+pub async fn found<T, F>(description: &str, timeout: Duration, check: impl FnMut() -> F) -> anyhow::Result<T>
+where
+    F: Future<Output = Option<T>>,
+{
+    until_some::<T, F>(description, timeout, check).await
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `until_true`")]
+pub async fn holds(description: &str, condition: impl FnMut() -> bool) -> anyhow::Result<()> {
+    until_true(description, condition).await
 }
 
 #[cfg(test)]
@@ -83,12 +100,12 @@ mod tests {
     #[tokio::test]
     async fn polls_asynchronously() {
         let mut attempts = 0;
-        let wait = holds("three", || {
+        let wait = until_true("three", || {
             attempts += 1;
             attempts == 3
         });
         assert!(wait.await.is_ok());
-        let never = found::<(), _>("never", Duration::ZERO, || async { None }).await;
+        let never = until_some::<(), _>("never", Duration::ZERO, || async { None }).await;
         assert_eq!(never.map_err(|error| error.to_string()), Err("never: not within 0 s".to_owned()));
     }
 }

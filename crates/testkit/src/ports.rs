@@ -1,4 +1,4 @@
-//! Ports for processes that need theirs before they start.
+//! Reserves ports for processes that must know their port before they start.
 
 use std::fs::{self, File};
 use std::net::TcpListener;

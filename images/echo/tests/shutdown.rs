@@ -1,4 +1,4 @@
-//! The server must exit on SIGTERM after the container runtime has gone, or it delays a reboot.
+//! The server must exit on SIGTERM even after the container runtime has exited, or it delays a reboot.
 
 use std::{
     io::{self, BufRead as _, BufReader},

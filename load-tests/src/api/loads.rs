@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 
 use crate::harness::client::Client;
 
-/// The duration of a turn: one run of one load against one server.
-const TURN_DURATION: Duration = Duration::from_secs(2);
-/// The range of request numbers of each turn, which keeps them unique across turns.
-const REQUESTS_PER_TURN: usize = 1_000_000;
+/// The duration of a trial: one run of one load against one server.
+const TRIAL_DURATION: Duration = Duration::from_secs(2);
+/// The range of request numbers of each trial, which keeps them unique across trials.
+const REQUESTS_PER_TRIAL: usize = 1_000_000;
 /// Namespaces and how many Pods each has.
 const SEED_PODS: [(&str, usize); 3] = [("few", 500), ("many", 5000), ("watched", 1)];
 /// The namespace in which Pods are created.
@@ -56,13 +56,13 @@ pub(super) const LOADS: [Load; 5] = [
 ];
 
 impl Load {
-    /// Runs one turn. Returns the number of completed requests and the elapsed seconds.
-    pub(super) async fn run(&self, clients: &[Client], turn: usize) -> anyhow::Result<(f64, f64)> {
+    /// Runs one trial. Returns the number of completed requests and the elapsed seconds.
+    pub(super) async fn run(&self, clients: &[Client], trial: usize) -> anyhow::Result<(f64, f64)> {
         let started = Instant::now();
         let requests = clients.iter().take(self.clients).enumerate().map(|(client, connection)| async move {
             let mut completed = 0;
-            while started.elapsed() < TURN_DURATION {
-                let (method, path, body) = (self.request)(client, turn * REQUESTS_PER_TURN + completed);
+            while started.elapsed() < TRIAL_DURATION {
+                let (method, path, body) = (self.request)(client, trial * REQUESTS_PER_TRIAL + completed);
                 connection.send(method, &path, body).await?;
                 completed += 1;
             }
@@ -100,7 +100,7 @@ pub(super) async fn seed(clients: &[Client]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Deletes the objects that a turn created.
+/// Deletes the objects that a trial created.
 pub(super) async fn clear(client: &Client) -> anyhow::Result<()> {
     client.send(Method::DELETE, &pods_path(CREATE_NAMESPACE), Bytes::new()).await
 }

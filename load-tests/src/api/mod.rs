@@ -1,10 +1,11 @@
 //! Compares Trireme's API server with kube-apiserver, each on its own store, on the same machine in the same run.
 //!
-//! Both pairs stay running and take turns, and the order alternates between rounds. Client-side results (requests per
-//! second, milliseconds until the last of many watchers has an event) are reported with the CPU time of the API server
-//! and store. The load generator shares the CPUs and may limit the former, but never the latter.
+//! Both pairs stay running and are measured one after the other, in an order that alternates between rounds.
+//! Client-side results (requests per second, milliseconds until the last of many watchers has an event) are reported
+//! with the CPU time of the API server and store. The load generator shares the CPUs and may limit the former, but
+//! never the latter.
 //!
-//! All traffic is on loopback, with at most eight concurrent requests, 5,501 Pods plus those that a turn adds, and
+//! All traffic is on loopback, with at most eight concurrent requests, 5,501 Pods plus those that a trial adds, and
 //! `--watchers` watchers.
 
 mod loads;
@@ -37,9 +38,9 @@ use watchers::Watchers;
 const STARTS: usize = 5;
 /// The number of clients per load.
 const CLIENTS: usize = 8;
-/// The number of events that each watcher receives per turn.
-const EVENTS_PER_TURN: usize = 10;
-/// Lets a turn's background work finish, so that its CPU time does not count for the next turn.
+/// The number of events that each watcher receives per trial.
+const EVENTS_PER_TRIAL: usize = 10;
+/// Lets a trial's background work finish, so that its CPU time is not attributed to the next trial.
 const COOLDOWN: Duration = Duration::from_millis(500);
 /// The idle time before memory is measured. A garbage-collected runtime releases memory late.
 const IDLE_TIME: Duration = Duration::from_secs(30);
@@ -131,7 +132,7 @@ impl Comparison {
                 started[side] = Some(Side { clients: server.clients(CLIENTS).await?, server });
             }
         }
-        let [Some(trireme_side), Some(upstream_side)] = started else { bail!("nothing was started") };
+        let [Some(trireme_side), Some(upstream_side)] = started else { bail!("no server was started") };
         Ok(Self { sides: [trireme_side, upstream_side], table, machine })
     }
 
@@ -172,8 +173,8 @@ impl Comparison {
         watcher_set.wait_for_events(1).await?;
         tokio::time::sleep(COOLDOWN).await;
         let (started, before) = (CpuSnapshot::now(&pids)?, cpu::process_seconds(&server.pids())?);
-        let mut latencies = Vec::with_capacity(EVENTS_PER_TURN);
-        for event in 1..=EVENTS_PER_TURN {
+        let mut latencies = Vec::with_capacity(EVENTS_PER_TRIAL);
+        for event in 1..=EVENTS_PER_TRIAL {
             let started = Instant::now();
             let patch = client.send(Method::PATCH, WATCHED_POD, loads::merge_patch(event));
             tokio::try_join!(patch, watcher_set.wait_for_events(event + 1))?;
@@ -184,11 +185,11 @@ impl Comparison {
         self.machine.record(&started, &pids)?;
         let label = format!("event to {watchers} watchers");
         self.table.record(&format!("{label}, fan-out latency, ms"), side, median(&latencies));
-        self.table.record(&format!("{label}, CPU ms/event"), side, cpu_seconds * 1e3 / EVENTS_PER_TURN as f64);
+        self.table.record(&format!("{label}, CPU ms/event"), side, cpu_seconds * 1e3 / EVENTS_PER_TRIAL as f64);
         let resident_mib = Memory::of(server.api.pid())?.resident;
         self.table.record(&format!("API server memory with {watchers} watchers, MiB"), side, resident_mib);
         drop(watcher_set);
-        // Closing this many connections must not count for the next turn.
+        // The cost of closing this many connections must not be attributed to the next trial.
         tokio::time::sleep(COOLDOWN).await;
         Ok(())
     }

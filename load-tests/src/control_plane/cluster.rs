@@ -9,7 +9,7 @@ use trireme_pki::{CaName, Identity, Pair, Pki};
 use trireme_proto::etcdserverpb::{CompactionRequest, kv_client::KvClient};
 use trireme_testkit::ports;
 
-use super::Peers;
+use super::UpstreamBinaries;
 use crate::harness::{
     client::Client,
     server::{Binaries, Process, Server},
@@ -71,15 +71,15 @@ impl Distribution {
         })
     }
 
-    fn kubernetes(peers: &Peers) -> anyhow::Result<Self> {
+    fn kubernetes(upstream: &UpstreamBinaries) -> anyhow::Result<Self> {
         let binary = |path: &Option<PathBuf>, flag: &str| {
             path.clone().with_context(|| format!("the Kubernetes side needs --{flag}"))
         };
-        let (store, api) = (binary(&peers.etcd, "etcd")?, binary(&peers.kube_apiserver, "kube-apiserver")?);
+        let (store, api) = (binary(&upstream.etcd, "etcd")?, binary(&upstream.kube_apiserver, "kube-apiserver")?);
         Ok(Self {
             server: Binaries { store, store_health: "/health", api, api_flags: KUBE_APISERVER_FLAGS },
-            controllers: binary(&peers.kube_controller_manager, "kube-controller-manager")?,
-            scheduler: binary(&peers.kube_scheduler, "kube-scheduler")?,
+            controllers: binary(&upstream.kube_controller_manager, "kube-controller-manager")?,
+            scheduler: binary(&upstream.kube_scheduler, "kube-scheduler")?,
             api_flags: Vec::new(),
             client_flags: KUBE_CLIENT_FLAGS.map(str::to_owned).into(),
         })
@@ -90,10 +90,10 @@ impl Distribution {
 
 impl Cluster {
     /// Starts all components. The controllers and the scheduler may not be ready yet.
-    pub(super) async fn start(side: Side, peers: &Peers) -> anyhow::Result<Self> {
+    pub(super) async fn start(side: Side, upstream: &UpstreamBinaries) -> anyhow::Result<Self> {
         let distribution = match side {
             Side::Trireme => Distribution::trireme()?,
-            Side::Kubernetes => Distribution::kubernetes(peers)?,
+            Side::Kubernetes => Distribution::kubernetes(upstream)?,
         };
         let dir = tempfile::tempdir()?;
         let pki = Pki::open(dir.path())?;

@@ -13,7 +13,7 @@ use crate::harness::client::Client;
 
 /// The namespace of the probe's Pods.
 pub(super) const NAMESPACE: &str = "probe";
-/// How often the probe starts on another Pod.
+/// The interval at which the probe creates a Pod.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The durations of calls, by kind of call.

@@ -49,12 +49,12 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 1200)]
     timeout: u64,
     #[command(flatten)]
-    peers: Peers,
+    peers: UpstreamBinaries,
 }
 
 /// The binaries of the Kubernetes side.
 #[derive(Debug, clap::Args)]
-struct Peers {
+struct UpstreamBinaries {
     /// Path of the etcd binary.
     #[arg(long, env = "ETCD")]
     etcd: Option<PathBuf>,
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_that_cannot_finish_are_rejected() {
+    fn rejects_invalid_sizes() {
         assert_eq!("2000/100".parse().ok(), Some(Size { pods: 2000, nodes: 100 }));
         for invalid in ["2000", "0/1", "75/10", "2000/10", "50/0"] {
             assert!(invalid.parse::<Size>().is_err(), "{invalid}");

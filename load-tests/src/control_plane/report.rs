@@ -84,9 +84,9 @@ pub(super) fn comparison(runs: &[Run]) -> String {
     let runs_of = |side| runs.iter().filter(move |run| run.side == side);
     for phase in [Phase::Create, Phase::Delete] {
         for run in runs_of(Side::Trireme) {
-            let peer = runs_of(Side::Kubernetes).find(|peer| peer.size == run.size);
+            let upstream = runs_of(Side::Kubernetes).find(|upstream| upstream.size == run.size);
             let growth = ratios(phase, Some(run), runs_of(Side::Trireme).next());
-            table += &format!("| {phase}, {} | {growth} | {} |\n", run.size, ratios(phase, peer, Some(run)));
+            table += &format!("| {phase}, {} | {growth} | {} |\n", run.size, ratios(phase, upstream, Some(run)));
         }
     }
     table

@@ -31,7 +31,7 @@ pub(super) async fn create_namespace(client: &Client, name: &str) -> anyhow::Res
     client.send(Method::POST, NAMESPACES, json!({"metadata": {"name": name}}).to_string().into()).await?;
     let account = format!("{NAMESPACES}/{name}/serviceaccounts/default");
     let exists = || async { client.get(&account).await.ok().map(drop) };
-    poll::found("the controllers create a ServiceAccount", poll::TIMEOUT, exists).await
+    poll::until_some("the controllers create a ServiceAccount", poll::TIMEOUT, exists).await
 }
 
 /// Runs one Deployment in the default namespace, so that no measurement includes a component's startup.
@@ -73,7 +73,7 @@ pub(super) async fn delete_namespace(client: &Client, name: &str) -> anyhow::Res
 /// The store's current revision.
 pub(super) async fn revision(client: &Client) -> anyhow::Result<i64> {
     let list = list_namespace(client, "default").await?;
-    Ok(list["metadata"]["resourceVersion"].as_str().context("a list has no resourceVersion")?.parse()?)
+    Ok(list["metadata"]["resourceVersion"].as_str().context("the list has no resourceVersion")?.parse()?)
 }
 
 async fn list_namespace(client: &Client, name: &str) -> anyhow::Result<Value> {

@@ -9,12 +9,12 @@ use crate::cpu;
 
 /// How long CPU usage is sampled before anything starts.
 const BASELINE_PERIOD: Duration = Duration::from_secs(5);
-/// The share of CPU time that other processes may use in the median turn.
+/// The share of CPU time that other processes may use in the median trial.
 const MAX_MEDIAN_SHARE: f64 = 0.05;
-/// The share that they may use in any turn.
+/// The share that they may use in any trial.
 const MAX_PEAK_SHARE: f64 = 0.2;
 
-/// The share of CPU time that other processes used in each turn.
+/// The share of CPU time that other processes used in each trial.
 pub(crate) struct Machine {
     load_average: String,
     baseline_share: f64,
@@ -60,7 +60,7 @@ impl Machine {
         let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease")?;
         let percent = |share: f64| format!("{:.0} %", share * 100.0);
         let mut description = format!(
-            "{} cores ({}), Linux {}, initial load average {}. Other processes used {} of the CPU at the start, {} in the median turn \
+            "{} cores ({}), Linux {}, initial load average {}. Other processes used {} of the CPU at the start, {} in the median trial \
              and {} at peak.",
             cores()?,
             model.unwrap_or("unknown model"),

@@ -85,10 +85,10 @@ impl Server {
     pub(crate) async fn start_with(binaries: &Binaries, pki: &Pki, extra_flags: &[String]) -> anyhow::Result<Self> {
         let dir = tempfile::tempdir()?;
         let store_port = ports::reserve()?;
-        let health = ports::reserve()?;
-        let flags = store_flags(pki, &dir.path().join("data"), store_port, health)?;
+        let health_port = ports::reserve()?;
+        let flags = store_flags(pki, &dir.path().join("data"), store_port, health_port)?;
         let store = Process::start(&binaries.store, &flags, dir.path().join("store.log"))?;
-        let is_healthy = || async { is_healthy(health, binaries.store_health).await.ok() };
+        let is_healthy = || async { check_health(health_port, binaries.store_health).await.ok() };
         store.wait_until("the store is healthy", is_healthy).await?;
 
         let port = ports::reserve()?;
@@ -131,7 +131,7 @@ async fn check_ready(connector: &Connector) -> anyhow::Result<()> {
 }
 
 /// Checks a plain HTTP health endpoint.
-pub(crate) async fn is_healthy(port: u16, path: &str) -> anyhow::Result<()> {
+pub(crate) async fn check_health(port: u16, path: &str) -> anyhow::Result<()> {
     let check = async {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
@@ -143,12 +143,12 @@ pub(crate) async fn is_healthy(port: u16, path: &str) -> anyhow::Result<()> {
     tokio::time::timeout(CHECK_TIMEOUT, check).await?
 }
 
-fn store_flags(pki: &Pki, data: &Path, client_url: u16, health_port: u16) -> anyhow::Result<Vec<String>> {
+fn store_flags(pki: &Pki, data: &Path, client_port: u16, health_port: u16) -> anyhow::Result<Vec<String>> {
     let Pair { cert, key } = pki.issue(&Identity::store_member("store", &[]))?;
     let (cert, key) = (cert.display(), key.display());
     let ca = pki.ca_file(CaName::Store);
     let ca = ca.display();
-    let (client_url, peer_url) = (url(client_url), url(ports::reserve()?));
+    let (client_url, peer_url) = (url(client_port), url(ports::reserve()?));
     Ok(vec![
         "--name=store".to_owned(),
         format!("--data-dir={}", data.display()),
@@ -168,11 +168,11 @@ fn store_flags(pki: &Pki, data: &Path, client_url: u16, health_port: u16) -> any
     ])
 }
 
-fn api_flags(pki: &Pki, store: u16, port: u16) -> anyhow::Result<Vec<String>> {
+fn api_flags(pki: &Pki, store_port: u16, port: u16) -> anyhow::Result<Vec<String>> {
     let serving = pki.issue(&Identity::apiserver(&[], "10.96.0.1", "cluster.local"))?;
     let client = pki.issue(&Identity::apiserver_store_client())?;
     Ok(vec![
-        format!("--etcd-servers={}", url(store)),
+        format!("--etcd-servers={}", url(store_port)),
         format!("--etcd-cafile={}", pki.ca_file(CaName::Store).display()),
         format!("--etcd-certfile={}", client.cert.display()),
         format!("--etcd-keyfile={}", client.key.display()),
@@ -216,7 +216,7 @@ impl Process {
     where
         F: Future<Output = Option<()>>,
     {
-        poll::found(description, poll::TIMEOUT, check).await.with_context(|| {
+        poll::until_some(description, poll::TIMEOUT, check).await.with_context(|| {
             let log = fs::read(&self.log).unwrap_or_default();
             String::from_utf8_lossy(&log[log.len().saturating_sub(LOG_TAIL_BYTES)..]).into_owned()
         })

@@ -1,4 +1,4 @@
-//! The results of both sides per turn, and their ratios.
+//! The results of both sides per trial, and their ratios.
 
 /// Rows in the order in which they were first recorded.
 #[derive(Default)]
@@ -6,12 +6,12 @@ pub(crate) struct Table(Vec<Row>);
 
 struct Row {
     name: String,
-    /// The values of Trireme and of Kubernetes, one per turn.
+    /// The values of Trireme and of Kubernetes, one per trial.
     results: [Vec<f64>; 2],
 }
 
 impl Table {
-    /// Records the result of one turn. `side` is 0 for Trireme and 1 for Kubernetes.
+    /// Records the result of one trial. `side` is 0 for Trireme and 1 for Kubernetes.
     pub(crate) fn record(&mut self, name: &str, side: usize, result: f64) {
         let at = self.0.iter().position(|row| row.name == name).unwrap_or_else(|| {
             self.0.push(Row { name: name.to_owned(), results: Default::default() });
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn turns_are_compared_pair_by_pair() {
+    fn trials_are_compared_pairwise() {
         let mut table = Table::default();
         for (trireme, upstream) in [(300.0, 100.0), (50.0, 50.0), (80.0, 40.0)] {
             table.record("gets", 0, trireme);

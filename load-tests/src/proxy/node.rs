@@ -21,7 +21,7 @@ pub(super) const POD_CIDR: &str = "10.128.0.0/9";
 const NFTABLES_GROUP: u32 = 1 << 6;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Creates a namespace without a route out.
+/// Creates a network namespace without external connectivity.
 pub(super) fn create() -> anyhow::Result<Namespace> {
     let namespace = Namespace::new("proxy")?;
     for command in [

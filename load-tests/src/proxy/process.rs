@@ -23,7 +23,7 @@ pub(super) const KUBE_PROXY_FLAGS: &[&str] = &[
 pub(super) struct Proxy(pub(super) Process);
 
 impl Proxy {
-    /// Starts it without any rules in the current network namespace.
+    /// Flushes the rules of the current network namespace and starts the proxy.
     pub(super) fn start(binary: &Path, extra_flags: &[&str], kubeconfig: &Path) -> anyhow::Result<Self> {
         ensure!(Command::new("nft").args(["flush", "ruleset"]).status()?.success(), "nft flush ruleset failed");
         let mut flags = vec![
@@ -52,7 +52,7 @@ impl Proxy {
         Ok(ticks / nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK)?.context("CLK_TCK")? as f64)
     }
 
-    /// Waits until it is idle, and returns its CPU seconds.
+    /// Waits until the proxy is idle, and returns its CPU seconds.
     pub(super) async fn settled_cpu_seconds(&self) -> anyhow::Result<f64> {
         loop {
             let before = self.cpu_seconds()?;
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_counts_with_its_children() {
+    fn counts_ticks_of_process_and_children() {
         let stat = "20 (nft) S 10 1 1 0 -1 0 0 0 0 0 1 2 4 8 20 0";
         assert_eq!([10, 20, 1].map(|pid| ticks_with_children(stat, pid)), [Some(15.0), Some(15.0), None]);
     }

@@ -9,7 +9,7 @@ use kube::Client;
 use serde_json::Value;
 use trireme_testkit::{Cluster, Options as ClusterOptions};
 
-/// The size of the benchmark.
+/// Options of the recorder benchmark.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Number of write rounds for each of the two clusters.

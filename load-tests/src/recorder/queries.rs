@@ -13,13 +13,13 @@ use trireme_testkit::Cluster;
 
 use super::{history, median};
 
-/// Changes of each object.
+/// The number of changes per object.
 const VERSIONS: i64 = 20;
 const QUERIES: i64 = 300;
 /// Rows per transaction, so that the recorder's own writes do not time out.
 const CHUNK: usize = 20_000;
 
-/// Inserts the rows $1 to $2 - 1 of $3 objects, of which the first has the number $4. A negative `seq` is never the
+/// Inserts rows $1 to $2 - 1, spread over $3 objects numbered from $4. `seq` is negative, so it cannot collide with the
 /// recorder's.
 const INSERT: &str = "\
     WITH RECURSIVE numbers(n) AS (SELECT $1 UNION ALL SELECT n + 1 FROM numbers WHERE n + 1 < $2) \
@@ -61,7 +61,7 @@ async fn latency(client: &Client, objects: i64) -> anyhow::Result<f64> {
         let start = Instant::now();
         let history = history(client, &format!("object-{}", query * objects / QUERIES)).await?;
         latencies.push(start.elapsed().as_secs_f64());
-        ensure!(history["changes"].as_array().map(Vec::len) == Some(VERSIONS as usize), "an incomplete history");
+        ensure!(history["changes"].as_array().map(Vec::len) == Some(VERSIONS as usize), "history is incomplete");
     }
     Ok(median(latencies))
 }

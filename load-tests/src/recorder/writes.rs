@@ -1,5 +1,5 @@
-//! Write throughput of two clusters, one with a recorder. They take turns, so that other load on the machine affects
-//! both.
+//! Write throughput of two clusters, one with a recorder. Their trials are interleaved, so that other load on the
+//! machine affects both equally.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +15,10 @@ use crate::cpu;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const VALUE_BYTES: usize = 1024;
-/// Lets the recorder finish a turn's work. Its CPU time counts for that turn.
+/// Lets the recorder finish a trial's work, so that its CPU time is attributed to that trial.
 const SETTLE_TIME: Duration = Duration::from_millis(2500);
 
-struct Turn {
+struct Trial {
     writes: f64,
     seconds: f64,
     cpu_seconds: f64,
@@ -27,12 +27,12 @@ struct Turn {
 /// `clusters` are the one without a recorder and the one with it.
 pub(super) async fn measure(options: &Options, clusters: [Cluster; 2]) -> anyhow::Result<()> {
     let clients = [crate::client(&clusters[0]).await?, crate::client(&clusters[1]).await?];
-    let mut turns = [Vec::new(), Vec::new()];
+    let mut trials = [Vec::new(), Vec::new()];
     // Round 0 warms up.
     for round in 0..=options.rounds {
         for index in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
-            let turn = turn(options, &clusters[index], &clients[index]).await?;
-            turns[index].extend((round > 0).then_some(turn));
+            let trial = run_trial(options, &clusters[index], &clients[index]).await?;
+            trials[index].extend((round > 0).then_some(trial));
         }
         // A recorder that fell behind would look cheap.
         let history = history(&clients[1], "load-0").await?;
@@ -40,20 +40,22 @@ pub(super) async fn measure(options: &Options, clusters: [Cluster; 2]) -> anyhow
     }
     println!("| recorder | writes/s | relative, median of {} | CPU per write |", options.rounds);
     println!("|---|---|---|---|");
-    for (name, results) in ["without", "with"].into_iter().zip(&turns) {
-        let sum = |field: fn(&Turn) -> f64| results.iter().map(field).sum::<f64>();
-        let pairs = results.iter().zip(&turns[0]);
+    for (name, results) in ["without", "with"].into_iter().zip(&trials) {
+        let sum = |field: fn(&Trial) -> f64| results.iter().map(field).sum::<f64>();
+        let pairs = results.iter().zip(&trials[0]);
         let relative = median(
-            pairs.map(|(turn, baseline)| (turn.writes / turn.seconds) / (baseline.writes / baseline.seconds)).collect(),
+            pairs
+                .map(|(trial, baseline)| (trial.writes / trial.seconds) / (baseline.writes / baseline.seconds))
+                .collect(),
         );
-        let writes = sum(|turn| turn.writes);
-        let (rate, cpu) = (writes / sum(|turn| turn.seconds), sum(|turn| turn.cpu_seconds) / writes * 1e6);
+        let writes = sum(|trial| trial.writes);
+        let (rate, cpu) = (writes / sum(|trial| trial.seconds), sum(|trial| trial.cpu_seconds) / writes * 1e6);
         println!("| {name} | {rate:.0} | {relative:.3} | {cpu:.0} µs |");
     }
     Ok(())
 }
 
-async fn turn(options: &Options, cluster: &Cluster, client: &Client) -> anyhow::Result<Turn> {
+async fn run_trial(options: &Options, cluster: &Cluster, client: &Client) -> anyhow::Result<Trial> {
     let pids = cluster.processes()?.iter().map(|name| cluster.pid(name)).collect::<anyhow::Result<Vec<_>>>()?;
     let (start, cpu_before) = (Instant::now(), cpu::process_seconds(&pids)?);
     let end = start + Duration::from_secs(options.seconds);
@@ -61,7 +63,7 @@ async fn turn(options: &Options, cluster: &Cluster, client: &Client) -> anyhow::
         try_join_all((0..options.clients).map(|index| write(client, index, end))).await?.into_iter().sum();
     let seconds = start.elapsed().as_secs_f64();
     tokio::time::sleep(SETTLE_TIME).await;
-    Ok(Turn { writes: writes.into(), seconds, cpu_seconds: cpu::process_seconds(&pids)? - cpu_before })
+    Ok(Trial { writes: writes.into(), seconds, cpu_seconds: cpu::process_seconds(&pids)? - cpu_before })
 }
 
 /// Creates, updates and deletes a ConfigMap until `end`. Returns the number of writes.

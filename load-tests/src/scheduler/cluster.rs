@@ -42,7 +42,7 @@ pub(super) struct Cluster {
     dir: TempDir,
 }
 
-/// A watch of the `ScheduledWatch` Events.
+/// A watch of the Events with the reason `Scheduled`.
 pub(super) struct ScheduledWatch {
     events: Incoming,
     seen: usize,

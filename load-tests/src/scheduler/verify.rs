@@ -21,8 +21,11 @@ pub(super) fn placements(workload: Workload, nodes: usize, pods: usize, bound: &
         per_node[node] += 1;
         per_zone[workload::zone(node)] += 1;
         ensure!(per_node[node] <= PODS_PER_NODE, "node {node} is overcommitted");
-        let is_alone = groups_on_nodes.insert((workload.group(pod, nodes), node));
-        ensure!(is_alone || workload != Workload::AntiAffinity, "Pod {pod} violates its anti-affinity on node {node}");
+        let is_first_of_group = groups_on_nodes.insert((workload.group(pod, nodes), node));
+        ensure!(
+            is_first_of_group || workload != Workload::AntiAffinity,
+            "Pod {pod} violates its anti-affinity on node {node}"
+        );
     }
     per_zone.sort_unstable();
     let skew: usize = per_zone[ZONES - 1] - per_zone[0];

@@ -12,7 +12,7 @@ use trireme_pki::{CaName, Identity, Pair, Pki};
 use trireme_testkit::ports;
 
 use crate::{
-    harness::server::{Process, is_healthy},
+    harness::server::{Process, check_health},
     memory::Memory,
 };
 
@@ -71,7 +71,7 @@ impl Cluster {
             self.processes.push(Process::start(&self.binary, flags, self.dir.path().join(format!("{name}.log")))?);
         }
         for (member, process) in self.members.iter().zip(&self.processes) {
-            let is_ready = || async { is_healthy(member.health_port, "/readyz").await.ok() };
+            let is_ready = || async { check_health(member.health_port, "/readyz").await.ok() };
             process.wait_until("the member is ready", is_ready).await?;
         }
         Ok(started.elapsed())

@@ -1,6 +1,6 @@
 //! Trireme's store compared with etcd, under etcd's own benchmark tool.
 //!
-//! Both run at the same time, with mutual TLS and fsync, and take turns under the same load.
+//! Both run at the same time, with mutual TLS and fsync, and alternately receive the same load.
 
 mod cluster;
 mod growth;
@@ -27,7 +27,7 @@ const LOADS: [(&str, Load); 4] = [
     ("put, 1,000 clients", Load { request: PUT, clients: 1000, total: 30_000 }),
     ("linearizable read, 100 clients", Load { request: Request::Read, clients: 100, total: 20_000 }),
 ];
-/// Lets a turn's background work finish, so that its CPU time counts for that turn.
+/// Lets a trial's background work finish, so that its CPU time is attributed to that trial.
 const COOLDOWN: Duration = Duration::from_millis(200);
 
 /// Options of the store benchmark.
@@ -83,7 +83,7 @@ async fn compare(clusters: &[Cluster; 2], rounds: usize, tool: &Tool, machine: &
                 let cluster = &clusters[side];
                 let before = cpu::process_seconds(&cluster.pids())?;
                 table.record(&format!("{name}, requests/s"), side, tool.run(cluster, load).await?);
-                // The tool counts as another process, so the machine is sampled between turns.
+                // The tool would count as background load, so the machine is sampled between trials.
                 let idle = CpuSnapshot::now(&pids)?;
                 tokio::time::sleep(COOLDOWN).await;
                 machine.record(&idle, &pids)?;

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_with_errors_has_no_rate() {
+    fn rejects_report_with_errors() {
         let report = "Summary:\n  Total:\t2.0 secs.\n  Requests/sec:\t1250.5000\n";
         assert_eq!(parse_rate(report).ok(), Some(1250.5));
         assert!(parse_rate(&format!("{report}\nError distribution:\n  [3]\tetcdserver: too many requests\n")).is_err());

@@ -9,7 +9,7 @@ use serde_json::json;
 
 /// The number of concurrent clients.
 const CLIENTS: usize = 8;
-/// The number of objects that each client creates per turn.
+/// The number of objects that each client creates per trial.
 const OBJECTS_PER_CLIENT: usize = 60;
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -23,12 +23,12 @@ impl Load {
         Self { client, traces: AtomicUsize::new(0) }
     }
 
-    /// Runs one turn, recording `sampled` of every thousand traces. Returns the number of requests.
-    pub(crate) async fn run(&self, sampled: usize) -> anyhow::Result<usize> {
+    /// Runs one trial, sampling `per_mille` of every thousand traces. Returns the number of requests.
+    pub(crate) async fn run(&self, per_mille: usize) -> anyhow::Result<usize> {
         let clients = (0..CLIENTS).map(|client| async move {
             let mut requests = 0;
             for _ in 0..OBJECTS_PER_CLIENT {
-                requests += self.lifecycle(client, sampled).await?;
+                requests += self.lifecycle(client, per_mille).await?;
             }
             anyhow::Ok(requests)
         });
@@ -36,10 +36,10 @@ impl Load {
     }
 
     /// Takes one object from creation to deletion, in one trace.
-    async fn lifecycle(&self, client: usize, sampled: usize) -> anyhow::Result<usize> {
+    async fn lifecycle(&self, client: usize, per_mille: usize) -> anyhow::Result<usize> {
         let trace = self.traces.fetch_add(1, Ordering::Relaxed) + 1;
         // Spread evenly: 10 in a thousand means every hundredth.
-        let is_sampled = trace * sampled / 1000 != (trace - 1) * sampled / 1000;
+        let is_sampled = trace * per_mille / 1000 != (trace - 1) * per_mille / 1000;
         let traceparent = format!("00-{trace:032x}-{trace:016x}-{:02x}", u8::from(is_sampled));
         let name = format!("load-{client}");
         let object_path = format!("{CONFIG_MAPS}/{name}");

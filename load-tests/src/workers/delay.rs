@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_delay_adds_a_round_trip_and_loses_nothing() -> anyhow::Result<()> {
+    async fn delays_and_holds_traffic_without_loss() -> anyhow::Result<()> {
         let echo = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let delay = DelayRelay::start(echo.local_addr()?.port(), Duration::from_millis(20))?;
         tokio::spawn(async move {

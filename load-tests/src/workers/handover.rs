@@ -26,27 +26,27 @@ pub(super) async fn measure(options: &Options) -> anyhow::Result<Duration> {
     create_while_held(&client, &delay, DEPLOYMENTS, DEPLOYMENTS).await?;
     let before = pool::holders(&client).await?;
     delay.release();
-    poll::found("the first ReplicaSets", TIMEOUT, || async {
-        reconciled(&client).await.ok().filter(|set| set.len() >= 20)
+    poll::until_some("the first ReplicaSets", TIMEOUT, || async {
+        reconciled_namespaces(&client).await.ok().filter(|set| set.len() >= 20)
     })
     .await?;
 
     pool.stop_one()?;
     let started = Instant::now();
-    let done = reconciled(&client).await?;
+    let done = reconciled_namespaces(&client).await?;
     let continued = || async {
-        let (current, after) = (reconciled(&client).await.ok()?, pool::holders(&client).await.ok()?);
+        let (current, after) = (reconciled_namespaces(&client).await.ok()?, pool::holders(&client).await.ok()?);
         let shards = u32::try_from(before.len()).ok()?;
         let moved = before.iter().filter(|(shard, holder)| after.get(*shard) != Some(*holder));
-        let moved: Vec<Range> = moved.filter_map(|(shard, _)| Range::of(*shard, shards)).collect();
+        let moved: Vec<Range> = moved.filter_map(|(shard, _)| Range::for_shard(*shard, shards)).collect();
         current.difference(&done).any(|namespace| moved.iter().any(|range| range.contains_key(namespace))).then_some(())
     };
-    poll::found("a ReplicaSet in a moved shard", TIMEOUT, continued).await?;
+    poll::until_some("a ReplicaSet in a moved shard", TIMEOUT, continued).await?;
     Ok(started.elapsed())
 }
 
 /// The namespaces whose Deployment has a ReplicaSet.
-async fn reconciled(client: &Client) -> anyhow::Result<BTreeSet<String>> {
+async fn reconciled_namespaces(client: &Client) -> anyhow::Result<BTreeSet<String>> {
     tokio::time::sleep(POLL_INTERVAL).await;
     let sets = Api::<ReplicaSet>::all(client.clone()).list_metadata(&ListParams::default()).await?;
     Ok(sets.items.into_iter().filter_map(|set| set.metadata.namespace).collect())

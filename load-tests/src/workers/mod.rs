@@ -34,7 +34,7 @@ use pool::{WorkerPool, WorkerTemplate};
 /// Few traces are sampled, as in a busy cluster. `cargo xtask bench tracing` measures the overhead of tracing.
 const SAMPLING_FLAGS: &str = "--set apiserver.trace-sampling=0.01 --set controllers.trace-sampling=0.01";
 /// The load generator's number of concurrent requests.
-const WRITERS: usize = 32;
+const CONCURRENCY: usize = 32;
 /// The timeout of one step.
 const TIMEOUT: Duration = Duration::from_secs(900);
 /// A worker closes a connection that is silent for longer than this.
@@ -103,7 +103,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts an instance without nodes and with this many namespaces, and stops its own worker.
+/// Starts an instance without nodes and with this many namespaces, and stops its default worker.
 async fn start_cluster(namespaces: usize) -> anyhow::Result<(Cluster, Client, WorkerTemplate)> {
     let options = format!("--nodes 0 --only store,nats,apiserver,controllers {SAMPLING_FLAGS}");
     let cluster = Cluster::up(trireme_testkit::Options::new(&options))?;
@@ -111,7 +111,7 @@ async fn start_cluster(namespaces: usize) -> anyhow::Result<(Cluster, Client, Wo
     let kind = ApiResource::erase::<Namespace>(&());
     create(&client, &kind, (0..namespaces).map(|n| DynamicObject::new(&namespace(n), &kind))).await?;
     // Pods are rejected until their namespace has its default ServiceAccount.
-    poll::found("a ServiceAccount in every namespace", TIMEOUT, || async {
+    poll::until_some("a ServiceAccount in every namespace", TIMEOUT, || async {
         tokio::time::sleep(POLL_INTERVAL).await;
         let accounts = Api::<ServiceAccount>::all(client.clone()).list_metadata(&ListParams::default()).await.ok()?;
         let created =
@@ -156,7 +156,7 @@ async fn create_while_held(
     create(client, &kind, (0..deployments).map(|n| deployment(n, &namespace(n % namespaces), &kind))).await?;
     ensure!(
         held_since.elapsed() < MAX_HOLD,
-        "the load took {:?}: the workers have lost their connections",
+        "creating the Deployments took {:?}: the workers have lost their connections",
         held_since.elapsed()
     );
     Ok(())
@@ -218,7 +218,7 @@ async fn create(
         let parameters = &parameters;
         async move { api.create(parameters, &object).await.map(drop) }
     }))
-    .buffer_unordered(WRITERS)
+    .buffer_unordered(CONCURRENCY)
     .try_collect::<()>()
     .await?;
     Ok(())
@@ -234,7 +234,7 @@ where
         tokio::time::sleep(POLL_INTERVAL).await;
         (count::<K>(client).await.ok()? >= expected).then_some(())
     };
-    poll::found(&format!("{expected} {}", K::plural(&())), TIMEOUT, check).await
+    poll::until_some(&format!("{expected} {}", K::plural(&())), TIMEOUT, check).await
 }
 
 /// How many objects of a kind there are in all namespaces.

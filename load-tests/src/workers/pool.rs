@@ -1,4 +1,4 @@
-//! Controller workers that are started like the one of `trireme up`, except for the API server's address.
+//! Controller workers, started with the same flags as in `trireme up` except for the API server's address.
 
 use std::{
     collections::BTreeMap,
@@ -26,17 +26,17 @@ const LEASE_DURATION: Duration = Duration::from_secs(24);
 /// moves.
 const STABLE_PERIOD: Duration = Duration::from_secs(2 * LEASE_DURATION.as_secs() + 6);
 
-/// The command line of an instance's own worker.
+/// The command line of the worker that `trireme up` started.
 pub(super) struct WorkerTemplate(Vec<String>);
 
 impl WorkerTemplate {
-    /// Stops the instance's own worker gracefully, and saves its command line.
+    /// Stops the worker that `trireme up` started, and saves its command line.
     pub(super) fn take_over(cluster: &Cluster) -> anyhow::Result<Self> {
         let pid = cluster.pid("controllers")?;
         let cmdline = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
         let args = cmdline.split_terminator('\0').map(str::to_owned).collect();
         cluster.signal("controllers", Signal::SIGTERM)?;
-        poll::until("the instance's own worker exits", TIMEOUT, || {
+        poll::until("the default worker exits", TIMEOUT, || {
             match std::fs::read_to_string(format!("/proc/{pid}/cmdline")) {
                 Ok(cmdline) if !cmdline.is_empty() => bail!("still running"),
                 _ => Ok(()),
@@ -87,13 +87,13 @@ impl WorkerPool {
             let (since, holders) = &*last;
             (is_balanced(holders.values().map(String::as_str), count) && since.elapsed() > STABLE_PERIOD).then_some(())
         };
-        poll::found("the workers share the shards", TIMEOUT, balanced).await?;
+        poll::until_some("the workers share the shards", TIMEOUT, balanced).await?;
         Ok(pool)
     }
 
     /// Shuts down a worker gracefully, and waits until it has exited.
     pub(super) fn stop_one(&mut self) -> anyhow::Result<()> {
-        let mut child = self.0.pop().context("there is no worker")?;
+        let mut child = self.0.pop().context("no worker is running")?;
         kill(Pid::from_raw(i32::try_from(child.id())?), Signal::SIGTERM)?;
         child.wait()?;
         Ok(())
@@ -139,7 +139,7 @@ mod tests {
     use super::is_balanced;
 
     #[test]
-    fn shards_are_balanced_when_every_worker_has_its_share() {
+    fn balanced_requires_a_fair_share_per_worker() {
         let holders = |a: usize, b: usize| std::iter::repeat_n("a", a).chain(std::iter::repeat_n("b", b));
         assert!(is_balanced(holders(32, 32), 2) && is_balanced(holders(40, 25), 2));
         assert!(!is_balanced(holders(64, 1), 2) && !is_balanced(holders(64, 0), 2) && !is_balanced(holders(32, 32), 3));

@@ -46,14 +46,14 @@ pub(crate) fn external_address(config: &Config, advertised: IpAddr) -> String {
 
 /// Returns why the address is not valid for an endpoint.
 fn endpoint_error(address: IpAddr) -> Option<&'static str> {
-    let (local, multicast) = match address {
+    let (link_local, multicast) = match address {
         IpAddr::V4(ip) => (ip.is_link_local(), ip.octets()[..3] == [224, 0, 0]),
         IpAddr::V6(ip) => (ip.is_unicast_link_local(), ip.segments()[0] & 0xff0f == 0xff02),
     };
     if address.is_loopback() {
         return Some("it may not be in the loopback range (127.0.0.0/8, ::1/128)");
     }
-    if local {
+    if link_local {
         return Some("it may not be in the link-local range (169.254.0.0/16, fe80::/10)");
     }
     multicast.then_some("it may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)")

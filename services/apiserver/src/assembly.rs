@@ -21,9 +21,9 @@ use crate::subresources::{self, Subresources};
 use crate::webhooks::Clients;
 use crate::{admission, advertise, auth, controllers, discovery, openapi, tokens};
 
-/// Sets the engine's parts and starts the bootstrap controllers, to which `shutdown_requested` signals shutdown.
-/// Returns the handler for streams to Pods.
-pub(crate) fn install_parts(
+/// Installs the engine's components and starts the bootstrap controllers, which stop when `shutdown_requested` is
+/// cancelled. Returns the handler for streams to Pods.
+pub(crate) fn install_components(
     engine: &Engine,
     config: &Arc<Config>,
     tasks: &Tasks,
@@ -34,9 +34,9 @@ pub(crate) fn install_parts(
     let objects: Arc<dyn Objects> = Arc::new(engine.clone());
     let reader: Arc<dyn Reader> = Arc::new(engine.reader.clone());
     let advertise = advertise::address(config)?;
-    let server = controllers::identity::replica_name(advertise, config.secure_port)?;
+    let replica_name = controllers::identity::replica_name(advertise, config.secure_port)?;
     let clients = Clients::new(reader.clone());
-    let auth_parts = auth::build(config, &reader, registry, &clients, tasks, &server)?;
+    let auth_parts = auth::build(config, &reader, registry, &clients, tasks, &replica_name)?;
     let converter = Converter::new(clients.clone());
     let cache = engine.cache.clone();
     let kinds = Arc::new(move || cache.kinds());

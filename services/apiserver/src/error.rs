@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use trireme_machinery::status::{Reason, Status};
 
-/// The message of etcd, and therefore of Kubernetes, for an object that is too large to store.
+/// etcd's error message, which Kubernetes passes on, for an object that is too large to store.
 pub(crate) const TOO_LARGE: &str = "etcdserver: request is too large";
 
 /// An error of this crate.

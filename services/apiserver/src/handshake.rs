@@ -266,8 +266,8 @@ mod tests {
         }
         let rejected = settings(&dir, &["--tls-cipher-suites=x"]).err().unwrap();
         assert_eq!(rejected, "Cipher suite x not supported or doesn't exist");
-        let curve = settings(&dir, &["--tls-curve-preferences=23"]).unwrap();
-        assert!(connect(&curve, &version::TLS13, "own").await.is_some());
+        let single_curve = settings(&dir, &["--tls-curve-preferences=23"]).unwrap();
+        assert!(connect(&single_curve, &version::TLS13, "own").await.is_some());
         assert!(settings(&dir, &["--tls-curve-preferences=7"]).unwrap().server_config(&["h2"]).is_err());
     }
 

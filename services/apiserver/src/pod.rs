@@ -66,7 +66,7 @@ pub(crate) fn volume_sources(volume: &Value) -> impl Iterator<Item = &Value> {
     std::iter::once(volume).chain(items(&volume["projected"]["sources"]))
 }
 
-/// Where the containers' environments come from: `valueFrom` of single variables, and whole sources.
+/// The sources of the containers' environments: each variable's `valueFrom`, and the `envFrom` entries.
 fn env_sources(spec: &Value) -> impl Iterator<Item = &Value> {
     containers(spec).flat_map(|(_, container)| {
         items(&container["env"]).map(|variable| &variable["valueFrom"]).chain(items(&container["envFrom"]))

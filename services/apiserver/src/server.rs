@@ -113,7 +113,7 @@ async fn serve(
     let config = Arc::new(Config { secure_port, ..(*config).clone() });
     checks::install(&service.health, tasks, &client, &engine, &config);
     let tls_settings = TlsSettings::new(&config)?;
-    let proxy = assembly::install_parts(&engine, &config, tasks, shutdown_requested)?;
+    let proxy = assembly::install_components(&engine, &config, tasks, shutdown_requested)?;
     if let Some(controller) = controller {
         tasks.spawn_until_shutdown(
             "priority and fairness",

@@ -68,7 +68,7 @@ async fn wardle(http: HttpRequest, body: Bytes) -> HttpResponse {
 }
 
 /// Serves `wardle` on a free port, with a certificate for its Service's name.
-fn serve(dir: &Path, front_proxies: CaBundle) -> (u16, Vec<u8>, ServerHandle) {
+fn serve(dir: &Path, front_proxy_ca: CaBundle) -> (u16, Vec<u8>, ServerHandle) {
     let pki = Pki::open(&dir.join("wardle")).unwrap();
     let identity = Identity {
         file: "wardle".into(),
@@ -80,7 +80,7 @@ fn serve(dir: &Path, front_proxies: CaBundle) -> (u16, Vec<u8>, ServerHandle) {
     };
     let pair = pki.issue(&identity).unwrap();
     let identity = tls::Identity::from_files(pair.cert, pair.key).unwrap();
-    let config = tls::server_config(&identity, &ClientAuth::Optional(front_proxies), &["http/1.1"]).unwrap();
+    let config = tls::server_config(&identity, &ClientAuth::Optional(front_proxy_ca), &["http/1.1"]).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let record_certificate = |io: &dyn std::any::Any, data: &mut Extensions| {
@@ -104,9 +104,9 @@ fn serve(dir: &Path, front_proxies: CaBundle) -> (u16, Vec<u8>, ServerHandle) {
 
 async fn wait_for_condition(cluster: &Cluster, reason: &str) -> Value {
     let poll = async || {
-        let found = cluster.get(API_SERVICE).await.json();
+        let api_service = cluster.get(API_SERVICE).await.json();
         // There is no condition before the first availability check.
-        Some(found["status"]["conditions"][0].clone()).filter(|condition| condition["reason"] == reason)
+        Some(api_service["status"]["conditions"][0].clone()).filter(|condition| condition["reason"] == reason)
     };
     cluster.wait_for(reason, poll).await
 }
@@ -246,7 +246,7 @@ async fn local_groups_have_api_services() {
     let crds = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
     cluster.post(crds, &crd).await;
     let api_service = format!("{API_SERVICES}/v1.example.com");
-    let poll = async || Some(cluster.get(&api_service).await).filter(|found| found.status == 200);
+    let poll = async || Some(cluster.get(&api_service).await).filter(|response| response.status == 200);
     let created = cluster.wait_for("the APIService", poll).await.json();
     assert_eq!(created["metadata"]["labels"], json!({"kube-aggregator.kubernetes.io/automanaged": "true"}));
     assert_eq!(

@@ -203,8 +203,11 @@ async fn expansion_bombs_are_harmless() {
     ] {
         let started = Instant::now();
         let rejected = cluster.send(method, path, &[("content-type", content_type)], body).await;
-        let found = (rejected.status, rejected.reason(), rejected.message());
-        assert!((found.0, &*found.1) == (status, reason) && found.2.starts_with(&expected), "{expected}: {found:?}");
+        let actual = (rejected.status, rejected.reason(), rejected.message());
+        assert!(
+            (actual.0, &*actual.1) == (status, reason) && actual.2.starts_with(&expected),
+            "{expected}: {actual:?}"
+        );
         assert!(started.elapsed() < TIME_LIMIT, "{expected}: {:?}", started.elapsed());
     }
     // Go's JSON decoder replaces invalid UTF-8.

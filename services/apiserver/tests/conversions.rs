@@ -221,7 +221,7 @@ async fn watchers_of_one_version_share_a_conversion() {
         let created = cluster.post(&path, &json!({"metadata": {"name": phase}, "webhooks": webhooks})).await;
         assert_eq!(created.status, 201, "{}", created.text);
     }
-    let before = hook.requests("/crdconvert").len();
+    let initial_calls = hook.requests("/crdconvert").len();
     let created =
         cluster.post(&collection_path("v1"), &json!({"metadata": {"name": "one"}, "hostPort": "localhost:8080"})).await;
     assert_eq!(created.status, 201, "{}", created.text);
@@ -231,7 +231,7 @@ async fn watchers_of_one_version_share_a_conversion() {
         assert_eq!(hosts, ["localhost"; 3], "{path}");
     }
     // One conversion for the object as received, and one for the version to store.
-    assert_eq!(hook.requests("/crdconvert").len() - before, 2);
+    assert_eq!(hook.requests("/crdconvert").len() - initial_calls, 2);
 }
 
 #[tokio::test]

@@ -186,10 +186,10 @@ async fn unreadable_object_blocks_only_its_own_crd() {
     cluster.start_api(&[]);
     cluster.ready().await;
 
-    let later = create_crd(&cluster, "widgets", "stable.example.com", "Widget").await;
-    wait_for_condition(&cluster, &later, "Established", "InitialNamesAccepted").await;
-    cluster.delete(&later).await;
-    wait_until_deleted(&cluster, &later).await;
+    let widgets = create_crd(&cluster, "widgets", "stable.example.com", "Widget").await;
+    wait_for_condition(&cluster, &widgets, "Established", "InitialNamesAccepted").await;
+    cluster.delete(&widgets).await;
+    wait_until_deleted(&cluster, &widgets).await;
     let repair = DeleteRangeRequest { key: KEY.into(), ..DeleteRangeRequest::default() };
     cluster.store().await.delete_range(repair).await.unwrap();
     wait_until_deleted(&cluster, CRD).await;
@@ -205,8 +205,8 @@ async fn released_name_goes_to_one_waiting_crd() {
     cluster.delete(&holder).await;
     wait_for_condition(&cluster, &first, "Established", "InitialNamesAccepted").await;
     // Once a later definition is settled, the second one is too.
-    let later = create_crd(&cluster, "widgets", "example.com", "Widget").await;
-    wait_for_condition(&cluster, &later, "Established", "InitialNamesAccepted").await;
+    let widgets = create_crd(&cluster, "widgets", "example.com", "Widget").await;
+    wait_for_condition(&cluster, &widgets, "Established", "InitialNamesAccepted").await;
     assert!(!conditions::is_true(&cluster.get(&second).await.json(), "Established"));
     cluster.delete(&second).await;
     wait_until_deleted(&cluster, &second).await;
@@ -220,13 +220,13 @@ async fn crd_neither_replaces_nor_deletes_built_in_kinds() {
     {
         let object = format!("/apis/{group}/v1/{plural}/{name}");
         let uid = async || cluster.get(&object).await.json()["metadata"]["uid"].as_str().map(str::to_owned);
-        let before = Some(cluster.wait_for(name, uid).await);
+        let original_uid = Some(cluster.wait_for(name, uid).await);
         let shadow = create_crd(&cluster, plural, group, "Shadow").await;
         wait_for_condition(&cluster, &shadow, "Established", "InitialNamesAccepted").await;
-        assert_eq!(uid().await, before);
+        assert_eq!(uid().await, original_uid);
         cluster.delete(&shadow).await;
         wait_until_deleted(&cluster, &shadow).await;
-        assert_eq!(uid().await, before);
+        assert_eq!(uid().await, original_uid);
     }
 }
 

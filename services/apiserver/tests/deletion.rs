@@ -54,8 +54,8 @@ async fn scheduled_pod_gets_a_grace_period() {
     let terminating = cluster.delete(&path).await;
     assert_eq!(terminating.json()["metadata"]["deletionGracePeriodSeconds"], 30, "{}", terminating.text);
     // The grace period can only be shortened.
-    let again = cluster.delete(&format!("{path}?gracePeriodSeconds=60")).await;
-    assert_eq!(again.json()["metadata"]["deletionGracePeriodSeconds"], 30);
+    let second_delete = cluster.delete(&format!("{path}?gracePeriodSeconds=60")).await;
+    assert_eq!(second_delete.json()["metadata"]["deletionGracePeriodSeconds"], 30);
     assert_eq!(cluster.get(&path).await.status, 200);
     assert_eq!(cluster.delete(&format!("{path}?gracePeriodSeconds=0")).await.status, 200);
     assert_eq!(cluster.get(&path).await.status, 404);

@@ -108,8 +108,8 @@ async fn flooding_client_does_not_starve_others() {
     let queuing = json!({"queues": 512, "handSize": 2, "queueLengthLimit": 50});
     let uids =
         create_level(&cluster, "tight", &json!({"type": "Queue", "queuing": queuing}), &["flood", "quiet"]).await;
-    let settled = async || (matched_uids(&cluster, "quiet").await == uids).then_some(());
-    cluster.wait_for("the level", settled).await;
+    let is_classified = async || (matched_uids(&cluster, "quiet").await == uids).then_some(());
+    cluster.wait_for("the level", is_classified).await;
     let completed = Arc::new(AtomicUsize::new(0));
     let mut flood = JoinSet::new();
     for _ in 0..FLOOD_REQUESTS {
@@ -127,8 +127,8 @@ async fn flooding_client_does_not_starve_others() {
     let quiet = read(&cluster, "quiet", FAST_PATH).await;
     assert_eq!(quiet.status, 200, "{}", quiet.text);
     // In FIFO order it would have been served after all of them.
-    let before = completed.load(Ordering::SeqCst);
-    assert!(before <= FLOOD_REQUESTS / 3, "{before} of {FLOOD_REQUESTS} completed before it");
+    let completed_before = completed.load(Ordering::SeqCst);
+    assert!(completed_before <= FLOOD_REQUESTS / 3, "{completed_before} of {FLOOD_REQUESTS} completed before it");
     let dump_path = "/debug/api_priority_and_fairness/dump_requests";
     let dump = cluster.get(dump_path).await.text;
     let queued = dump.lines().filter(|line| line.starts_with("tight,") && line.contains("flood,")).count();

@@ -11,8 +11,8 @@ use crate::harness::Cluster;
 async fn disabled_api_is_not_served() {
     let disabled = "--runtime-config=batch/v1=false,autoscaling/v2=false,apps/v1/daemonsets=false";
     // The server itself needs these to become ready.
-    let needed = "--runtime-config=flowcontrol.apiserver.k8s.io/v1/flowschemas=false";
-    let cluster = Cluster::start_with(&[disabled, needed]).await;
+    let required_api = "--runtime-config=flowcontrol.apiserver.k8s.io/v1/flowschemas=false";
+    let cluster = Cluster::start_with(&[disabled, required_api]).await;
     cluster.namespace("a").await;
     for path in [
         "/apis/batch",
@@ -29,7 +29,7 @@ async fn disabled_api_is_not_served() {
     let names: Vec<&Value> = apps["resources"].as_array().unwrap().iter().map(|resource| &resource["name"]).collect();
     assert!(names.contains(&&json!("deployments")) && !names.contains(&&json!("daemonsets")), "{names:?}");
 
-    // It is stored in the disabled version.
+    // An HPA is stored as autoscaling/v2, which is disabled, and still works through v1.
     let hpas = "/apis/autoscaling/v1/namespaces/a/horizontalpodautoscalers";
     let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"});
     let hpa = json!({"metadata": {"name": "h"}, "spec": {"maxReplicas": 2, "scaleTargetRef": target}});

@@ -56,7 +56,7 @@ async fn rest_and_grpc_serve_the_same_objects() {
 }
 
 #[tokio::test]
-async fn only_large_writes_leave_the_io_threads() {
+async fn only_large_writes_are_offloaded() {
     let cluster = Cluster::start().await;
     let path = cluster.namespace("a").await;
     let offloaded = async || {
@@ -174,13 +174,13 @@ async fn rejects_a_writer_that_lost_its_shard_lease() {
         ..config_map_request("create", "")
     };
     grpc.r#do(write("one", "claim-0", epoch)).await.unwrap();
-    // A shard lease that is required to be absent, and is.
+    // Epoch 0 requires that the shard lease does not exist, which is the case here.
     grpc.r#do(write("two", "claim-1", 0)).await.unwrap();
-    // The shard lease changes hands.
+    // Another worker acquires the shard lease.
     cluster.merge(&format!("{leases}/claim-0"), &json!({"spec": {"holderIdentity": "w2"}})).await;
-    let lost = grpc.r#do(write("three", "claim-0", epoch)).await.unwrap_err();
-    assert_eq!(lost.code(), Code::Aborted);
-    let status: Value = serde_json::from_slice(lost.details()).unwrap();
+    let rejected = grpc.r#do(write("three", "claim-0", epoch)).await.unwrap_err();
+    assert_eq!(rejected.code(), Code::Aborted);
+    let status: Value = serde_json::from_slice(rejected.details()).unwrap();
     assert_eq!(
         (status["code"].as_i64(), status["details"]["causes"][0]["reason"].as_str()),
         (Some(409), Some("ClaimLost"))
@@ -194,7 +194,7 @@ async fn shard_lease_covers_only_its_shard() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     // Two shards, one of which contains the namespace.
-    let halves = [Range::of(0, 2).unwrap(), Range::of(1, 2).unwrap()];
+    let halves = [Range::for_shard(0, 2).unwrap(), Range::for_shard(1, 2).unwrap()];
     let (own_range, other_range) =
         if halves[0].contains_key("a") { (halves[0], halves[1]) } else { (halves[1], halves[0]) };
     let other_namespace = (0..).map(|n| format!("b{n}")).find(|name| other_range.contains_key(name)).unwrap();

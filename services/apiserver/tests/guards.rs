@@ -17,7 +17,7 @@ pub(crate) async fn retry_until(
     is_expected: impl Fn(&TestResponse) -> bool,
 ) -> TestResponse {
     let poll = async || Some(request().await).filter(|response| is_expected(response));
-    match poll::found(description, TIMEOUT, poll).await {
+    match poll::until_some(description, TIMEOUT, poll).await {
         Ok(response) => response,
         Err(error) => panic!("{error}: {:?}", request().await),
     }

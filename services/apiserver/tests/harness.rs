@@ -185,7 +185,7 @@ impl Cluster {
     where
         F: Future<Output = Option<T>>,
     {
-        poll::found(description, TIMEOUT, poll).await.unwrap_or_else(|error| panic!("{error}\n{}", self.log()))
+        poll::until_some(description, TIMEOUT, poll).await.unwrap_or_else(|error| panic!("{error}\n{}", self.log()))
     }
 
     /// Sends one request as the administrator.
@@ -239,7 +239,7 @@ impl Cluster {
     ) -> anyhow::Result<http::Response<Incoming>> {
         let body = body.as_ref();
         let tcp = TcpStream::connect(("127.0.0.1", self.https_port)).await?;
-        let tls = TlsConnector::from(self.config()).connect(ServerName::try_from("localhost")?, tcp).await?;
+        let tls = TlsConnector::from(self.tls_config()).connect(ServerName::try_from("localhost")?, tcp).await?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(tls)).await?;
         tokio::spawn(connection);
         let mut request = http::Request::builder().method(method).uri(path).header("host", "localhost");
@@ -258,11 +258,11 @@ impl Cluster {
 
     /// Opens an HTTP/2 connection.
     pub(crate) async fn http2(&self) -> hyper::client::conn::http2::SendRequest<Full<Bytes>> {
-        let mut config = (*self.config()).clone();
-        config.alpn_protocols = vec![b"h2".to_vec()];
+        let mut tls_config = (*self.tls_config()).clone();
+        tls_config.alpn_protocols = vec![b"h2".to_vec()];
         let tcp = TcpStream::connect(("127.0.0.1", self.https_port)).await.unwrap();
         let name = ServerName::try_from("localhost").unwrap();
-        let tls = TlsConnector::from(Arc::new(config)).connect(name, tcp).await.unwrap();
+        let tls = TlsConnector::from(Arc::new(tls_config)).connect(name, tcp).await.unwrap();
         let handshake =
             hyper::client::conn::http2::handshake::<_, _, Full<Bytes>>(TokioExecutor::new(), TokioIo::new(tls));
         let (sender, connection) = handshake.await.unwrap();
@@ -270,7 +270,7 @@ impl Cluster {
         sender
     }
 
-    /// The administrator's GET over HTTP/2.
+    /// Sends a GET request over HTTP/2 as the administrator.
     pub(crate) async fn open_http2(&self, path: &str) -> http::Response<Incoming> {
         let mut sender = self.http2().await;
         let request = http::Request::get(format!("https://localhost{path}"))
@@ -302,7 +302,7 @@ impl Cluster {
     pub(crate) async fn connect(&self) -> tokio_rustls::client::TlsStream<TcpStream> {
         let tcp = TcpStream::connect(("127.0.0.1", self.https_port)).await.unwrap();
         let name = ServerName::try_from("localhost").unwrap();
-        TlsConnector::from(self.config()).connect(name, tcp).await.unwrap()
+        TlsConnector::from(self.tls_config()).connect(name, tcp).await.unwrap()
     }
 
     /// The administrator's authorization header line.
@@ -310,7 +310,7 @@ impl Cluster {
         format!("Authorization: Bearer {}\r\n", self.token)
     }
 
-    fn config(&self) -> Arc<rustls::ClientConfig> {
+    fn tls_config(&self) -> Arc<rustls::ClientConfig> {
         let mut roots = rustls::RootCertStore::empty();
         for certificate in CertificateDer::pem_file_iter(self.pki("ca.crt")).unwrap() {
             roots.add(certificate.unwrap()).unwrap();
@@ -363,7 +363,7 @@ impl Cluster {
         WatchStream { body: response.into_body(), buffer: Vec::new() }
     }
 
-    /// The store as an etcd client sees it.
+    /// Connects an etcd client to the store.
     pub(crate) async fn store(&self) -> trireme_proto::etcdserverpb::kv_client::KvClient<tonic::transport::Channel> {
         use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
         let read = |name: &str| std::fs::read(self.pki(name)).unwrap();

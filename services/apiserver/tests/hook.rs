@@ -132,7 +132,7 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         stream.read_exact(&mut body).await?;
         let review: Value = serde_json::from_slice(&body).unwrap();
         received.lock().unwrap().push((path.clone(), review.clone()));
-        // A review without a `request` is passed whole, and the handler returns the whole response.
+        // A review without a `request` is passed as is, and the handler returns the entire response body.
         let request = Some(&review["request"]).filter(|request| !request.is_null());
         let Some(mut response) = respond(&path, request.unwrap_or(&review)) else {
             return std::future::pending().await;

@@ -147,6 +147,6 @@ async fn kms_plugin_encrypts_secrets() {
     let second = "/api/v1/namespaces/a/secrets/second";
     assert!(!cluster.rewrite(second).await);
     plugin.key.store(2, Ordering::SeqCst);
-    poll::found("the new key", 2 * TIMEOUT, async || cluster.rewrite(second).await.then_some(())).await.unwrap();
+    poll::until_some("the new key", 2 * TIMEOUT, async || cluster.rewrite(second).await.then_some(())).await.unwrap();
     assert_eq!(stored_key_id(&cluster, "second").await, "2");
 }

@@ -81,11 +81,11 @@ async fn honors_resource_versions() {
     let exact = cluster.get(&format!("{maps}?resourceVersion={version}&resourceVersionMatch=Exact")).await.json();
     assert_eq!(names(&exact), ["x"]);
     assert_eq!(exact["metadata"]["resourceVersion"].as_str(), Some(version.as_str()));
-    let later = cluster.get(&format!("{maps}?resourceVersion={version}")).await.json();
-    assert_eq!(names(&later), ["x", "y"]);
-    let ahead = cluster.get(&format!("{maps}?resourceVersion=999999999")).await;
-    assert_eq!((ahead.status, ahead.reason().as_str()), (504, "Timeout"));
-    assert!(ahead.message().starts_with("Timeout: Too large resource version: 999999999, current: "));
+    let not_older = cluster.get(&format!("{maps}?resourceVersion={version}")).await.json();
+    assert_eq!(names(&not_older), ["x", "y"]);
+    let too_large = cluster.get(&format!("{maps}?resourceVersion=999999999")).await;
+    assert_eq!((too_large.status, too_large.reason().as_str()), (504, "Timeout"));
+    assert!(too_large.message().starts_with("Timeout: Too large resource version: 999999999, current: "));
 }
 
 #[tokio::test]

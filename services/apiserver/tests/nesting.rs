@@ -12,7 +12,7 @@ const MERGE: &str = "application/merge-patch+json";
 /// Close to the maximum depth that can be stored.
 const DEPTH: usize = 990;
 
-/// Builds strings, because a test's stack is too small for such trees.
+/// Builds nested JSON as a string, because a test's stack is too small for such a deep `Value`.
 fn nested(open: &str, inner: &str, close: &str, depth: usize) -> String {
     format!("{}{inner}{}", open.repeat(depth), close.repeat(depth))
 }

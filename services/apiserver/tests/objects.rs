@@ -142,8 +142,8 @@ async fn api_server_manages_quota_usage_fields() {
         cluster.post(quotas, &json!({"metadata": {"name": "q"}, "spec": {"hard": {"configmaps": "2"}}})).await;
     assert_eq!(created.status, 201, "{}", created.text);
     let quota = format!("{quotas}/q");
-    let updated = json!({"status": {"hard": {"configmaps": "2"}, "used": {"configmaps": "1"}}});
-    let updated = cluster.merge(&format!("{quota}/status?fieldManager=counter"), &updated).await;
+    let status_patch = json!({"status": {"hard": {"configmaps": "2"}, "used": {"configmaps": "1"}}});
+    let updated = cluster.merge(&format!("{quota}/status?fieldManager=counter"), &status_patch).await;
     assert_eq!(updated.status, 200, "{}", updated.text);
     // This returns once the quota is in the cache that admission reads.
     assert_eq!(cluster.get(&format!("{quota}?resourceVersion={}", updated.version())).await.status, 200);

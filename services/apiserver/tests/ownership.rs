@@ -1,5 +1,5 @@
-//! Field managers and server-side apply, beyond the golden record. The expected behavior is that of
-//! structured-merge-diff and apimachinery's `managedfields`.
+//! Field managers and server-side apply, in cases that the golden recordings do not cover. The expected behavior is
+//! that of structured-merge-diff and apimachinery's `managedfields`.
 
 use serde_json::{Value, json};
 use trireme_machinery::meta;

@@ -7,7 +7,8 @@ use crate::hook::Hook;
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
-/// Binds a policy to the writes in a namespace, and waits until it takes effect.
+/// Creates a policy that matches creates and updates, and a binding for it. Use `create_until` to wait for it to take
+/// effect.
 async fn enforce(cluster: &Cluster, phase: &str, name: &str, policy_spec: Value, binding_spec: Value) {
     let rule = json!({"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["CREATE", "UPDATE"], "resources": ["*", "*/scale"]});
     let mut policy = json!({"matchConstraints": {"resourceRules": [rule]}});

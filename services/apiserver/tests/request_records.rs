@@ -66,12 +66,12 @@ async fn impersonation_is_audited_with_both_users() {
     let cluster = Cluster::start_with(&[&format!("--audit-log-path={}", audit.display())]).await;
     let rejected = cluster.send("GET", "/api/v1/nodes", &[("impersonate-user", "bob"), ("audit-id", "it")], "").await;
     assert_eq!(rejected.status, 403);
-    let found = async || {
+    let find_event = async || {
         let text = std::fs::read_to_string(&audit).unwrap_or_default();
         let mut events = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         events.find(|event| event["auditID"] == "it")
     };
-    let event = cluster.wait_for("the audit event", found).await;
+    let event = cluster.wait_for("the audit event", find_event).await;
     assert!(event["user"]["groups"].as_array().unwrap().contains(&json!("system:masters")), "{event}");
     assert_eq!(event["impersonatedUser"], json!({"username": "bob", "groups": ["system:authenticated"]}));
     assert_eq!(event["authenticationMetadata"], json!({"impersonationConstraint": "impersonate:user-info"}));

@@ -157,10 +157,10 @@ async fn every_route_is_authorized_and_audited() {
         // A watch stays open, so its response is not read to the end.
         let allowed =
             cluster.open(method, &path, &[("content-type", content_type), ("audit-id", &*admin)], body).await.unwrap();
-        let found = (rejected.status, rejected.message());
+        let actual = (rejected.status, rejected.message());
         let mut failures = Vec::new();
-        if found != (403, route.forbidden_message()) {
-            failures.push(format!("{method} {path}: {found:?} is not {:?}", route.forbidden_message()));
+        if actual != (403, route.forbidden_message()) {
+            failures.push(format!("{method} {path}: {actual:?} is not {:?}", route.forbidden_message()));
         }
         if matches!(allowed.status().as_u16(), 401 | 403) {
             failures.push(format!("{method} {path}: the administrator gets {}", allowed.status()));
@@ -194,8 +194,8 @@ async fn every_route_is_authorized_and_audited() {
                 object.as_object_mut().unwrap().remove("name");
             }
             let actual_decision = &event["annotations"]["authorization.k8s.io/decision"];
-            let found = (&event["verb"], &event["user"]["username"], &event["objectRef"], actual_decision);
-            if found != (&json!(route.verb), &json!(user), &object, &json!(decision)) {
+            let actual = (&event["verb"], &event["user"]["username"], &event["objectRef"], actual_decision);
+            if actual != (&json!(route.verb), &json!(user), &object, &json!(decision)) {
                 failures.push(format!("{route:?}: {event}"));
             }
         }

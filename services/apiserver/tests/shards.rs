@@ -18,7 +18,7 @@ async fn create_teams(cluster: &Cluster) -> [Range; 2] {
         let maps = cluster.namespace(team).await;
         cluster.post(&maps, &json!({"metadata": {"name": "x", "labels": {"of": "team"}}})).await;
     }
-    [Range::of(0, 2).unwrap(), Range::of(1, 2).unwrap()]
+    [Range::for_shard(0, 2).unwrap(), Range::for_shard(1, 2).unwrap()]
 }
 
 fn teams_in(range: Range) -> Vec<&'static str> {

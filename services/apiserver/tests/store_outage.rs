@@ -32,7 +32,7 @@ async fn writes_time_out_and_cached_reads_work_without_the_store() {
     assert_eq!(cluster.get(&format!("{maps}/x")).await.status, 200);
 }
 
-/// They all increment from the same version, so they write the same bytes.
+/// All updates start from the same version, so they write the same bytes.
 #[tokio::test]
 async fn one_of_concurrent_equal_updates_wins() {
     let mut cluster = Cluster::start().await;

@@ -70,10 +70,10 @@ macro_rules! assert_relayed {
 }
 
 #[tokio::test]
-async fn clients_speak_spdy_and_websocket_with_the_kubelet() {
+async fn spdy_and_websocket_upgrades_are_proxied_to_the_kubelet() {
     let cluster = Cluster::start().await;
     let kubelet = FakeKubelet::start(&cluster).await;
-    // The protocols that kubectl uses before and since 1.31. The tunnel is that of port-forward.
+    // The protocols that kubectl uses before and since 1.31. The WebSocket case is port-forward's SPDY tunnel.
     for (request_line, protocol, expected_line) in [
         (
             "POST /api/v1/namespaces/a/pods/p/exec?command=ls&stdout=true",
@@ -148,7 +148,7 @@ async fn kubelet_error_is_returned_to_the_client() {
 }
 
 #[tokio::test]
-async fn webhook_admits_exec_commands() {
+async fn webhook_can_mutate_exec_commands() {
     let cluster = Cluster::start().await;
     let kubelet = FakeKubelet::start(&cluster).await;
     let hook = Hook::start(|_, _| {

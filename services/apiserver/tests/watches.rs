@@ -91,11 +91,11 @@ async fn watch_resumes_after_a_server_crash() {
 async fn zero_and_huge_timeouts_keep_the_watch_open() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
-    let mut default = cluster.watch(&format!("{maps}?watch=1&timeoutSeconds=0")).await;
-    let mut endless = cluster.watch(&format!("{maps}?watch=1&timeoutSeconds={}", i64::MAX)).await;
+    let mut zero_timeout = cluster.watch(&format!("{maps}?watch=1&timeoutSeconds=0")).await;
+    let mut max_timeout = cluster.watch(&format!("{maps}?watch=1&timeoutSeconds={}", i64::MAX)).await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
-    assert_eq!(default.next_change().await, change("ADDED", "x"));
-    assert_eq!(endless.next_change().await, change("ADDED", "x"));
+    assert_eq!(zero_timeout.next_change().await, change("ADDED", "x"));
+    assert_eq!(max_timeout.next_change().await, change("ADDED", "x"));
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use crate::hook::{Hook, patch_response};
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
-/// Creates a configuration with one webhook, which matches ConfigMaps unless `overrides` overrides that.
+/// Creates a configuration with one webhook, which matches ConfigMaps unless `overrides` replaces its rules.
 async fn configure(
     cluster: &Cluster,
     resource: &str,
@@ -131,14 +131,14 @@ async fn unreachable_webhook_follows_its_failure_policy() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let hook = Hook::start(|path, _| (!path.starts_with("/slow")).then(|| json!({"allowed": true}))).await;
-    let selecting = |name: &str| json!({"objectSelector": {"matchLabels": {"case": name}}, "timeoutSeconds": 1});
+    let select_case = |name: &str| json!({"objectSelector": {"matchLabels": {"case": name}}, "timeoutSeconds": 1});
     let fail_open = json!({"objectSelector": {"matchLabels": {"case": "open"}}, "failurePolicy": "Ignore"});
     let mut untrusted = hook.url_config("/");
     untrusted.as_object_mut().unwrap().remove("caBundle");
     let missing_service = json!({"service": {"namespace": "a", "name": "none"}});
-    add_validating(&cluster, "slow", hook.url_config("/slow"), &selecting("slow")).await;
-    add_validating(&cluster, "stranger", untrusted, &selecting("stranger")).await;
-    add_validating(&cluster, "nobody", missing_service.clone(), &selecting("nobody")).await;
+    add_validating(&cluster, "slow", hook.url_config("/slow"), &select_case("slow")).await;
+    add_validating(&cluster, "stranger", untrusted, &select_case("stranger")).await;
+    add_validating(&cluster, "nobody", missing_service.clone(), &select_case("nobody")).await;
     add_validating(&cluster, "open", missing_service, &fail_open).await;
     let create =
         async |case: &str| cluster.post(&maps, &json!({"metadata": {"name": case, "labels": {"case": case}}})).await;

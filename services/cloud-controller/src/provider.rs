@@ -38,8 +38,8 @@ pub(crate) trait LoadBalancers: Send + Sync {
     /// Replaces the nodes of an existing load balancer.
     async fn update(&self, service: &Service, nodes: &[Arc<Node>]) -> anyhow::Result<()>;
     async fn ensure_deleted(&self, service: &Service) -> anyhow::Result<()>;
-    /// Deletes every load balancer but those of these Services, and returns whether there was one. Such orphans remain
-    /// when a finalizer is removed by hand.
+    /// Deletes all load balancers except those of these Services, and returns whether it deleted any. Such orphans
+    /// remain when a finalizer is removed manually.
     async fn retain(&self, services: &[Arc<Service>]) -> anyhow::Result<bool>;
 }
 
@@ -47,7 +47,7 @@ pub(crate) trait LoadBalancers: Send + Sync {
 #[derive(Debug)]
 pub(crate) struct LoadBalancer {
     pub(crate) ingress: Vec<LoadBalancerIngress>,
-    /// The parts of the Service's spec that it does not fulfill.
+    /// The parts of the Service's spec that could not be fulfilled.
     pub(crate) warnings: Vec<Warning>,
 }
 

@@ -31,8 +31,8 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 
 /// Whether the status reflects the policy's current generation.
 fn is_status_current(policy: &ValidatingAdmissionPolicy) -> bool {
-    let seen = policy.status.as_ref().and_then(|status| status.observed_generation);
-    seen.unwrap_or_default() >= policy.metadata.generation.unwrap_or_default()
+    let observed_generation = policy.status.as_ref().and_then(|status| status.observed_generation);
+    observed_generation.unwrap_or_default() >= policy.metadata.generation.unwrap_or_default()
 }
 
 impl Policies {
@@ -90,13 +90,13 @@ impl Reconciler for Policies {
 mod tests {
     use super::*;
 
-    fn policy(generation: i64, seen: Option<i64>) -> ValidatingAdmissionPolicy {
+    fn policy(generation: i64, observed_generation: Option<i64>) -> ValidatingAdmissionPolicy {
         let rule =
             json!({"apiGroups": ["apps"], "apiVersions": ["v1"], "operations": ["*"], "resources": ["deployments"]});
         serde_json::from_value(json!({
             "metadata": {"name": "p", "generation": generation},
             "spec": {"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": "object.spec.replicas < '1'"}]},
-            "status": {"observedGeneration": seen},
+            "status": {"observedGeneration": observed_generation},
         }))
         .unwrap()
     }

@@ -422,12 +422,12 @@ mod tests {
         let sets = Store::of(vec![(OWNER, index)], sets);
         let meta = json!({"name": "d", "namespace": "a", "uid": "mine"});
         let deployment: Deployment = serde_json::from_value(json!({"metadata": meta})).unwrap();
-        let sort = |sets| {
-            let sorted = owner::classify(&deployment, &Selector::parse("app=web").unwrap(), sets);
-            [sorted.owned, sorted.adopt, sorted.release]
+        let classify = |sets| {
+            let classified = owner::classify(&deployment, &Selector::parse("app=web").unwrap(), sets);
+            [classified.owned, classified.adopt, classified.release]
         };
-        let indexed = sort(candidate_sets(&sets, &deployment));
-        assert_eq!(indexed, sort(sets.in_namespace("a")));
+        let indexed = classify(candidate_sets(&sets, &deployment));
+        assert_eq!(indexed, classify(sets.in_namespace("a")));
         assert_eq!(indexed.map(|sets| sets.len()), [1, 1, 1]);
     }
 }

@@ -135,7 +135,7 @@ pub struct Config {
     pub trace_window: Duration,
 }
 
-/// Controllers that run only if they are named.
+/// Controllers that run only if `--controllers` names them.
 const DISABLED_BY_DEFAULT: [&str; 2] = ["bootstrap-signer", "token-cleaner"];
 /// The default interval between a kubelet's Lease renewals.
 const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(10);

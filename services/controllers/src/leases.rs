@@ -13,16 +13,16 @@ use crate::Config;
 
 /// How often each shard's objects are counted, for balancing.
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
-/// How often the total is checked in between, which is cheap. A burst is counted at once, so that its shard is split
-/// early.
+/// How often the total, which is cheap to read, is checked between counts. A burst is counted immediately, so that its
+/// shard is split early.
 const BURST_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The growth since the last count that is a burst, if it is also a quarter of the total.
+/// The minimum growth since the last count that is treated as a burst. It must also be a quarter of the total.
 const MIN_BURST: usize = 100;
 /// Added to the controller set, so that these workers never share shards with older ones that do not support splits.
 const PROTOCOL: &str = "splits";
-/// While counts change quickly, the last stable ones are reported for up to this long. The worker that counted later
-/// would seem to have more, and a moved shard would wait behind its new worker's backlog. A steady rate becomes stable
-/// much sooner, so this limit applies only to constant churn.
+/// While counts change quickly, the last stable ones are reported for up to this long. Otherwise the worker that
+/// counted later would appear more loaded, and a moved shard would wait behind its new worker's backlog. A steady rate
+/// becomes stable much sooner, so this limit applies only to constant churn.
 const MAX_REPORT_DELAY: Duration = Duration::from_secs(600);
 /// Counts are stable when they change by at most `total / STABLE_DIVISOR`.
 const STABLE_DIVISOR: u64 = 100;
@@ -45,7 +45,7 @@ struct Group {
 }
 
 impl Leases {
-    /// Starts acquiring both.
+    /// Starts acquiring both leases.
     pub(crate) fn start(client: &Client, config: &Config, tasks: &Tasks) -> anyhow::Result<Self> {
         let (name, host) = (&config.leader_elect_resource_name, trireme_service::hostname()?);
         let controllers = format!("{};{PROTOCOL}", config.controller_list());
@@ -99,7 +99,7 @@ struct WeightFilter {
 }
 
 impl WeightFilter {
-    /// Whether to report this count: it is stable, or none has been for too long.
+    /// Whether to report this count: it is stable, or nothing has been reported for too long.
     fn should_report(&mut self, total: u64, now: Instant) -> bool {
         let is_stable = total.abs_diff(std::mem::replace(&mut self.last_total, total)) <= total / STABLE_DIVISOR;
         let should_report = is_stable || now.duration_since(self.last_report) > MAX_REPORT_DELAY;

@@ -97,7 +97,7 @@ pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
         let (for_total, for_weights) = (cluster.clone(), cluster.clone());
         tasks.spawn("weigh", leases.report_weights(move || for_total.total_weight(), move || for_weights.weights()));
     }
-    for (name, controller) in start(&cluster, workers)? {
+    for (name, controller) in build_controllers(&cluster, workers)? {
         tasks.spawn(name, controller);
     }
     if context.shutdown.run_until_cancelled(client.wait_until_reachable()).await.is_some() {
@@ -111,7 +111,7 @@ type BuildFn<'a> = &'a dyn Fn(&Cluster) -> (Controller, Arc<dyn Reconciler>);
 type ControllerFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The enabled controllers, ready to run.
-fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str, ControllerFuture)>> {
+fn build_controllers(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str, ControllerFuture)>> {
     let config = cluster.config.clone();
     let mut controllers: Vec<(&'static str, ControllerFuture)> = Vec::new();
     let mut add = |name: &'static str, account: &str, workers: usize, build: BuildFn<'_>| {

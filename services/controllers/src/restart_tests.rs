@@ -1,4 +1,4 @@
-//! A real controller converges after its actors have panicked.
+//! Tests that a real controller converges after its actors have panicked.
 
 use std::sync::Arc;
 
@@ -39,14 +39,14 @@ async fn replica_sets_converge_after_actor_restarts() {
     let (controller, reconciler) = replicaset::controller::<ReplicaSet>(&cluster);
     let (handle, running) = controller.start(2, reconciler);
     cluster.tasks.spawn("replicaset", running);
-    poll::holds("two sets are in flight and one is queued", || api.creates_received("pods") == 2).await.unwrap();
+    poll::until_true("two sets are in flight and one is queued", || api.creates_received("pods") == 2).await.unwrap();
 
     timeout(TIMEOUT, handle.inject_panic()).await.unwrap();
     timeout(TIMEOUT, cluster.pods().inject_panic()).await.unwrap();
     timeout(TIMEOUT, cluster.replica_sets().inject_panic()).await.unwrap();
     api.pause_writes(false);
-    poll::holds("the Pods exist", || api.list("pods").len() >= 10).await.unwrap();
+    poll::until_true("the Pods exist", || api.list("pods").len() >= 10).await.unwrap();
     add_replica_set(&api, "d", 1);
-    poll::holds("a new set is reconciled", || pods_of(&api, "d") > 0).await.unwrap();
+    poll::until_true("a new set is reconciled", || pods_of(&api, "d") > 0).await.unwrap();
     assert_eq!(["a", "b", "c", "d"].map(|name| pods_of(&api, name)), [5, 3, 2, 1]);
 }

@@ -1,4 +1,4 @@
-//! Filling in the rules of ClusterRoles that have an `aggregationRule`.
+//! Fills in the rules of ClusterRoles that have an `aggregationRule`.
 
 use std::sync::Arc;
 

@@ -73,7 +73,7 @@ impl Args {
         &self.common
     }
 
-    /// This instance's name in lower case: the one given, or else the hostname.
+    /// This instance's name in lower case: `--hostname-override`, or else the hostname.
     ///
     /// # Errors
     /// Neither is available.

@@ -10,9 +10,9 @@ pub enum Error {
     Flag {
         /// The flag.
         flag: &'static str,
-        /// The value as given.
+        /// The invalid value.
         value: String,
-        /// What is wrong with it.
+        /// Why it is invalid.
         reason: String,
     },
     /// The address cannot be bound.
@@ -23,15 +23,15 @@ pub enum Error {
         /// The I/O error.
         source: std::io::Error,
     },
-    /// The DNS Service's cluster IP is not the address that Pods query.
+    /// Cluster IP mismatch: the DNS Service's cluster IP is not the address that Pods query.
     #[error(
         "the Service kube-system/kube-dns has the cluster IP {there}, but Pods are configured to use {wanted} (--cluster-dns): delete \
          the Service, or specify its address"
     )]
     Elsewhere {
-        /// The Service's addresses.
+        /// The Service's actual cluster IPs.
         there: String,
-        /// The address that this instance was configured with.
+        /// The expected cluster IP (`--cluster-dns`).
         wanted: IpAddr,
     },
     /// The API server cannot be reached as configured.

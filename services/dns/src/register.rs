@@ -28,7 +28,7 @@ pub const ROLE: &str = "dns";
 const MANAGED_BY: (&str, &str) = ("endpointslice.kubernetes.io/managed-by", "dns.trireme.dev");
 /// The resync period.
 const RESYNC_PERIOD: Duration = Duration::from_secs(10);
-/// The retry delay until the first success. A starting cluster has no roles at first.
+/// The retry delay until the first success. A cluster that is starting has no RBAC roles yet.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// An instance's serving address.
@@ -141,7 +141,7 @@ impl Registrar {
             if host == self.instance.host {
                 continue;
             }
-            tracing::info!(host, "removed the endpoint of an instance whose lease expired");
+            tracing::info!(host, "removing the endpoint of an instance whose lease expired");
             ignore_not_found(self.slices.delete(&slice_name(&host), &DeleteParams::default()).await)?;
             // Delete the Lease last, so that the slice is found again after an interruption, and only if it has not
             // been renewed since.
@@ -279,7 +279,7 @@ struct LeaseTracker(HashMap<String, Observation>);
 struct Observation {
     revision: i64,
     since: Instant,
-    last: Instant,
+    last_observed: Instant,
 }
 
 impl LeaseTracker {
@@ -290,13 +290,15 @@ impl LeaseTracker {
         let mut seen = HashMap::new();
         for lease in leases {
             let Some(host) = lease.spec.as_ref().and_then(|spec| spec.holder_identity.clone()) else { continue };
-            let is_unchanged =
-                |seen: &Observation| seen.revision == lease.revision() && now - seen.last <= 2 * RESYNC_PERIOD;
-            let since = self.0.get(&host).filter(|seen| is_unchanged(seen)).map_or(now, |seen| seen.since);
+            let is_unchanged = |previous: &Observation| {
+                previous.revision == lease.revision() && now - previous.last_observed <= 2 * RESYNC_PERIOD
+            };
+            let since =
+                self.0.get(&host).filter(|previous| is_unchanged(previous)).map_or(now, |previous| previous.since);
             if now - since >= synced::DURATION {
                 expired.push((host.clone(), lease));
             }
-            seen.insert(host, Observation { revision: lease.revision(), since, last: now });
+            seen.insert(host, Observation { revision: lease.revision(), since, last_observed: now });
         }
         self.0 = seen;
         expired

@@ -18,7 +18,7 @@ use crate::writer::ZoneWriter;
 use crate::zone::{PodNames, Zone};
 use crate::{Args, Error};
 
-/// How long this instance keeps serving after leaving the endpoints, so that every node's rules can catch up.
+/// How long this instance keeps serving after leaving the endpoints, so that every node's proxy rules can catch up.
 const DRAIN_DELAY: Duration = Duration::from_secs(1);
 /// The timeout for deregistering, and for the last responses afterwards.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -74,7 +74,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     if let Some((registrar, _)) = &registrar {
         match timeout(SHUTDOWN_TIMEOUT, registrar.deregister()).await {
             Ok(Ok(())) => sleep(DRAIN_DELAY).await,
-            // Without an API server the rules would not be updated anyway.
+            // Without an API server the proxy rules would not be updated anyway.
             Ok(Err(error)) => tracing::debug!(%error, "failed to remove this instance's endpoint"),
             Err(_) => tracing::debug!("timed out removing this instance's endpoint"),
         }

@@ -127,7 +127,7 @@ impl Informers {
         }
     }
 
-    /// Waits until everything written before this call is in the stores, and returns that revision.
+    /// Waits until everything written before this call is in the stores, and returns that synced revision.
     pub async fn seen(&self, client: &Client) -> i64 {
         let pods = async {
             match &self.pods {
@@ -285,7 +285,8 @@ fn label(endpoint: &Endpoint, address: IpAddr) -> String {
     }
 }
 
-/// `10-244-0-7`; no label ends with a dash.
+/// Formats an address as a DNS label, such as `10-244-0-7`. A label must not end with a dash, so `0` is appended if
+/// needed.
 fn address_label(address: IpAddr) -> String {
     let mut label = address.to_string().replace(['.', ':'], "-");
     if label.ends_with('-') {

@@ -75,7 +75,7 @@ impl ZoneWriter {
     }
 }
 
-/// Sends the writer one message for all the changes that have arrived.
+/// Sends the writer one message per batch of pending changes.
 async fn forward(
     mut changes: Subscription<EndpointSlice>,
     mut flushes: mpsc::Receiver<oneshot::Sender<()>>,
@@ -97,7 +97,7 @@ async fn forward(
     }
 }
 
-/// Sends a message, and again if the writer panics before it has responded.
+/// Sends a message, and resends it if the writer panics before responding.
 async fn deliver<M>(writer: &Address<Writer>, message: M)
 where
     M: Message<Result = ()> + Clone + Send + 'static,
@@ -203,7 +203,9 @@ mod tests {
         let options = Options { domain, ttl: 5, server: [10, 96, 0, 10].into(), pod_names: PodNames::Disabled };
         let zone = Zone::new(options, informers.state().with_endpoints(writer.published())).unwrap();
         let caught_up = async |revision: i64| {
-            trireme_testkit::poll::holds("the informer", || informers.slices.revision() >= revision).await.unwrap();
+            trireme_testkit::poll::until_true("the informer", || informers.slices.revision() >= revision)
+                .await
+                .unwrap();
             timeout(TIMEOUT, writer.flush()).await.unwrap();
         };
         timeout(TIMEOUT, async { tokio::join!(informers.synced(), writer.synced()) }).await.unwrap();

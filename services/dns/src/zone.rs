@@ -46,7 +46,7 @@ pub struct Options {
     pub pod_names: PodNames,
 }
 
-/// The cluster's domain.
+/// The DNS zone of the cluster's domain.
 #[derive(Clone, Debug)]
 pub struct Zone {
     options: Options,
@@ -60,13 +60,13 @@ pub struct Zone {
 /// The zone's answer to a query.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Answer {
-    /// The name does not exist. Otherwise it does, even if it has no record of the type.
+    /// The name does not exist (NXDOMAIN). If false, the name exists even if it has no record of the type (NODATA).
     pub missing: bool,
     /// The records, preceded by the CNAMEs that led to them.
     pub records: Vec<Record>,
     /// The addresses of the records' targets.
     pub additional: Vec<Record>,
-    /// The name outside the cluster that the last CNAME points to.
+    /// The external name that the last CNAME points to, which must be resolved upstream.
     pub outside: Option<Name>,
 }
 

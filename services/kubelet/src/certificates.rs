@@ -1,5 +1,5 @@
 //! The kubelet's certificates from the cluster's signers: TLS bootstrapping, and rotation of the client and serving
-//! ones.
+//! certificates.
 
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -17,8 +17,8 @@ use trireme_pki::Identity;
 /// The timeout for the first request to be approved and signed, as upstream.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Creates the file of `--kubeconfig` with the credentials of `--bootstrap-kubeconfig`, unless there is a valid
-/// certificate.
+/// Performs TLS bootstrapping: requests a client certificate with `--bootstrap-kubeconfig` and writes the
+/// `--kubeconfig` file, unless a valid certificate exists.
 pub(crate) async fn bootstrap(config: &Config) -> Result<()> {
     let (Some(bootstrap), Some(kubeconfig)) = (&config.bootstrap_kubeconfig, &config.client.kubeconfig) else {
         return Ok(());
@@ -147,10 +147,10 @@ mod tests {
     fn kubeconfig_certificate_only_seeds_rotation() {
         let directory = tempfile::tempdir().unwrap();
         let (bootstrap, kubeconfig) = (directory.path().join("bootstrap"), directory.path().join("new/kubelet.conf"));
-        let token = "{current-context: c, contexts: [{name: c, context: {cluster: c, user: u}}], clusters: [{name: c, \
+        let token_kubeconfig = "{current-context: c, contexts: [{name: c, context: {cluster: c, user: u}}], clusters: [{name: c, \
                      cluster: {server: 'https://192.0.2.1:6443', certificate-authority-data: Y2E=}}], users: [{name: u, \
                      user: {token: a.b}}]}";
-        std::fs::write(&bootstrap, token).unwrap();
+        std::fs::write(&bootstrap, token_kubeconfig).unwrap();
         assert!(!has_valid_certificate(&bootstrap) && !has_valid_certificate(&kubeconfig));
         let server = trireme_client::Config::from_kubeconfig(&bootstrap, None).unwrap();
         let root = format!("--root-dir={}", directory.path().display());

@@ -58,7 +58,7 @@ pub struct Config {
     pub pod_log_dir: PathBuf,
     /// Directory of links to logs for log collectors; set only if the logs are in their default directory.
     pub container_log_links: Option<PathBuf>,
-    /// Static Pods.
+    /// The directory or file of static Pod manifests.
     pub manifests: Option<PathBuf>,
     /// Parent of all cgroups.
     pub cgroup_root: String,
@@ -74,11 +74,11 @@ pub struct Config {
     pub tls: Option<(PathBuf, PathBuf)>,
     /// The CA of client certificates.
     pub client_ca: Option<PathBuf>,
-    /// The cluster's DNS.
+    /// The addresses of the cluster DNS servers.
     pub cluster_dns: Vec<String>,
     /// The cluster's domain.
     pub cluster_domain: String,
-    /// The node's resolver.
+    /// The path of the node's resolv.conf.
     pub resolv_conf: PathBuf,
     /// How often the Node's status is computed.
     pub status_frequency: Duration,
@@ -100,7 +100,7 @@ pub struct Config {
     pub pressure_period: Duration,
     /// Sysctls that Pods may set besides the safe ones.
     pub allowed_unsafe_sysctls: Vec<String>,
-    /// Which images on the node a Pod needs pull credentials for.
+    /// The images on the node for which a Pod's pull credentials are verified.
     pub verification: Verification,
     /// Maximum age of a cause whose trace a sync joins.
     pub trace_window: Duration,

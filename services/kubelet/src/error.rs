@@ -1,4 +1,4 @@
-//! The one error type of the kubelet.
+//! The kubelet's error type.
 
 use std::path::{Path, PathBuf};
 use trireme_service::actor::ActorError;
@@ -6,20 +6,20 @@ use trireme_service::actor::ActorError;
 /// An error of the kubelet. Messages end up in events and container statuses, so they are written for users.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A flag or the configuration file.
+    /// A flag or the configuration file is invalid.
     #[error("{0}")]
     Config(String),
     /// The runtime's endpoint is unreachable, or does not serve CRI v1.
     #[error(
         "no usable container runtime at {endpoint}: {reason}. The kubelet needs a runtime that serves CRI v1 there \
-         (containerd 1.6 or newer, CRI-O 1.26 or newer); start it or name its socket with --container-runtime-endpoint"
+         (containerd 1.6 or newer, CRI-O 1.26 or newer); start it or specify its socket with --container-runtime-endpoint"
     )]
     Runtime {
         /// The endpoint as it was configured.
         endpoint: String,
         /// The cause.
         reason: String,
-        /// A server responded, so there is no point in waiting.
+        /// Whether the error is permanent (for example, the server responded but lacks CRI v1), so it is not retried.
         answers: bool,
     },
     /// A CRI call failed.

@@ -23,11 +23,11 @@ use trireme_client::Informer;
 pub struct Machine {
     /// Addresses of the node, the primary one first.
     pub ips: Vec<String>,
-    /// CPUs, in thousandths.
+    /// CPU capacity in millicores.
     pub milli_cpu: i64,
     /// Bytes of memory.
     pub memory: i64,
-    /// Bytes of the file system below `--root-dir`.
+    /// Capacity in bytes of the file system that holds `--root-dir`.
     pub storage: i64,
     /// The share of these that Pods may use.
     pub allocatable: Allocatable,
@@ -49,13 +49,13 @@ impl Machine {
 /// The resources that are available to Pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Allocatable {
-    /// CPUs, in thousandths.
+    /// CPU in millicores.
     pub milli_cpu: i64,
     /// Bytes of memory.
     pub memory: i64,
-    /// Bytes of disk.
+    /// Bytes of ephemeral storage.
     pub storage: i64,
-    /// Pods.
+    /// The maximum number of Pods.
     pub pods: i64,
 }
 
@@ -67,7 +67,7 @@ pub type Network = Result<(), String>;
 pub struct Features {
     /// It supports `supplementalGroupsPolicy`.
     pub groups_policy: bool,
-    /// Handlers that support recursive read-only mounts.
+    /// The runtime handlers that support recursive read-only mounts.
     pub read_only_below: BTreeSet<String>,
     /// Handlers that support user namespaces.
     pub user_namespaces: BTreeSet<String>,
@@ -97,7 +97,7 @@ pub struct Host {
     pub machine: Machine,
     /// All services of the cluster, for environment variables; `None` in standalone mode.
     pub services: Option<Informer<Service>>,
-    /// Published by the node's status loop.
+    /// The Pod network's readiness, published by the runtime status poller.
     pub network: watch::Receiver<Network>,
     /// The runtime's features, published with its status.
     pub features: watch::Receiver<Features>,

@@ -108,7 +108,7 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     let cgroups = Cgroups::with_policy(&config.cgroup_root, driver, config.cgroups.clone())?;
     let (network_tx, network) = watch::channel(node::runtime::Condition::default().network);
     let (runtime_tx, runtime) = watch::channel(node::runtime::Condition::default());
-    // Admission needs the features at once, also for Pods that are already running. `node::runtime` refreshes them.
+    // Admission needs the features immediately, even for Pods that are already running. `node::runtime` refreshes them.
     let features = node::runtime::features(&runtime_status(&cri).await);
     let (features_tx, features) = watch::channel(features);
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();

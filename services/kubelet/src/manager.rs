@@ -27,7 +27,7 @@ const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(2);
 /// If a terminated Pod is still in the API after this time, its deletion is retried.
 const DELETE_RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// From the API server.
+/// A Pod event from the API server.
 #[derive(Debug)]
 pub enum FromApi {
     /// A Pod is new or changed.
@@ -48,27 +48,27 @@ pub enum FromApi {
     Synced(Vec<Arc<Pod>>),
 }
 
-/// All static Pods.
+/// The complete set of static Pods, read from the manifest directory.
 #[derive(Debug)]
 pub struct FromFiles(pub Vec<Arc<Pod>>);
 
-/// Something changed in the runtime.
+/// The Pods whose sandboxes or containers changed in the runtime.
 #[derive(Debug)]
 pub struct FromRuntime(pub crate::pleg::Changed);
 
 /// A lookup by the kubelet's server.
 #[derive(Debug, Clone)]
 pub enum Query {
-    /// A Pod by name, and by uid if that is given.
+    /// Finds a Pod by name, and also by UID if one is specified.
     Find {
         /// Its namespace.
         namespace: String,
         /// Its name.
         name: String,
-        /// Its uid.
+        /// Its UID.
         uid: Option<String>,
     },
-    /// All Pods.
+    /// Lists all Pods.
     All,
 }
 
@@ -102,7 +102,7 @@ struct Entry {
     finished: Option<Instant>,
     /// The Pod, if its source added it again while it is being stopped.
     readded: Option<Arc<Pod>>,
-    /// The Pod as the API has it, while its resize is not granted.
+    /// The Pod's latest version from the API, while its resize is not granted.
     resized: Option<Arc<Pod>>,
 }
 
@@ -175,7 +175,7 @@ impl Handler<FromApi> for Manager {
             FromApi::Pod { pod, .. } if view::is_mirror(&pod) => self.on_mirror_changed(pod, true, ctx),
             FromApi::Gone { pod, .. } if view::is_mirror(&pod) => self.on_mirror_changed(pod, false, ctx),
             FromApi::Pod { pod, cause } => self.upsert(pod, cause),
-            FromApi::Gone { pod, cause } => self.forget(view::uid(&pod), cause),
+            FromApi::Gone { pod, cause } => self.on_pod_deleted(view::uid(&pod), cause),
             FromApi::Synced(pods) => {
                 for pod in pods {
                     if view::is_mirror(&pod) {
@@ -211,7 +211,7 @@ impl Handler<FromFiles> for Manager {
             .map(|(uid, _)| uid.clone())
             .collect();
         for uid in removed_uids {
-            self.forget(&uid, Cause::default());
+            self.on_pod_deleted(&uid, Cause::default());
         }
         for pod in pods {
             self.upsert(pod, Cause::default());
@@ -321,8 +321,8 @@ impl Manager {
         all.filter(|desired| view::is_static(&desired.pod) && !desired.gone).map(|desired| desired.pod).collect()
     }
 
-    /// Removes the directories and cgroups of unknown Pods. They are listed here, so that none of a Pod that arrives
-    /// later is among them, and removed in the background.
+    /// Removes the directories and cgroups of unknown Pods in the background. They are listed synchronously, so that
+    /// the list cannot include those of a Pod that arrives later.
     fn sweep(&mut self, ctx: &mut Context<Self>) {
         if !self.sweeping.is_empty() {
             return;
@@ -419,8 +419,8 @@ impl Manager {
         desired.filter(|desired| desired.rejected.is_none()).map(|desired| desired.pod.clone()).collect()
     }
 
-    /// Gives a Pod's new version to its worker: with its new resources if they fit, otherwise with the old ones.
-    /// A retry has no `cause`.
+    /// Publishes a Pod's new version to its worker: with its new resources if they fit, otherwise with the old ones. A
+    /// retry has no `cause`.
     fn allocate(&mut self, updated: Arc<Pod>, cause: Option<Cause>) {
         let others = self.admitted_except(view::uid(&updated));
         let Some(entry) = self.entries.get_mut(view::uid(&updated)) else { return };
@@ -452,13 +452,13 @@ impl Manager {
         let uid = view::uid(&desired.pod).to_owned();
         let name = format!("{}/{}", view::namespace(&desired.pod), view::name(&desired.pod));
         let (sender, receiver) = watch::channel(desired);
-        let (self_address, id) = (self.self_address.clone(), uid.clone());
+        let (self_address, pod_uid) = (self.self_address.clone(), uid.clone());
         let on_terminated = Arc::new(move || {
             let manager = self_address.borrow().clone();
-            let id = id.clone();
+            let pod_uid = pod_uid.clone();
             actix::spawn(async move {
                 if let Some(manager) = manager
-                    && let Err(error) = manager.send(Terminated(id)).await
+                    && let Err(error) = manager.send(Terminated(pod_uid)).await
                 {
                     tracing::warn!(%error, "failed to report a Pod's termination to the manager");
                 }
@@ -468,7 +468,7 @@ impl Manager {
         self.entries.insert(uid, Entry { desired: sender, worker, finished: None, readded: None, resized: None });
     }
 
-    fn forget(&mut self, uid: &str, cause: Cause) {
+    fn on_pod_deleted(&mut self, uid: &str, cause: Cause) {
         self.deferred.retain(|(deferred, _)| view::uid(deferred) != uid);
         let Some(entry) = self.entries.get_mut(uid) else { return };
         entry.readded = None;
@@ -485,19 +485,19 @@ impl Manager {
 
     /// A mirror Pod was added, changed or deleted.
     fn on_mirror_changed(&mut self, mirror: Arc<Pod>, present: bool, ctx: &mut Context<Self>) {
-        let name = key(&mirror);
+        let mirror_key = key(&mirror);
         let previous = match present {
-            true => self.mirrors.insert(name.clone(), mirror),
-            false => self.mirrors.remove(&name),
+            true => self.mirrors.insert(mirror_key.clone(), mirror),
+            false => self.mirrors.remove(&mirror_key),
         };
-        let current = self.mirrors.get(&name).cloned();
+        let current = self.mirrors.get(&mirror_key).cloned();
         if previous.as_deref() == current.as_deref() {
             return;
         }
         for entry in self.entries.values() {
             let matches = {
                 let desired = entry.desired.borrow();
-                view::is_static(&desired.pod) && key(&desired.pod) == name
+                view::is_static(&desired.pod) && key(&desired.pod) == mirror_key
             };
             if matches {
                 entry.desired.send_modify(|desired| desired.mirror = current.clone());

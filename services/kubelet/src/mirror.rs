@@ -38,7 +38,7 @@ pub type Keeper = MirrorManager;
 pub type Work = BoxFuture<'static, Key>;
 
 impl MirrorManager {
-    /// Without an API server it plans no work.
+    /// Creates a manager. Without an API server, it plans no work.
     pub fn new(api: &Api, node: &str) -> Self {
         Self {
             api: api.pods.clone().zip(api.nodes.clone()),

@@ -49,10 +49,10 @@ pub(crate) fn report_warnings(config: &Config, events: &dyn Events) {
 /// Limits the cgroup of all Pods. That fails while they use more than the new limit, so it is retried.
 pub(crate) async fn enforce_allocatable(host: Arc<Host>) {
     loop {
-        let node = host.clone();
+        let task_host = host.clone();
         let outcome = blocking::run(move || {
-            let pids = crate::stats::pids(&node.cgroups.reader()).and_then(|pids| i64::try_from(pids.limit).ok());
-            node.cgroups.enforce_allocatable(node.machine.milli_cpu, node.machine.memory, pids)
+            let pids = crate::stats::pids(&task_host.cgroups.reader()).and_then(|pids| i64::try_from(pids.limit).ok());
+            task_host.cgroups.enforce_allocatable(task_host.machine.milli_cpu, task_host.machine.memory, pids)
         });
         let Err(error) = outcome.await else { return };
         tracing::warn!(%error, "failed to limit the cgroup of all Pods");

@@ -1,4 +1,5 @@
-//! The Pod lifecycle event generator: relists the runtime every second, and follows its events if it has any.
+//! The Pod lifecycle event generator (PLEG): relists the runtime every second, and watches its events if it supports
+//! them.
 
 use crate::cri::{Cri, names};
 use crate::error::{Error, Result};
@@ -34,10 +35,10 @@ pub async fn relist(cri: Cri, changed: mpsc::Sender<Changed>, last_relist: watch
     loop {
         ticks.tick().await;
         match snapshot(&cri).await {
-            Ok(seen) => {
+            Ok(current) => {
                 last_relist.send_replace(Some(Instant::now()));
-                let changes = previous.as_ref().map(|previous| difference(previous, &seen)).unwrap_or_default();
-                previous = Some(seen);
+                let changes = previous.as_ref().map(|previous| difference(previous, &current)).unwrap_or_default();
+                previous = Some(current);
                 if !changes.is_empty() && changed.send(changes).await.is_err() {
                     return;
                 }
@@ -56,18 +57,18 @@ async fn snapshot(cri: &Cri) -> Result<HashMap<String, (String, i32)>> {
     Ok(sandboxes.chain(containers).collect())
 }
 
-fn difference(before: &HashMap<String, (String, i32)>, now: &HashMap<String, (String, i32)>) -> Changed {
-    let new = now.iter().filter(|(id, state)| before.get(*id) != Some(*state));
-    let removed = before.iter().filter(|(id, _)| !now.contains_key(*id));
+fn difference(before: &HashMap<String, (String, i32)>, after: &HashMap<String, (String, i32)>) -> Changed {
+    let new = after.iter().filter(|(id, state)| before.get(*id) != Some(*state));
+    let removed = before.iter().filter(|(id, _)| !after.contains_key(*id));
     new.chain(removed).map(|(_, (uid, _))| uid.clone()).filter(|uid| !uid.is_empty()).collect()
 }
 
 /// A runtime that may have an event stream.
 #[async_trait]
 pub trait EventSource: Send + Sync {
-    /// Whether the current runtime may support events.
+    /// Whether the runtime's version may support container events.
     async fn may_tell(&self) -> Result<bool>;
-    /// The events from now on.
+    /// Subscribes to container events.
     async fn events(&self) -> Result<BoxStream<'static, Result<ContainerEventResponse>>>;
 }
 
@@ -149,13 +150,13 @@ mod tests {
             entries.iter().map(|(id, uid, state)| ((*id).to_owned(), ((*uid).to_owned(), *state))).collect()
         };
         let before = map(&[("1", "a", 0), ("2", "b", 1), ("3", "c", 1)]);
-        let now = map(&[("1", "a", 0), ("2", "b", 2), ("4", "d", 0)]);
-        assert_eq!(difference(&before, &now), Changed::from(["b".into(), "c".into(), "d".into()]));
+        let after = map(&[("1", "a", 0), ("2", "b", 2), ("4", "d", 0)]);
+        assert_eq!(difference(&before, &after), Changed::from(["b".into(), "c".into(), "d".into()]));
     }
 
     /// A runtime without events: it either returns `Unimplemented` or is known to be too old. Records its calls.
     struct NoEvents {
-        old: bool,
+        too_old: bool,
         calls: mpsc::UnboundedSender<&'static str>,
     }
 
@@ -163,7 +164,7 @@ mod tests {
     impl EventSource for NoEvents {
         async fn may_tell(&self) -> Result<bool> {
             let _ = self.calls.send("version");
-            Ok(!self.old)
+            Ok(!self.too_old)
         }
 
         async fn events(&self) -> Result<BoxStream<'static, Result<ContainerEventResponse>>> {
@@ -173,12 +174,12 @@ mod tests {
     }
 
     /// The calls that the runtime receives at startup and after an outage.
-    async fn calls(old: bool, count: usize) -> Vec<&'static str> {
+    async fn calls(too_old: bool, count: usize) -> Vec<&'static str> {
         let healthy = Condition { runtime: Ok(()), network: Ok(()) };
         let (condition_tx, condition) = watch::channel(Condition::default());
         let (changed, _changes) = mpsc::channel(1);
         let (calls, mut calls_rx) = mpsc::unbounded_channel();
-        let task = tokio::spawn(listen(NoEvents { old, calls }, changed, condition));
+        let task = tokio::spawn(listen(NoEvents { too_old, calls }, changed, condition));
         let mut received = Vec::new();
         let scenario = async {
             condition_tx.send_replace(healthy.clone());

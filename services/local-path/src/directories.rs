@@ -85,7 +85,7 @@ fn create(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// `remove_dir_all` unlinks symbolic links without following them, also when `path` itself is one.
+/// `remove_dir_all` unlinks symbolic links without following them, even when `path` itself is one.
 fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),

@@ -8,8 +8,8 @@ use trireme_client::ObjectKey;
 
 use crate::samples::{Sample, Samples};
 
-/// A rate since a container's start is too inaccurate over less time than this.
-const MINIMUM_AGE: Duration = Duration::from_secs(10);
+/// The CPU rate since a container's start is too inaccurate if the container is younger than this.
+const MIN_CONTAINER_AGE: Duration = Duration::from_secs(10);
 
 /// The average CPU usage over `window`, and the memory usage at its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Window {
     fn since_start(last: Sample, resolution: Duration) -> Option<Self> {
         let age = Duration::try_from(last.time.duration_since(last.start_time)).ok()?;
         let start = Sample { time: last.start_time, cpu_seconds: 0.0, ..last };
-        (MINIMUM_AGE..resolution).contains(&age).then_some(Self { previous: Some(start), last })
+        (MIN_CONTAINER_AGE..resolution).contains(&age).then_some(Self { previous: Some(start), last })
     }
 
     /// Starts at the newest stored sample that is older than `last`, unless the container restarted since. A kubelet

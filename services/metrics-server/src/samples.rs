@@ -83,14 +83,14 @@ impl<'a> Series<'a> {
     /// Parses what follows the metric name. Label values stay escaped: Kubernetes names need no escapes.
     fn parse(mut rest: &'a str) -> Option<Self> {
         let mut labels = Vec::new();
-        if let Some(mut inside) = rest.strip_prefix('{') {
-            while !inside.starts_with('}') {
-                let (name, quoted) = inside.split_once("=\"")?;
+        if let Some(mut label_text) = rest.strip_prefix('{') {
+            while !label_text.starts_with('}') {
+                let (name, quoted) = label_text.split_once("=\"")?;
                 let end = closing_quote(quoted)?;
                 labels.push((name, &quoted[..end]));
-                inside = quoted[end + 1..].trim_start_matches([',', ' ']);
+                label_text = quoted[end + 1..].trim_start_matches([',', ' ']);
             }
-            rest = &inside[1..];
+            rest = &label_text[1..];
         }
         let mut fields = rest.split_whitespace();
         let value = fields.next()?.parse().ok()?;

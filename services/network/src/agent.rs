@@ -17,7 +17,7 @@ use crate::trace::SyncTracer;
 use crate::vxlan;
 
 /// The CNI plugins that the configuration refers to.
-const PLUGIN_DIR: [&str; 4] = ["bridge", "host-local", "portmap", "loopback"];
+const REQUIRED_PLUGINS: [&str; 4] = ["bridge", "host-local", "portmap", "loopback"];
 
 /// The only writer of the node's routes, masquerading rules and CNI configuration.
 #[derive(Debug)]
@@ -36,9 +36,15 @@ pub struct Agent {
 impl Agent {
     /// An agent that has applied nothing yet. Without `mtu`, Pods get that of the node's interface.
     #[must_use]
-    pub fn new(settings: Settings, conf_dir: PathBuf, mtu: Option<u32>, nodes: Store<Node>, window: Duration) -> Self {
+    pub fn new(
+        settings: Settings,
+        conf_dir: PathBuf,
+        mtu: Option<u32>,
+        nodes: Store<Node>,
+        trace_window: Duration,
+    ) -> Self {
         let table = Table::new(Family::Ip, &settings.name);
-        let (encapsulation, tracer) = (Encapsulation::default(), SyncTracer::new(window));
+        let (encapsulation, tracer) = (Encapsulation::default(), SyncTracer::new(trace_window));
         Self { settings, conf_dir, mtu, encapsulation, nodes, tracer, table, applied: None }
     }
 
@@ -148,9 +154,9 @@ pub(crate) async fn remove_stale_config(dir: &Path, settings: &Settings) -> Resu
 /// Checks that the CNI plugins are installed.
 ///
 /// # Errors
-/// Names the first missing plugin.
+/// The error names the first missing plugin.
 pub fn check_plugins(dir: &Path) -> Result<(), Error> {
-    match PLUGIN_DIR.iter().map(|name| dir.join(name)).find(|path| !path.exists()) {
+    match REQUIRED_PLUGINS.iter().map(|name| dir.join(name)).find(|path| !path.exists()) {
         Some(missing) => Err(Error::NoPlugin(missing)),
         None => Ok(()),
     }

@@ -29,7 +29,7 @@ pub struct CniDirs {
     pub conf_dir: PathBuf,
     /// CNI plugins.
     pub bin_dir: PathBuf,
-    /// Records of attachments: [`RESULTS`].
+    /// libcni's cached results of attachments, usually [`RESULTS`].
     pub results: PathBuf,
 }
 
@@ -115,7 +115,7 @@ fn host_port_removals(rules: &str) -> Vec<Vec<&str>> {
     if rules.contains("-N CNI-DN-") {
         return Vec::new();
     }
-    // In reverse, so that rules go before their chains.
+    // In reverse, so that rules are deleted before their chains.
     let lines = rules.lines().rev().filter(|line| line.contains(" CNI-HOSTPORT-"));
     lines
         .map(|line| {

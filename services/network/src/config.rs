@@ -17,7 +17,7 @@ use crate::plan::Settings;
 /// The maximum length of a network interface's name.
 const MAX_INTERFACE_NAME_LEN: usize = 15;
 
-/// The pod network of a node.
+/// Sets up a node's Pod network and enforces NetworkPolicies.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "trireme-network", version)]
 pub struct Args {
@@ -76,7 +76,7 @@ impl Args {
     /// Validates the flags and checks that the plugins are installed.
     ///
     /// # Errors
-    /// Names the invalid flag or the missing plugin.
+    /// The error names the invalid flag or the missing plugin.
     pub fn check(&self) -> Result<(), Error> {
         self.settings()?;
         if self.cleanup { Ok(()) } else { check_plugins(&self.cni_bin_dir) }

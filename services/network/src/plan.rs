@@ -80,15 +80,15 @@ pub fn plan(nodes: &[Arc<Node>], settings: &Settings) -> Option<Plan> {
 }
 
 /// Returns the reason why a range cannot be a Pod CIDR, if there is one.
-fn cidr_error(range: Cidr, nodes: &[Ipv4Addr], settings: &Settings) -> Option<String> {
+fn cidr_error(range: Cidr, node_ips: &[Ipv4Addr], settings: &Settings) -> Option<String> {
     match settings.cluster_cidr {
         Some(cluster) if !cluster.contains(range) => {
             return Some(format!("{range} is not within --cluster-cidr {cluster}"));
         }
         _ => {}
     }
-    let node = nodes.iter().find(|address| range.has(**address))?;
-    Some(format!("{range} contains the node address {node}"))
+    let node_ip = node_ips.iter().find(|address| range.has(**address))?;
+    Some(format!("{range} contains the node address {node_ip}"))
 }
 
 fn name(node: &Node) -> &str {
@@ -137,13 +137,13 @@ fn rules(pod_cidr: Cidr, routes: &BTreeMap<Cidr, Ipv4Addr>, settings: &Settings)
         Some(range) => BTreeSet::from([range]),
         None => routes.keys().copied().chain([pod_cidr]).collect(),
     };
-    let inside: Vec<String> = ranges.iter().map(ToString::to_string).collect();
-    let inside = inside.join(", ");
+    let pod_cidrs: Vec<String> = ranges.iter().map(ToString::to_string).collect();
+    let pod_cidrs = pod_cidrs.join(", ");
     format!(
         "add table ip {table}\n\
          delete table ip {table}\n\
          add table ip {table}\n\
-         add set ip {table} inside {{ type ipv4_addr ; flags interval ; elements = {{ {inside} }} ; }}\n\
+         add set ip {table} inside {{ type ipv4_addr ; flags interval ; elements = {{ {pod_cidrs} }} ; }}\n\
          add chain ip {table} postrouting {{ type nat hook postrouting priority 100 ; }}\n\
          add rule ip {table} postrouting ip saddr {pod_cidr} ip daddr != @inside ip daddr != 224.0.0.0/4 masquerade\n"
     )

@@ -186,18 +186,18 @@ pub(crate) async fn list_table(family: &str, table: &str) -> Result<Option<Strin
 /// # Errors
 /// iptables failed.
 pub async fn accept_forwarded(ranges: &[Cidr]) -> Result<bool, Error> {
-    let policy = match run(IPTABLES, &["-w", "-S", "FORWARD"], "").await {
+    let forward_chain = match run(IPTABLES, &["-w", "-S", "FORWARD"], "").await {
         Ok(rules) => rules,
         // Without iptables there is no such chain.
         Err(Error::Command { .. }) => return Ok(false),
         Err(error) => return Err(error),
     };
     let blocking = ["-P FORWARD DROP", "-A FORWARD -j DROP", "-A FORWARD -j REJECT"];
-    if !policy.lines().any(|line| blocking.iter().any(|rule| line.starts_with(rule))) {
+    if !forward_chain.lines().any(|line| blocking.iter().any(|rule| line.starts_with(rule))) {
         return Ok(false);
     }
     // Below the proxy's jumps, which reject connections to Services without endpoints.
-    let rules = policy.lines().filter(|line| line.starts_with("-A "));
+    let rules = forward_chain.lines().filter(|line| line.starts_with("-A "));
     let proxy_jumps = (1..).zip(rules).filter(|(_, rule)| rule.contains(&format!("-j {PROXY_CHAIN_PREFIX}")));
     let position = (proxy_jumps.last().map_or(0_usize, |(number, _)| number) + 1).to_string();
     let mut changed = false;

@@ -23,7 +23,7 @@ pub(crate) struct Table {
 enum State {
     Unknown,
     Absent,
-    /// With the kernel's listing just after the write, which is formatted differently from the script.
+    /// `listing` is the kernel's listing just after the write, which is formatted differently from the script.
     Written {
         script: String,
         listing: Option<String>,
@@ -35,7 +35,7 @@ impl Table {
         Self { family, name: name.to_owned(), state: State::Unknown }
     }
 
-    /// Whether the table is known to hold `script`, or to be absent if that is `None`.
+    /// Whether the table is known to hold the `desired` script, or to be absent if that is `None`.
     pub(crate) fn is_current(&self, desired: Option<&str>) -> bool {
         match &self.state {
             State::Unknown => false,

@@ -19,8 +19,8 @@ pub struct SyncActor(Rc<Mutex<Syncer>>);
 #[derive(Message)]
 #[rtype(result = "Result<usize, Error>")]
 pub struct SyncRules {
-    /// The causes of the sync.
-    pub wakes: Triggers,
+    /// The triggers of the sync: the causes of the events that led to it.
+    pub triggers: Triggers,
     /// Another process has changed the rules, so all are written again.
     pub rewrite: bool,
 }
@@ -44,14 +44,14 @@ impl Actor for SyncActor {
 impl Handler<SyncRules> for SyncActor {
     type Result = AtomicResponse<Self, Result<usize, Error>>;
 
-    fn handle(&mut self, SyncRules { wakes, rewrite }: SyncRules, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, SyncRules { triggers, rewrite }: SyncRules, _: &mut Context<Self>) -> Self::Result {
         let syncer = Rc::clone(&self.0);
         let sync = async move {
             let mut syncer = syncer.lock().await;
             if rewrite {
                 syncer.force_rewrite();
             }
-            syncer.sync(&wakes).await
+            syncer.sync(&triggers).await
         };
         AtomicResponse::new(Box::pin(sync.into_actor(self)))
     }

@@ -27,7 +27,7 @@ pub struct Args {
     /// Name of this node.
     #[arg(long, value_name = "NAME")]
     pub(crate) hostname_override: Option<String>,
-    /// nftables or iptables. The other mode's rules are removed.
+    /// Proxy mode: nftables or iptables. The other mode's rules are removed.
     #[arg(long, value_name = "MODE", default_value = "nftables")]
     pub(crate) proxy_mode: String,
     /// Comma-separated Pod CIDRs. Traffic to a cluster IP from any other address is masqueraded.
@@ -76,7 +76,7 @@ impl Args {
     /// Validates the flags.
     ///
     /// # Errors
-    /// Names the invalid flag.
+    /// The error names the invalid flag.
     pub fn check(&self) -> Result<(), Error> {
         self.options().map(drop)
     }
@@ -136,8 +136,8 @@ fn parse_cidrs(flag: &'static str, values: &[String]) -> Result<Vec<Cidr>, Error
 mod tests {
     use super::*;
 
-    fn options(parses_flags: &[&str]) -> Result<Options, Error> {
-        Args::parse_from(std::iter::once("trireme-proxy").chain(parses_flags.iter().copied())).options()
+    fn options(flags: &[&str]) -> Result<Options, Error> {
+        Args::parse_from(std::iter::once("trireme-proxy").chain(flags.iter().copied())).options()
     }
 
     #[test]

@@ -43,8 +43,8 @@ impl Mode {
         }
     }
 
-    /// The script that leads from `current` to the plan; empty if they are equal. Without `current`, it replaces
-    /// whatever the kernel has.
+    /// The script that turns `current` into the plan; empty if they are equal. Without `current`, it replaces whatever
+    /// the kernel has.
     pub(crate) async fn script(
         self,
         plan: &mut Plan,

@@ -63,15 +63,15 @@ pub fn update(table: &str, current: &Ruleset, desired: &Ruleset) -> String {
             let _ = writeln!(script, "add rule ip {table} {name} {rule}");
         }
     }
-    let containers: BTreeSet<_> = current.elements.keys().chain(desired.elements.keys()).collect();
+    let set_names: BTreeSet<_> = current.elements.keys().chain(desired.elements.keys()).collect();
     let empty = BTreeMap::new();
-    for container in containers {
-        let old = current.elements.get(container).unwrap_or(&empty);
-        let new = desired.elements.get(container).unwrap_or(&empty);
+    for set_name in set_names {
+        let old = current.elements.get(set_name).unwrap_or(&empty);
+        let new = desired.elements.get(set_name).unwrap_or(&empty);
         let removed = old.iter().filter(|(key, verdict)| new.get(*key) != Some(verdict));
-        write_elements(&mut script, "delete", table, container, removed);
+        write_elements(&mut script, "delete", table, set_name, removed);
         let added = new.iter().filter(|(key, verdict)| old.get(*key) != Some(verdict));
-        write_elements(&mut script, "add", table, container, added);
+        write_elements(&mut script, "add", table, set_name, added);
     }
     // Obsolete chains may still refer to each other, so all are flushed before any is deleted.
     let obsolete: Vec<_> = current.chains.keys().filter(|name| !desired.chains.contains_key(*name)).collect();
@@ -91,7 +91,7 @@ fn write_elements<'a>(
     script: &mut String,
     command: &str,
     table: &str,
-    container: &str,
+    set_name: &str,
     elements: impl Iterator<Item = (&'a String, &'a String)>,
 ) {
     let list: Vec<String> = elements
@@ -101,6 +101,6 @@ fn write_elements<'a>(
         })
         .collect();
     if !list.is_empty() {
-        let _ = writeln!(script, "{command} element ip {table} {container} {{ {} }}", list.join(", "));
+        let _ = writeln!(script, "{command} element ip {table} {set_name} {{ {} }}", list.join(", "));
     }
 }

@@ -89,8 +89,8 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
 fn add_health_checks(context: &Context, progress: &Progress, stores: &Stores, max_lag: Duration) {
     let progress = progress.clone();
     context.health.add("rules", Scope::Live, move || {
-        let state = progress.check(max_lag);
-        async move { state }
+        let result = progress.check(max_lag);
+        async move { result }
     });
     let stores = stores.clone();
     context.health.add("node-eligible", Scope::Ready, move || {
@@ -117,9 +117,9 @@ fn publish_revision(
         async move {
             let (services, slices) =
                 tokio::join!(synced::synced_revision(&reader, &services), synced::synced_revision(&reader, &slices));
-            let (barrier, reached) = oneshot::channel();
+            let (barrier, acknowledged) = oneshot::channel();
             match sender.send(barrier).await {
-                Ok(()) if reached.await.is_ok() => services.min(slices),
+                Ok(()) if acknowledged.await.is_ok() => services.min(slices),
                 // The scheduler has stopped, so the process is shutting down.
                 _ => std::future::pending().await,
             }

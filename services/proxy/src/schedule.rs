@@ -148,7 +148,7 @@ impl Scheduler {
         let mut pending = pending?;
         // The first sync replaces all rules, so the catalog must be complete by then.
         pending.triggers.merge(self.events.drain().unwrap_or_default());
-        let result = self.actor.send(SyncRules { wakes: pending.triggers.clone(), rewrite: pending.rewrite }).await;
+        let result = self.actor.send(SyncRules { triggers: pending.triggers.clone(), rewrite: pending.rewrite }).await;
         match result.map_err(anyhow::Error::from).and_then(|result| Ok(result?)) {
             Ok(transactions) => {
                 self.tamper.expect(transactions);

@@ -89,7 +89,7 @@ pub struct Syncer {
     stores: Stores,
     trace_window: Duration,
     progress: Progress,
-    /// Without one, every sync reads all objects from `stores`.
+    /// If `None`, every sync reads all objects from `stores`.
     catalog: Option<Catalog>,
     plan: Plan,
     /// The rules in the kernel. `None` if unknown, which makes the next sync write them all.
@@ -107,7 +107,7 @@ pub struct Syncer {
     backoff: Backoff,
 }
 
-/// The released name of [`Syncer`].
+/// The former name of [`Syncer`].
 pub type Keeper = Syncer;
 
 impl Syncer {
@@ -166,11 +166,11 @@ impl Syncer {
     /// The kernel rejected the rules, or the mode's tools cannot be run.
     pub async fn sync(&mut self, triggers: &Triggers) -> Result<usize, Error> {
         let started = Instant::now();
-        let all = self.catalog.is_none();
+        let replan_all = self.catalog.is_none();
         let catalog = self.catalog.clone();
         let catalog =
             catalog.unwrap_or_else(|| Catalog::from_objects(self.stores.services.list(), self.stores.slices.list()));
-        let changed = self.plan.update(&catalog, all, self.stores.node(), self.mode, &self.options);
+        let changed = self.plan.update(&catalog, replan_all, self.stores.node(), self.mode, &self.options);
         let is_rewrite = self.applied.is_none();
         let written = (changed || is_rewrite) && self.write_rules(triggers, started).await?;
         self.remove_other_mode().await;
@@ -188,10 +188,10 @@ impl Syncer {
 
     /// Applies the plan to the kernel. Returns whether that took a transaction.
     async fn write_rules(&mut self, triggers: &Triggers, started: Instant) -> Result<bool, Error> {
-        // Stays unknown if this fails.
+        // If this fails, `self.applied` stays `None`, so the next sync writes all rules.
         let applied = self.applied.take();
         let is_rewrite = applied.is_none();
-        let (script, written) = self.mode.script(&mut self.plan, applied, &self.options).await?;
+        let (script, new_rules) = self.mode.script(&mut self.plan, applied, &self.options).await?;
         if !script.is_empty() {
             let (span, service_ports) = (self.span(triggers), self.plan.port_count());
             span.attribute("trireme.service_ports", i64::try_from(service_ports).unwrap_or(i64::MAX));
@@ -205,7 +205,7 @@ impl Syncer {
                 tracing::info!(service_ports, bytes = script.len(), took = ?started.elapsed(), "rules changed");
             });
         }
-        self.applied = Some(written);
+        self.applied = Some(new_rules);
         Ok(!script.is_empty())
     }
 
@@ -260,7 +260,7 @@ impl Syncer {
         if !std::mem::replace(&mut self.checks_published, true) {
             self.health_checks.send_replace(self.plan.health_checks());
         }
-        // The server reads a check at each request, so only new and removed addresses concern it.
+        // The server reads a check on each request, so it is notified only of added and removed addresses.
         let changes = self.plan.take_check_changes();
         self.health_checks.send_if_modified(|checks| changes.apply(checks));
     }

@@ -108,7 +108,7 @@ pub struct Endpoint {
 pub struct NodeView {
     /// Its name.
     pub name: String,
-    /// Its own addresses.
+    /// Its IPv4 `InternalIP` addresses.
     pub addresses: Vec<Ipv4Addr>,
     /// Its zone.
     pub zone: Option<String>,
@@ -171,7 +171,7 @@ fn ports_of(service: &Service) -> Vec<ServicePort> {
         let config = spec.session_affinity_config.as_ref().and_then(|config| config.client_ip.as_ref());
         config.and_then(|client| u32::try_from(client.timeout_seconds?).ok()).unwrap_or(10_800)
     });
-    let balancers = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
+    let load_balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     let service_port = |port: &ApiPort| {
         Some(ServicePort {
             name: PortName {
@@ -184,7 +184,7 @@ fn ports_of(service: &Service) -> Vec<ServicePort> {
             port: u16::try_from(port.port).ok()?,
             node_port: port.node_port.and_then(|port| u16::try_from(port).ok()).filter(|port| *port != 0),
             external_ips: spec.external_ips.iter().flatten().filter_map(|ip| ip.parse().ok()).collect(),
-            load_balancer_ips: balancers
+            load_balancer_ips: load_balancer
                 .into_iter()
                 .flat_map(|status| status.ingress.iter().flatten())
                 .filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"))

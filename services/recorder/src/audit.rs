@@ -119,7 +119,7 @@ mod tests {
             })
         };
         let list = json!({"items": [event("RequestReceived"), event("ResponseComplete")]});
-        let [record] = &parse(list.to_string().as_bytes()).unwrap()[..] else { panic!("one record") };
+        let [record] = &parse(list.to_string().as_bytes()).unwrap()[..] else { panic!("expected one record") };
         assert!(!format!("{record:?}").contains("hunter2"), "{record:?}");
         assert_eq!((record.origin.user.as_str(), record.origin.impersonator.as_str()), ("ann", "admin"));
         assert_eq!((record.resource.as_str(), record.code, record.dry_run), ("secrets", 422, true));

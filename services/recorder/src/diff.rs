@@ -33,7 +33,7 @@ pub(crate) fn compare(before: Option<Value>, after: Value) -> (Vec<FieldChange>,
     (fields, diff.unified_diff().to_string())
 }
 
-/// Removes the fields that only repeat a change.
+/// Removes the fields that only add noise to a diff.
 fn without_noise(mut object: Value) -> Value {
     meta::remove_annotation(&mut object, LAST_APPLIED);
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {

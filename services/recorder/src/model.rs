@@ -78,9 +78,9 @@ pub enum Action {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Origin {
-    /// By the API server's clock.
+    /// When it happened, by the API server's clock.
     pub time: Timestamp,
-    /// Empty if unknown.
+    /// The username; empty if unknown.
     pub user: String,
     /// The user that impersonated `user`.
     #[serde(skip_serializing_if = "String::is_empty")]

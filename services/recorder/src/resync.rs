@@ -1,5 +1,5 @@
-//! Recovers when the feed no longer reaches back to the cursor: records how the store differs from the database, and a
-//! gap.
+//! Recovers when the feed no longer reaches back to the cursor: records the differences between the store and the
+//! database, and then the gap.
 //!
 //! Pages are committed one by one and the cursor moves last. An interrupted run starts over, and skips what it has
 //! recorded.
@@ -49,7 +49,7 @@ async fn record_snapshot(pipeline: &Pipeline, mut cursor: Cursor) -> Result<(), 
 struct RecordedObjects(HashMap<Key, Version>);
 
 impl RecordedObjects {
-    /// Events are always new here; the database ignores a version that it has.
+    /// Whether the entry is not recorded yet. Events always count as new; the database ignores duplicate versions.
     fn is_new(&mut self, entry: &Entry) -> bool {
         let version = self.0.remove(&Key::new(&entry.resource, &entry.namespace, &entry.name));
         entry.resource == EVENTS

@@ -172,17 +172,17 @@ pub fn score<'a>(
     profile: &Profile,
     input: SchedulingInput<'a>,
     feasible: &[&'a NodeInfo],
-    ties: &mut dyn TieBreak,
+    tie_breaker: &mut dyn TieBreak,
 ) -> &'a NodeInfo {
-    feasible[select_best(&totals(profile, input, feasible), ties)]
+    feasible[select_best(&totals(profile, input, feasible), tie_breaker)]
 }
 
 /// The position of the highest total.
-pub(crate) fn select_best(totals: &[i64], ties: &mut dyn TieBreak) -> usize {
+pub(crate) fn select_best(totals: &[i64], tie_breaker: &mut dyn TieBreak) -> usize {
     let highest = totals.iter().max();
     let mut tied = (0..totals.len()).filter(|at| totals.get(*at) == highest);
     let count = tied.clone().count();
-    tied.nth(ties.pick(count).min(count.saturating_sub(1))).unwrap_or_default()
+    tied.nth(tie_breaker.pick(count).min(count.saturating_sub(1))).unwrap_or_default()
 }
 
 /// The weighted sums of the scores.
@@ -247,21 +247,21 @@ mod tests {
 
     #[test]
     fn selects_the_least_allocated_node() {
-        let placed = schedule(vec![node("a"), node("b")], vec![pod("x").cpu("2").on("a")], pod("p").cpu("1"));
+        let placed = schedule(vec![node("a"), node("b")], vec![pod("x").cpu("2").on_node("a")], pod("p").cpu("1"));
         assert_eq!(placed.as_deref(), Ok("b"));
     }
 
     #[test]
     fn soft_taints_outweigh_free_resources() {
         let nodes = vec![node("a"), node("b").taint("k", "PreferNoSchedule")];
-        let placed = schedule(nodes, vec![pod("x").cpu("1").on("a")], pod("p").cpu("1"));
+        let placed = schedule(nodes, vec![pod("x").cpu("1").on_node("a")], pod("p").cpu("1"));
         assert_eq!(placed.as_deref(), Ok("a"));
     }
 
     #[test]
     fn the_message_counts_nodes_per_reason() {
         let nodes = vec![node("a").taint("k", "NoSchedule"), node("b"), node("c")];
-        let full = vec![pod("x").cpu("4").on("b"), pod("y").cpu("4").on("c")];
+        let full = vec![pod("x").cpu("4").on_node("b"), pod("y").cpu("4").on_node("c")];
         assert_eq!(
             schedule(nodes, full, pod("p").cpu("1")).unwrap_err(),
             "0/3 nodes are available: 1 node(s) had untolerated taint(s), 2 Insufficient cpu."

@@ -205,7 +205,7 @@ mod tests {
         cache.assume(assumed.clone(), "n1");
         let used = |cache: &Cache| cache.snapshot().node("n1").unwrap().requested().milli_cpu;
         assert_eq!(used(&cache), 1000);
-        cache.set_pod(pod("p").cpu("1").on("n1").info());
+        cache.set_pod(pod("p").cpu("1").on_node("n1").info());
         assert_eq!(used(&cache), 1000);
         cache.forget(assumed.uid());
         assert_eq!(used(&cache), 1000, "a confirmed pod is not forgotten");
@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn a_new_node_gets_its_cached_pods() {
         let mut cache = Cache::default();
-        cache.set_pod(pod("p").cpu("2").on("n1").info());
+        cache.set_pod(pod("p").cpu("2").on_node("n1").info());
         cache.set_node(node("n1").build());
         assert_eq!(cache.snapshot().node("n1").unwrap().requested().milli_cpu, 2000);
         cache.set_node(node("n1").label("a", "b").build());

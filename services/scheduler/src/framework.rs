@@ -92,7 +92,7 @@ pub enum Prepared<'a> {
     Check(Box<dyn Check + 'a>),
     /// Only these nodes can pass, and each must be checked.
     Only(BTreeSet<String>, Box<dyn Check + 'a>),
-    /// No node passes, for this reason.
+    /// Rejects all nodes, for this reason.
     Refuse(String),
 }
 

@@ -19,9 +19,9 @@ use crate::plugins::Profile;
 /// The parts of a PodDisruptionBudget that preemption reads.
 #[derive(Debug, Clone)]
 pub struct Budget {
-    /// Namespace of the budget and its pods.
+    /// The namespace of the budget and its Pods.
     pub namespace: String,
-    /// Its pods.
+    /// Selects the Pods that it covers.
     pub selector: Selector,
     /// How many of them may be disrupted.
     pub allowed: i64,
@@ -202,7 +202,8 @@ mod tests {
 
     #[test]
     fn no_victims_without_lower_priority_pods() {
-        let (message, victims) = preempt(vec![node("n1")], vec![pod("v").cpu("3").on("n1")], pod("p").cpu("3"), &[]);
+        let (message, victims) =
+            preempt(vec![node("n1")], vec![pod("v").cpu("3").on_node("n1")], pod("p").cpu("3"), &[]);
         assert_eq!(
             message,
             "0/1 nodes are available: 1 Insufficient cpu. preemption: 0/1 nodes are available: 1 No preemption victims found \
@@ -214,7 +215,7 @@ mod tests {
     #[test]
     fn unresolvable_rejections_are_not_preempted() {
         let selected = pod("p").priority(1000).set(&["spec", "nodeSelector"], json!({"disk": "ssd"}));
-        let (message, _) = preempt(vec![node("n1")], vec![pod("v").priority(100).on("n1")], selected, &[]);
+        let (message, _) = preempt(vec![node("n1")], vec![pod("v").priority(100).on_node("n1")], selected, &[]);
         assert_eq!(
             message,
             "0/1 nodes are available: 1 node(s) didn't match Pod's node affinity/selector. preemption: 0/1 nodes are \
@@ -236,9 +237,9 @@ mod tests {
     #[test]
     fn selects_the_fewest_and_lowest_priority_victims() {
         let running = vec![
-            pod("a").cpu("2").priority(100).on("n1"),
-            pod("b").cpu("2").priority(500).on("n1"),
-            pod("c").cpu("4").priority(500).on("n2"),
+            pod("a").cpu("2").priority(100).on_node("n1"),
+            pod("b").cpu("2").priority(500).on_node("n1"),
+            pod("c").cpu("4").priority(500).on_node("n2"),
         ];
         let (message, victims) = preempt(vec![node("n1"), node("n2")], running, pod("p").cpu("2").priority(1000), &[]);
         assert_eq!(victims, ["a"]);
@@ -252,7 +253,10 @@ mod tests {
     #[test]
     fn respects_disruption_budgets_if_possible() {
         let running = || {
-            vec![pod("a").label("app", "db").cpu("4").priority(100).on("n1"), pod("b").cpu("4").priority(500).on("n2")]
+            vec![
+                pod("a").label("app", "db").cpu("4").priority(100).on_node("n1"),
+                pod("b").cpu("4").priority(500).on_node("n2"),
+            ]
         };
         let budget =
             Budget { namespace: "default".to_owned(), selector: Selector::parse("app=db").unwrap(), allowed: 0 };
@@ -267,7 +271,7 @@ mod tests {
         let terminating = pod("v")
             .cpu("3")
             .priority(1)
-            .on("n1")
+            .on_node("n1")
             .set(&["metadata", "deletionTimestamp"], "2026-01-01T00:00:00Z".into())
             .set(
                 &["status", "conditions"],
@@ -281,7 +285,7 @@ mod tests {
             "0/1 nodes are available: 1 Insufficient cpu. preemption: not eligible due to a terminating pod on the nominated node."
         );
         let non_preempting = pod("p").cpu("3").priority(1000).set(&["spec", "preemptionPolicy"], "Never".into());
-        let (message, _) = preempt(vec![node("n1")], vec![pod("v").cpu("3").on("n1")], non_preempting, &[]);
+        let (message, _) = preempt(vec![node("n1")], vec![pod("v").cpu("3").on_node("n1")], non_preempting, &[]);
         assert_eq!(
             message,
             "0/1 nodes are available: 1 Insufficient cpu. preemption: not eligible due to preemptionPolicy=Never."

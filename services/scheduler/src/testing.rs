@@ -10,9 +10,9 @@ use crate::model::PodInfo;
 
 /// A node of 4 CPUs, 8 GiB and 110 pods.
 pub(crate) fn node(name: &str) -> NodeBuilder {
-    let size = json!({"cpu": "4", "memory": "8Gi", "pods": "110", "ephemeral-storage": "100Gi"});
+    let allocatable = json!({"cpu": "4", "memory": "8Gi", "pods": "110", "ephemeral-storage": "100Gi"});
     NodeBuilder(json!({"metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}}, "spec": {},
-        "status": {"allocatable": size}}))
+        "status": {"allocatable": allocatable}}))
 }
 
 /// A pod of one container in the namespace `default`; its uid is its name.
@@ -42,7 +42,7 @@ impl NodeBuilder {
         self
     }
 
-    pub(crate) fn size(self, cpu: &str, memory: &str) -> Self {
+    pub(crate) fn allocatable(self, cpu: &str, memory: &str) -> Self {
         self.set(&["status", "allocatable", "cpu"], cpu.into()).set(&["status", "allocatable", "memory"], memory.into())
     }
 
@@ -69,7 +69,7 @@ impl PodBuilder {
         self.set(&["metadata", "deletionTimestamp"], "2026-01-01T00:00:00Z".into())
     }
 
-    pub(crate) fn on(self, node: &str) -> Self {
+    pub(crate) fn on_node(self, node: &str) -> Self {
         self.set(&["spec", "nodeName"], node.into())
     }
 

@@ -49,7 +49,7 @@ impl Seed {
     /// The number of keys.
     #[must_use]
     pub fn keys(&self) -> usize {
-        self.state.keys()
+        self.state.key_count()
     }
 
     /// Writes the seed into a member's empty data directory, creating it if needed. Every member needs the same seed.

@@ -20,7 +20,7 @@ pub(crate) async fn identify(
             Some(name) if name != config.name => format!("the directory belongs to another member, {name}"),
             _ if config.joins_existing() => return Ok(stored),
             _ => "the directory belongs to another member or cluster: the flags for peer URLs, initial cluster and token \
-                  have to stay as they were. After a membership change, add --initial-cluster-state=existing"
+                  must not change. After a membership change, add --initial-cluster-state=existing"
                 .to_owned(),
         };
         return Err(Error::data(&dir.member_file(), reason));

@@ -37,7 +37,7 @@ pub struct Config {
     /// Members of the cluster to start or join, as comma-separated name=url pairs.
     #[arg(long)]
     pub initial_cluster: Option<String>,
-    /// Distinguishes clusters that start with the same members.
+    /// Token that distinguishes clusters that start with the same members.
     #[arg(long, default_value = "etcd-cluster")]
     pub initial_cluster_token: String,
     /// `new` bootstraps a cluster. `existing` joins a running one, after `etcdctl member add`.
@@ -115,8 +115,8 @@ pub(crate) struct Cluster {
 /// The default of `--snapshot-count`.
 const DEFAULT_SNAPSHOT_COUNT: usize = 50_000;
 
-/// The data is always checked when it is loaded at startup. Other gates are rejected: they would have no effect, and
-/// the operator would rely on them.
+/// Parses a feature gate. Only InitialCorruptCheck is accepted, since the data is always checked when it is loaded.
+/// Other gates are rejected: they would have no effect, and the operator would rely on them.
 fn parse_gate(text: &str) -> std::result::Result<String, String> {
     match text.split_once('=') {
         Some(("InitialCorruptCheck", "true" | "false")) => Ok(text.to_owned()),
@@ -148,7 +148,7 @@ impl Config {
         if self.snapshot_count == 0 { DEFAULT_SNAPSHOT_COUNT } else { self.snapshot_count }
     }
 
-    /// Whether this member belongs to a cluster that was bootstrapped without these flags.
+    /// Whether this member joins an existing cluster instead of bootstrapping one.
     pub(crate) fn joins_existing(&self) -> bool {
         self.initial_cluster_state == "existing"
     }

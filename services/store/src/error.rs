@@ -172,7 +172,7 @@ const WIRE_ERRORS: [Error; 17] = [
 ];
 
 impl Error {
-    /// The number of an apply error; 0 is no error.
+    /// The error's wire number, or -1 if it is never sent between members. 0 is reserved for no error.
     pub fn number(&self) -> i32 {
         WIRE_ERRORS.iter().position(|e| e == self).map_or(-1, |i| i as i32 + 1)
     }

@@ -216,7 +216,7 @@ mod tests {
 
         node.lessor().unwrap().inject_panic().await;
 
-        poll::holds("the short lease expires", || !node.view().state.leases.contains_key(&1)).await.unwrap();
+        poll::until_true("the short lease expires", || !node.view().state.leases.contains_key(&1)).await.unwrap();
         assert!(granted_at.elapsed() >= Duration::from_secs(2), "expired after {:?}", granted_at.elapsed());
         assert_eq!(node.leases().await.unwrap(), [2]);
         assert_eq!(node.lease_ttl(2, true).await.unwrap(), Some(LeaseTtl { granted: 600, remaining: 600 }));

@@ -9,7 +9,7 @@
 //! | task | owns | input |
 //! |---|---|---|
 //! | Raft core (openraft) | term, votes, membership, replication | openraft's queue, behind `raft::Node` |
-//! | apply (`Machine`) | the state; publishes views and revisions | committed entries |
+//! | apply (`StateMachine`) | the state; publishes views and revisions | committed entries |
 //! | `store-wal` (thread) | the log files: one frame and one fsync for all waiting writes | a queue |
 //! | proposer | pending commands, which it batches into one log entry | a bounded queue; "too many requests" when full |
 //! | forwarder | on a follower, pending commands, which it batches into one call to the leader | a bounded queue |

@@ -18,8 +18,8 @@ pub(crate) async fn run(node: Node, quota: usize) {
         metrics::gauge!("etcd_server_quota_backend_bytes").set(quota as f64);
         metrics::gauge!("etcd_mvcc_db_total_size_in_bytes").set((state.size() + node.log_bytes()) as f64);
         metrics::gauge!("etcd_mvcc_db_total_size_in_use_in_bytes").set(state.live_size() as f64);
-        metrics::gauge!("etcd_debugging_mvcc_keys_total").set(state.keys() as f64);
-        metrics::gauge!("trireme_store_versions").set(state.versions() as f64);
+        metrics::gauge!("etcd_debugging_mvcc_keys_total").set(state.key_count() as f64);
+        metrics::gauge!("trireme_store_versions").set(state.version_count() as f64);
         metrics::gauge!("etcd_debugging_mvcc_current_revision").set(state.revision as f64);
         metrics::gauge!("etcd_debugging_mvcc_compact_revision").set(state.compacted.max(0) as f64);
         metrics::gauge!("etcd_debugging_lease_total").set(state.leases.len() as f64);

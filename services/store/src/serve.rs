@@ -33,8 +33,8 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
     let client_tls = server_tls(&config.cert_file, &config.key_file, &config.trusted_ca_file, config.client_cert_auth)?;
     let peer_ca = &config.peer_trusted_ca_file;
     let peer_tls = server_tls(&config.peer_cert_file, &config.peer_key_file, peer_ca, config.peer_client_cert_auth)?;
-    let clients = listen(&config.listen_client_urls, client_tls.is_some()).await?;
-    let peers = listen(&config.listen_peer_urls, peer_tls.is_some()).await?;
+    let client_listeners = listen(&config.listen_client_urls, client_tls.is_some()).await?;
+    let peer_listeners = listen(&config.listen_peer_urls, peer_tls.is_some()).await?;
 
     let tls = peer_client_tls(&config)?;
     let identity = tokio::select! {
@@ -60,7 +60,7 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
     let node = Node::start(settings, &context.tasks).await?;
     let peer_routes =
         Routes::new(PeerService::server(node.clone())).add_service(ForwardService::server(node.clone())).prepare();
-    for listener in peers {
+    for listener in peer_listeners {
         serve(&context, "peer-port", listener, peer_tls.clone(), peer_routes.clone());
     }
     node.initialize().await?;
@@ -71,7 +71,7 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
         min_ttl: config.min_ttl(),
     };
     let routes = api::routes(node.clone(), api_settings);
-    for listener in clients {
+    for listener in client_listeners {
         serve(&context, "client-port", listener, client_tls.clone(), routes.clone());
     }
     let metrics = metrics_task::run(node.clone(), config.quota());
@@ -181,22 +181,22 @@ fn server_tls(
     cert: &OptionalPath,
     key: &OptionalPath,
     ca: &OptionalPath,
-    required: bool,
+    require_client_cert: bool,
 ) -> Result<Option<Arc<rustls::ServerConfig>>> {
     let (cert, key) = match (cert, key) {
         (Some(cert), Some(key)) => (cert, key),
-        (None, None) if !required => return Ok(None),
+        (None, None) if !require_client_cert => return Ok(None),
         _ => return Err(Error::Config("certificate and key must be specified together".into())),
     };
     let identity = Identity::from_files(cert, key).map_err(config_error)?;
-    let clients = match ca {
+    let client_auth = match ca {
         Some(ca) => ClientAuth::Required(CaBundle::from_file(ca).map_err(config_error)?),
-        None if required => {
+        None if require_client_cert => {
             return Err(Error::Config("client certificates are required, but there is no CA file".into()));
         }
         None => ClientAuth::None,
     };
-    tls::server_config(&identity, &clients, tls::ALPN_H2).map(Some).map_err(config_error)
+    tls::server_config(&identity, &client_auth, tls::ALPN_H2).map(Some).map_err(config_error)
 }
 
 /// A client certificate is optional in the handshake, because a kubelet's probe has none.
@@ -208,11 +208,11 @@ fn metrics_tls(config: &Config, url: &Url) -> Result<Option<endpoints::Tls>> {
         return Err(Error::Config(format!("{url}: https needs --cert-file and --key-file")));
     };
     let identity = Identity::from_files(cert, key).map_err(config_error)?;
-    let clients = match config.metrics_trusted_ca_file.as_ref().or(config.trusted_ca_file.as_ref()) {
+    let client_auth = match config.metrics_trusted_ca_file.as_ref().or(config.trusted_ca_file.as_ref()) {
         Some(ca) => ClientAuth::Optional(CaBundle::from_file(ca).map_err(config_error)?),
         None => ClientAuth::None,
     };
-    let config = tls::server_config(&identity, &clients, &["http/1.1"]).map_err(config_error)?;
+    let config = tls::server_config(&identity, &client_auth, &["http/1.1"]).map_err(config_error)?;
     Ok(Some(endpoints::Tls { config, guard: None }))
 }
 

@@ -55,7 +55,7 @@ fn helm(cluster: &Cluster, arguments: &str) -> anyhow::Result<Output> {
     kubectl::run(command, "")
 }
 
-/// Waits until Pods and the custom object have this text.
+/// Waits until the Pods and the custom resource have this text.
 fn wait_for_text(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
     let greeting = cluster.kubectl("get greeting web --namespace shop --output jsonpath={.spec.text}")?.ok()?;
     ensure!(greeting == text, "the greeting is {greeting:?}");

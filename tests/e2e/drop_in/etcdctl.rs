@@ -30,9 +30,10 @@ impl Member {
         {
             command.arg(format!("--{flag}-urls={url}"));
         }
-        let first = format!("ETCD_INITIAL_ADVERTISE_PEER_URLS={1}\nETCD_INITIAL_CLUSTER={0}={1}", self.name, self.peer);
-        let settings = if environment.is_empty() { &first } else { environment };
-        for (name, value) in settings.lines().filter_map(|args| args.strip_prefix("ETCD_INITIAL_")?.split_once('=')) {
+        let bootstrap =
+            format!("ETCD_INITIAL_ADVERTISE_PEER_URLS={1}\nETCD_INITIAL_CLUSTER={0}={1}", self.name, self.peer);
+        let settings = if environment.is_empty() { &bootstrap } else { environment };
+        for (name, value) in settings.lines().filter_map(|line| line.strip_prefix("ETCD_INITIAL_")?.split_once('=')) {
             command.arg(format!("--initial-{}={}", name.to_lowercase().replace('_', "-"), value.trim_matches('"')));
         }
         let process = KillOnDrop(command.stdin(Stdio::null()).spawn()?);
@@ -53,7 +54,7 @@ impl Member {
     /// The member's row of `member list`: ID, status, name, peer URLs, client URLs and whether it is a learner.
     fn row(&self, via: &Self) -> anyhow::Result<Vec<String>> {
         let list = via.run("member list")?;
-        let row = list.lines().find(|args| args.contains(&self.peer)).with_context(|| list.clone())?;
+        let row = list.lines().find(|line| line.contains(&self.peer)).with_context(|| list.clone())?;
         Ok(row.split(", ").map(str::to_owned).collect())
     }
 }

@@ -33,27 +33,27 @@ fn command(cluster: &Cluster, binary: &Path) -> anyhow::Result<Command> {
     let cgroup = format!("trireme-{}-n1", instance["id"].as_str().context("id")?);
     create_cgroup(&cgroup)?;
     fs::create_dir_all(node_dir.join("manifests"))?;
-    let configuration = node_dir.join("kubelet.json");
-    let text = kubelet_config(&node_dir, &pki, &cgroup, &containers::socket(cluster, 1)?, ports::reserve()?);
-    fs::write(&configuration, text.to_string())?;
+    let config_path = node_dir.join("kubelet.json");
+    let config = kubelet_config(&node_dir, &pki, &cgroup, &containers::socket(cluster, 1)?, ports::reserve()?);
+    fs::write(&config_path, config.to_string())?;
 
     let mut kubelet = Command::new("nsenter");
     kubelet.arg(format!("--net=/proc/{}/ns/net", cluster.pid("containerd-1")?)).arg("--").arg(binary);
     let file = |flag: &str, path: PathBuf| format!("--{flag}={}", path.display());
     kubelet.args([
-        file("config", configuration),
+        file("config", config_path),
         file("kubeconfig", pki.join("kubelet-node-1.kubeconfig")),
         file("root-dir", node_dir.join("kubelet")),
         file("cert-dir", node_dir.join("kubelet/pki")),
         "--hostname-override=node-1".to_owned(),
-        format!("--node-ip={}", address(&instance)),
+        format!("--node-ip={}", node_address(&instance)),
     ]);
     Ok(kubelet)
 }
 
 /// The first node's address: the host's address on the instance's bridge if the node shares the host's network,
 /// otherwise the next one.
-fn address(instance: &Value) -> String {
+fn node_address(instance: &Value) -> String {
     let network = &instance["network"];
     let last_octet = if instance["nodes"]["1"] == true { 1 } else { 2 };
     format!("{}.{}.{}.{last_octet}", network[0], network[1], network[2])

@@ -96,7 +96,7 @@ fn check_deployment_lifecycle(cluster: &Cluster) -> anyhow::Result<()> {
         ready_pods(cluster, "app=web", count)
     };
     scale(4)?;
-    let last = scale(1)?;
+    let last_pods = scale(1)?;
     cluster.kubectl("delete deployment web")?.ok()?;
     poll::until("no Pods", LONG_TIMEOUT, || {
         let remaining = items(cluster, "get pods -l app=web -o json")?;
@@ -105,7 +105,7 @@ fn check_deployment_lifecycle(cluster: &Cluster) -> anyhow::Result<()> {
         }
         Ok(())
     })?;
-    for pod in &last {
+    for pod in &last_pods {
         ensure!(
             !containers::is_running(cluster, 1, &containers::id(pod)?)?,
             "the Pod's container is still running: {pod}"

@@ -1,4 +1,4 @@
-//! Scrapes the release's Pods as Prometheus would by its ServiceMonitor, and compares the result with the alerts and
+//! Scrapes the release's Pods as Prometheus would with its ServiceMonitor, and compares the result with the alerts and
 //! the dashboard.
 
 use std::{collections::BTreeSet, fs, path::Path, thread, time::Duration};

@@ -60,7 +60,7 @@ impl<'a> Release<'a> {
         kubectl::run(load, "")?.ok().map(drop)
     }
 
-    /// Runs `helm COMMAND demo ARGUMENTS`. An error has the state and the logs of the Pods.
+    /// Runs `helm COMMAND demo ARGUMENTS`. An error includes the status and logs of the Pods.
     pub(super) fn helm(&self, command: &str, arguments: &[&str]) -> anyhow::Result<String> {
         let mut helm = self.command(installed("bin/helm"))?;
         helm.args([command, "demo", "--namespace", NAMESPACE, "--timeout=240s"]).args(arguments);
@@ -112,7 +112,7 @@ impl<'a> Release<'a> {
         self.host.kubectl(&format!("--namespace={NAMESPACE} {line}"))?.ok()
     }
 
-    /// The hosted cluster's kubeconfig, with another server. It verifies the name of the API servers' Service.
+    /// The hosted cluster's kubeconfig, pointed at `server`. TLS still verifies the name of the API servers' Service.
     pub(super) fn kubeconfig_for(&self, server: &str) -> anyhow::Result<PathBuf> {
         let file = self.directory.path().join("demo-trireme.kubeconfig");
         let flags = [&format!("--server=https://{server}"), "--tls-server-name=demo-trireme-apiserver"];

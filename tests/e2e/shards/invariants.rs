@@ -31,7 +31,7 @@ const SLACK: Duration = Duration::from_secs(5);
 pub(super) struct Summary {
     /// The number of fenced writes.
     pub(super) fenced: usize,
-    /// How many of them were under the lease of a part.
+    /// How many of them were made under the lease of a split shard's part.
     pub(super) in_parts: usize,
     /// The number of times that a shard lease moved.
     pub(super) moves: usize,
@@ -186,12 +186,12 @@ mod tests {
         let stale = [lease(1, "w", 0), lease(3, "v", 1), pod(4, "p2", 1)];
         assert!(verify_all(&stale, &uptimes).unwrap_err().contains("but the lease is at epoch 3"));
         // A Namespace is in the same shard as its objects.
-        let half = Range::of(0, 2).unwrap();
+        let half = Range::for_shard(0, 2).unwrap();
         let out_of_range = (0..).map(|n| format!("team-{n}")).find(|name| !half.contains_key(name)).unwrap();
-        let (mut part, mut elsewhere) = (lease(1, "w", 0), pod(2, "p1", 1));
-        part.object.as_mut().unwrap()["metadata"]["annotations"][SELECTOR] = json!(half.to_string());
-        elsewhere.fence.as_mut().unwrap().key = out_of_range;
-        assert!(verify_all(&[part, elsewhere], &uptimes).unwrap_err().contains("is not in"));
+        let (mut half_lease, mut foreign_write) = (lease(1, "w", 0), pod(2, "p1", 1));
+        half_lease.object.as_mut().unwrap()["metadata"]["annotations"][SELECTOR] = json!(half.to_string());
+        foreign_write.fence.as_mut().unwrap().key = out_of_range;
+        assert!(verify_all(&[half_lease, foreign_write], &uptimes).unwrap_err().contains("is not in"));
         let late = [lease(1, "w", 0), lease(3, "v", 21)];
         assert!(verify_all(&late, &uptimes).unwrap_err().contains("unattended for 16s"));
         let many: Vec<Version> =

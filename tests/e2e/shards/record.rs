@@ -50,9 +50,9 @@ impl Recording {
 
     /// Stops recording, and returns all versions up to now.
     pub(super) async fn finish(self) -> anyhow::Result<Vec<Version>> {
-        let now =
+        let response =
             KvClient::new(self.channel).range(RangeRequest { key: "/".into(), ..RangeRequest::default() }).await?;
-        self.until.send_replace(now.into_inner().header.context("no header")?.revision);
+        self.until.send_replace(response.into_inner().header.context("no header")?.revision);
         tokio::time::timeout(Duration::from_secs(60), self.versions).await.context("the store's watch is stalled")??
     }
 }

@@ -1,4 +1,5 @@
-//! Controller worker processes, modeled on the one that `trireme up` started, and the faults injected into them.
+//! Controller worker processes, started with the flags of the one that `trireme up` started, and the faults injected
+//! into them.
 
 use std::{
     collections::BTreeMap,
@@ -47,12 +48,12 @@ pub(super) struct Workers {
     first_port: u16,
     uptimes: Uptimes,
     /// The fences that the paused workers held when they were paused.
-    stale: Vec<Fence>,
+    stale_fences: Vec<Fence>,
     apiserver: Child,
 }
 
 /// The command line of a process that `up` started.
-fn command(cluster: &Cluster, process: &str) -> anyhow::Result<Vec<String>> {
+fn command_line(cluster: &Cluster, process: &str) -> anyhow::Result<Vec<String>> {
     let line = fs::read(format!("/proc/{}/cmdline", cluster.pid(process)?))?;
     let cmdline = String::from_utf8(line)?;
     Ok(cmdline.split_terminator('\0').map(str::to_owned).collect())
@@ -72,7 +73,7 @@ fn spawn(command: &[String], log: &std::path::Path) -> anyhow::Result<Child> {
 }
 
 /// A worker's view of the shard leases. `/debug/shards` lists those first, and then the leader's lease.
-fn overview(port: u16) -> anyhow::Result<Value> {
+fn fetch_overview(port: u16) -> anyhow::Result<Value> {
     let body: Value = serde_json::from_str(&http_get("127.0.0.1", port, "/debug/shards")?)?;
     ensure!(body[0]["identity"].is_string(), "no shard leases: {body}");
     Ok(body[0].clone())
@@ -82,20 +83,21 @@ impl Workers {
     /// Begins with the worker that `up` started, and starts a second API server that all other workers also use.
     pub(super) fn new(cluster: &Cluster) -> anyhow::Result<Self> {
         let logs = cluster.state().join("logs");
-        let (port, resources) = (ports::reserve()?, ports::reserve()?);
-        let mut apiserver = command(cluster, "apiserver")?;
+        let (port, resources_port) = (ports::reserve()?, ports::reserve()?);
+        let mut apiserver = command_line(cluster, "apiserver")?;
         set_flag(&mut apiserver, "secure-port", &port.to_string());
-        set_flag(&mut apiserver, "resources-port", &resources.to_string());
+        set_flag(&mut apiserver, "resources-port", &resources_port.to_string());
         let apiserver = spawn(&apiserver, &logs.join("apiserver-2.log"))?;
         poll::until("the second API server listens", LONG_TIMEOUT, || {
-            Ok(std::net::TcpStream::connect(("127.0.0.1", resources)).map(drop)?)
+            Ok(std::net::TcpStream::connect(("127.0.0.1", resources_port)).map(drop)?)
         })?;
-        let mut command = command(cluster, "controllers")?;
-        let endpoints = [cluster.port("resources")?, resources].map(|port| format!("https://127.0.0.1:{port}"));
+        let mut command = command_line(cluster, "controllers")?;
+        let endpoints = [cluster.port("resources")?, resources_port].map(|port| format!("https://127.0.0.1:{port}"));
         set_flag(&mut command, "resources-endpoint", &endpoints.join(","));
         let port = cluster.port("controllers")?;
         let identity =
-            poll::until("the first worker lists its shards", LONG_TIMEOUT, || overview(port))?["identity"].clone();
+            poll::until("the first worker lists its shards", LONG_TIMEOUT, || fetch_overview(port))?["identity"]
+                .clone();
         let identity = identity.as_str().context("identity")?.to_owned();
         let uptimes = BTreeMap::from([(identity, vec![(SystemTime::now(), None)])]);
         Ok(Self {
@@ -105,7 +107,7 @@ impl Workers {
             workers: Vec::new(),
             first_port: port,
             uptimes,
-            stale: Vec::new(),
+            stale_fences: Vec::new(),
             apiserver,
         })
     }
@@ -129,7 +131,8 @@ impl Workers {
         set_flag(&mut command, "health-bind-address", &format!("127.0.0.1:{port}"));
         let start_time = SystemTime::now();
         let process = spawn(&command, &self.logs.join(format!("worker-{}.log", self.uptimes.len())))?;
-        let identity = poll::until("the worker lists its shards", LONG_TIMEOUT, || overview(port))?["identity"].clone();
+        let identity =
+            poll::until("the worker lists its shards", LONG_TIMEOUT, || fetch_overview(port))?["identity"].clone();
         let identity = identity.as_str().context("identity")?.to_owned();
         self.uptimes.insert(identity.clone(), vec![(start_time, None)]);
         self.workers.push(Worker { identity, port, process, started: Instant::now(), paused_at: None });
@@ -160,7 +163,7 @@ impl Workers {
         Ok(())
     }
 
-    /// The longest-running worker that may get a fault.
+    /// The longest-running worker that is not paused, which gets the next fault.
     fn victim(&self) -> Option<usize> {
         let running = self.workers.iter().enumerate().filter(|(_, worker)| worker.paused_at.is_none());
         running.min_by_key(|(_, worker)| worker.started).map(|(index, _)| index)
@@ -175,7 +178,7 @@ impl Workers {
     /// Pauses a worker with SIGSTOP until its leases have expired.
     pub(super) fn pause(&mut self) -> anyhow::Result<()> {
         let Some(victim) = self.victim() else { return Ok(()) };
-        let seen = overview(self.workers[victim].port)?;
+        let overview = fetch_overview(self.workers[victim].port)?;
         signal(&self.workers[victim], Signal::SIGSTOP)?;
         let is_held = |shard: &&Value| shard["holder"] == *self.workers[victim].identity;
         let fence = |shard: &Value| {
@@ -188,7 +191,8 @@ impl Workers {
                 claim: format!("{GROUP}-{number}"),
             })
         };
-        self.stale.extend(seen["shards"].as_array().context("shards")?.iter().filter(is_held).filter_map(fence));
+        self.stale_fences
+            .extend(overview["shards"].as_array().context("shards")?.iter().filter(is_held).filter_map(fence));
         self.workers[victim].paused_at = Some(Instant::now());
         let identity = self.workers[victim].identity.clone();
         self.record_stop(&identity);
@@ -216,19 +220,19 @@ impl Workers {
 
     /// The shard leases that workers held when they were paused, as the fences of writes that they may still have
     /// pending.
-    pub(super) fn stale(&self) -> &[Fence] {
-        &self.stale
+    pub(super) fn stale_fences(&self) -> &[Fence] {
+        &self.stale_fences
     }
 
-    /// Checks that each running worker has its share.
+    /// Checks that each running worker has its share of the shards.
     pub(super) fn check_balanced(&self) -> anyhow::Result<()> {
-        let seen = overview(self.first_port)?;
-        let workers = seen["workers"].as_array().context("workers")?;
+        let overview = fetch_overview(self.first_port)?;
+        let workers = overview["workers"].as_array().context("workers")?;
         ensure!(workers.len() == self.workers.len() + 1, "{workers:?}");
         let sum = |field: &str| workers.iter().filter_map(|worker| worker[field].as_u64()).sum::<u64>();
         let total_shards = sum("shards");
         ensure!(
-            total_shards == seen["shards"].as_array().map_or(0, Vec::len) as u64,
+            total_shards == overview["shards"].as_array().map_or(0, Vec::len) as u64,
             "some shards are unassigned: {workers:?}"
         );
         // Shards are balanced by weight, which is a shard's number of keys plus one.

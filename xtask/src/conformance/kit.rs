@@ -23,7 +23,7 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 const IMAGE_TOOLS: &[(&str, &str)] =
     &[("debootstrap", "debootstrap"), ("make", "make"), ("gcc", "gcc"), ("bzip2", "bzip2"), ("python3", "python3")];
 
-/// Which tests the images must serve.
+/// The set of tests to build images for.
 #[derive(Clone, Copy)]
 pub(crate) enum Images {
     All,
@@ -64,9 +64,9 @@ impl Kit {
         self.build("build-images.sh", &[set], "the conformance images")
     }
 
-    fn build(&self, script: &str, arguments: &[&str], output: &str) -> anyhow::Result<()> {
-        tools::require_go(output)?;
-        println!("setup: building {output} into {}; this takes many minutes", self.directory.display());
+    fn build(&self, script: &str, arguments: &[&str], description: &str) -> anyhow::Result<()> {
+        tools::require_go(description)?;
+        println!("setup: building {description} into {}; this takes many minutes", self.directory.display());
         run(command("nice")
             .args(["-n", "10", "bash"])
             .arg(self.scripts.join(script))

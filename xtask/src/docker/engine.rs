@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The bit of CAP_SYS_RESOURCE in a set of capabilities.
 const SYS_RESOURCE: u64 = 1 << 24;
 
-/// The network that its containers use.
+/// The network that an engine's containers use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Network {
     /// Only the host's network, for image builds, which install packages.
@@ -88,18 +88,18 @@ impl Engine {
 
     /// A command in the engine's namespaces, where it can reach published ports and see the containers' processes.
     pub(crate) fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
-        let mut inside = match self.network {
+        let mut cmd = match self.network {
             Network::Host => command(program),
             Network::Isolated => {
-                let mut inside = command("nsenter");
-                inside.args(["--target", &self.init_pid(), "--mount", "--pid", "--net"]);
-                inside.arg(format!("--wdns={}", paths::root().display())).arg("--").arg(program);
-                inside
+                let mut cmd = command("nsenter");
+                cmd.args(["--target", &self.init_pid(), "--mount", "--pid", "--net"]);
+                cmd.arg(format!("--wdns={}", paths::root().display())).arg("--").arg(program);
+                cmd
             }
         };
-        inside.env("DOCKER_HOST", address(self.directory.path()));
-        inside.env("DOCKER_CONFIG", self.directory.path().join("config")).env("DOCKER", self::docker_cli());
-        inside
+        cmd.env("DOCKER_HOST", address(self.directory.path()));
+        cmd.env("DOCKER_CONFIG", self.directory.path().join("config")).env("DOCKER", self::docker_cli());
+        cmd
     }
 
     /// The init process of the engine's PID namespace. All other processes exit with it.

@@ -34,7 +34,7 @@ pub(crate) fn with_images() -> anyhow::Result<Engine> {
 
 /// An engine on the host network, for building images.
 fn build_engine() -> anyhow::Result<Engine> {
-    // An earlier run's containers restart with the engine, so they are removed where they have no route out.
+    // Containers from an earlier run restart with the engine, so remove them on the isolated network first.
     Engine::start(Network::Isolated)?.clear()?;
     Engine::start(Network::Host)
 }

@@ -301,12 +301,12 @@ impl<'a> File<'a> {
 
 /// The lines of a file, with those of block comments blanked.
 fn without_block_comments(text: &str) -> Vec<&str> {
-    let mut inside = false;
+    let mut in_comment = false;
     text.lines()
         .map(|line| {
             let opens = line.trim_start().starts_with("/*");
-            let is_comment = inside || opens;
-            inside = is_comment && !line.contains("*/");
+            let is_comment = in_comment || opens;
+            in_comment = is_comment && !line.contains("*/");
             if is_comment { "" } else { line }
         })
         .collect()

@@ -28,17 +28,17 @@ enum Kind {
     Object,
     /// Encoded as `null` when nothing was set, even if omitted when empty.
     NullStruct,
-    Quantity,
+    CustomScalar,
 }
 
 /// Types with custom encodings, and their names in the table.
 const SPECIAL_TYPES: [(&str, &str, &str, Kind); 12] = [
     ("k8s.io/apimachinery/pkg/apis/meta/v1", "Time", "time", Kind::NullStruct),
     ("k8s.io/apimachinery/pkg/apis/meta/v1", "MicroTime", "microtime", Kind::NullStruct),
-    ("k8s.io/apimachinery/pkg/apis/meta/v1", "Duration", "duration", Kind::Quantity),
+    ("k8s.io/apimachinery/pkg/apis/meta/v1", "Duration", "duration", Kind::CustomScalar),
     ("k8s.io/apimachinery/pkg/apis/meta/v1", "FieldsV1", "v1.FieldsV1=any", Kind::NullStruct),
-    ("k8s.io/apimachinery/pkg/api/resource", "Quantity", "quantity", Kind::Quantity),
-    ("k8s.io/apimachinery/pkg/util/intstr", "IntOrString", "intorstring", Kind::Quantity),
+    ("k8s.io/apimachinery/pkg/api/resource", "Quantity", "quantity", Kind::CustomScalar),
+    ("k8s.io/apimachinery/pkg/util/intstr", "IntOrString", "intorstring", Kind::CustomScalar),
     ("k8s.io/apimachinery/pkg/runtime", "RawExtension", "runtime.RawExtension=any", Kind::NullStruct),
     ("k8s.io/apimachinery/pkg/runtime", "Object", "any", Kind::NullStruct),
     ("k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1", "JSON", "v1.JSON=any", Kind::NullStruct),
@@ -78,16 +78,16 @@ impl Table {
             } else {
                 ""
             };
-        let head = format!("{key} {}.{name}{atomic}{}", package.name, union_suffix(&decl));
+        let header = format!("{key} {}.{name}{atomic}{}", package.name, union_suffix(&decl));
         // Insert the type before its fields, since it may refer to itself.
-        self.types.insert(head.clone(), String::new());
+        self.types.insert(header.clone(), String::new());
         let mut lines = String::new();
-        self.members(packages, &decl, "", &mut lines)?;
-        self.types.insert(head, lines);
+        self.render_members(packages, &decl, "", &mut lines)?;
+        self.types.insert(header, lines);
         Ok(key)
     }
 
-    fn members(
+    fn render_members(
         &mut self,
         packages: &mut Packages<'_>,
         decl: &Decl,
@@ -109,21 +109,21 @@ impl Table {
                 };
                 let inner = packages.decl(path, ty)?;
                 // In protobuf it is a nested message, unless it has no number: TypeMeta is in the envelope.
-                let embedding = match number(member) {
+                let embedding = match protobuf_number(member) {
                     "0" => "-".to_owned(),
                     number if embedded_in.is_empty() => format!("{}#{number}", member.name),
                     number => format!("{embedded_in}.{}#{number}", member.name),
                 };
-                self.members(packages, &inner, &embedding, lines)?;
+                self.render_members(packages, &inner, &embedding, lines)?;
                 continue;
             }
             let name = if name.is_empty() { member.name.as_str() } else { name };
-            self.field(packages, member, name, &flags, embedded_in, lines)?;
+            self.render_field(packages, member, name, &flags, embedded_in, lines)?;
         }
         Ok(())
     }
 
-    fn field(
+    fn render_field(
         &mut self,
         packages: &mut Packages<'_>,
         member: &Member,
@@ -147,7 +147,7 @@ impl Table {
         let number = match embedded_in {
             "-" => "0",
             _ if wrapped => "1",
-            _ => number(member),
+            _ => protobuf_number(member),
         };
         write!(lines, "\n {name} {number} {presence} {}", rendered.text)?;
 
@@ -184,7 +184,7 @@ impl Table {
             write!(lines, " key={key}")?;
         }
         if let Some(default) = markers.get("default") {
-            let value = self.default(packages, default, &member.ty)?;
+            let value = self.default_json(packages, default, &member.ty)?;
             // A zero default is not written, except for a string that is omitted when empty, which may be a list's key.
             let is_key = presence == "empty" && value == "\"\"";
             if is_key || !matches!(value.as_str(), "\"\"" | "0" | "false" | "{}") {
@@ -196,7 +196,7 @@ impl Table {
             write!(lines, " enum={}", values.join(","))?;
         }
         if wrapped {
-            write!(lines, " in=#{}", self::number(member))?;
+            write!(lines, " in=#{}", self::protobuf_number(member))?;
         } else if !matches!(embedded_in, "" | "-") {
             write!(lines, " in={embedded_in}")?;
         }
@@ -204,7 +204,7 @@ impl Table {
     }
 
     /// A default as JSON; `ref(Name)` is the value of a constant.
-    fn default(&self, packages: &mut Packages<'_>, text: &str, ty: &Expr) -> Result<String> {
+    fn default_json(&self, packages: &mut Packages<'_>, text: &str, ty: &Expr) -> Result<String> {
         let Some(reference) = text.strip_prefix("ref(").and_then(|t| t.strip_suffix(')')) else {
             return Ok(text.to_owned());
         };
@@ -223,7 +223,7 @@ impl Table {
 
     fn expr(&mut self, packages: &mut Packages<'_>, expr: &Expr) -> Result<RenderedType> {
         Ok(match expr {
-            Expr::Basic(name) => RenderedType { text: basic(name)?.to_owned(), kind: Kind::Scalar },
+            Expr::Basic(name) => RenderedType { text: basic_type(name)?.to_owned(), kind: Kind::Scalar },
             Expr::Pointer(inner) => self.expr(packages, inner)?,
             Expr::List(item) if **item == Expr::Basic("byte".to_owned()) => {
                 RenderedType { text: "bytes".to_owned(), kind: Kind::Nilable }
@@ -290,7 +290,7 @@ fn union_suffix(decl: &Decl) -> String {
 }
 
 /// The protobuf number of a member, `0` if it has none.
-fn number(member: &Member) -> &str {
+fn protobuf_number(member: &Member) -> &str {
     member.tags.get("protobuf").and_then(|p| p.split(',').nth(1)).unwrap_or("0")
 }
 
@@ -305,7 +305,7 @@ fn is_wrapped(packages: &mut Packages<'_>, member: &Member) -> Result<bool> {
     }
 }
 
-fn basic(name: &str) -> Result<&str> {
+fn basic_type(name: &str) -> Result<&str> {
     Ok(match name {
         "bool" | "string" | "int32" | "int64" => name,
         "int" => "int=int64",

@@ -13,14 +13,14 @@ use std::{
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 
-use super::{Options, api_server, directory, replay};
+use super::{Options, directory, replay, start_api_server};
 use crate::pass_list::Results;
 
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 pub(super) fn replay(upstream: &Path, options: &Options) -> anyhow::Result<()> {
-    // A separate server: the exchanges add custom resources, which would show in the documents.
-    let cluster = api_server()?;
+    // Use a separate server: the exchanges add custom resources, which would appear in the documents.
+    let cluster = start_api_server()?;
     let file = cluster.directory().join("documents.jsonl");
     let cases = cases(&upstream.join("documents"))?;
     let mut out = fs::File::create(&file).with_context(|| file.display().to_string())?;

@@ -99,7 +99,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
 }
 
-/// Installs what the replay programs need.
+/// Installs what the replay scripts need.
 pub(crate) fn prepare() -> anyhow::Result<()> {
     netns::prepare()?;
     setup::python()
@@ -142,12 +142,12 @@ fn replay_all(kinds: &[Kind], options: &Options) -> anyhow::Result<()> {
 
 fn replay_exchanges(options: &Options) -> anyhow::Result<()> {
     let mut command = replay::command_for_groups("exchanges", options)?;
-    let cluster = api_server()?;
+    let cluster = start_api_server()?;
     options.check("exchanges", &replay::results(command.arg("--kubeconfig").arg(cluster.kubeconfig()))?)
 }
 
-/// An API server and its store. The exchanges and documents were recorded without controllers.
-fn api_server() -> anyhow::Result<Cluster> {
+/// Starts an API server and its store. The exchanges and documents were recorded without controllers.
+fn start_api_server() -> anyhow::Result<Cluster> {
     Cluster::up(["--only=store,apiserver", "--store-members=1"])
 }
 

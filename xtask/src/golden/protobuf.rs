@@ -9,7 +9,7 @@ use crate::{
     run::{cargo, command, output, run as execute},
 };
 
-/// Runs the example of `trireme-kinds` that compares them.
+/// Runs the `pairs` example of `trireme-kinds`, which compares the JSON and protobuf fixtures.
 pub(super) fn replay(records: &Path, options: &Options) -> anyhow::Result<()> {
     // Select all packages, so that the features match every other build.
     execute(cargo().args(["build", "--quiet", "--locked", "--workspace", "--example", "pairs"]))?;

@@ -38,8 +38,8 @@ pub(super) fn command_for_groups(kind: &str, options: &Options) -> anyhow::Resul
 pub(super) fn results(replay: &mut Command) -> anyhow::Result<Results> {
     let file = tempfile::NamedTempFile::new()?;
     // It exits with 1 if any case fails; the pass list decides whether that matters.
-    let status = replay.arg("--results").arg(file.path()).status().context("failed to start the replay program")?;
+    let status = replay.arg("--results").arg(file.path()).status().context("failed to start the replay script")?;
     let results = fs::read(&file)?;
-    ensure!(!results.is_empty(), "the replay program wrote no results ({status})");
+    ensure!(!results.is_empty(), "the replay script wrote no results ({status})");
     Ok(serde_json::from_slice(&results)?)
 }

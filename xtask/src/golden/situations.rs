@@ -6,7 +6,7 @@ use crate::cluster::Cluster;
 const DEFAULT_JOBS: u8 = 8;
 const DEFAULT_WORKERS: u8 = 4;
 
-/// The flags of the recording (see `tests/golden/README.md`) that Trireme's controllers implement.
+/// The flags used for the recording (see `tests/golden/README.md`) that Trireme's controllers implement.
 const CONTROLLER_FLAGS: [&str; 9] = [
     "cluster-cidr=10.128.0.0/9",
     "node-monitor-grace-period=6s",

@@ -43,13 +43,13 @@ fn unreferenced<'a>(manifest: &'a str, code: &str) -> Vec<&'a str> {
 
 /// The keys of all dependency tables in a manifest.
 fn declared(manifest: &str) -> impl Iterator<Item = &str> {
-    let mut inside = false;
+    let mut in_dependencies = false;
     manifest.lines().filter_map(move |line| {
         if line.starts_with('[') {
-            inside = line.ends_with("dependencies]");
+            in_dependencies = line.ends_with("dependencies]");
             return None;
         }
-        let (key, _) = line.split_once('=').filter(|_| inside && !line.starts_with('#'))?;
+        let (key, _) = line.split_once('=').filter(|_| in_dependencies && !line.starts_with('#'))?;
         let key = key.trim();
         Some(key.strip_suffix(".workspace").unwrap_or(key))
     })

@@ -1,4 +1,4 @@
-//! The Python environment of the replay programs, the Python client test and the Python linters.
+//! The Python environment for the replay scripts, the Python client test and the Python linters.
 
 use std::fs;
 

@@ -31,7 +31,7 @@ enum Source {
     Crate {
         version: &'static str,
     },
-    /// A conda-forge package, for a program that `go install` cannot build.
+    /// A conda-forge package, for a tool that `go install` cannot build.
     Conda {
         package: &'static str,
     },
@@ -106,7 +106,7 @@ impl Tool {
 
     fn build(&self) -> anyhow::Result<PathBuf> {
         match &self.source {
-            Source::Go(program) => program.ensure().map(|()| program.path()),
+            Source::Go(binary) => binary.ensure().map(|()| binary.path()),
             Source::Crate { version } => cargo_install(self.name, version),
             Source::Conda { package } => conda_install(self.name, package),
         }

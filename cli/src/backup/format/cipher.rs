@@ -25,7 +25,7 @@ pub(super) fn random_salt() -> anyhow::Result<Salt> {
 /// A file's key, and the number of its next chunk.
 pub(super) struct Key {
     key: LessSafeKey,
-    chunk: u64,
+    next_chunk: u64,
 }
 
 impl Key {
@@ -33,13 +33,13 @@ impl Key {
         let mut bytes = [0; 32];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, salt, passphrase.as_bytes(), &mut bytes);
         let key = UnboundKey::new(&CHACHA20_POLY1305, &bytes).map_err(|_| anyhow!("failed to derive a key"))?;
-        Ok(Self { key: LessSafeKey::new(key), chunk: 0 })
+        Ok(Self { key: LessSafeKey::new(key), next_chunk: 0 })
     }
 
     fn next_nonce(&mut self) -> Nonce {
         let mut nonce = [0; NONCE_LEN];
-        nonce[4..].copy_from_slice(&self.chunk.to_be_bytes());
-        self.chunk += 1;
+        nonce[4..].copy_from_slice(&self.next_chunk.to_be_bytes());
+        self.next_chunk += 1;
         Nonce::assume_unique_for_key(nonce)
     }
 

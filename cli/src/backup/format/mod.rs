@@ -66,12 +66,12 @@ impl Header {
     }
 }
 
-/// Writes a backup. `snapshot` writes the store's snapshot.
+/// Writes a backup. `write_snapshot` writes the store's snapshot.
 pub(super) fn write<T>(
     output: impl Write,
     passphrase: Option<&Passphrase>,
     manifest: &Manifest,
-    snapshot: impl FnOnce(&mut dyn Write) -> anyhow::Result<T>,
+    write_snapshot: impl FnOnce(&mut dyn Write) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let header = Header { salt: passphrase.map(|_| cipher::random_salt()).transpose()? };
     let mut output = ChecksumWriter::new(BufWriter::new(output));
@@ -79,11 +79,11 @@ pub(super) fn write<T>(
     let result = match passphrase.zip(header.salt) {
         Some((passphrase, salt)) => {
             let mut encryptor = Encryptor::new(Key::derive(passphrase, &salt)?, &mut output);
-            let result = write_contents(&mut encryptor, manifest, snapshot)?;
+            let result = write_contents(&mut encryptor, manifest, write_snapshot)?;
             encryptor.finish()?;
             result
         }
-        None => write_contents(&mut output, manifest, snapshot)?,
+        None => write_contents(&mut output, manifest, write_snapshot)?,
     };
     output.finish()?;
     Ok(result)
@@ -92,32 +92,32 @@ pub(super) fn write<T>(
 fn write_contents<T>(
     body: &mut dyn Write,
     manifest: &Manifest,
-    snapshot: impl FnOnce(&mut dyn Write) -> anyhow::Result<T>,
+    write_snapshot: impl FnOnce(&mut dyn Write) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let mut contents = GzEncoder::new(body, Compression::fast());
     let manifest = serde_json::to_vec(manifest)?;
     contents.write_all(&u32::try_from(manifest.len())?.to_be_bytes())?;
     contents.write_all(&manifest)?;
-    let result = snapshot(&mut contents)?;
+    let result = write_snapshot(&mut contents)?;
     contents.finish()?;
     Ok(result)
 }
 
-/// Reads and verifies a whole backup. `snapshot` reads the store's snapshot; it must have no side effects, since the
-/// checksum is only known at the end.
+/// Reads and verifies a whole backup. `read_snapshot` reads the store's snapshot; it must have no side effects, since
+/// the checksum is only known at the end.
 pub(crate) fn read<T>(
     input: impl Read,
     passphrase: Option<&Passphrase>,
-    snapshot: impl FnOnce(&Manifest, &mut dyn Read) -> anyhow::Result<T>,
+    read_snapshot: impl FnOnce(&Manifest, &mut dyn Read) -> anyhow::Result<T>,
 ) -> anyhow::Result<(Manifest, T)> {
     let mut input = BufReader::new(input);
     let header = Header::read(&mut input)?;
     let mut body = ChecksumReader::new(&header.encode(), input).context("the file is damaged")?;
     let contents = match (header.salt, passphrase) {
         (Some(salt), Some(passphrase)) => {
-            read_contents(&mut Decryptor::new(Key::derive(passphrase, &salt)?, &mut body), snapshot)
+            read_contents(&mut Decryptor::new(Key::derive(passphrase, &salt)?, &mut body), read_snapshot)
         }
-        (None, None) => read_contents(&mut body, snapshot),
+        (None, None) => read_contents(&mut body, read_snapshot),
         (Some(_), None) => Err(anyhow!("it is encrypted; use --passphrase-file")),
         // Only encryption authenticates a backup, so this may not be the file that the user expects.
         (None, Some(_)) => Err(anyhow!("it is not encrypted, but a passphrase was given")),
@@ -129,7 +129,7 @@ pub(crate) fn read<T>(
 
 fn read_contents<T>(
     body: &mut dyn Read,
-    snapshot: impl FnOnce(&Manifest, &mut dyn Read) -> anyhow::Result<T>,
+    read_snapshot: impl FnOnce(&Manifest, &mut dyn Read) -> anyhow::Result<T>,
 ) -> anyhow::Result<(Manifest, T)> {
     let mut contents = BufReader::new(GzDecoder::new(body));
     let length = u32::from_be_bytes(read_array(&mut contents)?);
@@ -138,7 +138,7 @@ fn read_contents<T>(
     contents.read_exact(&mut manifest)?;
     // The parser's error could quote a key.
     let manifest = serde_json::from_slice(&manifest).map_err(|_| anyhow!("its manifest is invalid"))?;
-    let result = snapshot(&manifest, &mut contents)?;
+    let result = read_snapshot(&manifest, &mut contents)?;
     ensure!(contents.read(&mut [0])? == 0, "it has data after the snapshot");
     Ok((manifest, result))
 }

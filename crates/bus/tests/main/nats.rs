@@ -24,7 +24,8 @@ fn message(revision: i64) -> BusMessage {
     }
 }
 
-/// A leader whose head is `revision`; below zero it does not lead.
+/// Starts a publisher and returns the revision of its head. While that is negative, it publishes no heads, as a
+/// follower would.
 fn leader(bus: &Bus) -> (Publisher, Arc<AtomicI64>) {
     let revision = Arc::new(AtomicI64::new(-1));
     let head = Arc::clone(&revision);
@@ -54,7 +55,7 @@ async fn nats(server: &Server, name: &str) -> Bus {
 }
 
 async fn wait_connected(bus: &Bus) {
-    poll::holds("a connection", || bus.connected()).await.unwrap();
+    poll::until_true("a connection", || bus.connected()).await.unwrap();
 }
 
 async fn check_revisions_and_heads(publisher_bus: Bus, subscriber_bus: Bus) {
@@ -142,18 +143,18 @@ async fn messages_lost_in_an_outage_are_detected() {
     let mut sequence = Sequence::new(CLUSTER, "a", 0, Instant::now());
     let mut applied = 0;
     let mut delivered = Vec::new();
-    let mut apply = |upto: i64| {
-        for revision in applied + 1..=upto {
+    let mut apply = |up_to: i64| {
+        for revision in applied + 1..=up_to {
             publisher.publish(message(revision), None);
         }
-        applied = upto;
-        head.store(upto, Ordering::SeqCst);
+        applied = up_to;
+        head.store(up_to, Ordering::SeqCst);
     };
 
     apply(10);
     follow(&mut sequence, &mut subscriber, &mut delivered, 10).await;
     server.kill();
-    let silent = async {
+    let head_timeout = async {
         loop {
             if sequence.due(Instant::now()) == Some(Missing::Silent) {
                 return;
@@ -166,7 +167,7 @@ async fn messages_lost_in_an_outage_are_detected() {
             });
         }
     };
-    timeout(TIMEOUT, silent).await.expect("the head timeout is reported");
+    timeout(TIMEOUT, head_timeout).await.expect("the head timeout is reported");
     apply(20);
     tokio::task::yield_now().await;
     server.restart();
@@ -177,10 +178,10 @@ async fn messages_lost_in_an_outage_are_detected() {
     assert_eq!(delivered, (1..=30).collect::<Vec<_>>());
 }
 
-/// Follows the bus, reading what is missing from "the store", until `upto` is delivered.
-async fn follow(sequence: &mut Sequence, subscriber: &mut Subscriber, delivered: &mut Vec<i64>, upto: i64) {
+/// Follows the bus, reading what is missing from "the store", until `up_to` is delivered.
+async fn follow(sequence: &mut Sequence, subscriber: &mut Subscriber, delivered: &mut Vec<i64>, up_to: i64) {
     let give_up_at = Instant::now() + TIMEOUT;
-    while sequence.revision() < upto {
+    while sequence.revision() < up_to {
         assert!(Instant::now() < give_up_at, "not delivered in time: {delivered:?}");
         if let Some(Missing::Gap { from, to }) = sequence.due(Instant::now()) {
             delivered.extend(from..=to);

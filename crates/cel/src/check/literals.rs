@@ -65,7 +65,7 @@ pub(crate) fn check_patterns(expr: &Expr) -> Result<(), Error> {
     }
 }
 
-/// Reports where a format does not match its arguments.
+/// Reports where a format string does not match its arguments.
 fn check_format(at: u32, format: &str, args: &[Item], issues: &mut Issues) {
     let mut clauses = 0;
     for piece in library::formatting::pieces(format, args.len()) {

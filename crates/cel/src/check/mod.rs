@@ -59,8 +59,8 @@ impl Checker<'_> {
         }
     }
 
-    fn assignable(&mut self, from: &Type, to: &Type) -> bool {
-        self.types.assignable([(from, to)])
+    fn try_assign(&mut self, from: &Type, to: &Type) -> bool {
+        self.types.try_assign_all([(from, to)])
     }
 
     fn report_mismatch(&mut self, at: u32, expected: &Type, found: &Type) {
@@ -83,19 +83,19 @@ impl Checker<'_> {
         }
     }
 
-    fn check_expr(&mut self, check_expr: &mut Expr) {
-        let at = check_expr.at;
-        if let Some(name) = self.qualified_variable(check_expr) {
-            check_expr.kind = Kind::Ident(name.into());
+    fn check_expr(&mut self, expr: &mut Expr) {
+        let at = expr.at;
+        if let Some(name) = self.qualified_variable(expr) {
+            expr.kind = Kind::Ident(name.into());
         }
-        check_expr.ty = match &mut check_expr.kind {
+        expr.ty = match &mut expr.kind {
             Kind::Literal(value) => value.type_of(),
             Kind::Ident(name) => match self.variable_type(name) {
                 Some(ty) => ty,
                 None => match named_type(name.trim_start_matches('.')) {
                     Some(ty) => {
                         let meta_type = Type::type_of(ty.clone());
-                        check_expr.kind = Kind::Literal(Value::Type(ty));
+                        expr.kind = Kind::Literal(Value::Type(ty));
                         meta_type
                     }
                     None => {
@@ -137,7 +137,7 @@ impl Checker<'_> {
                 };
                 Type::map(key, entry_types.1.unwrap_or_else(|| self.types.fresh_var()))
             }
-            Kind::Struct { .. } => self.check_struct(check_expr),
+            Kind::Struct { .. } => self.check_struct(expr),
             Kind::Fold(fold) => self.check_fold(fold),
         };
     }
@@ -169,7 +169,7 @@ impl Checker<'_> {
             Type::Map(_, value) => (**value).clone(),
             Type::Object(object) => self.field_type(at, object, field),
             Type::Param(_) => {
-                self.assignable(&Type::Dyn, target);
+                self.try_assign(&Type::Dyn, target);
                 Type::Dyn
             }
             Type::Dyn | Type::Error => Type::Dyn,
@@ -191,9 +191,9 @@ impl Checker<'_> {
         (!object.fields.contains_key(field) && object.fields.contains_key(escaped.as_str())).then_some(escaped)
     }
 
-    fn field_type(&mut self, at: u32, object: &Arc<ObjectType>, field_type: &str) -> Type {
-        object.field(field_type).unwrap_or_else(|| {
-            self.issues.add(at, format!("undefined field '{field_type}'"));
+    fn field_type(&mut self, at: u32, object: &Arc<ObjectType>, field: &str) -> Type {
+        object.field(field).unwrap_or_else(|| {
+            self.issues.add(at, format!("undefined field '{field}'"));
             Type::Error
         })
     }
@@ -213,12 +213,12 @@ impl Checker<'_> {
     /// Joins the element type so far, `current`, with the next element's type.
     fn join_types(&mut self, current: Option<Type>, next: Type) -> Type {
         let Some(current) = current else { return next };
-        if self.assignable(&current, &next) { most_general(&current, &next).clone() } else { Type::Dyn }
+        if self.try_assign(&current, &next) { most_general(&current, &next).clone() } else { Type::Dyn }
     }
 
     fn check_struct(&mut self, expr: &mut Expr) -> Type {
         let at = expr.at;
-        let Kind::Struct { name, fields, object_type: of } = &mut expr.kind else { return Type::Error };
+        let Kind::Struct { name, fields, object_type: object_type } = &mut expr.kind else { return Type::Error };
         let unprefixed = name.trim_start_matches('.');
         let Some(object) = self.env.object_type(unprefixed) else {
             if let Some(ty) = named_type(unprefixed) {
@@ -232,34 +232,34 @@ impl Checker<'_> {
             self.check_expr(&mut field.value);
             let expected = self.field_type(field.at, &object, &field.name);
             let found = self.entry_type(&field.value, field.optional);
-            if !self.assignable(&expected, &found) {
+            if !self.try_assign(&expected, &found) {
                 let message =
                     format!("expected type of field '{}' is '{expected}' but provided type is '{found}'", field.name);
                 self.issues.add(field.at, message);
             }
         }
-        *of = Some(object.clone());
+        *object_type = Some(object.clone());
         Type::Object(object)
     }
 
-    fn check_call(&mut self, at: u32, check_call: &mut Call) -> Type {
-        for arg in &mut check_call.args {
+    fn check_call(&mut self, at: u32, call: &mut Call) -> Type {
+        for arg in &mut call.args {
             self.check_expr(arg);
         }
-        if let Some(target) = &mut check_call.target {
-            let qualified_name = dotted_name(target).map(|prefix| format!("{prefix}.{}", check_call.function));
+        if let Some(target) = &mut call.target {
+            let qualified_name = dotted_name(target).map(|prefix| format!("{prefix}.{}", call.function));
             match qualified_name.and_then(|name| self.env.function(&name)) {
                 Some(function) => {
-                    check_call.target = None;
-                    return self.resolve_overload(at, check_call, &function);
+                    call.target = None;
+                    return self.resolve_overload(at, call, &function);
                 }
                 None => self.check_expr(target),
             }
         }
-        match self.env.function(check_call.function.trim_start_matches('.')) {
-            Some(function) => self.resolve_overload(at, check_call, &function),
+        match self.env.function(call.function.trim_start_matches('.')) {
+            Some(function) => self.resolve_overload(at, call, &function),
             None => {
-                let name = check_call.function.clone();
+                let name = call.function.clone();
                 self.report_undeclared(at, &name)
             }
         }
@@ -270,7 +270,7 @@ impl Checker<'_> {
         if matches!(function.name, operator::AND | operator::OR) {
             let mut result = Type::Bool;
             for arg in &call.args {
-                if !self.assignable(&arg.ty, &Type::Bool) {
+                if !self.try_assign(&arg.ty, &Type::Bool) {
                     self.report_mismatch(arg.at, &Type::Bool, &arg.ty);
                     result = Type::Error;
                 }
@@ -287,7 +287,7 @@ impl Checker<'_> {
             let mut type_vars = Vec::new();
             let params: Vec<Type> = overload.params.iter().map(|ty| self.instantiate(ty, &mut type_vars)).collect();
             let return_type = self.instantiate(&overload.result, &mut type_vars);
-            if !self.types.assignable(args.iter().zip(&params)) {
+            if !self.types.try_assign_all(args.iter().zip(&params)) {
                 continue;
             }
             matching.push(i);
@@ -333,43 +333,43 @@ impl Checker<'_> {
         }
     }
 
-    fn check_fold(&mut self, check_fold: &mut Fold) -> Type {
-        self.check_expr(&mut check_fold.range);
-        self.check_expr(&mut check_fold.init);
-        let range = self.types.resolve(&check_fold.range.ty, false);
+    fn check_fold(&mut self, fold: &mut Fold) -> Type {
+        self.check_expr(&mut fold.range);
+        self.check_expr(&mut fold.init);
+        let range = self.types.resolve(&fold.range.ty, false);
         let (first, second) = match &range {
-            Type::List(item) if check_fold.second.is_some() => (Type::Int, (**item).clone()),
+            Type::List(item) if fold.second.is_some() => (Type::Int, (**item).clone()),
             Type::List(item) => ((**item).clone(), Type::Error),
             Type::Map(key, value) => ((**key).clone(), (**value).clone()),
             Type::Dyn | Type::Error | Type::Param(_) => {
-                self.assignable(&Type::Dyn, &range);
+                self.try_assign(&Type::Dyn, &range);
                 (Type::Dyn, Type::Dyn)
             }
             other => {
                 let message = format!(
                     "expression of type '{other}' cannot be range of a comprehension (must be list, map, or dynamic)"
                 );
-                self.issues.add(check_fold.range.at, message);
+                self.issues.add(fold.range.at, message);
                 (Type::Error, Type::Error)
             }
         };
-        let accumulator_type = check_fold.init.ty.clone();
-        self.scopes.push((check_fold.accumulator.clone(), accumulator_type.clone()));
+        let accumulator_type = fold.init.ty.clone();
+        self.scopes.push((fold.accumulator.clone(), accumulator_type.clone()));
         let outer_len = self.scopes.len();
-        self.scopes.push((check_fold.variable.clone(), first));
-        if let Some(name) = &check_fold.second {
+        self.scopes.push((fold.variable.clone(), first));
+        if let Some(name) = &fold.second {
             self.scopes.push((name.clone(), second));
         }
-        for (part, expected) in [(&mut check_fold.condition, &Type::Bool), (&mut check_fold.step, &accumulator_type)] {
+        for (part, expected) in [(&mut fold.condition, &Type::Bool), (&mut fold.step, &accumulator_type)] {
             self.check_expr(part);
-            if !self.assignable(expected, &part.ty) {
+            if !self.try_assign(expected, &part.ty) {
                 self.report_mismatch(part.at, expected, &part.ty);
             }
         }
         self.scopes.truncate(outer_len);
-        self.check_expr(&mut check_fold.result);
+        self.check_expr(&mut fold.result);
         self.scopes.pop();
-        self.types.resolve(&check_fold.result.ty, false)
+        self.types.resolve(&fold.result.ty, false)
     }
 }
 

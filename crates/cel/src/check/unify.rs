@@ -29,7 +29,7 @@ impl Unifier {
     }
 
     /// Whether each `from` type is assignable to its `to` type. The substitutions are retained on success.
-    pub(super) fn assignable<'t>(&mut self, pairs: impl IntoIterator<Item = (&'t Type, &'t Type)>) -> bool {
+    pub(super) fn try_assign_all<'t>(&mut self, pairs: impl IntoIterator<Item = (&'t Type, &'t Type)>) -> bool {
         self.journal.clear();
         if pairs.into_iter().all(|(from, to)| self.is_assignable(from, to)) {
             return true;
@@ -93,8 +93,8 @@ impl Unifier {
 
     /// For a container type, returns it without its element types; `None` for other types.
     ///
-    /// Containers are never keys at run time, and a key type is never inspected further. Without this, the type of `{a:
-    /// a}`, where `a` is another such map, would double at each level.
+    /// Containers are never keys at run time, and a key type is never inspected further. Without this, the type of a
+    /// map literal whose key and value are both another such map would double at each level.
     pub(super) fn erase_elements(&self, ty: &Type) -> Option<Type> {
         match ty {
             Type::Param(name) => self.erase_elements(self.substitutions.get(name)?),
@@ -130,11 +130,11 @@ impl Unifier {
             (Type::Type(_), Type::Type(_)) => true,
             (Type::List(a), Type::List(b)) => self.is_assignable(a, b),
             (Type::Map(a, x), Type::Map(b, y)) => {
-                let keys = match (self.erase_elements(a), self.erase_elements(b)) {
+                let keys_assignable = match (self.erase_elements(a), self.erase_elements(b)) {
                     (Some(a), Some(b)) => self.is_assignable(&a, &b),
                     _ => self.is_assignable(a, b),
                 };
-                keys && self.is_assignable(x, y)
+                keys_assignable && self.is_assignable(x, y)
             }
             (Type::Opaque(a, x), Type::Opaque(b, y)) => {
                 a == b && x.len() == y.len() && x.iter().zip(y.iter()).all(|(x, y)| self.is_assignable(x, y))
@@ -231,9 +231,9 @@ mod tests {
     #[test]
     fn resolved_type_stays_shared() {
         let types = Unifier::default();
-        let resolved_type = Type::list(Type::map(Type::list(Type::Dyn), Type::optional(Type::Int)));
-        let resolved = types.resolve(&resolved_type, true);
-        let (Type::List(previous), Type::List(after)) = (&resolved_type, &resolved) else { panic!("{resolved}") };
-        assert!(Arc::ptr_eq(previous, after));
+        let original = Type::list(Type::map(Type::list(Type::Dyn), Type::optional(Type::Int)));
+        let resolved = types.resolve(&original, true);
+        let (Type::List(before), Type::List(after)) = (&original, &resolved) else { panic!("{resolved}") };
+        assert!(Arc::ptr_eq(before, after));
     }
 }

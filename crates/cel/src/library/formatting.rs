@@ -1,4 +1,4 @@
-//! `'%s has %d'.format([name, count])`: the first version of cel-go's formats, in American English.
+//! `'%s has %d'.format([name, count])`: version 1 of cel-go's string formatting, in the `en_US` locale.
 
 use std::fmt::Write;
 
@@ -43,14 +43,14 @@ pub(crate) enum Clause {
     },
 }
 
-/// A piece of a format.
+/// A segment of a format string.
 pub(crate) enum Piece<'f> {
     Text(&'f str),
     /// The argument with this index.
     Argument(usize, Clause),
 }
 
-/// Splits a format that has `count` arguments into its pieces, up to the first error.
+/// Splits a format string that has `count` arguments into its pieces, up to the first error.
 pub(crate) fn pieces(format: &str, count: usize) -> impl Iterator<Item = Result<Piece<'_>, String>> {
     let (mut rest, mut index) = (format, 0);
     std::iter::from_fn(move || {
@@ -144,7 +144,7 @@ impl Clause {
         (!accepts).then(|| format!("error during formatting: {message}, was given {}", ty.name()))
     }
 
-    fn write(self, value: &Value) -> Result<String, String> {
+    fn format(self, value: &Value) -> Result<String, String> {
         let error = || self.type_error(&value.type_of()).unwrap_or_default();
         Ok(match (self, value) {
             (Self::Text, value) => format_value(value).ok_or_else(error)?,
@@ -168,7 +168,7 @@ impl Clause {
         })
     }
 
-    /// A number in the base of the clause.
+    /// Formats a number in the clause's radix.
     fn in_radix(self, value: u64) -> Option<String> {
         match self {
             Self::Binary => Some(format!("{value:b}")),
@@ -189,7 +189,7 @@ fn format_string(format: &str, args: &[Value], meter: &mut Meter) -> Result<Valu
                 let value = args.get(index).unwrap_or(&Value::Null);
                 // Escaping can make a string up to six times longer.
                 meter.charge_size(value.weight().saturating_mul(6).saturating_add(out.len() as u64))?;
-                out.push_str(&clause.write(value).map_err(Error::evaluate)?);
+                out.push_str(&clause.format(value).map_err(Error::evaluate)?);
             }
         }
     }
@@ -244,13 +244,13 @@ fn as_number(value: &Value) -> Option<f64> {
     }
 }
 
-/// Formats a number for American English.
-fn localize(value: f64, finite: impl Fn(f64) -> String) -> String {
+/// Formats a number for the `en_US` locale.
+fn localize(value: f64, format_finite: impl Fn(f64) -> String) -> String {
     match value {
         value if value.is_nan() => "NaN".to_owned(),
         f64::INFINITY => "∞".to_owned(),
         f64::NEG_INFINITY => "-∞".to_owned(),
-        value => finite(value),
+        value => format_finite(value),
     }
 }
 
@@ -271,8 +271,8 @@ fn fixed(value: f64, precision: usize) -> String {
 
 /// `2.718280 × 10⁰⁰`
 fn scientific(value: f64, precision: usize) -> String {
-    let ungrouped = format!("{value:.precision$e}");
-    let (mantissa, exponent) = ungrouped.split_once('e').unwrap_or((ungrouped.as_str(), "0"));
+    let text = format!("{value:.precision$e}");
+    let (mantissa, exponent) = text.split_once('e').unwrap_or((text.as_str(), "0"));
     let mut out = format!("{mantissa}\u{202f}×\u{202f}10");
     let exponent: i32 = exponent.parse().unwrap_or_default();
     if exponent < 0 {

@@ -17,7 +17,7 @@ const LIST_BASE_COST: u64 = 11;
 pub(super) fn functions() -> Vec<Function> {
     let (item_type, list_type) = (Type::param("T"), Type::list(Type::param("T")));
     let mut functions = vec![
-        // The cost of these depends on more than their argument sizes.
+        // The cost of these depends on more than their argument sizes, so they charge it themselves.
         Function::new("slice")
             .member(&[list_type.clone(), Type::Int, Type::Int], list_type.clone(), slice)
             .with_cost(|_| 0)
@@ -28,8 +28,8 @@ pub(super) fn functions() -> Vec<Function> {
             .with_estimate(RANGE_ESTIMATE),
         Function::new("flatten")
             .member(&[Type::list(list_type.clone())], list_type.clone(), |args, _| flatten(args, 1))
-            .with_cost(|sizes| LIST_BASE_COST.saturating_add(size(sizes)))
-            .with_result_size(size)
+            .with_cost(|sizes| LIST_BASE_COST.saturating_add(first_arg_size(sizes)))
+            .with_result_size(first_arg_size)
             .member(&[Type::list(Type::Dyn), Type::Int], Type::list(Type::Dyn), |args, meter| match args {
                 [list, Value::Int(depth)] => {
                     let depth = u64::try_from(*depth).map_err(|_| Error::evaluate("level must be non-negative"))?;
@@ -44,8 +44,8 @@ pub(super) fn functions() -> Vec<Function> {
             .member(std::slice::from_ref(&list_type), list_type.clone(), |args, _| {
                 Ok(Value::list(list_arg(args)?.iter().rev().cloned().collect()))
             })
-            .with_cost(|sizes| LIST_BASE_COST.saturating_add(size(sizes)))
-            .with_result_size(size),
+            .with_cost(|sizes| LIST_BASE_COST.saturating_add(first_arg_size(sizes)))
+            .with_result_size(first_arg_size),
         Function::new("distinct")
             .member(std::slice::from_ref(&list_type), list_type.clone(), distinct)
             .with_cost(|sizes| LIST_BASE_COST.saturating_add(size_squared(sizes).saturating_mul(2)))
@@ -135,9 +135,10 @@ fn sum_function() -> Function {
 
 /// A cost of one per element, and more for long strings.
 const TRAVERSAL_ESTIMATE: Estimate = |args| match args {
-    [list, ..] => {
-        (list.size.times(list.item_size.map_or(Range::ONE, |text| Range::ONE.plus(text.map(cost::traverse)))), None)
-    }
+    [list, ..] => (
+        list.size.times(list.item_size.map_or(Range::ONE, |item_size| Range::ONE.plus(item_size.map(cost::traverse)))),
+        None,
+    ),
     [] => (Range::UNKNOWN, None),
 };
 
@@ -160,12 +161,12 @@ fn creation_estimate(count: u64) -> (Range, Option<Range>) {
     (Range::exactly(count.saturating_add(LIST_BASE_COST)), Some(Range::exactly(count)))
 }
 
-fn size(sizes: &[u64]) -> u64 {
+fn first_arg_size(sizes: &[u64]) -> u64 {
     sizes.first().copied().unwrap_or(1)
 }
 
 fn size_squared(sizes: &[u64]) -> u64 {
-    size(sizes).saturating_mul(size(sizes))
+    first_arg_size(sizes).saturating_mul(first_arg_size(sizes))
 }
 
 fn list_arg(args: &[Value]) -> Result<&List, Error> {
@@ -284,5 +285,5 @@ fn extreme(args: &[Value], meter: &mut Meter, replace_if: Ordering, name: &str) 
 
 fn sum(args: &[Value], meter: &mut Meter, zero: Value) -> Result<Value, Error> {
     charge_traversal(args, meter)?;
-    list_arg(args)?.iter().try_fold(zero, |sum, item| standard::plus(&[sum, item.clone()], meter))
+    list_arg(args)?.iter().try_fold(zero, |sum, item| standard::add(&[sum, item.clone()], meter))
 }

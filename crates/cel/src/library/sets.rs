@@ -1,4 +1,4 @@
-//! Lists as sets: `sets.contains(all, some)`, as cel-go's `ext/sets`.
+//! Set operations on lists, such as `sets.contains(superset, subset)`, as in cel-go's `ext/sets`.
 
 use crate::error::Error;
 use crate::function::{CostFn, Function};

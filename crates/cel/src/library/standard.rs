@@ -40,7 +40,7 @@ pub(super) fn functions() -> Vec<Function> {
                 [item, Value::List(list)] => Ok(Value::Bool(list.iter().any(|other| other.equals(item)))),
                 _ => Err(Error::no_such_overload()),
             })
-            .with_cost(|sizes| size(sizes, 1))
+            .with_cost(|sizes| arg_size(sizes, 1))
             .global(&[a.clone(), map.clone()], bool_type.clone(), |args, _| match args {
                 [key, Value::Map(map)] => Ok(Value::Bool(Key::new(key).is_ok_and(|key| map.get(&key).is_some()))),
                 _ => Err(Error::no_such_overload()),
@@ -49,23 +49,23 @@ pub(super) fn functions() -> Vec<Function> {
         Function::new("matches")
             .global(&[Type::String, Type::String], bool_type.clone(), INTRINSIC)
             .with_search(matches)
-            .with_cost(|sizes| cost::matching(size(sizes, 0), size(sizes, 1)))
+            .with_cost(|sizes| cost::regex_match(arg_size(sizes, 0), arg_size(sizes, 1)))
             .member(&[Type::String, Type::String], bool_type.clone(), INTRINSIC)
             .with_search(matches)
-            .with_cost(|sizes| cost::matching(size(sizes, 0), size(sizes, 1))),
+            .with_cost(|sizes| cost::regex_match(arg_size(sizes, 0), arg_size(sizes, 1))),
         Function::new("contains")
             .member(&[Type::String, Type::String], bool_type.clone(), |args, _| {
                 string_predicate(args, |a, b| a.contains(b))
             })
-            .with_cost(|sizes| cost::traverse(size(sizes, 0)).saturating_mul(cost::traverse(size(sizes, 1)))),
+            .with_cost(|sizes| cost::traverse(arg_size(sizes, 0)).saturating_mul(cost::traverse(arg_size(sizes, 1)))),
         Function::new("startsWith")
             .member(&[Type::String, Type::String], bool_type.clone(), |args, _| {
                 string_predicate(args, |a, b| a.starts_with(b))
             })
-            .with_cost(|sizes| cost::traverse(size(sizes, 1))),
+            .with_cost(|sizes| cost::traverse(arg_size(sizes, 1))),
         Function::new("endsWith")
             .member(&[Type::String, Type::String], bool_type, |args, _| string_predicate(args, |a, b| a.ends_with(b)))
-            .with_cost(|sizes| cost::traverse(size(sizes, 1))),
+            .with_cost(|sizes| cost::traverse(arg_size(sizes, 1))),
     ];
     functions.push([Type::String, Type::Bytes, list, map].iter().fold(Function::new("size"), |function, ty| {
         function.global(std::slice::from_ref(ty), int_type.clone(), length).member(
@@ -80,15 +80,15 @@ pub(super) fn functions() -> Vec<Function> {
 }
 
 /// The size of an argument.
-fn size(sizes: &[u64], index: usize) -> u64 {
+fn arg_size(sizes: &[u64], index: usize) -> u64 {
     sizes.get(index).copied().unwrap_or(1)
 }
 
 /// The cost of reading two strings up to the shorter one's length.
-const COMPARE_COST: CostFn = |sizes| cost::traverse(size(sizes, 0).min(size(sizes, 1)));
+const COMPARE_COST: CostFn = |sizes| cost::traverse(arg_size(sizes, 0).min(arg_size(sizes, 1)));
 /// The cost of copying two strings.
-const CONCAT_COST: CostFn = |sizes| cost::traverse(size(sizes, 0).saturating_add(size(sizes, 1)));
-const CONCAT_SIZE: CostFn = |sizes| size(sizes, 0).saturating_add(size(sizes, 1));
+const CONCAT_COST: CostFn = |sizes| cost::traverse(arg_size(sizes, 0).saturating_add(arg_size(sizes, 1)));
+const CONCAT_SIZE: CostFn = |sizes| arg_size(sizes, 0).saturating_add(arg_size(sizes, 1));
 
 fn length(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     args.first()
@@ -145,12 +145,12 @@ fn comparisons() -> Vec<Function> {
 fn addition(list: &Type) -> Function {
     let (duration, timestamp) = (Type::Duration, Type::Timestamp);
     Function::new(operator::ADD)
-        .global(&[Type::Int, Type::Int], Type::Int, plus)
-        .global(&[Type::Uint, Type::Uint], Type::Uint, plus)
-        .global(&[Type::Double, Type::Double], Type::Double, plus)
-        .global(&[duration.clone(), duration.clone()], duration.clone(), plus)
-        .global(&[duration.clone(), timestamp.clone()], timestamp.clone(), plus)
-        .global(&[timestamp.clone(), duration], timestamp, plus)
+        .global(&[Type::Int, Type::Int], Type::Int, add)
+        .global(&[Type::Uint, Type::Uint], Type::Uint, add)
+        .global(&[Type::Double, Type::Double], Type::Double, add)
+        .global(&[duration.clone(), duration.clone()], duration.clone(), add)
+        .global(&[duration.clone(), timestamp.clone()], timestamp.clone(), add)
+        .global(&[timestamp.clone(), duration], timestamp, add)
         .global(&[Type::String, Type::String], Type::String, |args, _| match args {
             [Value::String(a), Value::String(b)] => Ok(Value::string(format!("{a}{b}"))),
             _ => Err(Error::no_such_overload()),
@@ -180,10 +180,10 @@ fn arithmetic() -> Vec<Function> {
         binary_overloads(
             Function::new(operator::SUBTRACT),
             &[Type::Int, Type::Uint, Type::Double, duration.clone()],
-            minus,
+            subtract,
         )
-        .global(&[timestamp.clone(), duration.clone()], timestamp.clone(), minus)
-        .global(&[timestamp.clone(), timestamp], duration, minus),
+        .global(&[timestamp.clone(), duration.clone()], timestamp.clone(), subtract)
+        .global(&[timestamp.clone(), timestamp], duration, subtract),
         binary_overloads(
             Function::new(operator::MULTIPLY),
             &[Type::Int, Type::Uint, Type::Double],
@@ -248,7 +248,7 @@ fn shift(at: Timestamp, nanos: Option<i64>) -> Result<Value, Error> {
         .ok_or_else(|| Error::evaluate("timestamp overflow"))
 }
 
-pub(super) fn plus(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
+pub(super) fn add(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     match args {
         [Value::Int(a), Value::Int(b)] => checked_int(a.checked_add(*b)),
         [Value::Uint(a), Value::Uint(b)] => checked_uint(a.checked_add(*b)),
@@ -261,7 +261,7 @@ pub(super) fn plus(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     }
 }
 
-fn minus(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
+fn subtract(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     match args {
         [Value::Int(a), Value::Int(b)] => checked_int(a.checked_sub(*b)),
         [Value::Uint(a), Value::Uint(b)] => checked_uint(a.checked_sub(*b)),

@@ -11,10 +11,10 @@ use crate::types::Type;
 use crate::value::Value;
 
 /// The costs of reading a string, and of reading it and writing another.
-const READ_COST: CostFn = |sizes| cost::traverse(size(sizes));
-const REWRITE_COST: CostFn = |sizes| size(sizes).div_ceil(5);
+const READ_COST: CostFn = |sizes| cost::traverse(first_arg_size(sizes));
+const REWRITE_COST: CostFn = |sizes| first_arg_size(sizes).div_ceil(5);
 /// For results that are no longer than the input.
-const SAME_SIZE: CostFn = size;
+const SAME_SIZE: CostFn = first_arg_size;
 
 pub(super) fn functions() -> Vec<Function> {
     use Type::{Int, String};
@@ -82,7 +82,7 @@ pub(super) fn functions() -> Vec<Function> {
         Function::new("strings.quote")
             .global(&[String], String, |args, _| unary(args, quote))
             .with_cost(READ_COST)
-            .with_result_size(|sizes| size(sizes).saturating_mul(2).saturating_add(2)),
+            .with_result_size(|sizes| first_arg_size(sizes).saturating_mul(2).saturating_add(2)),
     ]
 }
 
@@ -103,9 +103,9 @@ const SPLIT_ESTIMATE: Estimate = |args| match args {
 /// opposite.
 const REPLACE_ESTIMATE: Estimate = |args| {
     let [text, old, new, ..] = args else { return (Range::UNKNOWN, None) };
-    let result_size = |text: u64, old: u64, new: u64, bound: bool| match old {
+    let result_size = |text: u64, old: u64, new: u64, is_bounded_by_input: bool| match old {
         0 => text.saturating_add(1).saturating_mul(new).saturating_add(text),
-        _ if bound => text,
+        _ if is_bounded_by_input => text,
         old => text.div_ceil(old).saturating_mul(new),
     };
     let (old, new) = (old.size, new.size);
@@ -125,7 +125,7 @@ const JOIN_ESTIMATE: Estimate = |args| {
     (result.map(cost::traverse), Some(result))
 };
 
-fn size(sizes: &[u64]) -> u64 {
+fn first_arg_size(sizes: &[u64]) -> u64 {
     sizes.first().copied().unwrap_or(1)
 }
 
@@ -180,9 +180,9 @@ fn last_index_of(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
 }
 
 /// Extracts the string, the substring to search for, and the start offset.
-fn search_args(args: &[Value], from: i64) -> Result<(&str, &str, i64), Error> {
+fn search_args(args: &[Value], default_from: i64) -> Result<(&str, &str, i64), Error> {
     match args {
-        [Value::String(text), Value::String(needle)] => Ok((text, needle, from)),
+        [Value::String(text), Value::String(needle)] => Ok((text, needle, default_from)),
         [Value::String(_), Value::String(_), Value::Int(from)] if *from < 0 => Err(out_of_range(*from)),
         [Value::String(text), Value::String(needle), Value::Int(from)] => Ok((text, needle, *from)),
         _ => Err(Error::no_such_overload()),
@@ -198,8 +198,8 @@ fn replace(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
         }
         _ => return Err(Error::no_such_overload()),
     };
-    let found = text.matches(&**old).take(times).count() as u64;
-    meter.charge_size(found.saturating_mul(new.len() as u64))?;
+    let match_count = text.matches(&**old).take(times).count() as u64;
+    meter.charge_size(match_count.saturating_mul(new.len() as u64))?;
     Ok(Value::string(text.replacen(&**old, new, times)))
 }
 
@@ -251,11 +251,11 @@ fn join(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
         [Value::List(list), Value::String(separator)] => (list, &**separator),
         _ => return Err(Error::no_such_overload()),
     };
-    let text = list.iter().map(|item| match item {
+    let items = list.iter().map(|item| match item {
         Value::String(text) => Ok(&**text),
         other => Err(Error::evaluate(format!("join: invalid input: {other}"))),
     });
-    let texts = text.collect::<Result<Vec<&str>, _>>()?;
+    let texts = items.collect::<Result<Vec<&str>, _>>()?;
     let separators = texts.len().saturating_sub(1) as u64;
     let length =
         texts.iter().fold(separators.saturating_mul(separator.len() as u64), |sum, text| sum + text.len() as u64);

@@ -10,16 +10,16 @@ use crate::value::Value;
 
 pub(super) fn functions() -> Vec<Function> {
     let timestamp_getters: [(&'static str, Body); 10] = [
-        ("getFullYear", |args, _| part(args, |at| at.year().into())),
-        ("getMonth", |args, _| part(args, |at| i64::from(at.month()) - 1)),
-        ("getDayOfYear", |args, _| part(args, |at| i64::from(at.day_of_year()) - 1)),
-        ("getDayOfMonth", |args, _| part(args, |at| i64::from(at.day()) - 1)),
-        ("getDate", |args, _| part(args, |at| at.day().into())),
-        ("getDayOfWeek", |args, _| part(args, |at| at.weekday().to_sunday_zero_offset().into())),
-        ("getHours", |args, _| part(args, |at| at.hour().into())),
-        ("getMinutes", |args, _| part(args, |at| at.minute().into())),
-        ("getSeconds", |args, _| part(args, |at| at.second().into())),
-        ("getMilliseconds", |args, _| part(args, |at| at.millisecond().into())),
+        ("getFullYear", |args, _| timestamp_part(args, |at| at.year().into())),
+        ("getMonth", |args, _| timestamp_part(args, |at| i64::from(at.month()) - 1)),
+        ("getDayOfYear", |args, _| timestamp_part(args, |at| i64::from(at.day_of_year()) - 1)),
+        ("getDayOfMonth", |args, _| timestamp_part(args, |at| i64::from(at.day()) - 1)),
+        ("getDate", |args, _| timestamp_part(args, |at| at.day().into())),
+        ("getDayOfWeek", |args, _| timestamp_part(args, |at| at.weekday().to_sunday_zero_offset().into())),
+        ("getHours", |args, _| timestamp_part(args, |at| at.hour().into())),
+        ("getMinutes", |args, _| timestamp_part(args, |at| at.minute().into())),
+        ("getSeconds", |args, _| timestamp_part(args, |at| at.second().into())),
+        ("getMilliseconds", |args, _| timestamp_part(args, |at| at.millisecond().into())),
     ];
     let duration_getters: [(&'static str, Body); 4] = [
         ("getHours", |args, _| whole_units(args, 3_600_000_000_000)),
@@ -48,13 +48,13 @@ fn whole_units(args: &[Value], unit: i64) -> Result<Value, Error> {
 }
 
 /// A part of a date, in UTC or in the given time zone.
-fn part(args: &[Value], part: fn(&Zoned) -> i64) -> Result<Value, Error> {
+fn timestamp_part(args: &[Value], extract: fn(&Zoned) -> i64) -> Result<Value, Error> {
     let (at, zone) = match args {
         [Value::Timestamp(at)] => (at, TimeZone::UTC),
         [Value::Timestamp(at), Value::String(name)] => (at, parse_zone(name)?),
         _ => return Err(Error::no_such_overload()),
     };
-    Ok(Value::Int(part(&at.to_zoned(zone))))
+    Ok(Value::Int(extract(&at.to_zoned(zone))))
 }
 
 /// Parses a time zone name or a UTC offset such as `-08:00`.

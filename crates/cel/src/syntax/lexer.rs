@@ -96,7 +96,7 @@ fn next_token(rest: &str) -> Result<(TokenKind, usize), usize> {
         let kind = KEYWORDS
             .iter()
             .find(|keyword| **keyword == &rest[..length])
-            .map_or(TokenKind::Identifier, |w| TokenKind::Symbol(w));
+            .map_or(TokenKind::Identifier, |keyword| TokenKind::Symbol(keyword));
         return Ok((kind, length));
     }
     if first == b'`' {
@@ -157,11 +157,11 @@ fn scan_number(bytes: &[u8]) -> (TokenKind, usize) {
 /// of the invalid input if it is unterminated.
 fn scan_quoted(rest: &str) -> Option<Result<(TokenKind, usize), usize>> {
     let bytes = rest.as_bytes();
-    let binary = usize::from(matches!(bytes.first(), Some(b'b' | b'B')));
-    let raw = usize::from(matches!(bytes.get(binary), Some(b'r' | b'R')));
-    let start = binary + raw;
+    let bytes_prefix_len = usize::from(matches!(bytes.first(), Some(b'b' | b'B')));
+    let raw_prefix_len = usize::from(matches!(bytes.get(bytes_prefix_len), Some(b'r' | b'R')));
+    let start = bytes_prefix_len + raw_prefix_len;
     let quote = bytes.get(start).copied().filter(|b| matches!(b, b'"' | b'\''))?;
-    let kind = if binary == 1 { TokenKind::Bytes } else { TokenKind::String };
+    let kind = if bytes_prefix_len == 1 { TokenKind::Bytes } else { TokenKind::String };
     let triple = bytes[start..].starts_with(&[quote; 3]);
     let closing: &[u8] = if triple { &[quote; 3] } else { &[quote] };
     let mut i = start + closing.len();
@@ -173,7 +173,7 @@ fn scan_quoted(rest: &str) -> Option<Result<(TokenKind, usize), usize>> {
                 i += 1;
                 break;
             }
-            Some(b'\\') if raw == 0 => match scan_escape(&bytes[i + 1..]) {
+            Some(b'\\') if raw_prefix_len == 0 => match scan_escape(&bytes[i + 1..]) {
                 Ok(length) => i += 1 + length,
                 Err(length) => {
                     i += 1 + length;
@@ -195,7 +195,7 @@ fn scan_quoted(rest: &str) -> Option<Result<(TokenKind, usize), usize>> {
 
 /// The length of the escape after a backslash, or the length read before it turned out to be invalid.
 fn scan_escape(bytes: &[u8]) -> Result<usize, usize> {
-    let (digits, valid): (usize, fn(&u8) -> bool) = match bytes.first() {
+    let (digits, is_digit): (usize, fn(&u8) -> bool) = match bytes.first() {
         Some(b'a' | b'b' | b'f' | b'n' | b'r' | b't' | b'v' | b'"' | b'\'' | b'\\' | b'?' | b'`') => return Ok(1),
         Some(b'x' | b'X') => (2, u8::is_ascii_hexdigit),
         Some(b'u') => (4, u8::is_ascii_hexdigit),
@@ -204,6 +204,6 @@ fn scan_escape(bytes: &[u8]) -> Result<usize, usize> {
         Some(_) => return Err(1),
         None => return Err(0),
     };
-    let valid_digits = bytes[1..].iter().take(digits).take_while(|b| valid(b)).count();
+    let valid_digits = bytes[1..].iter().take(digits).take_while(|b| is_digit(b)).count();
     if valid_digits == digits { Ok(1 + digits) } else { Err((2 + valid_digits).min(bytes.len())) }
 }

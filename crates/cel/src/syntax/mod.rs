@@ -1,5 +1,5 @@
 //! The lexer and parser. The grammar follows the [language definition], and the messages are those of cel-go's parser,
-//! which Kubernetes' clients know.
+//! which Kubernetes' clients expect.
 //!
 //! [language definition]: https://github.com/google/cel-spec/blob/master/doc/langdef.md
 

@@ -238,20 +238,20 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses what follows a dot.
-    fn selection(&mut self, operand: Expr, dot: u32) -> Result<Expr, Abort> {
+    fn selection(&mut self, operand: Expr, dot_at: u32) -> Result<Expr, Abort> {
         let access = if self.accept("?").is_some() { Access::Optional } else { Access::Value };
         let name = self.peek();
         match name.kind {
             TokenKind::Identifier if access == Access::Value && self.peek_nth(1).is("(") => {
                 self.advance();
-                let bracket = self.advance().at;
+                let paren_at = self.advance().at;
                 let args = self.arguments()?;
-                self.call(bracket, name.text, Some(operand), args)
+                self.call(paren_at, name.text, Some(operand), args)
             }
             TokenKind::Identifier | TokenKind::QuotedIdentifier => {
                 self.advance();
                 let field = Arc::from(name.text.trim_matches('`'));
-                Ok(Expr::new(dot, Kind::Select { operand: Box::new(operand), field, access }))
+                Ok(Expr::new(dot_at, Kind::Select { operand: Box::new(operand), field, access }))
             }
             TokenKind::Symbol(keyword @ ("true" | "false" | "null")) => {
                 Err(self.syntax_error(name.at, format!("mismatched input '{keyword}' expecting IDENTIFIER")))
@@ -337,17 +337,17 @@ impl<'a> Parser<'a> {
         }
         if RESERVED.contains(&first.text) {
             self.issues.add(first.at, format!("reserved identifier: {}", first.text));
-            if let Some(bracket) = self.accept("(") {
+            if let Some(paren) = self.accept("(") {
                 self.arguments()?;
-                return Ok(Expr::literal(bracket.at, Value::Null));
+                return Ok(Expr::literal(paren.at, Value::Null));
             }
             return Ok(Expr::literal(first.at, Value::Null));
         }
         let name = if from_root { format!(".{}", first.text) } else { first.text.to_owned() };
         match self.accept("(") {
-            Some(bracket) => {
+            Some(paren) => {
                 let args = self.arguments()?;
-                self.call(bracket.at, &name, None, args)
+                self.call(paren.at, &name, None, args)
             }
             None => Ok(Expr::ident(first.at, &name)),
         }
@@ -369,7 +369,7 @@ impl<'a> Parser<'a> {
             name.insert(0, '.');
         }
         self.next += offset;
-        let bracket = self.advance().at;
+        let brace_at = self.advance().at;
         let mut fields = Vec::new();
         while self.accept("}").is_none() {
             let optional = self.accept("?").is_some();
@@ -382,15 +382,15 @@ impl<'a> Parser<'a> {
                 return Err(self.syntax_error(field.at, message));
             }
             self.advance();
-            let colon = self.expect(":", "':'")?.at;
+            let colon_at = self.expect(":", "':'")?.at;
             let value = self.expr()?;
-            fields.push(Field { at: colon, name: field.text.trim_matches('`').into(), value, optional });
+            fields.push(Field { at: colon_at, name: field.text.trim_matches('`').into(), value, optional });
             if self.accept(",").is_none() {
                 self.expect("}", "{'}', ','}")?;
                 break;
             }
         }
-        let expr = Expr::new(bracket, Kind::Struct { name: name.into(), fields, object_type: None });
+        let expr = Expr::new(brace_at, Kind::Struct { name: name.into(), fields, object_type: None });
         self.check_limits(expr).map(Some)
     }
 

@@ -32,7 +32,7 @@ impl Index {
         positions.entry(kind.identity_hash(item, !has_unordered)).or_default().push(position);
     }
 
-    /// The first index in `items` of the same element.
+    /// The position of the first element of `items` that has the same identity as `item`.
     pub(crate) fn find(&self, kind: &ListKind, items: &[Value], item: &Value) -> Option<usize> {
         let first = |positions: &HashMap<u64, Vec<usize>>, ordered: bool| {
             if positions.is_empty() {

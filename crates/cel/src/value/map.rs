@@ -30,7 +30,7 @@ impl Key {
             Value::Int(value) => Ok(Self::Int(*value)),
             Value::Uint(value) => Ok(i64::try_from(*value).map_or(Self::Uint(*value), Self::Int)),
             Value::String(value) => Ok(Self::String(value.clone())),
-            // A whole double matches the equal integer key.
+            // A double without a fractional part matches the equal integer key.
             Value::Double(value) if value.trunc() == *value && value.abs() < 9.0e18 => Ok(Self::Int(*value as i64)),
             other => Err(Error::evaluate(format!("unsupported key type: {}", other.type_of().name()))),
         }
@@ -55,7 +55,7 @@ impl fmt::Display for Key {
 }
 
 /// An entry's weight.
-fn weight(key: &Key, value: &Value) -> u64 {
+fn entry_weight(key: &Key, value: &Value) -> u64 {
     let key = if let Key::String(text) = key { text.len() as u64 } else { 1 };
     key.saturating_add(value.weight())
 }
@@ -64,7 +64,7 @@ fn weight(key: &Key, value: &Value) -> u64 {
 #[derive(Debug, Clone, Default)]
 pub struct Map {
     entries: Arc<BTreeMap<Key, Value>>,
-    object: Option<Arc<ObjectType>>,
+    object_type: Option<Arc<ObjectType>>,
     weight: u64,
     height: usize,
 }
@@ -73,21 +73,21 @@ impl Map {
     /// Creates a map from its entries.
     #[must_use]
     pub fn new(entries: BTreeMap<Key, Value>) -> Self {
-        let weight = entries.iter().fold(1, |sum: u64, (key, value)| sum.saturating_add(weight(key, value)));
+        let weight = entries.iter().fold(1, |sum: u64, (key, value)| sum.saturating_add(entry_weight(key, value)));
         let height = 1 + entries.values().map(Value::height).max().unwrap_or(0);
-        Self { entries: Arc::new(entries), object: None, weight, height }
+        Self { entries: Arc::new(entries), object_type: None, weight, height }
     }
 
     /// An object: its fields are the keys.
     #[must_use]
     pub fn object(entries: BTreeMap<Key, Value>, object_type: Arc<ObjectType>) -> Self {
-        Self { object: Some(object_type), ..Self::new(entries) }
+        Self { object_type: Some(object_type), ..Self::new(entries) }
     }
 
     /// The type, if it is an object.
     #[must_use]
     pub fn object_type(&self) -> Option<&Arc<ObjectType>> {
-        self.object.as_ref()
+        self.object_type.as_ref()
     }
 
     /// The value for a key.
@@ -126,7 +126,7 @@ impl Map {
         if self.entries.contains_key(&key) {
             return Err(Error::evaluate(format!("insert failed: key {key} already exists")));
         }
-        self.weight = self.weight.saturating_add(weight(&key, &value));
+        self.weight = self.weight.saturating_add(entry_weight(&key, &value));
         self.height = self.height.max(1 + value.height());
         Arc::make_mut(&mut self.entries).insert(key, value);
         Ok(self)

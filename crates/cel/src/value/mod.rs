@@ -248,10 +248,10 @@ impl fmt::Display for Value {
 /// Formats a duration as seconds, with as many digits as needed.
 pub(crate) fn format_seconds(nanoseconds: i64) -> String {
     let sign = if nanoseconds < 0 { "-" } else { "" };
-    let (whole, rest) = (nanoseconds.unsigned_abs() / 1_000_000_000, nanoseconds.unsigned_abs() % 1_000_000_000);
-    if rest == 0 {
-        return format!("{sign}{whole}s");
+    let (seconds, nanos) = (nanoseconds.unsigned_abs() / 1_000_000_000, nanoseconds.unsigned_abs() % 1_000_000_000);
+    if nanos == 0 {
+        return format!("{sign}{seconds}s");
     }
-    let fraction = format!("{rest:09}");
-    format!("{sign}{whole}.{}s", fraction.trim_end_matches('0'))
+    let fraction = format!("{nanos:09}");
+    format!("{sign}{seconds}.{}s", fraction.trim_end_matches('0'))
 }

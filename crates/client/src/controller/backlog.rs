@@ -21,7 +21,7 @@ pub(super) struct Backlog {
     pub(super) in_flight: HashMap<ObjectKey, InFlight>,
     /// The reports of the tasks in flight. Each sends at most two, which bounds the channel.
     pub(super) progress: mpsc::UnboundedReceiver<Progress>,
-    pub(super) reporter: mpsc::UnboundedSender<Progress>,
+    pub(super) progress_tx: mpsc::UnboundedSender<Progress>,
 }
 
 /// A key that is being reconciled, or whose writes the informers have not seen yet.
@@ -34,13 +34,13 @@ pub(super) struct InFlight {
 
 impl Default for Backlog {
     fn default() -> Self {
-        let (reporter, progress) = mpsc::unbounded_channel();
-        Self { queue: Queue::default(), terms: Terms::default(), in_flight: HashMap::new(), progress, reporter }
+        let (progress_tx, progress) = mpsc::unbounded_channel();
+        Self { queue: Queue::default(), terms: Terms::default(), in_flight: HashMap::new(), progress, progress_tx }
     }
 }
 
 impl Backlog {
-    /// Makes up for the one report that the previous dispatcher may have been handling.
+    /// Recovers from a restart, in which the one report that the previous dispatcher was handling may have been lost.
     ///
     /// Every key in progress is queued again. It stays busy only if its task is still running, since a running task has
     /// yet to report its release.
@@ -69,7 +69,7 @@ impl Backlog {
     }
 
     /// The number of occupied workers.
-    pub(super) fn reconciling(&self) -> usize {
+    pub(super) fn busy_workers(&self) -> usize {
         self.in_flight.values().filter(|entry| entry.reconciling.is_some()).count()
     }
 }
@@ -103,7 +103,7 @@ mod tests {
         start(&mut backlog, "never-spawned", None);
         let lost = start(&mut backlog, "report-lost", Some(tokio::spawn(async {})));
         let exiting = start(&mut backlog, "exiting", Some(tokio::spawn(std::future::pending())));
-        backlog.reporter.send(Progress::Released(exiting)).unwrap();
+        backlog.progress_tx.send(Progress::Released(exiting)).unwrap();
         while !backlog.in_flight[&lost].task.is_finished() {
             tokio::task::yield_now().await;
         }
@@ -111,7 +111,7 @@ mod tests {
         backlog.recover(Instant::now());
 
         assert_eq!(pop_all(&mut backlog), ["exiting", "never-spawned", "report-lost"]);
-        assert_eq!(backlog.reconciling(), 1);
+        assert_eq!(backlog.busy_workers(), 1);
         backlog.queue.done(&running);
         assert_eq!(pop_all(&mut backlog), ["running"]);
     }

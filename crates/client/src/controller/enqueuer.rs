@@ -48,7 +48,7 @@ impl Enqueuer {
                 Some(changed) = changes.next() => holdings = changed,
                 Some(synced) = syncing.next() => {
                     drop(syncing);
-                    this.begin(synced, &holdings, &mut tasks).await;
+                    this.begin_terms(synced, &holdings, &mut tasks).await;
                 }
                 Some(result) = tasks.join_next() => if let Some(panic) = result.err().and_then(|e| e.try_into_panic().ok()) {
                     std::panic::resume_unwind(panic);
@@ -63,7 +63,7 @@ impl Enqueuer {
             tasks.spawn(self.clone().forward_changes(source.subscribe(&missed)));
         }
         tasks.spawn(self.clone().forward_external());
-        tasks.spawn(self.clone().catch_up(missed));
+        tasks.spawn(self.clone().resync_on_missed_events(missed));
         if let Some(period) = self.resync {
             tasks.spawn(self.clone().resync_every(period));
         }
@@ -71,7 +71,7 @@ impl Enqueuer {
     }
 
     /// Starts work under these leases, and queues all their keys.
-    async fn begin(self: &Arc<Self>, grants: Vec<Grant>, holdings: &Arc<Holdings>, tasks: &mut JoinSet<()>) {
+    async fn begin_terms(self: &Arc<Self>, grants: Vec<Grant>, holdings: &Arc<Holdings>, tasks: &mut JoinSet<()>) {
         let terms = self.send(BeginTerms(grants)).await;
         for term in terms.iter().filter(|_| self.sources.sync_timeout.is_some()) {
             for (index, source) in self.sources.all.iter().enumerate() {
@@ -108,7 +108,7 @@ impl Enqueuer {
     }
 
     /// Queues every key whenever events were missed.
-    async fn catch_up(self: Arc<Self>, missed: Arc<Notify>) {
+    async fn resync_on_missed_events(self: Arc<Self>, missed: Arc<Notify>) {
         loop {
             missed.notified().await;
             tracing::debug!(controller = self.sources.controller, "the controller fell behind; resyncing all keys");

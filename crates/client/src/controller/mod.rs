@@ -27,7 +27,7 @@ use trireme_service::actor::Address;
 use self::dispatcher::Dispatcher;
 use self::enqueuer::Enqueuer;
 use self::executor::Executor;
-use self::source::{FromInformer, Source, Sources, TriggerOn};
+use self::source::{InformerSource, Source, Sources, TriggerOn};
 use self::terms::Granularity;
 use crate::clock::Clock;
 use crate::informer::{Change, Informer};
@@ -102,7 +102,7 @@ impl Controller {
         informer: &Informer<K>,
         keys: impl Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync + 'static,
     ) -> Self {
-        self.sources.push(Box::new(FromInformer::new(informer, TriggerOn::All(Arc::new(keys)))));
+        self.sources.push(Box::new(InformerSource::new(informer, TriggerOn::All(Arc::new(keys)))));
         self
     }
 
@@ -114,14 +114,14 @@ impl Controller {
         informer: &Informer<K>,
         keys: impl Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync + 'static,
     ) -> Self {
-        self.sources.push(Box::new(FromInformer::new(informer, TriggerOn::Changes(Arc::new(keys)))));
+        self.sources.push(Box::new(InformerSource::new(informer, TriggerOn::Changes(Arc::new(keys)))));
         self
     }
 
     /// Declares an informer that is only read. It must sync before work begins, and see the controller's writes.
     #[must_use]
     pub fn reads<K: Cacheable>(mut self, informer: &Informer<K>) -> Self {
-        self.sources.push(Box::new(FromInformer::new(informer, TriggerOn::None)));
+        self.sources.push(Box::new(InformerSource::new(informer, TriggerOn::None)));
         self
     }
 
@@ -155,7 +155,7 @@ impl Controller {
         self
     }
 
-    /// A reaction to an older cause starts a new trace.
+    /// Sets the maximum age of a parent cause. A reconciliation for an older one starts a new trace.
     #[must_use]
     pub fn trace_window(mut self, window: Duration) -> Self {
         self.trace_window = window;
@@ -169,7 +169,7 @@ impl Controller {
         self
     }
 
-    /// A reconciliation without a cause, such as a periodic one, gets no span. Its writes still do.
+    /// Omits the span of a reconciliation without a cause, such as a periodic one. Its writes are still traced.
     #[must_use]
     pub fn quiet(mut self) -> Self {
         self.quiet = true;

@@ -1,4 +1,5 @@
-//! Remembers what each key last reacted to, so that an intent is the parent of only one reconciliation.
+//! Tracks the intents that each key has been reconciled for, so that an intent is the parent of only one
+//! reconciliation.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -112,28 +112,28 @@ pub(super) enum TriggerOn<K> {
     Changes(KeyFn<K>),
 }
 
-pub(super) struct FromInformer<K> {
+pub(super) struct InformerSource<K> {
     informer: Informer<K>,
     trigger_on: TriggerOn<K>,
 }
 
-impl<K: Cacheable> FromInformer<K> {
+impl<K: Cacheable> InformerSource<K> {
     pub(super) fn new(informer: &Informer<K>, trigger_on: TriggerOn<K>) -> Self {
         Self { informer: informer.clone(), trigger_on }
     }
 }
 
-impl<K: Cacheable> Source for FromInformer<K> {
+impl<K: Cacheable> Source for InformerSource<K> {
     fn subscribe(&self, missed: &Arc<Notify>) -> BoxStream<'static, Batch> {
-        let (TriggerOn::All(keys) | TriggerOn::Changes(keys)) = &self.trigger_on else {
+        let (TriggerOn::All(key_fn) | TriggerOn::Changes(key_fn)) = &self.trigger_on else {
             return stream::empty().boxed();
         };
-        let keys = keys.clone();
+        let key_fn = key_fn.clone();
         let batches = self.informer.subscribe_to_changes(missed).into_stream().ready_chunks(EVENTS_PER_BATCH).map(
             move |events| {
                 let mut batch = Batch::default();
                 for event in events {
-                    keys(&event.change).into_iter().for_each(|key| batch.add(key, event.cause.into()));
+                    key_fn(&event.change).into_iter().for_each(|key| batch.add(key, event.cause.into()));
                 }
                 batch
             },
@@ -142,15 +142,15 @@ impl<K: Cacheable> Source for FromInformer<K> {
     }
 
     fn collect_keys(&self, scope: &Scope, filter: Option<&KeyFilter>, batch: &mut Batch) {
-        let TriggerOn::All(keys) = &self.trigger_on else { return };
+        let TriggerOn::All(key_fn) = &self.trigger_on else { return };
         // An object in a shard queues keys of that shard.
         let is_sharded = self.informer.is_within(scope);
         self.informer.store().for_each(|object_key, entry| {
             if is_sharded && filter.is_some_and(|filter| !filter.covers_shard_of(object_key)) {
                 return;
             }
-            let keys = keys(&Change::Added(entry.object.clone()));
-            let cause = entry.cause.over(Hop::Informer);
+            let keys = key_fn(&Change::Added(entry.object.clone()));
+            let cause = entry.cause.after_hop(Hop::Informer);
             let keys = keys.into_iter().filter(|key| filter.is_none_or(|filter| filter.covers(key)));
             keys.for_each(|key| batch.add(key, cause.into()));
         });

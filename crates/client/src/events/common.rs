@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::object::TypedResource;
 
 /// The annotation with an event's trace ID, if that is enabled.
-const TRACE_ID: &str = "trireme.dev/trace-id";
+const TRACE_ID_ANNOTATION: &str = "trireme.dev/trace-id";
 /// The queue's capacity. Further events are dropped.
 pub(super) const QUEUE_CAPACITY: usize = 1000;
 /// How long an event that fails with a server error may block the queue. The cause is probably that event, and the next
@@ -65,7 +65,7 @@ pub(super) fn namespace_of(object: &ObjectReference) -> String {
 /// The annotations that link an event to its span.
 pub(super) fn annotations(client: &Client, span: Option<TraceParent>) -> BTreeMap<String, String> {
     let span = span.filter(|_| client.config().event_trace_ids);
-    span.map(|span| (TRACE_ID.to_owned(), span.trace_id().to_string())).into_iter().collect()
+    span.map(|span| (TRACE_ID_ANNOTATION.to_owned(), span.trace_id().to_string())).into_iter().collect()
 }
 
 /// A span in the trace of the recording operation, if it has one.
@@ -117,7 +117,7 @@ impl Retries {
     }
 }
 
-/// Logs a rejection, except by a terminating namespace, which is expected.
+/// Logs a rejected event, unless its namespace is terminating or missing, which is expected.
 pub(super) fn log_rejection(error: &Error, reason: &str) {
     if !error.is_namespace_terminating() && !error.is_not_found() {
         tracing::info!(%error, reason, "the API server rejected an event");

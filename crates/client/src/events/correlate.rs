@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use trireme_service::cache::LookupCache;
 use trireme_service::rate_limit::{ManualClock, TokenBucket};
 
-/// From this many similar events (same object, type and reason) within the interval, they are aggregated.
+/// The number of similar events (same object, type and reason) within the interval at which aggregation starts.
 const AGGREGATE_THRESHOLD: usize = 10;
 const AGGREGATE_INTERVAL_SECONDS: i64 = 600;
 /// The burst of events per object. One more is allowed every five minutes.
@@ -28,7 +28,7 @@ pub(super) struct Correlation {
     dedup_text: String,
 }
 
-/// What events about one object with one reason have in common.
+/// Identifies the events with the same object, type and reason.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Key {
     object: String,
@@ -96,9 +96,9 @@ impl Correlator {
         if !texts.iter().any(|t| t == text) && texts.len() < AGGREGATE_THRESHOLD {
             texts.push(text.to_owned());
         }
-        let merged = texts.len() >= AGGREGATE_THRESHOLD;
+        let is_aggregated = texts.len() >= AGGREGATE_THRESHOLD;
         self.similar.put_without_ttl(key.clone(), AggregateRecord { texts, last: now });
-        let (text, dedup_text) = if merged {
+        let (text, dedup_text) = if is_aggregated {
             (format!("(combined from similar events): {text}"), String::new())
         } else {
             (text.to_owned(), text.to_owned())
@@ -141,7 +141,7 @@ mod tests {
         Timestamp::from_second(1_000_000 + second).unwrap()
     }
 
-    fn pod() -> Key {
+    fn pod_key() -> Key {
         let object = ObjectReference { kind: Some("Pod".into()), name: Some("a".into()), ..Default::default() };
         key(&object, "Warning", "BackOff")
     }
@@ -149,10 +149,10 @@ mod tests {
     #[test]
     fn identical_events_are_counted() {
         let mut correlator = Correlator::default();
-        let first = correlator.correlate(&pod(), "x", at(0)).unwrap();
+        let first = correlator.correlate(&pod_key(), "x", at(0)).unwrap();
         assert_eq!((first.name.as_deref(), first.count), (None, 1));
-        correlator.record_written(&pod(), &first, "a.1".into());
-        let second = correlator.correlate(&pod(), "x", at(1)).unwrap();
+        correlator.record_written(&pod_key(), &first, "a.1".into());
+        let second = correlator.correlate(&pod_key(), "x", at(1)).unwrap();
         assert_eq!((second.name.as_deref(), second.count), (Some("a.1"), 2));
     }
 
@@ -160,14 +160,14 @@ mod tests {
     fn similar_events_are_aggregated() {
         let mut correlator = Correlator::default();
         for i in 0..9 {
-            assert_eq!(correlator.correlate(&pod(), &format!("x{i}"), at(i)).unwrap().text, format!("x{i}"));
+            assert_eq!(correlator.correlate(&pod_key(), &format!("x{i}"), at(i)).unwrap().text, format!("x{i}"));
         }
-        let merged = correlator.correlate(&pod(), "x9", at(9)).unwrap();
+        let merged = correlator.correlate(&pod_key(), "x9", at(9)).unwrap();
         assert_eq!(merged.text, "(combined from similar events): x9");
-        correlator.record_written(&pod(), &merged, "a.9".into());
-        let next = correlator.correlate(&pod(), "x10", at(10)).unwrap();
+        correlator.record_written(&pod_key(), &merged, "a.9".into());
+        let next = correlator.correlate(&pod_key(), "x10", at(10)).unwrap();
         assert_eq!((next.name.as_deref(), next.count), (Some("a.9"), 2));
-        assert_eq!(correlator.correlate(&pod(), "y", at(2000)).unwrap().text, "y");
+        assert_eq!(correlator.correlate(&pod_key(), "y", at(2000)).unwrap().text, "y");
     }
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
         let allowed = (0..2 * CACHE_SIZE).filter(|other| {
             let object = ObjectReference { name: Some(other.to_string()), ..ObjectReference::default() };
             correlator.correlate(&key(&object, "Normal", "Created"), "x", at(0));
-            correlator.correlate(&pod(), "x", at(0)).is_some()
+            correlator.correlate(&pod_key(), "x", at(0)).is_some()
         });
         assert_eq!(allowed.count(), 25);
     }
@@ -184,9 +184,9 @@ mod tests {
     #[test]
     fn events_are_rate_limited() {
         let mut correlator = Correlator::default();
-        let allowed = (0..100).filter(|_| correlator.correlate(&pod(), "x", at(0)).is_some()).count();
+        let allowed = (0..100).filter(|_| correlator.correlate(&pod_key(), "x", at(0)).is_some()).count();
         assert_eq!(allowed, 25);
-        assert!(correlator.correlate(&pod(), "x", at(301)).is_some());
-        assert!(correlator.correlate(&pod(), "x", at(302)).is_none());
+        assert!(correlator.correlate(&pod_key(), "x", at(301)).is_some());
+        assert!(correlator.correlate(&pod_key(), "x", at(302)).is_none());
     }
 }

@@ -1,6 +1,6 @@
 //! Records Events.
 //!
-//! As upstream, a repeated event increments one object's count, many similar events are aggregated, and events about
+//! As in upstream, a repeated event increments one object's count, many similar events are aggregated, and events about
 //! one object are rate-limited. Callers never wait. An event is dropped if it cannot be written in time or the queue is
 //! full, and `trireme_events_dropped_total` counts both cases.
 

@@ -16,8 +16,8 @@ pub(super) fn unique_nanos(now: Timestamp) -> i64 {
     LAST_NANOS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last))).map_or(now, next)
 }
 
-/// The object's name and the timestamp. If that would be invalid (too long, or with a colon as in role names), a unique
-/// substitute.
+/// Generates an event name from the object's name and the timestamp. If that would be invalid (too long, or with a
+/// colon as in role names), returns a UUID instead.
 pub(super) fn generate(object: &str, unique_nanos: i64) -> String {
     let name = format!("{object}.{unique_nanos:x}");
     if trireme_machinery::names::is_dns1123_subdomain(&name).is_empty() {

@@ -149,7 +149,7 @@ impl RecentSeries {
     }
 
     /// Drops finished entries, and returns the series among them whose final count must be written.
-    fn finish(&mut self, now: Timestamp) -> Vec<Event> {
+    fn take_finished(&mut self, now: Timestamp) -> Vec<Event> {
         let is_finished = |event: &mut Event| {
             let last = event.series.as_ref().map(|series| &series.last_observed_time).or(event.event_time.as_ref());
             last.is_none_or(|last| now.duration_since(last.0) > FINISH_TIMEOUT)
@@ -158,7 +158,7 @@ impl RecentSeries {
         finished.filter(|event| event.series.is_some()).collect()
     }
 
-    fn series(&self) -> Vec<Event> {
+    fn ongoing(&self) -> Vec<Event> {
         self.0.values().filter(|event| event.series.is_some()).cloned().collect()
     }
 }
@@ -195,8 +195,8 @@ impl Writer {
                     writes.extend(event.map(|event| self.write(event).instrument(event_span(parent))));
                 }
                 Some(()) = writes.next() => {}
-                _ = finish.tick() => due.extend(recent.finish(self.clock.now())),
-                _ = refresh.tick() => due.extend(recent.series()),
+                _ = finish.tick() => due.extend(recent.take_finished(self.clock.now())),
+                _ = refresh.tick() => due.extend(recent.ongoing()),
             }
         }
         writes.collect::<()>().await;
@@ -283,7 +283,7 @@ mod tests {
         assert_eq!(written.series, Some(EventSeries { count: 2, last_observed_time: MicroTime(at(1)) }));
         assert_eq!(recent.observe(event("x", "a"), at(2)), None, "only counted");
         assert!(recent.observe(event("x", "b"), at(2)).is_some(), "another object");
-        assert_eq!(recent.series().len(), 1);
+        assert_eq!(recent.ongoing().len(), 1);
     }
 
     #[test]
@@ -307,8 +307,8 @@ mod tests {
             recent.observe(event("x", "a"), at(second));
         }
         recent.observe(event("x", "b"), at(5));
-        assert_eq!(recent.finish(at(300)), [], "both may still continue");
-        let finished = recent.finish(at(365));
+        assert_eq!(recent.take_finished(at(300)), [], "both may still continue");
+        let finished = recent.take_finished(at(365));
         assert_eq!(finished.into_iter().map(|event| event.series.unwrap().count).collect::<Vec<_>>(), [5]);
         assert!(recent.observe(event("x", "a"), at(366)).unwrap().series.is_none(), "starts a new series");
     }

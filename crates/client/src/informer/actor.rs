@@ -318,7 +318,7 @@ impl<K: Cacheable> InformerActor<K> {
 
     // --- waiters
 
-    /// Requests progress for refreshes at once, and for revisions if no event brings them soon.
+    /// Requests progress immediately for refreshes, and for revision waiters if no event reaches their revision soon.
     fn serve_waiters(&mut self) {
         if self.waiters.needs_request() {
             self.request_progress();

@@ -140,7 +140,8 @@ impl<K: Cacheable> Builder<K> {
         self
     }
 
-    /// Access may be lost, as a node loses a Secret with its last Pod, so a rejection after the first list is expected.
+    /// Marks access as revocable, so that a 403 after the first list is expected. For example, a node loses access to a
+    /// Secret with the last Pod that uses it.
     #[must_use]
     pub fn revocable(mut self) -> Self {
         self.reflector.revocable = true;
@@ -192,8 +193,9 @@ impl<K: Cacheable> Informer<K> {
         self.subscription(None)
     }
 
-    /// Subscribes to the changes after this call returns. It omits existing objects, and those that come and go with
-    /// their shard. If the subscriber falls far behind, events are dropped and `missed` is notified.
+    /// Subscribes to the changes after this call returns. It omits existing objects, and those added or removed by
+    /// acquiring or losing their shard. If the subscriber falls far behind, events are dropped and `missed` is
+    /// notified.
     pub(crate) fn subscribe_to_changes(&self, missed: &Arc<Notify>) -> Subscription<K> {
         self.subscription(Some(missed.clone()))
     }
@@ -279,7 +281,7 @@ impl<K: Cacheable> Informer<K> {
         covered.epoch(covered.shard_of(partition_key)).is_some()
     }
 
-    /// Waits until a shard has been listed in this epoch or a later one.
+    /// Waits until a shard has been listed in this epoch.
     pub(crate) async fn wait_for_shard(&self, shard: u32, epoch: i64) {
         let mut covered = self.covered.clone();
         if covered.wait_for(|covered| covered.epoch(shard) == Some(epoch)).await.is_err() {

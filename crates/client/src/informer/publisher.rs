@@ -53,7 +53,7 @@ impl<K: Cacheable> Publisher<K> {
         let mut subscribers = self.subscribers.lock();
         if !subscriber.changes_only() {
             for (_, entry) in self.store.snapshot().iter() {
-                let (change, cause) = (Change::Added(entry.object.clone()), entry.cause.over(Hop::Informer));
+                let (change, cause) = (Change::Added(entry.object.clone()), entry.cause.after_hop(Hop::Informer));
                 subscriber.send(Event { change, cause, revision: entry.revision, initial: true });
             }
         }
@@ -69,7 +69,7 @@ impl<K: Cacheable> Publisher<K> {
         self.store.publish(snapshot.clone());
         for Update { change, cause, revision, origin } in updates {
             let initial = origin == Origin::Shard && matches!(change, Change::Added(_));
-            let event = Event { change, cause: cause.over(Hop::Informer), revision, initial };
+            let event = Event { change, cause: cause.after_hop(Hop::Informer), revision, initial };
             subscribers.retain(|subscriber| {
                 if origin == Origin::Shard && subscriber.changes_only() {
                     subscriber.is_subscribed()

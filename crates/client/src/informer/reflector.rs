@@ -62,7 +62,7 @@ pub(super) enum WatchEvent<K> {
 
 /// The stages of a watch, in order.
 pub(super) enum WatchUpdate<K> {
-    /// With the means to request progress, if the transport has any.
+    /// The watch is open. Holds the handle that requests progress, if the transport has one.
     Opened(Option<Box<dyn Progress>>),
     Events(Vec<WatchEvent<K>>),
     Closed(Result<(), Error>),
@@ -158,7 +158,7 @@ impl<K: Cacheable> Reflector<K> {
     fn decode(&self, raw: &RawObject) -> Decoded<K> {
         let mut object: K = match decode(&self.resource.kind, &raw.object) {
             Ok(object) => object,
-            Err(error) => return self.invalid(raw, &error),
+            Err(error) => return self.report_invalid(raw, &error),
         };
         object.trim();
         if let Some(transform) = &self.transform {
@@ -170,7 +170,7 @@ impl<K: Cacheable> Reflector<K> {
     }
 
     /// Reports an object that cannot be decoded.
-    fn invalid(&self, raw: &RawObject, error: &Error) -> Decoded<K> {
+    fn report_invalid(&self, raw: &RawObject, error: &Error) -> Decoded<K> {
         let resource = self.resource.group_resource();
         let metadata: Option<MetaObject> = decode(&self.resource.kind, &raw.object).ok();
         let key = metadata.as_ref().map(|metadata| metadata.key().to_string()).unwrap_or_default();

@@ -72,14 +72,14 @@ impl<K> Snapshot<K> {
     }
 
     pub(super) fn by_index<'a>(&'a self, name: &'static str, value: &str) -> impl Iterator<Item = &'a Entry<K>> {
-        let slot: IndexValue = (name, value.to_owned());
-        let keys = self.index.get(&slot);
+        let index_key: IndexValue = (name, value.to_owned());
+        let keys = self.index.get(&index_key);
         keys.into_iter().flatten().filter_map(|key| self.objects.get(key))
     }
 
     pub(super) fn count_by_index(&self, name: &'static str, value: &str) -> usize {
-        let slot: IndexValue = (name, value.to_owned());
-        self.index.get(&slot).map_or(0, OrdSet::len)
+        let index_key: IndexValue = (name, value.to_owned());
+        self.index.get(&index_key).map_or(0, OrdSet::len)
     }
 
     /// Inserts an object, and returns the one that it replaces.
@@ -93,9 +93,9 @@ impl<K> Snapshot<K> {
             Some((key, old)) => (key.clone(), Some(old.clone())),
             None => (Arc::new(key), None),
         };
-        for (name, values) in indexes {
-            let before = old.as_ref().map(|e| values(&e.object)).unwrap_or_default();
-            let after = values(&entry.object);
+        for (name, index_fn) in indexes {
+            let before = old.as_ref().map(|e| index_fn(&e.object)).unwrap_or_default();
+            let after = index_fn(&entry.object);
             before.iter().filter(|v| !after.contains(v)).for_each(|v| self.unindex(name, v, &key));
             for value in after.into_iter().filter(|v| !before.contains(v)) {
                 self.index.entry(Arc::new((*name, value))).or_default().insert(key.clone());
@@ -108,18 +108,18 @@ impl<K> Snapshot<K> {
     /// Removes an object.
     pub(super) fn remove(&mut self, key: &ObjectKey, indexes: &[(&'static str, IndexFn<K>)]) -> Option<Entry<K>> {
         let old = self.objects.remove(key)?;
-        for (name, values) in indexes {
-            values(&old.object).iter().for_each(|value| self.unindex(name, value, key));
+        for (name, index_fn) in indexes {
+            index_fn(&old.object).iter().for_each(|value| self.unindex(name, value, key));
         }
         Some(old)
     }
 
     fn unindex(&mut self, name: &'static str, value: &str, key: &ObjectKey) {
-        let slot: IndexValue = (name, value.to_owned());
-        let Some(keys) = self.index.get_mut(&slot) else { return };
+        let index_key: IndexValue = (name, value.to_owned());
+        let Some(keys) = self.index.get_mut(&index_key) else { return };
         keys.remove(key);
         if keys.is_empty() {
-            self.index.remove(&slot);
+            self.index.remove(&index_key);
         }
     }
 }

@@ -5,8 +5,8 @@
 //! subscriber.
 //!
 //! A subscriber that wants only new events reads the informer's store, which is ahead of its queue. An object may have
-//! changed back, or come and gone, without leaving a net change, so that subscriber is notified when events were
-//! merged.
+//! changed back, or been created and deleted, without leaving a net change, so that subscriber is notified when events
+//! were merged.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -52,11 +52,11 @@ struct Pending<K> {
     coalesce_at: usize,
     /// The informer has stopped.
     closed: bool,
-    /// The subscriber is gone.
+    /// The [`Subscription`] has been dropped.
     unsubscribed: bool,
 }
 
-/// Creates both ends. `missed` is given for a subscriber that wants only new events.
+/// Creates both ends. `missed` is set for a subscriber that wants only new events.
 pub(super) fn pair<K>(missed: Option<Arc<Notify>>) -> (Subscriber<K>, Subscription<K>) {
     let pending =
         Pending { events: VecDeque::new(), coalesce_at: COALESCE_THRESHOLD, closed: false, unsubscribed: false };
@@ -109,7 +109,7 @@ impl<K> Drop for Subscription<K> {
 }
 
 impl<K: Cacheable> Subscriber<K> {
-    /// Whether the subscriber skips the objects that come and go with their shard.
+    /// Whether the subscriber skips the additions and deletions caused by acquiring or losing a shard.
     pub(super) fn changes_only(&self) -> bool {
         self.missed.is_some()
     }
@@ -119,7 +119,7 @@ impl<K: Cacheable> Subscriber<K> {
         !self.shared.pending.lock().unsubscribed
     }
 
-    /// Queues a change. Returns false if the subscriber is gone.
+    /// Queues a change. Returns false if the subscriber has unsubscribed.
     pub(super) fn send(&self, event: Event<K>) -> bool {
         let mut pending = self.shared.pending.lock();
         if pending.unsubscribed {

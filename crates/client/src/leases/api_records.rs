@@ -45,10 +45,10 @@ impl ApiRecords {
     async fn take_over(&self, lease: &Lease, already_exists: Error) -> Result<Lease, Error> {
         let found = self.api.get(name(lease)).await?;
         let [parsed, intended] = [&found, lease].map(|lease| self.encoding.decode(std::slice::from_ref(lease)));
-        let is_same = parsed.shards.is_some() == intended.shards.is_some()
+        let is_recognized = parsed.shards.is_some() == intended.shards.is_some()
             && parsed.records.keys().eq(intended.records.keys())
             && parsed.workers.keys().eq(intended.workers.keys());
-        if is_same {
+        if is_recognized {
             return Err(already_exists);
         }
         let mut lease = lease.clone();
@@ -87,7 +87,7 @@ impl RecordStore for ApiRecords {
 
     async fn assign(&self, update: &RecordUpdate) -> Result<i64, Error> {
         let lease = self.encoding.record(update, self.clock.now());
-        // This worker's own Lease does not block it, however the record spells its identity.
+        // This worker's own Lease must not block the write, even if the record has an edited form of its identity.
         let is_other_worker =
             |holder: &str| !holder.is_empty() && worker_lease_name(holder) != worker_lease_name(&update.holder);
         match update.previous.as_ref().filter(|previous| update.holder_expired && is_other_worker(&previous.holder)) {

@@ -2,8 +2,8 @@
 //!
 //! Load is the number of keys plus one per shard, so that empty shards are spread too. One shard moves at a time, from
 //! the most loaded worker that has a suitable one to the least loaded. Every move reduces the imbalance, so the process
-//! terminates. A small imbalance is tolerated, and so is one about the size of the shard, which the next key would move
-//! back.
+//! terminates. A small imbalance is tolerated, and so is one about the size of the shard, since one more key would move
+//! that shard back.
 //!
 //! Workers count their shards at different times, so during a burst the later count looks larger. A move that is not
 //! [urgent](Transfer::urgent) should therefore be made only if it is still indicated a while later.
@@ -67,22 +67,22 @@ impl Assignment {
         held_shards.fold(0_u64, |sum, shard| sum.saturating_add(shard.keys)) / 16
     }
 
-    fn healthy(&self) -> impl Iterator<Item = usize> {
+    fn healthy_workers(&self) -> impl Iterator<Item = usize> {
         self.workers.iter().enumerate().filter(|(_, healthy)| **healthy).map(|(worker, _)| worker)
     }
 
-    fn numbered(&self) -> impl Iterator<Item = (u32, Shard)> {
+    fn indexed_shards(&self) -> impl Iterator<Item = (u32, Shard)> {
         (0..).zip(self.shards.iter().copied())
     }
 
     /// Assigns the free shards, largest first, each to the least loaded worker.
     pub(super) fn assign_free(&self) -> Vec<(u32, usize)> {
         let mut loads = self.loads();
-        let mut free: Vec<(u32, Shard)> = self.numbered().filter(|(_, shard)| shard.holder.is_none()).collect();
+        let mut free: Vec<(u32, Shard)> = self.indexed_shards().filter(|(_, shard)| shard.holder.is_none()).collect();
         free.sort_by_key(|(_, shard)| std::cmp::Reverse(shard.keys));
         let mut assignments = Vec::with_capacity(free.len());
         for (number, shard) in free {
-            let Some(to) = self.healthy().min_by_key(|worker| loads[*worker]) else { break };
+            let Some(to) = self.healthy_workers().min_by_key(|worker| loads[*worker]) else { break };
             loads[to] = loads[to].saturating_add(shard.weight());
             assignments.push((number, to));
         }
@@ -92,17 +92,19 @@ impl Assignment {
     /// The next move.
     pub(super) fn next_transfer(&self) -> Option<Transfer> {
         let loads = self.loads();
-        let to = self.healthy().min_by_key(|worker| loads[*worker])?;
-        let mut donors: Vec<usize> =
-            self.healthy().filter(|from| loads[*from] > loads[to].saturating_add(self.tolerance(*from))).collect();
+        let to = self.healthy_workers().min_by_key(|worker| loads[*worker])?;
+        let mut donors: Vec<usize> = self
+            .healthy_workers()
+            .filter(|from| loads[*from] > loads[to].saturating_add(self.tolerance(*from)))
+            .collect();
         donors.sort_by_key(|worker| std::cmp::Reverse(loads[*worker]));
         donors.into_iter().find_map(|from| {
             let gap = loads[from] - loads[to];
-            let held_shards = self.numbered().filter(|(_, shard)| shard.holder == Some(from));
+            let held_shards = self.indexed_shards().filter(|(_, shard)| shard.holder == Some(from));
             let candidates = held_shards.filter(|(_, shard)| shard.weight() <= gap - gap.div_ceil(4));
             let (shard, _) = candidates.min_by_key(|(_, shard)| gap.abs_diff(shard.weight().saturating_mul(2)))?;
             let target_shards = self.shards.iter().filter(|shard| shard.holder == Some(to)).count();
-            let urgent = target_shards * self.healthy().count() * 2 < self.shards.len();
+            let urgent = target_shards * self.healthy_workers().count() * 2 < self.shards.len();
             Some(Transfer { shard, from, to, urgent })
         })
     }

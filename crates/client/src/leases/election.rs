@@ -56,7 +56,7 @@ impl Protocol for Election {
     }
 
     fn next_trigger(&self) -> BoxFuture<'static, Trigger> {
-        self.shared.trigger(self.next_poll, std::future::pending())
+        self.shared.wait_for_trigger(self.next_poll, std::future::pending())
     }
 }
 

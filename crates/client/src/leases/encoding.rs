@@ -1,7 +1,7 @@
 //! Converts between a group's records and Leases in kube-system, which all have the group's label:
 //!
-//! - `GROUP_LABEL` has the number of shards in an annotation;
-//! - `GROUP-N` is the record of shard N, with its keys as a selector (`GROUP_LABEL` itself, if there is one shard);
+//! - `GROUP` has the number of shards in an annotation;
+//! - `GROUP-N` is the record of shard N, with its keys as a selector (`GROUP` itself, if there is one shard);
 //! - `GROUP-N-part-P` is the record of a part of that shard, while it is split;
 //! - `trireme-worker-ID` is a worker's heartbeat, with its key counts.
 //!
@@ -81,7 +81,7 @@ impl Encoding {
     }
 
     pub(super) fn record(&self, update: &RecordUpdate, now: Timestamp) -> Lease {
-        let range = Range::of(update.id.shard, update.shards).unwrap_or(Range::EVERYTHING);
+        let range = Range::for_shard(update.id.shard, update.shards).unwrap_or(Range::EVERYTHING);
         let mut annotations = vec![(SELECTOR, range.to_string()), (KEYS_ANNOTATION, update.keys.to_string())];
         annotations.extend(update.id.part.map(|part| (PART, part.to_string())));
         annotations.extend(match update.layout {
@@ -96,7 +96,7 @@ impl Encoding {
             ),
             ..self.renewed_by(&update.holder, now)
         };
-        let revision = update.previous.as_ref().map_or(0, |revision| revision.epoch);
+        let revision = update.previous.as_ref().map_or(0, |previous| previous.epoch);
         self.lease(self.names.record(update.id), role_of(update.id), revision, annotations, spec)
     }
 
@@ -156,7 +156,7 @@ impl Encoding {
         let range = annotation(lease, SELECTOR).and_then(|range| range.parse::<Range>().ok());
         let part = annotation(lease, PART).and_then(|part| part.parse().ok());
         // A lease that covers other keys than its name implies would fence off every write, so it counts as free.
-        let is_consistent = shards.is_none_or(|shards| range == Range::of(id.shard, shards)) && part == id.part;
+        let is_consistent = shards.is_none_or(|shards| range == Range::for_shard(id.shard, shards)) && part == id.part;
         let layout = |split: &str| split.parse().map_or(Layout::Merging, Layout::Split);
         let spec = lease.spec.clone().unwrap_or_default();
         let record = Record {
@@ -174,7 +174,7 @@ impl Encoding {
 fn decode_heartbeat(lease: &Lease) -> Option<(Arc<str>, Heartbeat)> {
     let id = name(lease).strip_prefix(WORKER_PREFIX)?;
     let spec = lease.spec.clone().unwrap_or_default();
-    // Whichever holder it names, it is looked up and deleted by its own name.
+    // A worker's Lease is looked up and deleted by its name, so a holder that does not match the name is ignored.
     let worker =
         spec.holder_identity.as_deref().filter(|holder| worker_lease_name(holder) == name(lease)).unwrap_or(id);
     let heartbeat = Heartbeat {

@@ -47,9 +47,9 @@ impl ExpiryTracker {
             self.seen.clear();
         }
         self.last_read = Some((sent_at, received_at));
-        let mut before = std::mem::take(&mut self.seen);
+        let mut previous = std::mem::take(&mut self.seen);
         for (worker, heartbeat) in leases {
-            let unchanged = before.remove(worker).filter(|seen| seen.revision == heartbeat.revision);
+            let unchanged = previous.remove(worker).filter(|seen| seen.revision == heartbeat.revision);
             let duration = self.duration.max(heartbeat.duration);
             let seen =
                 unchanged.unwrap_or(Observed { revision: heartbeat.revision, duration, unchanged_since: received_at });

@@ -37,7 +37,7 @@ pub(crate) struct Grant {
 #[derive(Debug, Clone)]
 pub(super) struct Term {
     epoch: i64,
-    /// Its shard is not whole, so keys with a namespace belong to parts.
+    /// Whether its shard is split or merging, so that keys with a namespace belong to parts.
     split: bool,
     /// Counts the [`LeaseGuard`]s.
     work: TaskTracker,
@@ -135,19 +135,19 @@ impl Holdings {
 
     /// The lease that covers a key. If nothing in its shard is held, this is the shard's.
     pub(crate) fn lease_of(&self, key: &ObjectKey) -> LeaseId {
-        let whole = LeaseId::of_shard(self.shard_of(key.partition_key()));
-        match self.terms.range(whole..).next() {
-            Some((id, term)) if id.shard == whole.shard && term.split => {
-                LeaseId { part: shard::part(&key.namespace, &key.name), ..whole }
+        let shard_lease = LeaseId::of_shard(self.shard_of(key.partition_key()));
+        match self.terms.range(shard_lease..).next() {
+            Some((id, term)) if id.shard == shard_lease.shard && term.split => {
+                LeaseId { part: shard::part(&key.namespace, &key.name), ..shard_lease }
             }
-            _ => whole,
+            _ => shard_lease,
         }
     }
 
     /// The hash range of a shard.
     #[must_use]
     pub fn range(&self, shard: u32) -> Range {
-        Range::of(shard % self.shards, self.shards).unwrap_or(Range::EVERYTHING)
+        Range::for_shard(shard % self.shards, self.shards).unwrap_or(Range::EVERYTHING)
     }
 
     /// The shard of a partition key ([`shard::partition_key`]).

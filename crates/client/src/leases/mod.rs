@@ -180,7 +180,7 @@ impl ShardLease {
         LeaseGuard::enter(&self.names, &self.state, key)
     }
 
-    /// Waits until work at `partition_key` may begin.
+    /// Waits until the shard of `partition_key` is held, and starts an operation on it like [`Self::enter`].
     pub async fn entered(&self, partition_key: &str) -> LeaseGuard {
         let mut state = self.state.clone();
         loop {
@@ -195,7 +195,7 @@ impl ShardLease {
         }
     }
 
-    /// A write was fenced off: read the records again at once.
+    /// Reports that a write was fenced off, so that the records are read again immediately.
     pub fn report_fenced_write(&self) {
         metrics::counter!("trireme_claims_refused_total", "claims" => self.names.group().to_owned()).increment(1);
         self.poll_now.notify_one();

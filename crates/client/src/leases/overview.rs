@@ -45,7 +45,7 @@ pub struct ShardOverview {
     pub shard: u32,
     /// Its holder, or `None` if it is free.
     pub holder: Option<Arc<str>>,
-    /// When it moved last.
+    /// When it last changed holder.
     pub since: Option<Timestamp>,
     /// The revision of its record, or 0 if it has none.
     pub epoch: i64,

@@ -53,7 +53,7 @@ pub(super) struct Shared {
 
 impl Shared {
     /// Waits for a trigger, at most until `next_poll`.
-    pub(super) fn trigger(
+    pub(super) fn wait_for_trigger(
         &self,
         next_poll: Instant,
         drained: impl Future<Output = ()> + Send + 'static,

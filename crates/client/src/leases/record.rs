@@ -11,7 +11,7 @@ use super::id::LeaseId;
 use super::settings::EXCLUSIVE;
 use crate::error::Error;
 
-/// How many keys there are, by shard.
+/// The number of keys in each shard.
 pub(super) type KeyCounts = BTreeMap<u32, u64>;
 
 /// All records of a group at one moment.
@@ -78,11 +78,12 @@ impl GroupSnapshot {
         controller_set: &str,
         has_lease: bool,
     ) -> Option<&Arc<str>> {
-        let age = |worker: &Arc<str>| self.workers.get(worker).map(|heartbeat| (heartbeat.since, worker.clone()));
-        let own_age = age(identity).filter(|_| has_lease);
+        let start_order =
+            |worker: &Arc<str>| self.workers.get(worker).map(|heartbeat| (heartbeat.since, worker.clone()));
+        let own_order = start_order(identity).filter(|_| has_lease);
         let is_compatible = |other: &Heartbeat| *other.controller_set == *controller_set && controller_set != EXCLUSIVE;
         let others = self.workers.iter().filter(|(worker, heartbeat)| *worker != identity && !is_compatible(heartbeat));
-        others.map(|(worker, _)| worker).find(|worker| own_age.is_none() || age(worker) < own_age)
+        others.map(|(worker, _)| worker).find(|worker| own_order.is_none() || start_order(worker) < own_order)
     }
 
     /// A shard's key count, from its holder or else from its last move.
@@ -124,7 +125,7 @@ pub(super) struct Record {
     pub(super) since: Option<Timestamp>,
     /// The shard's key count at that time.
     pub(super) keys: u64,
-    /// How often it has changed holder.
+    /// The number of holder changes.
     pub(super) transitions: i32,
 }
 
@@ -135,7 +136,7 @@ pub(super) struct Heartbeat {
     pub(super) revision: i64,
     /// Its lease duration.
     pub(super) duration: Duration,
-    /// How many keys it counts in the shards that it has.
+    /// The worker's key counts for the shards that it holds.
     pub(super) keys: Arc<KeyCounts>,
     /// Its set of controllers ([`super::Settings::controller_set`]).
     pub(super) controller_set: Arc<str>,

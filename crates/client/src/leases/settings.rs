@@ -14,7 +14,7 @@ pub struct Settings {
     pub(super) shards: u32,
     /// Only workers with the same value share shards.
     pub(super) controller_set: Arc<str>,
-    /// The number of keys from which a shard may be split; 0 if this worker splits none.
+    /// The minimum number of keys for a shard to be split; 0 if this worker never splits.
     pub(super) split_threshold: u64,
     /// First part of the worker's identity, usually the host name.
     pub(super) host: String,
@@ -104,7 +104,7 @@ impl Settings {
     /// Splits a shard among all workers if it has at least this many keys ([`super::ShardLease::set_sizes`]) and more
     /// than one worker's share. With 0, the default, this worker splits none.
     ///
-    /// A worker from before splits existed would take a split shard for a whole one, so it must have another
+    /// A worker from a release without splitting would treat a split shard as unsplit, so it must use a different
     /// [`Self::controller_set`].
     #[must_use]
     pub fn split_threshold(mut self, keys: u64) -> Self {

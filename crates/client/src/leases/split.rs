@@ -19,7 +19,7 @@ const MAX_SPLIT_SHARDS: usize = 8;
 /// The sizes of a group's shards, as one worker knows them.
 #[derive(Debug, Clone)]
 pub(super) struct ShardSizes {
-    /// The number of keys from which a shard may be split; 0 if none may.
+    /// The minimum number of keys for a shard to be split; 0 disables splitting.
     pub(super) threshold: u64,
     /// The number of healthy workers.
     pub(super) workers: u64,
@@ -50,8 +50,8 @@ impl ShardSizes {
         keys.saturating_mul(self.workers * 4) > total(self.shards.iter()).saturating_mul(quarters)
     }
 
-    /// A held shard that has more than one and a half times a worker's share. It must also have most of this worker's
-    /// keys, since the other workers' counts lag while a cluster grows.
+    /// The held shard to split: one with more than 1.5 times a worker's even share. It must also have most of this
+    /// worker's keys, since the other workers' counts lag while a cluster grows.
     pub(super) fn to_split(&self) -> Option<u32> {
         let held = || self.unsplit().filter(|size| size.held);
         let largest = held().max_by_key(|size| size.keys)?;

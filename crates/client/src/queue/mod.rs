@@ -78,7 +78,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         self.shared.queue.lock().forget(key);
     }
 
-    /// How often a key failed in a row.
+    /// The number of consecutive failures of a key.
     #[must_use]
     pub fn failures(&self, key: &K) -> u32 {
         self.shared.queue.lock().failures(key)

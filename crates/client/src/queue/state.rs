@@ -18,7 +18,7 @@ const MAX_DELAY: Duration = Duration::from_secs(1000);
 pub struct Work<K> {
     /// The key.
     pub key: K,
-    /// The causes of its changes since its last reconciliation.
+    /// The triggers that enqueued the key: the causes of its changes since its last reconciliation.
     pub wakes: Triggers,
 }
 

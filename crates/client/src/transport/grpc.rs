@@ -120,7 +120,7 @@ pub(super) fn to_proto(request: &Request) -> Result<proto::Request, Error> {
     })
 }
 
-fn timeout_of(request: &Request) -> Duration {
+fn call_timeout(request: &Request) -> Duration {
     let requested = request.options.get("timeoutSeconds").and_then(Value::as_u64);
     requested.map_or(CALL_TIMEOUT, |seconds| Duration::from_secs(seconds.saturating_add(5)))
 }
@@ -128,7 +128,7 @@ fn timeout_of(request: &Request) -> Duration {
 impl Transport for Grpc {
     fn call<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> ResponseFuture<'a, Response> {
         Box::pin(async move {
-            let message = self.stub.request(to_proto(request)?, trace, Some(timeout_of(request))).await?;
+            let message = self.stub.request(to_proto(request)?, trace, Some(call_timeout(request))).await?;
             let response = self.stub.client().r#do(message).await.map_err(|s| self.stub.to_error(&s))?.into_inner();
             Ok(Response {
                 body: response.body,
@@ -141,7 +141,7 @@ impl Transport for Grpc {
 
     fn list<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> ResponseFuture<'a, ListResponse> {
         Box::pin(async move {
-            let message = self.stub.request(to_proto(request)?, trace, Some(timeout_of(request))).await?;
+            let message = self.stub.request(to_proto(request)?, trace, Some(call_timeout(request))).await?;
             let mut chunks = self.stub.client().list(message).await.map_err(|s| self.stub.to_error(&s))?.into_inner();
             let mut list = ListResponse::default();
             while let Some(chunk) = chunks.message().await.map_err(|s| self.stub.to_error(&s))? {
@@ -163,7 +163,7 @@ impl Transport for Grpc {
         Box::pin(async move { Ok(self.watches.open(to_proto(request)?).await) })
     }
 
-    fn fences(&self) -> bool {
+    fn supports_fences(&self) -> bool {
         true
     }
 }

@@ -116,7 +116,7 @@ pub(super) fn decode_cause(cause: Option<proto::Cause>) -> Cause {
         intent_time: cause.intent_unix_nanos,
         inferred: cause.inferred,
     }
-    .over(Hop::Watch)
+    .after_hop(Hop::Watch)
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ enum Command {
     Progress { id: u64 },
 }
 
-/// Handle of the task that owns the stream.
+/// A handle to the task that owns the stream.
 #[derive(Debug)]
 pub(super) struct Watches {
     commands: mpsc::Sender<Command>,
@@ -84,10 +84,10 @@ impl Watches {
     pub(super) async fn open(&self, selection: proto::Request) -> WatchStream {
         let id = self.next_id.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let (listener, events) = mpsc::channel(BUFFERED_EVENTS);
-        // If the task is gone, the listener is dropped, which ends the stream.
+        // If the task has exited, the listener is dropped, which ends the stream.
         let _ = self.commands.send(Command::Open { id, selection: Box::new(selection), listener }).await;
-        let selection = WatchHandle { id, commands: self.commands.clone() };
-        WatchStream { events, progress: Some(Box::new(selection)), _guard: None }
+        let handle = WatchHandle { id, commands: self.commands.clone() };
+        WatchStream { events, progress: Some(Box::new(handle)), _guard: None }
     }
 }
 

@@ -55,7 +55,7 @@ impl Request {
         }
     }
 
-    /// Whether it is a write.
+    /// Whether the request is a write.
     #[must_use]
     pub fn writes(&self) -> bool {
         !matches!(self.verb, "get" | "list" | "watch")
@@ -104,7 +104,7 @@ pub enum RawEvent {
     Added(RawObject),
     /// An object that matched changed.
     Modified(RawObject),
-    /// An object does not exist or match any more; its last state.
+    /// An object was deleted or no longer matches. Holds its last state.
     Deleted(RawObject),
     /// Every event up to this revision was sent.
     Bookmark(i64),
@@ -164,7 +164,7 @@ pub(crate) trait Transport: Send + Sync + std::fmt::Debug {
     /// Opens a watch.
     fn watch<'a>(&'a self, request: &'a Request) -> ResponseFuture<'a, WatchStream>;
     /// Whether writes are fenced and causes are stored, which only Trireme's gRPC endpoint supports.
-    fn fences(&self) -> bool;
+    fn supports_fences(&self) -> bool;
 }
 
 // === Deprecated aliases ===

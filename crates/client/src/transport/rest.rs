@@ -42,8 +42,8 @@ const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(330);
 /// The events buffered for a slow reader before the connection is paused.
 const BUFFERED_EVENTS: usize = 256;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
-const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
+const ACCEPT_METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
+const ACCEPT_METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
 type Pool = Client<HttpsConnector, Full<Bytes>>;
 
@@ -61,7 +61,7 @@ impl std::fmt::Debug for Rest {
     }
 }
 
-fn pool(config: &Config) -> Result<Pool, Error> {
+fn new_pool(config: &Config) -> Result<Pool, Error> {
     let name = config.tls_server_name.clone();
     let https = Https { name, patience: Duration::from_secs(10), plain: true, http2: true };
     let connector = https.connector(tls::client_config(config)?).map_err(|e| {
@@ -79,7 +79,7 @@ fn pool(config: &Config) -> Result<Pool, Error> {
 impl Rest {
     pub(crate) fn new(config: &Config, bearer: Option<Arc<Bearer>>) -> Result<Self, Error> {
         Ok(Self {
-            http: tls::reconnecting(config, pool)?,
+            http: tls::reconnecting(config, new_pool)?,
             server: config.server.clone(),
             bearer,
             user_agent: HeaderValue::from_str(&config.user_agent)
@@ -236,8 +236,8 @@ impl HttpRequest {
             (!request.body.is_empty()).then(|| (request.content_type, request.body.clone()))
         };
         let accept = match (request.metadata_only, request.verb) {
-            (true, "list") => METADATA_LIST,
-            (true, _) => METADATA,
+            (true, "list") => ACCEPT_METADATA_LIST,
+            (true, _) => ACCEPT_METADATA,
             _ => "application/json",
         };
         Ok(Self { method, path, accept, body })
@@ -355,7 +355,7 @@ impl Transport for Rest {
         })
     }
 
-    fn fences(&self) -> bool {
+    fn supports_fences(&self) -> bool {
         false
     }
 }

@@ -50,7 +50,7 @@ pub(super) fn is_being_created(status: &Value) -> bool {
     is_waiting && is_first && matches!(reason, "" | "ContainerCreating" | "PodInitializing")
 }
 
-/// A container does not start.
+/// Diagnoses a container that cannot start.
 pub(super) fn diagnose_waiting(_: &Facts, pod: &Object) -> Option<Diagnosis> {
     statuses(pod).find_map(|status| diagnose_waiting_container(pod, status))
 }

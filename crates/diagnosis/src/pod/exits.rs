@@ -1,4 +1,4 @@
-//! Containers that exit: by themselves, out of memory, or killed for a failed hook or probe.
+//! Diagnoses containers that exit on their own, are OOM-killed, or are killed for a failed hook or probe.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use super::handlers;
 use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::object::Object;
-use crate::text::{between, count};
+use crate::text::{between, pluralize};
 
 /// After this many seconds of running, the kubelet resets a container's backoff.
 const STABLE_AFTER_SECS: i64 = 600;
@@ -19,7 +19,7 @@ const TOLERATED_RESTARTS: i64 = 1;
 const RUN_TIME_FACTOR: i64 = 3;
 /// The default grace period in seconds, and how much later the kubelet may observe the exit.
 const DEFAULT_GRACE_SECS: i64 = 30;
-const OBSERVATION_SLACK: i64 = 10;
+const OBSERVATION_SLACK_SECS: i64 = 10;
 /// The exit codes of SIGKILL and SIGTERM.
 const SIGNAL_EXIT_CODES: [i64; 2] = [137, 143];
 /// The reason of an exit that the kubelet did not observe, as after a reboot.
@@ -74,7 +74,7 @@ impl<'a> Exit<'a> {
         let Self { container, code, reason, message, at } = self;
         let restart_note = match usize::try_from(restarts) {
             Ok(0) | Err(_) => String::new(),
-            Ok(restarts) => format!(", and was restarted {}", count(restarts, "time")),
+            Ok(restarts) => format!(", and was restarted {}", pluralize(restarts, "time")),
         };
         let detail = if message.is_empty() { String::new() } else { format!(": {}", message.trim()) };
         let (component, reason_name, outcome) = match *reason {
@@ -110,7 +110,7 @@ impl<'a> Exit<'a> {
     }
 }
 
-/// Names the limit that an OOM-killed container ran into.
+/// Describes the memory limit that an OOM-killed container exceeded.
 fn describe_oom(pod: &Object, container: &str) -> String {
     let container_limit = container_spec(pod, container)["resources"]["limits"]["memory"].as_str();
     match (container_limit, pod.at("/spec/resources/limits/memory").as_str()) {
@@ -148,7 +148,7 @@ fn diagnose_killed(facts: &Facts, pod: &Object, exit: &Exit<'_>) -> Option<Diagn
     let grace = pod.number("/spec/terminationGracePeriodSeconds").unwrap_or(DEFAULT_GRACE_SECS);
     // An older event belongs to another exit. But kubelets throttle repeated events, so it still explains an exit by
     // signal.
-    let max_delay = if SIGNAL_EXIT_CODES.contains(&exit.code) { i64::MAX } else { grace + OBSERVATION_SLACK };
+    let max_delay = if SIGNAL_EXIT_CODES.contains(&exit.code) { i64::MAX } else { grace + OBSERVATION_SLACK_SECS };
     let explains_exit = |event: &Object| {
         let delay = exit
             .at
@@ -160,12 +160,12 @@ fn diagnose_killed(facts: &Facts, pod: &Object, exit: &Exit<'_>) -> Option<Diagn
         return Some(diagnosis);
     }
     // `Container c failed liveness probe, will be restarted`.
-    let probe = |event: &'_ Object| between(event.note(), " failed ", " probe").map(str::to_owned);
+    let probe_kind = |event: &'_ Object| between(event.note(), " failed ", " probe").map(str::to_owned);
     let is_for_container = |event: &Object| between(event.note(), "Container ", " failed ") == Some(exit.container);
     let (event, probe) = facts
         .events(pod, &["Killing"])
         .filter(|event| is_for_container(event) && explains_exit(event))
-        .find_map(|event| Some((event, probe(event)?)))?;
+        .find_map(|event| Some((event, probe_kind(event)?)))?;
     let failure = probe_failure(facts, pod, exit.container, &probe);
     let detail = failure.map(|event| format!(": {}", event.note())).unwrap_or_default();
     let outcome = if pod.text("/status/phase") == "Failed" { "was killed" } else { "keeps restarting" };
@@ -190,7 +190,11 @@ pub(crate) fn restart_note(pod: &Object) -> String {
             let at = exit.at.map(|at| format!(" at {}", time::format(at))).unwrap_or_default();
             format!(", the last time after {}, exit code {}{at}", exit.reason, exit.code)
         });
-        Some(format!("; its container {name} was restarted {}{}", count(restarts, "time"), last.unwrap_or_default()))
+        Some(format!(
+            "; its container {name} was restarted {}{}",
+            pluralize(restarts, "time"),
+            last.unwrap_or_default()
+        ))
     });
     restarted.collect()
 }

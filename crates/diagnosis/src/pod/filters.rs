@@ -11,7 +11,7 @@ pub(super) struct FilterResults<'a> {
 }
 
 /// Messages about insufficient resources, and their reasons.
-const RESOURCES: [(&str, &str); 6] = [
+const RESOURCE_MESSAGES: [(&str, &str); 6] = [
     ("Insufficient cpu", "InsufficientCPU"),
     ("Insufficient memory", "InsufficientMemory"),
     ("Insufficient ephemeral-storage", "InsufficientEphemeralStorage"),
@@ -20,7 +20,7 @@ const RESOURCES: [(&str, &str); 6] = [
     ("free ports", "NodePorts"),
 ];
 /// Messages about volumes.
-const VOLUMES: [(&str, &str); 11] = [
+const VOLUME_MESSAGES: [(&str, &str); 11] = [
     ("persistentvolumeclaim", "PersistentVolumeClaim"),
     ("unbound immediate PersistentVolumeClaims", "UnboundPersistentVolumeClaim"),
     ("persistent volumes to bind", "NoPersistentVolume"),
@@ -35,7 +35,7 @@ const VOLUMES: [(&str, &str); 11] = [
     ("ReadWriteOncePod", "ReadWriteOncePodConflict"),
 ];
 /// Messages about placement, which often exclude nodes on purpose.
-const PLACEMENT: [(&str, &str); 5] = [
+const PLACEMENT_MESSAGES: [(&str, &str); 5] = [
     ("node affinity/selector", "NodeAffinity"),
     ("topology spread constraints", "PodTopologySpread"),
     ("affinity", "InterPodAffinity"),
@@ -78,20 +78,20 @@ impl<'a> FilterResults<'a> {
 
     /// Whether the Pod's volumes excluded every node.
     pub(super) fn is_caused_by_volumes(&self) -> bool {
-        let is_volume_reason = |reason: &str| VOLUMES.iter().any(|(pattern, _)| reason.contains(pattern));
+        let is_volume_reason = |reason: &str| VOLUME_MESSAGES.iter().any(|(pattern, _)| reason.contains(pattern));
         !self.reasons.is_empty() && self.reasons.iter().all(|(_, reason)| is_volume_reason(reason))
     }
 
     /// `2 of 3 nodes: Insufficient cpu; 1 of 3 nodes: …`
     pub(super) fn summary(&self) -> String {
-        let summary = |(count, reason): &(usize, &str)| format!("{count} of {} nodes: {reason}", self.nodes);
-        self.reasons.iter().map(summary).collect::<Vec<_>>().join("; ")
+        let describe = |(count, reason): &(usize, &str)| format!("{count} of {} nodes: {reason}", self.nodes);
+        self.reasons.iter().map(describe).collect::<Vec<_>>().join("; ")
     }
 }
 
 /// All known messages, ordered by how likely the user has to act on them.
 fn known_messages() -> impl Iterator<Item = &'static (&'static str, &'static str)> {
-    RESOURCES.iter().chain(&VOLUMES).chain(&PLACEMENT)
+    RESOURCE_MESSAGES.iter().chain(&VOLUME_MESSAGES).chain(&PLACEMENT_MESSAGES)
 }
 
 fn rank(reason: &str) -> usize {

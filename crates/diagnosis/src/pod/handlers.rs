@@ -64,7 +64,7 @@ pub(super) fn add_probe_advice(
     let (probe, ports) = (&spec[format!("{kind}Probe")], spec["ports"].as_array().map_or(&[][..], Vec::as_slice));
     if ["deadline exceeded", "timed out", "imeout"].iter().any(|pattern| failure.contains(pattern)) {
         let seconds = probe["timeoutSeconds"].as_i64().unwrap_or(1);
-        return diagnosis.next(format!("the probe gives up after {seconds} s: raise {kind}Probe.timeoutSeconds"));
+        return diagnosis.next(format!("the probe times out after {seconds} s: raise {kind}Probe.timeoutSeconds"));
     }
     let Some(port) = port(probe) else { return diagnosis };
     if ports.iter().any(|declared| declared["containerPort"] == *port || declared["name"] == *port) {
@@ -87,8 +87,8 @@ pub(super) fn post_start_pending(facts: &Facts, pod: &Object) -> Option<Diagnosi
         let hook = describe_hook(pod, name, "postStart")?;
         let started = facts.events(pod, &["Started"]).filter(|event| event.event_container() == Some(name));
         let started = started.max_by_key(|event| event.event_last_seen())?;
-        let exit = |state: &str| time::parse(status[state]["terminated"]["finishedAt"].as_str()?).ok();
-        if exit("state").or_else(|| exit("lastState")) >= started.event_last_seen() {
+        let finished_at = |state: &str| time::parse(status[state]["terminated"]["finishedAt"].as_str()?).ok();
+        if finished_at("state").or_else(|| finished_at("lastState")) >= started.event_last_seen() {
             return None;
         }
         let sentence = format!("Container {name} of {pod} has started, but its {hook} has not finished.");

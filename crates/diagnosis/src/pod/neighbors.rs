@@ -1,4 +1,4 @@
-//! Other Pods that hold what a Pod needs: a host port, or a share of a node's resources.
+//! Finds other Pods that use a host port or node resources that a Pod needs.
 
 use serde_json::Value;
 use trireme_machinery::resources;
@@ -36,17 +36,17 @@ fn host_ports(pod: &Object) -> impl Iterator<Item = &Value> {
     ports.filter(|port| port["hostPort"].as_i64().is_some_and(|number| number > 0))
 }
 
-/// Such as `8080/TCP`.
+/// Formats a host port, such as `8080/TCP`.
 fn port_name(port: &Value) -> String {
     format!("{}/{}", port["hostPort"], port["protocol"].as_str().unwrap_or("TCP"))
 }
 
 fn conflicts(a: &Value, b: &Value) -> bool {
-    let all_addresses = |port: &Value| matches!(port["hostIP"].as_str(), None | Some("" | "0.0.0.0"));
-    port_name(a) == port_name(b) && (all_addresses(a) || all_addresses(b) || a["hostIP"] == b["hostIP"])
+    let is_wildcard = |port: &Value| matches!(port["hostIP"].as_str(), None | Some("" | "0.0.0.0"));
+    port_name(a) == port_name(b) && (is_wildcard(a) || is_wildcard(b) || a["hostIP"] == b["hostIP"])
 }
 
-/// Adds the host port that is taken, and the Pod that has it if it is visible.
+/// Adds the host port that is in use, and the Pod that uses it if the caller can see it.
 pub(super) fn add_port_holder(facts: &Facts, pod: &Object, diagnosis: Diagnosis) -> Diagnosis {
     let holder = |port| neighbors(facts, pod).find(|other| host_ports(other).any(|used| conflicts(port, used)));
     let cause = match host_ports(pod).find_map(|port| Some((port, holder(port)?))) {

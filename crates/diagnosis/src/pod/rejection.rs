@@ -1,4 +1,4 @@
-//! A Pod that its node rejected or terminated as a whole.
+//! Diagnoses a Pod that its node rejected or terminated.
 
 use super::{neighbors, scheduling};
 use crate::diagnosis::{Component, Diagnosis};

@@ -22,16 +22,18 @@ const FAILURES: [(&str, Component); 9] = [
 ];
 
 /// Events that show that the volumes, sandbox and network are set up.
-const PAST_SETUP: [&str; 4] = ["Pulling", "Pulled", "Created", "Started"];
+const POST_SETUP_REASONS: [&str; 4] = ["Pulling", "Pulled", "Created", "Started"];
 
-/// No container has started yet.
+/// Diagnoses a Pod in which no container has started yet.
 pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     if has_started(pod) {
         return None;
     }
     let reasons = FAILURES.map(|(reason, _)| reason);
-    let past_setup = facts.latest_event(pod, &PAST_SETUP).and_then(Object::event_last_seen);
-    match facts.latest_event(pod, &reasons).filter(|event| past_setup.is_none() || event.event_last_seen() > past_setup)
+    let setup_done_at = facts.latest_event(pod, &POST_SETUP_REASONS).and_then(Object::event_last_seen);
+    match facts
+        .latest_event(pod, &reasons)
+        .filter(|event| setup_done_at.is_none() || event.event_last_seen() > setup_done_at)
     {
         Some(event) => {
             // The kubelet's timeout is only the symptom of a failed attachment.
@@ -129,7 +131,7 @@ fn no_failure_reported(facts: &Facts, pod: &Object) -> Diagnosis {
     let node = pod.text("/spec/nodeName");
     let accepted = pod.time("/status/startTime").is_some();
     let (reason, sentence) = match accepted {
-        true => ("ContainerCreating", format!("The kubelet of {node} is setting {pod} up.")),
+        true => ("ContainerCreating", format!("The kubelet of {node} is setting up {pod}.")),
         false => ("NotStarted", format!("The kubelet of {node} has not started {pod} yet.")),
     };
     if let Some(forbidden) =

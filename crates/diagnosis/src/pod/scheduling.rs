@@ -132,7 +132,7 @@ fn parse_term(term: &Value) -> NodeTerm {
     NodeTerm::new(expressions(&labels), expressions(&fields))
 }
 
-/// Keys of the node's taints that keep the Pod off.
+/// The keys of the node's `NoSchedule` and `NoExecute` taints that the Pod does not tolerate.
 pub(super) fn untolerated_taints(pod: &Object, node: &Object) -> Vec<String> {
     let text = |taint: &'_ Value, field: &str| taint[field].as_str().unwrap_or_default().to_owned();
     let mut keys = Vec::new();

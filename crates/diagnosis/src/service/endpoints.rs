@@ -15,7 +15,7 @@ use crate::{pod, workload};
 /// The label that names the Service of a slice.
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
-/// Its selector, if it has one.
+/// The Service's selector, if it has one.
 fn selector(service: &Object) -> Option<Selector> {
     let labels = service.at("/spec/selector").as_object().filter(|selector| !selector.is_empty())?;
     Selector::from_label_selector(&serde_json::json!({ "matchLabels": labels })).ok()
@@ -108,7 +108,7 @@ fn declared_ports<'a>(pods: &[&'a Object]) -> impl Iterator<Item = &'a Value> {
 }
 
 /// A target port that the Pods do not declare, although they declare others. Only a hint, since declaring is optional.
-pub(super) fn undeclared_port(facts: &Facts, service: &Object) -> Option<String> {
+pub(super) fn undeclared_port_hint(facts: &Facts, service: &Object) -> Option<String> {
     let pods = selected_pods(facts, service, &selector(service)?);
     let declared: BTreeSet<i64> = declared_ports(&pods).filter_map(|port| port["containerPort"].as_i64()).collect();
     let target_ports = service.list("/spec/ports").iter().filter_map(|port| port["targetPort"].as_i64());
@@ -127,15 +127,15 @@ fn diagnose_named_port(service: &Object, pods: &[&Object]) -> Option<Diagnosis> 
     Some(
         diagnosis
             .field(service, "spec.ports[*].targetPort", missing)
-            .next("name the port in the Pods, or give its number"),
+            .next("name the port in the Pods, or use its number"),
     )
 }
 
 /// The Service's slices.
 pub(super) fn slices<'a>(facts: &'a Facts, service: &'a Object) -> impl Iterator<Item = &'a Object> {
-    let belongs =
+    let belongs_to_service =
         |slice: &&Object| slice.namespace() == service.namespace() && slice.label(SERVICE_NAME_LABEL) == service.name();
-    facts.all("EndpointSlice").filter(belongs)
+    facts.all("EndpointSlice").filter(belongs_to_service)
 }
 
 /// Checks that the slices list a ready Pod.
@@ -143,13 +143,13 @@ pub(super) fn diagnose_slices(facts: &Facts, service: &Object) -> Option<Diagnos
     if !facts.is_fully_listed("EndpointSlice") {
         return None;
     }
-    // Without a running controller, a slice may still list a Pod that is gone or unready.
+    // Without a running controller, a slice may still list a deleted or unready Pod.
     let is_ready = |uid: &Value| facts.all("Pod").any(|pod| *uid == pod.uid() && pod::is_ready(pod));
-    let serves = |endpoint: &Value| {
+    let is_serving = |endpoint: &Value| {
         let uid = &endpoint["targetRef"]["uid"];
         endpoint["conditions"]["ready"] != false && (uid.is_null() || !facts.is_fully_listed("Pod") || is_ready(uid))
     };
-    let has_endpoint = slices(facts, service).any(|slice| slice.list("/endpoints").iter().any(serves));
+    let has_endpoint = slices(facts, service).any(|slice| slice.list("/endpoints").iter().any(is_serving));
     if has_endpoint {
         return None;
     }
@@ -157,7 +157,9 @@ pub(super) fn diagnose_slices(facts: &Facts, service: &Object) -> Option<Diagnos
         let sentence = format!("{service} has neither a selector nor an EndpointSlice.");
         let diagnosis = Diagnosis::new(Component::Client, "NoEndpoints", sentence);
         return Some(
-            diagnosis.field(service, "spec.selector", "empty").next("give it a selector, or write its EndpointSlice"),
+            diagnosis
+                .field(service, "spec.selector", "empty")
+                .next("add a selector, or create an EndpointSlice for it"),
         );
     }
     let outage_note = Leader::Controllers.outage_note(facts);

@@ -12,7 +12,7 @@ const ERROR_PREFIXES: [&str; 2] = ["Error syncing load balancer: ", "failed to e
 const REMEDIES: [(&str, &str); 3] = [
     ("is exhausted", "delete a LoadBalancer Service that is not needed, or enlarge --load-balancer-pool"),
     ("loadBalancerIP", "remove spec.loadBalancerIP, or set it to a free address of the pool"),
-    ("database error", "check the cloud-controller's database; it retries by itself"),
+    ("database error", "check the cloud-controller's database; it retries automatically"),
 ];
 
 /// The Service has no address.
@@ -20,27 +20,27 @@ pub(super) fn diagnose_pending(facts: &Facts, service: &Object) -> Option<Diagno
     if service.text("/spec/type") != "LoadBalancer" || !service.list("/status/loadBalancer/ingress").is_empty() {
         return None;
     }
-    let pending_because = |cause: &str| {
+    let pending = |cause: &str| {
         Diagnosis::new(Component::CloudController, PENDING, format!("{service} has no address yet: {cause}."))
     };
     if let Some(event) = facts.latest_event(service, &["SyncLoadBalancerFailed", "CreatingLoadBalancerFailed"]) {
         let cause = ERROR_PREFIXES.iter().fold(event.note(), |text, prefix| text.strip_prefix(prefix).unwrap_or(text));
         let remedy = REMEDIES.iter().find(|(pattern, _)| cause.contains(pattern));
         let next = remedy.map_or("correct the Service, or see the cloud-controller's log", |(_, remedy)| remedy);
-        return Some(pending_because(cause.trim_end_matches('.')).event(event).next(next));
+        return Some(pending(cause.trim_end_matches('.')).event(event).next(next));
     }
     let class = service.text("/spec/loadBalancerClass");
     if !class.is_empty() {
         let diagnosis =
-            pending_because(&format!("no controller of the load balancer class {class} has created its load balancer"));
+            pending(&format!("no controller of the load balancer class {class} has created its load balancer"));
         let next = "install that controller, or recreate the Service without spec.loadBalancerClass";
         return Some(diagnosis.since(service.created()).field(service, "spec.loadBalancerClass", class).next(next));
     }
     if let LeaderState::Expired(since) = Leader::CloudController.state(facts) {
-        let diagnosis = pending_because("the cloud-controller is not running").since(since.or(service.created()));
+        let diagnosis = pending("the cloud-controller is not running").since(since.or(service.created()));
         return Some(diagnosis.next("start it with `trireme up` or `docker compose up`, and read its log"));
     }
-    let diagnosis = pending_because("the cloud controller has not created its load balancer");
+    let diagnosis = pending("the cloud controller has not created its load balancer");
     Some(match facts.latest_event(service, &["EnsuringLoadBalancer"]) {
         Some(event) => diagnosis.event(event).next("wait, or see the cloud-controller's log"),
         None => diagnosis
@@ -62,7 +62,7 @@ pub(super) fn diagnose_port_error(facts: &Facts, service: &Object) -> Option<Dia
     let ingress = service.list("/status/loadBalancer/ingress").iter();
     let mut ports = ingress.filter_map(|ingress| ingress["ports"].as_array()).flatten();
     let (port, error) = ports.find_map(|port| Some((port["port"].as_i64()?, port["error"].as_str()?)))?;
-    // Errors are CamelCase, and a provider's own have its domain before them.
+    // Errors are CamelCase, and provider-specific ones have a domain prefix.
     let reason = error.rsplit('/').next().unwrap_or(error);
     let with_sentence = |sentence| Diagnosis::new(Component::CloudController, reason, sentence);
     let diagnosis = match facts.latest_event(service, &[reason]) {

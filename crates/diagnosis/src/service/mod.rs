@@ -22,7 +22,7 @@ const STEPS: [Rule; 7] = [
     load_balancer::diagnose_port_error,
 ];
 
-/// What keeps the Service from being reached.
+/// Diagnoses an unreachable Service.
 pub(crate) fn diagnose(facts: &Facts, service: &Object) -> Option<Diagnosis> {
     if service.text("/spec/type") == "ExternalName" {
         return programmed::diagnose_dns(facts, service);
@@ -38,9 +38,9 @@ pub(crate) fn diagnose_backends(facts: &Facts, service: &Object) -> Option<Diagn
     endpoints::diagnose_selector(facts, service).or_else(|| endpoints::diagnose_slices(facts, service))
 }
 
-/// What could still make connections to a healthy Service fail.
+/// Returns hints on why connections to a healthy Service could still fail.
 pub(crate) fn hints(facts: &Facts, service: &Object) -> Vec<String> {
-    [network_policy::hint, endpoints::undeclared_port, load_balancer::source_ranges_hint]
+    [network_policy::hint, endpoints::undeclared_port_hint, load_balancer::source_ranges_hint]
         .iter()
         .filter_map(|hint| hint(facts, service))
         .collect()

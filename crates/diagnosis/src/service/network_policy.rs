@@ -1,4 +1,4 @@
-//! Whether NetworkPolicies keep clients from a Service's Pods.
+//! Checks whether NetworkPolicies block clients from reaching a Service's Pods.
 //!
 //! Only the Service's namespace is read, and the clients are unknown. So policies are the fault only if they admit no
 //! client at all; if they admit some, a hint names them.
@@ -25,10 +25,10 @@ pub(super) fn diagnose(facts: &Facts, service: &Object) -> Option<Diagnosis> {
         targets.first().filter(|_| is_closed)
     })?;
     let isolating: Vec<&Policy> = view.isolating(backend).collect();
-    let number = format!("{}/{}", port.first, port.protocol);
+    let port_name = format!("{}/{}", port.first, port.protocol);
     let finding = match view.rules_for(backend, *port).next() {
-        None => format!("no ingress rule allows port {number}"),
-        Some(_) => format!("port {number} is open only to Pods that do not exist"),
+        None => format!("no ingress rule allows port {port_name}"),
+        Some(_) => format!("port {port_name} is open only to Pods that do not exist"),
     };
     let sentence = format!("{service} is blocked by {}: {finding}.", describe_policies(isolating.iter().copied()));
     let mut diagnosis = Diagnosis::new(Component::Client, "BlockedByNetworkPolicy", sentence);
@@ -38,15 +38,19 @@ pub(super) fn diagnose(facts: &Facts, service: &Object) -> Option<Diagnosis> {
         diagnosis = diagnosis.field(object, "spec.podSelector", format!("selects Pod {}", backend.name));
         diagnosis = diagnosis.field(object, "spec.ingress", rules);
     }
-    let describe = format!(
+    let describe_command = format!(
         "kubectl describe networkpolicy {}{}",
         quoted(&isolating.first()?.name),
         namespace_arg(service.namespace())
     );
-    Some(diagnosis.next(format!("add an ingress rule that allows its clients on port {number}")).next(describe))
+    Some(
+        diagnosis
+            .next(format!("add an ingress rule that allows its clients on port {port_name}"))
+            .next(describe_command),
+    )
 }
 
-/// The policies that keep some clients from a Service that is otherwise healthy.
+/// Names the policies that block some clients of an otherwise healthy Service.
 pub(super) fn hint(facts: &Facts, service: &Object) -> Option<String> {
     let view = NamespaceView::new(facts, service)?;
     let (mut blocking, mut clients) = (Vec::new(), BTreeSet::new());
@@ -85,7 +89,7 @@ fn describe_policies<'a>(policies: impl IntoIterator<Item = &'a Policy>) -> Stri
     format!("{kind} {}", Vec::from_iter(names).join(", "))
 }
 
-/// A ready Pod of the Service, and the port on it to which a Service port leads.
+/// A ready Pod of the Service, and the target port that a Service port resolves to on it.
 type Target = (Pod, PortRange);
 
 /// The Service's namespace, as policies see it.
@@ -152,7 +156,7 @@ impl NamespaceView {
 }
 
 fn target_port(port: &Value) -> Option<Port> {
-    let protocol = Protocol::of(port)?;
+    let protocol = Protocol::from_port(port)?;
     if let Some(name) = port["targetPort"].as_str() {
         return Some(Port::Named(protocol, name.to_owned()));
     }

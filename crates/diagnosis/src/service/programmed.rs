@@ -1,5 +1,5 @@
-//! Checks whether the proxies and DNS servers have applied a Service. Only Trireme's report their progress in Leases,
-//! so other implementations yield no finding.
+//! Checks whether the service proxies and DNS servers have applied a Service. Only Trireme's implementations report
+//! their progress in Leases, so others yield no finding.
 
 use trireme_machinery::time;
 
@@ -22,7 +22,7 @@ pub(super) fn diagnose_proxies(facts: &Facts, service: &Object) -> Option<Diagno
         let is_healthy = facts.find("Node", "", name).is_some_and(|node| node::heartbeat_lost(facts, node).is_none());
         if is_healthy { Some((lease, name, lag(facts, lease, &objects)?)) } else { None }
     })?;
-    let impact = format!("the rules of {service} may be missing there, or lead to Pods that are gone");
+    let impact = format!("the rules of {service} may be missing there, or route to deleted Pods");
     Some(diagnose_lag(
         Component::Proxy,
         ["ProxySilent", "ProxyBehind"],

@@ -1,5 +1,5 @@
-//! The resources that are never sent to webhooks: authentication and authorization reviews. A broken webhook there
-//! could not be repaired.
+//! The resources that are never sent to webhooks: authentication and authorization reviews. A broken webhook on these
+//! would lock out the clients that could fix it.
 
 use std::collections::BTreeSet;
 

@@ -15,7 +15,7 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// `object`, `oldObject`, `request_type`, `namespaceObject`, and `params` if there are any.
+    /// `object`, `oldObject`, `request`, `namespaceObject`, and `params` if there are any.
     #[must_use]
     pub fn new(has_params: bool) -> Self {
         let mut env = Env::kubernetes()
@@ -29,7 +29,7 @@ impl Environment {
         Self { env, variables: BTreeMap::new() }
     }
 
-    /// For authorization: only `request_type`, the spec of a SubjectAccessReview.
+    /// For authorization: only `request`, the spec of a SubjectAccessReview.
     #[must_use]
     pub fn for_authorization() -> Self {
         Self { env: Env::kubernetes().variable("request", access_review_type()), variables: BTreeMap::new() }

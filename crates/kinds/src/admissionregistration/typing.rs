@@ -97,9 +97,9 @@ fn matched_kinds(spec: &Node<'_>, kinds: &Registry) -> Vec<Arc<Kind>> {
 }
 
 fn sorted_strings(node: &Node<'_>, key: &str) -> Vec<String> {
-    let mut sorted_strings: Vec<String> = node.list(key).iter().map(|item| item.text().to_owned()).collect();
-    sorted_strings.sort();
-    sorted_strings
+    let mut strings: Vec<String> = node.list(key).iter().map(|item| item.text().to_owned()).collect();
+    strings.sort();
+    strings
 }
 
 /// The CEL type of a kind's objects.

@@ -21,8 +21,8 @@ const URL_FORMAT_HINT: &str = "; desired format: https://host[/path]";
 pub(super) fn webhooks(obj: &Value, mutating: bool, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for hook in Node::root(obj).list("webhooks") {
-        webhook(&hook, mutating, errors);
-        review_versions(&hook.get("admissionReviewVersions"), errors);
+        validate_webhook(&hook, mutating, errors);
+        validate_review_versions(&hook.get("admissionReviewVersions"), errors);
         let name = hook.str("name");
         if !name.is_empty() && seen.contains(&name) {
             errors.push(field::duplicate(&hook.path.child("name"), name));
@@ -31,9 +31,9 @@ pub(super) fn webhooks(obj: &Value, mutating: bool, errors: &mut ErrorList) {
     }
 }
 
-fn webhook(hook: &Node<'_>, mutating: bool, errors: &mut ErrorList) {
-    qualified_name(&hook.path.child("name"), hook.str("name"), errors);
-    hook.list("rules").iter().for_each(|r| rule_with_operations(r, errors));
+fn validate_webhook(hook: &Node<'_>, mutating: bool, errors: &mut ErrorList) {
+    validate_qualified_name(&hook.path.child("name"), hook.str("name"), errors);
+    hook.list("rules").iter().for_each(|r| validate_rule(r, errors));
     hook.one_of("failurePolicy", &["Fail", "Ignore"], errors);
     hook.one_of("matchPolicy", &["Equivalent", "Exact"], errors);
     if hook.has("sideEffects") {
@@ -56,10 +56,10 @@ fn webhook(hook: &Node<'_>, mutating: bool, errors: &mut ErrorList) {
         (None, Some(service)) => webhook_service(&service, errors),
         _ => errors.push(field::required(&config.path, "exactly one of url or service is required")),
     }
-    match_conditions(&hook.get("matchConditions"), false, errors);
+    validate_match_conditions(&hook.get("matchConditions"), false, errors);
 }
 
-fn qualified_name(at: &Path, name: &str, errors: &mut ErrorList) {
+fn validate_qualified_name(at: &Path, name: &str, errors: &mut ErrorList) {
     if name.is_empty() {
         errors.push(field::required(at, ""));
         return;
@@ -72,7 +72,7 @@ fn qualified_name(at: &Path, name: &str, errors: &mut ErrorList) {
     }
 }
 
-fn review_versions(versions: &Node<'_>, errors: &mut ErrorList) {
+fn validate_review_versions(versions: &Node<'_>, errors: &mut ErrorList) {
     let items = versions.items();
     if items.is_empty() {
         errors.push(field::required(&versions.path, "must specify one of v1, v1beta1"));
@@ -151,7 +151,7 @@ pub(crate) fn webhook_service(service: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn match_conditions(conditions: &Node<'_>, has_params: bool, errors: &mut ErrorList) {
+fn validate_match_conditions(conditions: &Node<'_>, has_params: bool, errors: &mut ErrorList) {
     let items = conditions.items();
     let env = (!items.is_empty()).then(|| Environment::new(has_params).with_authorizer());
     if items.len() > MAX_CONDITIONS {
@@ -176,32 +176,32 @@ fn match_conditions(conditions: &Node<'_>, has_params: bool, errors: &mut ErrorL
     }
 }
 
-fn rule_with_operations(rule: &Node<'_>, errors: &mut ErrorList) {
+fn validate_rule(rule: &Node<'_>, errors: &mut ErrorList) {
     rule.required("operations", errors);
-    wildcard_is_exclusive(rule, "operations", "operations", errors);
+    validate_wildcard(rule, "operations", "operations", errors);
     for operation in rule.list("operations").iter().filter(|o| !OPERATIONS.contains(&o.text())) {
         errors.push(field::not_supported(&operation.path, operation.text(), OPERATIONS));
     }
     rule.required("apiGroups", errors);
-    wildcard_is_exclusive(rule, "apiGroups", "API groups", errors);
+    validate_wildcard(rule, "apiGroups", "API groups", errors);
     rule.required("apiVersions", errors);
-    wildcard_is_exclusive(rule, "apiVersions", "API versions", errors);
+    validate_wildcard(rule, "apiVersions", "API versions", errors);
     for version in rule.list("apiVersions").iter().filter(|v| v.text().is_empty()) {
         errors.push(field::required(&version.path, ""));
     }
-    resources(rule, errors);
+    validate_resources(rule, errors);
     rule.one_of("scope", &["*", "Cluster", "Namespaced"], errors);
 }
 
 /// A `*` matches everything, so it must be the only entry.
-fn wildcard_is_exclusive(rule: &Node<'_>, key: &str, noun: &str, errors: &mut ErrorList) {
+fn validate_wildcard(rule: &Node<'_>, key: &str, noun: &str, errors: &mut ErrorList) {
     let list = rule.list(key);
     if list.len() > 1 && list.iter().any(|item| item.text() == "*") {
         rule.invalid(key, format!("if '*' is present, must not specify other {noun}"), errors);
     }
 }
 
-fn resources(rule: &Node<'_>, errors: &mut ErrorList) {
+fn validate_resources(rule: &Node<'_>, errors: &mut ErrorList) {
     rule.required("resources", errors);
     let items = rule.list("resources");
     let (mut with_any_subresource, mut with_any_resource) = (Vec::new(), Vec::new());
@@ -265,7 +265,7 @@ pub(super) fn match_resources(criteria: &Node<'_>, errors: &mut ErrorList) {
                 }
                 seen.insert(name.text());
             }
-            rule_with_operations(&rule, errors);
+            validate_rule(&rule, errors);
         }
     }
 }
@@ -280,8 +280,8 @@ pub(super) fn mutating_operations(criteria: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// Validates the fields common to both policy kinds, ahead of their validations or mutations. Returns the variables
-/// available to those.
+/// Validates the fields common to both policy kinds. Returns the CEL environment for the policy's validations or
+/// mutations.
 pub(super) fn policy(spec: &Node<'_>, mutating: bool, errors: &mut ErrorList) -> Environment {
     if spec.has("failurePolicy") {
         spec.one_of("failurePolicy", &["Fail", "Ignore"], errors);
@@ -289,7 +289,7 @@ pub(super) fn policy(spec: &Node<'_>, mutating: bool, errors: &mut ErrorList) ->
         errors.push(field::required(&spec.path.child("failurePolicy"), ""));
     }
     if let Some(kind) = spec.get_opt("paramKind") {
-        param_kind(&kind, errors);
+        validate_param_kind(&kind, errors);
     }
     match spec.get_opt("matchConstraints") {
         None => errors.push(field::required(&spec.path.child("matchConstraints"), "")),
@@ -302,7 +302,7 @@ pub(super) fn policy(spec: &Node<'_>, mutating: bool, errors: &mut ErrorList) ->
         }
     }
     let has_params = spec.has("paramKind");
-    match_conditions(&spec.get("matchConditions"), has_params, errors);
+    validate_match_conditions(&spec.get("matchConditions"), has_params, errors);
     let mut env = Environment::new(has_params).with_authorizer();
     if mutating {
         env = env.with_patches();
@@ -347,7 +347,7 @@ fn is_identifier(name: &str) -> bool {
     names::is_c_identifier(name).is_empty() && !is_keyword(name)
 }
 
-fn param_kind(kind: &Node<'_>, errors: &mut ErrorList) {
+fn validate_param_kind(kind: &Node<'_>, errors: &mut ErrorList) {
     if kind.required("apiVersion", errors) {
         let at = kind.path.child("apiVersion");
         let text = kind.str("apiVersion");
@@ -383,14 +383,14 @@ fn param_kind(kind: &Node<'_>, errors: &mut ErrorList) {
 pub(super) fn binding(spec: &Node<'_>, errors: &mut ErrorList) {
     spec.required_name("policyName", names::is_dns1123_subdomain, errors);
     if let Some(reference) = spec.get_opt("paramRef") {
-        param_ref(&reference, errors);
+        validate_param_ref(&reference, errors);
     }
     if let Some(criteria) = spec.get_opt("matchResources") {
         match_resources(&criteria, errors);
     }
 }
 
-fn param_ref(reference: &Node<'_>, errors: &mut ErrorList) {
+fn validate_param_ref(reference: &Node<'_>, errors: &mut ErrorList) {
     const EXCLUSIVE: &str = "name and selector are mutually exclusive";
     let has_name = !reference.is_empty("name");
     if has_name {

@@ -58,7 +58,7 @@ pub(crate) fn param_kind(policy: &Value) -> String {
 }
 
 const MAX_AUDIT_ANNOTATIONS: usize = 20;
-/// In bytes.
+/// The maximum length of an audit annotation's `valueExpression`.
 const MAX_AUDIT_VALUE_BYTES: usize = 5 * 1024;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {

@@ -1,4 +1,4 @@
-//! Definitions in Kubernetes' own groups need an API approval annotation (KEP-2337).
+//! CRDs in the protected `*.k8s.io` and `*.kubernetes.io` groups need an API approval annotation (KEP-2337).
 
 use serde_json::Value;
 use trireme_machinery::go::quote;

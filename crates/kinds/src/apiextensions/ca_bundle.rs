@@ -1,7 +1,7 @@
 //! Validates the CA bundle of a conversion webhook.
 //!
-//! A definition may start with a placeholder that an injector replaces. It is established only then, and cannot return
-//! to an invalid bundle.
+//! A CRD may be created with a placeholder that a CA injector replaces later. It becomes established only once the
+//! bundle is valid, and the bundle cannot be made invalid after that.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

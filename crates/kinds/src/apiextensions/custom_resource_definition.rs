@@ -12,7 +12,7 @@ use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 
-/// The finalizer that keeps a definition until its objects are deleted.
+/// The finalizer that blocks the deletion of a CRD until its custom resources are deleted.
 pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
 
 /// The definition of this kind.
@@ -89,22 +89,22 @@ fn schema_warnings(definition: &Value) -> Vec<String> {
     let schema = |version: &Node<'_>| version.get("schema").get("openAPIV3Schema").value.clone();
     let mut schemas: Vec<Value> = versions.iter().map(schema).collect();
     schemas.dedup();
-    let (mut formats, mut sets) = (Vec::new(), Vec::new());
+    let (mut format_warnings, mut set_warnings) = (Vec::new(), Vec::new());
     for props in schemas.into_iter().filter_map(|schema| serde_json::from_value::<Props>(schema).ok()) {
         for props in props.subschemas() {
             if !props.format.is_empty() && !formats::is_known(&props.ty, &props.format) {
-                formats.push(format!("unrecognized format \"{}\"", props.format));
+                format_warnings.push(format!("unrecognized format \"{}\"", props.format));
             }
             let item = props.item().map(|item| item.ty.as_str()).filter(|ty| matches!(*ty, "object" | "array"));
             if let Some(ty) = item.filter(|_| props.list_type.as_deref() == Some("set")) {
-                sets.push(format!(
+                set_warnings.push(format!(
                     "x-kubernetes-list-type: set for items of type \"{ty}\" is not supported by server-side apply or CEL \
                      validation rules"
                 ));
             }
         }
     }
-    sets.sort();
-    sets.dedup();
-    formats.into_iter().chain(sets).collect()
+    set_warnings.sort();
+    set_warnings.dedup();
+    format_warnings.into_iter().chain(set_warnings).collect()
 }

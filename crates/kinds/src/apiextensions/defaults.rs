@@ -21,12 +21,12 @@ fn definition(definition: &mut Object) {
             set_if_empty(names, "listKind", format!("{kind}List"));
         }
     }
-    let stored = spec
+    let storage_version = spec
         .get("versions")
         .and_then(Value::as_array)
         .and_then(|vs| vs.iter().find(|v| v["storage"] == true))
         .map(|v| v["name"].clone());
-    if let (Some(stored), Some(status)) = (stored, ensure(definition, "status")) {
-        set_if_empty(status, "storedVersions", json!([stored]));
+    if let (Some(storage_version), Some(status)) = (storage_version, ensure(definition, "status")) {
+        set_if_empty(status, "storedVersions", json!([storage_version]));
     }
 }

@@ -36,7 +36,7 @@ pub(crate) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut Err
     }
 }
 
-/// Neither a name nor a namespace is required.
+/// Validates embedded metadata, in which neither a name nor a namespace is required.
 fn validate_metadata(mut fields: Map<String, Value>, at: &Path) -> ErrorList {
     fields.entry("name").or_insert_with(|| "unnamed".into());
     let namespaced = fields.contains_key("namespace");

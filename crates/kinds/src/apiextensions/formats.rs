@@ -129,8 +129,8 @@ fn is_uuid(text: &str) -> bool {
 /// Labels followed by an alphabetic top-level domain, or a single label, which may have a dash only as its second
 /// character.
 fn is_hostname(text: &str) -> bool {
-    let is_short = text.len() <= 255 && text.split('.').all(|label| label.len() <= 63);
-    is_short
+    let is_within_limits = text.len() <= 255 && text.split('.').all(|label| label.len() <= 63);
+    is_within_limits
         && (is_match!(text, r"^([0-9\pS\pL]([-0-9\pS\pL]*[0-9\pS\pL])?\.)+\pL{2,}$")
             || is_match!(text, r"^[0-9\pS\pL]-?[0-9\pS\pL]*$"))
 }
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn each_format_accepts_and_rejects() {
-        for (format, good, bad) in [
+        for (format, valid, invalid) in [
             ("bsonobjectid", "507f1f77bcf86cd799439011", "507f"),
             ("byte", "ZWxpemFiZXRocG9zZXk=", "ZWxpemFiZXRocG9zZXk"),
             ("cidr", "010.0.0.0/8", "10.0.0.0/33"),
@@ -231,7 +231,7 @@ mod tests {
             ("uuid4", "025b0d74-00a2-4048-bf57-227c5111bb34", "025b0d74-00a2-4048-0f57-227c5111bb34"),
             ("uuid5", "886313e1-3b8a-5372-9b90-0c9aee199e5d", "not-a-uuid"),
         ] {
-            assert_eq!((is_valid(format, good), is_valid(format, bad)), (true, false), "{format}");
+            assert_eq!((is_valid(format, valid), is_valid(format, invalid)), (true, false), "{format}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A schema as a CustomResourceDefinition writes it: `JSONSchemaProps`.
+//! The schema of a CustomResourceDefinition: upstream's `JSONSchemaProps`.
 
 use std::collections::BTreeMap;
 

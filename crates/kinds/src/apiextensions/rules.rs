@@ -26,11 +26,11 @@ pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
     let decl = DeclType::new(props, true, "selfType");
     validator.validate_node(props, decl.as_ref(), at, &Inherited { cardinality: Some(1), uncorrelatable: None });
     errors.extend(validator.errors);
-    if validator.total > MAX_TOTAL_COST {
+    if validator.total_cost > MAX_TOTAL_COST {
         let detail = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
         errors.extend(validator.most_expensive.iter().map(|(at, _)| field::forbidden(at, detail)));
         let subject = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
-        errors.push(field::forbidden(at, over_budget_message(subject, validator.total, MAX_TOTAL_COST)));
+        errors.push(field::forbidden(at, over_budget_message(subject, validator.total_cost, MAX_TOTAL_COST)));
     }
 }
 
@@ -48,7 +48,7 @@ struct RuleValidator {
     errors: ErrorList,
     /// The fields that have other errors.
     invalid_fields: Vec<String>,
-    total: u64,
+    total_cost: u64,
     /// The most expensive rules, in descending order of cost.
     most_expensive: Vec<(Path, u64)>,
 }
@@ -135,7 +135,7 @@ impl RuleValidator {
             let subject = format!("estimated {key} cost");
             self.errors.push(field::forbidden(&at, over_budget_message(&subject, cost, MAX_RULE_COST)));
         }
-        self.total = self.total.saturating_add(cost);
+        self.total_cost = self.total_cost.saturating_add(cost);
         if cost >= MAX_TOTAL_COST / 100 {
             self.most_expensive.push((at, cost));
             self.most_expensive.sort_by_key(|(_, cost)| std::cmp::Reverse(*cost));

@@ -120,33 +120,36 @@ fn require_type(props: &Props, ty: &str, condition: &str, at: &Path, errors: &mu
 }
 
 fn validate_map_type(props: &Props, at: &Path, errors: &mut ErrorList) {
-    let Some(kind) = &props.map_type else { return };
+    let Some(map_type) = &props.map_type else { return };
     require_type(props, "object", "x-kubernetes-map-type is specified", at, errors);
-    if !matches!(kind.as_str(), "atomic" | "granular") {
-        errors.push(field::not_supported(&at.child("x-kubernetes-map-type"), kind, ["atomic", "granular"]));
+    if !matches!(map_type.as_str(), "atomic" | "granular") {
+        errors.push(field::not_supported(&at.child("x-kubernetes-map-type"), map_type, ["atomic", "granular"]));
     }
 }
 
 fn validate_list_type(props: &Props, at: &Path, errors: &mut ErrorList) {
-    let (kind, keys) = (props.list_type.as_deref(), &props.list_map_keys);
-    let (kind_path, keys_path) = (at.child("x-kubernetes-list-type"), at.child("x-kubernetes-list-map-keys"));
-    if kind.is_some() {
+    let (list_type, keys) = (props.list_type.as_deref(), &props.list_map_keys);
+    let (list_type_path, keys_path) = (at.child("x-kubernetes-list-type"), at.child("x-kubernetes-list-map-keys"));
+    if list_type.is_some() {
         require_type(props, "array", "x-kubernetes-list-type is specified", at, errors);
     }
-    if let Some(kind) = kind.filter(|kind| !matches!(*kind, "atomic" | "set" | "map")) {
-        errors.push(field::not_supported(&kind_path, kind, ["atomic", "set", "map"]));
+    if let Some(list_type) = list_type.filter(|list_type| !matches!(*list_type, "atomic" | "set" | "map")) {
+        errors.push(field::not_supported(&list_type_path, list_type, ["atomic", "set", "map"]));
     }
-    if !keys.is_empty() && kind != Some("map") {
+    if !keys.is_empty() && list_type != Some("map") {
         let detail = "must be map if x-kubernetes-list-map-keys is non-empty";
-        errors.push(
-            kind.map_or_else(|| field::required(&kind_path, detail), |kind| field::invalid(&kind_path, kind, detail)),
-        );
+        errors.push(list_type.map_or_else(
+            || field::required(&list_type_path, detail),
+            |list_type| field::invalid(&list_type_path, list_type, detail),
+        ));
     }
     let items_path = at.child("items");
-    match (kind, props.item()) {
+    match (list_type, props.item()) {
         (Some("set"), Some(item)) if props.ty == "array" => {
             let (key, is_atomic) = match item.ty.as_str() {
-                "array" => ("x-kubernetes-list-type", item.list_type.as_deref().is_none_or(|kind| kind == "atomic")),
+                "array" => {
+                    ("x-kubernetes-list-type", item.list_type.as_deref().is_none_or(|list_type| list_type == "atomic"))
+                }
                 "object" => ("x-kubernetes-map-type", item.map_type.as_deref() == Some("atomic")),
                 _ => ("", true),
             };
@@ -173,10 +176,10 @@ fn validate_list_type(props: &Props, at: &Path, errors: &mut ErrorList) {
         }
         _ => {}
     }
-    if let (Some(kind @ ("set" | "map")), Some(item)) = (kind, props.item())
+    if let (Some(list_type @ ("set" | "map")), Some(item)) = (list_type, props.item())
         && item.nullable
     {
-        let detail = format!("cannot be nullable when x-kubernetes-list-type is {kind}");
+        let detail = format!("cannot be nullable when x-kubernetes-list-type is {list_type}");
         errors.push(field::forbidden(&items_path.child("nullable"), detail));
     }
 }

@@ -47,12 +47,12 @@ fn accept_names(definition: &mut Value, all: &[Value]) -> Option<(&'static str, 
     let (requested, current) = (&definition["spec"]["names"], &definition["status"]["acceptedNames"]);
     let (mut accepted, mut conflict) = (requested.clone(), None);
     for (key, competing, reason) in NAMES {
-        let is_taken = |name: &&str| {
+        let is_in_use = |name: &&str| {
             let has = |names: &Value, key: &str| name_list(&names[key]).any(|existing| existing == *name);
             !has(current, key) && peers.iter().any(|peer| competing.iter().any(|key| has(peer, key)))
         };
-        let taken = name_list(&requested[key]).filter(is_taken);
-        let conflicts: Vec<String> = taken.map(|name| format!("{} is already in use", quote(name))).collect();
+        let in_use = name_list(&requested[key]).filter(is_in_use);
+        let conflicts: Vec<String> = in_use.map(|name| format!("{} is already in use", quote(name))).collect();
         if !conflicts.is_empty() {
             conflict = Some((reason, field::aggregate(&conflicts)));
             match current.get(key) {

@@ -16,7 +16,7 @@ enum Level {
 }
 
 /// The first OpenAPI keyword in a schema that definitions may not use.
-pub(super) fn unsupported(props: &Props) -> Option<String> {
+pub(super) fn find_unsupported(props: &Props) -> Option<String> {
     props.subschemas().into_iter().find_map(|props| {
         let used = [
             ("id", !props.id.is_empty()),
@@ -72,15 +72,15 @@ fn validate_node(props: &Props, level: Level, at: &Path, errors: &mut ErrorList)
             }
         }
     }
-    let int_or_string = |list: &[Props]| {
+    let is_int_or_string = |list: &[Props]| {
         let only = |ty: &str| Props { ty: ty.to_owned(), ..Props::default() };
         list == [only("integer"), only("string")]
     };
-    let first = props.all_of.first().is_some_and(|first| int_or_string(&first.any_of));
-    validate_value_validations(props, int_or_string(&props.any_of), first, at, errors);
+    let first = props.all_of.first().is_some_and(|first| is_int_or_string(&first.any_of));
+    validate_value_validations(props, is_int_or_string(&props.any_of), first, at, errors);
     validate_type(props, level, at, errors);
     if level == Level::Root || props.embedded {
-        metadata(props, level, at, errors);
+        validate_metadata(props, level, at, errors);
     }
     if props.embedded && !props.preserves_unknown_fields() && props.properties.is_empty() {
         let detail =
@@ -108,7 +108,7 @@ fn validate_type(props: &Props, level: Level, at: &Path, errors: &mut ErrorList)
 }
 
 /// A schema can place almost no restrictions on an object's metadata.
-fn metadata(props: &Props, level: Level, at: &Path, errors: &mut ErrorList) {
+fn validate_metadata(props: &Props, level: Level, at: &Path, errors: &mut ErrorList) {
     let at = |name: &str| at.child("properties").key(name);
     for name in ["kind", "apiVersion"] {
         if let Some(property) = props.properties.get(name).filter(|property| property.ty != "string") {

@@ -29,7 +29,7 @@ const REVIEW_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 pub(super) fn create(definition: &Value, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     validate_name(definition, errors);
     spec(&Node::field(definition, "spec"), interrupt, errors);
-    status(definition, errors);
+    validate_status(definition, errors);
     errors.extend(approval::validate(definition, None));
 }
 
@@ -44,13 +44,13 @@ pub(super) fn update(new: &Value, old: &Value, interrupt: Option<&Interrupt>, er
     }
     immutable(&new_spec, &old_spec, "group", errors);
     immutable(&new_spec.get("names"), &old_spec.get("names"), "plural", errors);
-    status(new, errors);
+    validate_status(new, errors);
     errors.extend(approval::validate(new, Some(old)));
 }
 
-/// Validates a status update. As upstream, `storedVersions` is left to the client.
+/// Validates a status update. As in upstream, `storedVersions` is not validated here.
 pub(super) fn update_status(definition: &Value, _: &Value, errors: &mut ErrorList) {
-    names(&Node::field(definition, "status").get("acceptedNames"), errors);
+    validate_names(&Node::field(definition, "status").get("acceptedNames"), errors);
 }
 
 /// Whether a definition has the `Established` condition.
@@ -84,12 +84,12 @@ fn spec(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) 
         }
     }
     spec.required_one_of("scope", &["Cluster", "Namespaced"], errors);
-    versions(spec, interrupt, errors);
+    validate_versions(spec, interrupt, errors);
     let crd_names = spec.get("names");
     for key in ["plural", "singular", "kind", "listKind"] {
         crd_names.required(key, errors);
     }
-    self::names(&crd_names, errors);
+    self::validate_names(&crd_names, errors);
     conversion(&spec.get("conversion"), errors);
     if spec.flag("preserveUnknownFields") {
         let detail =
@@ -105,7 +105,7 @@ fn validate_label(node: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn versions(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
+fn validate_versions(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     let versions = spec.list("versions");
     if let Some(first) = versions.first().filter(|first| !first.is_empty("name")) {
         validate_label(&Node { value: first.get("name").value, path: spec.path.child("version") }, errors);
@@ -115,7 +115,7 @@ fn versions(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorLi
             errors.push(field::required(&version.path.child("schema").child("openAPIV3Schema"), ""));
         }
         validate_label(&version.get("name"), errors);
-        deprecation(version, errors);
+        validate_deprecation(version, errors);
     }
     let mut reject = |detail: &str| {
         let at = spec.path.child("versions");
@@ -135,7 +135,7 @@ fn versions(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorLi
         reject("must have exactly one version marked as storage version");
     }
     for part in hoisted_parts(spec, &versions, "schema", "validation") {
-        validation(&part, interrupt, errors);
+        validate_schema(&part, interrupt, errors);
     }
     for (key, hoisted_key, check) in PARTS {
         for part in hoisted_parts(spec, &versions, key, hoisted_key) {
@@ -149,9 +149,9 @@ type CheckPart = fn(&Part<'_>, &mut ErrorList);
 
 /// The parts of a version other than its schema, with their hoisted field names and their checks.
 const PARTS: [(&str, &str, CheckPart); 3] = [
-    ("subresources", "subresources", subresources),
-    ("additionalPrinterColumns", "additionalPrinterColumns", columns),
-    ("selectableFields", "selectableFields", selectable_fields),
+    ("subresources", "subresources", validate_subresources),
+    ("additionalPrinterColumns", "additionalPrinterColumns", validate_columns),
+    ("selectableFields", "selectableFields", validate_selectable_fields),
 ];
 
 /// A part of a version, with that version.
@@ -160,7 +160,7 @@ struct Part<'a> {
     version: Node<'a>,
 }
 
-/// A part from each version, or just once if it is the same in all.
+/// Returns the part `key` of each version, or a single hoisted part if all versions have the same value.
 fn hoisted_parts<'a>(spec: &Node<'a>, versions: &[Node<'a>], key: &str, hoisted_key: &str) -> Vec<Part<'a>> {
     let part = |version: &Node<'a>| Part { node: version.get(key), version: version.clone() };
     let Some(first) = versions.first().map(part) else { return Vec::new() };
@@ -197,7 +197,7 @@ fn go_format(spec: &Node<'_>, versions: &[Node<'_>]) -> String {
     format!("[{}]", versions.iter().map(format_version).collect::<Vec<_>>().join(","))
 }
 
-fn deprecation(version: &Node<'_>, errors: &mut ErrorList) {
+fn validate_deprecation(version: &Node<'_>, errors: &mut ErrorList) {
     let Some(warning) = version.get_opt("deprecationWarning") else { return };
     let text = warning.text();
     let mut reject = |detail: String| errors.push(field::invalid(&warning.path, text, detail));
@@ -216,7 +216,7 @@ fn deprecation(version: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validation(part: &Part<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
+fn validate_schema(part: &Part<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     let Some(raw_schema) = part.node.get_opt("openAPIV3Schema") else { return };
     let at = &raw_schema.path;
     let props: Props = match serde_json::from_value(raw_schema.value.clone()) {
@@ -230,7 +230,7 @@ fn validation(part: &Part<'_>, interrupt: Option<&Interrupt>, errors: &mut Error
         errors.push(field::forbidden(&at.child("nullable"), "nullable cannot be true at the root"));
     }
     let error_count = errors.len();
-    let unsupported = structural::unsupported(&props);
+    let unsupported = structural::find_unsupported(&props);
     if unsupported.is_none() {
         structural::validate(&props, at, errors);
         if errors.len() == error_count {
@@ -280,7 +280,7 @@ fn validate_json_path(node: &Node<'_>, prefixes: &[&str], errors: &mut ErrorList
     }
 }
 
-fn subresources(part: &Part<'_>, errors: &mut ErrorList) {
+fn validate_subresources(part: &Part<'_>, errors: &mut ErrorList) {
     let Some(scale) = part.node.get_opt("scale") else { return };
     for (key, prefix) in [("specReplicasPath", ".spec"), ("statusReplicasPath", ".status")] {
         if scale.required(key, errors) {
@@ -292,7 +292,7 @@ fn subresources(part: &Part<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn columns(part: &Part<'_>, errors: &mut ErrorList) {
+fn validate_columns(part: &Part<'_>, errors: &mut ErrorList) {
     for column in part.node.items() {
         column.required("name", errors);
         let one_of = |allowed: &[&str]| format!("must be one of {}", allowed.join(","));
@@ -313,7 +313,7 @@ fn columns(part: &Part<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn selectable_fields(part: &Part<'_>, errors: &mut ErrorList) {
+fn validate_selectable_fields(part: &Part<'_>, errors: &mut ErrorList) {
     let fields = part.node.items();
     let schema = part.version.get("schema").get("openAPIV3Schema");
     if !fields.is_empty() && schema.value.is_null() {
@@ -353,7 +353,7 @@ fn selectable_fields(part: &Part<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn names(crd_names: &Node<'_>, errors: &mut ErrorList) {
+fn validate_names(crd_names: &Node<'_>, errors: &mut ErrorList) {
     for key in ["plural", "singular"] {
         if !crd_names.is_empty(key) {
             validate_label(&crd_names.get(key), errors);
@@ -382,27 +382,29 @@ fn conversion(conversion: &Node<'_>, errors: &mut ErrorList) {
     let webhook = conversion.get("webhook");
     // Upstream reports these two fields without the enclosing webhook in their path.
     let flattened = |key: &str, name: &str| Node { value: webhook.get(key).value, path: conversion.path.child(name) };
-    let client = flattened("clientConfig", "webhookClientConfig");
-    let reviews = flattened("conversionReviewVersions", "conversionReviewVersions");
+    let client_config = flattened("clientConfig", "webhookClientConfig");
+    let review_versions = flattened("conversionReviewVersions", "conversionReviewVersions");
     if conversion.str("strategy") != "Webhook" {
-        for (node, is_set) in [(&client, !client.value.is_null()), (&reviews, !reviews.items().is_empty())] {
+        for (node, is_set) in
+            [(&client_config, !client_config.value.is_null()), (&review_versions, !review_versions.items().is_empty())]
+        {
             if is_set {
                 errors.push(field::forbidden(&node.path, "should not be set when strategy is not set to Webhook"));
             }
         }
         return;
     }
-    match (client.get_opt("url"), client.get_opt("service")) {
-        _ if client.value.is_null() => {
-            errors.push(field::required(&client.path, "required when strategy is set to Webhook"));
+    match (client_config.get_opt("url"), client_config.get_opt("service")) {
+        _ if client_config.value.is_null() => {
+            errors.push(field::required(&client_config.path, "required when strategy is set to Webhook"));
         }
         (Some(url), None) => webhook_url(&url, errors),
         (None, Some(service)) => webhook_service(&service, errors),
-        _ => errors.push(field::required(&client.path, "exactly one of url or service is required")),
+        _ => errors.push(field::required(&client_config.path, "exactly one of url or service is required")),
     }
-    let versions = reviews.items();
+    let versions = review_versions.items();
     if versions.is_empty() {
-        return errors.push(field::required(&reviews.path, ""));
+        return errors.push(field::required(&review_versions.path, ""));
     }
     for (index, version) in versions.iter().enumerate() {
         if versions.iter().take(index).any(|other| other.value == version.value) {
@@ -413,14 +415,14 @@ fn conversion(conversion: &Node<'_>, errors: &mut ErrorList) {
     }
     if !versions.iter().any(|version| REVIEW_VERSIONS.contains(&version.text())) {
         let detail = format!("must include at least one of {}", REVIEW_VERSIONS.join(", "));
-        errors.push(field::invalid(&reviews.path, reviews.value, detail));
+        errors.push(field::invalid(&review_versions.path, review_versions.value, detail));
     }
 }
 
 /// Validates a definition's status.
-fn status(definition: &Value, errors: &mut ErrorList) {
+fn validate_status(definition: &Value, errors: &mut ErrorList) {
     let status = Node::field(definition, "status");
-    names(&status.get("acceptedNames"), errors);
+    validate_names(&status.get("acceptedNames"), errors);
     let (stored, at) = (status.list("storedVersions"), status.path.child("storedVersions"));
     let value = status.get("storedVersions").value;
     if stored.is_empty() {

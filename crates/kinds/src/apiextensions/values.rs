@@ -57,7 +57,7 @@ impl Validator<'_> {
     }
 
     /// An error about the schema as a whole, for which upstream names no field.
-    fn composite(&self, detail: String) -> Error {
+    fn composite_error(&self, detail: String) -> Error {
         field::invalid(self.at, "", detail)
     }
 
@@ -132,7 +132,7 @@ impl Validator<'_> {
         if !formats::is_in_range(ty, format, number) {
             let format =
                 if formats::is_known(ty, format) { format!("with format {format}") } else { "(default format)".into() };
-            errors.push(self.composite(format!("Checked value must be of type {ty} {format} in {name}")));
+            errors.push(self.composite_error(format!("Checked value must be of type {ty} {format} in {name}")));
         }
         let mut reject = |relation: &str, limit: f64| {
             let limit = if value.is_i64() && limit.fract() == 0.0 { limit.to_string() } else { go::float(limit) };
@@ -222,18 +222,18 @@ impl Validator<'_> {
         if !props.any_of.is_empty()
             && let (0, closest) = choose(&props.any_of, 1)
         {
-            errors.push(self.composite(format!("{quoted} must validate at least one schema (anyOf)")));
+            errors.push(self.composite_error(format!("{quoted} must validate at least one schema (anyOf)")));
             errors.extend(closest);
         }
         if !props.one_of.is_empty() {
             let prefix = format!("{quoted} must validate one and only one schema (oneOf).");
             match choose(&props.one_of, usize::MAX) {
                 (0, closest) => {
-                    errors.push(self.composite(format!("{prefix} Found none valid")));
+                    errors.push(self.composite_error(format!("{prefix} Found none valid")));
                     errors.extend(closest);
                 }
                 (1, _) => {}
-                (count, _) => errors.push(self.composite(format!("{prefix} Found {count} valid alternatives"))),
+                (count, _) => errors.push(self.composite_error(format!("{prefix} Found {count} valid alternatives"))),
             }
         }
         let mut failed = 0;
@@ -243,10 +243,10 @@ impl Validator<'_> {
         }
         if failed > 0 {
             let suffix = if failed == props.all_of.len() { ". None validated" } else { "" };
-            errors.push(self.composite(format!("{quoted} must validate all the schemas (allOf){suffix}")));
+            errors.push(self.composite_error(format!("{quoted} must validate all the schemas (allOf){suffix}")));
         }
         if props.not.as_deref().is_some_and(|props| try_schema(props).is_empty()) {
-            errors.push(self.composite(format!("{quoted} must not validate the schema (not)")));
+            errors.push(self.composite_error(format!("{quoted} must not validate the schema (not)")));
         }
     }
 }

@@ -32,7 +32,7 @@ impl Hooks for DaemonSet {
     }
 
     fn default(&self, set: &mut Value) {
-        // Upstream keeps the number in an internal field, and every DaemonSet write includes it.
+        // Upstream stores the template generation in an internal field, so every DaemonSet has this annotation.
         if meta::annotation(set, TEMPLATE_GENERATION).is_none_or(|number| number.parse::<i64>().is_err()) {
             meta::set_annotation(set, TEMPLATE_GENERATION, "0");
         }
@@ -105,15 +105,15 @@ const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 fn validate(set: &Value, errors: &mut ErrorList) {
     let spec = Node::field(set, "spec");
     spec.selector("selector", errors);
-    workload::template_labels(&spec, true, None, errors);
+    workload::validate_template_labels(&spec, true, None, errors);
     if let Some(selector) = spec.get_opt("selector")
         && selector.is_empty("matchLabels")
         && selector.is_empty("matchExpressions")
     {
         errors.push(field::invalid(&selector.path, selector.value, "empty selector is invalid for daemonset"));
     }
-    workload::template(&spec, errors);
-    workload::restart_policy_always(&spec, &spec.get("template"), "DaemonSet", errors);
+    workload::validate_template(&spec, errors);
+    workload::validate_restart_policy_always(&spec, &spec.get("template"), "DaemonSet", errors);
     spec.nonnegative("minReadySeconds", errors);
     strategy(&spec.get("updateStrategy"), errors);
     spec.nonnegative("revisionHistoryLimit", errors);
@@ -126,8 +126,8 @@ fn strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
             let rolling = strategy.get("rollingUpdate");
             let (unavailable, surge) = (rolling.get("maxUnavailable"), rolling.get("maxSurge"));
             for node in [&unavailable, &surge] {
-                workload::number_or_percent(node, errors);
-                workload::at_most_100_percent(node, errors);
+                workload::validate_int_or_percent(node, errors);
+                workload::validate_at_most_100_percent(node, errors);
             }
             match (workload::int_or_percent_value(&unavailable) != 0, workload::int_or_percent_value(&surge) != 0) {
                 (true, true) => rolling.invalid("maxSurge", "may not be set when maxUnavailable is non-zero", errors),
@@ -154,5 +154,5 @@ fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
     ] {
         status.nonnegative(key, errors);
     }
-    workload::collision_count(new, old, errors);
+    workload::validate_collision_count(new, old, errors);
 }

@@ -12,14 +12,14 @@ pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
     ("apps.v1.ReplicaSet", |o| with_spec(o, |spec| set_if_absent(spec, "replicas", 1))),
 ];
 
-fn with_spec(obj: &mut Object, set: impl FnOnce(&mut Object)) {
+fn with_spec(obj: &mut Object, set_defaults: impl FnOnce(&mut Object)) {
     if let Some(spec) = ensure(obj, "spec") {
-        set(spec);
+        set_defaults(spec);
     }
 }
 
-/// Upstream cannot distinguish a missing bound from 0. This shows when another strategy type leaves the bounds
-/// undefaulted.
+/// Upstream cannot distinguish a missing `maxUnavailable` or `maxSurge` from 0. This is visible when the strategy is
+/// not `RollingUpdate`, so that neither is defaulted.
 fn zero_unset_bounds(strategy: &mut Object) {
     if let Some(rolling) = object(strategy, "rollingUpdate") {
         set_if_absent(rolling, "maxUnavailable", 0);

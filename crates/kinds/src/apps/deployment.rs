@@ -75,10 +75,10 @@ static TABLE: &[TableColumn] = &[
 fn validate(deployment: &Value, errors: &mut ErrorList) {
     let spec = Node::field(deployment, "spec");
     spec.nonnegative("replicas", errors);
-    workload::selector(&spec, "deployment", errors);
-    workload::template_labels(&spec, false, Some("invalid label selector"), errors);
-    workload::template(&spec, errors);
-    workload::restart_policy_always(&spec, &spec.get("template"), "ReplicaSet", errors);
+    workload::validate_selector(&spec, "deployment", errors);
+    workload::validate_template_labels(&spec, false, Some("invalid label selector"), errors);
+    workload::validate_template(&spec, errors);
+    workload::validate_restart_policy_always(&spec, &spec.get("template"), "ReplicaSet", errors);
     strategy(&spec.get("strategy"), errors);
     for key in ["minReadySeconds", "revisionHistoryLimit", "progressDeadlineSeconds"] {
         spec.nonnegative(key, errors);
@@ -96,12 +96,12 @@ fn strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
         "RollingUpdate" => {
             let rolling = strategy.get("rollingUpdate");
             let (unavailable, surge) = (rolling.get("maxUnavailable"), rolling.get("maxSurge"));
-            workload::number_or_percent(&unavailable, errors);
-            workload::number_or_percent(&surge, errors);
+            workload::validate_int_or_percent(&unavailable, errors);
+            workload::validate_int_or_percent(&surge, errors);
             if workload::int_or_percent_value(&unavailable) == 0 && workload::int_or_percent_value(&surge) == 0 {
                 rolling.invalid("maxUnavailable", "may not be 0 when `maxSurge` is 0", errors);
             }
-            workload::at_most_100_percent(&unavailable, errors);
+            workload::validate_at_most_100_percent(&unavailable, errors);
         }
         _ => errors.push(field::not_supported(&strategy.path, strategy.value, ["Recreate", "RollingUpdate"])),
     }
@@ -109,6 +109,6 @@ fn strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
 
 fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
     let counts = ["updatedReplicas", "readyReplicas", "availableReplicas", "unavailableReplicas"];
-    workload::status_counts(new, &counts, "readyReplicas", errors);
-    workload::collision_count(new, old, errors);
+    workload::validate_status_counts(new, &counts, "readyReplicas", errors);
+    workload::validate_collision_count(new, old, errors);
 }

@@ -18,7 +18,7 @@ pub(crate) fn definition() -> Definition {
         .category("all")
         .generation()
         .scale()
-        .status(Strategy::checked(workload::replicas_status))
+        .status(Strategy::checked(workload::validate_replicas_status))
         .hooks(ReplicaSet)
 }
 
@@ -73,8 +73,8 @@ fn validate(set: &Value, errors: &mut ErrorList) {
     let spec = Node::field(set, "spec");
     spec.nonnegative("replicas", errors);
     spec.nonnegative("minReadySeconds", errors);
-    workload::selector(&spec, "deployment", errors);
-    workload::template_labels(&spec, false, Some("invalid label selector"), errors);
-    workload::template(&spec, errors);
-    workload::restart_policy_always(&spec, &spec.get("template"), "ReplicaSet", errors);
+    workload::validate_selector(&spec, "deployment", errors);
+    workload::validate_template_labels(&spec, false, Some("invalid label selector"), errors);
+    workload::validate_template(&spec, errors);
+    workload::validate_restart_policy_always(&spec, &spec.get("template"), "ReplicaSet", errors);
 }

@@ -56,7 +56,7 @@ impl Hooks for StatefulSet {
         // These are immutable, so they are validated only once.
         let spec = Node::field(obj, "spec");
         for claim in spec.list("volumeClaimTemplates") {
-            pod_spec::claim_spec(&claim.get("spec"), &mut errors);
+            pod_spec::validate_claim_spec(&claim.get("spec"), &mut errors);
         }
         if !spec.is_empty("serviceName") {
             spec.check_name("serviceName", names::is_dns1123_label, &mut errors);
@@ -94,7 +94,7 @@ fn validate(set: &Value, errors: &mut ErrorList) {
     {
         spec.invalid("podManagementPolicy", "must be 'OrderedReady' or 'Parallel'", errors);
     }
-    strategy(&spec, errors);
+    validate_strategy(&spec, errors);
     if let Some(policy) = spec.get_opt("persistentVolumeClaimRetentionPolicy") {
         for key in ["whenDeleted", "whenScaled"] {
             policy.always_one_of(key, &["Retain", "Delete"], errors);
@@ -107,14 +107,14 @@ fn validate(set: &Value, errors: &mut ErrorList) {
         errors.push(field::invalid(&spec.path.child("ordinals.start"), &start, NOT_NEGATIVE));
     }
 
-    workload::selector(&spec, "statefulset", errors);
-    workload::template_labels(&spec, false, Some(""), errors);
-    template(&spec, errors);
-    workload::restart_policy_always(&spec, &spec.get("template"), "StatefulSet", errors);
+    workload::validate_selector(&spec, "statefulset", errors);
+    workload::validate_template_labels(&spec, false, Some(""), errors);
+    validate_template(&spec, errors);
+    workload::validate_restart_policy_always(&spec, &spec.get("template"), "StatefulSet", errors);
 }
 
 /// Validates the template together with what the set adds to each Pod: a hostname and the volumes of its claims.
-fn template(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_template(spec: &Node<'_>, errors: &mut ErrorList) {
     let template = spec.get("template");
     let mut value = template.value.clone();
     if let Some(pod) = value.get_mut("spec").and_then(Value::as_object_mut) {
@@ -130,10 +130,10 @@ fn template(spec: &Node<'_>, errors: &mut ErrorList) {
             pod.insert("volumes".to_owned(), volumes.into());
         }
     }
-    errors.extend(pod_spec::template(&Node { value: &value, path: template.path }));
+    errors.extend(pod_spec::validate_template(&Node { value: &value, path: template.path }));
 }
 
-fn strategy(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_strategy(spec: &Node<'_>, errors: &mut ErrorList) {
     let strategy = spec.get("updateStrategy");
     let rolling = strategy.get_opt("rollingUpdate");
     match strategy.str("type") {
@@ -148,11 +148,11 @@ fn strategy(spec: &Node<'_>, errors: &mut ErrorList) {
             let Some(rolling) = rolling else { return };
             rolling.nonnegative("partition", errors);
             if let Some(unavailable) = rolling.get_opt("maxUnavailable") {
-                workload::number_or_percent(&unavailable, errors);
+                workload::validate_int_or_percent(&unavailable, errors);
                 if workload::int_or_percent_value(&unavailable) == 0 {
                     rolling.invalid("maxUnavailable", "cannot be 0", errors);
                 }
-                workload::at_most_100_percent(&unavailable, errors);
+                workload::validate_at_most_100_percent(&unavailable, errors);
             }
         }
         _ => spec.invalid("updateStrategy", "must be 'RollingUpdate' or 'OnDelete'", errors),
@@ -161,6 +161,6 @@ fn strategy(spec: &Node<'_>, errors: &mut ErrorList) {
 
 fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
     let counts = ["readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas"];
-    workload::status_counts(new, &counts, "status.readyReplicas", errors);
-    workload::collision_count(new, old, errors);
+    workload::validate_status_counts(new, &counts, "status.readyReplicas", errors);
+    workload::validate_collision_count(new, old, errors);
 }

@@ -14,29 +14,29 @@ pub(super) const DEFAULT_CPU_PERCENT: i64 = 80;
 pub(super) fn upgrade(mut obj: Value) -> Value {
     obj["apiVersion"] = "autoscaling/v2".into();
     let mut annotations = take_annotations(&mut obj);
-    let mut parsed =
+    let mut take_json =
         |key: &str| annotations.remove(key).and_then(|text| serde_json::from_str::<Value>(text.as_str()?).ok());
     let list = |value: Option<Value>| value.and_then(|v| v.as_array().cloned());
 
     let percent = remove(&mut obj["spec"], "targetCPUUtilizationPercentage");
     let mut metrics: Vec<Value> =
-        list(parsed(METRICS)).unwrap_or_default().iter().map(|m| metric(m, false, Direction::ToV2)).collect();
+        list(take_json(METRICS)).unwrap_or_default().iter().map(|m| metric(m, false, Direction::ToV2)).collect();
     metrics.extend(percent.map(cpu_metric));
     if metrics.is_empty() {
         metrics.push(cpu_metric(DEFAULT_CPU_PERCENT.into()));
     }
     obj["spec"]["metrics"] = metrics.into();
-    if let Some(behavior) = parsed(BEHAVIOR) {
+    if let Some(behavior) = take_json(BEHAVIOR) {
         obj["spec"]["behavior"] = map_keys(&behavior, lower_first);
     }
     if let Some(percent) = remove(&mut obj["status"], "currentCPUUtilizationPercentage") {
         obj["status"]["currentMetrics"] =
             json!([{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": percent}}}]);
     }
-    if let Some(current) = list(parsed(CURRENT_METRICS)) {
+    if let Some(current) = list(take_json(CURRENT_METRICS)) {
         obj["status"]["currentMetrics"] = current.iter().map(|m| metric(m, true, Direction::ToV2)).collect();
     }
-    if let Some(conditions) = list(parsed(CONDITIONS)) {
+    if let Some(conditions) = list(take_json(CONDITIONS)) {
         obj["status"]["conditions"] = conditions.into();
     }
     if let Some(status) = obj["status"].as_object_mut() {
@@ -105,19 +105,19 @@ fn cpu_metric(percent: Value) -> Value {
 
 /// Removes and returns the conversion annotations.
 fn take_annotations(obj: &mut Value) -> Map<String, Value> {
-    let mut taken = Map::new();
-    let Some(metadata) = obj["metadata"].as_object_mut() else { return taken };
+    let mut removed = Map::new();
+    let Some(metadata) = obj["metadata"].as_object_mut() else { return removed };
     if let Some(annotations) = metadata.get_mut("annotations").and_then(Value::as_object_mut) {
         for key in [CONDITIONS, METRICS, CURRENT_METRICS, BEHAVIOR] {
             if let Some(value) = annotations.remove(key) {
-                taken.insert(key.to_owned(), value);
+                removed.insert(key.to_owned(), value);
             }
         }
         if annotations.is_empty() {
             metadata.remove("annotations");
         }
     }
-    taken
+    removed
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -12,14 +12,14 @@ pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
     ("autoscaling.v2.HorizontalPodAutoscaler", autoscaler),
 ];
 
-fn min_replicas(autoscaler: &mut Object) {
+fn default_min_replicas(autoscaler: &mut Object) {
     if let Some(spec) = ensure(autoscaler, "spec") {
         set_if_absent(spec, "minReplicas", 1);
     }
 }
 
 fn autoscaler_v1(autoscaler: &mut Object) {
-    min_replicas(autoscaler);
+    default_min_replicas(autoscaler);
     let metadata = autoscaler.get("metadata").cloned().unwrap_or_default();
     if let Some(spec) = object(autoscaler, "spec").filter(|_| metadata["annotations"][METRICS].is_null()) {
         set_if_absent(spec, "targetCPUUtilizationPercentage", DEFAULT_CPU_PERCENT);
@@ -27,7 +27,7 @@ fn autoscaler_v1(autoscaler: &mut Object) {
 }
 
 fn autoscaler(autoscaler: &mut Object) {
-    min_replicas(autoscaler);
+    default_min_replicas(autoscaler);
     let Some(spec) = object(autoscaler, "spec") else { return };
     set_if_empty(
         spec,
@@ -37,15 +37,15 @@ fn autoscaler(autoscaler: &mut Object) {
     let Some(behavior) = object(spec, "behavior") else { return };
     let percent = json!({"type": "Percent", "value": 100, "periodSeconds": 15});
     let pods = json!({"type": "Pods", "value": 4, "periodSeconds": 15});
-    rules(
+    default_scaling_rules(
         behavior,
         "scaleUp",
         json!({"stabilizationWindowSeconds": 0, "selectPolicy": "Max", "policies": [pods, percent]}),
     );
-    rules(behavior, "scaleDown", json!({"selectPolicy": "Max", "policies": [percent]}));
+    default_scaling_rules(behavior, "scaleDown", json!({"selectPolicy": "Max", "policies": [percent]}));
 }
 
-fn rules(behavior: &mut Object, direction: &str, defaults: Value) {
+fn default_scaling_rules(behavior: &mut Object, direction: &str, defaults: Value) {
     if let (Some(rules), Value::Object(defaults)) = (ensure(behavior, direction), defaults) {
         fill_from(rules, &defaults);
     }

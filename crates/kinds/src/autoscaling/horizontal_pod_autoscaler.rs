@@ -67,7 +67,7 @@ static TABLE: &[TableColumn] = &[
     AGE,
 ];
 
-/// The minimum number of Pods.
+/// The MinPods cell: `spec.minReplicas`, or `<unset>`.
 pub(crate) fn min_pods(autoscaler: &Value) -> Value {
     cells::at(autoscaler, "spec.minReplicas").as_i64().map_or_else(|| "<unset>".to_owned(), |n| n.to_string()).into()
 }
@@ -78,7 +78,7 @@ pub(crate) fn targets(autoscaler: &Value) -> String {
     let targets: Vec<String> = cells::list(autoscaler, "spec.metrics")
         .iter()
         .enumerate()
-        .map(|(i, spec)| target(spec, statuses.get(i).unwrap_or(&Value::Null)))
+        .map(|(i, spec)| format_target(spec, statuses.get(i).unwrap_or(&Value::Null)))
         .collect();
     match targets.len() {
         0 => "<none>".to_owned(),
@@ -87,7 +87,7 @@ pub(crate) fn targets(autoscaler: &Value) -> String {
     }
 }
 
-fn target(spec: &Value, status: &Value) -> String {
+fn format_target(spec: &Value, status: &Value) -> String {
     let (source, is_resource) = match cells::str(spec, "type") {
         "External" => ("external", false),
         "Pods" => ("pods", false),
@@ -150,12 +150,12 @@ fn validate(obj: &Value, target: Target, errors: &mut ErrorList) {
     }
     for direction in ["scaleUp", "scaleDown"] {
         if let Some(rules) = spec.get("behavior").get_opt(direction) {
-            scaling_rules(&rules, errors);
+            validate_scaling_rules(&rules, errors);
         }
     }
 }
 
-fn reference(reference: &Node<'_>, check_version: bool, any_group: bool, errors: &mut ErrorList) {
+fn reference(reference: &Node<'_>, check_version: bool, allow_empty_group: bool, errors: &mut ErrorList) {
     reference.required_name("kind", names::is_path_segment, errors);
     reference.required_name("name", names::is_path_segment, errors);
     let version = reference.str("apiVersion");
@@ -165,7 +165,7 @@ fn reference(reference: &Node<'_>, check_version: bool, any_group: bool, errors:
     if version.matches('/').count() > 1 {
         let detail = format!("unexpected GroupVersion string: {version}");
         errors.push(field::invalid(&reference.path.child("apiVersion"), version, detail));
-    } else if !any_group && version.split_once('/').is_none_or(|(group, _)| group.is_empty()) {
+    } else if !allow_empty_group && version.split_once('/').is_none_or(|(group, _)| group.is_empty()) {
         let detail = "apiVersion must specify API group";
         errors.push(field::invalid(&reference.path.child("apiVersion"), version, detail));
     }
@@ -205,33 +205,33 @@ fn source(key: &str, source: &Node<'_>, check_version: bool, errors: &mut ErrorL
         if metric.required_with_detail("name", "must specify a metric name", errors) {
             metric.check_name("name", names::is_path_segment, errors);
         }
-        metric_target(&target, errors);
+        validate_metric_target(&target, errors);
     };
     let require = |field: &str, detail: &str, errors: &mut ErrorList| {
         errors.push(field::required(&target.path.child(field), detail));
     };
-    let (value, average) = (target.has("value"), target.has("averageValue"));
+    let (has_value, has_average) = (target.has("value"), target.has("averageValue"));
     match key {
         "object" => {
             reference(&source.get("describedObject"), check_version, true, errors);
             validate_metric(errors);
-            if !value && !average {
+            if !has_value && !has_average {
                 require("averageValue", "must set either a target value or averageValue", errors);
             }
         }
         "external" => {
             validate_metric(errors);
-            if !value && !average {
+            if !has_value && !has_average {
                 require("averageValue", "must set either a target value for metric or a per-pod target", errors);
             }
-            if value && average {
+            if has_value && has_average {
                 let detail = "may not set both a target value for metric and a per-pod target";
                 target.forbidden("value", detail, errors);
             }
         }
         "pods" => {
             validate_metric(errors);
-            if !average {
+            if !has_average {
                 require("averageValue", "must specify a positive target averageValue", errors);
             }
         }
@@ -240,19 +240,19 @@ fn source(key: &str, source: &Node<'_>, check_version: bool, errors: &mut ErrorL
             if key == "containerResource" {
                 if has_name {
                     let at = source.path.child("name");
-                    pod_spec::container_resource_name(source.str("name"), &at, errors);
+                    pod_spec::validate_container_resource_name(source.str("name"), &at, errors);
                 }
                 if source.required_with_detail("container", "must specify a container", errors) {
                     source.check_name("container", names::is_dns1123_label, errors);
                 }
             }
-            metric_target(&target, errors);
-            let utilization = target.has("averageUtilization");
-            if !utilization && !average {
+            validate_metric_target(&target, errors);
+            let has_utilization = target.has("averageUtilization");
+            if !has_utilization && !has_average {
                 let detail = "must set either a target raw value or a target utilization";
                 require("averageUtilization", detail, errors);
             }
-            if utilization && average {
+            if has_utilization && has_average {
                 let detail = "may not set both a target raw value and a target utilization";
                 target.forbidden("averageValue", detail, errors);
             }
@@ -260,7 +260,7 @@ fn source(key: &str, source: &Node<'_>, check_version: bool, errors: &mut ErrorL
     }
 }
 
-fn metric_target(target: &Node<'_>, errors: &mut ErrorList) {
+fn validate_metric_target(target: &Node<'_>, errors: &mut ErrorList) {
     target.required_with_detail("type", "must specify a metric target type", errors);
     let ty = target.str("type");
     if !matches!(ty, "Utilization" | "Value" | "AverageValue") {
@@ -280,7 +280,7 @@ fn metric_target(target: &Node<'_>, errors: &mut ErrorList) {
 const MAX_WINDOW_SECONDS: i64 = 3600;
 const MAX_PERIOD_SECONDS: i64 = 1800;
 
-fn scaling_rules(rules: &Node<'_>, errors: &mut ErrorList) {
+fn validate_scaling_rules(rules: &Node<'_>, errors: &mut ErrorList) {
     let window = rules.int("stabilizationWindowSeconds");
     if window < 0 {
         rules.invalid("stabilizationWindowSeconds", "must be greater than or equal to zero", errors);

@@ -105,7 +105,7 @@ fn validate_all(job: &Value, old: Option<&Value>, errors: &mut ErrorList) {
     if let Some(zone) = spec.get_opt("timeZone")
         && old.is_none_or(|old| old["spec"]["timeZone"] != *zone.value)
     {
-        schedule::time_zone(&zone, errors);
+        schedule::validate_time_zone(&zone, errors);
     }
     spec.nonnegative("startingDeadlineSeconds", errors);
     spec.required_one_of("concurrencyPolicy", &["Allow", "Forbid", "Replace"], errors);

@@ -7,8 +7,8 @@ pub(super) fn count(text: &str, completions: i64) -> Result<i64, String> {
     }
     let (mut last, mut total) = (-1, 0);
     for fragment in text.split(',') {
-        let (from, to) = interval(fragment, completions)?;
-        increasing(last, from)?;
+        let (from, to) = parse_interval(fragment, completions)?;
+        check_increasing(last, from)?;
         (last, total) = (to, total + to - from + 1);
     }
     Ok(total)
@@ -17,7 +17,7 @@ pub(super) fn count(text: &str, completions: i64) -> Result<i64, String> {
 /// The first index common to both. Unparsable intervals are skipped.
 pub(super) fn first_common(a: &str, b: &str, completions: i64) -> Option<i64> {
     let [mut a, mut b] =
-        [a, b].map(|text| text.split(',').filter_map(|fragment| interval(fragment, completions).ok()).peekable());
+        [a, b].map(|text| text.split(',').filter_map(|fragment| parse_interval(fragment, completions).ok()).peekable());
     loop {
         let ((from, to), (b_from, b_to)) = (*a.peek()?, *b.peek()?);
         if to < b_from {
@@ -31,7 +31,7 @@ pub(super) fn first_common(a: &str, b: &str, completions: i64) -> Option<i64> {
 }
 
 /// The first and the last index of `3-5`, or of `7`.
-fn interval(fragment: &str, completions: i64) -> Result<(i64, i64), String> {
+fn parse_interval(fragment: &str, completions: i64) -> Result<(i64, i64), String> {
     let index = |part: &str| match part.parse::<i64>() {
         Ok(index) if index < completions => Ok(index),
         Ok(_) => Err(format!("too large index: {part:?}")),
@@ -39,14 +39,14 @@ fn interval(fragment: &str, completions: i64) -> Result<(i64, i64), String> {
     };
     match fragment.split('-').collect::<Vec<_>>()[..] {
         [single] => index(single).map(|single| (single, single)),
-        [from, to] => increasing(index(from)?, index(to)?),
+        [from, to] => check_increasing(index(from)?, index(to)?),
         _ => Err(format!(
             "the fragment {fragment:?} violates the requirement that an index interval can have at most two parts separated by '-'"
         )),
     }
 }
 
-fn increasing(previous: i64, current: i64) -> Result<(i64, i64), String> {
+fn check_increasing(previous: i64, current: i64) -> Result<(i64, i64), String> {
     if previous >= current {
         return Err(format!("non-increasing order, previous: {previous}, current: {current}"));
     }

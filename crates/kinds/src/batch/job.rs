@@ -180,7 +180,7 @@ fn validate_spec_and_selector(spec: &Node<'_>, errors: &mut ErrorList) {
     } else {
         errors.push(field::required(&spec.path.child("selector"), ""));
     }
-    workload::template_labels(spec, true, None, errors);
+    workload::validate_template_labels(spec, true, None, errors);
 }
 
 /// The Pods of an indexed Job are named after their index.

@@ -21,15 +21,15 @@ pub(super) fn validate(spec: &Node<'_>, had_zone: bool, errors: &mut ErrorList) 
 }
 
 /// Validates a time zone name.
-pub(super) fn time_zone(zone: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_time_zone(zone: &Node<'_>, errors: &mut ErrorList) {
     let name = zone.text();
     if name.is_empty() {
         errors.push(field::invalid(&zone.path, name, "timeZone must be nil or non-empty string"));
         return;
     }
-    let allowed = name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '_' | '/' | '.'))
+    let is_well_formed = name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '_' | '/' | '.'))
         && !name.contains("..");
-    if !allowed {
+    if !is_well_formed {
         errors.push(field::invalid(&zone.path, name, format!("unknown time zone {name}")));
         return;
     }

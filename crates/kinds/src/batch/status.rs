@@ -26,11 +26,11 @@ pub(super) fn validate(new: &Value, old: &Value, errors: &mut ErrorList) {
         status: Node::field(new, "status"),
         old_status: Node::field(old, "status"),
     };
-    update.counts(errors);
-    update.conditions(errors);
-    update.times(errors);
-    update.finished(errors);
-    update.indexes(errors);
+    update.validate_counts(errors);
+    update.validate_conditions(errors);
+    update.validate_times(errors);
+    update.validate_finished(errors);
+    update.validate_indexes(errors);
 }
 
 struct Update<'a> {
@@ -64,7 +64,7 @@ impl Update<'_> {
         self.spec.str("completionMode") == "Indexed"
     }
 
-    fn counts(&self, errors: &mut ErrorList) {
+    fn validate_counts(&self, errors: &mut ErrorList) {
         let Self { spec, status, old_status, .. } = self;
         for key in ["active", "succeeded", "failed", "ready", "terminating"] {
             status.nonnegative(key, errors);
@@ -97,7 +97,7 @@ impl Update<'_> {
     }
 
     /// A terminal condition must be preceded by its interim condition. A Job has only one, and it cannot be removed.
-    fn conditions(&self, errors: &mut ErrorList) {
+    fn validate_conditions(&self, errors: &mut ErrorList) {
         let mut reject = |detail: &str| {
             errors.push(field::invalid(&self.status.path.child("conditions"), "", detail).without_value())
         };
@@ -140,7 +140,7 @@ impl Update<'_> {
         }
     }
 
-    fn times(&self, errors: &mut ErrorList) {
+    fn validate_times(&self, errors: &mut ErrorList) {
         const START: &str = "startTime";
         const END: &str = "completionTime";
         let Self { spec, status, old_status, .. } = self;
@@ -160,31 +160,32 @@ impl Update<'_> {
         if status.has(END) && old_status.has(END) && self.field_changed(END) {
             status.invalid(END, IMMUTABLE, errors);
         }
-        let resumes = self.was_true("Suspended")
+        let is_resuming = self.was_true("Suspended")
             && conditions::find(self.new, "Suspended").is_some_and(|condition| condition["status"] == "False");
-        if old_status.has(START) && self.field_changed(START) && !spec.flag("suspend") && !resumes {
+        if old_status.has(START) && self.field_changed(START) && !spec.flag("suspend") && !is_resuming {
             status.invalid(START, "field is immutable for unsuspended job once set", errors);
         }
     }
 
     /// A finished Job must have started, and all its Pods must have terminated and been counted.
-    fn finished(&self, errors: &mut ErrorList) {
+    fn validate_finished(&self, errors: &mut ErrorList) {
         let Self { spec, status, .. } = self;
         if !self.is_true(COMPLETE) && !self.is_true(FAILED) {
             return;
         }
-        let is_validated = |key: &str| self.field_changed(key) || !(self.was_true(COMPLETE) || self.was_true(FAILED));
+        let needs_validation =
+            |key: &str| self.field_changed(key) || !(self.was_true(COMPLETE) || self.was_true(FAILED));
         for key in ["active", "terminating"] {
-            if is_validated(key) && status.int(key) > 0 {
+            if needs_validation(key) && status.int(key) > 0 {
                 status.invalid(key, format!("{key}>0 is invalid for finished job"), errors);
             }
         }
         let never_starts = spec.flag("suspend") && spec.opt_int("completions") == Some(0);
-        if is_validated("startTime") && !never_starts {
+        if needs_validation("startTime") && !never_starts {
             status.required_with_detail("startTime", "startTime is required for finished job", errors);
         }
         let uncounted = status.get(UNCOUNTED);
-        if is_validated(UNCOUNTED) && !(uncounted.is_empty("succeeded") && uncounted.is_empty("failed")) {
+        if needs_validation(UNCOUNTED) && !(uncounted.is_empty("succeeded") && uncounted.is_empty("failed")) {
             let formatted = internal::format("batch.v1.UncountedTerminatedPods", uncounted.value);
             errors.push(
                 field::invalid(&uncounted.path, uncounted.value, "must be empty for finished job")
@@ -193,7 +194,7 @@ impl Update<'_> {
         }
     }
 
-    fn indexes(&self, errors: &mut ErrorList) {
+    fn validate_indexes(&self, errors: &mut ErrorList) {
         let Self { spec, status, .. } = self;
         let (completed, failed) = ("completedIndexes", "failedIndexes");
         let (completions, has_per_index_backoff) = (spec.opt_int("completions"), spec.has("backoffLimitPerIndex"));

@@ -11,7 +11,7 @@ use crate::strategy::reset;
 /// Follows upstream's `ValidateJobSpecUpdate`.
 pub(super) fn validate(job: &Value, old_job: &Value, errors: &mut ErrorList) {
     let (new, old) = (&Node::field(job, "spec"), &Node::field(old_job, "spec"));
-    completions(new, old, errors);
+    validate_completions(new, old, errors);
     for key in ["selector", "completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"]
     {
         immutable(new, old, key, errors);
@@ -24,7 +24,7 @@ pub(super) fn validate(job: &Value, old_job: &Value, errors: &mut ErrorList) {
 }
 
 /// An elastic indexed Job must change completions and parallelism together.
-fn completions(new: &Node<'_>, old: &Node<'_>, errors: &mut ErrorList) {
+fn validate_completions(new: &Node<'_>, old: &Node<'_>, errors: &mut ErrorList) {
     let (new_count, old_count) = (new.opt_int("completions"), old.opt_int("completions"));
     if new_count == old_count {
         return;

@@ -30,11 +30,11 @@ pub(super) fn spec(spec: &Node<'_>, errors: &mut ErrorList) {
     if spec.has("maxFailedIndexes") && !spec.has("backoffLimitPerIndex") {
         errors.push(field::required(&spec.path.child("backoffLimitPerIndex"), "when maxFailedIndexes is specified"));
     }
-    managed_by(spec, errors);
+    validate_managed_by(spec, errors);
     spec.one_of("completionMode", &["NonIndexed", "Indexed"], errors);
     let indexed = spec.str("completionMode") == "Indexed";
     if indexed {
-        self::indexed(spec, errors);
+        self::validate_indexed(spec, errors);
     }
     if matches!(spec.str("completionMode"), "" | "NonIndexed") {
         for key in ["backoffLimitPerIndex", "maxFailedIndexes"] {
@@ -44,10 +44,10 @@ pub(super) fn spec(spec: &Node<'_>, errors: &mut ErrorList) {
         }
     }
     if let Some(policy) = spec.get_opt("podFailurePolicy") {
-        failure_policy(spec, &policy, errors);
+        validate_pod_failure_policy(spec, &policy, errors);
     }
     if let Some(policy) = spec.get_opt("successPolicy") {
-        success_policy(spec, &policy, indexed, errors);
+        validate_success_policy(spec, &policy, indexed, errors);
     }
     if spec.has("podFailurePolicy") {
         spec.one_of("podReplacementPolicy", &["Failed"], errors);
@@ -55,7 +55,7 @@ pub(super) fn spec(spec: &Node<'_>, errors: &mut ErrorList) {
         spec.one_of("podReplacementPolicy", &["Failed", "TerminatingOrFailed"], errors);
     }
     let template = spec.get("template");
-    errors.extend(pod_spec::template(&template));
+    errors.extend(pod_spec::validate_template(&template));
     let pod = template.get("spec");
     match pod.str("restartPolicy") {
         "" | "Always" => {
@@ -68,7 +68,7 @@ pub(super) fn spec(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn managed_by(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_managed_by(spec: &Node<'_>, errors: &mut ErrorList) {
     let Some(manager) = spec.get_opt("managedBy") else { return };
     let text = manager.text();
     if text.is_empty() {
@@ -100,8 +100,8 @@ fn managed_by(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn indexed(spec: &Node<'_>, errors: &mut ErrorList) {
-    let (parallelism, completions, failed) =
+fn validate_indexed(spec: &Node<'_>, errors: &mut ErrorList) {
+    let (parallelism, completions, max_failed) =
         (spec.int("parallelism"), spec.opt_int("completions"), spec.opt_int("maxFailedIndexes"));
     if completions.is_none() {
         errors.push(field::required(&spec.path.child("completions"), "when completion mode is Indexed"));
@@ -110,18 +110,18 @@ fn indexed(spec: &Node<'_>, errors: &mut ErrorList) {
         let detail = format!("must be less than or equal to {MAX_PARALLELISM_INDEXED} when completion mode is Indexed");
         spec.invalid("parallelism", detail, errors);
     }
-    if let (Some(completions), Some(failed)) = (completions, failed)
-        && failed > completions
+    if let (Some(completions), Some(max_failed)) = (completions, max_failed)
+        && max_failed > completions
     {
         spec.invalid("maxFailedIndexes", "must be less than or equal to completions", errors);
     }
-    if failed.is_some_and(|f| f > COMPLETIONS_SOFT_LIMIT) {
+    if max_failed.is_some_and(|f| f > COMPLETIONS_SOFT_LIMIT) {
         spec.invalid("maxFailedIndexes", format!("must be less than or equal to {COMPLETIONS_SOFT_LIMIT}"), errors);
     }
     if completions.is_some_and(|c| c > COMPLETIONS_SOFT_LIMIT) && spec.has("backoffLimitPerIndex") {
         let condition =
             format!("when completions are above {COMPLETIONS_SOFT_LIMIT} and used with backoff limit per index");
-        if failed.is_none() {
+        if max_failed.is_none() {
             let detail = format!("must be specified when completions is above {COMPLETIONS_SOFT_LIMIT}");
             errors.push(field::required(&spec.path.child("maxFailedIndexes"), detail));
         }
@@ -132,7 +132,7 @@ fn indexed(spec: &Node<'_>, errors: &mut ErrorList) {
                 errors,
             );
         }
-        if failed.is_some_and(|f| f > MAX_PARALLELISM_HIGH_COMPLETIONS) {
+        if max_failed.is_some_and(|f| f > MAX_PARALLELISM_HIGH_COMPLETIONS) {
             spec.invalid(
                 "maxFailedIndexes",
                 format!("must be less than or equal to {MAX_PARALLELISM_HIGH_COMPLETIONS} {condition}"),
@@ -142,7 +142,7 @@ fn indexed(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn failure_policy(spec: &Node<'_>, policy: &Node<'_>, errors: &mut ErrorList) {
+fn validate_pod_failure_policy(spec: &Node<'_>, policy: &Node<'_>, errors: &mut ErrorList) {
     let rules = policy.list("rules");
     if rules.len() > MAX_RULES {
         errors.push(field::too_many(&policy.path.child("rules"), rules.len(), MAX_RULES));
@@ -152,18 +152,17 @@ fn failure_policy(spec: &Node<'_>, policy: &Node<'_>, errors: &mut ErrorList) {
         ["containers", "initContainers"].iter().flat_map(|l| pod.list(l)).map(|c| c.str("name")).collect();
     for rule in rules {
         match rule.str("action") {
-            "" => {
-                errors.push(field::required(&rule.path.child("action"), format!("valid values: {}", quoted(&ACTIONS))))
-            }
+            "" => errors
+                .push(field::required(&rule.path.child("action"), format!("valid values: {}", quoted_list(&ACTIONS)))),
             "FailIndex" if !spec.has("backoffLimitPerIndex") => {
                 rule.invalid("action", "requires the backoffLimitPerIndex to be set", errors);
             }
             _ => rule.one_of("action", &ACTIONS, errors),
         }
         if let Some(codes) = rule.get_opt("onExitCodes") {
-            exit_codes(&codes, &names, errors);
+            validate_exit_codes(&codes, &names, errors);
         }
-        conditions(&rule, errors);
+        validate_pod_conditions(&rule, errors);
         let detail = match (rule.has("onExitCodes"), !rule.is_empty("onPodConditions")) {
             (true, true) => "specifying both OnExitCodes and OnPodConditions is not supported",
             (false, false) => "specifying one of OnExitCodes and OnPodConditions is required",
@@ -180,11 +179,11 @@ fn invalid_without_value(node: &Node<'_>, detail: &str) -> field::Error {
     error
 }
 
-fn quoted(values: &[&str]) -> String {
+fn quoted_list(values: &[&str]) -> String {
     format!("[{}]", values.iter().map(|v| format!("{v:?}")).collect::<Vec<_>>().join(" "))
 }
 
-fn conditions(rule: &Node<'_>, errors: &mut ErrorList) {
+fn validate_pod_conditions(rule: &Node<'_>, errors: &mut ErrorList) {
     const STATUS: [&str; 3] = ["False", "True", "Unknown"];
     let patterns = rule.list("onPodConditions");
     if patterns.len() > MAX_RULES {
@@ -193,17 +192,21 @@ fn conditions(rule: &Node<'_>, errors: &mut ErrorList) {
     for pattern in patterns {
         pattern.check_name("type", names::is_qualified_name, errors);
         if pattern.is_empty("status") {
-            errors.push(field::required(&pattern.path.child("status"), format!("valid values: {}", quoted(&STATUS))));
+            errors.push(field::required(
+                &pattern.path.child("status"),
+                format!("valid values: {}", quoted_list(&STATUS)),
+            ));
         } else {
             pattern.one_of("status", &STATUS, errors);
         }
     }
 }
 
-fn exit_codes(codes: &Node<'_>, containers: &[&str], errors: &mut ErrorList) {
+fn validate_exit_codes(codes: &Node<'_>, containers: &[&str], errors: &mut ErrorList) {
     const OPERATORS: [&str; 2] = ["In", "NotIn"];
     if codes.is_empty("operator") {
-        errors.push(field::required(&codes.path.child("operator"), format!("valid values: {}", quoted(&OPERATORS))));
+        errors
+            .push(field::required(&codes.path.child("operator"), format!("valid values: {}", quoted_list(&OPERATORS))));
     } else {
         codes.one_of("operator", &OPERATORS, errors);
     }
@@ -235,7 +238,7 @@ fn exit_codes(codes: &Node<'_>, containers: &[&str], errors: &mut ErrorList) {
     }
 }
 
-fn success_policy(spec: &Node<'_>, policy: &Node<'_>, indexed: bool, errors: &mut ErrorList) {
+fn validate_success_policy(spec: &Node<'_>, policy: &Node<'_>, indexed: bool, errors: &mut ErrorList) {
     let rules = policy.list("rules");
     if !indexed {
         let detail = "requires indexed completion mode";

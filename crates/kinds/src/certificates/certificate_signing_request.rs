@@ -20,8 +20,8 @@ pub(crate) fn definition() -> Definition {
     Definition::new("certificates.k8s.io", "v1", "CertificateSigningRequest", "certificatesigningrequests")
         .cluster_scoped()
         .short_names(&["csr"])
-        .update_subresource("approval", &UPDATE_VERBS, signing_status::approval())
-        .status(signing_status::status())
+        .update_subresource("approval", &UPDATE_VERBS, signing_status::approval_strategy())
+        .status(signing_status::status_strategy())
         .preserves_spec()
         .name_rule(NameRule::PathSegment)
         .hooks(CertificateSigningRequest)
@@ -99,16 +99,16 @@ const SIGNER_DESCRIPTION: &str = "Requested signer for the request. It is a qual
                       select on this field using `spec.signerName`.";
 
 fn condition(request: &Value) -> String {
-    let has = |ty: &str| cells::list(request, "status.conditions").iter().any(|c| c["type"] == ty);
-    let mut text = if has("Denied") {
+    let has_condition = |ty: &str| cells::list(request, "status.conditions").iter().any(|c| c["type"] == ty);
+    let mut text = if has_condition("Denied") {
         "Denied"
-    } else if has("Approved") {
+    } else if has_condition("Approved") {
         "Approved"
     } else {
         "Pending"
     }
     .to_owned();
-    if has("Failed") {
+    if has_condition("Failed") {
         text.push_str(",Failed");
     }
     if !cells::str(request, "status.certificate").is_empty() {
@@ -143,7 +143,7 @@ const USAGES: &[&str] = &[
     "timestamping",
 ];
 const LEGACY_SIGNER: &str = "kubernetes.io/legacy-unknown";
-/// The shortest RSA key whose signature we can check.
+/// The shortest RSA key whose signature the crypto library can verify.
 const MIN_RSA_BYTES: usize = 2048 / 8;
 const MIN_EXPIRATION_SECONDS: i64 = 600;
 
@@ -182,7 +182,7 @@ fn verify(request: &Node<'_>) -> Result<(), &'static str> {
         return Err("x509: malformed certificate request");
     };
     match (request.verify_signature(), request.certification_request_info.subject_pki.parsed()) {
-        // Our crypto library supports neither P-521 nor short RSA keys, which Go accepts. The signer will verify those.
+        // The crypto library supports neither P-521 nor short RSA keys, which Go accepts. The signer will verify those.
         (Ok(()) | Err(X509Error::SignatureUnsupportedAlgorithm), _) => Ok(()),
         (_, Ok(PublicKey::RSA(key))) if key.modulus.len() < MIN_RSA_BYTES => Ok(()),
         (_, Ok(PublicKey::RSA(_))) => Err("crypto/rsa: verification error"),

@@ -71,10 +71,10 @@ const OMITTED: &str = "<value omitted>";
 fn validate_names(obj: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let signer = Node::field(obj, "spec").get("signerName");
-    for (key, prefix) in [("generateName", true), ("name", false)] {
+    for (key, is_prefix) in [("generateName", true), ("name", false)] {
         let name = obj["metadata"][key].as_str().unwrap_or_default();
         if !name.is_empty() {
-            let messages = signers::validate_bundle_name(signer.text(), name, prefix).into_iter();
+            let messages = signers::validate_bundle_name(signer.text(), name, is_prefix).into_iter();
             errors.extend(messages.map(|detail| field::invalid(&Path::new("metadata").child(key), name, detail)));
         }
     }
@@ -93,7 +93,7 @@ fn validate_anchors(bundle: &Node<'_>, errors: &mut ErrorList) {
     let mut problems = Vec::new();
     let mut found: BTreeMap<Vec<u8>, Vec<usize>> = BTreeMap::new();
     for (index, block) in pem::blocks(bundle.text()).into_iter().enumerate() {
-        match problem(&block) {
+        match block_error(&block) {
             Some(problem) => problems.push(format!("entry {index} {problem}")),
             None => found.entry(block.contents).or_default().push(index),
         }
@@ -110,7 +110,7 @@ fn validate_anchors(bundle: &Node<'_>, errors: &mut ErrorList) {
     errors.extend(problems.into_iter().map(|problem| field::invalid(&bundle.path, OMITTED, problem)));
 }
 
-fn problem(block: &Block) -> Option<String> {
+fn block_error(block: &Block) -> Option<String> {
     if block.label != "CERTIFICATE" {
         return Some(format!("has bad block type: {}", block.label));
     }

@@ -140,9 +140,9 @@ mod tests {
     /// A status that issues a certificate for the key, valid for `lifetime` from a minute ago.
     fn issued(key: &KeyPair, lifetime: SignedDuration) -> Value {
         let begin = Timestamp::from_second(NOW - 60).unwrap();
-        let at = |at: Timestamp| ASN1Time::from_timestamp(at.as_second()).unwrap().to_datetime();
+        let to_datetime = |at: Timestamp| ASN1Time::from_timestamp(at.as_second()).unwrap().to_datetime();
         let mut params = CertificateParams::default();
-        (params.not_before, params.not_after) = (at(begin), at(begin + lifetime));
+        (params.not_before, params.not_after) = (to_datetime(begin), to_datetime(begin + lifetime));
         let condition = json!({
             "type": "Issued", "status": "True", "reason": "R", "message": "m", "lastTransitionTime": time::format(begin),
         });

@@ -76,7 +76,7 @@ fn validate_request(node: &Node<'_>) -> Option<Error> {
         KeySupport::Unknown => return invalid("unknown public key type; supported types are Ed25519, ECDSA, and RSA"),
     }
     match request.verify_signature() {
-        // Our crypto library does not support P-521. The signer will verify it.
+        // The crypto library does not support P-521. The signer will verify it.
         Ok(()) | Err(X509Error::SignatureUnsupportedAlgorithm) => None,
         Err(_) => invalid("invalid signature"),
     }

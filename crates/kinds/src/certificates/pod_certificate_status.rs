@@ -21,7 +21,7 @@ const REFRESH_MARGIN: SignedDuration = SignedDuration::from_mins(10);
 /// Validates a status update. Fields outside the status have already been reset.
 pub(super) fn validate(new: &Value, old: &Value, now: Timestamp, errors: &mut ErrorList) {
     let (status, old_status) = (Node::field(new, "status"), Node::field(old, "status"));
-    conditions(&status, errors);
+    validate_conditions(&status, errors);
     if !errors.is_empty() {
         return;
     }
@@ -58,7 +58,7 @@ fn terminal_condition<'a>(status: &Node<'a>) -> Option<&'a str> {
         .find(|ty| TERMINAL_CONDITIONS.contains(ty))
 }
 
-fn conditions(status: &Node<'_>, errors: &mut ErrorList) {
+fn validate_conditions(status: &Node<'_>, errors: &mut ErrorList) {
     for (index, condition) in status.list("conditions").into_iter().enumerate() {
         condition.always_one_of("type", &TERMINAL_CONDITIONS, errors);
         if index > 0 && TERMINAL_CONDITIONS.contains(&condition.str("type")) {
@@ -94,8 +94,10 @@ fn validate_issued(status: &Node<'_>, spec: &Node<'_>, now: Timestamp) -> Option
         return Some(chain_error("leaf certificate does not parse as valid X.509"));
     };
     let request = decode_base64(&spec.get("stubPKCS10Request"));
-    let key = X509CertificationRequest::from_der(&request).ok();
-    if key.is_none_or(|(_, request)| request.certification_request_info.subject_pki.raw != leaf.public_key().raw) {
+    let parsed_request = X509CertificationRequest::from_der(&request).ok();
+    if parsed_request
+        .is_none_or(|(_, request)| request.certification_request_info.subject_pki.raw != leaf.public_key().raw)
+    {
         return Some(chain_error("leaf certificate was not issued to the requested public key"));
     }
     let validity = leaf.validity();

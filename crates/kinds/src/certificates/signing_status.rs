@@ -17,7 +17,7 @@ const CONDITIONS: &[&str] = &["status", "conditions"];
 const APPROVAL_CONDITIONS: [&str; 2] = ["Approved", "Denied"];
 
 /// The strategy for approvers (upstream's `csrApprovalStrategy`).
-pub(super) fn approval() -> Strategy {
+pub(super) fn approval_strategy() -> Strategy {
     Strategy::checked(validate_approval)
         .resets(&["spec"])
         .resets(&["status", "certificate"])
@@ -25,7 +25,7 @@ pub(super) fn approval() -> Strategy {
 }
 
 /// The strategy for signers (upstream's `csrStatusStrategy`).
-pub(super) fn status() -> Strategy {
+pub(super) fn status_strategy() -> Strategy {
     Strategy::checked(validate_status).never_owns(CONDITIONS).with_prepare(|new, old, ctx| {
         preserve_approval(new, old);
         populate_timestamps(new, old, ctx);
@@ -41,7 +41,7 @@ fn conditions_mut(request: &mut Value) -> impl Iterator<Item = &mut Value> {
     tree::get_mut(request, CONDITIONS).and_then(Value::as_array_mut).into_iter().flatten()
 }
 
-fn count(request: &Value, ty: &str) -> usize {
+fn count_conditions(request: &Value, ty: &str) -> usize {
     tree::list(request, CONDITIONS).iter().filter(|condition| condition["type"] == ty).count()
 }
 
@@ -60,8 +60,8 @@ fn populate_timestamps(new: &mut Value, old: &Value, ctx: &Context<'_>) {
     for condition in conditions_mut(new) {
         let previous = conditions::find(old, tree::text(condition, &["type"]));
         let unchanged = previous.filter(|previous| previous["status"] == condition["status"]);
-        let since = unchanged.and_then(|previous| previous["lastTransitionTime"].as_str()).unwrap_or(&now);
-        for (key, time) in [("lastUpdateTime", now.as_str()), ("lastTransitionTime", since)] {
+        let transition_time = unchanged.and_then(|previous| previous["lastTransitionTime"].as_str()).unwrap_or(&now);
+        for (key, time) in [("lastUpdateTime", now.as_str()), ("lastTransitionTime", transition_time)] {
             if condition[key].is_null() {
                 tree::set(condition, &[key], time);
             }
@@ -72,7 +72,9 @@ fn populate_timestamps(new: &mut Value, old: &Value, ctx: &Context<'_>) {
 fn validate_approval(new: &Value, old: &Value, errors: &mut ErrorList) {
     let status = Node::field(new, "status");
     validate_conditions(&status, errors);
-    for ty in ["Approved", "Denied", "Failed"].into_iter().filter(|ty| count(new, ty) < count(old, ty)) {
+    for ty in
+        ["Approved", "Denied", "Failed"].into_iter().filter(|ty| count_conditions(new, ty) < count_conditions(old, ty))
+    {
         let detail = format!("updates may not remove a condition of type {ty:?}");
         errors.push(field::forbidden(&status.path.child("conditions"), detail));
     }
@@ -81,7 +83,7 @@ fn validate_approval(new: &Value, old: &Value, errors: &mut ErrorList) {
 fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate_approval(new, old, errors);
     let (status, old_status) = (Node::field(new, "status"), Node::field(old, "status"));
-    for ty in APPROVAL_CONDITIONS.into_iter().filter(|ty| count(new, ty) > count(old, ty)) {
+    for ty in APPROVAL_CONDITIONS.into_iter().filter(|ty| count_conditions(new, ty) > count_conditions(old, ty)) {
         status.forbidden("conditions", &format!("updates may not add a condition of type {ty:?}"), errors);
     }
     let certificate = status.get("certificate");

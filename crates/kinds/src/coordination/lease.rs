@@ -34,11 +34,11 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     }
     spec.nonnegative("leaseTransitions", errors);
     if let Some(strategy) = spec.get_opt("strategy") {
-        let (text, at) = (strategy.text(), strategy.path.child("strategy"));
+        let (text, path) = (strategy.text(), strategy.path.child("strategy"));
         if text.contains('/') {
-            errors.extend(names::is_qualified_name(text).into_iter().map(|m| field::invalid(&at, text, m)));
+            errors.extend(names::is_qualified_name(text).into_iter().map(|m| field::invalid(&path, text, m)));
         } else if text != "OldestEmulationVersion" {
-            errors.push(field::not_supported(&at, text, ["OldestEmulationVersion"]));
+            errors.push(field::not_supported(&path, text, ["OldestEmulationVersion"]));
         }
     }
     if !spec.is_empty("preferredHolder") && spec.is_empty("strategy") {

@@ -22,7 +22,7 @@ const RESIZE_STATES: [&str; 5] = [
 ];
 
 /// A claim's volume and class can be set only once. While it is bound, its size and attributes class may change.
-pub(super) fn spec(new: &Value, old: &Value, errors: &mut ErrorList) {
+pub(super) fn validate_spec(new: &Value, old: &Value, errors: &mut ErrorList) {
     let (spec, old_spec, status) = (Node::field(new, "spec"), Node::field(old, "spec"), Node::field(old, "status"));
     let (mut after, mut before) = (spec.value.clone(), old_spec.value.clone());
     if old_spec.is_empty("volumeName") {
@@ -37,8 +37,8 @@ pub(super) fn spec(new: &Value, old: &Value, errors: &mut ErrorList) {
     }
     let moves_to_field = sets_class && annotation.is_none();
     if !moves_to_field && annotation.unwrap_or_default() != old_annotation.unwrap_or_default() {
-        let at = Path::new("metadata").child("annotations").child(CLASS_ANNOTATION);
-        errors.push(field::invalid(&at, annotation.unwrap_or_default(), IMMUTABLE));
+        let path = Path::new("metadata").child("annotations").child(CLASS_ANNOTATION);
+        errors.push(field::invalid(&path, annotation.unwrap_or_default(), IMMUTABLE));
     }
     let [request, old_request] = [&spec, &old_spec].map(|spec| spec.get("resources").get("requests").get("storage"));
     let size = |amount: &Node<'_>| amount.quantity().unwrap_or_else(Quantity::zero);
@@ -72,39 +72,39 @@ pub(super) fn spec(new: &Value, old: &Value, errors: &mut ErrorList) {
 }
 
 /// Validates a status update.
-pub(super) fn status(new: &Value, _: &Value, errors: &mut ErrorList) {
+pub(super) fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
     let status = Node::field(new, "status");
     for (_, amount) in status.entries("capacity") {
-        nonnegative(&amount, errors);
+        validate_nonnegative(&amount, errors);
     }
-    let at = status.path.child("allocatedResourceStatuses");
+    let path = status.path.child("allocatedResourceStatuses");
     for (resource, state) in status.entries("allocatedResourceStatuses") {
-        errors.extend(resource_name(resource, &at));
+        errors.extend(validate_resource_name(resource, &path));
         if !RESIZE_STATES.contains(&state.text()) {
-            errors.push(field::not_supported(&at, resource, RESIZE_STATES));
+            errors.push(field::not_supported(&path, resource, RESIZE_STATES));
         }
     }
     for (resource, amount) in status.entries("allocatedResources") {
-        let name_errors = resource_name(resource, &status.path.child("allocatedResources"));
+        let name_errors = validate_resource_name(resource, &status.path.child("allocatedResources"));
         if name_errors.is_empty() {
-            nonnegative(&amount, errors);
+            validate_nonnegative(&amount, errors);
         }
         errors.extend(name_errors);
     }
 }
 
 /// A storage amount must not be negative.
-pub(super) fn nonnegative(amount: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_nonnegative(amount: &Node<'_>, errors: &mut ErrorList) {
     if let Some(quantity) = amount.quantity().filter(Quantity::is_negative) {
         errors.push(field::invalid(&amount.path, &quantity.value(), "must be a valid resource quantity"));
     }
 }
 
 /// `storage` is the only native resource that a claim may name.
-fn resource_name(resource: &str, at: &Path) -> ErrorList {
+fn validate_resource_name(resource: &str, path: &Path) -> ErrorList {
     let name_errors = names::is_qualified_name(resource);
     if name_errors.is_empty() && super::pod_spec::is_native_resource(resource) && resource != "storage" {
-        return vec![field::not_supported(at, resource, ["storage"])];
+        return vec![field::not_supported(path, resource, ["storage"])];
     }
-    name_errors.into_iter().map(|detail| field::invalid(at, resource, detail)).collect()
+    name_errors.into_iter().map(|detail| field::invalid(path, resource, detail)).collect()
 }

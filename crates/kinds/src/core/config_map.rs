@@ -31,7 +31,7 @@ impl Hooks for ConfigMap {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        super::data::immutable(new, old, &["data", "binaryData"], &mut errors);
+        super::data::validate_immutable(new, old, &["data", "binaryData"], &mut errors);
         errors
     }
 }
@@ -45,20 +45,20 @@ static TABLE: &[TableColumn] = &[
     AGE,
 ];
 
-fn key_count(map: &Value, field: &str) -> usize {
-    cells::at(map, field).as_object().map_or(0, serde_json::Map::len)
+fn key_count(config_map: &Value, field: &str) -> usize {
+    cells::at(config_map, field).as_object().map_or(0, serde_json::Map::len)
 }
 
-fn validate(map: &Value, errors: &mut ErrorList) {
-    let root = Node::root(map);
+fn validate(config_map: &Value, errors: &mut ErrorList) {
+    let root = Node::root(config_map);
     let (text, binary) = (root.entries("data"), root.entries("binaryData"));
     let mut size = super::data::validate_keys(&text, str::len, errors);
     for (key, node) in &text {
-        if map["binaryData"].get(key).is_some() {
+        if config_map["binaryData"].get(key).is_some() {
             errors.push(field::invalid(&node.path, *key, "duplicate of key present in binaryData"));
         }
     }
     size += super::data::validate_keys(&binary, super::data::decoded_length, errors);
     // Upstream's path for an empty field name.
-    super::data::within_limit(size, &Path::new("[]"), errors);
+    super::data::validate_size(size, &Path::new("[]"), errors);
 }

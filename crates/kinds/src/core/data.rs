@@ -26,14 +26,14 @@ pub(super) fn decoded_length(text: &str) -> usize {
 }
 
 /// The total size must be within the limit.
-pub(super) fn within_limit(size: usize, at: &Path, errors: &mut ErrorList) {
+pub(super) fn validate_size(size: usize, path: &Path, errors: &mut ErrorList) {
     if size > MAX_BYTES {
-        errors.push(field::too_long(at, MAX_BYTES));
+        errors.push(field::too_long(path, MAX_BYTES));
     }
 }
 
 /// An immutable object must stay immutable and keep its data.
-pub(super) fn immutable(new: &Value, old: &Value, keys: &[&str], errors: &mut ErrorList) {
+pub(super) fn validate_immutable(new: &Value, old: &Value, keys: &[&str], errors: &mut ErrorList) {
     if old.get("immutable") != Some(&Value::Bool(true)) {
         return;
     }

@@ -54,7 +54,7 @@ fn pod(pod: &mut Object) {
     let host_network = spec.get("hostNetwork") == Some(&Value::Bool(true));
     for list in ["containers", "initContainers"] {
         for container in items(spec, list) {
-            requests_from_limits(container);
+            default_requests_from_limits(container);
             if host_network {
                 for port in items(container, "ports") {
                     if let Some(number) = port.get("containerPort").cloned() {
@@ -66,7 +66,7 @@ fn pod(pod: &mut Object) {
     }
 }
 
-fn requests_from_limits(container: &mut Object) {
+fn default_requests_from_limits(container: &mut Object) {
     let Some(resources) = object(container, "resources") else { return };
     let Some(limits) = resources.get("limits").and_then(Value::as_object).cloned() else { return };
     if let Some(requests) = ensure(resources, "requests") {
@@ -117,11 +117,11 @@ fn container(container: &mut Object) {
 fn pull_policy(image: &str) -> &'static str {
     // Most images have another tag or a digest, and then it does not matter whether they are well-formed.
     let is_pinned = image.rsplit('/').next().is_some_and(|last| last.contains(':') && !last.contains(":latest"));
-    if !is_pinned && tag(image).as_deref() == Some("latest") { "Always" } else { "IfNotPresent" }
+    if !is_pinned && image_tag(image).as_deref() == Some("latest") { "Always" } else { "IfNotPresent" }
 }
 
 /// The tag of an image reference: `latest` if it has neither tag nor digest, and `None` if it is invalid.
-fn tag(image: &str) -> Option<String> {
+fn image_tag(image: &str) -> Option<String> {
     static REFERENCE: LazyLock<Option<Regex>> = LazyLock::new(|| {
         let domain = r"(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])";
         let host = format!(r"(?:{domain}(?:\.{domain})*|\[(?:[a-fA-F0-9:]+)\])(?::[0-9]+)?");
@@ -246,12 +246,12 @@ mod tests {
 
     #[test]
     fn the_tag_decides_the_pull_policy() {
-        assert_eq!(tag("nginx").as_deref(), Some("latest"));
-        assert_eq!(tag("registry.example:5000/echo:1").as_deref(), Some("1"));
-        assert_eq!(tag("localhost:5000/a/b").as_deref(), Some("latest"));
-        assert_eq!(tag(&format!("echo@sha256:{}", "a".repeat(64))).as_deref(), Some(""));
-        assert_eq!(tag("Bad_Value!"), None);
-        assert_eq!(tag(""), None);
+        assert_eq!(image_tag("nginx").as_deref(), Some("latest"));
+        assert_eq!(image_tag("registry.example:5000/echo:1").as_deref(), Some("1"));
+        assert_eq!(image_tag("localhost:5000/a/b").as_deref(), Some("latest"));
+        assert_eq!(image_tag(&format!("echo@sha256:{}", "a".repeat(64))).as_deref(), Some(""));
+        assert_eq!(image_tag("Bad_Value!"), None);
+        assert_eq!(image_tag(""), None);
         assert_eq!(pull_policy("UPPER"), "IfNotPresent");
     }
 }

@@ -24,10 +24,13 @@ pub(crate) fn definition() -> Definition {
 }
 
 /// The columns of `kubectl get`.
-static TABLE: &[TableColumn] =
-    &[NAME, column("Endpoints", "string", field("core.v1.Endpoints", "subsets"), |o, _| endpoints(o).into()), AGE];
+static TABLE: &[TableColumn] = &[
+    NAME,
+    column("Endpoints", "string", field("core.v1.Endpoints", "subsets"), |o, _| format_endpoints(o).into()),
+    AGE,
+];
 
-fn endpoints(endpoints: &Value) -> String {
+fn format_endpoints(endpoints: &Value) -> String {
     let mut entries = Vec::new();
     for subset in cells::list(endpoints, "subsets") {
         let addresses = cells::list(subset, "addresses");
@@ -51,15 +54,15 @@ fn validate(endpoints: &Value, errors: &mut ErrorList) {
             errors.push(field::required(&subset.path, "must specify `addresses` or `notReadyAddresses`"));
         }
         for address in ["addresses", "notReadyAddresses"].iter().flat_map(|list| subset.list(list)) {
-            let at = address.path.child("ip");
-            errors.extend(ip::address(&at, address.str("ip")));
+            let path = address.path.child("ip");
+            errors.extend(ip::validate_address(&path, address.str("ip")));
             if !address.is_empty("hostname") {
                 address.check_name("hostname", names::is_dns1123_label, errors);
             }
             if address.has("nodeName") {
                 address.check_name("nodeName", names::is_dns1123_subdomain, errors);
             }
-            super::service_validate::endpoint_ip(address.str("ip"), &at, errors);
+            super::service_validate::validate_endpoint_ip(address.str("ip"), &path, errors);
         }
         let ports = subset.list("ports");
         for port in &ports {

@@ -56,7 +56,7 @@ impl Hooks for Event {
     }
 
     fn validate(&self, event: &Value, _: &Context<'_>) -> ErrorList {
-        super::event_validate::legacy(event)
+        super::event_validate::validate_legacy(event)
     }
 }
 

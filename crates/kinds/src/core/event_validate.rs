@@ -13,18 +13,18 @@ const MAX_FIELD_BYTES: usize = 128;
 const MAX_MESSAGE_BYTES: usize = 1024;
 
 /// Validates an event of the core group.
-pub(crate) fn legacy(event: &Value) -> ErrorList {
+pub(crate) fn validate_legacy(event: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    common(event, "reportingComponent", &mut errors);
+    validate_common(event, "reportingComponent", &mut errors);
     errors
 }
 
 /// Validates a new event of the newer group, given with the core group's fields.
-pub(crate) fn events_v1(event: &Value) -> ErrorList {
+pub(crate) fn validate_events_v1(event: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let root = Node::root(event);
-    common(event, "reportingController", &mut errors);
-    series(&root, &mut errors);
+    validate_common(event, "reportingController", &mut errors);
+    validate_series(&root, &mut errors);
     root.required_non_null("eventTime", &mut errors);
     let ty = root.str("type");
     if !matches!(ty, "Normal" | "Warning") {
@@ -44,22 +44,22 @@ pub(crate) fn events_v1(event: &Value) -> ErrorList {
 }
 
 /// Validates an update in the newer group, where only the series may change.
-pub(crate) fn events_v1_update(new: &Value, old: &Value) -> ErrorList {
+pub(crate) fn validate_events_v1_update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    common(new, "reportingController", &mut errors);
+    validate_common(new, "reportingController", &mut errors);
     let (event, old_event) = (Node::root(new), Node::root(old));
     if event.get("series").value != old_event.get("series").value {
-        series(&event, &mut errors);
+        validate_series(&event, &mut errors);
     }
-    immutable_formatted(&event, &old_event, "involvedObject", format_reference, &mut errors);
+    validate_immutable_formatted(&event, &old_event, "involvedObject", format_reference, &mut errors);
     for key in ["reason", "message"] {
         immutable(&event, &old_event, key, &mut errors);
     }
-    immutable_formatted(&event, &old_event, "source", source, &mut errors);
+    validate_immutable_formatted(&event, &old_event, "source", format_source, &mut errors);
     for key in ["firstTimestamp", "lastTimestamp", "count", "type", "eventTime", "action"] {
         immutable(&event, &old_event, key, &mut errors);
     }
-    immutable_formatted(&event, &old_event, "related", format_reference, &mut errors);
+    validate_immutable_formatted(&event, &old_event, "related", format_reference, &mut errors);
     if event.str("reportingComponent") != old_event.str("reportingComponent") {
         errors.push(field::invalid(&Path::new("reportingController"), event.str("reportingComponent"), IMMUTABLE));
     }
@@ -68,7 +68,7 @@ pub(crate) fn events_v1_update(new: &Value, old: &Value) -> ErrorList {
 }
 
 /// The field must be unchanged. It is shown as Kubernetes' internal type prints it.
-fn immutable_formatted(
+fn validate_immutable_formatted(
     new: &Node<'_>,
     old: &Node<'_>,
     key: &str,
@@ -97,12 +97,12 @@ fn format_reference(reference: &Node<'_>) -> String {
     ])
 }
 
-fn source(source: &Node<'_>) -> String {
+fn format_source(source: &Node<'_>) -> String {
     let text = |key: &str| go::json(&source.str(key).into());
     go_json_object([("Component", text("component")), ("Host", text("host"))])
 }
 
-fn series(root: &Node<'_>, errors: &mut ErrorList) {
+fn validate_series(root: &Node<'_>, errors: &mut ErrorList) {
     let Some(series) = root.get_opt("series") else { return };
     if series.int("count") < 2 {
         errors.push(field::invalid(&series.path.child("count"), "", "should be at least 2"));
@@ -110,8 +110,8 @@ fn series(root: &Node<'_>, errors: &mut ErrorList) {
     series.required_non_null("lastObservedTime", errors);
 }
 
-/// The checks for every event. One with an event time must name its reporter. `controller` is the name of that field.
-fn common(event: &Value, controller: &str, errors: &mut ErrorList) {
+/// The checks for every event. One with an event time must name its reporter, in the field `controller_key`.
+fn validate_common(event: &Value, controller_key: &str, errors: &mut ErrorList) {
     let root = Node::root(event);
     let (involved, event_namespace) = (root.get("involvedObject"), meta::namespace(event));
     let namespace = involved.str("namespace");
@@ -130,11 +130,11 @@ fn common(event: &Value, controller: &str, errors: &mut ErrorList) {
     if !has_event_time {
         return;
     }
-    let (name, at) = (root.str("reportingComponent"), Path::new(controller));
+    let (name, path) = (root.str("reportingComponent"), Path::new(controller_key));
     if name.is_empty() {
-        errors.push(field::required(&at, ""));
+        errors.push(field::required(&path, ""));
     }
-    errors.extend(names::is_qualified_name(name).into_iter().map(|m| field::invalid(&at, name, m)));
+    errors.extend(names::is_qualified_name(name).into_iter().map(|m| field::invalid(&path, name, m)));
     for key in ["reportingInstance", "action", "reason"] {
         root.required(key, errors);
         check_length(&root, key, MAX_FIELD_BYTES, errors);

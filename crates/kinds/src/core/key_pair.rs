@@ -11,9 +11,11 @@ const SKIPPED: &str = "after skipping PEM blocks of the following types";
 pub(super) fn check(certificates: &[u8], keys: &[u8]) -> Result<(), String> {
     let [certificates, keys] =
         [certificates, keys].map(|file| Vec::from_iter(Pem::iter_from_buffer(file).map_while(Result::ok)));
-    let leaf =
-        certificates.iter().find(|block| block.label == CERTIFICATE).ok_or_else(|| no_certificate(&certificates))?;
-    let key = &keys.iter().find(|block| block.label.ends_with(KEY)).ok_or_else(|| no_key(&keys))?.contents;
+    let leaf = certificates
+        .iter()
+        .find(|block| block.label == CERTIFICATE)
+        .ok_or_else(|| no_certificate_error(&certificates))?;
+    let key = &keys.iter().find(|block| block.label.ends_with(KEY)).ok_or_else(|| no_key_error(&keys))?.contents;
     let leaf = leaf.parse_x509().map_err(|_| "x509: malformed certificate")?;
     let key_contains = |public: &[u8]| !public.is_empty() && key.windows(public.len()).any(|part| part == public);
     let is_match = match leaf.public_key().parsed() {
@@ -25,7 +27,7 @@ pub(super) fn check(certificates: &[u8], keys: &[u8]) -> Result<(), String> {
     if is_match { Ok(()) } else { Err("tls: private key does not match public key".to_owned()) }
 }
 
-fn no_certificate(blocks: &[Pem]) -> String {
+fn no_certificate_error(blocks: &[Pem]) -> String {
     let missing = match blocks {
         [] => "any PEM data in certificate input",
         [only] if only.label.ends_with(KEY) => {
@@ -36,7 +38,7 @@ fn no_certificate(blocks: &[Pem]) -> String {
     format!("tls: failed to find {missing}")
 }
 
-fn no_key(blocks: &[Pem]) -> String {
+fn no_key_error(blocks: &[Pem]) -> String {
     let reason = match blocks {
         [] => "failed to find any PEM data in key input",
         [only] if only.label == CERTIFICATE => "found a certificate rather than a key in the PEM for the private key",

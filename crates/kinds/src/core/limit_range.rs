@@ -55,7 +55,7 @@ fn validate(range: &Value, errors: &mut ErrorList) {
                 continue;
             }
             for (resource, amount) in limit.entries(key) {
-                pod_spec::limit_resource_name(ty, resource, &amount.path, errors);
+                pod_spec::validate_limit_resource_name(ty, resource, &amount.path, errors);
             }
         }
         if ty == "PersistentVolumeClaim" && !limit.get("min").has("storage") && !limit.get("max").has("storage") {

@@ -14,7 +14,7 @@ pub(super) fn validate_service(new: &Value, old: &Value, errors: &mut ErrorList)
         return balancer.forbidden("ingress", "may only be used when `spec.type` is 'LoadBalancer'", errors);
     }
     for ingress in balancer.list("ingress") {
-        address(&ingress, old, errors);
+        validate_ip(&ingress, old, errors);
         if ingress.is_empty("ip") {
             ingress.forbidden("ipMode", "may not be specified when `ip` is not set", errors);
         } else if ingress.has("ipMode") {
@@ -22,29 +22,29 @@ pub(super) fn validate_service(new: &Value, old: &Value, errors: &mut ErrorList)
         } else {
             ingress.required_with_detail("ipMode", "must be specified when `ip` is set", errors);
         }
-        hostname(&ingress, errors);
+        validate_hostname(&ingress, errors);
     }
 }
 
 /// Follows upstream's `ValidateIngressLoadBalancerStatus`.
 pub(crate) fn validate_ingress(new: &Value, old: &Value, errors: &mut ErrorList) {
     for ingress in Node::field(new, "status").get("loadBalancer").list("ingress") {
-        address(&ingress, old, errors);
-        hostname(&ingress, errors);
+        validate_ip(&ingress, old, errors);
+        validate_hostname(&ingress, errors);
     }
 }
 
 /// An address that the old object already has is not validated again.
-fn address(ingress: &Node<'_>, old: &Value, errors: &mut ErrorList) {
+fn validate_ip(ingress: &Node<'_>, old: &Value, errors: &mut ErrorList) {
     let address = ingress.str("ip");
     if !address.is_empty()
         && cells::list(old, "status.loadBalancer.ingress").iter().all(|previous| previous["ip"] != address)
     {
-        errors.extend(ip::address(&ingress.path.child("ip"), address));
+        errors.extend(ip::validate_address(&ingress.path.child("ip"), address));
     }
 }
 
-fn hostname(ingress: &Node<'_>, errors: &mut ErrorList) {
+fn validate_hostname(ingress: &Node<'_>, errors: &mut ErrorList) {
     if !ingress.is_empty("hostname") {
         ingress.check_name("hostname", names::is_dns1123_subdomain, errors);
     }

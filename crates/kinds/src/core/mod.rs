@@ -36,7 +36,7 @@ mod service_warnings;
 pub(crate) mod storage_warnings;
 
 pub(crate) use defaults::DEFAULTS;
-pub(crate) use service_validate::endpoint_ip;
+pub(crate) use service_validate::validate_endpoint_ip;
 
 use crate::definition::Definition;
 

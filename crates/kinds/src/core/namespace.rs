@@ -67,9 +67,9 @@ impl Hooks for Namespace {
 
     fn validate(&self, namespace: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        let at = Path::new("spec").child("finalizers");
+        let path = Path::new("spec").child("finalizers");
         for finalizer in Node::field(namespace, "spec").list("finalizers") {
-            errors.extend(metadata::finalizer(finalizer.text(), &at));
+            errors.extend(metadata::validate_finalizer_name(finalizer.text(), &path));
         }
         errors
     }
@@ -84,7 +84,7 @@ static TABLE: &[TableColumn] = &[
 
 fn validate_finalize(new: &Value, _: &Value, errors: &mut ErrorList) {
     for finalizer in Node::field(new, "spec").list("finalizers") {
-        errors.extend(metadata::finalizer(finalizer.text(), &finalizer.path));
+        errors.extend(metadata::validate_finalizer_name(finalizer.text(), &finalizer.path));
     }
 }
 

@@ -71,7 +71,7 @@ impl Hooks for NodeHooks {
         if !spec.is_empty("externalID") {
             warnings.push("spec.externalID: this field is deprecated, and is unused by Kubernetes".to_owned());
         }
-        warnings.extend(spec.list("podCIDRs").iter().flat_map(ip::range_warnings));
+        warnings.extend(spec.list("podCIDRs").iter().flat_map(ip::cidr_warnings));
         warnings
     }
 
@@ -169,14 +169,14 @@ fn kernel(node: &Value) -> String {
 
 fn validate(node: &Value, errors: &mut ErrorList) {
     let spec = Node::field(node, "spec");
-    taints(&spec, errors);
+    validate_taints(&spec, errors);
     node_status::validate(node, errors);
     if let Some(swap) = cells::at(node, "status.nodeInfo.swap.capacity").as_i64().filter(|swap| *swap <= 0) {
         errors.push(field::invalid(&Path::new("metadata").child("nodeSwapStatus").child("capacity"), &swap, POSITIVE));
     }
     let ranges = spec.list("podCIDRs");
     for range in &ranges {
-        errors.extend(ip::range(&range.path, range.text()));
+        errors.extend(ip::validate_cidr(&range.path, range.text()));
     }
     if ranges.len() > 1 {
         let families: Vec<bool> = ranges.iter().map(|r| r.text().contains(':')).collect();
@@ -188,7 +188,7 @@ fn validate(node: &Value, errors: &mut ErrorList) {
 }
 
 /// Validates a node's taints.
-fn taints(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_taints(spec: &Node<'_>, errors: &mut ErrorList) {
     let mut seen = Vec::new();
     // Kubernetes reports taint errors under the metadata path.
     let taints = Node { value: spec.get("taints").value, path: Path::new("metadata").child("taints") };

@@ -24,7 +24,7 @@ pub(super) fn validate(node: &Value, errors: &mut ErrorList) {
     let status = Node::field(node, "status");
     for key in ["capacity", "allocatable"] {
         for (resource, _) in status.entries(key) {
-            pod_spec::quantity_value(resource, &status.get(key).get(resource), errors);
+            pod_spec::validate_quantity(resource, &status.get(key).get(resource), errors);
         }
     }
     let mut previous = None;

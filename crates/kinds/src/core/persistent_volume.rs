@@ -81,8 +81,8 @@ impl Hooks for PersistentVolume {
             errors.push(field::invalid(&affinity.path, affinity.value, detail).with_formatted_value(formatted));
         }
         if old.has("volumeAttributesClassName") && !new.has("volumeAttributesClassName") {
-            let at = new.path.child("volumeAttributesClassName");
-            errors.push(field::forbidden(&at, "update from non-nil value to nil is forbidden"));
+            let path = new.path.child("volumeAttributesClassName");
+            errors.push(field::forbidden(&path, "update from non-nil value to nil is forbidden"));
         }
         errors
     }
@@ -151,7 +151,7 @@ const NON_SOURCE_FIELDS: [&str; 9] = [
 
 fn validate(volume: &Value, errors: &mut ErrorList) {
     let spec = Node::field(volume, "spec");
-    pod_spec::access_modes(&spec, "", errors);
+    pod_spec::validate_access_modes(&spec, "", errors);
     let capacity = spec.get("capacity");
     spec.required("capacity", errors);
     let amounts = spec.entries("capacity");
@@ -159,7 +159,7 @@ fn validate(volume: &Value, errors: &mut ErrorList) {
         errors.push(field::not_supported(&capacity.path, capacity.value, ["storage"]));
     }
     for (_, amount) in &amounts {
-        super::claim_update::nonnegative(amount, errors);
+        super::claim_update::validate_nonnegative(amount, errors);
         if amount.quantity().is_some_and(|q| q.is_zero() || q.is_negative()) {
             errors.push(field::invalid(&amount.path, amount.text(), POSITIVE));
         }
@@ -170,18 +170,18 @@ fn validate(volume: &Value, errors: &mut ErrorList) {
     let affinity = spec.get_opt("nodeAffinity");
     if let Some(affinity) = &affinity {
         match affinity.get_opt("required") {
-            Some(required) => pod_spec::node_selector(&required, true, errors),
+            Some(required) => pod_spec::validate_node_selector(&required, true, errors),
             None => {
                 errors.push(field::required(&affinity.path.child("required"), "must specify required node constraints"))
             }
         }
     }
-    pod_spec::persistent_sources(&spec, meta::name(volume), affinity.is_some(), errors);
-    let path = spec.get("hostPath").str("path");
-    let is_root = path.starts_with('/') && path.split('/').all(|part| matches!(part, "" | "."));
+    pod_spec::validate_persistent_sources(&spec, meta::name(volume), affinity.is_some(), errors);
+    let host_path = spec.get("hostPath").str("path");
+    let is_root = host_path.starts_with('/') && host_path.split('/').all(|part| matches!(part, "" | "."));
     if is_root && spec.str("persistentVolumeReclaimPolicy") == "Recycle" {
-        let at = spec.path.child("persistentVolumeReclaimPolicy");
-        errors.push(field::forbidden(&at, "may not be 'recycle' for a hostPath mount of '/'"));
+        let path = spec.path.child("persistentVolumeReclaimPolicy");
+        errors.push(field::forbidden(&path, "may not be 'recycle' for a hostPath mount of '/'"));
     }
     if !spec.is_empty("storageClassName") {
         spec.check_name("storageClassName", names::is_dns1123_subdomain, errors);

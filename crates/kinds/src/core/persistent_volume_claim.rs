@@ -17,7 +17,7 @@ pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "PersistentVolumeClaim", "persistentvolumeclaims")
         .returns_deleted()
         .short_names(&["pvc"])
-        .status(Strategy::checked(claim_update::status))
+        .status(Strategy::checked(claim_update::validate_status))
         .hooks(PersistentVolumeClaim)
 }
 
@@ -43,13 +43,13 @@ impl Hooks for PersistentVolumeClaim {
 
     fn validate(&self, claim: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        pod_spec::claim_spec(&Node::field(claim, "spec"), &mut errors);
+        pod_spec::validate_claim_spec(&Node::field(claim, "spec"), &mut errors);
         errors
     }
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        claim_update::spec(new, old, &mut errors);
+        claim_update::validate_spec(new, old, &mut errors);
         errors
     }
 

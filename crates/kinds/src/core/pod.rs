@@ -15,11 +15,12 @@ use crate::table::TableColumn;
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
-    let ephemeral = Strategy::new(|new, old, _| pod_update::ephemeral_containers(new, old))
+    let ephemeral = Strategy::new(|new, old, _| pod_update::validate_ephemeral_containers(new, old))
         .with_prepare(pod_update::prepare_ephemeral_containers);
-    let resize = Strategy::new(|new, old, _| pod_update::resize(new, old)).with_prepare(pod_update::prepare_resize);
+    let resize =
+        Strategy::new(|new, old, _| pod_update::validate_resize(new, old)).with_prepare(pod_update::prepare_resize);
     // Old kubelets corrupt owner references, and a status update must not undo a deletion.
-    let status = Strategy::new(|new, old, _| pod_update::status(new, old))
+    let status = Strategy::new(|new, old, _| pod_update::validate_status(new, old))
         .resets(&["metadata", "ownerReferences"])
         .resets(&["metadata", "deletionTimestamp"])
         .with_prepare(prepare_status)
@@ -115,16 +116,16 @@ impl Hooks for Pod {
         if old.is_some() {
             return Vec::new();
         }
-        let name = pod_warnings::for_name(pod, old, "the Pod's hostname");
-        name.into_iter().chain(pod_warnings::for_pod(&Node::root(pod))).collect()
+        let name_warning = pod_warnings::for_name(pod, old, "the Pod's hostname");
+        name_warning.into_iter().chain(pod_warnings::for_pod(&Node::root(pod))).collect()
     }
 
     fn validate(&self, pod: &Value, _: &Context<'_>) -> ErrorList {
-        pod_spec::new_pod(pod)
+        pod_spec::validate_new_pod(pod)
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
-        pod_update::update(new, old)
+        pod_update::validate_update(new, old)
     }
 
     fn graceful_delete(&self, pod: &Value, requested: Option<i64>) -> Option<i64> {

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use trireme_machinery::{resources, tree};
 
-use super::pod_spec::{APP_ARMOR, is_huge_page};
+use super::pod_spec::{APP_ARMOR_PREFIX, is_huge_page};
 
 const MAX_PROFILE_LEN: usize = 4095;
 
@@ -51,7 +51,7 @@ fn apply_app_armor_annotations(spec: &mut Value, annotations: &Value) {
     let pod_profile = spec["securityContext"]["appArmorProfile"].clone();
     for list in ["initContainers", "containers"] {
         for container in items_mut(spec, &[list]) {
-            let annotation = annotations[format!("{APP_ARMOR}{}", tree::text(container, &["name"]))].as_str();
+            let annotation = annotations[format!("{APP_ARMOR_PREFIX}{}", tree::text(container, &["name"]))].as_str();
             if let Some(profile) = annotation.and_then(app_armor_profile).filter(|profile| *profile != pod_profile) {
                 tree::set_default(container, &["securityContext", "appArmorProfile"], profile);
             }
@@ -78,7 +78,7 @@ pub(super) fn default_pod_level_resources(spec: &mut Value) {
     if requests.is_empty() && limits.is_empty() {
         return;
     }
-    // The sums over the containers, for resources that the Pod does not set.
+    // The pod-level amounts, or the sums over the containers for resources that the Pod does not set.
     let [total_requests, total_limits] = ["requests", "limits"].map(|key| resources::of_pod(spec, key));
     let is_compute = |name: &str| matches!(name, "cpu" | "memory");
     let is_supported = |name: &str| is_compute(name) || is_huge_page(name);

@@ -77,10 +77,10 @@ fn summary(pod: &Value, now: Timestamp) -> Summary {
         reason => reason,
     };
     let mut tally = Tally { reason: reason.to_owned(), ready: 0, restarts: Restarts::default() };
-    let (initialized, sidecars) = tally.init_containers(pod);
+    let (initialized, sidecars) = tally.count_init_containers(pod);
     if initialized || conditions::is_true(pod, "Initialized") {
         tally.restarts = sidecars;
-        tally.containers(pod);
+        tally.count_containers(pod);
     }
     let Tally { mut reason, ready, restarts } = tally;
     if meta::is_deleting(pod) {
@@ -115,7 +115,7 @@ fn termination_reason(terminated: &Value) -> String {
 impl Tally {
     /// Counts the init containers up to the first that blocks the rest. Returns whether none blocks, and the sidecars'
     /// restarts.
-    fn init_containers(&mut self, pod: &Value) -> (bool, Restarts) {
+    fn count_init_containers(&mut self, pod: &Value) -> (bool, Restarts) {
         let inits = cells::list(pod, "spec.initContainers");
         let mut sidecars = Restarts::default();
         for (i, container) in cells::list(pod, "status.initContainerStatuses").iter().enumerate() {
@@ -147,7 +147,7 @@ impl Tally {
     }
 
     /// Counts the regular containers.
-    fn containers(&mut self, pod: &Value) {
+    fn count_containers(&mut self, pod: &Value) {
         let mut running = false;
         let mut error = None;
         for container in cells::list(pod, "status.containerStatuses").iter().rev() {

@@ -27,7 +27,7 @@ impl Hooks for PodTemplate {
     }
 
     fn validate(&self, template: &Value, _: &Context<'_>) -> ErrorList {
-        pod_spec::template(&Node::field(template, "template"))
+        pod_spec::validate_template(&Node::field(template, "template"))
     }
 }
 

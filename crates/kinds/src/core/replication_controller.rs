@@ -21,7 +21,7 @@ pub(crate) fn definition() -> Definition {
         .name_rule(NameRule::DeclaredSubdomain)
         .generation()
         .scale()
-        .status(Strategy::checked(workload::replicas_status))
+        .status(Strategy::checked(workload::validate_replicas_status))
         .orphans_by_default()
         .hooks(ReplicationController)
 }
@@ -80,10 +80,10 @@ fn validate(controller: &Value, errors: &mut ErrorList) {
         return;
     };
     let labels = template.get("metadata").get("labels");
-    let selected = spec.entries("selector").iter().all(|(key, value)| labels.get(key).value == value.value);
-    if !spec.is_empty("selector") && !selected {
+    let matches_selector = spec.entries("selector").iter().all(|(key, value)| labels.get(key).value == value.value);
+    if !spec.is_empty("selector") && !matches_selector {
         errors.push(field::invalid(&labels.path, labels.value, "`selector` does not match template `labels`"));
     }
-    errors.extend(pod_spec::template(&template));
-    workload::restart_policy_always(&spec, &template, "ReplicationController", errors);
+    errors.extend(pod_spec::validate_template(&template));
+    workload::validate_restart_policy_always(&spec, &template, "ReplicationController", errors);
 }

@@ -31,7 +31,7 @@ static TABLE: &[TableColumn] = &[
         "Request",
         "string",
         literal("Request represents a minimum amount of cpu/memory that a container may consume."),
-        |o, _| amounts(o, false).into(),
+        |o, _| format_usage(o, false).into(),
     ),
     column(
         "Limit",
@@ -39,13 +39,13 @@ static TABLE: &[TableColumn] = &[
         literal(
             "Limits control the maximum amount of cpu/memory that a container may use independent of contention on the node.",
         ),
-        |o, _| amounts(o, true).into(),
+        |o, _| format_usage(o, true).into(),
     ),
     AGE,
 ];
 
 /// Used and hard amounts of the requests, or of the limits.
-fn amounts(quota: &Value, limits: bool) -> String {
+fn format_usage(quota: &Value, limits: bool) -> String {
     let hard = cells::at(quota, "status.hard").as_object();
     let used = cells::at(quota, "status.used");
     let amounts: Vec<String> = hard
@@ -86,41 +86,41 @@ fn validate(quota: &Value, errors: &mut ErrorList) {
         spec.invalid("scopes", "conflicting scopes", errors);
     }
     let selector = spec.get("scopeSelector");
-    let at = selector.path.child("matchExpressions");
+    let path = selector.path.child("matchExpressions");
     let selected: Vec<&str> =
         selector.list("matchExpressions").iter().map(|expression| expression.str("scopeName")).collect();
     if selected.iter().any(|scope| unsupported.contains(scope)) {
         errors.push(
-            field::invalid(&at, selector.value, UNSUPPORTED_SCOPE)
+            field::invalid(&path, selector.value, UNSUPPORTED_SCOPE)
                 .with_formatted_value(internal::format("core.v1.ScopeSelector", selector.value)),
         );
     }
     if has_conflict(&selected) {
-        errors.push(field::invalid(&at, &spec.value["scopes"], "conflicting scopes"));
+        errors.push(field::invalid(&path, &spec.value["scopes"], "conflicting scopes"));
     }
     for expression in selector.list("matchExpressions") {
         let (scope, operator) = (expression.str("scopeName"), expression.str("operator"));
         let values = expression.list("values");
         if !SCOPES.contains(&scope) {
-            errors.push(field::invalid(&at.child("scopeName"), scope, "unsupported scope"));
+            errors.push(field::invalid(&path.child("scopeName"), scope, "unsupported scope"));
         }
         if SCOPES.contains(&scope)
             && !matches!(scope, "PriorityClass" | "VolumeAttributesClass")
             && operator != "Exists"
         {
-            errors.push(field::invalid(&at.child("operator"), operator, OPERATOR_MUST_BE_EXISTS));
+            errors.push(field::invalid(&path.child("operator"), operator, OPERATOR_MUST_BE_EXISTS));
         }
         match operator {
             "In" | "NotIn" if values.is_empty() => {
                 let detail = "must be at least one value when `operator` is 'In' or 'NotIn' for scope selector";
-                errors.push(field::required(&at.child("values"), detail));
+                errors.push(field::required(&path.child("values"), detail));
             }
             "Exists" | "DoesNotExist" if !values.is_empty() => {
                 let detail = "must be no value when `operator` is 'Exist' or 'DoesNotExist' for scope selector";
-                errors.push(field::invalid(&at.child("values"), expression.get("values").value, detail));
+                errors.push(field::invalid(&path.child("values"), expression.get("values").value, detail));
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
-            other => errors.push(field::invalid(&at.child("operator"), other, "not a valid selector operator")),
+            other => errors.push(field::invalid(&path.child("operator"), other, "not a valid selector operator")),
         }
     }
 }
@@ -163,8 +163,8 @@ fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
 
 fn validate_amounts(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
     for (resource, amount) in parent.entries(key) {
-        pod_spec::quota_resource_name(resource, &amount.path, errors);
-        pod_spec::quantity_value(resource, &amount, errors);
+        pod_spec::validate_quota_resource_name(resource, &amount.path, errors);
+        pod_spec::validate_quantity(resource, &amount, errors);
     }
 }
 
@@ -174,10 +174,10 @@ fn warnings(quota: &Value) -> Vec<String> {
     let amount = |name: String| Some((hard.get(&name).quantity()?, name));
     let warning = |resource: &str| {
         let bare = || amount(resource.to_owned()).filter(|_| matches!(resource, "cpu" | "memory"));
-        let (request, requests) = amount(format!("requests.{resource}")).or_else(bare)?;
-        let (limit, limits) = amount(format!("limits.{resource}"))?;
+        let (request, request_name) = amount(format!("requests.{resource}")).or_else(bare)?;
+        let (limit, limit_name) = amount(format!("limits.{resource}"))?;
         (request > limit)
-            .then(|| format!("ResourceQuota {requests} ({request}) should be less than {limits} ({limit})"))
+            .then(|| format!("ResourceQuota {request_name} ({request}) should be less than {limit_name} ({limit})"))
     };
     ["cpu", "memory", "storage", "ephemeral-storage"].into_iter().filter_map(warning).collect()
 }

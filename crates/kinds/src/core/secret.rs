@@ -62,7 +62,7 @@ impl Hooks for Secret {
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         immutable(&Node::root(new), &Node::root(old), "type", &mut errors);
-        super::data::immutable(new, old, &["data"], &mut errors);
+        super::data::validate_immutable(new, old, &["data"], &mut errors);
         errors.extend(self.validate(new, ctx));
         errors
     }
@@ -80,8 +80,8 @@ fn validate(secret: &Value, errors: &mut ErrorList) {
     let root = Node::root(secret);
     let data = root.get("data");
     let size = super::data::validate_keys(&root.entries("data"), super::data::decoded_length, errors);
-    super::data::within_limit(size, &data.path, errors);
-    let key = |key: &str| data.path.key(key);
+    super::data::validate_size(size, &data.path, errors);
+    let key_path = |key: &str| data.path.key(key);
     match root.str("type") {
         "kubernetes.io/service-account-token" => {
             let annotation = "kubernetes.io/service-account.name";
@@ -93,16 +93,16 @@ fn validate(secret: &Value, errors: &mut ErrorList) {
         "kubernetes.io/dockercfg" => require_json(&data, ".dockercfg", errors),
         "kubernetes.io/dockerconfigjson" => require_json(&data, ".dockerconfigjson", errors),
         "kubernetes.io/basic-auth" if !data.has("username") && !data.has("password") => {
-            errors.push(field::required(&key("username"), ""));
-            errors.push(field::required(&key("password"), ""));
+            errors.push(field::required(&key_path("username"), ""));
+            errors.push(field::required(&key_path("password"), ""));
         }
         "kubernetes.io/ssh-auth" if data.is_empty("ssh-privatekey") => {
-            errors.push(field::required(&key("ssh-privatekey"), ""))
+            errors.push(field::required(&key_path("ssh-privatekey"), ""))
         }
         "kubernetes.io/tls" => {
             for name in ["tls.crt", "tls.key"] {
                 if !data.has(name) {
-                    errors.push(field::required(&key(name), ""));
+                    errors.push(field::required(&key_path(name), ""));
                 }
             }
         }
@@ -112,13 +112,13 @@ fn validate(secret: &Value, errors: &mut ErrorList) {
 
 /// The credentials file must exist and be valid JSON.
 fn require_json(data: &Node<'_>, name: &str, errors: &mut ErrorList) {
-    let at = data.path.key(name);
+    let path = data.path.key(name);
     match data.get_opt(name) {
-        None => errors.push(field::required(&at, "")),
+        None => errors.push(field::required(&path, "")),
         Some(file) => {
             let bytes = STANDARD.decode(file.text()).unwrap_or_default();
             if let Err(error) = serde_json::from_slice::<Value>(&bytes) {
-                errors.push(field::invalid(&at, "<secret contents redacted>", error.to_string()));
+                errors.push(field::invalid(&path, "<secret contents redacted>", error.to_string()));
             }
         }
     }

@@ -65,7 +65,7 @@ impl Hooks for Service {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        super::service_validate::update(new, old, &mut errors);
+        super::service_validate::validate_update(new, old, &mut errors);
         errors
     }
 }
@@ -108,7 +108,7 @@ fn ports(service: &Value) -> String {
         .map(|port| {
             let (number, protocol) = (cells::int(port, "port"), cells::str(port, "protocol"));
             match cells::int(port, "nodePort") {
-                node if node > 0 => format!("{number}:{node}/{protocol}"),
+                node_port if node_port > 0 => format!("{number}:{node_port}/{protocol}"),
                 _ => format!("{number}/{protocol}"),
             }
         })

@@ -36,7 +36,7 @@ pub(super) fn drop_type_dependent_fields(new: &mut Value, old: &Value) {
             drop_if(new, unchanged, &[key]);
         }
     }
-    if externally_accessible(&old_type, old) && !externally_accessible(&new_type, new) {
+    if is_externally_accessible(&old_type, old) && !is_externally_accessible(&new_type, new) {
         let unchanged = is_unchanged(new, old, "externalTrafficPolicy");
         drop_if(new, unchanged, &["externalTrafficPolicy"]);
     }
@@ -51,7 +51,7 @@ fn has_node_ports(ty: &str) -> bool {
     matches!(ty, "NodePort" | "LoadBalancer")
 }
 
-fn externally_accessible(ty: &str, service: &Value) -> bool {
+fn is_externally_accessible(ty: &str, service: &Value) -> bool {
     matches!(ty, "NodePort" | "LoadBalancer")
         || (ty == "ClusterIP" && !cells::list(service, "spec.externalIPs").is_empty())
 }

@@ -13,13 +13,13 @@ use crate::check::{Node, go_json_object};
 use crate::{ip, metadata};
 
 const ONLY_LOAD_BALANCER: &str = "may only be used when `type` is 'LoadBalancer'";
-const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+const SOURCE_RANGES_ANNOTATION: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 const MAX_AFFINITY_SECONDS: i64 = 86400;
 
 /// Validates a new or updated Service.
 pub(super) fn validate(service: &Value, errors: &mut ErrorList) {
     let spec = Node::field(service, "spec");
-    topology_mode(&Node::field(service, "metadata").get("annotations"), errors);
+    validate_topology_mode(&Node::field(service, "metadata").get("annotations"), errors);
     let ty = spec.str("type");
     let ips: Vec<&str> = spec.list("clusterIPs").iter().map(Node::text).collect();
     let headless = ips == ["None"];
@@ -28,29 +28,29 @@ pub(super) fn validate(service: &Value, errors: &mut ErrorList) {
     }
     match ty {
         "LoadBalancer" | "NodePort" if headless => {
-            let at = spec.path.child("clusterIPs").index(0);
-            errors.push(field::invalid(&at, "None", format!("may not be set to 'None' for {ty} services")));
+            let path = spec.path.child("clusterIPs").index(0);
+            errors.push(field::invalid(&path, "None", format!("may not be set to 'None' for {ty} services")));
         }
-        "ExternalName" => external_name(&spec, errors),
+        "ExternalName" => validate_external_name(&spec, errors),
         _ => {}
     }
-    ports(&spec, errors);
+    validate_ports(&spec, errors);
     errors.extend(metadata::labels(spec.get("selector").value, &spec.path.child("selector")));
-    affinity(&spec, errors);
+    validate_session_affinity(&spec, errors);
     if ty != "ExternalName" {
-        cluster_ips(&spec, headless, errors);
+        validate_cluster_ips(&spec, headless, errors);
     }
     for address in spec.list("externalIPs") {
-        let ip_errors = ip::address(&address.path, address.text());
+        let ip_errors = ip::validate_address(&address.path, address.text());
         let is_valid = ip_errors.is_empty();
         errors.extend(ip_errors);
         if is_valid {
-            endpoint_ip(address.text(), &address.path, errors);
+            validate_endpoint_ip(address.text(), &address.path, errors);
         }
     }
     spec.required_one_of("type", &["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"], errors);
-    port_numbers(&spec, ty, errors);
-    source_ranges(service, &spec, errors);
+    validate_port_numbers(&spec, ty, errors);
+    validate_source_ranges(service, &spec, errors);
     if ty != "LoadBalancer" {
         for key in ["allocateLoadBalancerNodePorts", "loadBalancerClass"] {
             spec.forbidden(key, ONLY_LOAD_BALANCER, errors);
@@ -63,11 +63,11 @@ pub(super) fn validate(service: &Value, errors: &mut ErrorList) {
             spec.check_name("loadBalancerClass", names::is_qualified_name, errors);
         }
     }
-    traffic(&spec, ty, errors);
+    validate_traffic_policies(&spec, ty, errors);
 }
 
 /// The annotation and its deprecated predecessor must agree.
-fn topology_mode(annotations: &Node<'_>, errors: &mut ErrorList) {
+fn validate_topology_mode(annotations: &Node<'_>, errors: &mut ErrorList) {
     const MODE: &str = "service.kubernetes.io/topology-mode";
     const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
     if annotations.has(MODE) && annotations.has(HINTS) && annotations.str(MODE) != annotations.str(HINTS) {
@@ -76,7 +76,7 @@ fn topology_mode(annotations: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn external_name(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_external_name(spec: &Node<'_>, errors: &mut ErrorList) {
     let detail = "may not be set for ExternalName services";
     for key in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
         if !spec.is_empty(key) {
@@ -85,15 +85,15 @@ fn external_name(spec: &Node<'_>, errors: &mut ErrorList) {
     }
     let name = spec.str("externalName");
     let name = name.strip_suffix('.').unwrap_or(name);
-    let at = spec.path.child("externalName");
+    let path = spec.path.child("externalName");
     if name.is_empty() {
-        errors.push(field::required(&at, ""));
+        errors.push(field::required(&path, ""));
     } else {
-        errors.extend(names::is_dns1123_subdomain(name).into_iter().map(|m| field::invalid(&at, name, m)));
+        errors.extend(names::is_dns1123_subdomain(name).into_iter().map(|m| field::invalid(&path, name, m)));
     }
 }
 
-fn ports(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_ports(spec: &Node<'_>, errors: &mut ErrorList) {
     let ports = spec.list("ports");
     let mut seen = HashSet::new();
     for port in &ports {
@@ -122,7 +122,7 @@ fn ports(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn port_numbers(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
+fn validate_port_numbers(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
     let ports = spec.list("ports");
     if ty == "ClusterIP" {
         for port in ports.iter().filter(|p| p.int("nodePort") != 0) {
@@ -154,7 +154,7 @@ fn port_numbers(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
     }
 }
 
-fn affinity(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_session_affinity(spec: &Node<'_>, errors: &mut ErrorList) {
     spec.required_one_of("sessionAffinity", &["ClientIP", "None"], errors);
     let config = spec.get("sessionAffinityConfig");
     match spec.str("sessionAffinity") {
@@ -174,7 +174,7 @@ fn affinity(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn cluster_ips(spec: &Node<'_>, headless: bool, errors: &mut ErrorList) {
+fn validate_cluster_ips(spec: &Node<'_>, headless: bool, errors: &mut ErrorList) {
     let ips = spec.list("clusterIPs");
     let first = ips.first().map(|n| n.text());
     match (spec.str("clusterIP"), first) {
@@ -205,7 +205,7 @@ fn cluster_ips(spec: &Node<'_>, headless: bool, errors: &mut ErrorList) {
             }
             continue;
         }
-        let ip_errors = ip::address(&address.path, address.text());
+        let ip_errors = ip::validate_address(&address.path, address.text());
         has_invalid |= !ip_errors.is_empty();
         errors.extend(ip_errors);
     }
@@ -229,14 +229,14 @@ fn cluster_ips(spec: &Node<'_>, headless: bool, errors: &mut ErrorList) {
 }
 
 /// Rejects addresses that an endpoint may not have.
-pub(crate) fn endpoint_ip(text: &str, at: &Path, errors: &mut ErrorList) {
+pub(crate) fn validate_endpoint_ip(text: &str, path: &Path, errors: &mut ErrorList) {
     let Some(ip) = ip::parse(text) else {
-        errors.push(field::invalid(at, text, "must be a valid IP address"));
+        errors.push(field::invalid(path, text, "must be a valid IP address"));
         return;
     };
     let mut invalid_if = |condition: bool, detail: &str| {
         if condition {
-            errors.push(field::invalid(at, text, detail));
+            errors.push(field::invalid(path, text, detail));
         }
     };
     invalid_if(ip.is_unspecified(), &format!("may not be unspecified ({text})"));
@@ -253,29 +253,29 @@ pub(crate) fn endpoint_ip(text: &str, at: &Path, errors: &mut ErrorList) {
     invalid_if(link_local_multicast, "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)");
 }
 
-fn source_ranges(service: &Value, spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_source_ranges(service: &Value, spec: &Node<'_>, errors: &mut ErrorList) {
     let is_balancer = spec.str("type") == "LoadBalancer";
     let ranges = spec.list("loadBalancerSourceRanges");
     if !ranges.is_empty() {
-        let at = spec.path.child("LoadBalancerSourceRanges");
+        let path = spec.path.child("LoadBalancerSourceRanges");
         if !is_balancer {
-            errors.push(field::forbidden(&at, ONLY_LOAD_BALANCER));
+            errors.push(field::forbidden(&path, ONLY_LOAD_BALANCER));
         }
         for (i, range) in ranges.iter().enumerate() {
-            errors.extend(ip::range(&at.index(i), range.text().trim()));
+            errors.extend(ip::validate_cidr(&path.index(i), range.text().trim()));
         }
-    } else if let Some(annotation) = service["metadata"]["annotations"][SOURCE_RANGES].as_str() {
-        let at = Path::new("metadata").child("annotations").key(SOURCE_RANGES);
+    } else if let Some(annotation) = service["metadata"]["annotations"][SOURCE_RANGES_ANNOTATION].as_str() {
+        let path = Path::new("metadata").child("annotations").key(SOURCE_RANGES_ANNOTATION);
         if !is_balancer {
-            errors.push(field::forbidden(&at, ONLY_LOAD_BALANCER));
+            errors.push(field::forbidden(&path, ONLY_LOAD_BALANCER));
         }
         for range in annotation.trim().split(',').filter(|r| !r.is_empty()) {
-            errors.extend(ip::range(&at, range.trim()));
+            errors.extend(ip::validate_cidr(&path, range.trim()));
         }
     }
 }
 
-fn traffic(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
+fn validate_traffic_policies(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
     let external = matches!(ty, "NodePort" | "LoadBalancer") || (ty == "ClusterIP" && !spec.is_empty("externalIPs"));
     if external {
         spec.required_one_of("externalTrafficPolicy", &["Cluster", "Local"], errors);
@@ -299,11 +299,14 @@ fn traffic(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
 }
 
 /// Validates an update.
-pub(super) fn update(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let annotation = old["metadata"]["annotations"][SOURCE_RANGES].as_str().unwrap_or_default();
+pub(super) fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
+    let annotation = old["metadata"]["annotations"][SOURCE_RANGES_ANNOTATION].as_str().unwrap_or_default();
     let old_addresses =
         ["clusterIPs", "externalIPs", "loadBalancerSourceRanges"].map(|key| Node::field(old, "spec").list(key));
-    ip::tolerate(old_addresses.iter().flatten().map(Node::text).chain(annotation.split(',')).map(str::trim), errors);
+    ip::allow_existing_legacy_forms(
+        old_addresses.iter().flatten().map(Node::text).chain(annotation.split(',')).map(str::trim),
+        errors,
+    );
     let (new, old) = (Node::field(new, "spec"), Node::field(old, "spec"));
     let is_balancer = |spec: &Node<'_>| spec.str("type") == "LoadBalancer";
     if is_balancer(&new)
@@ -322,23 +325,23 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut ErrorList) {
     if old.str("type") == "ExternalName" || new.str("type") == "ExternalName" {
         return;
     }
-    immutable_primary(&new, &old, "clusterIPs", errors);
+    validate_primary_unchanged(&new, &old, "clusterIPs", errors);
     if new.str("clusterIP") != "None" && old.str("clusterIP") != "None" {
-        immutable_primary(&new, &old, "ipFamilies", errors);
+        validate_primary_unchanged(&new, &old, "ipFamilies", errors);
     }
 }
 
 /// The primary entry is immutable. The secondary may be added or removed along with the policy.
-fn immutable_primary(new: &Node<'_>, old: &Node<'_>, list: &str, errors: &mut ErrorList) {
-    let (entries, old_entries) = (new.list(list), old.list(list));
+fn validate_primary_unchanged(new: &Node<'_>, old: &Node<'_>, key: &str, errors: &mut ErrorList) {
+    let (entries, old_entries) = (new.list(key), old.list(key));
     let (Some(first), Some(old_first)) = (entries.first(), old_entries.first()) else { return };
     let second_changed = entries.len() == 2 && old_entries.len() == 2 && entries[1].value != old_entries[1].value;
     if first.value != old_first.value || second_changed {
-        let at = if first.value == old_first.value { &entries[1].path } else { &first.path };
-        errors.push(field::invalid(at, new.get(list).value, "may not change once set"));
+        let path = if first.value == old_first.value { &entries[1].path } else { &first.path };
+        errors.push(field::invalid(path, new.get(key).value, "may not change once set"));
     } else if entries.len() < old_entries.len() && new.str("ipFamilyPolicy") != "SingleStack" {
         let detail = "must be set to 'SingleStack' when releasing the secondary";
-        let noun = if list == "clusterIPs" { "cluster IP" } else { "ipFamily" };
+        let noun = if key == "clusterIPs" { "cluster IP" } else { "ipFamily" };
         errors.push(field::invalid(
             &new.path.child("ipFamilyPolicy"),
             new.str("ipFamilyPolicy"),

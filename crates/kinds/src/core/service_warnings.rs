@@ -10,22 +10,23 @@ pub(super) fn for_service(service: &Value) -> Vec<String> {
     let spec = Node::field(service, "spec");
     let ty = spec.str("type");
     let headless = ty == "ClusterIP" && spec.str("clusterIP") == "None";
-    let external = !spec.is_empty("externalIPs");
-    let topology = service["metadata"]["annotations"].get("service.kubernetes.io/topology-aware-hints").is_some();
+    let has_external_ips = !spec.is_empty("externalIPs");
+    let has_topology_hints =
+        service["metadata"]["annotations"].get("service.kubernetes.io/topology-aware-hints").is_some();
     let candidates = [
         (
-            topology,
+            has_topology_hints,
             "annotation service.kubernetes.io/topology-aware-hints is deprecated, please use \
              service.kubernetes.io/topology-mode instead",
         ),
         (headless && !spec.is_empty("loadBalancerIP"), "spec.loadBalancerIP is ignored for headless services"),
-        (headless && external, "spec.externalIPs is ignored for headless services"),
+        (headless && has_external_ips, "spec.externalIPs is ignored for headless services"),
         (headless && spec.str("sessionAffinity") != "None", "spec.SessionAffinity is ignored for headless services"),
         (
-            external && !headless && ty != "ExternalName",
+            has_external_ips && !headless && ty != "ExternalName",
             "spec.externalIPs is deprecated and may no longer be implemented in some clusters",
         ),
-        (ty == "ExternalName" && external, "spec.externalIPs is ignored when spec.type is \"ExternalName\""),
+        (ty == "ExternalName" && has_external_ips, "spec.externalIPs is ignored when spec.type is \"ExternalName\""),
         (
             ty != "ExternalName" && !spec.is_empty("externalName"),
             "spec.externalName is ignored when spec.type is not \"ExternalName\"",
@@ -39,7 +40,7 @@ pub(super) fn for_service(service: &Value) -> Vec<String> {
         candidates.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect();
     let addresses = [spec.list("clusterIPs"), spec.list("externalIPs"), vec![spec.get("loadBalancerIP")]];
     warnings.extend(addresses.iter().flatten().filter_map(ip::address_warning));
-    warnings.extend(spec.list("loadBalancerSourceRanges").iter().flat_map(ip::range_warnings));
+    warnings.extend(spec.list("loadBalancerSourceRanges").iter().flat_map(ip::cidr_warnings));
     warnings
 }
 

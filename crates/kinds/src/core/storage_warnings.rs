@@ -27,7 +27,7 @@ pub(super) fn for_volume(volume: &Value) -> Vec<String> {
         warnings.push(format!("spec.persistentVolumeReclaimPolicy: {message}"));
     }
     for term in spec.get("nodeAffinity").get("required").list("nodeSelectorTerms") {
-        pod_warnings::expressions(&term, false, &mut warnings);
+        pod_warnings::check_expressions(&term, false, &mut warnings);
     }
     for (_, name, deprecated, removed) in REMOVED_SOURCES.iter().filter(|(source, ..)| spec.has(source)) {
         warnings.push(format!("spec.{name}: deprecated in v{deprecated}, non-functional in v{removed}+"));

@@ -36,18 +36,18 @@ impl<'a> Decoder<'a> {
     }
 
     /// Decodes a whole object. Also returns the pruned fields, as `unknown field "spec.foo"`.
-    pub(super) fn object(
+    pub(super) fn decode(
         mut self,
         props: &Props,
         mut value: Value,
         nulls: Nulls,
     ) -> Result<(Value, Vec<String>), DecodeError> {
-        self.resource(&mut value)?;
+        self.decode_metadata(&mut value)?;
         self.prune(Some(props), &mut value, true);
         if super::defaults::within_budget(props, &value) {
             resolve_nulls(Some(props), &mut value, nulls);
         }
-        self.embedded(props, &mut value)?;
+        self.decode_embedded(props, &mut value)?;
         self.unknown.sort();
         Ok((value, self.unknown))
     }
@@ -111,22 +111,22 @@ impl<'a> Decoder<'a> {
     }
 
     /// Normalizes the type and metadata of embedded objects.
-    fn embedded(&mut self, props: &Props, value: &mut Value) -> Result<(), DecodeError> {
+    fn decode_embedded(&mut self, props: &Props, value: &mut Value) -> Result<(), DecodeError> {
         if props.embedded {
-            self.resource(value)?;
+            self.decode_metadata(value)?;
         }
         match value {
             Value::Object(map) => {
                 for (key, value) in map {
                     if let Some(Child::Schema(child)) = props.child(key) {
-                        self.with_segment(format_args!(".{key}"), |this| this.embedded(child, value))?;
+                        self.with_segment(format_args!(".{key}"), |this| this.decode_embedded(child, value))?;
                     }
                 }
             }
             Value::Array(items) => {
                 let Some(item) = props.item() else { return Ok(()) };
                 for (index, value) in items.iter_mut().enumerate() {
-                    self.with_segment(format_args!("[{index}]"), |this| this.embedded(item, value))?;
+                    self.with_segment(format_args!("[{index}]"), |this| this.decode_embedded(item, value))?;
                 }
             }
             _ => {}
@@ -135,7 +135,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Decodes the metadata of an object.
-    fn resource(&mut self, value: &mut Value) -> Result<(), DecodeError> {
+    fn decode_metadata(&mut self, value: &mut Value) -> Result<(), DecodeError> {
         let Some(metadata) = value.get_mut("metadata") else { return Ok(()) };
         let (decoded, unknown) = normalise(self.schema, self.metadata, metadata.take(), self.strictness)?;
         *metadata = decoded;

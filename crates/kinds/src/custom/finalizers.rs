@@ -6,7 +6,7 @@ use serde_json::Value;
 use trireme_machinery::{go, meta, names};
 
 /// The standard finalizers, which have no domain.
-const STANDARD: [&str; 3] = ["foregroundDeletion", "kubernetes", "orphan"];
+const STANDARD_FINALIZERS: [&str; 3] = ["foregroundDeletion", "kubernetes", "orphan"];
 
 /// Warnings for the finalizers that `old` does not have.
 pub(super) fn warnings(object: &Value, old: Option<&Value>) -> Vec<String> {
@@ -17,10 +17,10 @@ pub(super) fn warnings(object: &Value, old: Option<&Value>) -> Vec<String> {
 
 fn name_warnings(name: &str) -> Vec<String> {
     let mut messages = names::is_qualified_name(name);
-    if !name.contains('/') && !STANDARD.contains(&name) {
-        let path = if name.contains('.') { " including a path (/)" } else { "" };
+    if !name.contains('/') && !STANDARD_FINALIZERS.contains(&name) {
+        let path_hint = if name.contains('.') { " including a path (/)" } else { "" };
         messages.push(format!(
-            "prefer a domain-qualified finalizer name{path} to avoid accidental conflicts with other finalizer writers"
+            "prefer a domain-qualified finalizer name{path_hint} to avoid accidental conflicts with other finalizer writers"
         ));
     }
     messages.into_iter().map(|message| format!("metadata.finalizers: {}: {message}", go::quote(name))).collect()

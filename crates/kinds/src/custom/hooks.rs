@@ -61,8 +61,8 @@ impl CustomResource {
         errors
     }
 
-    /// The strategy of its `status` subresource.
-    pub(super) fn status(self: Arc<Self>) -> Strategy {
+    /// The strategy of the `status` subresource.
+    pub(super) fn status_strategy(self: Arc<Self>) -> Strategy {
         Strategy::new(move |new, old, ctx| self.check_status(new, old, ctx))
             .never_owns(&["spec"])
             .never_owns(&["metadata"])

@@ -9,31 +9,31 @@ use trireme_machinery::path::Path;
 use crate::apiextensions::{Child, Props};
 
 /// Reports duplicates, each at its second occurrence.
-pub(super) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut ErrorList) {
+pub(super) fn validate(props: &Props, value: &Value, path: &Path, errors: &mut ErrorList) {
     match value {
         Value::Object(map) => {
             for (key, value) in map {
                 let Some(Child::Schema(child)) = props.child(key) else { continue };
-                let at = if props.properties.contains_key(key.as_str()) { at.child(key) } else { at.key(key) };
-                validate(child, value, &at, errors);
+                let path = if props.properties.contains_key(key.as_str()) { path.child(key) } else { path.key(key) };
+                validate(child, value, &path, errors);
             }
         }
         Value::Array(items) => {
             match props.list_type.as_deref() {
-                Some("set") => check_unique(items.iter().cloned(), at, errors),
+                Some("set") => check_unique(items.iter().cloned(), path, errors),
                 Some("map") => {
                     if let Some(index) = items.iter().position(|item| !item.is_object() && !item.is_null()) {
                         let detail = "must be an object for an array of list-type map";
-                        errors.push(field::invalid(&at.index(index), &items[index], detail));
+                        errors.push(field::invalid(&path.index(index), &items[index], detail));
                     } else {
-                        check_unique(items.iter().map(|item| map_key(props, item)), at, errors);
+                        check_unique(items.iter().map(|item| map_key(props, item)), path, errors);
                     }
                 }
                 _ => {}
             }
             if let Some(item) = props.item() {
                 for (index, value) in items.iter().enumerate() {
-                    validate(item, value, &at.index(index), errors);
+                    validate(item, value, &path.index(index), errors);
                 }
             }
         }
@@ -47,13 +47,13 @@ fn map_key(props: &Props, item: &Value) -> Value {
     Value::Object(entries.collect::<Map<_, _>>())
 }
 
-fn check_unique(items: impl Iterator<Item = Value>, at: &Path, errors: &mut ErrorList) {
+fn check_unique(items: impl Iterator<Item = Value>, path: &Path, errors: &mut ErrorList) {
     let mut seen: HashMap<Value, usize> = HashMap::new();
     for (index, item) in items.enumerate() {
         let count = seen.entry(item.clone()).or_default();
         *count += 1;
         if *count == 2 {
-            errors.push(field::duplicate(&at.index(index), &item));
+            errors.push(field::duplicate(&path.index(index), &item));
         }
     }
 }

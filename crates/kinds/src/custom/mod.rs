@@ -66,7 +66,7 @@ pub fn define(definition: &Value) -> Option<Defined> {
     }
     let spec = Node::field(definition, "spec");
     let versions = spec.list("versions");
-    let stored = Arc::new(kind(definition, versions.iter().find(|version| version.flag("storage"))?)?);
+    let stored = Arc::new(build_kind(definition, versions.iter().find(|version| version.flag("storage"))?)?);
     let builtin = Registry::builtin();
     if builtin.iter().any(|kind| kind.storage == stored.storage) {
         return None;
@@ -74,7 +74,7 @@ pub fn define(definition: &Value) -> Option<Defined> {
     let (mut served, mut all) = (Vec::new(), Vec::new());
     for version in versions {
         let kind =
-            if version.flag("storage") { Some(stored.clone()) } else { kind(definition, &version).map(Arc::new) };
+            if version.flag("storage") { Some(stored.clone()) } else { build_kind(definition, &version).map(Arc::new) };
         served.extend(kind.clone().filter(|_| version.flag("served")));
         all.extend(kind);
     }
@@ -86,10 +86,10 @@ pub fn define(definition: &Value) -> Option<Defined> {
 }
 
 /// The kind in one version.
-fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
+fn build_kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
     let (spec, names) = (Node::field(definition, "spec"), Node::field(definition, "status").get("acceptedNames"));
     let (group, name) = (spec.str("group"), version.str("name"));
-    let storage = spec.list("versions").iter().find(|version| version.flag("storage"))?.str("name");
+    let storage_version_name = spec.list("versions").iter().find(|version| version.flag("storage"))?.str("name");
     let schema = version.get("schema").get("openAPIV3Schema").value;
     let props: Props = serde_json::from_value(schema.clone()).ok()?;
     let type_name = type_name(group, name, names.str("kind"));
@@ -103,7 +103,7 @@ fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
     let strings = |key: &str| names.list(key).iter().map(|name| name.text().to_owned()).collect();
     let subresources = version.get("subresources");
     let (has_status, scale) = (subresources.has("status"), scale::paths(version));
-    let subresource = |name: &str, kind| Subresource { name: name.to_owned(), kind, verbs: owned(&UPDATE_VERBS) };
+    let subresource = |name: &str, kind| Subresource { name: name.to_owned(), kind, verbs: to_strings(&UPDATE_VERBS) };
     let status_gvk = GroupVersionKind::new("", "", names.str("kind"));
     let scale_subresource =
         scale.as_ref().map(|_| subresource("scale", GroupVersionKind::new("autoscaling", "v1", "Scale")));
@@ -118,15 +118,15 @@ fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
         short_names: strings("shortNames"),
         categories: strings("categories"),
         namespaced: spec.str("scope") == "Namespaced",
-        verbs: owned(&VERBS),
-        deprecation: version.flag("deprecated").then(|| deprecation(&spec, version)),
+        verbs: to_strings(&VERBS),
+        deprecation: version.flag("deprecated").then(|| deprecation_warning(&spec, version)),
         subresources: scale_subresource
             .into_iter()
             .chain(has_status.then(|| subresource("status", status_gvk)))
             .collect(),
         scale,
         storage: format!("{group}/{}", names.str("plural")),
-        storage_version: format!("{group}/{storage}"),
+        storage_version: format!("{group}/{storage_version_name}"),
         rules: Rules {
             generation: true,
             empties_status: has_status,
@@ -136,14 +136,14 @@ fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
         },
         schema: Arc::new(types),
         ty,
-        strategies: has_status.then(|| ("status", hooks.clone().status())).into_iter().collect(),
+        strategies: has_status.then(|| ("status", hooks.clone().status_strategy())).into_iter().collect(),
         hooks,
         custom: Some(custom),
     })
 }
 
 /// The warning for a deprecated version: its own, or one that names the newest version to use instead.
-fn deprecation(spec: &Node<'_>, version: &Node<'_>) -> String {
+fn deprecation_warning(spec: &Node<'_>, version: &Node<'_>) -> String {
     if let Some(warning) = version.get_opt("deprecationWarning") {
         return warning.text().to_owned();
     }
@@ -156,7 +156,7 @@ fn deprecation(spec: &Node<'_>, version: &Node<'_>) -> String {
     }
 }
 
-fn owned(list: &[&str]) -> Vec<String> {
+fn to_strings(list: &[&str]) -> Vec<String> {
     list.iter().map(|text| (*text).to_owned()).collect()
 }
 
@@ -177,7 +177,7 @@ impl Custom {
         strictness: Strictness,
         nulls: Nulls,
     ) -> Result<(Value, Vec<String>), DecodeError> {
-        decode::Decoder::new(schema, self.metadata, strictness).object(&self.props, value, nulls)
+        decode::Decoder::new(schema, self.metadata, strictness).decode(&self.props, value, nulls)
     }
 }
 

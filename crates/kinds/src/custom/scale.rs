@@ -20,16 +20,19 @@ pub(super) fn paths(version: &Node<'_>) -> Option<ScalePaths> {
 
 /// Validates the value for a Scale's `spec`.
 pub(super) fn validate_spec(paths: &ScalePaths, object: &Value) -> Option<Error> {
-    replicas(object, &paths.spec_replicas)
+    validate_replicas(object, &paths.spec_replicas)
 }
 
 /// Validates the values for a Scale's `status`.
 pub(super) fn validate_status(paths: &ScalePaths, object: &Value) -> impl Iterator<Item = Error> {
-    let selector = |path: &str| Some(field::invalid(&Path::new(path), "", find(object, path, "string").err()?));
-    replicas(object, &paths.status_replicas).into_iter().chain(paths.selector.as_deref().and_then(selector))
+    let validate_selector =
+        |path: &str| Some(field::invalid(&Path::new(path), "", find(object, path, "string").err()?));
+    validate_replicas(object, &paths.status_replicas)
+        .into_iter()
+        .chain(paths.selector.as_deref().and_then(validate_selector))
 }
 
-fn replicas(object: &Value, path: &str) -> Option<Error> {
+fn validate_replicas(object: &Value, path: &str) -> Option<Error> {
     let (number, detail) = match find(object, path, "int64").map(|found| found?.as_i64()) {
         Err(detail) => (0, detail),
         Ok(Some(number)) if number < 0 => (number, "should be a non-negative integer".to_owned()),

@@ -1,7 +1,7 @@
 //! EndpointSlice (v1 of discovery.k8s.io).
 
 use crate::check::Node;
-use crate::core::endpoint_ip;
+use crate::core::validate_endpoint_ip;
 use crate::declarative::immutable;
 use crate::ip;
 use crate::metadata;
@@ -170,43 +170,43 @@ fn validate_endpoint(endpoint: &Node<'_>, address_type: &str, errors: &mut Error
     }
     for address in addresses {
         let text = address.text();
-        let problems = match address_type {
-            "IPv4" => ip::address(&address.path, text),
-            "IPv6" => ip::canonical_address(&address.path, text),
+        let ip_errors = match address_type {
+            "IPv4" => ip::validate_address(&address.path, text),
+            "IPv6" => ip::validate_canonical_address(&address.path, text),
             "FQDN" => {
-                errors.extend(domain_name(&address.path, text));
+                errors.extend(validate_domain_name(&address.path, text));
                 continue;
             }
             _ => continue,
         };
-        if !problems.is_empty() {
-            errors.extend(problems);
+        if !ip_errors.is_empty() {
+            errors.extend(ip_errors);
             continue;
         }
         if (address_type == "IPv6") != text.contains(':') {
             errors.push(field::invalid(&list.path, text, format!("must be an {address_type} address")));
         }
-        endpoint_ip(text, &address.path, errors);
+        validate_endpoint_ip(text, &address.path, errors);
     }
     if endpoint.has("nodeName") {
         endpoint.check_name("nodeName", names::is_dns1123_subdomain, errors);
     }
     let topology = endpoint.get("deprecatedTopology");
-    let labels = endpoint.entries("deprecatedTopology").len();
-    if labels > MAX_TOPOLOGY_LABELS {
-        errors.push(field::too_many(&topology.path, labels, MAX_TOPOLOGY_LABELS));
+    let label_count = endpoint.entries("deprecatedTopology").len();
+    if label_count > MAX_TOPOLOGY_LABELS {
+        errors.push(field::too_many(&topology.path, label_count, MAX_TOPOLOGY_LABELS));
     }
     errors.extend(metadata::labels(topology.value, &topology.path));
     if endpoint.has("hostname") {
         endpoint.check_name("hostname", names::is_dns1123_label, errors);
     }
     let hints = endpoint.get("hints");
-    for (list, rule) in
+    for (key, rule) in
         [("forZones", names::is_label_value as fn(&str) -> Vec<String>), ("forNodes", names::is_dns1123_subdomain)]
     {
-        let entries = hints.list(list);
+        let entries = hints.list(key);
         if entries.len() > MAX_HINTS {
-            errors.push(field::too_many(&hints.path.child(list), entries.len(), MAX_HINTS));
+            errors.push(field::too_many(&hints.path.child(key), entries.len(), MAX_HINTS));
             return;
         }
         let mut seen = Vec::new();
@@ -221,22 +221,22 @@ fn validate_endpoint(endpoint: &Node<'_>, address_type: &str, errors: &mut Error
     }
 }
 
-fn domain_name(at: &Path, name: &str) -> ErrorList {
+fn validate_domain_name(path: &Path, name: &str) -> ErrorList {
     if name.is_empty() {
-        return vec![field::required(at, "")];
+        return vec![field::required(path, "")];
     }
     let name = name.strip_suffix('.').unwrap_or(name);
-    let problems = names::is_dns1123_subdomain(name);
-    if !problems.is_empty() {
-        return vec![field::invalid(at, name, problems.join(","))];
+    let messages = names::is_dns1123_subdomain(name);
+    if !messages.is_empty() {
+        return vec![field::invalid(path, name, messages.join(","))];
     }
     if !name.contains('.') {
-        return vec![field::invalid(at, name, "should be a domain with at least two segments separated by dots")];
+        return vec![field::invalid(path, name, "should be a domain with at least two segments separated by dots")];
     }
     for label in name.split('.') {
-        let problems = names::is_dns1123_label(label);
-        if !problems.is_empty() {
-            return vec![field::invalid(at, label, problems.join(","))];
+        let messages = names::is_dns1123_label(label);
+        if !messages.is_empty() {
+            return vec![field::invalid(path, label, messages.join(","))];
         }
     }
     ErrorList::new()

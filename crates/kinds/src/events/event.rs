@@ -48,11 +48,11 @@ impl Hooks for Event {
     }
 
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
-        event_validate::events_v1(&self.upgrade(obj.clone()))
+        event_validate::validate_events_v1(&self.upgrade(obj.clone()))
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
-        event_validate::events_v1_update(&self.upgrade(new.clone()), &self.upgrade(old.clone()))
+        event_validate::validate_events_v1_update(&self.upgrade(new.clone()), &self.upgrade(old.clone()))
     }
 
     fn upgrade(&self, obj: Value) -> Value {

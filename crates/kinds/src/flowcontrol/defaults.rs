@@ -1,4 +1,4 @@
-//! Defaults of priority and fairness.
+//! Defaults for API Priority and Fairness.
 
 use trireme_machinery::schema::DefaultFn;
 

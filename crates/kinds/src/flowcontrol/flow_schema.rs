@@ -35,11 +35,11 @@ static TABLE: &[TableColumn] = &[
     }),
     AGE,
     column("MissingPL", "string", literal("references a broken or non-existent PriorityLevelConfiguration"), |o, _| {
-        dangling(o).into()
+        dangling_status(o).into()
     }),
 ];
 
-fn dangling(schema: &Value) -> &str {
+fn dangling_status(schema: &Value) -> &str {
     let condition = cells::list(schema, "status.conditions").iter().find(|c| c["type"] == "Dangling");
     condition.map_or("?", |c| cells::str(c, "status"))
 }
@@ -74,17 +74,17 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     }
     for rule in spec.list("rules") {
         rule.required_with_detail("subjects", "subjects must contain at least one value", errors);
-        rule.list("subjects").iter().for_each(|s| subject(s, errors));
+        rule.list("subjects").iter().for_each(|s| validate_subject(s, errors));
         if rule.is_empty("resourceRules") && rule.is_empty("nonResourceRules") {
             let detail = "at least one of resourceRules and nonResourceRules has to be non-empty";
             errors.push(field::required(&rule.path, detail));
         }
-        rule.list("resourceRules").iter().for_each(|r| resource_rule(r, errors));
-        rule.list("nonResourceRules").iter().for_each(|r| url_rule(r, errors));
+        rule.list("resourceRules").iter().for_each(|r| validate_resource_rule(r, errors));
+        rule.list("nonResourceRules").iter().for_each(|r| validate_non_resource_rule(r, errors));
     }
 }
 
-fn subject(subject: &Node<'_>, errors: &mut ErrorList) {
+fn validate_subject(subject: &Node<'_>, errors: &mut ErrorList) {
     const KINDS: &[(&str, &str)] = &[("Group", "group"), ("ServiceAccount", "serviceAccount"), ("User", "user")];
     let kind = subject.str("kind");
     let Some((_, member)) = KINDS.iter().find(|(k, _)| *k == kind) else {
@@ -122,7 +122,7 @@ fn check_wildcard(rule: &Node<'_>, key: &str, noun: &str, errors: &mut ErrorList
     has_wildcard
 }
 
-fn verbs(rule: &Node<'_>, errors: &mut ErrorList) {
+fn validate_verbs(rule: &Node<'_>, errors: &mut ErrorList) {
     if !rule.required_with_detail("verbs", "verbs must contain at least one value", errors) {
         return;
     }
@@ -132,8 +132,8 @@ fn verbs(rule: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn resource_rule(rule: &Node<'_>, errors: &mut ErrorList) {
-    verbs(rule, errors);
+fn validate_resource_rule(rule: &Node<'_>, errors: &mut ErrorList) {
+    validate_verbs(rule, errors);
     if rule.required_with_detail("apiGroups", "resource rules must supply at least one api group", errors) {
         check_wildcard(rule, "apiGroups", "api groups", errors);
     }
@@ -154,8 +154,8 @@ fn resource_rule(rule: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn url_rule(rule: &Node<'_>, errors: &mut ErrorList) {
-    verbs(rule, errors);
+fn validate_non_resource_rule(rule: &Node<'_>, errors: &mut ErrorList) {
+    validate_verbs(rule, errors);
     let has_urls =
         rule.required_with_detail("nonResourceURLs", "nonResourceURLs must contain at least one value", errors);
     if !has_urls || check_wildcard(rule, "nonResourceURLs", "non-resource URLs", errors) {

@@ -29,26 +29,28 @@ static TABLE: &[TableColumn] = &[
         "NominalConcurrencyShares",
         "string",
         field("flowcontrol.v1.LimitedPriorityLevelConfiguration", "nominalConcurrencyShares"),
-        |o, _| shares(o),
+        |o, _| shares_cell(o),
     ),
-    column("Queues", "string", field("flowcontrol.v1.QueuingConfiguration", "queues"), |o, _| queuing(o, "queues")),
+    column("Queues", "string", field("flowcontrol.v1.QueuingConfiguration", "queues"), |o, _| {
+        queuing_cell(o, "queues")
+    }),
     column("HandSize", "string", field("flowcontrol.v1.QueuingConfiguration", "handSize"), |o, _| {
-        queuing(o, "handSize")
+        queuing_cell(o, "handSize")
     }),
     column("QueueLengthLimit", "string", field("flowcontrol.v1.QueuingConfiguration", "queueLengthLimit"), |o, _| {
-        queuing(o, "queueLengthLimit")
+        queuing_cell(o, "queueLengthLimit")
     }),
     AGE,
 ];
 
-fn shares(level: &Value) -> Value {
+fn shares_cell(level: &Value) -> Value {
     match cells::at(level, "spec.limited.nominalConcurrencyShares") {
         Value::Null => "<none>".into(),
         shares => shares.clone(),
     }
 }
 
-fn queuing(level: &Value, key: &str) -> Value {
+fn queuing_cell(level: &Value, key: &str) -> Value {
     match &cells::at(level, "spec.limited.limitResponse.queuing")[key] {
         Value::Null => "<none>".into(),
         number => number.clone(),
@@ -64,7 +66,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     if (meta::name(obj) == "exempt") != (ty == "Exempt") {
         spec.invalid("type", "must be 'Exempt' if and only if `name` is 'exempt'", errors);
     }
-    // Upstream validates which part goes with which type declaratively, so the messages have no detail.
+    // Upstream validates the union of `limited` and `exempt` declaratively, so the messages have no detail.
     let (limited, exempt) = (spec.get_opt("limited"), spec.get_opt("exempt"));
     if ty != "Limited" && limited.is_some() {
         spec.forbidden("limited", "", errors);
@@ -74,16 +76,16 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     }
     match (ty, limited, exempt) {
         ("Limited", None, _) => errors.push(field::required(&spec.path.child("limited"), "")),
-        ("Limited", Some(limited), _) => limits(&limited, errors),
+        ("Limited", Some(limited), _) => validate_limited(&limited, errors),
         ("Exempt", _, Some(exempt)) => {
-            share_amounts(&exempt, errors);
+            validate_shares(&exempt, errors);
         }
         _ => {}
     }
     spec.required_one_of("type", &["Exempt", "Limited"], errors);
 }
 
-fn share_amounts(level: &Node<'_>, errors: &mut ErrorList) {
+fn validate_shares(level: &Node<'_>, errors: &mut ErrorList) {
     if level.int("nominalConcurrencyShares") < 0 {
         level.invalid("nominalConcurrencyShares", "must be a non-negative integer", errors);
     }
@@ -92,8 +94,8 @@ fn share_amounts(level: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn limits(limited: &Node<'_>, errors: &mut ErrorList) {
-    share_amounts(limited, errors);
+fn validate_limited(limited: &Node<'_>, errors: &mut ErrorList) {
+    validate_shares(limited, errors);
     if limited.int("borrowingLimitPercent") < 0 {
         limited.invalid("borrowingLimitPercent", "if specified, must be a non-negative integer", errors);
     }
@@ -102,13 +104,13 @@ fn limits(limited: &Node<'_>, errors: &mut ErrorList) {
     response.required_one_of("type", &["Queue", "Reject"], errors);
     match (ty, response.get_opt("queuing")) {
         ("Queue", None) => errors.push(field::required(&response.path.child("queuing"), "")),
-        ("Queue", Some(queuing)) => queues(&queuing, errors),
+        ("Queue", Some(queuing)) => validate_queuing(&queuing, errors),
         (_, Some(_)) => response.forbidden("queuing", "", errors),
         _ => {}
     }
 }
 
-fn queues(queuing: &Node<'_>, errors: &mut ErrorList) {
+fn validate_queuing(queuing: &Node<'_>, errors: &mut ErrorList) {
     let (queues, hand_size) = (queuing.int("queues"), queuing.int("handSize"));
     if queuing.int("queueLengthLimit") <= 0 {
         queuing.invalid("queueLengthLimit", "must be positive", errors);
@@ -118,7 +120,7 @@ fn queues(queuing: &Node<'_>, errors: &mut ErrorList) {
     } else if queues > MAX_QUEUES {
         queuing.invalid("queues", format!("must not be greater than {MAX_QUEUES}"), errors);
     }
-    // How many bits it takes to deal a hand of queues.
+    // The entropy that shuffle sharding needs to deal a hand of queues, in bits.
     let bits: f64 = (0..hand_size.clamp(0, queues.max(0))).map(|dealt| ((queues - dealt) as f64).log2()).sum();
     if hand_size <= 0 {
         queuing.invalid("handSize", "must be positive", errors);

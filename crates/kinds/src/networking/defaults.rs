@@ -14,8 +14,8 @@ pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
 
 fn network_policy(policy: &mut Object) {
     let Some(spec) = ensure(policy, "spec") else { return };
-    let egress = spec.get("egress").and_then(Value::as_array).is_some_and(|e| !e.is_empty());
-    set_if_empty(spec, "policyTypes", if egress { json!(["Ingress", "Egress"]) } else { json!(["Ingress"]) });
+    let has_egress = spec.get("egress").and_then(Value::as_array).is_some_and(|e| !e.is_empty());
+    set_if_empty(spec, "policyTypes", if has_egress { json!(["Ingress", "Egress"]) } else { json!(["Ingress"]) });
 }
 
 fn ingress_class(class: &mut Object) {

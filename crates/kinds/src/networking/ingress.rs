@@ -42,8 +42,8 @@ impl Hooks for Ingress {
         if let (Some(annotation), Some(class)) = (meta::annotation(obj, CLASS_ANNOTATION), class.value.as_str())
             && annotation != class
         {
-            let at = Path::new("annotations").child(CLASS_ANNOTATION);
-            errors.push(field::invalid(&at, annotation, "must match `ingressClassName` when both are specified"));
+            let path = Path::new("annotations").child(CLASS_ANNOTATION);
+            errors.push(field::invalid(&path, annotation, "must match `ingressClassName` when both are specified"));
         }
         errors
     }
@@ -118,7 +118,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     let spec = Node::field(obj, "spec");
     let rules = spec.list("rules");
     match spec.get_opt("defaultBackend") {
-        Some(default) => backend(&default, errors),
+        Some(default) => validate_backend(&default, errors),
         None if rules.is_empty() => {
             let detail = "either `defaultBackend` or `rules` must be specified";
             errors.push(field::invalid(&spec.path, spec.get("rules").value, detail));
@@ -126,10 +126,10 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         None => {}
     }
     for rule in &rules {
-        host(rule, errors);
+        validate_host(rule, errors);
         if let Some(http) = rule.get_opt("http") {
             http.required("paths", errors);
-            http.list("paths").iter().for_each(|p| path(p, errors));
+            http.list("paths").iter().for_each(|p| validate_path(p, errors));
         }
     }
     for tls in spec.list("tls") {
@@ -149,7 +149,7 @@ fn host_rule(host: &str) -> fn(&str) -> Vec<String> {
     if host.contains('*') { names::is_wildcard_dns1123_subdomain } else { names::is_dns1123_subdomain }
 }
 
-fn host(rule: &Node<'_>, errors: &mut ErrorList) {
+fn validate_host(rule: &Node<'_>, errors: &mut ErrorList) {
     let host = rule.str("host");
     if host.is_empty() {
         return;
@@ -160,13 +160,13 @@ fn host(rule: &Node<'_>, errors: &mut ErrorList) {
     rule.check_name("host", host_rule(host), errors);
 }
 
-fn path(path: &Node<'_>, errors: &mut ErrorList) {
-    let Some(kind) = path.get_opt("pathType") else {
+fn validate_path(path: &Node<'_>, errors: &mut ErrorList) {
+    let Some(path_type) = path.get_opt("pathType") else {
         errors.push(field::required(&path.path.child("pathType"), "pathType must be specified"));
         return;
     };
     let text = path.str("path");
-    match kind.text() {
+    match path_type.text() {
         "Exact" | "Prefix" => {
             if !text.starts_with('/') {
                 errors.push(field::invalid(&path.path.child("path"), text, "must be an absolute path"));
@@ -185,17 +185,17 @@ fn path(path: &Node<'_>, errors: &mut ErrorList) {
         }
         other => {
             let supported = ["Exact", "ImplementationSpecific", "Prefix"];
-            errors.push(field::not_supported(&kind.path, other, supported));
+            errors.push(field::not_supported(&path_type.path, other, supported));
         }
     }
-    backend(&path.get("backend"), errors);
+    validate_backend(&path.get("backend"), errors);
 }
 
-fn backend(backend: &Node<'_>, errors: &mut ErrorList) {
+fn validate_backend(backend: &Node<'_>, errors: &mut ErrorList) {
     let mut reject = |detail: &str| errors.push(field::invalid(&backend.path, "", detail));
     match (backend.get_opt("resource"), backend.get_opt("service")) {
         (Some(_), Some(_)) => reject("cannot set both resource and service backends"),
-        (Some(resource), None) => reference(&resource, errors),
+        (Some(resource), None) => validate_object_reference(&resource, errors),
         (None, Some(service)) => {
             service.required_name("name", names::is_dns1123_label, errors);
             let port = service.get("port");
@@ -212,8 +212,8 @@ fn backend(backend: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// A reference to an object by group, kind and name.
-pub(super) fn reference(reference: &Node<'_>, errors: &mut ErrorList) {
+/// Validates a reference to an object by group, kind and name.
+pub(super) fn validate_object_reference(reference: &Node<'_>, errors: &mut ErrorList) {
     if reference.has("apiGroup") {
         reference.check_name("apiGroup", names::is_dns1123_subdomain, errors);
     }

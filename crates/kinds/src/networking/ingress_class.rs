@@ -1,6 +1,6 @@
 //! IngressClass (v1 of networking.k8s.io).
 
-use super::ingress::reference;
+use super::ingress::validate_object_reference;
 use crate::check::{Node, immutable};
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
@@ -36,8 +36,8 @@ static TABLE: &[TableColumn] = &[
 /// The name, and whether it is the default class.
 const NAME_WITH_DEFAULT: TableColumn =
     column("Name", "string", field("io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta", "name"), |class, _| {
-        let default = meta::annotation(class, "ingressclass.kubernetes.io/is-default-class") == Some("true");
-        format!("{}{}", meta::name(class), if default { " (default)" } else { "" }).into()
+        let is_default = meta::annotation(class, "ingressclass.kubernetes.io/is-default-class") == Some("true");
+        format!("{}{}", meta::name(class), if is_default { " (default)" } else { "" }).into()
     })
     .with_format("name");
 
@@ -54,13 +54,13 @@ const MAX_CONTROLLER_LEN: usize = 250;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
     let spec = Node::field(obj, "spec");
-    let at = spec.path.child("controller");
+    let path = spec.path.child("controller");
     if spec.str("controller").len() > MAX_CONTROLLER_LEN {
-        errors.push(field::too_long(&at, MAX_CONTROLLER_LEN));
+        errors.push(field::too_long(&path, MAX_CONTROLLER_LEN));
     }
-    errors.extend(field::domain_prefixed_path(&at, spec.str("controller")));
+    errors.extend(field::domain_prefixed_path(&path, spec.str("controller")));
     let Some(parameters) = spec.get_opt("parameters") else { return };
-    reference(&parameters, errors);
+    validate_object_reference(&parameters, errors);
     let scopes = ["Cluster", "Namespace"];
     match parameters.get_opt("scope") {
         None => errors.push(field::required(&parameters.path.child("scope"), "")),

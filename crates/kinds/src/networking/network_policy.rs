@@ -18,7 +18,7 @@ pub(crate) fn definition() -> Definition {
         .table(TABLE)
         .check(validate)
         .check_update(validate_update)
-        .warn(|policy| ranges(policy).iter().flat_map(ip::range_warnings).collect())
+        .warn(|policy| cidrs(policy).iter().flat_map(ip::cidr_warnings).collect())
 }
 
 /// The columns of `kubectl get`.
@@ -35,8 +35,8 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     spec.selector("podSelector", errors);
     for (rules, peers) in [("ingress", "from"), ("egress", "to")] {
         for rule in spec.list(rules) {
-            rule.list("ports").iter().for_each(|p| port(p, errors));
-            rule.list(peers).iter().for_each(|p| peer(p, errors));
+            rule.list("ports").iter().for_each(|p| validate_port(p, errors));
+            rule.list(peers).iter().for_each(|p| validate_peer(p, errors));
         }
     }
     let types = spec.list("policyTypes");
@@ -44,18 +44,18 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         spec.invalid("policyTypes", "may not specify more than two policyTypes", errors);
         return;
     }
-    for kind in types.iter().filter(|t| !matches!(t.text(), "Ingress" | "Egress")) {
-        errors.push(field::not_supported(&kind.path, kind.text(), ["Ingress", "Egress"]));
+    for policy_type in types.iter().filter(|t| !matches!(t.text(), "Ingress" | "Egress")) {
+        errors.push(field::not_supported(&policy_type.path, policy_type.text(), ["Ingress", "Egress"]));
     }
 }
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate(new, errors);
-    ip::tolerate(ranges(old).iter().map(Node::text), errors);
+    ip::allow_existing_legacy_forms(cidrs(old).iter().map(Node::text), errors);
 }
 
 /// All CIDRs in a policy.
-fn ranges(policy: &Value) -> Vec<Node<'_>> {
+fn cidrs(policy: &Value) -> Vec<Node<'_>> {
     let mut ranges = Vec::new();
     for (rules, peers) in [("ingress", "from"), ("egress", "to")] {
         for peer in Node::field(policy, "spec").list(rules).iter().flat_map(|rule| rule.list(peers)) {
@@ -66,7 +66,7 @@ fn ranges(policy: &Value) -> Vec<Node<'_>> {
     ranges
 }
 
-fn port(port: &Node<'_>, errors: &mut ErrorList) {
+fn validate_port(port: &Node<'_>, errors: &mut ErrorList) {
     port.one_of("protocol", &["TCP", "UDP", "SCTP"], errors);
     let (number, end) = (port.get("port"), port.opt_int("endPort"));
     if let Some(first) = number.value.as_i64() {
@@ -93,7 +93,7 @@ fn port(port: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn peer(peer: &Node<'_>, errors: &mut ErrorList) {
+fn validate_peer(peer: &Node<'_>, errors: &mut ErrorList) {
     let count = ["podSelector", "namespaceSelector", "ipBlock"].iter().filter(|key| peer.has(key)).count();
     for key in ["podSelector", "namespaceSelector"] {
         if peer.has(key) {
@@ -101,7 +101,7 @@ fn peer(peer: &Node<'_>, errors: &mut ErrorList) {
         }
     }
     if let Some(block) = peer.get_opt("ipBlock") {
-        ip_block(&block, errors);
+        validate_ip_block(&block, errors);
     }
     if count == 0 {
         errors.push(field::required(&peer.path, "must specify a peer"));
@@ -110,15 +110,15 @@ fn peer(peer: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn ip_block(block: &Node<'_>, errors: &mut ErrorList) {
+fn validate_ip_block(block: &Node<'_>, errors: &mut ErrorList) {
     if !block.required("cidr", errors) {
         return;
     }
     let range = block.get("cidr");
-    errors.extend(ip::range(&range.path, range.text()));
+    errors.extend(ip::validate_cidr(&range.path, range.text()));
     let Some((outer, bits)) = ip::parse_cidr(range.text()) else { return };
     for except in block.list("except") {
-        errors.extend(ip::range(&except.path, except.text()));
+        errors.extend(ip::validate_cidr(&except.path, except.text()));
         let Some((inner, inner_bits)) = ip::parse_cidr(except.text()) else { continue };
         let is_subset = inner.is_ipv4() == outer.is_ipv4() && cidr::network(inner, bits) == cidr::network(outer, bits);
         if !is_subset || bits >= inner_bits {

@@ -41,7 +41,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         return;
     }
     for range in &ranges {
-        errors.extend(ip::canonical_range(&range.path, range.text()));
+        errors.extend(ip::validate_canonical_cidr(&range.path, range.text()));
     }
     let families: Vec<bool> =
         ranges.iter().filter_map(|r| ip::parse_cidr(r.text())).map(|(ip, _)| ip.is_ipv4()).collect();

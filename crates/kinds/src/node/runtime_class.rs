@@ -33,11 +33,11 @@ static TABLE: &[TableColumn] = &[NAME, column("Handler", "string", literal(""), 
 fn validate(obj: &Value, errors: &mut ErrorList) {
     let root = Node::root(obj);
     root.required_name("handler", names::is_dns1123_label, errors);
-    pod_spec::overhead(&Node { value: &obj["overhead"]["podFixed"], path: Path::new("overhead") }, errors);
+    pod_spec::validate_overhead(&Node { value: &obj["overhead"]["podFixed"], path: Path::new("overhead") }, errors);
     let Some(scheduling) = root.get_opt("scheduling") else { return };
     let selector = scheduling.get("nodeSelector");
     errors.extend(metadata::labels(selector.value, &selector.path));
-    pod_spec::tolerations(&scheduling, errors);
+    pod_spec::validate_tolerations(&scheduling, errors);
     let mut seen = HashSet::new();
     for toleration in scheduling.list("tolerations") {
         let key = ["key", "operator", "value", "effect"].map(|key| toleration.str(key));

@@ -76,8 +76,8 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     }
     for key in ["minAvailable", "maxUnavailable"] {
         if let Some(amount) = spec.get_opt(key) {
-            workload::number_or_percent(&amount, errors);
-            workload::at_most_100_percent(&amount, errors);
+            workload::validate_int_or_percent(&amount, errors);
+            workload::validate_at_most_100_percent(&amount, errors);
         }
     }
     if spec.has("selector") {

@@ -7,7 +7,7 @@ use trireme_machinery::meta;
 use trireme_machinery::resources::Resources;
 
 use super::pods::{self, DEVICE_CLASS_PREFIX};
-use super::{EvaluatorContext, number};
+use super::{EvaluatorContext, count_quantity};
 use crate::cells;
 
 /// The suffix after the class name in a device limit.
@@ -26,22 +26,24 @@ pub(super) fn applies_to(limit: &str) -> bool {
 pub(super) fn usage(claim: &Value, ctx: &dyn EvaluatorContext) -> Resources {
     let charged = owner_pod(claim, ctx).map(|pod| pods::usage(&pod)).unwrap_or_default();
     let mut usage = Resources::new();
-    for (class, count) in devices(claim) {
+    for (class, count) in devices_per_class(claim) {
         let names = [Some(format!("{DEVICE_CLASS_PREFIX}{class}")), ctx.extended_resource(class)];
         for limit in names.into_iter().flatten().map(|name| format!("requests.{name}")) {
             // The Pod's own request for this resource is already charged to the Pod.
-            let rest = charged.get(&limit).map_or_else(|| number(count), |pod_share| number(count).sub(pod_share));
+            let rest = charged
+                .get(&limit)
+                .map_or_else(|| count_quantity(count), |pod_share| count_quantity(count).sub(pod_share));
             if !rest.is_zero() && !rest.is_negative() {
                 usage.insert(limit, rest);
             }
         }
-        usage.insert(format!("{class}{CLASS_DEVICES_SUFFIX}"), number(count));
+        usage.insert(format!("{class}{CLASS_DEVICES_SUFFIX}"), count_quantity(count));
     }
     usage
 }
 
 /// The maximum number of devices of each class that the claim can get.
-fn devices(claim: &Value) -> BTreeMap<&str, usize> {
+fn devices_per_class(claim: &Value) -> BTreeMap<&str, usize> {
     let mut devices = BTreeMap::new();
     for request in cells::list(claim, "spec.devices.requests") {
         // Only one alternative is allocated, so count the maximum per class.

@@ -22,7 +22,7 @@ use scopes::Scope;
 const LEGACY_COUNTED: [&str; 7] =
     ["configmaps", "persistentvolumeclaims", "pods", "replicationcontrollers", "resourcequotas", "secrets", "services"];
 /// Resources that no quota counts, because they are not stored or have never been counted.
-const IGNORED: [&str; 10] = [
+const IGNORED_RESOURCES: [&str; 10] = [
     "bindings",
     "componentstatuses",
     "events",
@@ -50,9 +50,9 @@ pub trait EvaluatorContext {
 pub struct Evaluator {
     rules: Rules,
     /// The object count limit: `count/deployments.apps`.
-    count: String,
+    count_limit: String,
     /// Its legacy name: `secrets`.
-    name: Option<&'static str>,
+    legacy_limit: Option<&'static str>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,8 +74,10 @@ pub fn counted(limit: &str) -> Vec<GroupResource> {
         return Evaluator::of(&resource).map(|_| resource).into_iter().collect();
     }
     let legacy = LEGACY_COUNTED.iter().map(|plural| GroupResource::new("", *plural));
-    let special = legacy.chain([GroupResource::new("resource.k8s.io", "resourceclaims")]);
-    special.filter(|resource| Evaluator::of(resource).is_some_and(|evaluator| evaluator.matches_limit(limit))).collect()
+    let candidates = legacy.chain([GroupResource::new("resource.k8s.io", "resourceclaims")]);
+    candidates
+        .filter(|resource| Evaluator::of(resource).is_some_and(|evaluator| evaluator.matches_limit(limit)))
+        .collect()
 }
 
 // === impl Evaluator ===
@@ -85,7 +87,7 @@ impl Evaluator {
     #[must_use]
     pub fn of(resource: &GroupResource) -> Option<Self> {
         let full_name = resource.to_string();
-        if IGNORED.contains(&full_name.as_str()) {
+        if IGNORED_RESOURCES.contains(&full_name.as_str()) {
             return None;
         }
         let rules = match full_name.as_str() {
@@ -95,15 +97,15 @@ impl Evaluator {
             "resourceclaims.resource.k8s.io" => Rules::DeviceClaims,
             _ => Rules::Objects,
         };
-        let name = LEGACY_COUNTED.iter().find(|name| **name == full_name).copied();
-        Some(Self { rules, count: format!("count/{full_name}"), name })
+        let legacy_limit = LEGACY_COUNTED.iter().find(|name| **name == full_name).copied();
+        Some(Self { rules, count_limit: format!("count/{full_name}"), legacy_limit })
     }
 
     /// Whether a limit of this name counts its objects.
     #[must_use]
     pub fn matches_limit(&self, limit: &str) -> bool {
-        limit == self.count
-            || self.name == Some(limit)
+        limit == self.count_limit
+            || self.legacy_limit == Some(limit)
             || match self.rules {
                 Rules::Pods => pods::applies_to(limit),
                 Rules::Services => services::applies_to(limit),
@@ -137,11 +139,11 @@ impl Evaluator {
     /// The object's usage, by limit.
     #[must_use]
     pub fn usage(&self, object: &Value, ctx: &dyn EvaluatorContext) -> Resources {
-        let mut usage = Resources::from([(self.count.clone(), number(1))]);
+        let mut usage = Resources::from([(self.count_limit.clone(), count_quantity(1))]);
         if self.rules == Rules::Pods && !pods::is_charged(object, ctx.now()) {
             return usage;
         }
-        usage.extend(self.name.map(|name| (name.to_owned(), number(1))));
+        usage.extend(self.legacy_limit.map(|name| (name.to_owned(), count_quantity(1))));
         match self.rules {
             Rules::Pods => usage.extend(pods::usage(object)),
             Rules::Services => usage.extend(services::usage(&object["spec"])),
@@ -177,11 +179,11 @@ impl Evaluator {
     /// for: a`.
     #[must_use]
     pub fn missing(&self, limits: &[&str], object: &Value) -> Option<String> {
-        if self.rules == Rules::Pods { pods::missing(limits, &object["spec"]) } else { None }
+        if self.rules == Rules::Pods { pods::missing_resources(limits, &object["spec"]) } else { None }
     }
 }
 
-fn number(count: usize) -> Quantity {
+fn count_quantity(count: usize) -> Quantity {
     Quantity::from_value(i64::try_from(count).unwrap_or(i64::MAX), Format::DecimalSi)
 }
 

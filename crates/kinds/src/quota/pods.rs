@@ -12,20 +12,20 @@ use crate::cells;
 use crate::core::qos;
 
 /// Resources with quotas on both requests and limits. An unprefixed name means requests.
-const COMPUTE: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
-const HUGE_PAGES: &str = "hugepages-";
+const COMPUTE_RESOURCES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
+const HUGE_PAGES_PREFIX: &str = "hugepages-";
 /// The prefix of the implicit resource name of a device class that has no other.
 pub(super) const DEVICE_CLASS_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
 /// Limits that require every container to specify the resource.
-const MANDATORY: [&str; 6] = ["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
+const REQUIRED_LIMITS: [&str; 6] = ["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
 
 /// Whether a limit applies to Pod resources.
 pub(super) fn applies_to(limit: &str) -> bool {
     let requested = limit.strip_prefix("requests.");
     let bare = requested.or_else(|| limit.strip_prefix("limits.")).unwrap_or(limit);
-    COMPUTE.contains(&bare)
-        || limit.starts_with(HUGE_PAGES)
-        || requested.is_some_and(|resource| resource.starts_with(HUGE_PAGES) || is_extended(resource))
+    COMPUTE_RESOURCES.contains(&bare)
+        || limit.starts_with(HUGE_PAGES_PREFIX)
+        || requested.is_some_and(|resource| resource.starts_with(HUGE_PAGES_PREFIX) || is_extended(resource))
 }
 
 /// Whether a resource is an extended resource.
@@ -38,10 +38,11 @@ pub(super) fn is_charged(pod: &Value, now: Timestamp) -> bool {
     if matches!(cells::str(pod, "status.phase"), "Succeeded" | "Failed") {
         return false;
     }
-    let (Some(deleted), Some(grace)) = (meta::deletion_timestamp(pod), meta::deletion_grace_period_seconds(pod)) else {
+    let (Some(deleted_at), Some(grace)) = (meta::deletion_timestamp(pod), meta::deletion_grace_period_seconds(pod))
+    else {
         return true;
     };
-    !deleted.checked_add(SignedDuration::from_secs(grace)).is_ok_and(|end| now > end)
+    !deleted_at.checked_add(SignedDuration::from_secs(grace)).is_ok_and(|end| now > end)
 }
 
 /// The Pod's usage, apart from the object count.
@@ -52,7 +53,7 @@ pub(super) fn usage(pod: &Value) -> Resources {
 fn compute_usage(requests: &Resources, limits: &Resources) -> Resources {
     let mut usage = Resources::new();
     for (resource, amount) in requests {
-        let has_bare_name = COMPUTE.contains(&resource.as_str()) || resource.starts_with(HUGE_PAGES);
+        let has_bare_name = COMPUTE_RESOURCES.contains(&resource.as_str()) || resource.starts_with(HUGE_PAGES_PREFIX);
         if has_bare_name {
             usage.insert(resource.clone(), amount.clone());
         }
@@ -60,18 +61,18 @@ fn compute_usage(requests: &Resources, limits: &Resources) -> Resources {
             usage.insert(format!("requests.{resource}"), amount.clone());
         }
     }
-    let limited = COMPUTE.iter().filter_map(|resource| Some((resource, limits.get(*resource)?)));
+    let limited = COMPUTE_RESOURCES.iter().filter_map(|resource| Some((resource, limits.get(*resource)?)));
     usage.extend(limited.map(|(resource, amount)| (format!("limits.{resource}"), amount.clone())));
     usage
 }
 
 /// The resources that these limits require but containers do not specify; `None` if the Pod has pod-level resources.
-pub(super) fn missing(limits: &[&str], spec: &Value) -> Option<String> {
+pub(super) fn missing_resources(limits: &[&str], spec: &Value) -> Option<String> {
     let specifies = |key: &str| spec["resources"][key].as_object().is_some_and(|amounts| !amounts.is_empty());
     if specifies("requests") || specifies("limits") {
         return None;
     }
-    let required: Vec<&str> = limits.iter().copied().filter(|limit| MANDATORY.contains(limit)).collect();
+    let required: Vec<&str> = limits.iter().copied().filter(|limit| REQUIRED_LIMITS.contains(limit)).collect();
     let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for container in cells::list(spec, "containers").iter().chain(cells::list(spec, "initContainers")) {
         let container_resources = &container["resources"];
@@ -119,9 +120,9 @@ pub fn is_best_effort(pod: &Value) -> bool {
 /// Whether the Pod has affinity or anti-affinity to Pods in other namespaces.
 fn crosses_namespaces(pod: &Value) -> bool {
     let affinity = cells::at(pod, "spec.affinity");
-    ["podAffinity", "podAntiAffinity"].iter().any(|kind| {
-        let required = cells::list(&affinity[kind], "requiredDuringSchedulingIgnoredDuringExecution").iter();
-        let preferred = cells::list(&affinity[kind], "preferredDuringSchedulingIgnoredDuringExecution").iter();
+    ["podAffinity", "podAntiAffinity"].iter().any(|key| {
+        let required = cells::list(&affinity[key], "requiredDuringSchedulingIgnoredDuringExecution").iter();
+        let preferred = cells::list(&affinity[key], "preferredDuringSchedulingIgnoredDuringExecution").iter();
         required
             .chain(preferred.map(|weighted| &weighted["podAffinityTerm"]))
             .any(|term| !cells::list(term, "namespaces").is_empty() || !term["namespaceSelector"].is_null())

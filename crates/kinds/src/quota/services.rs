@@ -3,7 +3,7 @@
 use serde_json::Value;
 use trireme_machinery::resources::Resources;
 
-use super::number;
+use super::count_quantity;
 use crate::cells;
 
 const LOAD_BALANCERS: &str = "services.loadbalancers";
@@ -16,14 +16,17 @@ pub(super) fn applies_to(limit: &str) -> bool {
 
 /// The usage of a Service with this spec, apart from the object count. Ports that have yet to be allocated count too.
 pub(super) fn usage(spec: &Value) -> Resources {
-    let (kind, ports) = (cells::str(spec, "type"), cells::list(spec, "ports"));
-    let node_ports = match kind {
+    let (service_type, ports) = (cells::str(spec, "type"), cells::list(spec, "ports"));
+    let node_ports = match service_type {
         "LoadBalancer" if spec["allocateLoadBalancerNodePorts"] == false => {
             ports.iter().filter(|port| cells::int(port, "nodePort") != 0).count()
         }
         "LoadBalancer" | "NodePort" => ports.len(),
         _ => 0,
     };
-    let balancers = usize::from(kind == "LoadBalancer");
-    Resources::from([(LOAD_BALANCERS.to_owned(), number(balancers)), (NODE_PORTS.to_owned(), number(node_ports))])
+    let balancers = usize::from(service_type == "LoadBalancer");
+    Resources::from([
+        (LOAD_BALANCERS.to_owned(), count_quantity(balancers)),
+        (NODE_PORTS.to_owned(), count_quantity(node_ports)),
+    ])
 }

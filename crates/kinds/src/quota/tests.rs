@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use super::*;
 
 /// A cluster at noon, with one device class that has an extended resource, and one Pod.
-struct Cluster(Value);
+struct FakeCluster(Value);
 
-impl EvaluatorContext for Cluster {
+impl EvaluatorContext for FakeCluster {
     fn now(&self) -> Timestamp {
         "2026-01-01T12:00:00Z".parse().unwrap()
     }
@@ -29,19 +29,19 @@ fn formatted(amounts: &Resources) -> String {
 }
 
 fn usage(resource: &str, object: &Value) -> String {
-    formatted(&evaluator(resource).usage(object, &Cluster(Value::Null)))
+    formatted(&evaluator(resource).usage(object, &FakeCluster(Value::Null)))
 }
 
 /// The usage of Pods under a quota with this spec.
 fn used(spec: Value, pods: &[Value]) -> String {
-    formatted(&evaluator("pods").used(&json!({"spec": spec}), pods.to_vec(), &Cluster(Value::Null)))
+    formatted(&evaluator("pods").used(&json!({"spec": spec}), pods.to_vec(), &FakeCluster(Value::Null)))
 }
 
 fn pod(spec: Value, phase: &str) -> Value {
     json!({"metadata": {"name": "p"}, "spec": spec, "status": {"phase": phase}})
 }
 
-fn requesting(requests: Value, limits: Value) -> Value {
+fn spec_with_resources(requests: Value, limits: Value) -> Value {
     json!({"containers": [{"name": "c", "resources": {"requests": requests, "limits": limits}}]})
 }
 
@@ -71,7 +71,7 @@ fn limits_map_to_counted_resources() {
 
 #[test]
 fn a_pod_is_charged_until_it_terminates() {
-    let spec = requesting(
+    let spec = spec_with_resources(
         json!({"cpu": "500m", "memory": "252Mi", "example.com/dongle": "2", "hugepages-2Mi": "4Mi"}),
         json!({"cpu": "1"}),
     );
@@ -95,7 +95,7 @@ fn a_pod_is_charged_until_it_terminates() {
 #[test]
 fn usage_sums_objects_in_scope() {
     // As recorded in the scenario `quota-scopes`.
-    let small = requesting(json!({"cpu": "10m"}), json!({}));
+    let small = spec_with_resources(json!({"cpu": "10m"}), json!({}));
     let mut with_deadline = small.clone();
     with_deadline["activeDeadlineSeconds"] = json!(3600);
     let pods = [json!({"containers": [{"name": "c"}]}), small, with_deadline].map(|spec| pod(spec, "Running"));
@@ -107,7 +107,7 @@ fn usage_sums_objects_in_scope() {
     assert_eq!(used(json!({"hard": {"count/pods": "5", "secrets": "1"}}), &pods), "count/pods=3");
     // Objects to which the scope does not apply are not counted.
     let quota = json!({"spec": {"hard": {"services": "1"}, "scopes": ["BestEffort"]}});
-    assert_eq!(formatted(&evaluator("services").used(&quota, [json!({})], &Cluster(Value::Null))), "services=0");
+    assert_eq!(formatted(&evaluator("services").used(&quota, [json!({})], &FakeCluster(Value::Null))), "services=0");
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn missing_resources_message_matches_upstream() {
         "limits.memory for: c; requests.cpu for: c"
     );
     assert_eq!(missing(&["requests.ephemeral-storage"], bare()), None);
-    assert_eq!(missing(&["cpu"], requesting(json!({"cpu": "1"}), json!({}))), None);
+    assert_eq!(missing(&["cpu"], spec_with_resources(json!({"cpu": "1"}), json!({}))), None);
     let pod_level = json!({"containers": [{"name": "c"}], "resources": {"requests": {"cpu": "1"}}});
     assert_eq!(missing(&["cpu", "memory"], pod_level), None);
 }
@@ -151,7 +151,7 @@ fn services_count_node_ports_and_load_balancers() {
     let service = |overrides: Value| {
         let mut spec = json!({"ports": [{"port": 1, "nodePort": 30001}, {"port": 2}]});
         spec.as_object_mut().unwrap().extend(overrides.as_object().unwrap().clone());
-        let usage = evaluator("services").usage(&json!({"spec": spec}), &Cluster(Value::Null));
+        let usage = evaluator("services").usage(&json!({"spec": spec}), &FakeCluster(Value::Null));
         ["services", "services.loadbalancers", "services.nodeports"].map(|limit| usage[limit].value())
     };
     assert_eq!(service(json!({"type": "ClusterIP"})), [1, 0, 0]);
@@ -172,7 +172,7 @@ fn claims_count_storage_per_class() {
          gold.storageclass.storage.k8s.io/requests.storage=1Gi persistentvolumeclaims=1 requests.storage=1Gi"
     );
     let storage = |claim: &Value| {
-        let usage = evaluator("persistentvolumeclaims").usage(claim, &Cluster(Value::Null));
+        let usage = evaluator("persistentvolumeclaims").usage(claim, &FakeCluster(Value::Null));
         usage["requests.storage"].to_string()
     };
     assert_eq!(storage(&claim("1Gi", Some("2Gi"))), "2Gi");
@@ -200,7 +200,7 @@ fn claims_match_desired_and_current_attributes_class() {
 fn device_claims_count_their_maximum_allocation() {
     let devices = |requests: Value| {
         let claim = json!({"spec": {"devices": {"requests": requests}}});
-        let usage = evaluator("resourceclaims.resource.k8s.io").usage(&claim, &Cluster(Value::Null));
+        let usage = evaluator("resourceclaims.resource.k8s.io").usage(&claim, &FakeCluster(Value::Null));
         formatted(&usage.into_iter().filter(|(limit, _)| limit.ends_with("/devices")).collect())
     };
     let exactly =
@@ -218,9 +218,9 @@ fn device_claims_count_their_maximum_allocation() {
 
 #[test]
 fn extended_resources_charged_to_a_pod_are_not_counted_twice() {
-    let mut pod = pod(requesting(json!({"example.com/gpu": "2"}), json!({})), "Pending");
+    let mut pod = pod(spec_with_resources(json!({"example.com/gpu": "2"}), json!({})), "Pending");
     pod["metadata"] = json!({"name": "p", "uid": "u"});
-    let cluster = Cluster(pod);
+    let cluster = FakeCluster(pod);
     let request = json!({"exactly": {"deviceClassName": "gpu", "allocationMode": "ExactCount", "count": 2}});
     let mut claim = json!({"metadata": {"name": "c"}, "spec": {"devices": {"requests": [request]}}});
     let requested = |claim: &Value| {

@@ -6,7 +6,7 @@ use trireme_machinery::quantity::Quantity;
 use trireme_machinery::resources::Resources;
 
 use super::scopes::Scope;
-use super::{amount, number};
+use super::{amount, count_quantity};
 use crate::cells;
 
 const CLAIMS: &str = "persistentvolumeclaims";
@@ -24,7 +24,7 @@ pub(super) fn usage(claim: &Value) -> Resources {
     let annotated = meta::annotation(claim, "volume.beta.kubernetes.io/storage-class");
     let class = annotated.unwrap_or_else(|| cells::str(claim, "spec.storageClassName"));
     let class_limit = |resource: &str| Some(format!("{class}{CLASS_INFIX}{resource}")).filter(|_| !class.is_empty());
-    let mut usage: Resources = class_limit(CLAIMS).map(|limit| (limit, number(1))).into_iter().collect();
+    let mut usage: Resources = class_limit(CLAIMS).map(|limit| (limit, count_quantity(1))).into_iter().collect();
     if let Some(storage) = storage(claim) {
         usage.extend(class_limit(STORAGE).map(|limit| (limit, storage.clone())));
         usage.insert(STORAGE.to_owned(), storage);
@@ -47,6 +47,6 @@ pub(super) fn matches_scope(scope: &Scope<'_>, claim: &Value) -> bool {
         "status.currentVolumeAttributesClassName",
         "status.modifyVolumeStatus.targetVolumeAttributesClassName",
     ];
-    let names: Vec<&str> = classes.iter().map(|at| cells::str(claim, at)).filter(|name| !name.is_empty()).collect();
+    let names: Vec<&str> = classes.iter().map(|path| cells::str(claim, path)).filter(|name| !name.is_empty()).collect();
     scope.name == "VolumeAttributesClass" && scope.selects(&names)
 }

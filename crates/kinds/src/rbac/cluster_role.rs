@@ -21,11 +21,11 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         super::validate::rule(&rule, false, errors);
     }
     let Some(aggregation) = Node::root(obj).get_opt("aggregationRule") else { return };
-    let at = aggregation.path.child("clusterRoleSelectors");
+    let path = aggregation.path.child("clusterRoleSelectors");
     let selectors = aggregation.list("clusterRoleSelectors");
     if selectors.is_empty() {
         let detail = "at least one clusterRoleSelector required if aggregationRule is non-nil";
-        errors.push(field::required(&at, detail));
+        errors.push(field::required(&path, detail));
     }
     for selector in selectors {
         errors.extend(validate_selector(selector.value, Options::default(), &selector.path));

@@ -4,8 +4,10 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use super::common::{configuration, fully_qualified_name, max_items, tolerations, unique};
-use super::selector::selectors;
+use super::common::{
+    check_max_items, check_unique, validate_configuration, validate_fully_qualified_name, validate_tolerations,
+};
+use super::selector::validate_selectors;
 use crate::check::Node;
 
 const MAX_REQUESTS: usize = 32;
@@ -15,17 +17,17 @@ const MODES: [&str; 2] = ["All", "ExactCount"];
 /// Validates a claim's spec.
 pub(super) fn validate(spec: &Node<'_>, errors: &mut ErrorList) {
     let devices = spec.get("devices");
-    if max_items(&devices, "requests", MAX_REQUESTS, errors) {
+    if check_max_items(&devices, "requests", MAX_REQUESTS, errors) {
         let requests = devices.list("requests");
-        requests.iter().for_each(|item| request(item, errors));
-        unique(&requests, |request| request.str("name").to_owned(), errors);
+        requests.iter().for_each(|item| validate_request(item, errors));
+        check_unique(&requests, |request| request.str("name").to_owned(), errors);
     }
-    if max_items(&devices, "constraints", MAX_REQUESTS, errors) {
+    if check_max_items(&devices, "constraints", MAX_REQUESTS, errors) {
         for constraint in devices.list("constraints") {
-            references(&constraint, &devices, errors);
+            validate_request_refs(&constraint, &devices, errors);
             match (constraint.get_opt("matchAttribute"), constraint.get_opt("distinctAttribute")) {
                 (Some(attribute), _) | (None, Some(attribute)) => {
-                    fully_qualified_name(attribute.text(), &attribute.path, errors);
+                    validate_fully_qualified_name(attribute.text(), &attribute.path, errors);
                 }
                 (None, None) => {
                     let detail = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required, but multiple fields are \
@@ -35,35 +37,33 @@ pub(super) fn validate(spec: &Node<'_>, errors: &mut ErrorList) {
             }
         }
     }
-    if max_items(&devices, "config", MAX_REQUESTS, errors) {
+    if check_max_items(&devices, "config", MAX_REQUESTS, errors) {
         for config in devices.list("config") {
-            references(&config, &devices, errors);
-            configuration(&config, errors);
+            validate_request_refs(&config, &devices, errors);
+            validate_configuration(&config, errors);
         }
     }
 }
 
-fn request_name(request_name: &str, at: &Path, errors: &mut ErrorList) {
-    errors.extend(
-        names::is_dns1123_label(request_name).into_iter().map(|detail| field::invalid(at, request_name, detail)),
-    );
+fn validate_request_name(name: &str, path: &Path, errors: &mut ErrorList) {
+    errors.extend(names::is_dns1123_label(name).into_iter().map(|detail| field::invalid(path, name, detail)));
 }
 
-fn request(request: &Node<'_>, errors: &mut ErrorList) {
-    request_name(request.str("name"), &request.path.child("name"), errors);
+fn validate_request(request: &Node<'_>, errors: &mut ErrorList) {
+    validate_request_name(request.str("name"), &request.path.child("name"), errors);
     let alternatives = request.list("firstAvailable");
     match (request.get_opt("exactly"), alternatives.is_empty()) {
         (None, true) => {
             errors.push(field::required(&request.path, "exactly one of `exactly` or `firstAvailable` is required"));
         }
-        (Some(exactly), true) => devices(&exactly, errors),
+        (Some(exactly), true) => validate_device_request(&exactly, errors),
         (None, false) => {
-            if max_items(request, "firstAvailable", MAX_ALTERNATIVES, errors) {
+            if check_max_items(request, "firstAvailable", MAX_ALTERNATIVES, errors) {
                 for alternative in &alternatives {
-                    request_name(alternative.str("name"), &alternative.path.child("name"), errors);
-                    devices(alternative, errors);
+                    validate_request_name(alternative.str("name"), &alternative.path.child("name"), errors);
+                    validate_device_request(alternative, errors);
                 }
-                unique(&alternatives, |alternative| alternative.str("name").to_owned(), errors);
+                check_unique(&alternatives, |alternative| alternative.str("name").to_owned(), errors);
             }
         }
         (Some(exactly), false) => {
@@ -73,16 +73,16 @@ fn request(request: &Node<'_>, errors: &mut ErrorList) {
             for part in alternatives.iter().chain([&exactly]) {
                 part.required("deviceClassName", errors);
                 part.one_of("allocationMode", &MODES, errors);
-                tolerations(part, errors);
+                validate_tolerations(part, errors);
             }
         }
     }
 }
 
 /// Validates a request for a number of devices of a class.
-fn devices(request: &Node<'_>, errors: &mut ErrorList) {
+fn validate_device_request(request: &Node<'_>, errors: &mut ErrorList) {
     request.required_name("deviceClassName", names::is_dns1123_subdomain, errors);
-    selectors(request, errors);
+    validate_selectors(request, errors);
     let count = request.int("count");
     match request.str("allocationMode") {
         "All" if count != 0 => request.invalid("count", "must not be specified when allocationMode is 'All'", errors),
@@ -93,21 +93,21 @@ fn devices(request: &Node<'_>, errors: &mut ErrorList) {
         "ExactCount" => {}
         _ => request.always_one_of("allocationMode", &MODES, errors),
     }
-    tolerations(request, errors);
+    validate_tolerations(request, errors);
 }
 
 /// Validates request references, each of which must name a request of the claim or one of its alternatives.
-pub(super) fn references(parent: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
-    if !max_items(parent, "requests", MAX_REQUESTS, errors) {
+pub(super) fn validate_request_refs(parent: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
+    if !check_max_items(parent, "requests", MAX_REQUESTS, errors) {
         return;
     }
     let references = parent.list("requests");
-    references.iter().for_each(|item| reference(item, devices, errors));
-    unique(&references, |reference| reference.text().to_owned(), errors);
+    references.iter().for_each(|item| validate_request_ref(item, devices, errors));
+    check_unique(&references, |reference| reference.text().to_owned(), errors);
 }
 
 /// Validates one request reference.
-pub(super) fn reference(reference: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_request_ref(reference: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
     let has_name = |list: Vec<Node<'_>>, name: &str| list.into_iter().any(|item| item.str("name") == name);
     let exists = |reference: &str| match reference.split_once('/') {
         None => has_name(devices.list("requests"), reference),
@@ -121,7 +121,7 @@ pub(super) fn reference(reference: &Node<'_>, devices: &Node<'_>, errors: &mut E
     let text = reference.text();
     let parts: Vec<&str> = text.split('/').collect();
     if parts.len() <= 2 {
-        parts.iter().for_each(|part| request_name(part, &reference.path, errors));
+        parts.iter().for_each(|part| validate_request_name(part, &reference.path, errors));
     }
     if parts.len() > 2 || !exists(text) {
         let detail =

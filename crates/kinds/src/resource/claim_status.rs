@@ -4,10 +4,13 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::{go, meta, names, tree};
 
-use super::common::{conditions, configuration, max_items, pool, raw_object, tolerations, unique};
+use super::common::{
+    check_max_items, check_unique, validate_conditions, validate_configuration, validate_pool_name,
+    validate_raw_object, validate_tolerations,
+};
 use super::{claim, slice};
 use crate::check::{Node, go_json_object, semantic_eq};
-use crate::core::pod_spec::node_selector;
+use crate::core::pod_spec::validate_node_selector;
 use crate::hooks::Context;
 use crate::ip;
 use crate::strategy::Strategy;
@@ -26,21 +29,21 @@ pub(super) fn strategy() -> Strategy {
 }
 
 /// `driver/pool/device`, plus the share ID if there is one.
-fn id(device: &Value) -> String {
+fn device_id(device: &Value) -> String {
     let parts: Vec<&str> =
         ["driver", "pool", "device", "shareID"].iter().filter_map(|key| device[key].as_str()).collect();
     parts.join("/")
 }
 
-fn allocated(claim: &Value) -> Vec<String> {
-    tree::list(claim, &["status", "allocation", "devices", "results"]).iter().map(id).collect()
+fn allocated_device_ids(claim: &Value) -> Vec<String> {
+    tree::list(claim, &["status", "allocation", "devices", "results"]).iter().map(device_id).collect()
 }
 
 /// Drops the statuses of deallocated devices, so that the client that deallocates need not know about them.
 fn drop_deallocated(new: &mut Value, old: &Value, _: &Context<'_>) {
-    let (current, previous) = (allocated(new), allocated(old));
+    let (current, previous) = (allocated_device_ids(new), allocated_device_ids(old));
     let Some(Value::Array(devices)) = tree::get_mut(new, &["status", "devices"]) else { return };
-    devices.retain(|device| current.contains(&id(device)) || !previous.contains(&id(device)));
+    devices.retain(|device| current.contains(&device_id(device)) || !previous.contains(&device_id(device)));
     if devices.is_empty() {
         tree::remove(new, &["status", "devices"]);
     }
@@ -49,17 +52,17 @@ fn drop_deallocated(new: &mut Value, old: &Value, _: &Context<'_>) {
 fn validate(new: &Value, old: &Value, errors: &mut ErrorList) {
     let (status, old_status) = (Node::field(new, "status"), Node::field(old, "status"));
     let consumers = status.list("reservedFor");
-    if max_items(&status, "reservedFor", MAX_CONSUMERS, errors) {
+    if check_max_items(&status, "reservedFor", MAX_CONSUMERS, errors) {
         for consumer in &consumers {
             for key in ["resource", "name", "uid"] {
                 consumer.required(key, errors);
             }
         }
-        unique(&consumers, |consumer| consumer.str("uid").to_owned(), errors);
+        check_unique(&consumers, |consumer| consumer.str("uid").to_owned(), errors);
     }
-    let (devices, allocated) = (status.list("devices"), allocated(new));
-    devices.iter().for_each(|device| device_status(device, &allocated, errors));
-    unique(&devices, |device| id(device.value), errors);
+    let (devices, allocated) = (status.list("devices"), allocated_device_ids(new));
+    devices.iter().for_each(|device| validate_device_status(device, &allocated, errors));
+    check_unique(&devices, |device| device_id(device.value), errors);
     let is_new = |consumer: &Node<'_>| !tree::list(old_status.value, &["reservedFor"]).contains(consumer.value);
     if !consumers.is_empty() && !status.has("allocation") {
         status.forbidden("reservedFor", "may not be specified when `allocated` is not set", errors);
@@ -68,7 +71,7 @@ fn validate(new: &Value, old: &Value, errors: &mut ErrorList) {
         status.forbidden("reservedFor", detail, errors);
     }
     match (status.get_opt("allocation"), old_status.get_opt("allocation")) {
-        (Some(initial), None) => allocation(&initial, &Node::field(new, "spec").get("devices"), errors),
+        (Some(initial), None) => validate_allocation(&initial, &Node::field(new, "spec").get("devices"), errors),
         (Some(current), Some(previous)) if !semantic_eq(current.value, previous.value) => {
             errors.push(field::invalid(&current.path, &(), "field cannot be modified once set"));
         }
@@ -76,31 +79,31 @@ fn validate(new: &Value, old: &Value, errors: &mut ErrorList) {
     }
 }
 
-fn allocation(allocation: &Node<'_>, requested: &Node<'_>, errors: &mut ErrorList) {
+fn validate_allocation(allocation: &Node<'_>, requested: &Node<'_>, errors: &mut ErrorList) {
     let devices = allocation.get("devices");
-    if max_items(&devices, "results", MAX_RESULTS, errors) {
+    if check_max_items(&devices, "results", MAX_RESULTS, errors) {
         for result in devices.list("results") {
-            claim::reference(&result.get("request"), requested, errors);
-            identity(&result, errors);
-            slice::binding(&result, errors);
-            tolerations(&result, errors);
+            claim::validate_request_ref(&result.get("request"), requested, errors);
+            validate_device_identity(&result, errors);
+            slice::validate_binding_conditions(&result, errors);
+            validate_tolerations(&result, errors);
         }
     }
-    if max_items(&devices, "config", MAX_CONFIGS, errors) {
+    if check_max_items(&devices, "config", MAX_CONFIGS, errors) {
         for config in devices.list("config") {
             config.required_one_of("source", &["FromClaim", "FromClass"], errors);
-            claim::references(&config, requested, errors);
-            configuration(&config, errors);
+            claim::validate_request_refs(&config, requested, errors);
+            validate_configuration(&config, errors);
         }
     }
     if let Some(selector) = allocation.get_opt("nodeSelector") {
-        node_selector(&selector, true, errors);
+        validate_node_selector(&selector, true, errors);
     }
 }
 
-fn identity(device: &Node<'_>, errors: &mut ErrorList) {
+fn validate_device_identity(device: &Node<'_>, errors: &mut ErrorList) {
     device.csi_driver("driver", errors);
-    pool(device.str("pool"), &device.path.child("pool"), errors);
+    validate_pool_name(device.str("pool"), &device.path.child("pool"), errors);
     device.check_name("device", names::is_dns1123_label, errors);
     if device.has("shareID") && !is_uuid(device.str("shareID")) {
         let detail = "must be a lowercase UUID in 8-4-4-4-12 format";
@@ -112,9 +115,9 @@ fn is_uuid(text: &str) -> bool {
     text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && text.chars().all(|c| matches!(c, '0'..='9' | 'a'..='f' | '-'))
 }
 
-fn device_status(device: &Node<'_>, allocated: &[String], errors: &mut ErrorList) {
-    identity(device, errors);
-    let id = id(device.value);
+fn validate_device_status(device: &Node<'_>, allocated: &[String], errors: &mut ErrorList) {
+    validate_device_identity(device, errors);
+    let id = device_id(device.value);
     if !allocated.contains(&id) {
         let parts = [("Driver", "driver"), ("Pool", "pool"), ("Device", "device"), ("ShareID", "shareID")];
         let formatted = go_json_object(parts.map(|(name, key)| (name, go::json(&device.str(key).into()))));
@@ -123,17 +126,17 @@ fn device_status(device: &Node<'_>, allocated: &[String], errors: &mut ErrorList
                 .with_formatted_value(formatted),
         );
     }
-    conditions(device, errors);
+    validate_conditions(device, errors);
     if let Some(data) = device.get_opt("data") {
-        raw_object(&data, errors);
+        validate_raw_object(&data, errors);
     }
     let network = device.get("networkData");
     network.max_bytes("interfaceName", MAX_INTERFACE_NAME_LEN, errors);
     network.max_bytes("hardwareAddress", MAX_HARDWARE_ADDRESS_LEN, errors);
-    if max_items(&network, "ips", MAX_ADDRESSES, errors) {
+    if check_max_items(&network, "ips", MAX_ADDRESSES, errors) {
         let addresses = network.list("ips");
         addresses.iter().for_each(|address| address.check_as_name(is_interface_address, errors));
-        unique(&addresses, |address| address.text().to_owned(), errors);
+        check_unique(&addresses, |address| address.text().to_owned(), errors);
     }
 }
 

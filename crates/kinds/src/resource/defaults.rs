@@ -1,4 +1,4 @@
-//! Defaults of devices.
+//! Defaults for device requests and taints.
 
 use jiff::Timestamp;
 use trireme_machinery::schema::DefaultFn;

@@ -3,8 +3,8 @@
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
-use super::common::{configuration, max_items};
-use super::selector::selectors;
+use super::common::{check_max_items, validate_configuration};
+use super::selector::validate_selectors;
 use crate::check::Node;
 use crate::declarative::is_extended_resource;
 use crate::definition::Definition;
@@ -24,9 +24,9 @@ pub(crate) fn definition() -> Definition {
 
 fn validate(class: &Value, errors: &mut ErrorList) {
     let spec = Node::field(class, "spec");
-    selectors(&spec, errors);
-    if max_items(&spec, "config", 32, errors) {
-        spec.list("config").iter().for_each(|config| configuration(config, errors));
+    validate_selectors(&spec, errors);
+    if check_max_items(&spec, "config", 32, errors) {
+        spec.list("config").iter().for_each(|config| validate_configuration(config, errors));
     }
     if let Some(name) = spec.get_opt("extendedResourceName") {
         name.check_as_name(is_extended_resource, errors);

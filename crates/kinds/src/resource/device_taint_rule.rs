@@ -45,18 +45,18 @@ impl Hooks for DeviceTaintRule {
             selector.csi_driver("driver", &mut errors);
         }
         if let Some(pool) = selector.get_opt("pool") {
-            common::pool(pool.text(), &pool.path, &mut errors);
+            common::validate_pool_name(pool.text(), &pool.path, &mut errors);
         }
         if let Some(device) = selector.get_opt("device") {
             device.check_as_name(names::is_dns1123_label, &mut errors);
         }
-        common::taint(&spec.get("taint"), &mut errors);
+        common::validate_taint(&spec.get("taint"), &mut errors);
         errors
     }
 }
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    common::conditions(&Node::field(new, "status"), errors);
+    common::validate_conditions(&Node::field(new, "status"), errors);
 }
 
 /// The columns of `kubectl get`.

@@ -3,7 +3,7 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::quantity::Quantity;
 
-use super::common::{max_items, unique};
+use super::common::{check_max_items, check_unique};
 use crate::check::{Node, POSITIVE};
 
 const MAX_VALUES: usize = 10;
@@ -24,13 +24,13 @@ pub(super) fn validate(capacity: &Node<'_>, errors: &mut ErrorList) {
         (false, Some(_), None) => {
             _ = policy.required_with_detail("default", "required when validRange is defined", errors)
         }
-        (true, None, Some(default)) => values(&policy, &default, &total, errors),
-        (false, Some(valid), Some(default)) => range(&valid, &default, &total, errors),
+        (true, None, Some(default)) => validate_values(&policy, &default, &total, errors),
+        (false, Some(valid_range), Some(default)) => validate_range(&valid_range, &default, &total, errors),
     }
 }
 
-fn values(policy: &Node<'_>, default: &Quantity, capacity: &Quantity, errors: &mut ErrorList) {
-    if !max_items(policy, "validValues", MAX_VALUES, errors) {
+fn validate_values(policy: &Node<'_>, default: &Quantity, capacity: &Quantity, errors: &mut ErrorList) {
+    if !check_max_items(policy, "validValues", MAX_VALUES, errors) {
         return;
     }
     let (values, mut previous) = (policy.list("validValues"), None);
@@ -48,14 +48,14 @@ fn values(policy: &Node<'_>, default: &Quantity, capacity: &Quantity, errors: &m
         }
         previous = amount;
     }
-    unique(&values, |value| value.quantity().map_or(0, |amount| amount.value()).to_string(), errors);
+    check_unique(&values, |value| value.quantity().map_or(0, |amount| amount.value()).to_string(), errors);
     if !values.iter().any(|value| value.quantity().as_ref() == Some(default)) {
         let detail = "default value is not valid according to the requestPolicy";
         errors.push(field::invalid(&policy.path.child("validValues"), &default.to_string(), detail));
     }
 }
 
-fn range(range: &Node<'_>, default: &Quantity, capacity: &Quantity, errors: &mut ErrorList) {
+fn validate_range(range: &Node<'_>, default: &Quantity, capacity: &Quantity, errors: &mut ErrorList) {
     let [Some(min), max, step] = &["min", "max", "step"].map(|key| range.get(key).quantity()) else {
         return errors.push(field::required(&range.path.child("min"), "required when validRange is defined"));
     };

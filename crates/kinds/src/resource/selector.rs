@@ -8,16 +8,16 @@ use std::sync::{Arc, LazyLock};
 use trireme_cel::{Env, ObjectType, Sizes, Type};
 use trireme_machinery::field::{self, ErrorList};
 
-use super::common::max_items;
+use super::common::check_max_items;
 use crate::check::Node;
 
 const MAX_SELECTORS: usize = 32;
 
 /// The maximum length of an expression in bytes, and its maximum cost.
-const MAX_LENGTH: usize = 10 * 1024;
+const MAX_EXPRESSION_BYTES: usize = 10 * 1024;
 const MAX_COST: u64 = 1_000_000;
 /// The maximum number of attributes and capacities of a device.
-const MAX_ENTRIES: u64 = 32;
+const MAX_ATTRIBUTES: u64 = 32;
 
 /// `device`, with its driver, attributes and capacities by domain and name.
 static ENV: LazyLock<Env> = LazyLock::new(|| {
@@ -39,7 +39,7 @@ impl Sizes for DeviceSizes {
     fn max(&self, path: &[Rc<str>]) -> Option<u64> {
         match path.iter().map(|step| &**step).collect::<Vec<_>>().as_slice() {
             ["device", "attributes" | "capacity"] | ["device", "attributes" | "capacity", "@values"] => {
-                Some(MAX_ENTRIES)
+                Some(MAX_ATTRIBUTES)
             }
             _ => None,
         }
@@ -47,8 +47,8 @@ impl Sizes for DeviceSizes {
 }
 
 /// Validates a list of selectors.
-pub(super) fn selectors(parent: &Node<'_>, errors: &mut ErrorList) {
-    if !max_items(parent, "selectors", MAX_SELECTORS, errors) {
+pub(super) fn validate_selectors(parent: &Node<'_>, errors: &mut ErrorList) {
+    if !check_max_items(parent, "selectors", MAX_SELECTORS, errors) {
         return;
     }
     for selector in parent.list("selectors") {
@@ -57,19 +57,19 @@ pub(super) fn selectors(parent: &Node<'_>, errors: &mut ErrorList) {
             continue;
         };
         let text = cel.str("expression");
-        let at = cel.path.child("expression");
-        if text.len() > MAX_LENGTH {
-            errors.push(field::too_long(&at, MAX_LENGTH));
+        let path = cel.path.child("expression");
+        if text.len() > MAX_EXPRESSION_BYTES {
+            errors.push(field::too_long(&path, MAX_EXPRESSION_BYTES));
             continue;
         }
         match ENV.compile(text) {
-            Err(error) => errors.push(field::invalid(&at, text, error.rejection_message())),
+            Err(error) => errors.push(field::invalid(&path, text, error.rejection_message())),
             Ok(expression) if !matches!(expression.output(), Type::Bool | Type::Dyn) => {
                 let detail = format!("must evaluate to bool or the unknown type, not {}", expression.output());
-                errors.push(field::invalid(&at, text, detail));
+                errors.push(field::invalid(&path, text, detail));
             }
             Ok(expression) if expression.cost(&DeviceSizes).max > MAX_COST => {
-                errors.push(field::forbidden(&at, "too complex, exceeds cost limit"));
+                errors.push(field::forbidden(&path, "too complex, exceeds cost limit"));
             }
             Ok(_) => {}
         }
@@ -85,7 +85,7 @@ mod tests {
     fn errors_of(expression: &str) -> Vec<String> {
         let object = json!({"selectors": [{"cel": {"expression": expression}}]});
         let mut errors = ErrorList::new();
-        selectors(&Node::root(&object), &mut errors);
+        validate_selectors(&Node::root(&object), &mut errors);
         errors.iter().map(ToString::to_string).collect()
     }
 

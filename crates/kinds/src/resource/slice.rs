@@ -3,9 +3,9 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use super::common::{max_items, pool, qualified_name, taint, unique};
+use super::common::{check_max_items, check_unique, validate_pool_name, validate_qualified_name, validate_taint};
 use crate::check::{Node, immutable};
-use crate::core::pod_spec::node_selector;
+use crate::core::pod_spec::validate_node_selector;
 use crate::declarative;
 
 const MAX_DEVICES: usize = 128;
@@ -24,7 +24,7 @@ const MAX_ATTRIBUTES: usize = 32;
 pub(super) fn validate(spec: &Node<'_>, old: Option<&Node<'_>>, errors: &mut ErrorList) {
     spec.csi_driver("driver", errors);
     let spec_pool = spec.get("pool");
-    pool(spec_pool.str("name"), &spec_pool.path.child("name"), errors);
+    validate_pool_name(spec_pool.str("name"), &spec_pool.path.child("name"), errors);
     if spec_pool.int("resourceSliceCount") <= 0 {
         let count = spec_pool.int("resourceSliceCount");
         errors.push(field::invalid(&spec_pool.path.child("resourceSliceCount"), &count, "must be greater than zero"));
@@ -37,71 +37,71 @@ pub(super) fn validate(spec: &Node<'_>, old: Option<&Node<'_>>, errors: &mut Err
         immutable(spec, old, "driver", errors);
         immutable(spec, old, "nodeName", errors);
     }
-    slice_node_selection(spec, errors);
+    validate_slice_node_selection(spec, errors);
     let devices = spec.list("devices");
     if spec.has("devices") && spec.has("sharedCounters") {
         errors.push(field::invalid(&spec.path, "", "only one of `sharedCounters` or `devices` is allowed"));
     }
     let is_complex = |device: &Node<'_>| !device.is_empty("taints") || !device.is_empty("consumesCounters");
     let max = if devices.iter().any(is_complex) { MAX_COMPLEX_DEVICES } else { MAX_DEVICES };
-    if max_items(spec, "devices", max, errors) {
+    if check_max_items(spec, "devices", max, errors) {
         for item in &devices {
-            device(item, spec.flag("perDeviceNodeSelection"), errors);
+            validate_device(item, spec.flag("perDeviceNodeSelection"), errors);
         }
-        unique(&devices, |device| device.str("name").to_owned(), errors);
+        check_unique(&devices, |device| device.str("name").to_owned(), errors);
     }
-    if max_items(spec, "sharedCounters", MAX_COUNTER_SETS, errors) {
+    if check_max_items(spec, "sharedCounters", MAX_COUNTER_SETS, errors) {
         let sets = spec.list("sharedCounters");
-        sets.iter().for_each(|set| counters(set, "name", errors));
-        unique(&sets, |set| set.str("name").to_owned(), errors);
+        sets.iter().for_each(|set| validate_counters(set, "name", errors));
+        check_unique(&sets, |set| set.str("name").to_owned(), errors);
     }
 }
 
-fn node_name(node: &Node<'_>, errors: &mut ErrorList) {
+fn validate_node_name(node: &Node<'_>, errors: &mut ErrorList) {
     node.check_as_name(names::is_dns1123_subdomain, errors);
 }
 
-fn single_term_selector(selector: &Node<'_>, errors: &mut ErrorList) {
-    node_selector(selector, true, errors);
+fn validate_single_term_selector(selector: &Node<'_>, errors: &mut ErrorList) {
+    validate_node_selector(selector, true, errors);
     if selector.list("nodeSelectorTerms").len() != 1 {
         selector.invalid("nodeSelectorTerms", "must have exactly one node selector term", errors);
     }
 }
 
 /// Validates the node selection of a slice.
-fn slice_node_selection(spec: &Node<'_>, errors: &mut ErrorList) {
-    let mut set = Vec::new();
+fn validate_slice_node_selection(spec: &Node<'_>, errors: &mut ErrorList) {
+    let mut set_fields = Vec::new();
     if let Some(name) = spec.get_opt("nodeName") {
         if name.text().is_empty() {
             spec.invalid("nodeName", "must be either unset or set to a non-empty string", errors);
         } else {
-            set.push("`nodeName`");
-            node_name(&name, errors);
+            set_fields.push("`nodeName`");
+            validate_node_name(&name, errors);
         }
     }
     if let Some(selector) = spec.get_opt("nodeSelector") {
-        set.push("`nodeSelector`");
-        single_term_selector(&selector, errors);
+        set_fields.push("`nodeSelector`");
+        validate_single_term_selector(&selector, errors);
     }
     for (key, quoted) in [("allNodes", "`allNodes`"), ("perDeviceNodeSelection", "`perDeviceNodeSelection`")] {
         if spec.flag(key) {
-            set.push(quoted);
+            set_fields.push(quoted);
         } else if spec.has(key) {
             spec.invalid(key, "must be either unset or set to true", errors);
         }
     }
     let detail = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
-    match set.len() {
+    match set_fields.len() {
         0 => errors.push(field::required(&spec.path, detail)),
         1 => {}
         _ => {
-            let set = format!("{{{}}}", set.join(", "));
-            errors.push(field::invalid(&spec.path, &set, format!("{detail}, but multiple fields are set")));
+            let set_fields = format!("{{{}}}", set_fields.join(", "));
+            errors.push(field::invalid(&spec.path, &set_fields, format!("{detail}, but multiple fields are set")));
         }
     }
 }
 
-fn device(device: &Node<'_>, per_device: bool, errors: &mut ErrorList) {
+fn validate_device(device: &Node<'_>, per_device: bool, errors: &mut ErrorList) {
     device.check_name("name", names::is_dns1123_label, errors);
     let (attributes, capacities) = (device.entries("attributes"), device.entries("capacity"));
     let count = attributes.len() + capacities.len();
@@ -110,37 +110,37 @@ fn device(device: &Node<'_>, per_device: bool, errors: &mut ErrorList) {
         errors.push(field::invalid(&device.path, &count, detail));
     }
     for (name, attribute) in &attributes {
-        qualified_name(name, &device.path.child("attributes"), errors);
+        validate_qualified_name(name, &device.path.child("attributes"), errors);
         if attribute.get_opt("version").is_some_and(|version| !is_semver(version.text())) {
             attribute.invalid("version", "must be a string compatible with semver.org spec 2.0.0", errors);
         }
         for key in ["string", "version"] {
             attribute.max_bytes(key, MAX_VALUE_LEN, errors);
         }
-        declarative::union(
+        declarative::validate_union(
             attribute,
             &["int", "bool", "string", "version", "ints", "bools", "strings", "versions"],
             errors,
         );
     }
     for (name, capacity) in &capacities {
-        qualified_name(name, &device.path.child("capacity"), errors);
+        validate_qualified_name(name, &device.path.child("capacity"), errors);
         if !device.flag("allowMultipleAllocations") {
             capacity.forbidden("requestPolicy", "allowMultipleAllocations must be true", errors);
         } else {
             super::request_policy::validate(capacity, errors);
         }
     }
-    if max_items(device, "taints", MAX_TAINTS, errors) {
-        device.list("taints").iter().for_each(|item| taint(item, errors));
+    if check_max_items(device, "taints", MAX_TAINTS, errors) {
+        device.list("taints").iter().for_each(|item| validate_taint(item, errors));
     }
-    if max_items(device, "consumesCounters", MAX_CONSUMED_SETS, errors) {
+    if check_max_items(device, "consumesCounters", MAX_CONSUMED_SETS, errors) {
         let sets = device.list("consumesCounters");
-        sets.iter().for_each(|set| counters(set, "counterSet", errors));
-        unique(&sets, |set| set.str("counterSet").to_owned(), errors);
+        sets.iter().for_each(|set| validate_counters(set, "counterSet", errors));
+        check_unique(&sets, |set| set.str("counterSet").to_owned(), errors);
     }
-    binding(device, errors);
-    device_node_selection(device, per_device, errors);
+    validate_binding_conditions(device, errors);
+    validate_device_node_selection(device, per_device, errors);
 }
 
 /// `1.2.3`, optionally with `-pre.release` and `+build`.
@@ -156,12 +156,12 @@ fn is_semver(text: &str) -> bool {
 }
 
 /// Validates a device's node selection, which applies if the slice selects nodes per device.
-fn device_node_selection(device: &Node<'_>, per_device: bool, errors: &mut ErrorList) {
+fn validate_device_node_selection(device: &Node<'_>, per_device: bool, errors: &mut ErrorList) {
     const KEYS: [(&str, &str); 3] =
         [("nodeName", "`nodeName`"), ("nodeSelector", "`nodeSelector`"), ("allNodes", "`allNodes`")];
-    let set: Vec<&str> = KEYS.into_iter().filter(|(key, _)| device.has(key)).map(|(_, quoted)| quoted).collect();
+    let set_fields: Vec<&str> = KEYS.into_iter().filter(|(key, _)| device.has(key)).map(|(_, quoted)| quoted).collect();
     if !per_device {
-        if !set.is_empty() {
+        if !set_fields.is_empty() {
             let detail = "`nodeName`, `nodeSelector` and `allNodes` can only be set if `perDeviceNodeSelection` is set to true in \
                        the ResourceSlice spec";
             errors.push(field::invalid(&device.path, &(), detail));
@@ -169,46 +169,46 @@ fn device_node_selection(device: &Node<'_>, per_device: bool, errors: &mut Error
         return;
     }
     if let Some(name) = device.get_opt("nodeName") {
-        node_name(&name, errors);
+        validate_node_name(&name, errors);
     }
     if let Some(selector) = device.get_opt("nodeSelector") {
-        node_selector(&selector, true, errors);
+        validate_node_selector(&selector, true, errors);
     }
     if device.value["allNodes"] == false {
         device.invalid("allNodes", "must be either unset or set to true", errors);
     }
     let detail = "exactly one of `nodeName`, `nodeSelector`, or `allNodes` is required when `perDeviceNodeSelection` is set to true \
                in the ResourceSlice spec";
-    match set.len() {
+    match set_fields.len() {
         0 => errors.push(field::required(&device.path, detail)),
         1 => {}
-        _ => errors.push(field::invalid(&device.path, &format!("{{{}}}", set.join(", ")), detail)),
+        _ => errors.push(field::invalid(&device.path, &format!("{{{}}}", set_fields.join(", ")), detail)),
     }
 }
 
-fn counters(set: &Node<'_>, name_key: &str, errors: &mut ErrorList) {
+fn validate_counters(set: &Node<'_>, name_key: &str, errors: &mut ErrorList) {
     set.required_name(name_key, names::is_dns1123_label, errors);
     let count = set.entries("counters").len();
     if count > MAX_COUNTERS {
         errors.push(field::too_many(&set.path.child("counters"), count, MAX_COUNTERS));
     } else if set.required("counters", errors) {
         for (counter, _) in set.entries("counters") {
-            let at = set.path.child("counters");
+            let path = set.path.child("counters");
             errors.extend(
-                names::is_dns1123_label(counter).into_iter().map(|detail| field::invalid(&at, counter, detail)),
+                names::is_dns1123_label(counter).into_iter().map(|detail| field::invalid(&path, counter, detail)),
             );
         }
     }
 }
 
 /// Validates a device's binding conditions and binding failure conditions.
-pub(super) fn binding(device: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_binding_conditions(device: &Node<'_>, errors: &mut ErrorList) {
     const CONDITION_KEYS: [&str; 2] = ["bindingConditions", "bindingFailureConditions"];
     for key in CONDITION_KEYS {
-        if max_items(device, key, MAX_CONDITIONS, errors) {
+        if check_max_items(device, key, MAX_CONDITIONS, errors) {
             let conditions = device.list(key);
             conditions.iter().for_each(|condition| condition.check_as_name(names::is_qualified_name, errors));
-            unique(&conditions, |condition| condition.text().to_owned(), errors);
+            check_unique(&conditions, |condition| condition.text().to_owned(), errors);
         }
     }
     let conditions = device.list(CONDITION_KEYS[0]);

@@ -51,8 +51,8 @@ impl Hooks for CsiDriver {
         let mut errors = self.validate(new, ctx);
         let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
         if spec.get("attachRequired").value != old_spec.get("attachRequired").value {
-            let at = spec.path.child("attachedRequired");
-            errors.push(field::invalid(&at, spec.get("attachRequired").value, IMMUTABLE));
+            let path = spec.path.child("attachedRequired");
+            errors.push(field::invalid(&path, spec.get("attachRequired").value, IMMUTABLE));
         }
         immutable(&spec, &old_spec, "volumeLifecycleModes", &mut errors);
         errors

@@ -37,7 +37,7 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
 /// Warns about deprecated Node labels.
 fn warnings(capacity: &Value) -> Vec<String> {
     let (topology, mut warnings) = (Node::field(capacity, "nodeTopology"), Vec::new());
-    pod_warnings::expressions(&topology, false, &mut warnings);
+    pod_warnings::check_expressions(&topology, false, &mut warnings);
     for (key, _) in topology.entries("matchLabels") {
         warnings.extend(
             pod_warnings::label_deprecation(key).map(|message| format!("nodeTopology.matchLabels.{key}: {message}")),

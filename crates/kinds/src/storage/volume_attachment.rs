@@ -44,7 +44,7 @@ static TABLE: &[TableColumn] = &[
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
     let spec = Node::field(obj, "spec");
-    declarative::driver(&spec, "attacher", errors);
+    declarative::validate_driver_name(&spec, "attacher", errors);
     let source = spec.get("source");
     const EXACTLY_ONE: &str = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
     match (source.get_opt("inlineVolumeSpec"), source.get_opt("persistentVolumeName")) {
@@ -71,11 +71,11 @@ fn validate_inline_volume(volume: &Node<'_>, errors: &mut ErrorList) {
         volume.forbidden(key, &format!("may not be specified {INLINE}"), errors);
     }
     volume.required_with_detail("csi", &format!("has to be specified {INLINE}"), errors);
-    pod_spec::access_modes(volume, "", errors);
+    pod_spec::validate_access_modes(volume, "", errors);
     if volume.str("persistentVolumeReclaimPolicy") != "Retain" {
         volume.forbidden("persistentVolumeReclaimPolicy", &format!("may only be Retain {INLINE}"), errors);
     }
-    pod_spec::persistent_sources(volume, "", false, errors);
+    pod_spec::validate_persistent_sources(volume, "", false, errors);
     if volume.str("volumeMode") != "Filesystem" {
         volume.forbidden("volumeMode", &format!("may not specify volumeMode other than Filesystem {INLINE}"), errors);
     }

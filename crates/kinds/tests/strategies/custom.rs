@@ -44,10 +44,10 @@ fn embedded(overrides: Value) -> Value {
 
 #[test]
 fn defaults_must_satisfy_schema_rules() {
-    let zero = |rule| define(&with_rule(json!({"type": "integer", "default": 0}), rule));
-    zero("self == oldSelf").accepted();
-    zero("self > 1").rejected("default: Invalid value: 0: failed rule: self > 1");
-    zero("self > oldSelf").rejected("failed rule");
+    let with_default_zero = |rule| define(&with_rule(json!({"type": "integer", "default": 0}), rule));
+    with_default_zero("self == oldSelf").accepted();
+    with_default_zero("self > 1").rejected("default: Invalid value: 0: failed rule: self > 1");
+    with_default_zero("self > oldSelf").rejected("failed rule");
     define(&embedded(json!({"default": {"apiVersion": "v1"}}))).rejected("default.kind: Required value");
     define(&embedded(object(json!({"metadata": {"type": "object", "default": {"labels": {"a": "b"}}}})))).accepted();
 }

@@ -144,6 +144,6 @@ fn disabling_node_port_allocation_keeps_existing_ports() {
 
 #[test]
 fn claim_template_type_meta_is_normalized() {
-    let set = |claim| stored("StatefulSet", json!({"spec": {"volumeClaimTemplates": [claim]}})).object;
-    assert_eq!(set(json!({})), set(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim"})));
+    let stateful_set = |claim| stored("StatefulSet", json!({"spec": {"volumeClaimTemplates": [claim]}})).object;
+    assert_eq!(stateful_set(json!({})), stateful_set(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim"})));
 }

@@ -8,13 +8,13 @@ use serde_json::{Map, Value};
 pub struct Trimmed<'a> {
     /// The object.
     pub object: &'a Value,
-    /// Names of fields of its metadata.
+    /// The names of the metadata fields to omit.
     pub without: &'a [&'a str],
 }
 
 struct Metadata<'a> {
     fields: &'a Map<String, Value>,
-    without: &'a [&'a str],
+    omitted: &'a [&'a str],
 }
 
 impl Serialize for Trimmed<'_> {
@@ -24,7 +24,7 @@ impl Serialize for Trimmed<'_> {
         for (key, value) in object {
             match value {
                 Value::Object(fields) if key == "metadata" => {
-                    out.serialize_entry(key, &Metadata { fields, without: self.without })?;
+                    out.serialize_entry(key, &Metadata { fields, omitted: self.without })?;
                 }
                 _ => out.serialize_entry(key, value)?,
             }
@@ -35,7 +35,7 @@ impl Serialize for Trimmed<'_> {
 
 impl Serialize for Metadata<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.fields.iter().filter(|(key, _)| !self.without.contains(&key.as_str())))
+        serializer.collect_map(self.fields.iter().filter(|(key, _)| !self.omitted.contains(&key.as_str())))
     }
 }
 
@@ -48,8 +48,8 @@ mod tests {
     #[test]
     fn only_metadata_is_trimmed() {
         let object = json!({"metadata": {"name": "a", "uid": "u"}, "spec": {"uid": "u"}, "uid": "u"});
-        let printed = serde_json::to_value(Trimmed { object: &object, without: &["uid"] }).unwrap();
-        assert_eq!(printed, json!({"metadata": {"name": "a"}, "spec": {"uid": "u"}, "uid": "u"}));
+        let serialized = serde_json::to_value(Trimmed { object: &object, without: &["uid"] }).unwrap();
+        assert_eq!(serialized, json!({"metadata": {"name": "a"}, "spec": {"uid": "u"}, "uid": "u"}));
         let text = json!("text");
         assert_eq!(serde_json::to_value(Trimmed { object: &text, without: &["uid"] }).unwrap(), text);
     }

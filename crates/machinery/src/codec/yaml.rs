@@ -73,9 +73,10 @@ impl Composer {
             let line = span.start.line();
             let document = match event {
                 Event::Scalar(text, style, anchor, tag) => {
-                    let merge = style == ScalarStyle::Plain && text == "<<" && tag.is_none() && self.expects_key();
-                    if merge {
-                        self.merge_key()
+                    let is_merge_key =
+                        style == ScalarStyle::Plain && text == "<<" && tag.is_none() && self.expects_key();
+                    if is_merge_key {
+                        self.set_merge_key()
                     } else {
                         self.finish(scalar(&text, style, tag.as_deref())?, anchor, line)?
                     }
@@ -107,7 +108,7 @@ impl Composer {
         matches!(self.stack.last(), Some(Frame { container: Container::Map { key: None, .. }, .. }))
     }
 
-    fn merge_key(&mut self) -> Option<Value> {
+    fn set_merge_key(&mut self) -> Option<Value> {
         if let Some(Frame { container: Container::Map { key, .. }, .. }) = self.stack.last_mut() {
             *key = Some(Key::Merge);
         }
@@ -153,7 +154,7 @@ impl Composer {
     /// Adds a complete value to the open container, or returns it as the document.
     fn finish(&mut self, value: Value, anchor: usize, line: usize) -> Result<Option<Value>, Error> {
         if anchor != 0 {
-            let extent = Extent::of(&value);
+            let extent = Extent::measure(&value);
             charge(&mut self.copied_bytes, extent)?;
             self.anchors.insert(anchor, (value.clone(), extent));
         }
@@ -220,7 +221,7 @@ struct Extent {
 }
 
 impl Extent {
-    fn of(value: &Value) -> Self {
+    fn measure(value: &Value) -> Self {
         let mut extent = Self::default();
         let mut stack = vec![(value, 0)];
         while let Some((value, depth)) = stack.pop() {

@@ -12,7 +12,7 @@ const MAX_INDENT: usize = 128;
 /// A value as a YAML document.
 pub fn write(value: &Value) -> String {
     let mut out = String::new();
-    node(&mut out, value, 0, false);
+    write_node(&mut out, value, 0, false);
     if !out.ends_with('\n') {
         out.push('\n');
     }
@@ -20,13 +20,13 @@ pub fn write(value: &Value) -> String {
 }
 
 /// Writes a value. `inline` means that `key:` or `-` precedes it on the line.
-fn node(out: &mut String, value: &Value, indent: usize, inline: bool) {
+fn write_node(out: &mut String, value: &Value, indent: usize, inline: bool) {
     match value {
         _ if indent > MAX_INDENT => {
             if !inline {
                 pad(out, indent);
             }
-            flow(out, value);
+            write_flow(out, value);
             out.push('\n');
         }
         Value::Object(map) if !map.is_empty() => {
@@ -36,7 +36,7 @@ fn node(out: &mut String, value: &Value, indent: usize, inline: bool) {
                 }
                 out.push_str(&format_string(key, indent, false));
                 out.push(':');
-                entry(out, value, indent);
+                write_map_value(out, value, indent);
             }
         }
         Value::Array(list) if !list.is_empty() => {
@@ -45,44 +45,44 @@ fn node(out: &mut String, value: &Value, indent: usize, inline: bool) {
                     pad(out, indent);
                 }
                 out.push_str("- ");
-                node(out, item, indent + 2, true);
+                write_node(out, item, indent + 2, true);
             }
         }
         other => {
-            out.push_str(&scalar(other, indent));
+            out.push_str(&format_scalar(other, indent));
             out.push('\n');
         }
     }
 }
 
 /// Writes the value after `key:`. As in Go's writer, a list has the same indentation as its key.
-fn entry(out: &mut String, value: &Value, indent: usize) {
+fn write_map_value(out: &mut String, value: &Value, indent: usize) {
     match value {
         Value::Object(map) if !map.is_empty() => {
             out.push('\n');
-            node(out, value, indent + 2, false);
+            write_node(out, value, indent + 2, false);
         }
         Value::Array(list) if !list.is_empty() => {
             out.push('\n');
-            node(out, value, indent, false);
+            write_node(out, value, indent, false);
         }
         other => {
             out.push(' ');
-            out.push_str(&scalar(other, indent));
+            out.push_str(&format_scalar(other, indent));
             out.push('\n');
         }
     }
 }
 
 /// Writes a value in flow style.
-fn flow(out: &mut String, value: &Value) {
+fn write_flow(out: &mut String, value: &Value) {
     let separator = |index: usize| if index > 0 { ", " } else { "" };
     match value {
         Value::Object(map) => {
             out.push('{');
             for (index, (key, value)) in map.iter().enumerate() {
                 out.extend([separator(index), &double_quoted(key), ": "]);
-                flow(out, value);
+                write_flow(out, value);
             }
             out.push('}');
         }
@@ -90,7 +90,7 @@ fn flow(out: &mut String, value: &Value) {
             out.push('[');
             for (index, item) in list.iter().enumerate() {
                 out.push_str(separator(index));
-                flow(out, item);
+                write_flow(out, item);
             }
             out.push(']');
         }
@@ -103,7 +103,7 @@ fn pad(out: &mut String, indent: usize) {
     out.extend(std::iter::repeat_n(' ', indent));
 }
 
-fn scalar(value: &Value, indent: usize) -> String {
+fn format_scalar(value: &Value, indent: usize) -> String {
     match value {
         Value::String(string) => format_string(string, indent, true),
         Value::Object(_) => "{}".to_owned(),
@@ -119,7 +119,11 @@ fn format_string(string: &str, indent: usize, block: bool) -> String {
     }
     if string.contains('\n') {
         let starts_with_whitespace = string.starts_with([' ', '\n']);
-        return if block && !starts_with_whitespace { literal(string, indent + 2) } else { double_quoted(string) };
+        return if block && !starts_with_whitespace {
+            format_literal_block(string, indent + 2)
+        } else {
+            double_quoted(string)
+        };
     }
     if !matches!(resolve::plain(string), Scalar::Value(Value::String(_))) || string == "<<" || looks_like_time(string) {
         return format!("\"{}\"", string.replace('\\', "\\\\").replace('"', "\\\""));
@@ -127,7 +131,7 @@ fn format_string(string: &str, indent: usize, block: bool) -> String {
     if is_plain_safe(string) { string.to_owned() } else { format!("'{}'", string.replace('\'', "''")) }
 }
 
-fn literal(string: &str, indent: usize) -> String {
+fn format_literal_block(string: &str, indent: usize) -> String {
     let chomp = match (string.ends_with('\n'), string.ends_with("\n\n")) {
         (false, _) => "-",
         (true, false) => "",

@@ -29,7 +29,7 @@ pub struct Requirement {
     pub key: String,
     /// The operator.
     pub operator: Operator,
-    /// The values that the operator compares with, sorted.
+    /// The values that the operator compares with.
     pub values: Vec<String>,
 }
 

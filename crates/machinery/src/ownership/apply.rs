@@ -19,9 +19,9 @@ const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 /// Why a configuration was not applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ApplyError {
-    /// It does not match its schema. Each entry is a path and a reason.
+    /// A schema mismatch. Each entry is a path and a reason.
     Misfit(Vec<String>),
-    /// It changes fields that other managers own.
+    /// The configuration changes fields that other managers own.
     Conflict(Vec<Conflict>),
     /// The object cannot be converted to another manager's version.
     Conversion(ConversionError),
@@ -74,7 +74,7 @@ impl Author<'_> {
         let time = if new == live { last.map(|last| last.time).unwrap_or_default() } else { self.time() };
         let mut owned = applied.without_trees(&SYSTEM_FIELDS);
         owned.members.remove(&Element::field("metadata"));
-        others.push(self.manager(APPLY, time, owned));
+        others.push(self.new_entry(APPLY, time, owned));
         managers::write(&mut new, others);
         if self.manager == KUBECTL {
             last_applied::update_annotation(&mut new, config);
@@ -89,7 +89,7 @@ impl Author<'_> {
             return managers;
         }
         let fields = self.version.effect(&self.version.empty(), live).changed;
-        vec![Author { manager: BEFORE_FIRST_APPLY, ..*self }.manager(UPDATE, self.time(), fields)]
+        vec![Author { manager: BEFORE_FIRST_APPLY, ..*self }.new_entry(UPDATE, self.time(), fields)]
     }
 
     /// Rejects conflicts, except those between kubectl and its own client-side apply.

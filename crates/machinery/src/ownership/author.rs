@@ -87,7 +87,7 @@ impl Author<'_> {
                 entry.fields.add(changed);
                 entry.time = self.time();
             }
-            None => managers.push(self.manager(UPDATE, self.time(), changed)),
+            None => managers.push(self.new_entry(UPDATE, self.time(), changed)),
         }
     }
 
@@ -100,7 +100,7 @@ impl Author<'_> {
         manager.operation == operation && manager.name == self.manager && manager.subresource == self.subresource
     }
 
-    pub(super) fn manager(&self, operation: &str, time: String, fields: Set) -> Manager {
+    pub(super) fn new_entry(&self, operation: &str, time: String, fields: Set) -> Manager {
         Manager {
             name: self.manager.to_owned(),
             operation: operation.to_owned(),

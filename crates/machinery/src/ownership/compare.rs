@@ -20,7 +20,7 @@ pub(super) struct Comparison {
 /// Compares two objects of a type, skipping the fields in `ignored` and their descendants.
 pub(super) fn compare(ty: Typed<'_>, old: &Value, new: &Value, ignored: [&Set; 2]) -> Comparison {
     let mut out = Comparison::default();
-    out.children(ty, Some(old), Some(new), Ignored(ignored.map(Some)));
+    out.compare_children(ty, Some(old), Some(new), Ignored(ignored.map(Some)));
     out
 }
 
@@ -44,23 +44,35 @@ impl Comparison {
             return;
         }
         let mut nested = Self::default();
-        let is_leaf = nested.children(ty, old, new, ignored.child(element));
+        let is_leaf = nested.compare_children(ty, old, new, ignored.child(element));
         let (added, removed) = (old.is_none(), old.is_some() && new.is_none());
-        self.modified.put(element, is_leaf && !added && !removed, nested.modified);
-        self.removed.put(element, removed, nested.removed);
-        self.added.put(element, added, nested.added);
+        self.modified.insert_element(element, is_leaf && !added && !removed, nested.modified);
+        self.removed.insert_element(element, removed, nested.removed);
+        self.added.insert_element(element, added, nested.added);
     }
 
     /// Compares the children. Returns whether the value is a leaf: it is atomic, or both sides are empty.
-    fn children(&mut self, ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>, ignored: Ignored<'_>) -> bool {
+    fn compare_children(
+        &mut self,
+        ty: Typed<'_>,
+        old: Option<&Value>,
+        new: Option<&Value>,
+        ignored: Ignored<'_>,
+    ) -> bool {
         match ty.granularity() {
             Granularity::Atomic => true,
-            Granularity::Fields => self.fields(ty, old, new, ignored),
-            Granularity::Items(list) => self.items(list, old, new, ignored),
+            Granularity::Fields => self.compare_fields(ty, old, new, ignored),
+            Granularity::Items(list) => self.compare_items(list, old, new, ignored),
         }
     }
 
-    fn fields(&mut self, ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>, ignored: Ignored<'_>) -> bool {
+    fn compare_fields(
+        &mut self,
+        ty: Typed<'_>,
+        old: Option<&Value>,
+        new: Option<&Value>,
+        ignored: Ignored<'_>,
+    ) -> bool {
         // In an untyped field, a map and a non-map replace each other.
         let is_replaced = old.into_iter().chain(new).any(|side| !side.is_object() && !side.is_null());
         let empty = Map::new();
@@ -79,7 +91,13 @@ impl Comparison {
         is_replaced
     }
 
-    fn items(&mut self, list: Items<'_>, old: Option<&Value>, new: Option<&Value>, ignored: Ignored<'_>) -> bool {
+    fn compare_items(
+        &mut self,
+        list: Items<'_>,
+        old: Option<&Value>,
+        new: Option<&Value>,
+        ignored: Ignored<'_>,
+    ) -> bool {
         fn as_items(side: Option<&Value>) -> &[Value] {
             side.and_then(Value::as_array).map_or(&[], Vec::as_slice)
         }

@@ -37,9 +37,9 @@ pub(super) fn cap_updaters(managers: &mut Vec<Manager>) {
     sort(managers);
     managers.sort_by_key(|manager| manager.name != ANCIENT_CHANGES);
     for manager in std::mem::take(managers) {
-        let is_older = |older: &Manager| older.operation == UPDATE && older.api_version == manager.api_version;
+        let is_merge_target = |older: &Manager| older.operation == UPDATE && older.api_version == manager.api_version;
         let should_merge = excess > 0 && manager.operation == UPDATE;
-        let Some(at) = should_merge.then(|| managers.iter().position(is_older)).flatten() else {
+        let Some(at) = should_merge.then(|| managers.iter().position(is_merge_target)).flatten() else {
             managers.push(manager);
             continue;
         };
@@ -93,7 +93,7 @@ fn check(index: usize, entry: &Value) -> Result<(), String> {
     match tree::text(entry, &["fieldsType"]) {
         "FieldsV1" => Ok(()),
         "" => Err(format!("missing fieldsType in managed fields entry {index}")),
-        b => Err(format!("invalid fieldsType {} in managed fields entry {index}", quote(b))),
+        other => Err(format!("invalid fieldsType {} in managed fields entry {index}", quote(other))),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Field ownership: `metadata.managedFields`.
 //!
-//! With a create, update or patch ([`Author::update`]), an [`Author`] takes ownership of the fields that it changes.
-//! With an apply ([`Author::apply`]), its configuration is merged into the object and it owns every field that it
-//! specified. An [`overlay`] merges a configuration without recording a manager.
+//! With a create, update or patch ([`Author::update`]), an [`Author`] (a field manager) takes ownership of the fields
+//! that it changes. With an apply ([`Author::apply`]), its configuration is merged into the object and it owns every
+//! field that it specified. An [`overlay`] merges a configuration without recording a manager.
 
 mod apply;
 mod author;

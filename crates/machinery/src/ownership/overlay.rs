@@ -11,10 +11,10 @@ use crate::schema::{Schema, Shape, TypeId};
 /// Why a configuration could not be merged, with Kubernetes' messages.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OverlayError {
-    /// It does not match its schema. Each entry is a path and a reason.
+    /// A schema mismatch. Each entry is a path and a reason.
     #[error("failed to convert patch object to typed object: {}", format_violations(.0))]
     Misfit(Vec<String>),
-    /// It sets parts of the atomic values at these paths.
+    /// The configuration sets parts of the atomic values at these paths.
     #[error("invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {}", .0.join(", "))]
     Atomic(Vec<String>),
 }

@@ -71,7 +71,7 @@ impl Set {
     }
 
     /// Adds an element, given whether it is a member and its children.
-    pub(super) fn put(&mut self, element: &Element, is_member: bool, subtree: Self) {
+    pub(super) fn insert_element(&mut self, element: &Element, is_member: bool, subtree: Self) {
         if !subtree.is_empty() {
             self.children.insert(element.clone(), subtree);
         }

@@ -21,7 +21,7 @@ use crate::schema::{Schema, TypeId, zero};
 pub struct Version {
     /// Its `apiVersion`.
     pub api_version: String,
-    /// The types.
+    /// The schema that defines `ty`.
     pub schema: Arc<Schema>,
     /// The type of the object.
     pub ty: TypeId,

@@ -22,7 +22,7 @@ const MAX_DEPTH_MEASUREMENTS: usize = 100;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Patch {
     operations: Vec<Operation>,
-    /// The violations of strict decoding.
+    /// Strict decoding errors, such as unknown fields.
     pub complaints: Vec<String>,
 }
 
@@ -84,7 +84,7 @@ impl Patch {
     pub fn apply(&self, object: &Value) -> Result<Value, Error> {
         let mut object = object.clone();
         let mut copied = 0;
-        let mut depth = Depth::of(&object);
+        let mut depth = Depth::new(&object);
         for operation in &self.operations {
             depth.check(operation, &object).map_err(Error::PatchApply)?;
             operation.apply(&mut object, &mut copied)?;
@@ -190,7 +190,7 @@ struct Depth {
 // === impl Depth ===
 
 impl Depth {
-    fn of(object: &Value) -> Self {
+    fn new(object: &Value) -> Self {
         Self { bound: depth(object), measurements: 1 }
     }
 

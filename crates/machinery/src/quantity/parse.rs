@@ -21,7 +21,7 @@ pub(super) struct Parsed {
     pub(super) keep_text: bool,
 }
 
-/// The parts of a text.
+/// The lexical parts of a quantity.
 struct Parts<'a> {
     positive: bool,
     /// Sign and digits, with the point.

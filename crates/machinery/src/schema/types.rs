@@ -36,7 +36,8 @@ pub type DefaultFn = fn(&mut Map<String, Value>);
 pub enum Shape {
     /// Any JSON value, preserved as is.
     Any,
-    /// Any JSON value; maps in it are owned key by key.
+    /// Any JSON value, whose maps are granular: field managers own their keys individually (the deduced type of
+    /// server-side apply).
     Free,
     /// `true` or `false`.
     Bool,
@@ -136,7 +137,7 @@ pub enum Presence {
     OmitNil,
     /// Only if it is set, although it is not a pointer in Go (`creationTimestamp`).
     OmitZero,
-    /// Exactly as given, including `null`.
+    /// Preserved exactly as in the input, including `null`.
     Given,
 }
 
@@ -251,7 +252,8 @@ impl Schema {
     }
 }
 
-/// A name's length and the letters at its ends, which distinguish most fields without a string comparison.
+/// A cheap hash of a name: its length and its first and last bytes, which distinguish most fields without a string
+/// comparison.
 fn fingerprint(name: &str) -> u32 {
     let letter = |letter: Option<u8>| u32::from(letter.unwrap_or(0));
     (name.len() as u32) << 16 | letter(name.bytes().next()) << 8 | letter(name.bytes().next_back())

@@ -40,8 +40,8 @@ pub fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// Gives one object the keys that Go's encoder would write: adds the fields that are always present, and removes empty
-/// ones that are omitted. Does not recurse.
+/// Makes one object's keys match what Go's encoder would write: adds the fields that are always present, and removes
+/// empty ones that are omitted. Does not recurse.
 pub fn normalize_keys(schema: &Schema, ty: TypeId, map: &mut Map<String, Value>) {
     let Shape::Object(object) = schema.shape(ty) else { return };
     map.retain(|name, value| object.field(name).is_none_or(|field| !omits(field, value)));

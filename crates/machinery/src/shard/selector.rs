@@ -38,7 +38,7 @@ enum HashField {
 impl HashField {
     /// Parses the field argument of Kubernetes' `shardRange`.
     fn from_field_path(path: &str) -> Option<Self> {
-        [Self::Uid, Self::Namespace].into_iter().find(|key| key.field() == path)
+        [Self::Uid, Self::Namespace].into_iter().find(|candidate| candidate.field() == path)
     }
 
     fn field(self) -> &'static str {
@@ -138,7 +138,7 @@ fn parse(text: &str) -> Result<Selector, String> {
     }
     let parsed = text.split("||").map(|call| parse_call(call.trim())).collect::<Result<Vec<_>, _>>()?;
     let hash_field = parsed[0].0;
-    if let Some((other, _)) = parsed.iter().find(|(key, _)| *key != hash_field) {
+    if let Some((other, _)) = parsed.iter().find(|(field, _)| *field != hash_field) {
         let (first, second) = (quote(hash_field.field()), quote(other.field()));
         return Err(format!("all shard ranges must use the same field, got {first} and {second}"));
     }
@@ -150,13 +150,13 @@ fn parse_call(call: &str) -> Result<(HashField, Range), String> {
         return Err(format!("unexpected expression {}; expected shardRange() call or || operator", quote(call)));
     };
     let arguments: Vec<&str> = arguments.split(',').map(str::trim).collect();
-    let (key, first, end) = match (function.trim_end(), arguments.as_slice()) {
+    let (hash_field, first, end) = match (function.trim_end(), arguments.as_slice()) {
         (SHARD_RANGE, [path, first, end]) => {
-            let key = HashField::from_field_path(path).ok_or_else(|| {
+            let hash_field = HashField::from_field_path(path).ok_or_else(|| {
                 let supported = format!("{}, {}", HashField::Uid.field(), HashField::Namespace.field());
                 format!("unsupported field path {}; supported: {supported}", quote(path))
             })?;
-            (key, first, end)
+            (hash_field, first, end)
         }
         (NAMESPACE_RANGE, [first, end]) => (HashField::Shard, first, end),
         (SHARD_RANGE, _) => return Err(format!("shardRange() requires exactly 3 arguments, got {}", arguments.len())),
@@ -173,8 +173,8 @@ fn parse_call(call: &str) -> Result<(HashField, Range), String> {
     let (start, end) = (parse_bound(first, "hexStart")?, parse_bound(end, "hexEnd")?);
     let range = u64::try_from(start).ok().map(|first| Range { first, end });
     range
-        .filter(|range| start < end || (key == HashField::Shard && *range == Range::NOTHING))
-        .map(|range| (key, range))
+        .filter(|range| start < end || (hash_field == HashField::Shard && *range == Range::NOTHING))
+        .map(|range| (hash_field, range))
         .ok_or_else(|| format!("shard range start 0x{start:016x} must be less than end 0x{end:016x}"))
 }
 
@@ -222,7 +222,7 @@ mod tests {
     ];
 
     fn shards(numbers: &[u32]) -> Selector {
-        numbers.iter().map(|shard| Range::of(*shard, 64).unwrap()).collect::<Vec<_>>().into()
+        numbers.iter().map(|shard| Range::for_shard(*shard, 64).unwrap()).collect::<Vec<_>>().into()
     }
 
     #[test]
@@ -231,7 +231,7 @@ mod tests {
         assert_eq!(selector.ranges.len(), 3, "shards 1 and 2 are adjacent: {selector}");
         for n in 0..1000 {
             let key = format!("team-{n}");
-            let expected = [1, 2, 7, 60].iter().any(|shard| Range::of(*shard, 64).unwrap().contains_key(&key));
+            let expected = [1, 2, 7, 60].iter().any(|shard| Range::for_shard(*shard, 64).unwrap().contains_key(&key));
             assert_eq!(selector.contains_key(&key), expected, "{key}");
         }
         assert_eq!(shards(&(0..64).collect::<Vec<_>>()), Selector::from(Range::EVERYTHING));

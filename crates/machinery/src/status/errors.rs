@@ -136,7 +136,7 @@ impl Status {
 
     /// 406: the client accepts none of the server's media types.
     pub fn not_acceptable<S: AsRef<str>>(accepted: impl IntoIterator<Item = S>) -> Self {
-        let message = format!("only the following media types are accepted: {}", joined(accepted));
+        let message = format!("only the following media types are accepted: {}", comma_separated(accepted));
         Self::failure(406, Reason::NotAcceptable, message)
     }
 
@@ -159,7 +159,7 @@ impl Status {
     pub fn unsupported_media_type<S: AsRef<str>>(accepted: impl IntoIterator<Item = S>) -> Self {
         let message = format!(
             "the body of the request was in an unknown format - accepted media types include: {}",
-            joined(accepted)
+            comma_separated(accepted)
         );
         Self::failure(415, Reason::UnsupportedMediaType, message)
     }
@@ -203,6 +203,6 @@ impl Status {
     }
 }
 
-fn joined<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> String {
+fn comma_separated<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> String {
     names.into_iter().map(|name| name.as_ref().to_owned()).collect::<Vec<_>>().join(", ")
 }

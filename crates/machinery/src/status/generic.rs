@@ -1,11 +1,11 @@
-//! Builds a Status from a response that is not one.
+//! Builds a Status from an HTTP response whose body is not a Status.
 
 use super::{Cause, Reason, Status, cause};
 use crate::go;
 use crate::gvk::GroupResource;
 
 impl Status {
-    /// The Status that a client derives from a response that is not one.
+    /// The Status that a client derives from a response whose body is not a Status.
     pub fn generic(code: u16, verb: &str, resource: &GroupResource, name: &str, body: &str) -> Self {
         let (reason, text) = match code {
             409 if verb == "POST" => (Reason::AlreadyExists, "the server reported a conflict".to_owned()),

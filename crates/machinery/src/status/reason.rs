@@ -10,7 +10,7 @@ macro_rules! reasons {
         #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[serde(from = "String", into = "String")]
         #[non_exhaustive]
-        #[allow(missing_docs, reason = "the names are Kubernetes' reasons, letter by letter")]
+        #[allow(missing_docs, reason = "the names are exactly Kubernetes' reasons")]
         pub enum Reason {
             /// No reason was given.
             #[default]

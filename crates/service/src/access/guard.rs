@@ -173,7 +173,7 @@ impl Guard {
             }
         }
         if let Some(clients) = clients {
-            match clients.verify_client(chain).map(|peer| Caller::of(&peer)) {
+            match clients.verify_client(chain).map(|peer| Caller::from_peer(&peer)) {
                 Ok(None) => {}
                 Ok(caller) => return Ok(caller),
                 Err(error) => rejection = Some(error),

@@ -107,7 +107,7 @@ struct ReviewCache {
 impl Caller {
     /// The identity in a verified certificate. Returns `None` if it has no name, regardless of its groups.
     #[must_use]
-    pub fn of(peer: &Peer) -> Option<Self> {
+    pub fn from_peer(peer: &Peer) -> Option<Self> {
         let caller = Self {
             name: peer.common_name.clone(),
             uid: peer.uid.clone().unwrap_or_default(),
@@ -222,6 +222,14 @@ pub type Answer<'a, T> = ReviewFuture<'a, T>;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `CacheTtls`")]
 pub type Lives = CacheTtls;
+
+impl Caller {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `from_peer`")]
+    pub fn of(peer: &Peer) -> Option<Self> {
+        Self::from_peer(peer)
+    }
+}
 
 #[cfg(test)]
 mod tests {

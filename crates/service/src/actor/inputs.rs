@@ -13,7 +13,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::timed;
 
-/// How long an actor may handle inputs before the others on its thread get a turn.
+/// How long an actor may handle inputs before it yields to the others on its thread.
 const TIME_SLICE: Duration = Duration::from_micros(500);
 
 type PollFn<A, M> = fn(&mut A, &mut task::Context<'_>) -> Poll<M>;

@@ -1,4 +1,4 @@
-//! The queue in front of an actor.
+//! An actor's message queue.
 //!
 //! It replaces actix's mailbox, which offers no way to run a handler in the sender's span or to measure it. actix's
 //! bound also grants an extra slot to every clone of an address, and never wakes a sender that found it full.

@@ -181,7 +181,7 @@ where
 
     /// Waits until the actor is stopped.
     pub async fn stopped(&self) {
-        // An error means that the supervisor is gone, and the actor with it.
+        // An error means that the supervisor has exited, and the actor with it.
         let _ = self.state.clone().wait_for(|state| matches!(state, State::Stopped)).await;
     }
 

@@ -20,7 +20,7 @@ pub struct Https {
     pub name: Option<String>,
     /// The connect timeout.
     pub patience: Duration,
-    /// Whether plain HTTP addresses are allowed.
+    /// Whether to allow `http://` URLs (no TLS) as well.
     pub plain: bool,
     /// Whether to use HTTP/2 if the server supports it. All requests then share one connection.
     pub http2: bool,

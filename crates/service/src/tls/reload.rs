@@ -12,7 +12,7 @@ use crate::Error;
 /// The minimum interval between checks of the files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A value built from files. Clones share it.
+/// A value that is built from files and rebuilt when they change.
 pub struct Reloading<T> {
     value: ArcSwap<T>,
     load: Box<dyn Fn() -> Result<T, Error> + Send + Sync>,
@@ -118,12 +118,14 @@ mod tests {
         std::fs::write(&file, "half").unwrap();
         // The reload is retried although the file has not changed again, since a failure keeps the old stamps.
         for attempt in 2..4 {
-            poll::holds("another reload attempt", || *number.get() == 1 && loads.load(Ordering::SeqCst) == attempt)
-                .await
-                .unwrap();
+            poll::until_true("another reload attempt", || {
+                *number.get() == 1 && loads.load(Ordering::SeqCst) == attempt
+            })
+            .await
+            .unwrap();
         }
         assert_eq!(*number.get(), 1);
         std::fs::write(&file, "2").unwrap();
-        poll::holds("the new value", || *number.get() == 2).await.unwrap();
+        poll::until_true("the new value", || *number.get() == 2).await.unwrap();
     }
 }

@@ -13,7 +13,7 @@ use super::provider;
 
 /// Decides which servers are trusted.
 pub trait ServerTrustPolicy: Send + Sync + 'static {
-    /// Verifies the certificate that the named server presented.
+    /// Verifies the certificate chain that the named server presented, like rustls' `verify_server_cert`.
     ///
     /// # Errors
     /// The certificate is not trusted.
@@ -41,8 +41,8 @@ pub(super) trait ClientTrustPolicy: Send + Sync + 'static {
 }
 
 /// Adapts a trust policy to rustls' verifier traits.
-struct Verifier<J> {
-    policy: J,
+struct Verifier<P> {
+    policy: P,
     provider: Arc<CryptoProvider>,
 }
 
@@ -59,7 +59,7 @@ pub(super) fn client_verifier(policy: impl ClientTrustPolicy) -> Arc<dyn ClientC
 
 // === impl Verifier ===
 
-impl<J> Verifier<J> {
+impl<P> Verifier<P> {
     fn tls12(
         &self,
         message: &[u8],
@@ -83,7 +83,7 @@ impl<J> Verifier<J> {
     }
 }
 
-impl<J: ServerTrustPolicy> ServerCertVerifier for Verifier<J> {
+impl<P: ServerTrustPolicy> ServerCertVerifier for Verifier<P> {
     fn verify_server_cert(
         &self,
         cert: &CertificateDer<'_>,
@@ -118,7 +118,7 @@ impl<J: ServerTrustPolicy> ServerCertVerifier for Verifier<J> {
     }
 }
 
-impl<J: ClientTrustPolicy> ClientCertVerifier for Verifier<J> {
+impl<P: ClientTrustPolicy> ClientCertVerifier for Verifier<P> {
     fn client_auth_mandatory(&self) -> bool {
         self.policy.is_mandatory()
     }
@@ -160,7 +160,7 @@ impl<J: ClientTrustPolicy> ClientCertVerifier for Verifier<J> {
     }
 }
 
-impl<J> fmt::Debug for Verifier<J> {
+impl<P> fmt::Debug for Verifier<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Verifier")
     }

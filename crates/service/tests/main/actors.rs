@@ -113,13 +113,13 @@ async fn a_panic_fails_the_message_and_restarts_the_actor() {
 }
 
 #[tokio::test]
-async fn a_future_in_flight_is_lost_with_its_actor() {
+async fn restart_fails_in_flight_messages() {
     let (address, counts) = counter(Limits::default());
     let waiting = tokio::spawn({
         let address = address.clone();
         async move { address.send(Slow).await }
     });
-    poll::holds("the future is in flight", || counts.slow.load(Ordering::SeqCst) == 1).await.unwrap();
+    poll::until_true("the future is in flight", || counts.slow.load(Ordering::SeqCst) == 1).await.unwrap();
     assert_eq!(address.send(Panic).await, Err(ActorError::Restarted));
     assert_eq!(timeout(TIMEOUT, waiting).await.unwrap().unwrap(), Err(ActorError::Restarted));
 }
@@ -134,7 +134,7 @@ async fn a_mailbox_is_bounded() {
         assert!(accepted < 100, "the mailbox is unbounded");
     }
     assert_eq!(address.try_send(Add(1)), Err(ActorError::Full));
-    // `send` waits for room.
+    // `send` waits for mailbox capacity.
     let waiting = tokio::spawn({
         let address = address.clone();
         async move { address.send(Add(1)).await }
@@ -160,7 +160,7 @@ async fn an_actor_stops_when_its_last_address_is_dropped() {
     let (address, counts) = counter(Limits::default());
     address.send(Add(1)).await.unwrap();
     drop(address);
-    poll::holds("the actor has stopped", || counts.stopped.load(Ordering::SeqCst) == 1).await.unwrap();
+    poll::until_true("the actor has stopped", || counts.stopped.load(Ordering::SeqCst) == 1).await.unwrap();
 }
 
 #[tokio::test]
@@ -177,7 +177,7 @@ async fn a_detached_message_holds_its_slot_until_its_future_completes() {
     let (address, counts) = counter(Limits { mailbox: 1, ..Limits::default() });
     address.send(Add(1)).await.unwrap();
     address.try_send(Slow).unwrap();
-    poll::holds("the future is in flight", || counts.slow.load(Ordering::SeqCst) == 1).await.unwrap();
+    poll::until_true("the future is in flight", || counts.slow.load(Ordering::SeqCst) == 1).await.unwrap();
     assert_eq!(address.try_send(Add(1)), Err(ActorError::Full));
     counts.gate.notify_one();
     assert_eq!(timeout(TIMEOUT, address.send(Add(1))).await.unwrap(), Ok(2));
@@ -211,9 +211,9 @@ async fn messages_carry_the_trace_context_and_are_measured() {
     address.try_send(Add(1)).unwrap();
     assert!(exported(r#"trireme_actor_mailbox_depth{actor="measured"} 2"#));
     let handled = || exported(r#"trireme_actor_handling_duration_seconds_count{actor="measured"} 3"#);
-    poll::holds("three messages are timed", handled).await.unwrap();
+    poll::until_true("three messages are timed", handled).await.unwrap();
     address.stop();
-    poll::holds("the mailbox is empty", || exported(r#"trireme_actor_mailbox_depth{actor="measured"} 0"#))
+    poll::until_true("the mailbox is empty", || exported(r#"trireme_actor_mailbox_depth{actor="measured"} 0"#))
         .await
         .unwrap();
 

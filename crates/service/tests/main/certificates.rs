@@ -88,7 +88,7 @@ async fn mutual_tls_identifies_the_client() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_only_requested_is_checked_later() {
+async fn requested_certificate_is_verified_after_the_handshake() {
     let (ca, other) = (Ca::new("ours"), Ca::new("other"));
     let address = server(&ca.identity("server"), ClientAuth::Request).await;
     assert_eq!(health_check(&address, &ca.bundle(), None).await.code(), tonic::Code::Unauthenticated);
@@ -131,7 +131,7 @@ async fn certificates_are_reloaded() {
     assert_eq!(health_check(&address, &old.bundle(), Some(&old_client)).await.code(), tonic::Code::PermissionDenied);
 
     write(&new);
-    poll::found("the new certificate is loaded", TIMEOUT, async || {
+    poll::until_some("the new certificate is loaded", TIMEOUT, async || {
         let response = health_check(&address, &new.bundle(), Some(&new_client)).await;
         (response.code() == tonic::Code::PermissionDenied).then_some(())
     })
@@ -171,5 +171,8 @@ fn errors_name_the_invalid_file() {
     assert!(Identity::from_files(&file, &file).unwrap_err().to_string().contains("holds no PEM certificate"));
     assert!(CaBundle::from_file(&file).is_err());
     let (first, second) = (Ca::new("a").issue("a", "a", Duration::ZERO), Ca::new("a").issue("a", "a", Duration::ZERO));
-    assert!(Identity::from_pem(first.0.as_bytes(), second.1.as_bytes()).is_err(), "a key of another certificate");
+    assert!(
+        Identity::from_pem(first.0.as_bytes(), second.1.as_bytes()).is_err(),
+        "the key does not match the certificate"
+    );
 }

@@ -56,7 +56,7 @@ fn child() {
     let Ok(child) = std::env::var(CHILD_ENV) else { return };
     let (kind, ready) = child.split_once(':').unwrap();
     let (kind, ready) = (kind.to_owned(), ready.to_owned());
-    // Only the stubborn child should reach its shutdown timeout during a test.
+    // Only the `stubborn` child, which ignores shutdown, should reach its shutdown timeout during a test.
     let shutdown_timeout = if kind == "stubborn" { SHUTDOWN_TIMEOUT } else { TIMEOUT * 10 };
     let args = CommonArgs { shutdown_timeout, ..CommonArgs::default() };
     let should_fail = matches!(kind.as_str(), "failing" | "panicking");
@@ -64,7 +64,7 @@ fn child() {
         std::fs::write(&ready, "").unwrap();
         match kind.as_str() {
             "orderly" => {
-                // Both kinds of thread must work: actix needs the main thread's system, tonic the workers.
+                // Both executors must work: actix needs the main thread's system, and tonic needs the worker threads.
                 actix_rt::spawn(async {}).await.unwrap();
                 tokio::spawn(async {}).await.unwrap();
                 context.shutdown.cancelled().await;

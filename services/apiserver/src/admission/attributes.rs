@@ -92,14 +92,14 @@ impl Attributes<'_> {
         self.kind.group.is_empty() && self.kind.plural == "namespaces"
     }
 
-    /// The name shown to webhooks and policies. For a create it is the object's own name, which is empty until
+    /// The name passed to webhooks and policies. For a create it is the object's own name, which is empty until
     /// generated.
     #[must_use]
     pub(crate) fn object_name(&self) -> &str {
         if self.name.is_empty() { meta::name(self.object()) } else { self.name }
     }
 
-    /// The namespace shown to webhooks and policies. For a Namespace it is the object's own name.
+    /// The namespace passed to webhooks and policies. For a Namespace it is the object's own name.
     #[must_use]
     pub(crate) fn object_namespace(&self) -> &str {
         if self.is_namespaces() { self.object_name() } else { self.namespace }

@@ -220,12 +220,12 @@ mod tests {
         };
         let write = |chain: &str| Write::update(GROUP, POD_REQUESTS, request(""), request(chain)).subresource("status");
         let alice = || UserInfo::new("alice", &[]);
-        assert!(write("").by(alice()).validate(&plugin).await.is_ok(), "no certificate is issued");
-        let rejected = write("x").by(alice()).validate(&plugin).await.unwrap_err();
+        assert!(write("").with_user(alice()).validate(&plugin).await.is_ok(), "no certificate is issued");
+        let rejected = write("x").with_user(alice()).validate(&plugin).await.unwrap_err();
         let reason = "PodCertificateRequest.certificates.k8s.io \"r\" is invalid: spec.signerName: Forbidden: User \"alice\" is not \
                    permitted to \"sign\" for signer \"a.com/one\"";
         assert_eq!((rejected.code(), &*rejected.message), (422, reason));
-        assert!(write("x").by(UserInfo::new("root", &[MASTERS])).validate(&plugin).await.is_ok());
+        assert!(write("x").with_user(UserInfo::new("root", &[MASTERS])).validate(&plugin).await.is_ok());
     }
 
     #[tokio::test]
@@ -249,7 +249,7 @@ mod tests {
             json!({"metadata": metadata, "spec": {"signerName": signer, "trustBundle": anchors}})
         };
         let validate = async |write: Write| {
-            write.by(UserInfo::new("alice", &[])).validate(&plugin).await.map_err(|status| status.message)
+            write.with_user(UserInfo::new("alice", &[])).validate(&plugin).await.map_err(|status| status.message)
         };
         let create = |signer: &str| Write::create(GROUP, "clustertrustbundles", bundle(signer, "x", &[]));
         assert_eq!(validate(create("")).await, Ok(()));
@@ -260,7 +260,7 @@ mod tests {
             let (old, new) = (bundle("b.com/one", "x", &[]), bundle("b.com/one", anchors, finalizers));
             Write::update(GROUP, "clustertrustbundles", old, new)
         };
-        assert_eq!(validate(change("x", &["f"])).await, Ok(()), "the garbage collector attests nothing");
+        assert_eq!(validate(change("x", &["f"])).await, Ok(()), "finalizer changes need no attest permission");
         assert_eq!(validate(change("y", &[])).await.unwrap_err(), reason);
     }
 
@@ -272,7 +272,7 @@ mod tests {
             let pem = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
             let request = base64::engine::general_purpose::STANDARD.encode(pem);
             let request = json!({"metadata": {"name": "r"}, "spec": {"signerName": CLIENT_SIGNER, "request": request}});
-            let write = Write::create(GROUP, REQUESTS, request).by(UserInfo::new("alice", &[]));
+            let write = Write::create(GROUP, REQUESTS, request).with_user(UserInfo::new("alice", &[]));
             write.validate(&CertificateSubjectRestriction).await
         };
         assert!(validate("ops".into()).await.is_ok());

@@ -104,7 +104,7 @@ mod tests {
         };
         let old = || pod(1, "1", "1", Value::Null);
         let [pod_level, init] = FEATURES.map(|(name, _)| name);
-        assert_eq!(validate(&[], pod(2, "1000m", "1", Value::Null), old()).await, Ok(()), "nothing is needed");
+        assert_eq!(validate(&[], pod(2, "1000m", "1", Value::Null), old()).await, Ok(()), "no feature is required");
         let rejected = validate(&[], pod(2, "2", "2", Value::Null), old()).await.unwrap_err();
         let reason = format!(
             "pods \"p\" is forbidden: pod update requires features {pod_level}, {init} which are not available on node \"n\""

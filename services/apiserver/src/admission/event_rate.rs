@@ -128,8 +128,8 @@ impl Plugin for EventRateLimit {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        let writes = matches!(attributes.operation, Operation::Create | Operation::Update);
-        if !writes || !attributes.is("", "events") || attributes.dry_run {
+        let is_write = matches!(attributes.operation, Operation::Create | Operation::Update);
+        if !is_write || !attributes.is("", "events") || attributes.dry_run {
             return Ok(());
         }
         let reached = |limit: &Limit| {
@@ -163,7 +163,7 @@ mod tests {
 
     async fn write(plugin: &EventRateLimit, user: &str, involved: &str) -> Result<(), Status> {
         let event = json!({"metadata": {"name": "e"}, "involvedObject": {"kind": "Pod", "name": involved}});
-        Write::create("", "events", event).by(UserInfo::new(user, &[])).validate(plugin).await
+        Write::create("", "events", event).with_user(UserInfo::new(user, &[])).validate(plugin).await
     }
 
     #[tokio::test(start_paused = true)]
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_have_to_be_configured() {
+    fn rejects_missing_or_invalid_limits() {
         let rejected = EventRateLimit::default().configure(None).unwrap_err();
         assert_eq!(rejected, "limits: Invalid value: null: must not be empty");
         let rejected = plugin(json!([{"type": "Pod", "qps": 0, "burst": 1}])).err().unwrap();

@@ -44,12 +44,12 @@ mod tests {
         assert!(Write::create("", "services", service(&[])).validate(&plugin).await.is_ok());
         let rejected = Write::create("", "services", service(&["1.1.1.1"])).validate(&plugin).await.unwrap_err();
         assert_eq!(rejected.message, "services \"s\" is forbidden: Use of external IPs is denied by admission control");
-        let change = async |from: &[&str], to: &[&str]| {
+        let is_update_allowed = async |from: &[&str], to: &[&str]| {
             Write::update("", "services", service(from), service(to)).validate(&plugin).await.is_ok()
         };
-        assert!(change(&["1.1.1.1", "2.2.2.2"], &["2.2.2.2"]).await);
-        assert!(change(&["1.1.1.1"], &["1.1.1.1"]).await);
-        assert!(!change(&["1.1.1.1"], &["2.2.2.2"]).await);
-        assert!(!change(&["1.1.1.1"], &["1.1.1.1", "2.2.2.2"]).await);
+        assert!(is_update_allowed(&["1.1.1.1", "2.2.2.2"], &["2.2.2.2"]).await);
+        assert!(is_update_allowed(&["1.1.1.1"], &["1.1.1.1"]).await);
+        assert!(!is_update_allowed(&["1.1.1.1"], &["2.2.2.2"]).await);
+        assert!(!is_update_allowed(&["1.1.1.1"], &["1.1.1.1", "2.2.2.2"]).await);
     }
 }

@@ -142,8 +142,8 @@ fn duration(value: i64, unit: i64, [min, max]: [i64; 2], default: i64) -> Result
     Ok(Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0)))
 }
 
-/// The review for a Pod: all of its images, or only those of containers added while it runs.
-fn image_review(attributes: &Attributes<'_>) -> Value {
+/// The ImageReview spec for a Pod: its regular and init containers, or its ephemeral containers for that subresource.
+fn image_review_spec(attributes: &Attributes<'_>) -> Value {
     let pod = attributes.object();
     let lists = if attributes.subresource.is_empty() {
         &["containers", "initContainers"][..]
@@ -185,7 +185,7 @@ impl Plugin for ImagePolicyWebhook {
         let is_pod = attributes.is("", "pods") || attributes.is_subresource("", "pods", "ephemeralcontainers");
         let Some(backend) = self.backend.as_ref().filter(|_| is_write && is_pod) else { return Ok(()) };
         let context = attributes.context;
-        let response = match backend.review(&image_review(attributes), attributes).await {
+        let response = match backend.review(&image_review_spec(attributes), attributes).await {
             Ok(response) => response,
             Err(reason) if backend.default_allow => {
                 tracing::warn!(%reason, "image policy webhook failed; admitting the Pod");

@@ -140,16 +140,16 @@ fn check_pod(range: &Value, spec: &Value) -> Vec<String> {
     for limit in items(&range["spec"]["limits"]) {
         match text(limit, "type") {
             "Container" => {
-                containers.iter().for_each(|requested| check_all("Container", limit, requested, &mut errors))
+                containers.iter().for_each(|requested| check_constraints("Container", limit, requested, &mut errors))
             }
-            "Pod" => check_all("Pod", limit, &pod, &mut errors),
+            "Pod" => check_constraints("Pod", limit, &pod, &mut errors),
             _ => {}
         }
     }
     errors
 }
 
-fn check_all(limit_type: &str, limit: &Value, requested: &Requirements, errors: &mut Vec<String>) {
+fn check_constraints(limit_type: &str, limit: &Value, requested: &Requirements, errors: &mut Vec<String>) {
     for (resource, bound) in resources::read(&limit["min"]) {
         errors.extend(check_min(limit_type, &resource, &bound, requested));
     }

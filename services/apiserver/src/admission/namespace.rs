@@ -190,7 +190,7 @@ mod tests {
 
     /// Upstream's `accessReviewResources` matches on the group too.
     #[tokio::test]
-    async fn only_a_real_access_review_needs_no_namespace() {
+    async fn only_builtin_access_review_skips_namespace_check() {
         let plugin = NamespaceLifecycle::new(namespaces(&FakeStore::cached(Vec::new())));
         let review =
             Registry::builtin().by_resource("authorization.k8s.io", "v1", "localsubjectaccessreviews").unwrap();

@@ -19,7 +19,7 @@ use crate::pod::{items, text};
 const VERB: &str = "request-serviceaccounts-token-audience";
 
 /// In-tree volume types that were migrated to a CSI driver, in Pods (where they are allowed) and in PersistentVolumes.
-const MIGRATED: [(&str, &str); 7] = [
+const CSI_MIGRATIONS: [(&str, &str); 7] = [
     ("gcePersistentDisk", "pd.csi.storage.gke.io"),
     ("awsElasticBlockStore", "ebs.csi.aws.com"),
     ("cinder", "cinder.csi.openstack.org"),
@@ -102,18 +102,18 @@ impl Audiences {
     }
 
     fn driver_of_claim(&self, namespace: &str, claim: &str) -> Result<Option<String>, String> {
-        let claim = self.read(&self.claims, namespace, claim)?;
-        Ok(driver_of(&self.read(&self.volumes, "", text(&claim["spec"], "volumeName"))?["spec"]))
+        let claim = self.get_cached(&self.claims, namespace, claim)?;
+        Ok(driver_of(&self.get_cached(&self.volumes, "", text(&claim["spec"], "volumeName"))?["spec"]))
     }
 
     /// Whether the driver requests tokens for this audience.
     fn driver_requests_audience(&self, driver: Option<&str>, audience: &str) -> Result<bool, String> {
         let Some(driver) = driver.filter(|driver| !driver.is_empty()) else { return Ok(false) };
-        let driver = self.read(&self.drivers, "", driver)?;
+        let driver = self.get_cached(&self.drivers, "", driver)?;
         Ok(items(&driver["spec"]["tokenRequests"]).any(|request| text(request, "audience") == audience))
     }
 
-    fn read(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Value, String> {
+    fn get_cached(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Value, String> {
         let found = self.objects.reader().get(kind, namespace, name);
         // Upstream's listers use the singular resource name in errors.
         let resource = GroupResource::new(&*kind.group, kind.kind.to_lowercase());
@@ -126,7 +126,7 @@ fn driver_of(volume: &Value) -> Option<String> {
     if let Some(driver) = volume["csi"]["driver"].as_str() {
         return Some(driver.to_owned());
     }
-    MIGRATED.iter().find(|(source, _)| volume[source].is_object()).map(|(_, driver)| (*driver).to_owned())
+    CSI_MIGRATIONS.iter().find(|(source, _)| volume[source].is_object()).map(|(_, driver)| (*driver).to_owned())
 }
 
 #[cfg(test)]
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_gets_tokens_for_audiences_of_its_pods_volumes_only() {
+    async fn allows_only_audiences_of_pod_volumes() {
         let token = |token: Value| json!([{"name": "t", "projected": {"sources": [{"serviceAccountToken": token}]}}]);
         let default_pod = pod(token(json!({"path": "token"})));
         assert_eq!(admit(vec![default_pod.clone()], &[]).await, Ok(()));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_role_may_allow_other_audiences() {
+    async fn rbac_allows_other_audiences() {
         let role = json!({
             "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "r"},
             "rules": [{"verbs": [VERB], "apiGroups": [""], "resources": ["registry"], "resourceNames": ["sa"]}],

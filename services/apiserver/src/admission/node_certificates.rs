@@ -62,13 +62,13 @@ impl PodCertificates {
         let name = format!("{}/{}", a.namespace, spec_field("podName"));
         let prefix = format!("PodCertificateRequest for pod {}", quote(&name));
         // The errors below may be caused by a stale cache. They are not Forbidden errors, so that the kubelet retries.
-        let node_object = self.read(&self.nodes, "", node)?;
+        let node_object = self.get_cached(&self.nodes, "", node)?;
         if meta::uid(&node_object) != spec_field("nodeUID") {
             let (uid, actual) = (quote(spec_field("nodeUID")), quote(meta::uid(&node_object)));
             let reason = format!("{prefix} names node UID {uid}, inconsistent with the running node ({actual})");
             return Err(Status::internal(reason));
         }
-        let pod = self.read(&self.pods, a.namespace, spec_field("podName"))?;
+        let pod = self.get_cached(&self.pods, a.namespace, spec_field("podName"))?;
         if meta::uid(&pod) != spec_field("podUID") {
             let (uid, actual) = (quote(spec_field("podUID")), quote(meta::uid(&pod)));
             return Err(Status::internal(format!(
@@ -93,7 +93,7 @@ impl PodCertificates {
                 quote(pod_account)
             )));
         }
-        let service_account = self.read(&self.accounts, a.namespace, account)?;
+        let service_account = self.get_cached(&self.accounts, a.namespace, account)?;
         if meta::uid(&service_account) != spec_field("serviceAccountUID") {
             let (uid, actual) = (quote(spec_field("serviceAccountUID")), quote(meta::uid(&service_account)));
             return Err(Status::internal(format!(
@@ -128,7 +128,7 @@ impl PodCertificates {
         Err(a.forbidden(reason))
     }
 
-    fn read(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Value, Status> {
+    fn get_cached(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Value, Status> {
         let found = self.objects.reader().get(kind, namespace, name).map(|stored| stored.value());
         found.ok_or_else(|| {
             let (resource, name) = (GroupResource::new(&*kind.group, kind.kind.to_lowercase()), quote(name));
@@ -175,7 +175,7 @@ mod tests {
             spec[*key] = json!(value);
         }
         let request = json!({"metadata": {"name": "req-1"}, "spec": spec});
-        let mut write = Write::create(GROUP, "podcertificaterequests", request).by(node("n1"));
+        let mut write = Write::create(GROUP, "podcertificaterequests", request).with_user(node("n1"));
         validator.check("n1", &write.attributes()).await.map_err(|status| status.message)
     }
 

@@ -9,7 +9,7 @@ use trireme_machinery::go::quote;
 use crate::pod::{self, items, text};
 
 /// Volume types that reference no API object other than Secrets.
-const SELF_CONTAINED: [&str; 22] = [
+const SELF_CONTAINED_VOLUME_TYPES: [&str; 22] = [
     "awsElasticBlockStore",
     "azureDisk",
     "cephfs",
@@ -60,7 +60,9 @@ pub(super) fn first_reference(spec: &Value) -> Result<Option<&'static str>, Stri
             if let Some((_, resource)) = REFERENCING_SOURCES.into_iter().find(|(field, _)| source[field].is_object()) {
                 return Ok(Some(resource));
             }
-            if !source["projected"].is_object() && !SELF_CONTAINED.iter().any(|field| source[field].is_object()) {
+            if !source["projected"].is_object()
+                && !SELF_CONTAINED_VOLUME_TYPES.iter().any(|field| source[field].is_object())
+            {
                 let description =
                     if source == volume { "volume type for volume " } else { "source for projected volume" };
                 return Err(format!("unknown {description} {}", quote(text(volume, "name"))));

@@ -21,7 +21,7 @@ use crate::contract::Objects;
 use crate::contract::user::NODE_PREFIX;
 use crate::pod::{self, text};
 
-/// The Pod status fields that name claims, which the node may then read, each with upstream's wording for errors.
+/// The Pod status fields that name claims (and so grant the node read access), with upstream's wording for errors.
 const CLAIM_STATUSES: [(&str, &str); 3] = [
     ("resourceClaimStatuses", "resource claim statues"),
     ("extendedResourceClaimStatus", "extended resource claim status"),

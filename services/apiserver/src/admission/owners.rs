@@ -152,7 +152,7 @@ mod tests {
     }
 
     async fn validate(rules: Value, write: Write) -> Result<(), String> {
-        let result = write.by(UserInfo::new("alice", &[])).validate(&plugin(&rules)).await;
+        let result = write.with_user(UserInfo::new("alice", &[])).validate(&plugin(&rules)).await;
         result.map_err(|status| status.message)
     }
 

@@ -13,7 +13,7 @@ use super::{Attributes, Operation, Plugin};
 use crate::contract::{Objects, Stored};
 use crate::pod::text;
 
-const OS: &str = "kubernetes.io/os";
+const OS_LABEL: &str = "kubernetes.io/os";
 
 /// The `PodResizeValidator` admission plugin.
 pub(crate) struct PodResizeValidator {
@@ -55,7 +55,7 @@ impl Plugin for PodResizeValidator {
             return Ok(());
         }
         let Some(node) = node_of_updated_pod(attributes, &*self.objects, &self.nodes)? else { return Ok(()) };
-        if let Some(os) = node.label(OS).filter(|os| *os != "linux") {
+        if let Some(os) = node.label(OS_LABEL).filter(|os| *os != "linux") {
             let (node, os) = (quote(&node.name), quote(os));
             let reason = format!("pod resize is only supported on linux nodes, node {node} is {os}");
             return Err(attributes.forbidden(reason).with_cause("UnsupportedPlatform", "", ""));
@@ -87,7 +87,7 @@ mod tests {
     use crate::admission::testing::{FakeStore, Write};
 
     async fn resize(os: &str, node: &str, cpu: &str, memory: &str) -> Result<(), Status> {
-        let metadata = json!({"name": "n", "labels": {OS: os}});
+        let metadata = json!({"name": "n", "labels": {OS_LABEL: os}});
         let status = json!({"allocatable": {"cpu": "2", "memory": "1Gi"}});
         let node_object = json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": status});
         let nodes = Registry::builtin().by_resource("", "v1", "nodes").unwrap();

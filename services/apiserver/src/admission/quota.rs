@@ -106,7 +106,7 @@ impl ResourceQuota {
         evaluator: &Evaluator,
         quota: &'a Value,
     ) -> Result<Option<Charge<'a>>, Status> {
-        let (object, usage) = (attributes.object(), UsageContext { plugin: self, now: attributes.context.now });
+        let (object, usage_context) = (attributes.object(), UsageContext { plugin: self, now: attributes.context.now });
         let hard = resources::read(&quota["status"]["hard"]);
         let tracked: Vec<&str> =
             hard.keys().map(String::as_str).filter(|limit| evaluator.matches_limit(limit)).collect();
@@ -122,10 +122,10 @@ impl ResourceQuota {
             let names = tracked.join(",");
             return Err(attributes.forbidden(format!("status unknown for quota: {name}, resources: {names}")));
         }
-        let mut cost = evaluator.usage(object, &usage);
+        let mut cost = evaluator.usage(object, &usage_context);
         cost.retain(|limit, _| hard.contains_key(limit));
         if let Some(old) = attributes.old.filter(|old| evaluator.is_in_scope(quota, old)) {
-            for (limit, before) in evaluator.usage(old, &usage) {
+            for (limit, before) in evaluator.usage(old, &usage_context) {
                 if let Some(amount) = cost.get_mut(&limit) {
                     *amount = amount.sub(&before);
                 }
@@ -147,9 +147,9 @@ impl ResourceQuota {
         if self.limited.is_empty() {
             return Ok(());
         }
-        let usage = UsageContext { plugin: self, now: attributes.context.now };
-        let cost = evaluator.usage(attributes.object(), &usage);
-        let before = attributes.old.map(|old| evaluator.usage(old, &usage)).unwrap_or_default();
+        let usage_context = UsageContext { plugin: self, now: attributes.context.now };
+        let cost = evaluator.usage(attributes.object(), &usage_context);
+        let before = attributes.old.map(|old| evaluator.usage(old, &usage_context)).unwrap_or_default();
         let has_grown = |(limit, amount): (&String, &Quantity)| {
             let delta = before.get(limit).map_or_else(|| amount.clone(), |before| amount.sub(before));
             !delta.is_zero() && !delta.is_negative()

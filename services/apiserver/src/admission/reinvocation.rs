@@ -23,11 +23,11 @@ pub(crate) struct Reinvocation {
 /// Tracks which webhooks, or which policies, were called.
 #[derive(Debug, Default)]
 pub(crate) struct ReinvokeState {
-    /// The object after their first round.
+    /// The object at the end of the first round.
     last_output: Option<Value>,
-    /// Those to reinvoke if the object changes from now on.
+    /// The IDs to reinvoke if the object changes from now on.
     reinvocable: BTreeSet<String>,
-    /// Those to call in the second round.
+    /// The IDs to call in the second round.
     to_reinvoke: BTreeSet<String>,
 }
 
@@ -41,12 +41,12 @@ impl ReinvokeState {
         }
     }
 
-    /// Ends the first round. The object is saved for comparison only if something wants reinvocation.
+    /// Ends the first round. The object is saved for comparison only if a webhook or policy may be reinvoked.
     pub(crate) fn end_first_round(&mut self, object: &Value) {
         self.last_output = (!self.reinvocable.is_empty()).then(|| object.clone());
     }
 
-    /// Marks those called so far for reinvocation, because the object changed.
+    /// Marks the webhooks or policies called so far for reinvocation, because the object changed.
     pub(crate) fn mark_changed(&mut self) {
         self.to_reinvoke.append(&mut self.reinvocable);
     }
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reinvokes_only_those_called_before_a_change() {
+    fn reinvokes_only_webhooks_called_before_a_change() {
         let mut state = ReinvokeState::default();
         state.add_reinvocable("first");
         state.mark_changed();

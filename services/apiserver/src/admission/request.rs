@@ -46,7 +46,7 @@ struct KindOrResource<'a> {
 // === impl Request ===
 
 impl<'a> Request<'a> {
-    /// Describes a write as one of `kind` through `resource`, which are the requested ones or equivalents.
+    /// Builds the request for `kind` and `resource`, which are either the requested ones or their equivalents.
     pub(super) fn new(attributes: &'a Attributes<'_>, resource: &'a Kind, kind: &'a GroupVersionKind) -> Self {
         Self {
             kind: KindOrResource::kind(kind),

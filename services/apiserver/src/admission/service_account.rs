@@ -18,7 +18,7 @@ const VOLUME_PREFIX: &str = "kube-api-access-";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const ENFORCE_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
 /// How many times to look for a new namespace's default service account, which a controller creates.
-const DEFAULT_ATTEMPTS: u32 = 10;
+const DEFAULT_ACCOUNT_ATTEMPTS: u32 = 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The `ServiceAccount` admission plugin.
@@ -39,7 +39,7 @@ impl ServiceAccount {
         if let Some(account) = self.objects.reader().get(&self.accounts, namespace, name) {
             return Ok(account);
         }
-        let attempts = if name == DEFAULT_ACCOUNT { DEFAULT_ATTEMPTS } else { 1 };
+        let attempts = if name == DEFAULT_ACCOUNT { DEFAULT_ACCOUNT_ATTEMPTS } else { 1 };
         for attempt in 0..attempts {
             if attempt > 0 {
                 tokio::time::sleep(RETRY_INTERVAL).await;

@@ -29,7 +29,7 @@ pub(crate) struct FakeStore {
 }
 
 impl FakeStore {
-    /// A cache that has seen everything.
+    /// Creates a store whose cache is up to date.
     pub(crate) fn cached(objects: Vec<Value>) -> Arc<Self> {
         let store = testing::Objects::new(objects);
         Arc::new(Self {
@@ -40,7 +40,7 @@ impl FakeStore {
         })
     }
 
-    /// A cache that has not seen these objects yet.
+    /// Creates a store whose cache has not seen these objects yet.
     pub(crate) fn uncached(objects: Vec<Value>) -> Arc<Self> {
         let store = testing::Objects::new(objects);
         Arc::new(Self {
@@ -81,7 +81,7 @@ impl Write {
     pub(crate) fn by_admin(object: Value) -> Self {
         let gvk = meta::gvk(&object);
         let kind = Registry::builtin().by_kind(&gvk.group, &gvk.version, &gvk.kind).unwrap();
-        Self::new(kind, object).by(UserInfo::new("admin", &[MASTERS]))
+        Self::new(kind, object).with_user(UserInfo::new("admin", &[MASTERS]))
     }
 
     /// A create of a built-in kind.
@@ -100,7 +100,7 @@ impl Write {
     }
 
     /// Sets the user.
-    pub(crate) fn by(self, user: UserInfo) -> Self {
+    pub(crate) fn with_user(self, user: UserInfo) -> Self {
         Self { context: Context::new(RequestInfo::default(), user), ..self }
     }
 
@@ -156,8 +156,8 @@ pub(crate) fn authorizer(store: &FakeStore) -> Authorizer {
     let registry = Registry::builtin();
     let node = NodeAuthorizer::new(reader.clone(), registry, policy::node_rules());
     let rbac = Arc::new(Rbac::new(reader, registry).unwrap());
-    let link = |name: &str, member| NamedAuthorizer { name: name.to_owned(), mode: member };
-    let chain = vec![link("node", Mode::Node(Arc::new(node))), link("rbac", Mode::Rbac(rbac.clone()))];
+    let authorizer = |name: &str, mode| NamedAuthorizer { name: name.to_owned(), mode };
+    let chain = vec![authorizer("node", Mode::Node(Arc::new(node))), authorizer("rbac", Mode::Rbac(rbac.clone()))];
     Authorizer::new(chain, rbac)
 }
 

@@ -79,7 +79,7 @@ impl<'a> Toleration<'a> {
 
 /// The union of both lists, without tolerations that another one covers.
 pub(super) fn merge(existing: &Value, extra: Vec<Value>) -> Vec<Value> {
-    /// The comparison is quadratic. Above this limit all are kept, which tolerates the same taints.
+    /// The comparison is quadratic, so longer lists are not deduplicated. They tolerate the same taints either way.
     const MAX_COMPARED: usize = 500;
     let all: Vec<Value> = items(existing).cloned().chain(extra).collect();
     if all.len() > MAX_COMPARED {
@@ -87,9 +87,12 @@ pub(super) fn merge(existing: &Value, extra: Vec<Value>) -> Vec<Value> {
     }
     let mut merged: Vec<Value> = Vec::new();
     for (index, value) in all.iter().enumerate() {
-        let this = Toleration::from_json(value);
-        let covered = merged.iter().any(|retained| Toleration::from_json(retained).covers(this))
-            || all[index + 1..].iter().map(Toleration::from_json).any(|later| later != this && later.covers(this));
+        let toleration = Toleration::from_json(value);
+        let covered = merged.iter().any(|retained| Toleration::from_json(retained).covers(toleration))
+            || all[index + 1..]
+                .iter()
+                .map(Toleration::from_json)
+                .any(|later| later != toleration && later.covers(toleration));
         if !covered {
             merged.push(value.clone());
         }
@@ -139,7 +142,7 @@ impl PodTolerationRestriction {
     }
 
     /// Validates tolerations, with the errors that a Pod would get for them.
-    fn check(&self, name: &str, tolerations: &[ApiToleration]) -> Vec<field::Error> {
+    fn validate_tolerations(&self, name: &str, tolerations: &[ApiToleration]) -> Vec<field::Error> {
         let spec = json!({"tolerations": to_json(tolerations.to_vec())});
         let pod = json!({"metadata": {"name": "p"}, "spec": spec});
         let mut errors = self.pods.validate_create(&pod, &Context::internal(jiff::Timestamp::now()));
@@ -180,8 +183,8 @@ impl Plugin for PodTolerationRestriction {
     fn configure(&mut self, configuration: Option<Value>) -> Result<(), String> {
         let Some(document) = configuration else { return Ok(()) };
         let cluster: ClusterConfig = configuration::from_value(document, VERSION, "Configuration")?;
-        let mut errors = self.check("default", &cluster.default);
-        errors.extend(self.check("whitelist", &cluster.whitelist));
+        let mut errors = self.validate_tolerations("default", &cluster.default);
+        errors.extend(self.validate_tolerations("whitelist", &cluster.whitelist));
         if !errors.is_empty() {
             return Err(format!("invalid config: {}", field::aggregate(&errors)));
         }
@@ -225,7 +228,7 @@ mod tests {
     use super::*;
     use crate::admission::testing::{FakeStore, Write};
 
-    fn equal(value: &str) -> Value {
+    fn equal_toleration(value: &str) -> Value {
         json!({"key": "testKey", "operator": "Equal", "value": value, "effect": "NoSchedule"})
     }
 
@@ -247,25 +250,43 @@ mod tests {
     /// As in upstream's own test.
     #[tokio::test]
     async fn merges_and_validates_tolerations() {
-        let list = |value: &str| json!([equal(value)]).to_string();
+        let list = |value: &str| json!([equal_toleration(value)]).to_string();
         let empty = || json!({});
         let best_effort = || json!({"name": "c"});
         let burstable = json!({"name": "c", "resources": {"limits": {"cpu": "1"}, "requests": {"cpu": "500m"}}});
         let pressure = json!({"key": MEMORY_PRESSURE, "operator": "Exists", "effect": "NoSchedule"});
-        let default = json!({"default": [equal("testValue")]});
+        let default = json!({"default": [equal_toleration("testValue")]});
         for (annotations, cluster, container, tolerations, merged) in [
-            (empty(), default.clone(), best_effort(), json!([]), json!([equal("testValue")])),
-            (empty(), default.clone(), best_effort(), json!([equal("testValue")]), json!([equal("testValue")])),
+            (empty(), default.clone(), best_effort(), json!([]), json!([equal_toleration("testValue")])),
+            (
+                empty(),
+                default.clone(),
+                best_effort(),
+                json!([equal_toleration("testValue")]),
+                json!([equal_toleration("testValue")]),
+            ),
             (json!({DEFAULTS_ANNOTATION: ""}), default, best_effort(), json!([]), json!([])),
-            (json!({DEFAULTS_ANNOTATION: list("a")}), empty(), best_effort(), json!([]), json!([equal("a")])),
+            (
+                json!({DEFAULTS_ANNOTATION: list("a")}),
+                empty(),
+                best_effort(),
+                json!([]),
+                json!([equal_toleration("a")]),
+            ),
             (
                 json!({DEFAULTS_ANNOTATION: list("a"), WHITELIST_ANNOTATION: list("a")}),
                 empty(),
                 best_effort(),
                 json!([]),
-                json!([equal("a")]),
+                json!([equal_toleration("a")]),
             ),
-            (json!({DEFAULTS_ANNOTATION: list("a")}), empty(), burstable, json!([]), json!([equal("a"), pressure])),
+            (
+                json!({DEFAULTS_ANNOTATION: list("a")}),
+                empty(),
+                burstable,
+                json!([]),
+                json!([equal_toleration("a"), pressure]),
+            ),
         ] {
             let found = admit(annotations.clone(), cluster, container, tolerations).await.unwrap();
             assert_eq!(found, merged, "{annotations}");
@@ -283,8 +304,8 @@ mod tests {
         )
         .await;
         assert_eq!(rejected.map_err(|status| (status.code, status.message)), Err((500, conflict("namespace"))));
-        let whitelist = json!({"whitelist": [equal("b")]});
-        let rejected = admit(empty(), whitelist, best_effort(), json!([equal("a")])).await;
+        let whitelist = json!({"whitelist": [equal_toleration("b")]});
+        let rejected = admit(empty(), whitelist, best_effort(), json!([equal_toleration("a")])).await;
         assert_eq!(rejected.unwrap_err().message, conflict("cluster"));
     }
 
@@ -293,9 +314,15 @@ mod tests {
         let exists = json!({"operator": "Exists"});
         let short = json!({"key": "k", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5});
         let long = json!({"key": "k", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 9});
-        assert_eq!(merge(&json!([equal("a"), short]), vec![exists.clone()]), [exists]);
-        assert_eq!(merge(&json!([short, equal("a")]), vec![long.clone(), equal("a")]), [equal("a"), long]);
-        assert_eq!(merge(&json!([equal("a")]), vec![equal("b")]), [equal("a"), equal("b")]);
+        assert_eq!(merge(&json!([equal_toleration("a"), short]), vec![exists.clone()]), [exists]);
+        assert_eq!(
+            merge(&json!([short, equal_toleration("a")]), vec![long.clone(), equal_toleration("a")]),
+            [equal_toleration("a"), long]
+        );
+        assert_eq!(
+            merge(&json!([equal_toleration("a")]), vec![equal_toleration("b")]),
+            [equal_toleration("a"), equal_toleration("b")]
+        );
     }
 
     #[test]

@@ -13,7 +13,7 @@ use super::Attributes;
 use super::matching::Matched;
 use crate::conversion::Converter;
 
-/// The objects shown to a webhook or policy.
+/// The objects passed to a webhook or policy.
 pub(super) struct VersionedObjects<'a> {
     /// The new object; `None` on delete.
     pub(super) object: Option<VersionedObject<'a>>,
@@ -21,7 +21,7 @@ pub(super) struct VersionedObjects<'a> {
     pub(super) old: Option<VersionedObject<'a>>,
 }
 
-/// An object as shown to a webhook or policy.
+/// An object in the version that a webhook or policy expects.
 #[derive(Debug, Clone)]
 pub(super) enum VersionedObject<'a> {
     /// In the request's version.

@@ -9,7 +9,7 @@ pub(crate) fn find(list: &Value, group: &str, version: &str) -> Value {
         .filter(|item| item["metadata"]["name"].as_str().unwrap_or_default() == group)
         .flat_map(|item| item["versions"].as_array().into_iter().flatten());
     let mut entry = versions.find(|item| item["version"] == version).cloned().unwrap_or_else(|| json!({}));
-    // Old clients crash if it is missing.
+    // Old clients crash if `responseKind` is missing.
     for resource in entry.get_mut("resources").and_then(Value::as_array_mut).into_iter().flatten() {
         let subresources = resource.get_mut("subresources").and_then(Value::as_array_mut);
         subresources.into_iter().flatten().for_each(ensure_kind);

@@ -39,8 +39,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a document from an aggregated server.
 const MAX_DOCUMENT_BYTES: usize = 64 << 20;
 
-/// The characters that need no escaping in a header name, and therefore in a key of `extra` (RFC 9110, token).
-const TOKEN: &AsciiSet = &NON_ALPHANUMERIC
+/// The characters to percent-encode in a key of `extra`: `%` and those not allowed in a header name (RFC 9110, token).
+const HEADER_KEY_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'!')
     .remove(b'#')
     .remove(b'$')
@@ -129,7 +129,7 @@ impl Aggregation {
             || self.inner.remotes.load().get(group, version).is_some_and(|remote| remote.openapi_v3_url.is_some());
         let servers = self.servers();
         let server = servers.iter().find(|server| server.group == group && server.version == version)?;
-        // A document that the server lacks is generated here from those it has.
+        // If the server has no OpenAPI v3 document, one is generated locally from its other documents.
         (document.is_none() || has_document()).then(|| server.clone())
     }
 
@@ -225,7 +225,7 @@ pub(crate) fn identity_headers(user: &UserInfo) -> HeaderMap {
     }
     user.groups.iter().for_each(|group| append("x-remote-group", group));
     for (key, values) in &user.extra {
-        let name = format!("x-remote-extra-{}", utf8_percent_encode(key, TOKEN));
+        let name = format!("x-remote-extra-{}", utf8_percent_encode(key, HEADER_KEY_ESCAPES));
         values.iter().for_each(|value| append(&name, value));
     }
     headers

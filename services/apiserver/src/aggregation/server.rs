@@ -28,7 +28,7 @@ pub(crate) struct Server {
     pub(crate) group_priority: i64,
     /// The version's priority within its group.
     pub(crate) version_priority: i64,
-    /// The Service in front of it.
+    /// The Service that exposes the server.
     pub(crate) service: ServiceReference,
     /// Whether it is known to be available.
     pub(crate) available: bool,

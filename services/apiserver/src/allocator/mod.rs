@@ -160,7 +160,7 @@ impl Allocator {
         addresses.chain(ports).collect()
     }
 
-    fn releases(&self, addresses: &[String], ports: &[u16]) -> Vec<LinkedWrite> {
+    fn release_writes(&self, addresses: &[String], ports: &[u16]) -> Vec<LinkedWrite> {
         let delete =
             |kind: &Arc<Kind>, name: String| LinkedWrite::Delete { kind: kind.clone(), namespace: String::new(), name };
         let addresses = addresses.iter().map(|address| delete(&self.addresses, address.clone()));
@@ -250,11 +250,11 @@ impl LinkedWrites for Allocator {
             return Ok(Vec::new());
         }
         let mut linked_writes = self.linked_writes(new, &addresses, &ports);
-        linked_writes.extend(self.releases(&released, &unused));
+        linked_writes.extend(self.release_writes(&released, &unused));
         Ok(linked_writes)
     }
 
     fn delete(&self, old: &Value) -> Vec<LinkedWrite> {
-        self.releases(&addresses_of(old), &ports::allocated_ports(old))
+        self.release_writes(&addresses_of(old), &ports::allocated_ports(old))
     }
 }

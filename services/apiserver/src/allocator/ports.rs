@@ -51,8 +51,8 @@ impl fmt::Display for PortRange {
     }
 }
 
-/// The kind of a port reservation. It is not served, is stored next to the range that an upstream API server keeps, and
-/// is encoded like a ConfigMap. `None` if the registry has no ConfigMap kind.
+/// The kind of a node port reservation. It is not served, is stored next to upstream's node port range key, and is
+/// encoded like a ConfigMap. `None` if the registry has no ConfigMap kind.
 pub(crate) fn reservation_kind(registry: &Registry) -> Option<Arc<Kind>> {
     let template = registry.by_resource("", "v1", "configmaps")?;
     Some(Arc::new(Kind {

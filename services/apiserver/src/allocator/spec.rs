@@ -7,7 +7,7 @@ fn text<'a>(service: &'a Value, field: &str) -> &'a str {
     service["spec"][field].as_str().unwrap_or_default()
 }
 
-/// Whether it is of a type that has a cluster IP.
+/// Whether the Service's type has a cluster IP.
 pub(super) fn has_cluster_ip(service: &Value) -> bool {
     text(service, "type") != "ExternalName"
 }
@@ -17,7 +17,7 @@ pub(super) fn is_headless(service: &Value) -> bool {
     text(service, "clusterIP") == "None" || cluster_ips(service).first().is_some_and(|ip| ip == "None")
 }
 
-/// Whether each of its ports gets a node port.
+/// Whether each of the Service's ports gets a node port.
 pub(super) fn needs_node_ports(service: &Value) -> bool {
     match text(service, "type") {
         "NodePort" => true,
@@ -30,17 +30,17 @@ fn may_have_node_ports(service: &Value) -> bool {
     matches!(text(service, "type"), "NodePort" | "LoadBalancer")
 }
 
-/// Whether it needs a health check node port.
+/// Whether the Service needs a health check node port.
 pub(super) fn needs_health_check(service: &Value) -> bool {
     text(service, "type") == "LoadBalancer" && text(service, "externalTrafficPolicy") == "Local"
 }
 
-/// Its cluster IPs.
+/// The Service's cluster IPs.
 pub(super) fn cluster_ips(service: &Value) -> Vec<String> {
     tree::texts(service, &["spec", "clusterIPs"])
 }
 
-/// Sets its cluster IPs, and the legacy field for the first one.
+/// Sets `clusterIPs`, and `clusterIP` to the first of them.
 pub(super) fn set_cluster_ips(service: &mut Value, ips: &[String]) {
     let spec = &mut service["spec"];
     if let Some(first) = ips.first() {
@@ -52,7 +52,7 @@ pub(super) fn set_cluster_ips(service: &mut Value, ips: &[String]) {
     }
 }
 
-/// The node ports of its ports, if its type has any.
+/// The Service's node ports, if its type allows any.
 pub(super) fn node_ports(service: &Value) -> Vec<u16> {
     if !may_have_node_ports(service) {
         return Vec::new();

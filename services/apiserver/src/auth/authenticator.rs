@@ -98,14 +98,14 @@ impl Authenticator {
         if let Some(tokens) = &self.service_accounts {
             match tokens.authenticate(token, audiences) {
                 Ok(authn) => return Ok(authn),
-                // The token is not this authenticator's, but another may accept it.
+                // Not a service account token, but an external authenticator may accept it.
                 Err(reason) if reason == INVALID_TOKEN => {}
                 Err(reason) => errors.push(reason),
             }
         }
         let requested = if audiences.is_empty() { &self.audiences } else { audiences };
-        for other in &self.external {
-            match other.authenticate(token, requested).await {
+        for authenticator in &self.external {
+            match authenticator.authenticate(token, requested).await {
                 Ok(Some(authn)) => return Ok(authn),
                 Ok(None) => {}
                 Err(reason) => errors.push(reason),

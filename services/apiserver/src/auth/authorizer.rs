@@ -24,11 +24,11 @@ use super::webhook::{ReviewRequest, Webhook};
 use crate::contract::{Context, UserInfo};
 use trireme_service::cache::Digest;
 
-/// An authorizer.
+/// An authorization mode, as in `--authorization-mode`.
 pub(crate) enum Mode {
     /// Allows everything (for tests).
     AlwaysAllow,
-    /// Allows nothing that no other authorizer allows.
+    /// Has no opinion on any request, so only another authorizer can allow it.
     AlwaysDeny,
     /// Grants kubelets the access that their pods need.
     Node(Arc<NodeAuthorizer>),
@@ -167,7 +167,7 @@ impl Decider {
                 Mode::AlwaysDeny => Decision::no_opinion("Everything is forbidden."),
                 Mode::Node(node) => node.authorize(user, attributes),
                 Mode::Rbac(rbac) => rbac.authorize(user, attributes),
-                Mode::Webhook(webhook) => self.decision_of(webhook, user, attributes),
+                Mode::Webhook(webhook) => self.webhook_decision(webhook, user, attributes),
             };
             if decision.verdict != Verdict::NoOpinion {
                 return decision;
@@ -204,7 +204,7 @@ impl Decider {
     }
 
     /// The webhook's decision, or a denial until it has been called.
-    fn decision_of(&self, webhook: &Arc<Webhook>, user: &UserInfo, attributes: &Attributes<'_>) -> Decision {
+    fn webhook_decision(&self, webhook: &Arc<Webhook>, user: &UserInfo, attributes: &Attributes<'_>) -> Decision {
         let request = match webhook.review_request(user, attributes) {
             Ok(request) => request,
             Err(decision) => return decision,

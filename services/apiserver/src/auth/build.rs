@@ -33,7 +33,7 @@ const CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// The authenticator and the authorizer.
 #[derive(Clone)]
-pub(crate) struct Parts {
+pub(crate) struct AuthComponents {
     /// Authenticates requests.
     pub(crate) authenticator: Authenticator,
     /// Authorizes requests.
@@ -49,7 +49,7 @@ pub(crate) fn build(
     clients: &Clients,
     tasks: &Tasks,
     server: &str,
-) -> Result<Parts, Error> {
+) -> Result<AuthComponents, Error> {
     let rules = policy::node_rules();
     let node = Arc::new(NodeAuthorizer::new(reader.clone(), registry, rules));
     let rbac =
@@ -90,7 +90,7 @@ pub(crate) fn build(
     }
     authenticator.external.extend(issuers(config, settings, tasks, server)?);
     authenticator.external.extend(webhook(config, clients)?);
-    Ok(Parts { authenticator, authorizer })
+    Ok(AuthComponents { authenticator, authorizer })
 }
 
 /// The anonymous access setting, from either the flag or the file but not both.

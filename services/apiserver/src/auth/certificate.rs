@@ -158,7 +158,7 @@ pub(crate) fn user_of(certificate: &CertificateDer<'_>) -> Result<UserInfo, Stri
     Ok(UserInfo { name: peer.common_name, uid: peer.uid.unwrap_or_default(), groups: peer.organizations, extra })
 }
 
-/// In seconds since the epoch.
+/// The current time in seconds since the epoch.
 fn now() -> i64 {
     jiff::Timestamp::now().as_second()
 }
@@ -212,7 +212,7 @@ MA8GA1UdEwEB/wQFMAMBAf8wCgYIKoZIzj0EAwIDSQAwRgIhALkghvIht0fMY/L1
         ca_and_leaf_until(4000)
     }
 
-    /// The same, with a CA that expires at the start of `year`.
+    /// Like [`ca_and_leaf`], with a CA that expires at the start of `year`.
     fn ca_and_leaf_until(year: i32) -> (rcgen::Certificate, CertificateDer<'static>) {
         let mut root = CertificateParams::default();
         root.not_after = date_time_ymd(year, 1, 1);
@@ -243,7 +243,7 @@ MA8GA1UdEwEB/wQFMAMBAf8wCgYIKoZIzj0EAwIDSQAwRgIhALkghvIht0fMY/L1
             |leaf: &CertificateDer<'static>| ca.authenticate_at(slice::from_ref(leaf), EXPIRY - 10).is_ok();
         assert!(is_trusted(&old_leaf) && !is_trusted(&new_leaf));
         std::fs::write(&file, new.pem()).unwrap();
-        poll::holds("the new CA", || is_trusted(&new_leaf)).await.unwrap();
+        poll::until_true("the new CA", || is_trusted(&new_leaf)).await.unwrap();
         assert!(!is_trusted(&old_leaf), "a chain from the old CA is still cached");
     }
 

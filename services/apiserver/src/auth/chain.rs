@@ -58,8 +58,8 @@ pub(crate) fn build(args: &AuthorizationArgs, dependencies: Dependencies, tasks:
 
 impl Dependencies {
     fn chain(&self, configuration: &Configuration) -> Result<Vec<NamedAuthorizer>, String> {
-        let link = |entry: &Entry| -> Result<NamedAuthorizer, String> {
-            let member = match (entry.kind.as_str(), &entry.webhook) {
+        let build_authorizer = |entry: &Entry| -> Result<NamedAuthorizer, String> {
+            let mode = match (entry.kind.as_str(), &entry.webhook) {
                 ("AlwaysAllow", _) => Mode::AlwaysAllow,
                 ("AlwaysDeny", _) => Mode::AlwaysDeny,
                 ("Node", _) => Mode::Node(self.node.clone()),
@@ -67,9 +67,9 @@ impl Dependencies {
                 (WEBHOOK, Some(hook)) => Mode::Webhook(Arc::new(Webhook::new(&entry.name, hook, &self.clients)?)),
                 (other, _) => return Err(format!("unknown authorization mode {other} specified")),
             };
-            Ok(NamedAuthorizer { name: entry.name.clone(), mode: member })
+            Ok(NamedAuthorizer { name: entry.name.clone(), mode })
         };
-        configuration.authorizers.iter().map(link).collect()
+        configuration.authorizers.iter().map(build_authorizer).collect()
     }
 }
 

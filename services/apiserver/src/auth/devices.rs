@@ -22,7 +22,7 @@ use crate::contract::{Context, Objects, UserInfo};
 const GROUP: &str = "resource.k8s.io";
 const ADMIN_LABEL: &str = "resource.kubernetes.io/admin-access";
 
-/// Authorizes one request's write.
+/// Checks the additional permissions for one request's write.
 pub(crate) struct Guard<'a> {
     /// The request.
     pub(crate) context: &'a Context,
@@ -57,7 +57,7 @@ impl Guard<'_> {
         let new = &claim["status"];
         let allocation = Path::new("status").child("allocation");
         let mut errors = ErrorList::new();
-        if let (Some(index), None) = (admin_result(new), admin_result(old)) {
+        if let (Some(index), None) = (admin_result_index(new), admin_result_index(old)) {
             let path = allocation.child("devices").child("results").index(index).child("adminAccess");
             errors.extend(self.check_admin_access(claim, &path).await);
         }
@@ -68,8 +68,8 @@ impl Guard<'_> {
         if !new["allocation"].is_null() {
             let is_local = runs_on_allocated_node(&self.context.user, &new["allocation"]);
             for driver in changed_drivers(new, old) {
-                let rejection = self.driver_denial(driver, is_local).await;
-                errors.extend(rejection.map(|reason| field::forbidden(&Path::new("status").child("devices"), reason)));
+                let denial = self.driver_denial(driver, is_local).await;
+                errors.extend(denial.map(|reason| field::forbidden(&Path::new("status").child("devices"), reason)));
             }
         }
         errors
@@ -139,7 +139,7 @@ impl Guard<'_> {
 }
 
 /// The index of the first device that a status allocates with admin access.
-fn admin_result(status: &Value) -> Option<usize> {
+fn admin_result_index(status: &Value) -> Option<usize> {
     items(&status["allocation"]["devices"]["results"]).position(|result| result["adminAccess"] == true)
 }
 

@@ -145,7 +145,7 @@ impl Mode {
     }
 }
 
-/// One mode tried for one caller.
+/// Checks whether one mode allows a caller to impersonate the requested user.
 struct Attempt<'a> {
     decider: &'a Decider,
     caller: &'a UserInfo,
@@ -219,38 +219,38 @@ impl Attempt<'_> {
         self.authorize(attributes)
     }
 
-    fn check_groups(&self, verb: &str, api_group: &str, check_groups: &[String]) -> Result<(), Status> {
+    fn check_groups(&self, verb: &str, api_group: &str, groups: &[String]) -> Result<(), Status> {
         let access = Attributes::resource(verb, api_group, "groups");
         if self.mode != Mode::Legacy {
-            if check_groups.iter().any(String::is_empty) {
+            if groups.iter().any(String::is_empty) {
                 return Err(forbidden(self.caller, &access, "impersonating the empty string group is not allowed"));
             }
-            if check_groups.iter().any(|group| group == MASTERS) {
+            if groups.iter().any(|group| group == MASTERS) {
                 let access = access.named("", MASTERS);
                 return Err(forbidden(self.caller, &access, "impersonating the system:masters group is not allowed"));
             }
-            if check_groups.len() >= WILDCARD_THRESHOLD && self.authorize(access.named("", "*")).is_ok() {
+            if groups.len() >= WILDCARD_THRESHOLD && self.authorize(access.named("", "*")).is_ok() {
                 return Ok(());
             }
         }
-        check_groups.iter().try_for_each(|group| self.authorize(access.named("", group)))
+        groups.iter().try_for_each(|group| self.authorize(access.named("", group)))
     }
 
-    fn check_extra(&self, verb: &str, check_extra: &BTreeMap<String, Vec<String>>) -> Result<(), Status> {
+    fn check_extra(&self, verb: &str, extra: &BTreeMap<String, Vec<String>>) -> Result<(), Status> {
         let access = Attributes::resource(verb, AUTHENTICATION, "userextras");
         if self.mode != Mode::Legacy {
-            if check_extra.values().flatten().any(String::is_empty) {
+            if extra.values().flatten().any(String::is_empty) {
                 let reason = "impersonating the empty string value in extra is not allowed";
                 return Err(forbidden(self.caller, &access, reason));
             }
-            let count: usize = check_extra.values().map(Vec::len).sum();
+            let count: usize = extra.values().map(Vec::len).sum();
             if count >= WILDCARD_THRESHOLD
                 && self.authorize(Attributes { subresource: "*", name: "*", ..access }).is_ok()
             {
                 return Ok(());
             }
         }
-        for (key, values) in check_extra {
+        for (key, values) in extra {
             for value in values {
                 self.authorize(Attributes { subresource: key, name: value, ..access })?;
             }

@@ -40,9 +40,9 @@ pub(crate) mod websocket;
 pub(crate) use attributes::{Attributes, Selectors};
 pub(crate) use authenticator::Authenticator;
 pub(crate) use authorizer::{Authorizer, Decider};
-pub(crate) use build::{Parts, build};
+pub(crate) use build::{AuthComponents, build};
 
-/// The time limit for an expression about the caller, which blocks a thread while it runs.
+/// The time limit for a CEL expression in authentication or authorization, which blocks a thread while it runs.
 const EVALUATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

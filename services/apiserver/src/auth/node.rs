@@ -163,7 +163,7 @@ impl NodeAuthorizer {
         }
     }
 
-    /// An object that names the node in `spec.nodeName`.
+    /// Requires that the object's `spec.nodeName` is this node.
     fn require_bound(&self, node: &str, kind: Option<&Arc<Kind>>, attributes: &Attributes<'_>) -> Result<(), String> {
         if attributes.name.is_empty() {
             return Err("No Object name found".into());
@@ -174,21 +174,22 @@ impl NodeAuthorizer {
         if is_bound { Ok(()) } else { Err(no_relationship(node)) }
     }
 
-    /// An object that a pod of the node refers to, or (for secrets) that a volume of such a pod's claim refers to.
+    /// Requires that a pod of the node references the object, directly or (for secrets) through a claim's volume.
     fn require_referenced(&self, node: &str, reference: Reference, attributes: &Attributes<'_>) -> Result<(), String> {
         if attributes.name.is_empty() {
             return Err("No Object name found".into());
         }
         let mut pods = self.pods_of(node, attributes.namespace);
         // A pod does not contain the name of an ephemeral volume's claim.
-        let may_refer = |pod: &Stored| reference == Reference::Claim || mentions(pod, attributes.name);
+        let may_refer = |pod: &Stored| reference == Reference::Claim || body_contains(pod, attributes.name);
         let direct =
-            pods.any(|pod| may_refer(&pod) && references::pod_refers(&pod.value(), reference, attributes.name));
+            pods.any(|pod| may_refer(&pod) && references::pod_references(&pod.value(), reference, attributes.name));
         let by_volume = || {
-            let mut volumes = self.list(self.volumes.as_ref(), None).filter(|volume| mentions(volume, attributes.name));
+            let mut volumes =
+                self.list(self.volumes.as_ref(), None).filter(|volume| body_contains(volume, attributes.name));
             volumes.any(|volume| {
                 let volume = volume.value();
-                references::volume_refers(&volume, attributes.namespace, attributes.name)
+                references::volume_references_secret(&volume, attributes.namespace, attributes.name)
                     && self.is_claimed_on(node, &volume)
             })
         };
@@ -205,7 +206,7 @@ impl NodeAuthorizer {
     fn is_claimed_on(&self, node: &str, volume: &Value) -> bool {
         let claim = |field: &str| volume.pointer(&format!("/spec/claimRef/{field}")).and_then(Value::as_str);
         let (Some(namespace), Some(name)) = (claim("namespace"), claim("name")) else { return false };
-        self.pods_of(node, namespace).any(|pod| references::pod_refers(&pod.value(), Reference::Claim, name))
+        self.pods_of(node, namespace).any(|pod| references::pod_references(&pod.value(), Reference::Claim, name))
     }
 
     /// The node's Pods in a namespace.
@@ -220,7 +221,7 @@ impl NodeAuthorizer {
 
 /// Whether the object's raw text contains the name. This avoids parsing the many objects that are irrelevant to the
 /// node's request.
-fn mentions(stored: &Stored, name: &str) -> bool {
+fn body_contains(stored: &Stored, name: &str) -> bool {
     std::str::from_utf8(&stored.body).is_ok_and(|body| body.contains(name))
 }
 

@@ -53,21 +53,21 @@ pub(crate) struct Binding {
 /// All default roles: cluster roles first, then namespaced ones.
 #[must_use]
 pub(crate) fn roles() -> Vec<Role> {
-    let mut all = parse_roles(CLUSTER_ROLES, false);
-    all.extend(parse_roles(TRIREME_CLUSTER_ROLES, false));
-    all.extend(parse_roles(ROLES, true));
-    all.extend(parse_roles(TRIREME_ROLES, true));
-    all
+    let mut roles = parse_roles(CLUSTER_ROLES, false);
+    roles.extend(parse_roles(TRIREME_CLUSTER_ROLES, false));
+    roles.extend(parse_roles(ROLES, true));
+    roles.extend(parse_roles(TRIREME_ROLES, true));
+    roles
 }
 
 /// All default bindings: cluster role bindings first, then namespaced ones.
 #[must_use]
 pub(crate) fn bindings() -> Vec<Binding> {
-    let mut all = parse_bindings(CLUSTER_ROLE_BINDINGS, false);
-    all.extend(parse_bindings(TRIREME_CLUSTER_ROLE_BINDINGS, false));
-    all.extend(parse_bindings(ROLE_BINDINGS, true));
-    all.extend(parse_bindings(TRIREME_ROLE_BINDINGS, true));
-    all
+    let mut bindings = parse_bindings(CLUSTER_ROLE_BINDINGS, false);
+    bindings.extend(parse_bindings(TRIREME_CLUSTER_ROLE_BINDINGS, false));
+    bindings.extend(parse_bindings(ROLE_BINDINGS, true));
+    bindings.extend(parse_bindings(TRIREME_ROLE_BINDINGS, true));
+    bindings
 }
 
 /// The permissions of every node: the rules of the role system:node.

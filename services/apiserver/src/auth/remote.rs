@@ -137,10 +137,10 @@ mod tests {
 
     /// Accepts the token "good", does not know "bad", and fails for anything else.
     #[derive(Default)]
-    struct Counting(AtomicUsize);
+    struct CountingAuthenticator(AtomicUsize);
 
     #[async_trait]
-    impl RemoteAuthenticator for Counting {
+    impl RemoteAuthenticator for CountingAuthenticator {
         async fn authenticate_token(&self, token: &str, audiences: &[String]) -> AuthResult {
             self.0.fetch_add(1, Ordering::SeqCst);
             tokio::task::yield_now().await;
@@ -153,7 +153,12 @@ mod tests {
     }
 
     /// Authenticates a token, and returns how many remote calls that took.
-    async fn calls(cache: &CachedAuthenticator, remote: &Counting, token: &str, audience: &str) -> usize {
+    async fn count_calls(
+        cache: &CachedAuthenticator,
+        remote: &CountingAuthenticator,
+        token: &str,
+        audience: &str,
+    ) -> usize {
         let before = remote.0.load(Ordering::SeqCst);
         let _ = cache.authenticate(token, &[audience.to_owned()]).await;
         remote.0.load(Ordering::SeqCst) - before
@@ -164,22 +169,22 @@ mod tests {
         let (short, long) = (Duration::from_millis(10), Duration::from_secs(3600));
         for (success_ttl, failure_ttl, cached, expired) in [(long, short, "good", "bad"), (short, long, "bad", "good")]
         {
-            let remote = Arc::new(Counting::default());
+            let remote = Arc::new(CountingAuthenticator::default());
             let cache = CachedAuthenticator::new(remote.clone(), success_ttl, failure_ttl);
             for token in [cached, expired, "error"] {
-                assert_eq!(calls(&cache, &remote, token, "a").await, 1, "{token}");
+                assert_eq!(count_calls(&cache, &remote, token, "a").await, 1, "{token}");
             }
-            assert_eq!(calls(&cache, &remote, "error", "a").await, 1, "errors are not cached");
+            assert_eq!(count_calls(&cache, &remote, "error", "a").await, 1, "errors are not cached");
             tokio::time::sleep(5 * short).await;
-            assert_eq!(calls(&cache, &remote, cached, "a").await, 0, "{cached}");
-            assert_eq!(calls(&cache, &remote, cached, "b").await, 1, "another audience");
-            assert_eq!(calls(&cache, &remote, expired, "a").await, 1, "{expired}");
+            assert_eq!(count_calls(&cache, &remote, cached, "a").await, 0, "{cached}");
+            assert_eq!(count_calls(&cache, &remote, cached, "b").await, 1, "another audience");
+            assert_eq!(count_calls(&cache, &remote, expired, "a").await, 1, "{expired}");
         }
     }
 
     #[tokio::test]
     async fn concurrent_callers_share_one_request() {
-        let remote = Arc::new(Counting::default());
+        let remote = Arc::new(CountingAuthenticator::default());
         let cached = CachedAuthenticator::new(remote.clone(), Duration::ZERO, Duration::ZERO);
         let request = || cached.authenticate("good", &[]);
         let (first, second) = tokio::join!(request(), request());

@@ -108,7 +108,7 @@ fn read_fields(selector: &Value) -> (Vec<Requirement>, Parsed) {
     }
     let parse = |requirement: &Value| {
         let [value] = list(requirement, "values") else { return None };
-        let operator = ["In", "NotIn"].into_iter().find(|known| *known == text(requirement, "operator"))?;
+        let operator = ["In", "NotIn"].into_iter().find(|supported| *supported == text(requirement, "operator"))?;
         let values = vec![value.as_str().unwrap_or_default().to_owned()];
         Some(Requirement { key: text(requirement, "key").to_owned(), operator, values })
     };
@@ -150,7 +150,7 @@ mod tests {
         validate(&attributes).iter().map(ToString::to_string).collect()
     }
 
-    /// As kube-apiserver 1.37 rejects them.
+    /// The messages are those of kube-apiserver 1.37.
     #[test]
     fn rejects_empty_and_keyless_selectors() {
         assert_eq!(

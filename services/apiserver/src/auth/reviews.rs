@@ -102,9 +102,8 @@ impl Reviews {
         for rule in &rules {
             let value = serde_json::to_value(rule).unwrap_or_default();
             let pick = |fields: &[&str]| {
-                let retained =
-                    fields.iter().filter_map(|field| Some(((*field).to_owned(), value.get(*field)?.clone())));
-                Value::Object(retained.collect())
+                let entries = fields.iter().filter_map(|field| Some(((*field).to_owned(), value.get(*field)?.clone())));
+                Value::Object(entries.collect())
             };
             if !rule.resources.is_empty() {
                 resources.push(pick(&["verbs", "apiGroups", "resources", "resourceNames"]));
@@ -236,13 +235,13 @@ fn go_struct(non_resource: &Value) -> Value {
 
 fn check_empty_metadata(review: &Value, path: &Path, errors: &mut ErrorList) {
     let Some(meta) = review["metadata"].as_object() else { return };
-    let local = review["kind"] == "LocalSubjectAccessReview";
+    let is_local = review["kind"] == "LocalSubjectAccessReview";
     let has_fields = meta.iter().any(|(key, value)| {
-        let allowed = key == "managedFields" || key == "creationTimestamp" || (local && key == "namespace");
+        let allowed = key == "managedFields" || key == "creationTimestamp" || (is_local && key == "namespace");
         !allowed && !value.is_null() && *value != json!("") && *value != json!({}) && *value != json!([])
     });
     if has_fields {
-        let message = if local { "must be empty except for namespace" } else { "must be empty" };
+        let message = if is_local { "must be empty except for namespace" } else { "must be empty" };
         let kind = review["kind"].as_str().unwrap_or_default();
         let rendered = Registry::builtin().by_kind("authorization.k8s.io", "v1", kind).map(|kind| {
             let ty = kind.schema.child(kind.ty, "metadata");

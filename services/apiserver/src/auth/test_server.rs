@@ -108,11 +108,11 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         request.body = String::from_utf8(body).unwrap();
         received.lock().push(request.clone());
         let (code, text) = respond(origin, &request);
-        let head = format!(
+        let response = format!(
             "HTTP/1.1 {code} Status\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n{text}",
             text.len()
         );
-        stream.write_all(head.as_bytes()).await?;
+        stream.write_all(response.as_bytes()).await?;
         stream.flush().await?;
     }
 }

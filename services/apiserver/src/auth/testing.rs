@@ -20,7 +20,7 @@ pub(crate) struct Objects {
 }
 
 impl Objects {
-    /// A reader of these objects; each names its kind.
+    /// Creates a reader of these objects, each of which must have an `apiVersion` and a `kind`.
     pub(crate) fn new(objects: impl IntoIterator<Item = Value>) -> Arc<Self> {
         let reader = Arc::new(Self::default());
         objects.into_iter().for_each(|object| reader.put(object));

@@ -17,8 +17,9 @@ fn authorizer(objects: &Arc<Objects>) -> Decider {
     let registry = Registry::builtin();
     let node = NodeAuthorizer::new(reader.clone(), registry, policy::node_rules());
     let rbac = Arc::new(Rbac::new(reader, registry).unwrap());
-    let link = |name: &str, member| NamedAuthorizer { name: name.to_owned(), mode: member };
-    let chain = vec![link("node", Mode::Node(Arc::new(node))), link("rbac", Mode::Rbac(rbac.clone()))];
+    let named_authorizer = |name: &str, mode| NamedAuthorizer { name: name.to_owned(), mode };
+    let chain =
+        vec![named_authorizer("node", Mode::Node(Arc::new(node))), named_authorizer("rbac", Mode::Rbac(rbac.clone()))];
     Authorizer::new(chain, rbac).decider()
 }
 
@@ -52,10 +53,10 @@ fn role_binding_applies_in_its_namespace_with_a_reason() {
     assert_eq!(decision.reason, "RBAC: allowed by RoleBinding \"b/ns\" of Role \"r\" to User \"alice\"");
     assert!(!authorizer.authorize(&alice, &get.named("other", "x")).allowed());
     let list = Attributes::resource("list", "", "pods").named("ns", "");
-    let rejected = authorizer.authorize(&alice, &list).rejection(&alice, &list).unwrap();
+    let status = authorizer.authorize(&alice, &list).rejection(&alice, &list).unwrap();
     let text =
         "pods is forbidden: User \"alice\" cannot list resource \"pods\" in API group \"\" in the namespace \"ns\"";
-    assert_eq!((rejected.code, rejected.message.as_str()), (403, text));
+    assert_eq!((status.code, status.message.as_str()), (403, text));
 }
 
 #[test]
@@ -135,8 +136,8 @@ fn node_may_read_objects_its_pods_reference() {
     let node = |name: &str| UserInfo::new(format!("system:node:{name}"), &["system:nodes"]);
     let secret = Attributes::resource("get", "", "secrets").named("ns", "s");
     assert!(authorizer.authorize(&node("n1"), &secret).allowed());
-    let rejected = authorizer.authorize(&node("n2"), &secret);
-    assert_eq!(rejected.reason, "node: no relationship found between node 'n2' and this object");
+    let decision = authorizer.authorize(&node("n2"), &secret);
+    assert_eq!(decision.reason, "node: no relationship found between node 'n2' and this object");
     let token =
         Attributes { subresource: "token", ..Attributes::resource("create", "", "serviceaccounts").named("ns", "sa") };
     assert!(authorizer.authorize(&node("n1"), &token).allowed());
@@ -187,9 +188,9 @@ fn node_may_read_its_own_certificate_requests() {
     let request = |verb: &'static str| Attributes::resource(verb, "certificates.k8s.io", "podcertificaterequests");
     let get = request("get").named("ns", "r");
     assert!(authorizer.authorize(&node("n1"), &get).allowed() && !authorizer.authorize(&node("n2"), &get).allowed());
-    let rejected = authorizer.authorize(&node("n1"), &request("list"));
-    assert!(!rejected.allowed());
-    assert_eq!(rejected.reason, "node: can only list/watch podcertificaterequests with nodeName field selector");
+    let decision = authorizer.authorize(&node("n1"), &request("list"));
+    assert!(!decision.allowed());
+    assert_eq!(decision.reason, "node: can only list/watch podcertificaterequests with nodeName field selector");
     let update_status = Attributes { subresource: "status", ..request("update").named("ns", "r") };
     assert!(!authorizer.authorize(&node("n1"), &update_status).allowed());
     assert!(authorizer.authorize(&node("n1"), &request("create").named("ns", "")).allowed());
@@ -214,10 +215,10 @@ fn prevents_privilege_escalation() {
         escalation::check(&authorizer, &write)
     };
     assert!(write(json!(["get"])).is_ok());
-    let rejected = write(json!(["get", "delete"])).unwrap_err();
+    let status = write(json!(["get", "delete"])).unwrap_err();
     let text = "roles.rbac.authorization.k8s.io \"new\" is forbidden: user \"alice\" (groups=[\"g\"]) is attempting to grant RBAC \
                 permissions not currently held:\n{APIGroups:[\"\"], Resources:[\"pods\"], Verbs:[\"delete\"]}";
-    assert_eq!(rejected.message, text);
+    assert_eq!(status.message, text);
 }
 
 #[test]
@@ -231,6 +232,6 @@ fn impersonation_requires_permission() {
     assert_eq!(bob.user, UserInfo::new("bob", &["devs", "system:authenticated"]));
     assert_eq!(bob.constraint, "impersonate:user-info");
     assert_eq!(impersonation::apply(&authorizer, &admin, &request, &[]), Ok(None));
-    let rejected = impersonation::apply(&authorizer, &UserInfo::new("eve", &[]), &request, &headers).unwrap_err();
-    assert_eq!(rejected.code, 403);
+    let status = impersonation::apply(&authorizer, &UserInfo::new("eve", &[]), &request, &headers).unwrap_err();
+    assert_eq!(status.code, 403);
 }

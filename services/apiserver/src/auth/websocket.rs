@@ -59,18 +59,18 @@ mod tests {
     #[test]
     fn extracts_token_from_protocols() {
         let token_protocol = format!("{PREFIX}dG9rZW4");
-        let found = |offered: &[&str]| token(&offered.iter().map(|value| (*value).to_owned()).collect::<Vec<_>>());
-        assert_eq!(found(&[]), Ok(None));
-        assert_eq!(found(&["a, b"]), Ok(None));
-        assert_eq!(found(&[&token_protocol, "a"]), Ok(Some("token".to_owned())));
-        assert_eq!(found(&[&format!("a,{token_protocol}")]), Ok(Some("token".to_owned())));
-        assert_eq!(found(&[&token_protocol]), Err("missing additional subprotocol"));
+        let extract = |offered: &[&str]| token(&offered.iter().map(|value| (*value).to_owned()).collect::<Vec<_>>());
+        assert_eq!(extract(&[]), Ok(None));
+        assert_eq!(extract(&["a, b"]), Ok(None));
+        assert_eq!(extract(&[&token_protocol, "a"]), Ok(Some("token".to_owned())));
+        assert_eq!(extract(&[&format!("a,{token_protocol}")]), Ok(Some("token".to_owned())));
+        assert_eq!(extract(&[&token_protocol]), Err("missing additional subprotocol"));
         assert_eq!(
-            found(&[&token_protocol, &token_protocol, "a"]),
+            extract(&[&token_protocol, &token_protocol, "a"]),
             Err("multiple base64.bearer.authorization tokens specified")
         );
-        assert!(found(&[&format!("{PREFIX}dG9rZW4="), "a"]).is_err(), "padding is rejected");
-        assert!(found(&[&format!("{PREFIX}gIA"), "a"]).is_err(), "invalid UTF-8 is rejected");
+        assert!(extract(&[&format!("{PREFIX}dG9rZW4="), "a"]).is_err(), "padding is rejected");
+        assert!(extract(&[&format!("{PREFIX}gIA"), "a"]).is_err(), "invalid UTF-8 is rejected");
     }
 
     #[test]

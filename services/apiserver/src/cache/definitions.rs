@@ -121,9 +121,9 @@ impl Definitions {
 
     /// Takes the values under a prefix that were waiting for their CRD.
     pub(super) fn take_orphans(&mut self, prefix: &str) -> Vec<KeyValue> {
-        let from = self.orphans.range(Box::from(prefix)..);
+        let candidates = self.orphans.range(Box::from(prefix)..);
         let keys: Vec<Box<str>> =
-            from.take_while(|(key, _)| key.starts_with(prefix)).map(|(key, _)| key.clone()).collect();
+            candidates.take_while(|(key, _)| key.starts_with(prefix)).map(|(key, _)| key.clone()).collect();
         keys.iter().filter_map(|key| self.orphans.remove(key)).collect()
     }
 

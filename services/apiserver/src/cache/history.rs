@@ -10,7 +10,7 @@ use super::Event;
 pub(super) const MAX_EVENTS: usize = 32_768;
 /// The maximum total size of their objects.
 const MAX_BYTES: usize = 64 << 20;
-/// This many events are retained however old they are, as in upstream's watch cache, if they are small enough.
+/// The number and total size of events that are retained regardless of age, as in upstream's watch cache.
 const MIN_EVENTS: usize = 100;
 const MAX_EXPIRED_BYTES: usize = 4 << 20;
 /// Other events are retained for this many sweep intervals, which is longer than upstream's 75 s and than the interval

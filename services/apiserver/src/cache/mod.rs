@@ -370,7 +370,7 @@ mod tests {
             codec.build(&key(name), &pod, revision, None)
         };
         let mut resource = Resource::new(Arc::new(Slot::new(codec.clone())));
-        let found = |resource: &mut Resource, prefix: &str, fields: &str| -> Vec<String> {
+        let select_names = |resource: &mut Resource, prefix: &str, fields: &str| -> Vec<String> {
             resource.publish();
             let selection =
                 Selection { fields: fields::Selector::parse(fields).unwrap(), ..Selection::all(key(prefix)) };
@@ -383,17 +383,17 @@ mod tests {
         };
         let initial = [pod("a/x", "n1", 1), pod("a/y", "n2", 2), pod("b/x", "n1", 3)].map(Arc::new);
         resource.reset(initial.into(), Unreadable::new(), 3);
-        assert_eq!(found(&mut resource, "", "spec.nodeName=n1"), ["a/x", "b/x"]);
-        assert_eq!(found(&mut resource, "b/", "spec.nodeName=n1"), ["b/x"]);
-        assert_eq!(found(&mut resource, "", "spec.nodeName=n1,metadata.name=x"), ["a/x", "b/x"]);
+        assert_eq!(select_names(&mut resource, "", "spec.nodeName=n1"), ["a/x", "b/x"]);
+        assert_eq!(select_names(&mut resource, "b/", "spec.nodeName=n1"), ["b/x"]);
+        assert_eq!(select_names(&mut resource, "", "spec.nodeName=n1,metadata.name=x"), ["a/x", "b/x"]);
         resource.put(pod("a/w", "", 4));
-        assert_eq!(found(&mut resource, "", "spec.nodeName="), ["a/w"]);
+        assert_eq!(select_names(&mut resource, "", "spec.nodeName="), ["a/w"]);
         resource.put(pod("a/w", "n1", 5));
         resource.put(pod("a/x", "n1", 6));
         resource.delete(&key("b/x"), 7, None);
-        assert_eq!(found(&mut resource, "", "spec.nodeName=n1"), ["a/w", "a/x"]);
-        assert!(found(&mut resource, "", "spec.nodeName=").is_empty());
-        assert_eq!(found(&mut resource, "", "spec.nodeName!=n1"), ["a/y"]);
+        assert_eq!(select_names(&mut resource, "", "spec.nodeName=n1"), ["a/w", "a/x"]);
+        assert!(select_names(&mut resource, "", "spec.nodeName=").is_empty());
+        assert_eq!(select_names(&mut resource, "", "spec.nodeName!=n1"), ["a/y"]);
         let snapshot = resource.slot.snapshot.load_full();
         let by_node = snapshot.by_node.as_ref().unwrap();
         assert_eq!(["n1", "n2", ""].map(|node| by_node.get(node).map(Objects::len)), [Some(2), Some(1), None]);

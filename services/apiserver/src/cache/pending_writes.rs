@@ -131,10 +131,10 @@ mod tests {
         }
         let (sender, announcements) = channel();
         let mut pending_writes = PendingWrites::new(announcements);
-        for at in 0..3 * MAX_PENDING {
+        for i in 0..3 * MAX_PENDING {
             let PendingWrite { value, object } = pending_write(&Bytes::new());
-            let object = Arc::new(Stored { key: format!("{KEY}{at}").into(), ..(*object).clone() });
-            sender.try_send(PendingWrite { value, object }).unwrap_or_else(|_| panic!("failed to announce write {at}"));
+            let object = Arc::new(Stored { key: format!("{KEY}{i}").into(), ..(*object).clone() });
+            sender.try_send(PendingWrite { value, object }).unwrap_or_else(|_| panic!("failed to announce write {i}"));
             pending_writes.drain_announcements();
             assert!(pending_writes.by_key.len() <= MAX_PENDING);
         }

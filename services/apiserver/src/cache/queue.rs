@@ -36,14 +36,14 @@ pub(crate) fn channel() -> (Sender, Receiver) {
 
 impl Sender {
     pub(crate) fn try_send(&self, dispatch: Dispatch) -> Result<(), TrySendError<()>> {
-        let slot = self.events.try_reserve()?;
+        let permit = self.events.try_reserve()?;
         let size = size(&dispatch);
         // There is only one sender, so the total cannot grow between the check and the addition.
         if self.bytes.load(Ordering::Relaxed) + size > MAX_BYTES {
             return Err(TrySendError::Full(()));
         }
         self.bytes.fetch_add(size, Ordering::Relaxed);
-        slot.send(dispatch);
+        permit.send(dispatch);
         Ok(())
     }
 

@@ -17,7 +17,7 @@ use crate::storage::codec;
 /// Numbers all snapshots, so that an ID is not reused after a CRD is recreated or the writer restarts.
 static NEXT_SNAPSHOT_ID: AtomicU64 = AtomicU64::new(1);
 
-/// One resource.
+/// A resource's objects, indexes, event history and watchers.
 pub(super) struct Resource {
     pub(super) slot: Arc<Slot>,
     items: Objects,

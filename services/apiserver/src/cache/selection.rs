@@ -1,4 +1,4 @@
-//! The selectors of a list or watch, and how an event appears through them.
+//! The selectors of a list or watch, and how an event affects the set of objects that they select.
 
 use std::sync::Arc;
 

@@ -13,7 +13,7 @@ const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 /// EndpointSlices by namespace and Service, each list ordered by key.
 type ByService = HashMap<Box<str>, Vec<Arc<Stored>>>;
 
-/// The index. The cache's actor updates it with the objects at each revision, so before they are published.
+/// The index. The cache's writer updates it at each revision, before the objects are published.
 #[derive(Debug, Default)]
 pub(super) struct SliceIndex {
     by_service: RwLock<ByService>,

@@ -203,7 +203,8 @@ impl State {
     }
 
     /// Retries the values that could not be decrypted. Successes reach every consumer: watchers relist, derived data is
-    /// rebuilt because the snapshot ID changes, and tasks waiting for changes are woken although nothing was written.
+    /// rebuilt because the snapshot ID changes, and tasks waiting for changes are notified although nothing was
+    /// written.
     pub(super) fn retry_decryption(&mut self) {
         let head = self.head.revision;
         for (key, kv) in std::mem::take(&mut self.undecrypted) {
@@ -253,10 +254,10 @@ impl State {
         }
         items.iter().for_each(|kv| self.hold_undecrypted(kv));
         orphans.into_iter().for_each(|kv| self.hold_orphan(kv));
-        tracing::info!(revision, keys = items.len(), "the watch cache has synced");
+        tracing::info!(revision, keys = items.len(), "loaded the watch cache from the store");
     }
 
-    fn apply_revision(&mut self, apply_revision: i64, events: Vec<mvccpb::Event>) {
+    fn apply_revision(&mut self, revision: i64, events: Vec<mvccpb::Event>) {
         let (mut delivered, mut crds_changed) = (0, false);
         let mut span = None;
         for event in events {
@@ -266,7 +267,7 @@ impl State {
                 self.undecrypted.remove(key_of(kv).unwrap_or_default());
             }
             if span.is_none() {
-                span = dispatch_span(cause.as_deref(), apply_revision);
+                span = dispatch_span(cause.as_deref(), revision);
             }
             let _entered = span.as_ref().map(tracing::Span::enter);
             let delivery = if event.r#type() == EventType::Delete {
@@ -277,7 +278,7 @@ impl State {
                 };
                 crds_changed |= resource == definitions::RESOURCE;
                 let Some(resource) = self.resources.get_mut(&resource) else { continue };
-                resource.delete(key, apply_revision, cause)
+                resource.delete(key, revision, cause)
             } else {
                 let announced = self.pending_writes.take(kv, cause);
                 let announced = announced.and_then(|stored| Some((self.resource_of(kv)?, Ok(stored))));
@@ -292,7 +293,7 @@ impl State {
                 match decoded {
                     Ok(stored) => resource.put(stored),
                     Err(reason) => {
-                        resource.mark_unreadable(key_of(kv).unwrap_or_default(), reason, apply_revision);
+                        resource.mark_unreadable(key_of(kv).unwrap_or_default(), reason, revision);
                         self.hold_undecrypted(kv);
                         continue;
                     }
@@ -308,7 +309,7 @@ impl State {
             span.attribute("watch.told", i64::try_from(delivered).unwrap_or(i64::MAX));
         }
         if crds_changed {
-            self.sync_crds(apply_revision);
+            self.sync_crds(revision);
         }
     }
 
@@ -406,9 +407,8 @@ impl Drop for State {
 fn codecs(kinds: &Registry) -> impl Iterator<Item = Codec> {
     let mut by_storage: HashMap<String, Arc<trireme_kinds::Kind>> = HashMap::new();
     for kind in kinds.iter().filter(|kind| !kind.storage.is_empty()) {
-        let has_storage_version = by_storage.get(&kind.storage).is_some_and(|has_storage_version| {
-            has_storage_version.api_version() == has_storage_version.storage_version
-        });
+        let has_storage_version =
+            by_storage.get(&kind.storage).is_some_and(|existing| existing.api_version() == existing.storage_version);
         if !has_storage_version {
             by_storage.insert(kind.storage.clone(), kind.clone());
         }
@@ -417,7 +417,7 @@ fn codecs(kinds: &Registry) -> impl Iterator<Item = Codec> {
 }
 
 fn read_cause(kv: &KeyValue) -> Option<Arc<Cause>> {
-    let cause = causes::from_store(kv.cause.as_ref()?)?.over(Hop::Bus);
+    let cause = causes::from_store(kv.cause.as_ref()?)?.after_hop(Hop::Bus);
     (!cause.is_empty()).then(|| Arc::new(cause))
 }
 

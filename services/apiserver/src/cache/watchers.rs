@@ -53,12 +53,12 @@ impl Watchers {
         let selection = watcher.selection.clone();
         let mut fields = INDEXED_FIELDS.iter().zip(&mut self.by_field);
         let by_field = fields.find_map(|(field, index)| selection.required_value(field).map(|value| (index, value)));
-        let (index, entry) = match (&selection.key, by_field) {
+        let (index, index_key) = match (&selection.key, by_field) {
             (Some(key), _) => (&mut self.by_key, key.as_str()),
             (None, Some(found)) => found,
             (None, None) => (&mut self.by_key, directory(&selection.prefix)),
         };
-        index.entry(entry.into()).or_default().push(watcher);
+        index.entry(index_key.into()).or_default().push(watcher);
         self.len += 1;
     }
 
@@ -125,13 +125,13 @@ impl Watcher {
 }
 
 /// Dispatches to the watchers of one index entry. Returns how many of them were removed.
-fn dispatch(index: &mut Index, entry: &str, event: &Arc<Event>, delivery: &mut Delivery) -> usize {
-    let Some(watchers) = index.get_mut(entry) else { return 0 };
+fn dispatch(index: &mut Index, index_key: &str, event: &Arc<Event>, delivery: &mut Delivery) -> usize {
+    let Some(watchers) = index.get_mut(index_key) else { return 0 };
     let before = watchers.len();
     watchers.retain(|watcher| watcher.dispatch(event, delivery));
     let remaining = watchers.len();
     if remaining == 0 {
-        index.remove(entry);
+        index.remove(index_key);
     }
     before - remaining
 }

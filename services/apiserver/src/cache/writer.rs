@@ -19,9 +19,9 @@ use crate::storage::follow::Feed;
 const FEED_CAPACITY: usize = 1024;
 /// The maximum number of feed messages applied before publishing.
 const MAX_BATCH: usize = 256;
-/// The maximum number of watches that are being started.
+/// The maximum number of queued requests to start a watch.
 const MAILBOX_CAPACITY: usize = 256;
-/// How often closed watchers of idle resources, old events, and pending writes that never committed, are removed.
+/// The interval for removing closed watchers of idle resources, old events, and pending writes that never committed.
 const SWEEP_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// Yields the channel on which the writer expects the store's contents: once at startup, and again after each restart.
@@ -65,7 +65,7 @@ impl Writer {
         let (feeds, feeds_rx) = mpsc::channel(1);
         let create = move || Self {
             encryption: shared.encryption.clone(),
-            plugin_responses: Some(shared.encryption.plugin_responses()),
+            plugin_responses: Some(shared.encryption.subscribe_plugin_health()),
             state: State::new(shared.clone()),
             feeds: feeds.clone(),
         };
@@ -111,7 +111,8 @@ impl StreamHandler<Batch> for Writer {
         self.retry_undecrypted(context);
     }
 
-    /// The server is shutting down. Its watchers have whole revisions, so they can resume on another server.
+    /// The server is shutting down. Watchers have received only complete revisions, so they can resume on another
+    /// server.
     fn finished(&mut self, context: &mut Context<Self>) {
         self.state.close_watchers();
         context.stop();
@@ -130,7 +131,7 @@ impl Handler<Subscribe> for Writer {
     }
 }
 
-/// Requests a feed, and yields whatever has arrived on it.
+/// Requests a feed, and yields its messages in batches.
 fn batches(feeds: mpsc::Sender<mpsc::Sender<Feed>>, encryption: Encryption) -> impl Stream<Item = Batch> {
     stream! {
         let (sender, mut feed) = mpsc::channel(FEED_CAPACITY);

@@ -11,7 +11,7 @@ use trireme_service::args::parse_duration;
 #[derive(Debug, Clone, Args)]
 #[allow(dead_code, reason = "the flags are accepted and ignored")]
 pub(crate) struct AcceptedArgs {
-    /// Ignored: the store speaks etcd v3.
+    /// Ignored: the store always uses the etcd v3 protocol.
     #[arg(long, value_parser = ["etcd3"])]
     storage_backend: Option<String>,
     /// Ignored: objects are stored as JSON, which kube-apiserver can read. Protobuf values are read too.
@@ -71,7 +71,7 @@ pub(crate) struct AcceptedArgs {
     /// Ignored: audit events are JSON.
     #[arg(long, value_parser = ["json"])]
     audit_log_format: Option<String>,
-    /// Ignored: audit events have one version.
+    /// Ignored: audit events are always audit.k8s.io/v1.
     #[arg(long, value_parser = ["audit.k8s.io/v1"])]
     audit_log_version: Option<String>,
     /// Ignored, like `--audit-log-version`.

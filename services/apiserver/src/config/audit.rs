@@ -34,23 +34,23 @@ pub(crate) struct AuditArgs {
     /// Maximum number of events per write in batch mode; 1 writes all that are buffered.
     #[arg(long, default_value_t = 1)]
     pub(crate) audit_log_batch_max_size: usize,
-    /// Maximum time to wait for a batch for the log to fill.
+    /// Maximum time to wait for an audit log batch to fill.
     #[arg(long, default_value = "0s", value_parser = parse_duration)]
     pub(crate) audit_log_batch_max_wait: Duration,
-    /// Rate-limit batches for the log.
+    /// Rate-limit audit log batches.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) audit_log_batch_throttle_enable: bool,
-    /// Batches per second for the log.
+    /// Maximum average number of audit log batches per second.
     #[arg(long, default_value_t = 0.0)]
     pub(crate) audit_log_batch_throttle_qps: f64,
-    /// Burst size of batches for the log.
+    /// Maximum burst of audit log batches.
     #[arg(long, default_value_t = 0)]
     pub(crate) audit_log_batch_throttle_burst: u32,
     /// Truncate oversized events in the log.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) audit_log_truncate_enabled: bool,
-    /// Maximum event size for the log, in bytes. A larger event loses its objects, and is dropped if it is still too
-    /// large.
+    /// Maximum size of an audit log event, in bytes. The request and response objects are removed from a larger event,
+    /// which is dropped if it is still too large.
     #[arg(long, default_value_t = 100 << 10)]
     pub(crate) audit_log_truncate_max_event_size: usize,
     /// Must be at least the maximum event size. It has no other effect, since events are truncated one by one.
@@ -72,23 +72,23 @@ pub(crate) struct AuditArgs {
     /// Maximum number of events per webhook request in batch mode.
     #[arg(long, default_value_t = 400)]
     pub(crate) audit_webhook_batch_max_size: usize,
-    /// Maximum time to wait for a batch for the webhook to fill.
+    /// Maximum time to wait for an audit webhook batch to fill.
     #[arg(long, default_value = "30s", value_parser = parse_duration)]
     pub(crate) audit_webhook_batch_max_wait: Duration,
-    /// Rate-limit batches for the webhook.
+    /// Rate-limit audit webhook batches.
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) audit_webhook_batch_throttle_enable: bool,
-    /// Batches per second for the webhook.
+    /// Maximum average number of audit webhook batches per second.
     #[arg(long, default_value_t = 10.0)]
     pub(crate) audit_webhook_batch_throttle_qps: f64,
-    /// Burst size of batches for the webhook.
+    /// Maximum burst of audit webhook batches.
     #[arg(long, default_value_t = 15)]
     pub(crate) audit_webhook_batch_throttle_burst: u32,
     /// Truncate oversized events for the webhook.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) audit_webhook_truncate_enabled: bool,
-    /// Maximum event size for the webhook, in bytes. A larger event loses its objects, and is dropped if it is still
-    /// too large.
+    /// Maximum size of an audit webhook event, in bytes. The request and response objects are removed from a larger
+    /// event, which is dropped if it is still too large.
     #[arg(long, default_value_t = 100 << 10)]
     pub(crate) audit_webhook_truncate_max_event_size: usize,
     /// Must be at least the maximum event size. It has no other effect, since events are truncated one by one.
@@ -120,7 +120,7 @@ pub(crate) struct BackendOptions {
     pub(crate) max_wait: Duration,
     /// The rate limit: batches per second, and the burst size.
     pub(crate) throttle: Option<(f64, u32)>,
-    /// The maximum event size. A larger event loses its objects.
+    /// The maximum event size. The request and response objects are removed from a larger event.
     pub(crate) max_event_bytes: Option<usize>,
 }
 
@@ -184,16 +184,16 @@ fn validate(
     options: &BackendOptions,
     (max_event_size, max_batch_size): (usize, usize),
 ) -> Result<(), String> {
-    let positive = |setting: &str, value: f64| match value > 0.0 {
+    let check_positive = |setting: &str, value: f64| match value > 0.0 {
         true => Ok(()),
         false => Err(format!("invalid audit batch {name} {setting} {value}, must be a positive number")),
     };
     if options.mode == AuditMode::Batch {
-        positive("buffer size", options.buffer_size as f64)?;
-        positive("max batch size", options.max_batch_size as f64)?;
+        check_positive("buffer size", options.buffer_size as f64)?;
+        check_positive("max batch size", options.max_batch_size as f64)?;
         if let Some((rate, burst)) = options.throttle {
-            positive("throttle QPS", rate)?;
-            positive("throttle burst", f64::from(burst))?;
+            check_positive("throttle QPS", rate)?;
+            check_positive("throttle burst", f64::from(burst))?;
         }
     }
     if max_event_size == 0 {
@@ -217,11 +217,11 @@ mod tests {
     /// The messages are those of upstream's `AuditOptions.Validate`.
     #[test]
     fn rejects_invalid_numbers() {
-        let result = |flag: &str| {
+        let validate_flag = |flag: &str| {
             let audit = Config::try_parse_from(["trireme-apiserver", flag]).unwrap().audit;
             audit.log().and_then(|_| audit.webhook()).map(|_| ())
         };
-        assert_eq!(result("--audit-log-batch-buffer-size=0"), Ok(()), "ignored in blocking mode");
+        assert_eq!(validate_flag("--audit-log-batch-buffer-size=0"), Ok(()), "ignored in blocking mode");
         for (flag, reason) in [
             (
                 "--audit-webhook-batch-buffer-size=0",
@@ -236,7 +236,7 @@ mod tests {
                 "invalid audit truncate log max batch size 1, must be greater than max event size (102400)",
             ),
         ] {
-            assert_eq!(result(flag), Err(reason.to_owned()));
+            assert_eq!(validate_flag(flag), Err(reason.to_owned()));
         }
     }
 }

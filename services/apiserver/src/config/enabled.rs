@@ -140,7 +140,7 @@ mod tests {
         Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).unwrap().enabled
     }
 
-    /// Whether these are served.
+    /// Whether each of `resources` is served under this `--runtime-config` value.
     fn served<const N: usize>(flag: &str, resources: [(&str, &str, &str); N]) -> [bool; N] {
         let disabled = args(&[&format!("--runtime-config={flag}")]).disabled_kinds(Registry::builtin()).unwrap();
         resources.map(|(group, version, plural)| {
@@ -188,9 +188,10 @@ mod tests {
         ] {
             assert_eq!(args(&[&format!("--runtime-config={flag}")]).validate(true), Err(reason));
         }
-        let all = args(&["--runtime-config=api/all=false"]);
-        assert_eq!(all.validate(false), Err("invalid runtime-config with only api/all=false".to_owned()));
-        let others = args(&["--runtime-config=api/all=false", "--runtime-config=flowcontrol.apiserver.k8s.io/v1=true"]);
-        assert_eq!(others.validate(true), Ok(()));
+        let all_disabled = args(&["--runtime-config=api/all=false"]);
+        assert_eq!(all_disabled.validate(false), Err("invalid runtime-config with only api/all=false".to_owned()));
+        let flow_control_only =
+            args(&["--runtime-config=api/all=false", "--runtime-config=flowcontrol.apiserver.k8s.io/v1=true"]);
+        assert_eq!(flow_control_only.validate(true), Ok(()));
     }
 }

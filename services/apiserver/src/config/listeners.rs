@@ -53,7 +53,7 @@ pub(crate) struct ListenerArgs {
     /// Time to keep serving after a termination signal while /readyz fails.
     #[arg(long, default_value = "0s", value_parser = parse_duration)]
     pub(crate) shutdown_delay_duration: Duration,
-    /// After that delay, reject new requests with 429 until those in flight have finished.
+    /// After --shutdown-delay-duration, reject new requests with 429 until those in flight have finished.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) shutdown_send_retry_after: bool,
 }
@@ -151,8 +151,8 @@ mod tests {
             ("--cors-allowed-origins=^($", "unclosed group"),
             ("--strict-transport-security-directives=x", "allowed values: max-age=expireTime"),
         ] {
-            let rejected = listeners(flag).unwrap_err();
-            assert!(rejected.contains(reason), "{flag}: {rejected}");
+            let error = listeners(flag).unwrap_err();
+            assert!(error.contains(reason), "{flag}: {error}");
         }
         assert_eq!(
             listeners(r"--cors-allowed-origins=//example\.com(:|$),^https://b$").unwrap().cors_allowed_origins.len(),

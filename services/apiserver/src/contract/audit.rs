@@ -81,8 +81,8 @@ impl AuditSettings {
         self.level > Level::None && !self.omitted[stage as usize]
     }
 
-    pub(crate) fn new(level: Level, omit_managed_fields: bool, stages: &[&[String]]) -> Self {
-        let is_omitted = |stage: Stage| stages.iter().any(|stages| stages.iter().any(|name| name == stage.name()));
+    pub(crate) fn new(level: Level, omit_managed_fields: bool, omit_stages: &[&[String]]) -> Self {
+        let is_omitted = |stage: Stage| omit_stages.iter().any(|stages| stages.iter().any(|name| name == stage.name()));
         Self { level, omit_managed_fields, omitted: Stage::ALL.map(is_omitted) }
     }
 }

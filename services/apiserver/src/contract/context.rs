@@ -37,7 +37,7 @@ pub struct Context {
     pub(crate) audit_id: String,
     /// The client's user agent. Its first part is the default field manager name.
     pub(crate) user_agent: String,
-    /// Where the request came from.
+    /// The client's IP address.
     pub(crate) source: Option<IpAddr>,
     /// How the request is audited.
     pub(crate) audit: AuditSettings,
@@ -78,7 +78,7 @@ pub(crate) struct FlowIds {
 pub(crate) struct Impersonator {
     /// The caller's own identity.
     pub(crate) user: UserInfo,
-    /// The verb of the constrained mode that allows it; empty for the legacy one.
+    /// The verb of the constrained impersonation mode that authorized it; empty for legacy impersonation.
     pub(crate) constraint: String,
 }
 
@@ -184,15 +184,15 @@ impl Context {
 
     /// The request's object with the lists and maps that were sent empty, as its kind's rules see it.
     pub(crate) fn with_empty_fields<'a>(&self, object: &'a Value) -> Cow<'a, Value> {
-        self.empty_fields.lock().within(object)
+        self.empty_fields.lock().restored(object)
     }
 
-    /// Records the serialized form of the data in the request's body.
+    /// Records the raw JSON of the `data` field of a ControllerRevision in the request's body.
     pub(crate) fn record_raw_data(&self, data: String) {
         *self.raw_data.lock() = Some(data);
     }
 
-    /// The serialized form of the data in the request's body, if its kind preserves it.
+    /// The raw JSON of the body's `data` field, if the object is a ControllerRevision.
     pub(crate) fn raw_data(&self) -> Option<String> {
         self.raw_data.lock().clone()
     }
@@ -225,7 +225,7 @@ impl Context {
         *self.audit_guard.lock() = audit_guard;
     }
 
-    /// Disarms that guard, because the response is audited separately.
+    /// Disarms the audit guard, because the response is audited separately.
     pub(crate) fn disarm_audit_guard(&self) {
         let audit_guard = self.audit_guard.lock().take();
         if let Some(audit_guard) = audit_guard {

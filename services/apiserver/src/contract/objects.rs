@@ -32,7 +32,7 @@ pub(crate) trait Reader: Send + Sync {
 /// but authorization and admission do not.
 #[async_trait]
 pub(crate) trait Objects: Send + Sync {
-    /// One object, linearizable.
+    /// Gets an object with a linearizable read.
     async fn get(&self, kind: &Arc<Kind>, namespace: &str, name: &str) -> Result<Arc<Stored>, Status>;
 
     /// Gets an object from the cache, falling back to the store because the cache may not have a newly created one yet.
@@ -43,7 +43,7 @@ pub(crate) trait Objects: Send + Sync {
         self.get(kind, namespace, name).await
     }
 
-    /// The objects of a kind in a namespace, linearizable, ordered by key.
+    /// Lists the objects of a kind in a namespace with a linearizable read, ordered by key.
     async fn list(&self, kind: &Arc<Kind>, namespace: &str) -> Result<Vec<Arc<Stored>>, Status>;
 
     /// Waits until the cache has everything currently in the store. Returns false if it lags.

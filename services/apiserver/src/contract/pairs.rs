@@ -16,7 +16,7 @@ impl Pairs {
         self.offsets.iter().map(|offsets| self.pair(*offsets))
     }
 
-    /// The value of a name, if the names are sorted.
+    /// Looks up a name by binary search. The names must be sorted.
     pub(crate) fn search(&self, name: &str) -> Option<&str> {
         let index = self.offsets.binary_search_by(|offsets| self.pair(*offsets).0.cmp(name)).ok()?;
         Some(self.pair(self.offsets[index]).1)

@@ -31,7 +31,7 @@ pub struct Request {
     pub credentials: Credentials,
     /// Its `User-Agent`.
     pub user_agent: String,
-    /// Where it came from.
+    /// The client's IP address.
     pub source: Option<IpAddr>,
     /// Its `Audit-ID`.
     pub audit_id: Option<String>,

@@ -58,8 +58,8 @@ pub(crate) struct Stored {
     pub(crate) body: Bytes,
     /// The stored value, if decoding with its CRD changed it. A later CRD may decode it differently again.
     pub(crate) raw: Option<Bytes>,
-    /// Whether it would now be encrypted with another key. A KMS plugin's key can change at any time, so only a store
-    /// read sets this, never the cache.
+    /// Whether the value is encrypted with a key other than the current write key. A KMS plugin's key can change at any
+    /// time, so only a store read sets this, never the cache.
     pub(crate) stale: bool,
     /// The byte range of `metadata.managedFields` in the body, including the preceding comma. It is at the end of the
     /// metadata, and empty if there are none.

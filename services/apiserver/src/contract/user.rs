@@ -28,7 +28,7 @@ pub(crate) const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 
 /// Keys of `extra` that a credential fills in.
 pub(crate) mod extra {
-    /// Which credential it was: `X509SHA256=…` or `JTI=…`.
+    /// Identifies the credential: `X509SHA256=…` or `JTI=…`.
     pub(crate) const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
     /// The pod a service account token is bound to.
     pub(crate) const POD_NAME: &str = "authentication.kubernetes.io/pod-name";
@@ -93,14 +93,14 @@ impl UserInfo {
         self.in_group(MASTERS)
     }
 
-    /// The name of the node whose kubelet this is. `Some("")` for a member of system:nodes without a node's name.
+    /// The node's name, if the user is a kubelet: `system:node:<name>` in `system:nodes`. The name may be empty.
     #[must_use]
     pub(crate) fn node_name(&self) -> Option<&str> {
         let name = self.name.strip_prefix(NODE_PREFIX)?;
         self.in_group(NODES).then_some(name)
     }
 
-    /// Namespace and name of the service account that this is.
+    /// The namespace and name, if the user is a service account.
     #[must_use]
     pub(crate) fn service_account(&self) -> Option<(&str, &str)> {
         split_service_account(&self.name)
@@ -135,7 +135,7 @@ pub(crate) fn service_account_groups(namespace: &str) -> Vec<String> {
     vec![SERVICE_ACCOUNTS.to_owned(), format!("{SERVICE_ACCOUNTS}:{namespace}")]
 }
 
-/// Namespace and name out of a service account's user name; `None` if it is not a well-formed one.
+/// Splits a service account's user name into namespace and name; `None` if it is malformed.
 #[must_use]
 pub(crate) fn split_service_account(user: &str) -> Option<(&str, &str)> {
     let (namespace, name) = user.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')?;

@@ -23,7 +23,7 @@ pub(crate) struct AuthenticationConfig {
 }
 
 impl AuthenticationConfig {
-    /// Publishes the CAs and headers of the flags.
+    /// Creates the controller, which publishes the CAs and request headers that the flags configure.
     pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
         // Report unreadable files at startup.
         config_map_data(&deps.config)?;

@@ -51,8 +51,8 @@ where
     objects.update(&context, kind, namespace, name, "", &mut change).await.map(|_| ())
 }
 
-/// Deletes exactly the observed object; with `if_unchanged`, only if it is unchanged. Returns false if it was already
-/// deleted or is no longer the same.
+/// Deletes the observed object with a UID precondition, and with `if_unchanged` also a resourceVersion precondition.
+/// Returns false if it was already deleted or a precondition failed.
 pub(crate) async fn remove(
     objects: &dyn Objects,
     context: &Context,

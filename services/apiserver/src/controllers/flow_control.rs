@@ -1,7 +1,7 @@
 //! Maintains the default priority levels and flow schemas.
 //!
-//! Two of each are mandatory and always restored. The others are updated as long as their auto-update annotation allows
-//! it.
+//! `exempt` and `catch-all` are mandatory and always restored. The others are updated as long as their auto-update
+//! annotation allows it.
 
 use std::sync::Arc;
 use std::time::Duration;

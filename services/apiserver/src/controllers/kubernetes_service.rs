@@ -36,7 +36,7 @@ pub(crate) struct KubernetesService {
     advertised: (IpAddr, u16),
     /// Whether this server is one of the endpoints.
     reconciles_endpoints: bool,
-    /// Cancelled when this server is to leave the endpoints.
+    /// Cancelled when this server should remove itself from the endpoints.
     shutdown_requested: CancellationToken,
 }
 
@@ -79,13 +79,13 @@ impl KubernetesService {
         });
         let desired_ports = &object["spec"]["ports"];
         let reconcile = |value: &mut Value| {
-            let same = value["spec"]["ports"].as_array().is_some_and(|ports| {
+            let ports_match = value["spec"]["ports"].as_array().is_some_and(|ports| {
                 ports.len() == 1
                     && ["name", "port", "protocol", "targetPort"]
                         .iter()
                         .all(|key| ports[0][key] == desired_ports[0][key])
             });
-            if !same {
+            if !ports_match {
                 value["spec"]["ports"] = desired_ports.clone();
             }
         };

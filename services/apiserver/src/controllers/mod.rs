@@ -45,7 +45,7 @@ const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// A controller that the API server runs itself to maintain built-in state.
 #[async_trait]
 pub(crate) trait BootstrapController: Send + Sync {
-    /// The name of its health check, the same as upstream's for that work.
+    /// The name of its health check, which matches upstream's post-start hook.
     fn check_name(&self) -> &'static str;
 
     /// The interval between runs.
@@ -159,7 +159,7 @@ async fn run_periodically(
     }
     let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, controller.interval());
     loop {
-        let seen = controller.watched_kind().map(|kind| (kind, cache.snapshot_id(&kind.storage)));
+        let watched_snapshot = controller.watched_kind().map(|kind| (kind, cache.snapshot_id(&kind.storage)));
         let was_shutting_down = shutdown_requested.is_cancelled();
         let result = controller.run().await;
         if result.is_ok() || !controller.blocks_readiness() {
@@ -171,7 +171,7 @@ async fn run_periodically(
                 backoff.reset();
                 let trigger = async {
                     tokio::select! {
-                        () = changed(&cache, seen) => {}
+                        () = changed(&cache, watched_snapshot) => {}
                         () = shutdown_requested.cancelled(), if !was_shutting_down => {}
                     }
                 };

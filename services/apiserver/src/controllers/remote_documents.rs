@@ -1,6 +1,6 @@
 //! Polls extension API servers for their discovery and OpenAPI documents, and keeps the last ones during an outage.
 //!
-//! Each server is polled independently, when its APIService changes or its documents are old.
+//! Each server is polled independently, when its APIService changes or its documents expire.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::openapi::{Remote, Remotes, Specification};
 const TIMEOUTS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
 /// The polling intervals for a server that responded, and for one that did not.
 const POLL_INTERVALS: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(5)];
-/// When a server is polled again if its last poll reported no result, not even a failure.
+/// How long to wait before polling a server again if its last poll never completed.
 const LOST_POLL_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of concurrent polls.
 const MAX_CONCURRENT_POLLS: usize = 16;
@@ -143,26 +143,26 @@ impl Poller {
                 "failed to fetch an aggregated API's discovery document"
             );
         }
-        let is_fresh = entry.is_ok();
+        let is_current = entry.is_ok();
         let mut remote = Remote {
             group: server.group.clone(),
             version: server.version.clone(),
             group_priority: server.group_priority,
             version_priority: server.version_priority,
             entry: entry.ok().or_else(|| Some(previous?.entry.clone())).unwrap_or_else(|| json!({})),
-            fresh: is_fresh,
+            is_current,
             openapi_v3_url: previous.and_then(|previous| previous.openapi_v3_url.clone()),
             specification: previous.and_then(|previous| previous.specification.clone()),
             etag: previous.map(|previous| previous.etag.clone()).unwrap_or_default(),
         };
-        if is_fresh && server.available {
+        if is_current && server.available {
             self.fetch_openapi_v3_url(server, &mut remote).await;
             self.fetch_openapi_v2(server, &mut remote).await;
         }
         remote
     }
 
-    /// Fetches its resources, in the form of the aggregated discovery document.
+    /// Fetches a server's resources, in the form of the aggregated discovery document.
     async fn fetch_resources(&self, server: &Server) -> Result<Value, String> {
         let root = if server.group.is_empty() { "/api" } else { "/apis" };
         let response = self.get(server, root, &[(ACCEPT, AGGREGATED_MEDIA_TYPE)], TIMEOUTS[0]).await?;
@@ -184,7 +184,7 @@ impl Poller {
         Ok(json!({"resources": entries::from_resource_list(&list)}))
     }
 
-    /// Fetches the location of its OpenAPI document.
+    /// Fetches the URL of a server's OpenAPI v3 document.
     async fn fetch_openapi_v3_url(&self, server: &Server, remote: &mut Remote) {
         if let Ok(index) = self.get(server, "/openapi/v3", &[(ACCEPT, "application/json")], TIMEOUTS[0]).await
             && !index.status().is_server_error()
@@ -196,7 +196,7 @@ impl Poller {
         }
     }
 
-    /// Fetches its Swagger document.
+    /// Fetches a server's OpenAPI v2 document.
     async fn fetch_openapi_v2(&self, server: &Server, remote: &mut Remote) {
         let headers = [(ACCEPT, "application/json"), (IF_NONE_MATCH, remote.etag.as_str())];
         let headers = if remote.etag.is_empty() { &headers[..1] } else { &headers[..] };
@@ -237,14 +237,15 @@ impl BootstrapController for RemoteDocuments {
             let (server, remote) = match timeout_at(deadline, state.in_flight.join_next()).await {
                 Ok(Some(Ok(result))) => result,
                 Ok(Some(Err(error))) => {
-                    tracing::error!(%error, "request to an aggregated API server failed");
+                    tracing::error!(%error, "aggregated API poll task failed");
                     continue;
                 }
                 Ok(None) | Err(_) => return Ok(()),
             };
             match state.last.get_mut(&server.name) {
                 Some(last) if Arc::ptr_eq(&last.server, &server) => {
-                    last.expires_at = Instant::now() + if remote.fresh { POLL_INTERVALS[0] } else { POLL_INTERVALS[1] };
+                    last.expires_at =
+                        Instant::now() + if remote.is_current { POLL_INTERVALS[0] } else { POLL_INTERVALS[1] };
                     self.publish(Some(remote));
                 }
                 // Its APIService was deleted or has changed.

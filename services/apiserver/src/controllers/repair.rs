@@ -1,7 +1,7 @@
 //! Reconciles the records of allocated cluster IPs and node ports with the Services.
 //!
-//! Trireme writes both in one transaction. This repairs what another API server, a restore or a manual edit of the
-//! store has left.
+//! Trireme writes both in one transaction. This controller repairs inconsistencies left by another API server, a
+//! restore or a manual edit of the store.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -42,8 +42,8 @@ impl Repair {
         })
     }
 
-    /// Creates missing records and deletes orphaned ones. `expected` holds the expected records by name. `records` were
-    /// read before `expected` was built, so that none is newer than what it is compared with.
+    /// Creates missing records and deletes orphaned ones. `expected` holds the expected records by name. `records` must
+    /// be read before `expected` is built, so that a new Service's record is not mistaken for an orphan.
     async fn repair(
         &self,
         kind: &Arc<Kind>,
@@ -54,7 +54,7 @@ impl Repair {
         let context = Context::internal(self.check_name());
         for (name, record) in expected.iter().filter(|(name, _)| !records.contains_key(name.as_str())) {
             match self.objects.create(&context, kind, "", record.clone()).await {
-                Ok(_) => tracing::warn!(resource, name, "a Service's address or port had no allocation record"),
+                Ok(_) => tracing::warn!(resource, name, "created a missing allocation record for a Service"),
                 Err(status) if status.is_already_exists() => {}
                 Err(status) => return Err(status),
             }
@@ -66,7 +66,7 @@ impl Repair {
                 continue;
             }
             if remove(self.objects.as_ref(), &context, kind, record, false).await? {
-                tracing::warn!(resource, name, "found an allocation record without a Service");
+                tracing::warn!(resource, name, "deleted an allocation record that had no Service");
             }
         }
         Ok(())

@@ -32,7 +32,7 @@ pub(crate) struct Roles {
     roles: Arc<Kind>,
     cluster_bindings: Arc<Kind>,
     bindings: Arc<Kind>,
-    /// Without a recorder, users have exactly upstream's default permissions.
+    /// Whether the change feed is enabled for a recorder. If not, users have exactly upstream's default permissions.
     has_recorder: bool,
 }
 

@@ -28,25 +28,25 @@ pub(super) fn check_identity(original: &Value, converted: &Value, api_version: &
 
 /// Restores the converted object's original metadata, except for labels and annotations.
 pub(super) fn restore(original: &Value, mut converted: Value) -> Result<Value, String> {
-    let returned = match converted.get_mut("metadata").map(Value::take) {
-        Some(Value::Object(returned)) => returned,
+    let converted_meta = match converted.get_mut("metadata").map(Value::take) {
+        Some(Value::Object(converted_meta)) => converted_meta,
         Some(other) => return Err(format!("invalid metadata of type {} in converted object", kind_of(&other))),
         None => return Err("missing metadata in converted object".to_owned()),
     };
-    let mut retained = original["metadata"].as_object().cloned().unwrap_or_default();
+    let mut restored_meta = original["metadata"].as_object().cloned().unwrap_or_default();
     for section in ["labels", "annotations"] {
-        match returned.get(section) {
-            None | Some(Value::Null) => _ = retained.remove(section),
+        match converted_meta.get(section) {
+            None | Some(Value::Null) => _ = restored_meta.remove(section),
             Some(Value::Object(pairs)) => {
-                check_pairs(section, pairs, retained.get(section))?;
-                retained.insert(section.to_owned(), Value::Object(pairs.clone()));
+                check_pairs(section, pairs, restored_meta.get(section))?;
+                restored_meta.insert(section.to_owned(), Value::Object(pairs.clone()));
             }
             Some(other) => {
                 return Err(format!("invalid metadata.{section} of type {} in converted object", kind_of(other)));
             }
         }
     }
-    converted["metadata"] = Value::Object(retained);
+    converted["metadata"] = Value::Object(restored_meta);
     Ok(converted)
 }
 
@@ -60,10 +60,10 @@ fn check_pairs(section: &str, pairs: &Map<String, Value>, before: Option<&Value>
     if before.and_then(Value::as_object) == Some(pairs) {
         return Ok(());
     }
-    let (pairs, at) = (Value::Object(pairs.clone()), Path::new("metadata"));
+    let (pairs, path) = (Value::Object(pairs.clone()), Path::new("metadata"));
     let errors = match section {
-        "labels" => metadata::labels(&pairs, &at.child("labels")),
-        _ => metadata::annotations(&pairs, &at.child("annotation")),
+        "labels" => metadata::labels(&pairs, &path.child("labels")),
+        _ => metadata::annotations(&pairs, &path.child("annotation")),
     };
     if errors.is_empty() { Ok(()) } else { Err(field::aggregate(&errors)) }
 }
@@ -80,8 +80,8 @@ mod tests {
         let original = json!({"metadata": {"name": "a", "uid": "u", "finalizers": ["f"], "labels": {"l": "1"}, "annotations": {"a": "1"}}});
         let restore_from = |metadata: Value| restore(&original, json!({"metadata": metadata, "spec": 1}));
         let converted = restore_from(json!({"name": "b", "labels": {"l": "2"}})).unwrap();
-        let retained = json!({"name": "a", "uid": "u", "finalizers": ["f"], "labels": {"l": "2"}});
-        assert_eq!(converted, json!({"metadata": retained, "spec": 1}));
+        let expected = json!({"name": "a", "uid": "u", "finalizers": ["f"], "labels": {"l": "2"}});
+        assert_eq!(converted, json!({"metadata": expected, "spec": 1}));
         assert!(
             restore_from(json!({"labels": {"l": 2}})).unwrap_err().starts_with("metadata.labels[l] must be a string")
         );

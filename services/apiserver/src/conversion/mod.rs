@@ -74,10 +74,10 @@ impl Converter {
         let conversion = to.custom.as_ref().and_then(|custom| custom.conversion.as_ref());
         let (Some(conversion), Some(first)) = (conversion, to_convert.first()) else { return Ok(objects) };
         let gvk = meta::gvk(&objects[*first]);
-        let failed =
+        let webhook_error =
             |reason: String| Status::failure(500, Reason::Unknown, format!("conversion webhook for {gvk} {reason}"));
         let target = Target::from_client_config(&conversion.client_config)
-            .map_err(|reason| failed(format!("failed: {reason}")))?;
+            .map_err(|reason| webhook_error(format!("failed: {reason}")))?;
         let pending: Vec<&Value> = to_convert.iter().map(|at| &objects[*at]).collect();
         let request = review::ConversionRequest::new(&conversion.review_versions, &api_version, &pending)
             .ok_or_else(|| Status::failure(500, Reason::Unknown, "no supported conversion review versions"))?;
@@ -92,16 +92,16 @@ impl Converter {
         let response = self.clients.post(&target, request.body.clone(), Instant::now() + TIMEOUT, false);
         let response = tracing::Instrument::instrument(response, span)
             .await
-            .map_err(|reason| failed(format!("failed: {reason}")))?;
-        let converted = request.verify(response).map_err(|reason| failed(format!("failed: {reason}")))?;
+            .map_err(|reason| webhook_error(format!("failed: {reason}")))?;
+        let converted = request.verify(response).map_err(|reason| webhook_error(format!("failed: {reason}")))?;
         if converted.len() != to_convert.len() {
-            return Err(failed(format!("returned {} objects, expected {}", converted.len(), to_convert.len())));
+            return Err(webhook_error(format!("returned {} objects, expected {}", converted.len(), to_convert.len())));
         }
         for (at, converted) in to_convert.into_iter().zip(converted) {
             let identity_check = metadata::check_identity(&objects[at], &converted, &api_version);
-            identity_check.map_err(|reason| failed(format!("returned invalid {reason}")))?;
+            identity_check.map_err(|reason| webhook_error(format!("returned invalid {reason}")))?;
             let restored = metadata::restore(&objects[at], converted);
-            let restored = restored.map_err(|reason| failed(format!("returned invalid metadata: {reason}")))?;
+            let restored = restored.map_err(|reason| webhook_error(format!("returned invalid metadata: {reason}")))?;
             objects[at] = prune(to, restored);
         }
         Ok(objects)

@@ -63,9 +63,9 @@ impl ConversionRequest {
         if strict {
             check_uid(&self.uid, response.uid.as_deref())?;
         }
-        let outcome = response.result.unwrap_or_default();
-        let status = outcome.status.unwrap_or_default();
-        match outcome.message.filter(|message| !message.is_empty()) {
+        let result = response.result.unwrap_or_default();
+        let status = result.status.unwrap_or_default();
+        match result.message.filter(|message| !message.is_empty()) {
             _ if status == "Success" => Ok(response.converted_objects.unwrap_or_default()),
             Some(message) => Err(message),
             None => Err(format!("response.result.status was '{status}', not 'Success'")),
@@ -97,14 +97,15 @@ mod tests {
             "expected webhook response of apiextensions.k8s.io/v1, Kind=ConversionReview, got /, Kind="
         );
         assert_eq!(verify(&request, reply(Value::Null)).unwrap_err(), "no response provided");
-        let rejected = verify(&request, reply(json!({"uid": "x"}))).unwrap_err();
-        assert_eq!(rejected, format!("expected response.uid=\"{}\", got \"x\"", request.uid));
-        let outcome = |result: Value| reply(json!({"uid": request.uid, "result": result, "convertedObjects": [1]}));
-        let rejected = verify(&request, outcome(json!({"status": "Failure", "message": "no such port"})));
-        assert_eq!(rejected.unwrap_err(), "no such port");
-        let rejected = verify(&request, outcome(json!({}))).unwrap_err();
-        assert_eq!(rejected, "response.result.status was '', not 'Success'");
-        assert_eq!(verify(&request, outcome(json!({"status": "Success"}))).unwrap(), [json!(1)]);
+        let error = verify(&request, reply(json!({"uid": "x"}))).unwrap_err();
+        assert_eq!(error, format!("expected response.uid=\"{}\", got \"x\"", request.uid));
+        let reply_with_result =
+            |result: Value| reply(json!({"uid": request.uid, "result": result, "convertedObjects": [1]}));
+        let error = verify(&request, reply_with_result(json!({"status": "Failure", "message": "no such port"})));
+        assert_eq!(error.unwrap_err(), "no such port");
+        let error = verify(&request, reply_with_result(json!({}))).unwrap_err();
+        assert_eq!(error, "response.result.status was '', not 'Success'");
+        assert_eq!(verify(&request, reply_with_result(json!({"status": "Success"}))).unwrap(), [json!(1)]);
         // The older review version is accepted without a kind or uid.
         let request = new_request(&["v1beta1"]).unwrap();
         let reply = json!({"response": {"result": {"status": "Success"}, "convertedObjects": [2]}});

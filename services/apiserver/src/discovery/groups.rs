@@ -27,8 +27,8 @@ pub(super) fn served(registry: &Registry, remotes: &Remotes) -> Vec<Group> {
             versions.push((group, version, priorities::lookup(group, version)));
         }
     }
-    versions.sort_by(|(_, a, (_, first)), (_, b, (_, second))| {
-        second.cmp(first).then_with(|| trireme_kinds::compare_versions(a, b))
+    versions.sort_by(|(_, a, (_, a_priority)), (_, b, (_, b_priority))| {
+        b_priority.cmp(a_priority).then_with(|| trireme_kinds::compare_versions(a, b))
     });
     let mut groups: Vec<(i64, Group)> = Vec::new();
     for (name, version, (priority, _)) in versions {
@@ -40,6 +40,8 @@ pub(super) fn served(registry: &Registry, remotes: &Remotes) -> Vec<Group> {
             None => groups.push((priority, Group { name: name.to_owned(), versions: vec![version.to_owned()] })),
         }
     }
-    groups.sort_by(|(a, first), (b, second)| Reverse(a).cmp(&Reverse(b)).then_with(|| first.name.cmp(&second.name)));
+    groups.sort_by(|(a, a_group), (b, b_group)| {
+        Reverse(a).cmp(&Reverse(b)).then_with(|| a_group.name.cmp(&b_group.name))
+    });
     groups.into_iter().map(|(_, group)| group).collect()
 }

@@ -54,11 +54,11 @@ impl Document {
     }
 
     /// Encodes the document in a format other than JSON, which is rarely requested.
-    fn encode_as(&self, form: &Encoding) -> Bytes {
-        match form.format {
+    fn encode_as(&self, encoding: &Encoding) -> Bytes {
+        match encoding.format {
             Format::Json => self.body.clone(),
             _ => serde_json::from_slice(&self.body)
-                .map(|value| rest::encode_value(&value, form))
+                .map(|value| rest::encode_value(&value, encoding))
                 .unwrap_or_default()
                 .into(),
         }
@@ -118,8 +118,8 @@ impl Discovery {
         }
         // These two are not API objects.
         let is_json = matches!(path, "/" | "/version");
-        Some(match if is_json { Some(Encoding::default()) } else { accept::negotiate_plain(&request.accept) } {
-            Some(form) => respond(document, &form, "", if_none_match, aggregated.is_some()),
+        Some(match if is_json { Some(Encoding::default()) } else { accept::negotiate_format(&request.accept) } {
+            Some(encoding) => respond(document, &encoding, "", if_none_match, aggregated.is_some()),
             None => DocumentResponse::Status(Box::new(accept::not_acceptable())),
         })
     }
@@ -127,7 +127,7 @@ impl Discovery {
 
 fn respond(
     document: &Document,
-    form: &Encoding,
+    encoding: &Encoding,
     parameters: &str,
     if_none_match: Option<&str>,
     varies_by_accept: bool,
@@ -141,8 +141,8 @@ fn respond(
         }
     }
     let unchanged = parameters == AGGREGATED_PARAMETERS && if_none_match == Some(document.etag.as_str());
-    let (code, body) = if unchanged { (304, Bytes::new()) } else { (200, document.encode_as(form)) };
-    let content_type = format!("{}{parameters}", form.format.media_type());
+    let (code, body) = if unchanged { (304, Bytes::new()) } else { (200, document.encode_as(encoding)) };
+    let content_type = format!("{}{parameters}", encoding.format.media_type());
     DocumentResponse::Raw(RawResponse { code, content_type, headers, body: Body::Full(body) })
 }
 

@@ -20,7 +20,8 @@ const LEVELS: [(&str, i64, i64, i64, i64); 6] = [
 ];
 const QUEUE_LENGTH_LIMIT: i64 = 50;
 
-/// A schema: name, level, precedence, distinguisher method, subjects, rules.
+/// A schema: name, level, precedence, distinguisher method, subjects, rules. A subject is prefixed with `u:` (user),
+/// `g:` (group) or `s:` (service account in kube-system).
 type Schema = (&'static str, &'static str, i64, &'static str, &'static [&'static str], Rules);
 const SCHEMAS: [Schema; 11] = [
     ("exempt", "exempt", 1, "", &["g:system:masters"], Rules::Everything),
@@ -104,8 +105,8 @@ pub(crate) fn levels() -> Vec<Value> {
         "type": "Limited",
         "limited": {"nominalConcurrencyShares": 5, "lendablePercent": 0, "limitResponse": {"type": "Reject"}},
     });
-    let mut all = vec![level("exempt", exempt), level("catch-all", catch_all)];
-    all.extend(LEVELS.iter().map(|(name, shares, lendable, queues, hand_size)| {
+    let mut levels = vec![level("exempt", exempt), level("catch-all", catch_all)];
+    levels.extend(LEVELS.iter().map(|(name, shares, lendable, queues, hand_size)| {
         let queuing = json!({"queues": queues, "handSize": hand_size, "queueLengthLimit": QUEUE_LENGTH_LIMIT});
         let limited = json!({
             "nominalConcurrencyShares": shares,
@@ -114,7 +115,7 @@ pub(crate) fn levels() -> Vec<Value> {
         });
         level(name, json!({"type": "Limited", "limited": limited}))
     }));
-    all
+    levels
 }
 
 /// All schemas.
@@ -147,9 +148,9 @@ fn subject_object(subject: &str) -> Option<Value> {
 }
 
 fn rule_object(rules: Rules) -> Value {
-    let resource = |verbs: &[&str], group: &str, resources: &[&str], cluster: bool| {
+    let resource = |verbs: &[&str], group: &str, resources: &[&str], cluster_scope: bool| {
         let mut rule = json!({"verbs": verbs, "apiGroups": [group], "resources": resources, "namespaces": ["*"]});
-        if cluster {
+        if cluster_scope {
             rule["clusterScope"] = json!(true);
         }
         rule

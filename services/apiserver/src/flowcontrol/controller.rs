@@ -56,7 +56,7 @@ struct Kinds {
 // === impl Controller ===
 
 impl Controller {
-    /// Creates priority and fairness for this many seats, and its controller. Until the controller runs, only the two
+    /// Creates the [`FlowControl`] for this many seats, and its controller. Until the controller runs, only the two
     /// mandatory levels exist: exempt and catch-all. Must be called within the runtime that lives as long as the
     /// server.
     pub(crate) fn new(seats: usize) -> (FlowControl, Self) {
@@ -202,7 +202,7 @@ async fn update_status(
     }
 }
 
-/// Returns whether anything changed.
+/// Sets a FlowSchema's `Dangling` condition. Returns whether the status changed.
 fn set_dangling_condition(schema: &mut Value, level: &str, level_exists: bool, now: &str) -> bool {
     let (reason, suffix) =
         if level_exists { ("Found", "and it exists") } else { ("NotFound", "but there is no such object") };

@@ -76,9 +76,9 @@ impl Documents for DebugEndpoints {
             "dump_priority_levels" => levels.iter().map(level_row).collect(),
             "dump_queues" => levels.iter().flat_map(queue_rows).collect(),
             "dump_requests" => {
-                let details = request.param("includeRequestDetails").is_some_and(|value| !value.is_empty());
-                let extra_columns: &[&str] = if details { &DETAIL_COLUMNS } else { &[] };
-                let rows = levels.iter().flat_map(|status| request_rows(status, details)).collect();
+                let include_details = request.param("includeRequestDetails").is_some_and(|value| !value.is_empty());
+                let extra_columns: &[&str] = if include_details { &DETAIL_COLUMNS } else { &[] };
+                let rows = levels.iter().flat_map(|status| request_rows(status, include_details)).collect();
                 return Some(table_response(&[&REQUEST_COLUMNS[..], extra_columns].concat(), rows));
             }
             _ => return None,
@@ -88,15 +88,15 @@ impl Documents for DebugEndpoints {
     }
 }
 
-fn level_row(LevelStatus { level: level_row, quiescing }: &LevelStatus) -> Row {
-    let (active, waiting, running) = level_row.inspect(|queues| {
+fn level_row(LevelStatus { level: level, quiescing }: &LevelStatus) -> Row {
+    let (active, waiting, running) = level.inspect(|queues| {
         let active = queues.queues().iter().filter(|queue| !queue.waiting.is_empty()).count();
         (active, queues.waiting(), queues.running())
     });
     let idle = waiting == 0 && running == 0;
-    let mut row = vec![level_row.name.clone(), active.to_string(), idle.to_string(), quiescing.to_string()];
+    let mut row = vec![level.name.clone(), active.to_string(), idle.to_string(), quiescing.to_string()];
     row.extend([waiting, running].map(|count| count.to_string()));
-    row.extend(level_row.request_counts(waiting).map(|count| count.to_string()));
+    row.extend(level.request_counts(waiting).map(|count| count.to_string()));
     row
 }
 
@@ -118,7 +118,7 @@ fn queue_rows(LevelStatus { level, .. }: &LevelStatus) -> Vec<Row> {
     level.inspect(|queues| queues.queues().iter().enumerate().map(row).collect())
 }
 
-fn request_rows(LevelStatus { level, .. }: &LevelStatus, details: bool) -> Vec<Row> {
+fn request_rows(LevelStatus { level, .. }: &LevelStatus, include_details: bool) -> Vec<Row> {
     level.inspect(|queues| {
         let waiting = queues.queues().iter().enumerate();
         let waiting = waiting
@@ -139,7 +139,7 @@ fn request_rows(LevelStatus { level, .. }: &LevelStatus, details: bool) -> Vec<R
                     duration::format(latency_nanos),
                     ZERO_TIME.to_owned(),
                 ];
-                if details {
+                if include_details {
                     let version = api_version(&info.group, &info.version);
                     let RequestInfo { verb, path, namespace, name, resource, subresource, .. } = info;
                     let cells = [user, verb, path, namespace, name, &version, resource, subresource];
@@ -160,13 +160,13 @@ fn seat_seconds(work: Work) -> String {
 }
 
 fn table_response(header: &[&str], rows: Vec<Row>) -> DocumentResponse {
-    let mut all: Vec<Row> = vec![header.iter().map(ToString::to_string).collect()];
-    all.extend(rows);
+    let mut all_rows: Vec<Row> = vec![header.iter().map(ToString::to_string).collect()];
+    all_rows.extend(rows);
     DocumentResponse::Raw(RawResponse {
         code: 200,
         content_type: "text/plain; charset=utf-8".to_owned(),
         headers: Vec::new(),
-        body: Body::Full(table(&all).into()),
+        body: Body::Full(table(&all_rows).into()),
     })
 }
 

@@ -99,7 +99,7 @@ mod tests {
         let mut demand = Demand::default();
         demand.set(secs(0), 2);
         demand.set(secs(3), 6);
-        // Three seconds of 2 and one of 6: the mean is 3, the mean square of the difference 3.
+        // Three seconds at 2 seats and one at 6: the mean is 3 and the variance is 3.
         let period = demand.end_period(secs(4));
         assert_eq!((period.max_seats, period.mean), (6.0, 3.0));
         assert!((period.deviation - 3f64.sqrt()).abs() < 1e-9, "{period:?}");

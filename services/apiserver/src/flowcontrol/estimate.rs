@@ -47,13 +47,13 @@ pub(super) fn cost(
 }
 
 fn list_cost(request: &Request, max: usize, storage_stats: impl FnOnce() -> Option<StorageStats>) -> Cost {
-    let text = |name: &str| request.param(name).unwrap_or_default();
-    let (revision, revision_match) = (text("resourceVersion"), text("resourceVersionMatch"));
+    let param = |name: &str| request.param(name).unwrap_or_default();
+    let (revision, revision_match) = (param("resourceVersion"), param("resourceVersionMatch"));
     let watch = request.info.verb == "watch";
     if watch && !bool_param(request, "sendInitialEvents").unwrap_or(false) && !matches!(revision, "" | "0") {
         return Cost::seats(1);
     }
-    let limit = match text("limit") {
+    let limit = match param("limit") {
         "" => 0,
         limit => match limit.parse::<i64>() {
             Ok(limit) => usize::try_from(limit).unwrap_or(0),
@@ -61,23 +61,23 @@ fn list_cost(request: &Request, max: usize, storage_stats: impl FnOnce() -> Opti
         },
     };
     let Some(StorageStats { objects, bytes }) = storage_stats() else { return Cost::seats(1) };
-    let cached = watch
+    let from_cache = watch
         || match revision_match {
             "NotOlderThan" => true,
-            "" => text("continue").is_empty() && (limit == 0 || matches!(revision, "" | "0")),
+            "" => param("continue").is_empty() && (limit == 0 || matches!(revision, "" | "0")),
             _ => false,
         };
-    let page = if limit > 0 { limit.min(objects) } else { objects };
-    let has_selector = !text("fieldSelector").is_empty() || !text("labelSelector").is_empty();
+    let page_size = if limit > 0 { limit.min(objects) } else { objects };
+    let has_selector = !param("fieldSelector").is_empty() || !param("labelSelector").is_empty();
     let loaded = if !request.info.name.is_empty() {
         1
-    } else if has_selector && !cached {
-        page.max(objects / 2)
+    } else if has_selector && !from_cache {
+        page_size.max(objects / 2)
     } else {
-        page
+        page_size
     };
     let bytes = loaded * (bytes / objects.max(1));
-    let bytes = if cached { bytes.min(MAX_BUFFERED_BYTES) } else { bytes };
+    let bytes = if from_cache { bytes.min(MAX_BUFFERED_BYTES) } else { bytes };
     Cost::seats(bytes.div_ceil(BYTES_PER_SEAT).clamp(1, max.max(1)))
 }
 
@@ -105,8 +105,8 @@ mod tests {
         request
     }
 
-    /// Upstream's table: query, objects, their size, maximum seats, seats. Here reads without a revision are served
-    /// from the cache.
+    /// Based on upstream's test table: query, objects, object size, maximum seats, expected seats. Here reads without a
+    /// revision are served from the cache.
     #[test]
     fn list_cost_follows_memory_use() {
         for (query, objects, size, max, seats) in [

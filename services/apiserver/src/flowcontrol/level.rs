@@ -105,20 +105,20 @@ impl RejectReason {
 
 impl Level {
     /// A level with these seats. Must be called within the runtime that lives as long as the server.
-    pub(super) fn new(name: &str, rule: QueuingPolicy, seats: usize) -> Arc<Self> {
+    pub(super) fn new(name: &str, policy: QueuingPolicy, seats: usize) -> Arc<Self> {
         Arc::new(Self {
             name: name.to_owned(),
             counters: Counters::default(),
             retry: RetryAfter::default(),
-            state: Mutex::new(State { queues: Queues::new(rule, seats), timer_set: false }),
+            state: Mutex::new(State { queues: Queues::new(policy, seats), timer_set: false }),
             started: Instant::now(),
             runtime: Handle::current(),
         })
     }
 
-    /// Updates the queuing rule and the seat limit.
-    pub(super) fn configure(self: &Arc<Self>, rule: QueuingPolicy, seats: usize) {
-        self.with_queues(|queues, now| queues.configure(now, rule, seats));
+    /// Updates the queuing policy and the seat limit.
+    pub(super) fn configure(self: &Arc<Self>, policy: QueuingPolicy, seats: usize) {
+        self.with_queues(|queues, now| queues.configure(now, policy, seats));
     }
 
     /// Whether it has no requests.
@@ -135,7 +135,7 @@ impl Level {
     pub(super) fn request_counts(&self, waiting: usize) -> [usize; 4] {
         let Counters { dispatched, rejected, queued, dequeued, timed_out } = &self.counters;
         let [dispatched, rejected, queued, dequeued, timed_out] =
-            [dispatched, rejected, queued, dequeued, timed_out].map(|increment| increment.load(Ordering::Relaxed));
+            [dispatched, rejected, queued, dequeued, timed_out].map(|counter| counter.load(Ordering::Relaxed));
         [dispatched, rejected, timed_out, queued.saturating_sub(dequeued + timed_out + waiting)]
     }
 
@@ -292,9 +292,9 @@ mod tests {
         let (mut first, mut second) = (pin!(acquire_seats(&level, 9)), pin!(acquire_seats(&level, 9)));
         assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
         assert_eq!(acquire_seats(&level, 9).await.unwrap_err(), RejectReason::QueueFull);
-        let strict = Level::new("s", QueuingPolicy::Reject, 1);
-        let _seat = acquire_seats(&strict, 0).await.unwrap();
-        assert_eq!(acquire_seats(&strict, 9).await.unwrap_err(), RejectReason::ConcurrencyLimit);
+        let unqueued = Level::new("s", QueuingPolicy::Reject, 1);
+        let _seat = acquire_seats(&unqueued, 0).await.unwrap();
+        assert_eq!(acquire_seats(&unqueued, 9).await.unwrap_err(), RejectReason::ConcurrencyLimit);
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,7 +9,7 @@ use super::demand::SmoothedDemand;
 use super::level::Level;
 use super::specs::{LevelSpec, Object};
 
-/// All levels.
+/// The server's priority levels, by name.
 pub(super) struct Levels {
     /// The server's seats.
     seats: usize,
@@ -24,7 +24,7 @@ pub(super) struct LevelSeats {
     exists: bool,
     /// The nominal seats, from its shares.
     pub(super) nominal: usize,
-    /// The seats when it lends all that it may, and when it borrows all that it may.
+    /// The level's seats when it lends the maximum, and when it borrows the maximum.
     min_seats: usize,
     max_seats: usize,
     /// The current seats; `None` before the first allocation.

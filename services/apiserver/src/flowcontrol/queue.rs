@@ -38,7 +38,7 @@ pub(super) struct Queue<W> {
 pub(super) struct QueueEntry<W> {
     pub(super) number: u64,
     pub(super) cost: Cost,
-    /// The level's progress when it arrived.
+    /// The level's virtual time when the request arrived.
     pub(super) arrived_at: Work,
     pub(super) waiter: W,
 }

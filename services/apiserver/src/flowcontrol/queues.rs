@@ -22,9 +22,9 @@ use super::queue::{Cost, ESTIMATED_DURATION, Queue, QueueEntry, Work, to_work, w
 pub(super) enum QueuingPolicy {
     /// Every request is dispatched immediately.
     Exempt,
-    /// They are rejected.
+    /// Requests without a free seat are rejected.
     Reject,
-    /// They wait in queues of this length.
+    /// Requests without a free seat wait in shuffle-sharded queues of this maximum length.
     Queue(Deck, usize),
 }
 
@@ -140,7 +140,7 @@ impl<W: Waiter> Queues<W> {
     pub(super) fn arrive(&mut self, now: Duration, hash: u64, cost: Cost, waiter: impl FnOnce() -> W) -> Arrival {
         self.advance(now);
         let QueuingPolicy::Queue(deck, max_length) = self.policy else {
-            if !self.fits(cost) {
+            if !self.has_seats_for(cost) {
                 return Arrival::Rejected;
             }
             return Arrival::Dispatched(self.take_seats(None, cost));
@@ -153,7 +153,7 @@ impl<W: Waiter> Queues<W> {
         if !self.queues[index].is_busy() {
             self.queues[index].next_dispatch = arrived_at;
         }
-        if self.waiting == 0 && self.seats_in_use < self.limit && self.fits(cost) {
+        if self.waiting == 0 && self.seats_in_use < self.limit && self.has_seats_for(cost) {
             // The request passes through its queue without waiting.
             let queue = &mut self.queues[index];
             queue.next_dispatch = queue.next_dispatch.max(arrived_at);
@@ -260,8 +260,8 @@ impl<W: Waiter> Queues<W> {
         deck.deal(hash).iter_from(first).min_by_key(|index| self.queues[*index].waiting_work).unwrap_or_default()
     }
 
-    /// Whether the request fits. One that is larger than the level's limit may run alone.
-    fn fits(&self, cost: Cost) -> bool {
+    /// Whether there are enough free seats for the request. One that is wider than the level's limit may run alone.
+    fn has_seats_for(&self, cost: Cost) -> bool {
         let seats = cost.max_seats();
         match self.policy {
             QueuingPolicy::Exempt => true,
@@ -275,7 +275,7 @@ impl<W: Waiter> Queues<W> {
         while self.waiting > 0 && self.seats_in_use < self.limit {
             let Some(index) = self.next_queue() else { return };
             let Some(cost) = self.queues[index].waiting.front().map(|next| next.cost) else { return };
-            if !self.fits(cost) {
+            if !self.has_seats_for(cost) {
                 return;
             }
             let Some(next) = self.dequeue(index, 0) else { return };

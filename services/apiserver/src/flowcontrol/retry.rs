@@ -46,8 +46,8 @@ impl RetryAfter {
 }
 
 impl RecentRejections {
-    /// Examines the preceding seconds, as many as the delay. Doubles the delay if many requests were rejected, and
-    /// shortens it by one second if few were.
+    /// Counts the rejections of the last `delay` seconds. Doubles the delay if there were many, and shortens it by one
+    /// second if there were few.
     fn adjust_delay(&mut self, now: i64) {
         while self.counts.front().is_some_and(|(second, _)| now - second > i64::from(MAX_RETRY_AFTER)) {
             self.counts.pop_front();

@@ -247,7 +247,7 @@ fn allocation_is_max_min_fair() {
 #[test]
 fn seats_are_held_for_the_additional_latency() {
     let half = SECOND / 2;
-    // Think time, linger time, lingering seats, the level's seats, clients, and each client's expected share.
+    // Think time, additional latency, final seats, the level's seats, clients, and each client's expected share.
     let scenarios = [
         (SECOND, Duration::ZERO, 2, 2, 2, 0.5),
         (Duration::ZERO, SECOND, 1, 1, 1, 0.5),

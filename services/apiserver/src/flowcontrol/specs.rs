@@ -88,7 +88,7 @@ pub(super) enum DistinguisherMethod {
 // === impl Object ===
 
 impl<S: DeserializeOwned> Object<S> {
-    /// Parses a mandatory object.
+    /// Parses an object from JSON, as used for the mandatory bootstrap objects.
     pub(super) fn from_value(value: &Value) -> Option<Self> {
         let spec = S::deserialize(&value["spec"]).ok()?;
         Some(Self { name: meta::name(value).to_owned(), uid: meta::uid(value).to_owned(), spec })

@@ -83,7 +83,7 @@ mod tests {
         request
     }
 
-    /// Upstream's table.
+    /// Based on upstream's test table.
     #[test]
     fn counts_watchers_affected_by_a_write() {
         let watches = Arc::new(WatchTracker::default());

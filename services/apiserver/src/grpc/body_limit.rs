@@ -16,7 +16,7 @@ use trireme_machinery::status::Status;
 use super::convert::{self, Caller};
 use crate::pipeline::Engine;
 
-/// The number of bytes that are read without knowing the caller.
+/// The maximum number of body bytes that are read before the caller is authenticated.
 const MAX_UNAUTHENTICATED_BYTES: usize = 64 << 10;
 
 /// Wraps a call's body in the limit.
@@ -56,7 +56,7 @@ mod tests {
 
     use super::*;
 
-    /// The code of each frame of a body of 32 KiB frames.
+    /// Reads a body of `count` 32 KiB frames, and returns the status code of each frame.
     async fn read(count: usize, auth_result: Result<(), Status>) -> Vec<tonic::Code> {
         let frame = |_| Ok::<_, tonic::Status>(Frame::data(Bytes::from(vec![0; 32 << 10])));
         let body = Body::new(StreamBody::new(futures::stream::iter(0..count).map(frame)));

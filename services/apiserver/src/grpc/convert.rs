@@ -60,8 +60,8 @@ impl Caller {
 
     /// Builds the pipeline's request from a gRPC message.
     pub(super) fn request(&self, message: api::Request) -> Result<Request, Status> {
-        // A REST path cannot express this. The store key would address a different object from the one that is
-        // authorized and admitted.
+        // A REST path cannot contain such a segment. With it, the store key would address a different object from the
+        // one that is authorized and admitted.
         if let Some(part) = [&message.namespace, &message.name].into_iter().find(|part| part.contains('/')) {
             return Err(Status::bad_request(format!("Name parameter invalid: {part:?}: may not contain '/'")));
         }
@@ -144,7 +144,7 @@ pub(super) fn item(kind: &Kind, stored: &Arc<Stored>, metadata_only: bool) -> ap
 
 /// A version's cause, as it is sent to watchers.
 pub(super) fn cause(stored: &Stored) -> Option<api::Cause> {
-    let cause = stored.cause.as_deref()?.over(Hop::Watch);
+    let cause = stored.cause.as_deref()?.after_hop(Hop::Watch);
     (!cause.is_empty()).then(|| causes::to_grpc(&cause))
 }
 

@@ -1,4 +1,4 @@
-//! The selections of one stream, by their client-assigned IDs.
+//! The selections (watches) multiplexed on one gRPC stream, by their client-assigned IDs.
 
 use std::collections::HashMap;
 

@@ -197,9 +197,9 @@ async fn send_list(list: ListResponse, metadata_only: bool, out: mpsc::Sender<Re
         chunk.items.push(item);
         if size >= LIST_CHUNK_BYTES {
             size = 0;
-            let full =
+            let full_chunk =
                 std::mem::replace(&mut chunk, api::ListChunk { revision: list.revision, ..api::ListChunk::default() });
-            if out.send(Ok(full)).await.is_err() {
+            if out.send(Ok(full_chunk)).await.is_err() {
                 return;
             }
         }

@@ -1,4 +1,4 @@
-//! Multiplexes many watches on one stream.
+//! Multiplexes many watches on one gRPC stream. Each is a *selection*: a resource with its namespace and selectors.
 
 use std::panic::AssertUnwindSafe;
 
@@ -91,7 +91,7 @@ async fn catch_panic(work: impl Future<Output = ()>, id: u64, out: EventSender) 
     }
 }
 
-/// Runs one selection, from its request to its end.
+/// Opens one selection and forwards its events until it ends.
 async fn run_selection(
     engine: Engine,
     caller: Caller,
@@ -126,7 +126,7 @@ async fn reject(out: &EventSender, id: u64, rejection: &Status) {
 
 /// Forwards events. Returns whether the client should be notified that the watch ended.
 async fn forward_events(
-    reads: &ReadIndex,
+    read_index: &ReadIndex,
     mut watcher: Watcher,
     event: impl Fn(&Watcher, &WatchItem) -> api::WatchEvent,
     progress_requests: &mut mpsc::Receiver<()>,
@@ -139,7 +139,7 @@ async fn forward_events(
                 None => return true,
                 Some(()) => {
                     // Linearizable as of the progress request, because the read starts after it arrived.
-                    match reads.get(tokio::time::Instant::now() + crate::contract::context::DEFAULT_TIMEOUT).await {
+                    match read_index.get(tokio::time::Instant::now() + crate::contract::context::DEFAULT_TIMEOUT).await {
                         Ok(revision) => watcher.request_progress(revision),
                         Err(reason) => {
                             let _ = out.send(Ok(event(&watcher, &WatchItem::Error(Box::new(reason.status()))))).await;

@@ -99,7 +99,7 @@ pub(crate) fn decode(kind: &Kind, value: Value, strictness: Strictness) -> Resul
     Ok(with_type_meta(kind, kind.decode(value, strictness)?))
 }
 
-/// Decodes the result of a strategic merge patch in the same way.
+/// Like [`decode`], for the result of a strategic merge patch or an apply.
 pub(crate) fn restore(kind: &Kind, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
     Ok(with_type_meta(kind, kind.restore(value, strictness)?))
 }
@@ -108,7 +108,7 @@ fn with_type_meta(kind: &Kind, (mut value, unknown): (Value, Vec<String>)) -> (V
     if let Value::Object(map) = &mut value {
         map.insert("apiVersion".to_owned(), Value::String(kind.api_version()));
         map.insert("kind".to_owned(), Value::String(kind.kind.clone()));
-        // The options of a stream have no metadata.
+        // Connect options, such as PodExecOptions, have no metadata.
         if kind.custom.is_some() || kind.schema.field(kind.ty, "metadata").is_some() {
             map.entry("metadata").or_insert_with(|| Value::Object(serde_json::Map::new()));
         }
@@ -120,17 +120,17 @@ fn with_type_meta(kind: &Kind, (mut value, unknown): (Value, Vec<String>)) -> (V
 pub(crate) fn parse(kind: &Kind, request: &Request) -> Result<Parsed, Status> {
     let body = &request.body;
     if media_type(&request.content_type) == PROTOBUF {
-        let rejected = |error: Error| codec::unrecognized(&kind.kind, &error, body);
-        let unknown = protobuf::decode_envelope(body).map_err(rejected)?;
-        let declared_type = (unknown.api_version.as_str(), unknown.kind.as_str());
+        let unrecognized = |error: Error| codec::unrecognized(&kind.kind, &error, body);
+        let envelope = protobuf::decode_envelope(body).map_err(unrecognized)?;
+        let declared_type = (envelope.api_version.as_str(), envelope.kind.as_str());
         let mut value = if declared_type == (kind.api_version().as_str(), kind.kind.as_str()) {
-            protobuf::decode(&kind.schema, kind.ty, unknown.raw).map_err(rejected)?
+            protobuf::decode(&kind.schema, kind.ty, envelope.raw).map_err(unrecognized)?
         } else {
             // The declared type determines the error.
             Value::Object(serde_json::Map::new())
         };
-        value["apiVersion"] = Value::String(unknown.api_version);
-        value["kind"] = Value::String(unknown.kind);
+        value["apiVersion"] = Value::String(envelope.api_version);
+        value["kind"] = Value::String(envelope.kind);
         return Ok(Parsed { value, duplicates: Vec::new(), too_deep: false });
     }
     codec::parse(format(&request.content_type)?, body).map_err(|error| codec::unrecognized(&kind.kind, &error, body))
@@ -167,7 +167,7 @@ fn check_type(kind: &Kind, value: &Value, body: &[u8]) -> Result<(), Status> {
     Err(codec::cannot_be_handled(&found, &kind.kind, &reason))
 }
 
-/// The message for an object of another type than this kind. `scheme` is upstream's name for the scheme it searches.
+/// The message for an object whose type is not `kind`. `scheme` is upstream's name for the scheme it searches.
 pub(crate) fn wrong_type_message(kind: &Kind, api_version: &str, kind_name: &str, scheme: &str) -> String {
     let (group, version) = split_api_version(api_version);
     let Some(other) = Registry::builtin().by_kind(group, version, kind_name) else {

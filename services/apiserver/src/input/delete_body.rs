@@ -39,16 +39,16 @@ pub(crate) fn read(request: &Request) -> Result<Option<Value>, Status> {
     if body.is_empty() {
         return Ok(None);
     }
-    let rejected = |error: Error| Status::bad_request(parse_error(&error));
+    let bad_request = |error: Error| Status::bad_request(parse_error(&error));
     let schema = Registry::builtin().schema();
     let ty = schema.find(TYPE_NAME).ok_or_else(|| Status::internal("DeleteOptions has no schema"))?;
     if media_type(&request.content_type) == PROTOBUF {
-        let unknown = protobuf::decode_envelope(body).map_err(rejected)?;
-        check_type(&unknown.api_version, &unknown.kind, body)?;
-        return protobuf::decode(schema, ty, unknown.raw).map(Some).map_err(rejected);
+        let envelope = protobuf::decode_envelope(body).map_err(bad_request)?;
+        check_type(&envelope.api_version, &envelope.kind, body)?;
+        return protobuf::decode(schema, ty, envelope.raw).map(Some).map_err(bad_request);
     }
-    let value = codec::parse(format(&request.content_type)?, body).map_err(rejected)?.value;
-    let (api_version, kind) = codec::version_kind(&value).map_err(rejected)?;
+    let value = codec::parse(format(&request.content_type)?, body).map_err(bad_request)?.value;
+    let (api_version, kind) = codec::version_kind(&value).map_err(bad_request)?;
     check_type(api_version, kind, body)?;
     let (options, _) =
         normalise(schema, ty, value, Strictness::Ignore).map_err(|error| Status::bad_request(error.to_string()))?;

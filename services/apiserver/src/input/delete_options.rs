@@ -31,9 +31,9 @@ pub(crate) struct DeleteOptions {
     pub(crate) dry_run: bool,
     /// The grace period in seconds.
     pub(crate) grace_period_seconds: Option<i64>,
-    /// The uid it must have.
+    /// The precondition on the object's UID.
     pub(crate) uid: Option<String>,
-    /// The resourceVersion it must have.
+    /// The precondition on the object's resourceVersion.
     pub(crate) resource_version: Option<String>,
     /// The legacy form of the propagation policy.
     pub(crate) orphan_dependents: Option<bool>,
@@ -69,7 +69,7 @@ impl DeleteOptions {
         Ok(options)
     }
 
-    /// From a DeleteOptions object.
+    /// Parses and validates a DeleteOptions object.
     pub(crate) fn from_value(options: &Value) -> Result<Self, Status> {
         check_errors("DeleteOptions", validate(options))?;
         let precondition = |name: &str| options["preconditions"][name].as_str().map(str::to_owned);
@@ -123,12 +123,12 @@ fn validate(options: &Value) -> ErrorList {
     let is_set = |name: &str| !options[name].is_null();
     let mut errors = ErrorList::new();
     if let Some(policy) = options["propagationPolicy"].as_str() {
-        let at = Path::new("propagationPolicy");
+        let path = Path::new("propagationPolicy");
         if is_set("orphanDependents") {
-            errors.push(field::invalid(&at, policy, "orphanDependents and deletionPropagation cannot be both set"));
+            errors.push(field::invalid(&path, policy, "orphanDependents and deletionPropagation cannot be both set"));
         }
         if Propagation::parse(policy).is_none() {
-            errors.push(field::not_supported(&at, &policy, ["Foreground", "Background", "Orphan", "nil"]));
+            errors.push(field::not_supported(&path, &policy, ["Foreground", "Background", "Orphan", "nil"]));
         }
     }
     errors.extend(check_dry_run(tree::items(&options["dryRun"]).filter_map(Value::as_str)));

@@ -28,11 +28,11 @@ pub(crate) fn reaches_depth(value: &Value, depth: usize) -> bool {
 /// finalizers can be removed.
 pub(crate) fn check(new: &Value, old: Option<&Value>) -> Result<(), Status> {
     let check_limit = |unit: &str, max: usize, measure: fn(&Value) -> usize| {
-        let found = measure(new);
-        if found <= max || old.is_some_and(|old| found <= measure(old)) {
+        let size = measure(new);
+        if size <= max || old.is_some_and(|old| size <= measure(old)) {
             return Ok(());
         }
-        Err(Status::request_entity_too_large(format!("{found} {unit}, limit is {max}")))
+        Err(Status::request_entity_too_large(format!("{size} {unit}, limit is {max}")))
     };
     check_limit("bytes in the paths of all fields", MAX_PATH_BYTES, |value| path_bytes(value, 0))?;
     check_limit("objects in lists", MAX_ITEMS, count_items)

@@ -84,9 +84,9 @@ impl ListOptions {
         let limit = int_param(request, "limit")?.unwrap_or(0);
         let timeout = int_param(request, "timeoutSeconds")?;
         let initial_events = bool_param(request, "sendInitialEvents");
-        let text = |name| request.param(name).unwrap_or_default().to_owned();
+        let param = |name| request.param(name).unwrap_or_default().to_owned();
         let (version, revision_match, token) =
-            (text("resourceVersion"), text("resourceVersionMatch"), text("continue"));
+            (param("resourceVersion"), param("resourceVersionMatch"), param("continue"));
         let errors = if watch {
             check_watch(&revision_match, &token, initial_events)
         } else {
@@ -94,9 +94,9 @@ impl ListOptions {
         };
         check_errors("ListOptions", errors)?;
         Ok(Self {
-            label_selector: text("labelSelector"),
-            field_selector: text("fieldSelector"),
-            shard_selector: text("shardSelector"),
+            label_selector: param("labelSelector"),
+            field_selector: param("fieldSelector"),
+            shard_selector: param("shardSelector"),
             bookmarks: bool_param(request, "allowWatchBookmarks").unwrap_or(false),
             revision: if watch { parse_revision(&version) } else { parse_list_revision(&version) }?,
             revision_match: match revision_match.as_str() {
@@ -113,21 +113,22 @@ impl ListOptions {
 }
 
 fn check_list(version: &str, revision_match: &str, token: &str, initial_events: Option<bool>) -> ErrorList {
-    let at = Path::new("resourceVersionMatch");
+    let path = Path::new("resourceVersionMatch");
     let mut errors = ErrorList::new();
     if !revision_match.is_empty() {
         if version.is_empty() {
-            errors.push(field::forbidden(&at, "resourceVersionMatch is forbidden unless resourceVersion is provided"));
+            errors
+                .push(field::forbidden(&path, "resourceVersionMatch is forbidden unless resourceVersion is provided"));
         }
         if !token.is_empty() {
-            errors.push(field::forbidden(&at, "resourceVersionMatch is forbidden when continue is provided"));
+            errors.push(field::forbidden(&path, "resourceVersionMatch is forbidden when continue is provided"));
         }
         if !matches!(revision_match, "Exact" | "NotOlderThan") {
-            errors.push(field::not_supported(&at, &revision_match, ["Exact", "NotOlderThan", ""]));
+            errors.push(field::not_supported(&path, &revision_match, ["Exact", "NotOlderThan", ""]));
         }
         if revision_match == "Exact" && version == "0" {
             let reason = "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"";
-            errors.push(field::forbidden(&at, reason));
+            errors.push(field::forbidden(&path, reason));
         }
     }
     if initial_events.is_some() {
@@ -137,22 +138,22 @@ fn check_list(version: &str, revision_match: &str, token: &str, initial_events: 
 }
 
 fn check_watch(revision_match: &str, token: &str, initial_events: Option<bool>) -> ErrorList {
-    let at = Path::new("resourceVersionMatch");
+    let path = Path::new("resourceVersionMatch");
     let mut errors = ErrorList::new();
     if initial_events.is_some() && revision_match != "NotOlderThan" {
         let reason = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan";
-        errors.push(field::forbidden(&at, reason));
+        errors.push(field::forbidden(&path, reason));
     }
     if !revision_match.is_empty() {
         if initial_events.is_none() {
             let reason = "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided";
-            errors.push(field::forbidden(&at, reason));
+            errors.push(field::forbidden(&path, reason));
         }
         if revision_match != "NotOlderThan" {
-            errors.push(field::not_supported(&at, &revision_match, ["NotOlderThan"]));
+            errors.push(field::not_supported(&path, &revision_match, ["NotOlderThan"]));
         }
         if !token.is_empty() {
-            errors.push(field::forbidden(&at, "resourceVersionMatch is forbidden when continue is provided"));
+            errors.push(field::forbidden(&path, "resourceVersionMatch is forbidden when continue is provided"));
         }
     }
     errors
@@ -183,8 +184,8 @@ impl WriteOptions {
             "Ignore" => FieldValidation::Ignore,
             "Strict" => FieldValidation::Strict,
             other => {
-                let at = Path::new("fieldValidation");
-                errors.push(field::not_supported(&at, &other, ["", "Ignore", "Strict", "Warn"]));
+                let path = Path::new("fieldValidation");
+                errors.push(field::not_supported(&path, &other, ["", "Ignore", "Strict", "Warn"]));
                 FieldValidation::Warn
             }
         };
@@ -274,11 +275,11 @@ pub(crate) fn parse_revision(text: &str) -> Result<Option<u64>, Status> {
     if text.is_empty() {
         return Ok(None);
     }
-    let rejected = |reason: String| {
+    let invalid = |reason: String| {
         let reason = format!("resourceVersion: Invalid value: {}: {reason}", go::quote(text));
         Status::failure(500, Reason::Unknown, reason)
     };
-    parse_unsigned(text).map(Some).map_err(rejected)
+    parse_unsigned(text).map(Some).map_err(invalid)
 }
 
 /// Parses a list's resourceVersion. Only lists have a descriptive error for it.

@@ -22,14 +22,14 @@ struct Revision<'a> {
     data: &'a RawValue,
 }
 
-fn is_preserved(kind: &Kind) -> bool {
+fn preserves_raw_data(kind: &Kind) -> bool {
     kind.group == "apps" && kind.plural == "controllerrevisions"
 }
 
 /// Returns the text of the data in an object's JSON, if its kind preserves it. The text is on one line, as a watch
 /// event must be.
 pub(crate) fn extract(kind: &Kind, json: &[u8]) -> Option<String> {
-    if !is_preserved(kind) {
+    if !preserves_raw_data(kind) {
         return None;
     }
     let revision: Revision<'_> = deep::from_slice(json).ok()?;
@@ -43,7 +43,7 @@ pub(crate) fn text_to_store(
     old: Option<&Stored>,
     new: Option<&Value>,
 ) -> Option<String> {
-    if !is_preserved(kind) {
+    if !preserves_raw_data(kind) {
         return None;
     }
     let text = match old {
@@ -57,7 +57,7 @@ pub(crate) fn text_to_store(
 
 /// The error for data that has the same value but different text.
 pub(crate) fn check_unchanged(context: &Context, kind: &Kind, new: &Value, stored: &Stored) -> Option<field::Error> {
-    if context.internal || !is_preserved(kind) {
+    if context.internal || !preserves_raw_data(kind) {
         return None;
     }
     let (old, data) = (extract(kind, &stored.body)?, new.get(DATA)?);

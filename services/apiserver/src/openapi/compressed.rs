@@ -58,9 +58,9 @@ impl Part {
         Arc::new(Self { hash: tee.digest.finalize().into(), crc: tee.crc, deflated })
     }
 
-    /// Compresses a text.
-    pub(super) fn from_bytes(from_bytes: &[u8]) -> Arc<Self> {
-        Self::from_writer(|out| out.write_all(from_bytes))
+    /// Compresses `bytes`.
+    pub(super) fn from_bytes(bytes: &[u8]) -> Arc<Self> {
+        Self::from_writer(|out| out.write_all(bytes))
     }
 }
 
@@ -115,10 +115,10 @@ impl CompressedDocument {
 
     /// The whole uncompressed document.
     pub(super) fn to_vec(&self) -> Vec<u8> {
-        let mut all = Vec::new();
+        let mut bytes = Vec::new();
         // Data compressed here always decompresses.
-        _ = self.decompress().decoder.read_to_end(&mut all);
-        all
+        _ = self.decompress().decoder.read_to_end(&mut bytes);
+        bytes
     }
 }
 

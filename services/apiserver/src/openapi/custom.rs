@@ -38,7 +38,7 @@ pub(super) fn types(kind: &Kind, version: &Value, schemas: &mut Schemas<'_>) -> 
     let items = json!({
         "description": format!("List of {}. More info: {CONVENTIONS}", kind.plural),
         "type": "array",
-        "items": schemas.refer(&object_name),
+        "items": schemas.add_reference(&object_name),
     });
     let list_schema = json!({
         "description": format!("{} is a list of {}", kind.list_kind, kind.kind),
@@ -91,15 +91,15 @@ fn subschemas_of_key<'a>(key: &str, value: &'a mut Value) -> Vec<&'a mut Value> 
 
 /// Removes what Swagger 2.0 does not support and what kubectl misinterprets in it.
 fn strip_for_v2(schema: &mut Map<String, Value>) {
-    let (nullable, preserves) = (is_true(schema, "nullable"), is_true(schema, PRESERVE_UNKNOWN_FIELDS));
+    let (nullable, preserves_unknown) = (is_true(schema, "nullable"), is_true(schema, PRESERVE_UNKNOWN_FIELDS));
     schema.retain(|key, _| match key.as_str() {
         "allOf" | "anyOf" | "oneOf" | "not" | "default" | "nullable" => false,
         "type" => !nullable,
-        "items" | "properties" => !nullable && !preserves,
+        "items" | "properties" => !nullable && !preserves_unknown,
         _ => true,
     });
     let ty = schema.get("type").and_then(Value::as_str);
-    if (ty == Some("array") && !schema.contains_key("items")) || (ty == Some("object") && preserves) {
+    if (ty == Some("array") && !schema.contains_key("items")) || (ty == Some("object") && preserves_unknown) {
         schema.remove("type");
     }
     if let Some(Value::Array(mut required)) = schema.remove("required") {
@@ -116,13 +116,13 @@ fn strip_for_v2(schema: &mut Map<String, Value>) {
 /// Spells out int-or-string as a choice of two types where only the extension declares it.
 fn unfold_int_or_string(schema: &mut Map<String, Value>) {
     let int_or_string = json!([{"type": "integer"}, {"type": "string"}]);
-    let first = schema.get("allOf").and_then(|all| all.get(0)?.get("anyOf"));
+    let first = schema.get("allOf").and_then(|all_of| all_of.get(0)?.get("anyOf"));
     let is_declared = [schema.get("anyOf"), first].contains(&Some(&int_or_string));
     if is_true(schema, INT_OR_STRING) && !is_declared {
         if !schema.contains_key("anyOf") {
             schema.insert("anyOf".into(), int_or_string);
-        } else if let Value::Array(all) = schema.entry("allOf").or_insert_with(|| json!([])) {
-            all.insert(0, json!({ "anyOf": int_or_string }));
+        } else if let Value::Array(all_of) = schema.entry("allOf").or_insert_with(|| json!([])) {
+            all_of.insert(0, json!({ "anyOf": int_or_string }));
         }
     }
     subschemas(schema).for_each(unfold_int_or_string);
@@ -161,7 +161,7 @@ fn type_meta_property(field: &str) -> Value {
 }
 
 fn metadata_property(owner: &str, name: &str, schemas: &mut Schemas<'_>) -> Value {
-    let reference = schemas.refer(&format!("{META}.{name}"));
+    let reference = schemas.add_reference(&format!("{META}.{name}"));
     // Siblings of a reference are ignored in 3.0, so the reference is wrapped in `allOf`.
     let schema = if schemas.dialect() == Dialect::V3 { json!({"allOf": [reference]}) } else { reference };
     with_description(schema, owner, "metadata")

@@ -51,7 +51,7 @@ impl EncodedMap {
         self.0.keys().map(String::as_str)
     }
 
-    /// Writes the entries into an enclosing JSON object. Each is preceded by a comma, except the object's `first`.
+    /// Writes the entries into an enclosing JSON object, each preceded by a comma. `first` omits the leading comma.
     pub(super) fn write_entries(&self, mut first: bool, out: &mut dyn Write) -> io::Result<()> {
         for (key, text) in &self.0 {
             if !std::mem::take(&mut first) {

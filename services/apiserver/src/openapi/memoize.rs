@@ -13,7 +13,7 @@ use crate::contract::{Reader as _, Stored};
 use crate::error::Error;
 use crate::openapi::Remotes;
 
-/// The sources of kinds, and of the definitions with their schemas.
+/// The inputs of the documents: the served kinds, the CustomResourceDefinitions, and the aggregated API servers.
 pub(super) struct Sources {
     reader: CacheReader,
     definitions: Arc<Kind>,
@@ -87,7 +87,7 @@ impl Snapshot {
 // === impl CustomResource ===
 
 impl CustomResource {
-    /// Its identity. Anything derived from it stays valid while this is unchanged.
+    /// A cache key: anything derived from the resource stays valid while this is unchanged.
     pub(super) fn id(&self) -> (GroupVersionResource, i64) {
         (self.kind.gvr(), self.definition.revision)
     }

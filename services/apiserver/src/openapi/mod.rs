@@ -116,14 +116,14 @@ impl OpenApi {
 
 /// The group versions of the kinds.
 fn group_versions(kinds: &Registry) -> Vec<(String, String)> {
-    let mut all: Vec<(String, String)> = Vec::new();
+    let mut pairs: Vec<(String, String)> = Vec::new();
     for kind in kinds.iter() {
         let pair = (kind.group.clone(), kind.version.clone());
-        if !all.contains(&pair) {
-            all.push(pair);
+        if !pairs.contains(&pair) {
+            pairs.push(pair);
         }
     }
-    all
+    pairs
 }
 
 /// The first format of `/openapi/v2` that the client accepts and the server supports.
@@ -183,8 +183,8 @@ impl Documents for OpenApi {
         }
         let rest = path.strip_prefix(V3_PREFIX)?;
         if rest.is_empty() || rest == "/" {
-            let built = self.inner.v3.get().unwrap_or_else(|| self.build_v3());
-            let Index { body, etag, .. } = &built.value;
+            let index = self.inner.v3.get().unwrap_or_else(|| self.build_v3());
+            let Index { body, etag, .. } = &index.value;
             if request.if_none_match.as_deref() == Some(etag.as_str()) {
                 return Some(document_response(304, JSON, Body::Full(Bytes::new()), etag.clone(), false));
             }
@@ -198,7 +198,7 @@ impl Documents for OpenApi {
     }
 }
 
-/// Upstream gives no further detail.
+/// A 404 with an empty body, as upstream returns.
 fn not_found() -> DocumentResponse {
     DocumentResponse::Raw(RawResponse {
         code: 404,

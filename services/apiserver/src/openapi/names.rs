@@ -22,7 +22,7 @@ pub(super) fn camel_case_group(group: &str) -> String {
     words.fold(first, |name, word| name + &capitalize(word))
 }
 
-/// The same, capitalized: `RbacAuthorization`.
+/// The group in PascalCase: `RbacAuthorization`.
 pub(super) fn pascal_case_group(group: &str) -> String {
     capitalize(&camel_case_group(group))
 }
@@ -37,7 +37,7 @@ pub(super) fn tag(group: &str, version: &str) -> String {
     format!("{}_{version}", camel_case_group(group))
 }
 
-/// A subresource or a method in operation ids: `Ephemeralcontainers`.
+/// A subresource or a method as used in operation IDs: `Ephemeralcontainers`.
 pub(super) fn subresource_part(name: &str) -> String {
     capitalize(name)
 }

@@ -1,4 +1,4 @@
-//! Resources as paths and operations.
+//! Builds the OpenAPI paths and operations of resources.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,7 @@ pub(super) fn add(registry: &Registry, group: &str, version: &str, schemas: &mut
     let get = Operation {
         gvk: None,
         consumes: MEDIA_TYPES,
-        response_schema: builder.schemas.refer(&format!("{META}.APIResourceList")),
+        response_schema: builder.schemas.add_reference(&format!("{META}.APIResourceList")),
         ..builder.operation("get", &GroupVersionKind::default(), "get available resources".to_owned(), id)
     };
     builder.put("/".to_owned(), get);
@@ -179,7 +179,7 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
     fn kind(&mut self, kind: &Kind) {
         let (scope, scoped) = if kind.namespaced { ("/namespaces/{namespace}", "Namespaced") } else { ("", "") };
         let collection = format!("{scope}/{}", kind.plural);
-        let schema = self.schemas.refer(&type_names(kind).0);
+        let schema = self.schemas.add_reference(&type_names(kind).0);
         let path = format!("{collection}/{{name}}");
         let resource = ResourcePath { kind, path, scoped, subresource: "", gvk: kind.gvk(), schema };
         self.add_lists(&resource, &collection);
@@ -193,7 +193,7 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
     /// The list operations and the deprecated watch paths.
     fn add_lists(&mut self, resource: &ResourcePath<'_>, collection: &str) {
         let ResourcePath { kind, path, scoped, gvk, .. } = resource;
-        let (name, part) = (&kind.kind, names::operation_part(self.group, self.version));
+        let (name, group_version) = (&kind.kind, names::operation_part(self.group, self.version));
         // The collection paths, with their parts of the operation IDs.
         let mut routes = vec![(collection.to_owned(), *scoped, "", self.path_parameters(kind.namespaced, None))];
         if kind.namespaced {
@@ -201,7 +201,7 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
         }
         let is_watchable = kind.has_verb("watch");
         if kind.has_verb("list") {
-            let list = self.schemas.refer(&type_names(kind).1);
+            let list = self.schemas.add_reference(&type_names(kind).1);
             let verbs = if is_watchable { "list or watch" } else { "list" };
             for (path, scoped, suffix, path_parameters) in &routes {
                 let description = format!("{verbs} objects of kind {name}");
@@ -210,13 +210,13 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
                     parameters: self.parameters(path_parameters, &self.queries.lists),
                     response_schema: list.clone(),
                     produces: self.media_types.lists,
-                    ..self.operation("get", gvk, description, format!("list{part}{scoped}{name}{suffix}"))
+                    ..self.operation("get", gvk, description, format!("list{group_version}{scoped}{name}{suffix}"))
                 };
                 self.put(path.clone(), get);
             }
         }
         if is_watchable && self.media_types.has_watch_paths {
-            let event = self.schemas.refer(&format!("{META}.WatchEvent"));
+            let event = self.schemas.add_reference(&format!("{META}.WatchEvent"));
             let watch =
                 |builder: &mut Self, path: &str, action, path_parameters: &[Value], description: String, id: String| {
                     let get = Operation {
@@ -236,21 +236,21 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
                     "watchlist",
                     path_parameters,
                     description,
-                    format!("watch{part}{scoped}{name}List{suffix}"),
+                    format!("watch{group_version}{scoped}{name}List{suffix}"),
                 );
             }
             let path_parameters = self.path_parameters(kind.namespaced, Some(name));
             let description = format!(
                 "watch changes to an object of kind {name}. {DEPRECATED}, filtered to a single item with the 'fieldSelector' parameter."
             );
-            watch(self, path, "watch", &path_parameters, description, format!("watch{part}{scoped}{name}"));
+            watch(self, path, "watch", &path_parameters, description, format!("watch{group_version}{scoped}{name}"));
         }
     }
 
     /// The create and delete operations.
     fn add_writes(&mut self, resource: &ResourcePath<'_>, collection: &str) {
         let ResourcePath { kind, path, scoped, gvk, schema, .. } = resource;
-        let (name, part) = (&kind.kind, names::operation_part(self.group, self.version));
+        let (name, group_version) = (&kind.kind, names::operation_part(self.group, self.version));
         let path_parameters = self.path_parameters(kind.namespaced, None);
         if kind.has_verb("create") {
             let post = Operation {
@@ -262,7 +262,7 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
                     "post",
                     gvk,
                     format!("create {}", names::with_article(name)),
-                    format!("create{part}{scoped}{name}"),
+                    format!("create{group_version}{scoped}{name}"),
                 )
             };
             self.put(collection.to_owned(), post);
@@ -275,13 +275,13 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
             let delete = Operation {
                 action: "deletecollection",
                 parameters: self.parameters(&path_parameters, &query),
-                body: Some(self.schemas.refer(DELETE_OPTIONS)),
-                response_schema: self.schemas.refer(STATUS),
+                body: Some(self.schemas.add_reference(DELETE_OPTIONS)),
+                response_schema: self.schemas.add_reference(STATUS),
                 ..self.operation(
                     "delete",
                     gvk,
                     format!("delete collection of {name}"),
-                    format!("delete{part}Collection{scoped}{name}"),
+                    format!("delete{group_version}Collection{scoped}{name}"),
                 )
             };
             self.put(collection.to_owned(), delete);
@@ -289,14 +289,18 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
         if kind.has_verb("delete") {
             let delete = Operation {
                 parameters: self.parameters(&self.path_parameters(kind.namespaced, Some(name)), &self.queries.deletes),
-                body: Some(self.schemas.refer(DELETE_OPTIONS)),
-                response_schema: if kind.rules.returns_deleted { schema.clone() } else { self.schemas.refer(STATUS) },
+                body: Some(self.schemas.add_reference(DELETE_OPTIONS)),
+                response_schema: if kind.rules.returns_deleted {
+                    schema.clone()
+                } else {
+                    self.schemas.add_reference(STATUS)
+                },
                 codes: DELETE_CODES,
                 ..self.operation(
                     "delete",
                     gvk,
                     format!("delete {}", names::with_article(name)),
-                    format!("delete{part}{scoped}{name}"),
+                    format!("delete{group_version}{scoped}{name}"),
                 )
             };
             self.put(path.clone(), delete);
@@ -308,8 +312,8 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
         let ResourcePath { kind, path, scoped, subresource, gvk, schema } = resource;
         let has = |verb: &str| verbs.iter().any(|supported| supported == verb);
         let prefix = if subresource.is_empty() { String::new() } else { format!("{subresource} of ") };
-        let part = names::operation_part(self.group, self.version);
-        let suffix = format!("{part}{scoped}{}{}", kind.kind, names::subresource_part(subresource));
+        let group_version = names::operation_part(self.group, self.version);
+        let suffix = format!("{group_version}{scoped}{}{}", kind.kind, names::subresource_part(subresource));
         let description = |verb: &str| format!("{verb} {prefix}the specified {}", kind.kind);
         let path = if subresource.is_empty() { path.clone() } else { format!("{path}/{subresource}") };
         let path_parameters = self.path_parameters(kind.namespaced, Some(&gvk.kind));
@@ -334,7 +338,7 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
         if has("patch") {
             let patch = Operation {
                 parameters: self.parameters(&path_parameters, &self.queries.patches),
-                body: Some(self.schemas.refer(&format!("{META}.Patch"))),
+                body: Some(self.schemas.add_reference(&format!("{META}.Patch"))),
                 consumes: self.media_types.patches,
                 response_schema: schema.clone(),
                 codes: UPDATE_CODES,
@@ -362,14 +366,14 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
             return self.add_connects(kind, sub, &gvk, &format!("{path}/{}", sub.name), scoped);
         }
         if sub.name == "log" {
-            let part = names::operation_part(self.group, self.version);
+            let group_version = names::operation_part(self.group, self.version);
             let description = format!("read log of the specified {}", kind.kind);
             let query = query_parameters(self.schemas, "io.k8s.api.core.v1.PodLogOptions");
             let get = Operation {
                 parameters: self.parameters(&self.path_parameters(kind.namespaced, Some(&kind.kind)), &query),
                 response_schema: json!({"type": "string"}),
                 produces: &["text/plain", JSON, "application/yaml", "application/vnd.kubernetes.protobuf"],
-                ..self.operation("get", &gvk, description, format!("read{part}{scoped}{}Log", kind.kind))
+                ..self.operation("get", &gvk, description, format!("read{group_version}{scoped}{}Log", kind.kind))
             };
             return self.put(format!("{path}/log"), get);
         }
@@ -379,7 +383,7 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
             let package = if gvk.group.is_empty() { "core" } else { gvk.group.split('.').next().unwrap_or_default() };
             format!("io.k8s.api.{package}.{}.{}", gvk.version, gvk.kind)
         };
-        let schema = self.schemas.refer(&type_name);
+        let schema = self.schemas.add_reference(&type_name);
         let resource = ResourcePath { kind, path: path.to_owned(), scoped, subresource: &sub.name, gvk, schema };
         self.add_object_operations(&resource, &sub.verbs);
     }
@@ -389,7 +393,7 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
         const METHODS: &[&str] = &["get", "post", "put", "delete", "options", "head", "patch"];
         let is_proxy = sub.name == "proxy";
         let methods = if is_proxy { METHODS } else { &METHODS[..2] };
-        let part = names::operation_part(self.group, self.version);
+        let group_version = names::operation_part(self.group, self.version);
         let suffix = format!("{scoped}{}{}", kind.kind, names::subresource_part(&sub.name));
         let mut parameters = self.path_parameters(kind.namespaced, Some(&gvk.kind));
         parameters.extend(query_parameters(self.schemas, &format!("io.k8s.api.core.v1.{}", gvk.kind)));
@@ -403,7 +407,7 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
             for &method in methods {
                 let description =
                     format!("connect {} requests to {} of {}", method.to_uppercase(), sub.name, kind.kind);
-                let id = format!("connect{part}{}{suffix}{path_suffix}", names::subresource_part(method));
+                let id = format!("connect{group_version}{}{suffix}{path_suffix}", names::subresource_part(method));
                 let connect = Operation {
                     action: "connect",
                     parameters: parameters.clone(),

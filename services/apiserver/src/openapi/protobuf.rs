@@ -184,21 +184,21 @@ pub(super) fn document(head: &Value, definitions: &EncodedMap, paths: &EncodedMa
 /// message field.
 pub(super) fn encode_additions(definitions: &EncodedMap, paths: &EncodedMap) -> Vec<u8> {
     let mut out = Vec::new();
-    parts(&PATHS, paths, &mut out);
-    parts(&DEFINITIONS, definitions, &mut out);
+    write_entries(&PATHS, paths, &mut out);
+    write_entries(&DEFINITIONS, definitions, &mut out);
     out
 }
 
-/// Decodes one part at a time, because all of them together would be large.
-fn parts((number, inner, shape): &(u32, u32, Shape), parts: &EncodedMap, out: &mut Vec<u8>) {
-    write_nested(*number, out, |out| parts.for_each(|name, part| write_named(*inner, shape, name, &part, out)));
+/// Writes a map's entries, decoding one at a time to limit memory use.
+fn write_entries((number, inner, shape): &(u32, u32, Shape), entries: &EncodedMap, out: &mut Vec<u8>) {
+    write_nested(*number, out, |out| entries.for_each(|name, entry| write_named(*inner, shape, name, &entry, out)));
 }
 
-fn write_fields(table: &MessageSchema, object: &Map<String, Value>, out: &mut Vec<u8>) {
+fn write_fields(message_schema: &MessageSchema, object: &Map<String, Value>, out: &mut Vec<u8>) {
     for (key, value) in object {
         if key.starts_with("x-") {
-            write_named(table.extensions, &Any, key, value, out);
-        } else if let Some((_, number, shape)) = table.fields.iter().find(|(name, ..)| name == key) {
+            write_named(message_schema.extensions, &Any, key, value, out);
+        } else if let Some((_, number, shape)) = message_schema.fields.iter().find(|(name, ..)| name == key) {
             write_value(*number, shape, value, out);
         }
     }
@@ -206,15 +206,17 @@ fn write_fields(table: &MessageSchema, object: &Map<String, Value>, out: &mut Ve
 
 fn write_value(number: u32, shape: &Shape, value: &Value, out: &mut Vec<u8>) {
     match (shape, value) {
-        (Text, Value::String(text)) => bytes(number, text.as_bytes(), out),
+        (Text, Value::String(text)) => write_bytes(number, text.as_bytes(), out),
         (Bool, Value::Bool(flag)) => write_varint(number, u64::from(*flag), out),
         (Integer, Value::Number(integer)) => write_varint(number, integer.as_u64().unwrap_or_default(), out),
         (Double, Value::Number(double)) => {
             encode_key(number, WireType::SixtyFourBit, out);
             out.extend(double.as_f64().unwrap_or_default().to_le_bytes());
         }
-        (Any, value) => write_nested(number, out, |out| bytes(2, value.to_string().as_bytes(), out)),
-        (Message(table), Value::Object(object)) => write_nested(number, out, |out| write_fields(table, object, out)),
+        (Any, value) => write_nested(number, out, |out| write_bytes(2, value.to_string().as_bytes(), out)),
+        (Message(message_schema), Value::Object(object)) => {
+            write_nested(number, out, |out| write_fields(message_schema, object, out))
+        }
         (Repeated(shape), Value::Array(items)) => items.iter().for_each(|item| write_value(number, shape, item, out)),
         (Repeated(shape), single) => write_value(number, shape, single, out),
         (Wrapped(inner, shape), value) => write_nested(number, out, |out| write_value(*inner, shape, value, out)),
@@ -238,7 +240,7 @@ fn write_value(number: u32, shape: &Shape, value: &Value, out: &mut Vec<u8>) {
 /// Writes a name and its value.
 fn write_named(number: u32, shape: &Shape, name: &str, value: &Value, out: &mut Vec<u8>) {
     write_nested(number, out, |out| {
-        bytes(1, name.as_bytes(), out);
+        write_bytes(1, name.as_bytes(), out);
         write_value(2, shape, value, out);
     });
 }
@@ -247,10 +249,10 @@ fn write_named(number: u32, shape: &Shape, name: &str, value: &Value, out: &mut 
 fn write_nested(number: u32, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let mut message = Vec::new();
     write(&mut message);
-    bytes(number, &message, out);
+    write_bytes(number, &message, out);
 }
 
-fn bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
+fn write_bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
     encode_key(number, WireType::LengthDelimited, out);
     encode_varint(bytes.len() as u64, out);
     out.extend(bytes);

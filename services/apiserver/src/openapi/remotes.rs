@@ -25,7 +25,7 @@ pub(crate) struct Remote {
     /// Its entry in the aggregated discovery document, without the freshness.
     pub(crate) entry: Value,
     /// Whether the entry is up to date.
-    pub(crate) fresh: bool,
+    pub(crate) is_current: bool,
     /// The location of its own `/openapi/v3` document.
     pub(crate) openapi_v3_url: Option<String>,
     /// The contents of its Swagger document.
@@ -74,12 +74,12 @@ impl Remote {
     pub(crate) fn discovery_entry(&self) -> Value {
         let mut entry = self.entry.clone();
         entry["version"] = json!(self.version);
-        entry["freshness"] = json!(if self.fresh { "Current" } else { "Stale" });
+        entry["freshness"] = json!(if self.is_current { "Current" } else { "Stale" });
         entry
     }
 
     fn is_same(&self, other: &Self) -> bool {
-        let attributes = |remote: &Self| (remote.group_priority, remote.version_priority, remote.fresh);
+        let attributes = |remote: &Self| (remote.group_priority, remote.version_priority, remote.is_current);
         let same_specification = match (&self.specification, &other.specification) {
             (Some(a), Some(b)) => a.is_same(b),
             (None, None) => true,

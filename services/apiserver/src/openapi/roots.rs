@@ -30,7 +30,7 @@ pub(super) fn all(kinds: &Registry) -> Vec<Root> {
     let configuration = "get service account issuer OpenID configuration, also known as the 'OIDC discovery doc'";
     let keys = "get service account issuer OpenID JSON Web Key Set (contains public token verification keys)";
     let version_info = "get the version information for this server";
-    let mut all = vec![
+    let mut roots = vec![
         root("api", "core", versions, "getCoreAPIVersions", meta("APIVersions"), MEDIA_TYPES),
         root("apis", "apis", versions, "getAPIVersions", meta("APIGroupList"), MEDIA_TYPES),
         root("version", "version", version_info, "getCodeVersion", Some(VERSION_INFO.to_owned()), &[JSON]),
@@ -57,7 +57,7 @@ pub(super) fn all(kinds: &Registry) -> Vec<Root> {
     groups.dedup();
     for group in groups {
         let (tag, id) = (names::camel_case_group(group), format!("get{}APIGroup", names::pascal_case_group(group)));
-        all.push(root(
+        roots.push(root(
             &format!("apis/{group}"),
             &tag,
             "get information of a group",
@@ -66,7 +66,7 @@ pub(super) fn all(kinds: &Registry) -> Vec<Root> {
             MEDIA_TYPES,
         ));
     }
-    all
+    roots
 }
 
 // === impl Root ===
@@ -74,7 +74,7 @@ pub(super) fn all(kinds: &Registry) -> Vec<Root> {
 impl Root {
     /// Adds the path and the types of its response.
     pub(super) fn add(self, schemas: &mut Schemas<'_>, paths: &mut EncodedMap) {
-        let response_schema = self.ty.map_or_else(|| json!({"type": "string"}), |ty| schemas.refer(&ty));
+        let response_schema = self.ty.map_or_else(|| json!({"type": "string"}), |ty| schemas.add_reference(&ty));
         // Requests for the issuer's documents declare no media types.
         let consumes: &[&str] = if response_schema.get("type").is_some() { &[] } else { self.produces };
         let get = Operation {

@@ -118,8 +118,8 @@ impl<'a> Schemas<'a> {
         }
     }
 
-    /// A reference to a type by name. The type is added to the document.
-    pub(super) fn refer(&mut self, name: &str) -> Value {
+    /// Adds the named type to the document, and returns a `$ref` to it.
+    pub(super) fn add_reference(&mut self, name: &str) -> Value {
         match self.schema.find(name) {
             Some(id) => self.enqueue(id),
             None => {
@@ -130,7 +130,7 @@ impl<'a> Schemas<'a> {
         reference(self.dialect, name)
     }
 
-    /// A type that no kind uses.
+    /// Builds the definition of a type that is not in the generated schema.
     fn standalone_definition(&mut self, name: &str) -> Value {
         let string = json!({"type": "string"});
         let required_string =
@@ -177,7 +177,7 @@ impl<'a> Schemas<'a> {
         }
     }
 
-    /// All schemas.
+    /// Builds the pending definitions, and returns all of them.
     pub(super) fn finish(mut self) -> EncodedMap {
         while let Some(id) = self.pending.pop() {
             let name = self.schema.get(id).name.to_string();
@@ -321,7 +321,7 @@ impl<'a> Schemas<'a> {
         self.inline(id)
     }
 
-    /// A reference to a type that is defined here, with its description.
+    /// Adds `definition` under `name`, with its description, and returns a `$ref` to it.
     fn define(&mut self, name: &str, mut definition: Value) -> Map<String, Value> {
         if let Some(text) = describe(name, None) {
             definition["description"] = text.into();
@@ -398,10 +398,10 @@ impl<'a> Schemas<'a> {
 
 /// A union: its mutually exclusive fields with their Go names, and its discriminator.
 fn union(object: &Object, discriminator: &str) -> Value {
-    let others = object.fields.iter().filter(|field| *field.name != *discriminator);
-    let others: Map<String, Value> =
-        others.map(|field| (field.name.to_string(), Value::from(names::capitalize(&field.name)))).collect();
-    let mut union = json!({"fields-to-discriminateBy": others});
+    let members = object.fields.iter().filter(|field| *field.name != *discriminator);
+    let members: Map<String, Value> =
+        members.map(|field| (field.name.to_string(), Value::from(names::capitalize(&field.name)))).collect();
+    let mut union = json!({"fields-to-discriminateBy": members});
     if !discriminator.is_empty() {
         union["discriminator"] = discriminator.into();
     }

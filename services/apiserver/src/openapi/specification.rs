@@ -18,7 +18,7 @@ pub(crate) struct Specification {
 // === impl Specification ===
 
 impl Specification {
-    /// The paths below `path`, and the definitions that they need.
+    /// Extracts the paths that start with `path`, and the definitions that they reference.
     pub(crate) fn new(mut document: Value, path: &str) -> Self {
         let mut part = |key: &str| match document.get_mut(key).map(Value::take) {
             Some(Value::Object(part)) => part,
@@ -47,7 +47,7 @@ impl Specification {
         CompressedDocument::json(&v2_to_v3::document(&document["info"], &part("definitions"), &part("paths")))
     }
 
-    /// An encoded document always decodes.
+    /// Decodes the document, which cannot fail because `new` encoded it.
     fn document(&self) -> Value {
         deep::from_slice(&self.compressed.to_vec()).unwrap_or_default()
     }

@@ -1,6 +1,6 @@
 use super::*;
 
-/// A recorded document.
+/// Reads a document that was recorded from kube-apiserver.
 fn golden(name: &str) -> Value {
     let path = trireme_testkit::golden().expect("TRIREME_GOLDEN is not set").join("documents").join(name);
     let text = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -43,7 +43,7 @@ fn schemas_match_upstream() {
     }
 }
 
-/// Every description that is complete here matches Kubernetes'.
+/// Checks descriptions that Trireme publishes in full against Kubernetes'.
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
 fn descriptions_match_upstream() {

@@ -22,7 +22,7 @@ pub(super) enum Format {
     Protobuf,
 }
 
-/// The document.
+/// The encoded `/openapi/v2` document, and the parts that the next build can reuse.
 pub(super) struct V2Document {
     pub(super) compressed: CompressedDocument,
     builtin: Arc<Builtin>,
@@ -35,7 +35,7 @@ type Parts = [Arc<Part>; 2];
 /// The document with only built-in kinds, left unterminated so that more can be appended.
 struct Builtin {
     parts: Parts,
-    /// The types that it contains.
+    /// The names of its definitions.
     names: BTreeSet<Box<str>>,
 }
 
@@ -46,20 +46,20 @@ impl V2Document {
     pub(super) fn new(format: Format, previous: Option<&Self>, snapshot: &Snapshot, sources: &Sources) -> Self {
         let builtin = previous.map_or_else(|| Arc::new(Builtin::new(format)), |previous| previous.builtin.clone());
         let mut custom_resources = BTreeMap::new();
-        for custom in sources.custom_resources(&snapshot.kinds) {
-            let id = custom.id();
+        for resource in sources.custom_resources(&snapshot.kinds) {
+            let id = resource.id();
             let cached = previous.and_then(|previous| previous.custom_resources.get(&id)).cloned();
-            custom_resources.insert(id, cached.unwrap_or_else(|| format.custom(&custom)));
+            custom_resources.insert(id, cached.unwrap_or_else(|| format.encode_custom(&resource)));
         }
-        let mut others: Vec<Parts> = custom_resources.values().cloned().collect();
+        let mut additions: Vec<Parts> = custom_resources.values().cloned().collect();
         let mut used_names = None;
         for specification in snapshot.remotes.specifications() {
             let (definitions, paths) = specification.parts(used_names.get_or_insert_with(|| builtin.names.clone()));
-            others.push(format.encode_additions(&definitions, &paths));
+            additions.push(format.encode_additions(&definitions, &paths));
         }
-        let all: Vec<&Parts> = [&builtin.parts].into_iter().chain(&others).collect();
+        let all_parts: Vec<&Parts> = [&builtin.parts].into_iter().chain(&additions).collect();
         let mut parts: Vec<Arc<Part>> =
-            [0, 1].iter().flat_map(|at| all.iter().map(move |parts| parts[*at].clone())).collect();
+            [0, 1].iter().flat_map(|at| all_parts.iter().map(move |parts| parts[*at].clone())).collect();
         let content_type = match format {
             Format::Json => {
                 parts.push(Part::from_bytes(b"}}"));
@@ -115,14 +115,14 @@ impl Builtin {
 // === impl Format ===
 
 impl Format {
-    fn custom(self, custom: &CustomResource) -> Parts {
+    fn encode_custom(self, resource: &CustomResource) -> Parts {
         // The types common to all kinds are already among the built-in ones.
         let mut schemas = Schemas::new(Registry::builtin(), Dialect::V2);
         let (mut definitions, mut paths) = (EncodedMap::default(), EncodedMap::default());
-        for (name, definition) in custom::types(&custom.kind, &custom.version(), &mut schemas) {
+        for (name, definition) in custom::types(&resource.kind, &resource.version(), &mut schemas) {
             definitions.put(name, &definition);
         }
-        paths::add_custom(&custom.kind, &mut schemas, &mut paths);
+        paths::add_custom(&resource.kind, &mut schemas, &mut paths);
         self.encode_additions(&definitions, &paths)
     }
 

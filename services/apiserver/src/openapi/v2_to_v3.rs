@@ -11,8 +11,8 @@ const VALUE_FIELDS: [&str; 3] = ["type", "format", "uniqueItems"];
 
 /// The document with these definitions and paths.
 pub(super) fn document(info: &Value, definitions: &Map<String, Value>, paths: &Map<String, Value>) -> Value {
-    let convert_all = |all: &Map<String, Value>, convert: fn(&Value) -> Value| -> Map<String, Value> {
-        all.iter().map(|(name, value)| (name.clone(), convert(value))).collect()
+    let convert_all = |entries: &Map<String, Value>, convert: fn(&Value) -> Value| -> Map<String, Value> {
+        entries.iter().map(|(name, value)| (name.clone(), convert(value))).collect()
     };
     json!({
         "openapi": "3.0.0",
@@ -42,9 +42,10 @@ fn operation(source: &Value) -> Value {
     if let Some(body) = parameters.iter().find(is_body) {
         converted.insert("requestBody".to_owned(), content(&source["consumes"], &body["schema"]));
     }
-    let others: Vec<Value> = parameters.iter().filter(|parameter| !is_body(parameter)).map(parameter).collect();
-    if !others.is_empty() {
-        converted.insert("parameters".to_owned(), Value::Array(others));
+    let other_parameters: Vec<Value> =
+        parameters.iter().filter(|parameter| !is_body(parameter)).map(parameter).collect();
+    if !other_parameters.is_empty() {
+        converted.insert("parameters".to_owned(), Value::Array(other_parameters));
     }
     let responses = source["responses"].as_object().into_iter().flatten().map(|(code, response)| {
         let mut converted = pick(response, &["description"]);
@@ -82,10 +83,10 @@ fn schema(source: &Value) -> Value {
     for (key, value) in fields {
         let value: Value = match (key.as_str(), value) {
             ("$ref", Value::String(reference)) => reference.replace("#/definitions/", "#/components/schemas/").into(),
-            ("properties", Value::Object(all)) => {
-                Value::Object(all.iter().map(|(name, child)| (name.clone(), schema(child))).collect())
+            ("properties", Value::Object(properties)) => {
+                Value::Object(properties.iter().map(|(name, child)| (name.clone(), schema(child))).collect())
             }
-            ("items", Value::Array(all)) => all.iter().map(schema).collect(),
+            ("items", Value::Array(items)) => items.iter().map(schema).collect(),
             ("items" | "additionalProperties" | "additionalItems", child) => schema(child),
             _ => value.clone(),
         };

@@ -18,7 +18,7 @@ use super::{
     CUSTOM_INFO, INFO, Info, Specification, V3_PREFIX, bearer_token, custom, group_versions, hash, names, paths,
 };
 
-/// All documents.
+/// The `/openapi/v3` index, and the documents that it lists.
 pub(super) struct Index {
     pub(super) body: Bytes,
     pub(super) etag: String,

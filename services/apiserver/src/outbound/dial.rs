@@ -64,7 +64,7 @@ impl Endpoint<'_> {
         body: Body,
     ) -> Result<Response<Incoming>, Status> {
         let Self { host, port, .. } = self;
-        let failed = |operation: &str, reason: &dyn std::fmt::Display| {
+        let dial_error = |operation: &str, reason: &dyn std::fmt::Display| {
             Status::internal(format!("error dialing backend: {operation} {host}:{port}: {reason}"))
         };
         let dial = async || -> std::io::Result<Option<TcpStream>> {
@@ -78,8 +78,8 @@ impl Endpoint<'_> {
         let stream = match timeout(self.connect_timeout, dial()).await {
             Ok(Ok(None)) => return Err(Status::bad_request("address not allowed")),
             Ok(Ok(Some(stream))) => stream,
-            Ok(Err(reason)) => return Err(failed("dial tcp", &reason)),
-            Err(_) => return Err(failed("dial tcp", &"i/o timeout")),
+            Ok(Err(reason)) => return Err(dial_error("dial tcp", &reason)),
+            Err(_) => return Err(dial_error("dial tcp", &"i/o timeout")),
         };
         let _ = stream.set_nodelay(true);
         let uri: Uri = path_and_query
@@ -89,22 +89,22 @@ impl Endpoint<'_> {
         *request.method_mut() = method;
         *request.uri_mut() = uri;
         *request.headers_mut() = headers;
-        let host_header = authority(host, *port).parse().map_err(|reason| failed("host", &reason))?;
+        let host_header = authority(host, *port).parse().map_err(|reason| dial_error("host", &reason))?;
         request.headers_mut().entry(http::header::HOST).or_insert(host_header);
         let Some((name, config)) = &self.tls else {
-            return send_request(TokioIo::new(stream), request).await.map_err(|reason| failed("http", &reason));
+            return send_request(TokioIo::new(stream), request).await.map_err(|reason| dial_error("http", &reason));
         };
-        let name = ServerName::try_from((*name).to_owned()).map_err(|reason| failed("tls", &reason))?;
+        let name = ServerName::try_from((*name).to_owned()).map_err(|reason| dial_error("tls", &reason))?;
         let handshake = TlsConnector::from(config.clone()).connect(name, stream);
         let stream = match timeout(self.connect_timeout, handshake).await {
-            Ok(result) => result.map_err(|reason| failed("tls", &reason))?,
-            Err(_) => return Err(failed("tls", &"i/o timeout")),
+            Ok(result) => result.map_err(|reason| dial_error("tls", &reason))?,
+            Err(_) => return Err(dial_error("tls", &"i/o timeout")),
         };
-        send_request(TokioIo::new(stream), request).await.map_err(|reason| failed("http", &reason))
+        send_request(TokioIo::new(stream), request).await.map_err(|reason| dial_error("http", &reason))
     }
 }
 
-/// Whether a request may be proxied to an address: it must not be local, link-local or multicast.
+/// Whether a request may be proxied to an address: it must not be loopback, link-local or multicast.
 pub(crate) fn is_global_unicast(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(v4) => {

@@ -12,15 +12,15 @@ use trireme_machinery::tree;
 
 use crate::contract::{Reader, Stored};
 
-/// The default port of a reference.
+/// The port of a Service reference that specifies none.
 const DEFAULT_PORT: u16 = 443;
 
-/// A port of a Service, as webhooks and APIServices name it.
+/// A reference to a Service port, from a webhook configuration or an APIService.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct ServiceReference {
-    /// Its namespace.
+    /// The Service's namespace.
     pub(crate) namespace: String,
-    /// Its name.
+    /// The Service's name.
     pub(crate) name: String,
     /// The port.
     pub(crate) port: u16,
@@ -46,7 +46,7 @@ impl ServiceReference {
         service.is_object().then(|| Self { namespace: text("namespace"), name: text("name"), port })
     }
 
-    /// The name that its certificate must have.
+    /// The DNS name that the Service's certificate must be valid for.
     #[must_use]
     pub(crate) fn host(&self) -> String {
         format!("{}.{}.svc", self.name, self.namespace)
@@ -60,7 +60,7 @@ impl ServiceReference {
         Routing { service, slices: reader.endpoint_slices(&self.namespace, &self.name) }
     }
 
-    /// Returns the host and port of any ready endpoint, of the Service's first family if it has two.
+    /// Returns the host and port of a random ready endpoint, preferring the Service's primary IP family.
     pub(crate) fn resolve(&self, reader: &dyn Reader) -> Result<(String, u16), Status> {
         let (routing, name, port) = (self.routing(reader), quote(&self.name), self.port);
         let Some(service) = routing.service else {
@@ -75,16 +75,17 @@ impl ServiceReference {
         else {
             return Err(Status::service_unavailable(format!("no service port {port} found for service {name}")));
         };
-        let mut found: Vec<(bool, String, u16)> = Vec::new();
+        let mut candidates: Vec<(bool, String, u16)> = Vec::new();
         for slice in &routing.slices {
             let slice = slice.value();
             let other_family = slice["addressType"] != spec["ipFamilies"][0];
             for (endpoint, port) in ready_endpoints(&slice, tree::text(service_port, &["name"])) {
-                found.extend(endpoint["addresses"][0].as_str().map(|address| (other_family, address.to_owned(), port)));
+                candidates
+                    .extend(endpoint["addresses"][0].as_str().map(|address| (other_family, address.to_owned(), port)));
             }
         }
-        found.shuffle(&mut rand::rng());
-        match found.into_iter().min_by_key(|(other_family, ..)| *other_family) {
+        candidates.shuffle(&mut rand::rng());
+        match candidates.into_iter().min_by_key(|(other_family, ..)| *other_family) {
             Some((_, address, port)) => Ok((address, port)),
             None => Err(Status::service_unavailable(format!("no endpoints available for service {name}"))),
         }

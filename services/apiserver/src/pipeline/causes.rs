@@ -38,8 +38,8 @@ impl Engine {
         if let (Some((_, old)), Some(new)) = (old, new)
             && !changes_intent(old, new)
         {
-            let retained = previous.copied().unwrap_or_default();
-            (cause.intent, cause.intent_time) = (retained.intent, retained.intent_time);
+            let inherited = previous.copied().unwrap_or_default();
+            (cause.intent, cause.intent_time) = (inherited.intent, inherited.intent_time);
         }
         Some(cause)
     }

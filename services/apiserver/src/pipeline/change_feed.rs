@@ -30,12 +30,16 @@ impl Engine {
         }
         let decoder = Decoder { root: &self.root, cache: &self.cache, encryption: &self.encryption };
         let reader = Reader { client: &self.client, decoder, deadline: context.deadline };
-        let text = |name| request.param(name).unwrap_or_default();
+        let param = |name| request.param(name).unwrap_or_default();
         let page = match info.resource.as_str() {
-            "changes" => reader.changes(text("store"), revision_param(request, "after")?).await?,
+            "changes" => reader.changes(param("store"), revision_param(request, "after")?).await?,
             "objects" => {
                 reader
-                    .snapshot(revision_param(request, "revision")?, revision_param(request, "after")?, text("continue"))
+                    .snapshot(
+                        revision_param(request, "revision")?,
+                        revision_param(request, "after")?,
+                        param("continue"),
+                    )
                     .await?
             }
             _ => return Err(Status::unknown_resource()),

@@ -1,7 +1,7 @@
 //! ComponentStatus, for `kubectl get componentstatuses`.
 //!
-//! kube-apiserver probes the scheduler and the controller manager on its own host. Trireme's can run anywhere, so their
-//! health is read from their Leases.
+//! kube-apiserver probes the scheduler and the controller manager on its own host. In Trireme they can run anywhere, so
+//! their health is read from their Leases.
 
 use std::sync::Arc;
 
@@ -70,8 +70,8 @@ impl Engine {
         let kind = kind.ok_or_else(Status::unknown_resource)?;
         let target = Target { kind, namespace: "kube-system".to_owned(), name: String::new() };
         // Read from the cache, which works even if the store is unavailable.
-        let cached = ListOptions { revision: Some(0), ..ListOptions::default() };
-        let leases = self.list_objects(context, &target, &cached).await?.items;
+        let from_cache = ListOptions { revision: Some(0), ..ListOptions::default() };
+        let leases = self.list_objects(context, &target, &from_cache).await?.items;
         let leases: Vec<Value> = leases.iter().map(|lease| lease.value()).collect();
         let elected =
             ELECTED_COMPONENTS.map(|(name, prefixes)| status(name, check_leases(&leases, &prefixes, Timestamp::now())));

@@ -1,7 +1,7 @@
 //! Deletes an object that can no longer be decoded, for example after its encryption key was lost
 //! ([KEP-3926](https://kep.k8s.io/3926)). Until then, lists that include it fail.
 //!
-//! Neither finalizers nor admission can apply, so it requires a separate permission.
+//! Finalizers and admission are bypassed, so this requires a separate permission.
 
 use trireme_machinery::status::{Details, Status};
 

@@ -1,4 +1,4 @@
-//! Create.
+//! The create verb.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::auth::Attributes;
 use crate::contract::{Context, LinkedWrites};
 use crate::input::options::WriteOptions;
 
-/// How many times a generated name or a linked write's allocation is attempted.
+/// The maximum number of attempts when a generated name or a linked write's allocation conflicts.
 const MAX_ATTEMPTS: usize = 8;
 
 impl Engine {
@@ -86,7 +86,7 @@ impl Engine {
             }
             return Ok(Ok(dry_run_result(&target.kind, object)));
         }
-        // The resourceVersion must be unset only when the object is written. A non-numeric one counts as unset.
+        // A resourceVersion is rejected only on a real write, not in a dry run. A non-numeric one counts as unset.
         if meta::revision(&object) != 0 {
             let reason = "resourceVersion should not be set on objects to be created";
             return Err(Status::failure(500, Reason::Unknown, reason));
@@ -118,8 +118,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Checks that the caller may create the object that the request updates. A create request was already authorized
-    /// for that.
+    /// Authorizes the `create` verb for an update or patch that creates its object. A create request is already
+    /// authorized.
     pub(super) async fn authorize_create(&self, context: &Context) -> Result<(), Status> {
         if context.internal || !matches!(context.info.verb.as_str(), "update" | "patch") {
             return Ok(());

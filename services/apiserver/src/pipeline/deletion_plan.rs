@@ -121,7 +121,7 @@ mod tests {
 
     use super::*;
 
-    /// The plan at this second.
+    /// Plans a deletion at the Unix time `second`.
     fn delete(resource: &str, object: &Value, options: Value, second: i64) -> Plan {
         let kind = Registry::builtin().iter().find(|kind| kind.plural == resource).unwrap();
         plan(kind, object, &DeleteOptions::from_value(&options).unwrap(), Timestamp::from_second(second).unwrap())

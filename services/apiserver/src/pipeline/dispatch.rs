@@ -31,12 +31,12 @@ impl Engine {
     /// Executes a request that has been authenticated and authorized.
     pub(crate) async fn dispatch(&self, context: &Context, request: &Request) -> Result<ApiResponse, Status> {
         let info = &request.info;
-        let parts = self.components()?;
+        let components = self.components()?;
         if !info.is_resource {
             return self.serve_non_resource(request).await;
         }
         // The REST endpoint proxies such requests itself.
-        if parts.handler.is_aggregated(&info.path) {
+        if components.handler.is_aggregated(&info.path) {
             return Err(Status::unknown_resource().with_cause(
                 cause::SERVED_ELSEWHERE,
                 "the path is served by an aggregated API server",
@@ -57,7 +57,7 @@ impl Engine {
         }
         let has_subresource = !info.subresource.is_empty() && info.subresource != "status";
         if (has_subresource || target.kind.storage.is_empty())
-            && let Some(outcome) = parts.handler.handle(context, request).await
+            && let Some(outcome) = components.handler.handle(context, request).await
         {
             return outcome;
         }

@@ -40,11 +40,11 @@ pub(crate) struct Inner {
     pub(crate) cache: Cache,
     /// The watch cache as exposed to other components.
     pub(crate) reader: CacheReader,
-    /// Read indexes.
+    /// Fetches the store's current revision for consistent reads.
     pub(crate) read_index: ReadIndex,
     /// The configuration for encryption at rest.
     pub(crate) encryption: Encryption,
-    /// Leases of Events.
+    /// The store leases that expire Events.
     pub(crate) event_leases: Leases,
     /// The maximum age of a cause that a reaction may join.
     pub(crate) trace_window: Duration,
@@ -95,7 +95,7 @@ pub(crate) struct EngineConfig {
     pub(crate) client: Client,
     /// The watch cache.
     pub(crate) cache: Cache,
-    /// Read indexes.
+    /// Fetches the store's current revision for consistent reads.
     pub(crate) read_index: ReadIndex,
     /// The configuration for encryption at rest.
     pub(crate) encryption: Encryption,
@@ -137,7 +137,7 @@ pub(crate) struct Target {
 // === impl Engine ===
 
 impl Engine {
-    /// An engine that still lacks its [`Components`].
+    /// Creates an engine without [`Components`], which [`Self::install_components`] sets later.
     pub(crate) fn new(config: EngineConfig) -> Self {
         let reader = CacheReader { cache: config.cache.clone(), root: config.root.clone() };
         Self {

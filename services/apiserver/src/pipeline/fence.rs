@@ -27,15 +27,15 @@ impl Engine {
 
     /// Rejects a write outside the lease's shard, or for a key in another part of a split shard.
     pub(crate) async fn check_shard(&self, context: &Context, fence: &Fence, write: &Write<'_>) -> Result<(), Status> {
-        let Some(record) = self.shard_lease(context, fence).await? else {
+        let Some(lease) = self.shard_lease(context, fence).await? else {
             // The lease was deleted or has a new epoch. The transaction reports that.
             return Ok(());
         };
-        let annotations = record.summary().annotations.unwrap_or_default();
+        let annotations = lease.summary().annotations.unwrap_or_default();
         // A worker that takes over a shard lease fences on the other worker's Lease, which covers no keys.
         let Some(selector) = annotations.get(SELECTOR) else { return Ok(()) };
         let range: Range = selector.parse().map_err(|error| Status::internal(format!("{}: {error}", fence.claim)))?;
-        let outside = |subject: String| {
+        let reject = |subject: String| {
             let reason = format!("shard lease {} covers {range}, which does not include {subject}", fence.claim);
             Err(shard_lease_lost(&write.kind.group_resource(), object_name(write), reason))
         };
@@ -43,12 +43,12 @@ impl Engine {
         if annotations.contains_key(SPLIT) {
             let part = key.and_then(|(namespace, name)| shard::part(namespace, name));
             if part != annotations.get(PART).and_then(|part| part.parse().ok()) {
-                return outside(format!("{}, a key of another part", fence.key));
+                return reject(format!("{}, a key of another part", fence.key));
             }
         }
         match key {
-            Some((namespace, _)) if !range.contains_key(namespace) => outside(fence.key.clone()),
-            _ if !range.contains_key(shard_key(write)) => outside("the written object".to_owned()),
+            Some((namespace, _)) if !range.contains_key(namespace) => reject(fence.key.clone()),
+            _ if !range.contains_key(shard_key(write)) => reject("the written object".to_owned()),
             _ => Ok(()),
         }
     }
@@ -59,13 +59,13 @@ impl Engine {
             return Ok(None);
         }
         let key = self.shard_lease_key(fence);
-        let is_at_epoch = |record: &Arc<Stored>| record.revision == fence.epoch;
-        if let Some(record) = self.cache.get("leases", &key).filter(is_at_epoch) {
-            return Ok(Some(record));
+        let is_at_epoch = |lease: &Arc<Stored>| lease.revision == fence.epoch;
+        if let Some(lease) = self.cache.get("leases", &key).filter(is_at_epoch) {
+            return Ok(Some(lease));
         }
         let Some(codec) = self.cache.codec("leases") else { return Ok(None) };
-        let record = self.read_key(&codec.kind.clone(), &key, context.deadline).await?;
-        Ok(record.map(Arc::new).filter(is_at_epoch))
+        let lease = self.read_key(&codec.kind.clone(), &key, context.deadline).await?;
+        Ok(lease.map(Arc::new).filter(is_at_epoch))
     }
 }
 

@@ -127,10 +127,10 @@ mod tests {
         let context = |method, path, groups: &[&str]| {
             Context::new(RequestInfo::parse(method, path, false, None), UserInfo::new("u", groups))
         };
-        let reads = context("GET", "/api/v1/pods", &[]);
-        let first = pools.admit(&reads).unwrap();
+        let read_request = context("GET", "/api/v1/pods", &[]);
+        let first = pools.admit(&read_request).unwrap();
         assert!(first.is_some());
-        let rejection = pools.admit(&reads).unwrap_err();
+        let rejection = pools.admit(&read_request).unwrap_err();
         assert_eq!((rejection.code(), rejection.message.as_str()), (429, TOO_MANY_REQUESTS));
         assert_eq!(rejection.details.unwrap().retry_after_seconds, 1);
         // Non-resource paths and probes have no reserved slot.
@@ -143,6 +143,6 @@ mod tests {
             assert!(pools.admit(&other).unwrap().is_none(), "{}", other.info);
         }
         drop(first);
-        assert!(pools.admit(&reads).is_ok());
+        assert!(pools.admit(&read_request).is_ok());
     }
 }

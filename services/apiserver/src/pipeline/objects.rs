@@ -34,7 +34,7 @@ impl Change for ClosureChange<'_, '_> {
     }
 }
 
-/// The API server owns the fields that it writes in its own name.
+/// Returns the options of an internal write. With `as_apiserver`, the API server is the field manager.
 fn write_options(as_apiserver: bool) -> WriteOptions {
     let field_manager = if as_apiserver { "kube-apiserver".to_owned() } else { String::new() };
     WriteOptions { field_manager, ..WriteOptions::default() }

@@ -1,8 +1,8 @@
 //! Runs costly writes on their own threads.
 //!
 //! Decoding, validation and CEL do not yield, so on an I/O thread they would delay all its connections, `/livez`
-//! included. Small writes of built-in kinds stay there, because changing threads would cost them more than the work
-//! does.
+//! included. Small writes of built-in kinds stay on the I/O thread, because switching threads would cost more than the
+//! work itself.
 
 use std::panic::resume_unwind;
 use std::sync::{Arc, LazyLock};

@@ -114,7 +114,7 @@ fn conflict_status(conflicts: &[Conflict]) -> Status {
     Status::apply_conflict(conflicts.iter().map(cause).collect(), message)
 }
 
-/// A kind as a write on its `subresource` sees it.
+/// Describes `kind` to the field manager, for a write to `subresource`.
 fn version(kind: &Kind, subresource: &str) -> Version {
     Version {
         api_version: kind.api_version(),

@@ -41,7 +41,7 @@ pub(crate) struct Patch<'a> {
     body: Value,
     /// The original body. The patched object in error messages follows its field order.
     text: Bytes,
-    /// Whether the body is nested more deeply than was retained in parsing.
+    /// Whether the parser truncated the body because it is nested too deeply.
     too_deep: bool,
     /// The strict decoding errors of the patch itself.
     strict_errors: Vec<String>,
@@ -99,7 +99,7 @@ impl<'a> Patch<'a> {
         let mut patched = self.apply_raw(old)?;
         limits::check(&patched, Some(old))?;
         if matches!(self.patch_type, PatchType::Strategic) {
-            // Such a patch applies to the object's fields, which do not include its kind.
+            // A strategic merge patch applies to the typed object, which has no `kind` or `apiVersion`.
             trireme_machinery::meta::set_gvk(&mut patched, &self.kind.gvk());
         }
         if let (Some(kind), Some(api_version)) = (patched["kind"].as_str(), patched["apiVersion"].as_str())
@@ -192,7 +192,7 @@ pub(super) fn check_patch_type(kind: &Kind, request: &Request) -> Result<(), Sta
     Err(Status::unsupported_media_type(accepted))
 }
 
-/// 415, worded as by upstream's router, which checks the patch type before the body is read.
+/// 415, with the message of upstream's router, which checks the patch type before the body is read.
 fn unsupported_patch_type() -> Status {
     Status::failure(415, Reason::UnsupportedMediaType, "415: Unsupported Media Type").with_details(Details::default())
 }

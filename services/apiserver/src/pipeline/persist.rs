@@ -122,7 +122,7 @@ impl Engine {
         Ok(transaction)
     }
 
-    /// The version that was written.
+    /// Records a successful write, and returns the version that was written.
     async fn on_written(
         &self,
         context: &Context,
@@ -131,7 +131,7 @@ impl Engine {
         revision: i64,
     ) -> Result<Arc<Stored>, Status> {
         context.record_write(revision);
-        // A worker sees the write through its watch, and has other keys queued.
+        // A fenced writer does not wait for the cache: it sees the write through its watch, and has other keys queued.
         if context.fence.is_none() {
             self.wait_for_cache(revision, context).await;
         }

@@ -135,9 +135,9 @@ impl Engine {
 
     /// Sets the request's user. A failure that occurred while the server was starting is retried.
     pub(super) async fn authenticate(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
-        match self.identify(context, request).await {
-            Err(rejection) if self.became_ready(&rejection, context.deadline).await => {
-                self.identify(context, request).await
+        match self.resolve_user(context, request).await {
+            Err(rejection) if self.should_retry_after_startup(&rejection, context.deadline).await => {
+                self.resolve_user(context, request).await
             }
             outcome => outcome,
         }
@@ -148,7 +148,7 @@ impl Engine {
         let request = Request { credentials, ..Request::default() };
         let (mut context, _) = Self::new_context(&request);
         match self.verify_credentials(&mut context, &request).await {
-            Err(rejection) if self.became_ready(&rejection, context.deadline).await => {
+            Err(rejection) if self.should_retry_after_startup(&rejection, context.deadline).await => {
                 self.verify_credentials(&mut context, &request).await?;
             }
             outcome => outcome?,
@@ -156,7 +156,7 @@ impl Engine {
         if context.user.name == ANONYMOUS { Err(Status::unauthorized("Unauthorized")) } else { Ok(()) }
     }
 
-    async fn identify(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
+    async fn resolve_user(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
         self.verify_credentials(context, request).await?;
         self.impersonate(context, request).await
     }
@@ -211,8 +211,8 @@ impl Engine {
     pub(super) fn start_trace(&self, context: Context, request: &Request, arrived_at: Instant) -> Call {
         let span = self.open_span(request, &context);
         if context.trace.is_recorded() {
-            let took = i64::try_from(arrived_at.elapsed().as_micros()).unwrap_or(i64::MAX);
-            span.in_scope(|| context.child_span("authenticate").attribute("took_us", took));
+            let elapsed_micros = i64::try_from(arrived_at.elapsed().as_micros()).unwrap_or(i64::MAX);
+            span.in_scope(|| context.child_span("authenticate").attribute("took_us", elapsed_micros));
         }
         Call { context: Arc::new(context), span, arrived_at }
     }
@@ -226,7 +226,7 @@ impl Engine {
         let mut decision = authorizer.authorize(context, &attributes).await;
         let mut rejection = decision.rejection(&context.user, &attributes);
         if let Some(first) = &rejection
-            && self.became_ready(first, context.deadline).await
+            && self.should_retry_after_startup(first, context.deadline).await
         {
             decision = authorizer.authorize(context, &attributes).await;
             rejection = decision.rejection(&context.user, &attributes);
@@ -255,8 +255,8 @@ impl Engine {
         call: &Call,
         body: impl Future<Output = Result<Bytes, Status>>,
     ) -> Result<Bytes, Status> {
-        let read = timeout_at(call.arrived_at + self.request_timeout, body).await;
-        read.unwrap_or_else(|_| Err(Status::timeout("request did not complete within the allotted timeout", 0)))
+        let result = timeout_at(call.arrived_at + self.request_timeout, body).await;
+        result.unwrap_or_else(|_| Err(Status::timeout("request did not complete within the allotted timeout", 0)))
     }
 
     /// Executes the request. It is audited even if the client disconnects, since it may still take effect.
@@ -291,8 +291,8 @@ impl Engine {
         end_trace(call, outcome, code);
         request_metrics::record(&self.kinds(), request, code, arrived_at.elapsed());
         let record = self.audit.as_ref().and_then(|audit| {
-            let step = span.in_scope(|| context.child_span("audit"));
-            audit.response_record(context, request, outcome, code, step)
+            let audit_span = span.in_scope(|| context.child_span("audit"));
+            audit.response_record(context, request, outcome, code, audit_span)
         });
         audit::record_response(record)
     }

@@ -12,7 +12,7 @@ use trireme_machinery::status::Status;
 
 use super::engine::Engine;
 
-/// How long a request waits, as long as upstream's admission plugins wait for their informers.
+/// How long a request waits. Upstream's admission plugins wait as long for their informers.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether the default roles have been reconciled once.
@@ -40,17 +40,18 @@ impl Engine {
         Err(Status::too_many_requests("the API server's watch cache has not synced yet", 1))
     }
 
-    /// Whether a rejection should be re-evaluated, because the server was still starting and has now finished.
-    pub(crate) async fn became_ready(&self, rejection: &Status, deadline: Instant) -> bool {
+    /// Waits for startup to finish if it may have caused this rejection, and returns whether to re-evaluate the
+    /// request.
+    pub(crate) async fn should_retry_after_startup(&self, rejection: &Status, deadline: Instant) -> bool {
         let mut ready = self.roles.ready.subscribe();
         if !matches!(rejection.code, 401 | 403) || *ready.borrow_and_update() {
             return false;
         }
-        let timeout = Instant::now() + TIMEOUT;
-        if timeout_at(deadline.min(timeout), ready.wait_for(|ready| *ready)).await.is_ok() {
+        let startup_deadline = Instant::now() + TIMEOUT;
+        if timeout_at(deadline.min(startup_deadline), ready.wait_for(|ready| *ready)).await.is_ok() {
             return self.wait_until_caught_up(deadline).await;
         }
-        if Instant::now() >= timeout {
+        if Instant::now() >= startup_deadline {
             tracing::warn!("timed out waiting for the default roles");
             self.mark_roles_ready();
         }

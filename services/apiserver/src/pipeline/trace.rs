@@ -46,7 +46,7 @@ impl Engine {
         } else {
             let existing = self.cached_object(request);
             let cause = existing.and_then(|stored| self.infer_cause(context, stored.cause.as_deref(), &stored.value()));
-            join(context, &span, cause);
+            attach_to_cause(context, &span, cause);
         }
         span
     }
@@ -54,7 +54,7 @@ impl Engine {
     /// Opens the deferred span of a create, now that its object is known.
     pub(super) fn deferred_span(&self, context: &Context, object: &Value) -> Span {
         let Some(span) = context.trace.take_deferred() else { return Span::none() };
-        join(context, &span, self.infer_cause(context, None, object));
+        attach_to_cause(context, &span, self.infer_cause(context, None, object));
         span
     }
 
@@ -84,7 +84,7 @@ impl Engine {
 }
 
 /// Opens a span as a child of the inferred intent, or else as a root.
-fn join(context: &Context, span: &Span, inferred: Option<Cause>) {
+fn attach_to_cause(context: &Context, span: &Span, inferred: Option<Cause>) {
     let origin = match inferred.and_then(|cause| Some((cause.intent?, cause.intent_time))) {
         Some((intent, time)) => {
             span.join(intent);

@@ -113,7 +113,7 @@ impl Engine {
         Err(timed_out())
     }
 
-    /// The write of an update.
+    /// Returns the `WriteOp` of an update.
     pub(super) fn begin_update<'a>(
         &'a self,
         context: &'a Context,
@@ -154,7 +154,7 @@ impl Engine {
         let old = self.convert(&target.kind, stored).await?;
         let mut new = change.apply(Some(&old)).await?;
         check_identity(&mut new, target)?;
-        // The API server's own writes are tracked only if it makes them in its own name.
+        // Internal writes are tracked only if they specify a field manager.
         if write.admit == Admit::Yes || !options.field_manager.is_empty() {
             write.field_manager(options).track(Some(&old), &mut new).await;
         }
@@ -267,8 +267,8 @@ fn check_version(target: &Target, new: &mut Value, stored: &Stored) -> Result<()
     let requested = meta::resource_version(new);
     if requested.is_empty() || requested == "0" {
         if !kind.rules.unconditional_update {
-            let at = Path::new("metadata").child("resourceVersion");
-            let errors = vec![field::invalid(&at, &0, "must be specified for an update")];
+            let path = Path::new("metadata").child("resourceVersion");
+            let errors = vec![field::invalid(&path, &0, "must be specified for an update")];
             // Upstream uses the resource here, although it uses the kind elsewhere.
             let resource = GroupVersionKind::new(&*kind.group, &*kind.version, &*kind.plural);
             return Err(Status::invalid(&resource, &target.name, errors));

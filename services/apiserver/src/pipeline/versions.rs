@@ -40,11 +40,16 @@ impl Engine {
     }
 
     /// Converts an object to the storage version.
-    pub(crate) async fn to_storage_version(&self, kind: &Kind, stored: &Kind, object: Value) -> Result<Value, Status> {
-        if kind.api_version() == stored.api_version() {
+    pub(crate) async fn to_storage_version(
+        &self,
+        kind: &Kind,
+        storage_kind: &Kind,
+        object: Value,
+    ) -> Result<Value, Status> {
+        if kind.api_version() == storage_kind.api_version() {
             return Ok(object);
         }
-        self.components()?.converter.convert(kind, stored, object).await
+        self.components()?.converter.convert(kind, storage_kind, object).await
     }
 
     /// Whether an object just read from the store would now be stored differently: with another encryption key, in
@@ -61,9 +66,9 @@ impl Engine {
 
     /// Returns an object that is no longer stored as a read would have returned it.
     pub(crate) async fn round_trip(&self, kind: &Kind, object: Value) -> Result<Value, Status> {
-        let stored = self.codec(kind)?.kind.clone();
-        let object = self.to_storage_version(kind, &stored, object).await?;
-        self.components()?.converter.convert(&stored, kind, object).await
+        let storage_kind = self.codec(kind)?.kind.clone();
+        let object = self.to_storage_version(kind, &storage_kind, object).await?;
+        self.components()?.converter.convert(&storage_kind, kind, object).await
     }
 
     /// Returns a stored object, converted to the requested version if a webhook converts it.

@@ -51,7 +51,7 @@ pub(crate) enum WatchItem {
 pub(crate) struct Watcher {
     /// The kind in the requested version.
     pub(crate) kind: Arc<Kind>,
-    heads: watch::Receiver<Head>,
+    head_rx: watch::Receiver<Head>,
     buffer: VecDeque<WatchItem>,
     events: queue::Receiver,
     /// Everything up to this revision was delivered or is in `buffer`.
@@ -97,8 +97,10 @@ impl Engine {
         if let Some((snapshot, _)) = self.cache.snapshot(&target.kind.storage) {
             snapshot.check_readable(subscribed_selection)?;
         }
-        let requested = options.timeout.filter(|timeout| !timeout.is_zero()).map(|timeout| timeout.min(MAX_DURATION));
-        let duration = requested.unwrap_or_else(|| self.min_watch_timeout.mul_f64(rand::rng().random_range(1.0..2.0)));
+        let requested_timeout =
+            options.timeout.filter(|timeout| !timeout.is_zero()).map(|timeout| timeout.min(MAX_DURATION));
+        let duration =
+            requested_timeout.unwrap_or_else(|| self.min_watch_timeout.mul_f64(rand::rng().random_range(1.0..2.0)));
         let mut watcher = Watcher::new(target.kind.clone(), &self.cache, Instant::now() + duration);
         watcher.bookmark_at = options.bookmarks.then(|| next_bookmark(watcher.deadline));
         if uses_webhook(&target.kind) {
@@ -134,7 +136,7 @@ impl Watcher {
     fn new(kind: Arc<Kind>, cache: &Cache, deadline: Instant) -> Self {
         Self {
             kind,
-            heads: cache.watch_head(),
+            head_rx: cache.watch_head(),
             buffer: VecDeque::new(),
             events: queue::channel().1,
             revision: 0,
@@ -225,7 +227,7 @@ impl Watcher {
                 return None;
             }
             // Everything dispatched before this revision was published is now in the channel.
-            let head = self.heads.borrow_and_update().revision;
+            let head = self.head_rx.borrow_and_update().revision;
             match self.events.try_recv() {
                 Ok(dispatch) => {
                     self.enqueue(dispatch);
@@ -258,7 +260,7 @@ impl Watcher {
                     None => self.ended = true,
                 },
                 () = &mut self.timer => {}
-                changed = self.heads.changed(), if !self.progress_requests.is_empty() => self.ended |= changed.is_err(),
+                changed = self.head_rx.changed(), if !self.progress_requests.is_empty() => self.ended |= changed.is_err(),
             }
         }
     }

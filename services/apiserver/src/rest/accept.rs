@@ -37,7 +37,7 @@ pub(crate) struct Encoding {
     /// The wire format.
     pub(crate) format: Format,
     /// The representation.
-    pub(crate) shape: Representation,
+    pub(crate) representation: Representation,
     /// Whether to pretty-print.
     pub(crate) pretty: bool,
 }
@@ -82,25 +82,24 @@ impl Format {
 }
 
 /// Negotiates the client's preferred form for objects; 406 if none is acceptable.
-pub(crate) fn negotiate_objects(accept: &str, objects: ObjectType) -> Result<Encoding, Status> {
-    if let ObjectType::Builtin { can_stream, .. } = objects
+pub(crate) fn negotiate_objects(accept: &str, object_type: ObjectType) -> Result<Encoding, Status> {
+    if let ObjectType::Builtin { can_stream, .. } = object_type
         && !clauses::lists_any(accept, &FORMATS.map(Format::media_type))
     {
         return Err(router_not_acceptable(can_stream));
     }
-    let has_tables = !matches!(objects, ObjectType::Builtin { has_table: false, .. });
+    let has_tables = !matches!(object_type, ObjectType::Builtin { has_table: false, .. });
     negotiate(accept, |format, target| match target {
-        None => (objects != ObjectType::Custom || format != Format::Protobuf).then_some(Representation::Object),
-        Some(target) => {
-            representation_for(format, target).filter(|shape| has_tables || !matches!(shape, Representation::Table(_)))
-        }
+        None => (object_type != ObjectType::Custom || format != Format::Protobuf).then_some(Representation::Object),
+        Some(target) => representation_for(format, target)
+            .filter(|representation| has_tables || !matches!(representation, Representation::Table(_))),
     })
     .ok_or_else(not_acceptable)
 }
 
 /// Negotiates the form of errors and documents, which have no other representation. Returns `None` if the client
 /// accepts none.
-pub(crate) fn negotiate_plain(accept: &str) -> Option<Encoding> {
+pub(crate) fn negotiate_format(accept: &str) -> Option<Encoding> {
     negotiate(accept, |_, target| target.is_none().then_some(Representation::Object))
 }
 
@@ -123,7 +122,7 @@ pub(crate) fn check_streamable(encoding: &Encoding) -> Result<(), Status> {
 /// Returns the client's most preferred clause that `offer` supports.
 fn negotiate(accept: &str, offer: impl Fn(Format, Option<Target<'_>>) -> Option<Representation>) -> Option<Encoding> {
     if accept.is_empty() {
-        return offer(Format::Json, None).map(|shape| Encoding { shape, ..Encoding::default() });
+        return offer(Format::Json, None).map(|representation| Encoding { representation, ..Encoding::default() });
     }
     clauses::parse(accept).iter().find_map(|clause| {
         let stream_parameter = clause.parameter("stream");
@@ -132,8 +131,8 @@ fn negotiate(accept: &str, offer: impl Fn(Format, Option<Target<'_>>) -> Option<
             .filter(|format| clause.accepts(*format))
             .filter(|format| stream_parameter.is_none_or(|stream| stream == "watch" && format.stream_type().is_some()))
             .find_map(|format| {
-                let shape = offer(format, clause.target())?;
-                Some(Encoding { format, shape, pretty: clause.parameter("pretty") == Some("1") })
+                let representation = offer(format, clause.target())?;
+                Some(Encoding { format, representation, pretty: clause.parameter("pretty") == Some("1") })
             })
     })
 }
@@ -166,20 +165,24 @@ pub(crate) fn not_acceptable() -> Status {
 }
 
 /// Returns 406 if list metadata is requested for a single object, or the reverse.
-pub(super) fn check_shape(shape: &Representation, kind: Option<&Kind>, is_list: bool) -> Result<(), Status> {
+pub(super) fn check_representation(
+    representation: &Representation,
+    kind: Option<&Kind>,
+    is_list: bool,
+) -> Result<(), Status> {
     let Some(kind) = kind else { return Ok(()) };
     let list = if is_list { "List" } else { "" };
-    let found = match (&kind.custom, kind.group.split('.').next().unwrap_or_default()) {
+    let go_type = match (&kind.custom, kind.group.split('.').next().unwrap_or_default()) {
         (Some(_), _) => format!("*unstructured.Unstructured{list}"),
         (None, "") => format!("*core.{}{list}", kind.kind),
         (None, package) => format!("*{package}.{}{list}", kind.kind),
     };
-    let reason = match (shape, is_list) {
+    let reason = match (representation, is_list) {
         (Representation::Metadata(_), true) => {
-            format!("you requested PartialObjectMetadata, but the requested object is a list ({found})")
+            format!("you requested PartialObjectMetadata, but the requested object is a list ({go_type})")
         }
         (Representation::MetadataList(_), false) => {
-            format!("you requested PartialObjectMetadataList, but the requested object is not a list ({found})")
+            format!("you requested PartialObjectMetadataList, but the requested object is not a list ({go_type})")
         }
         _ => return Ok(()),
     };
@@ -194,7 +197,7 @@ mod tests {
 
     fn negotiated(accept: &str, object_type: ObjectType) -> (Format, Representation) {
         let encoding = negotiate_objects(accept, object_type).unwrap();
-        (encoding.format, encoding.shape)
+        (encoding.format, encoding.representation)
     }
 
     /// Headers that Kubernetes clients send.
@@ -253,9 +256,9 @@ mod tests {
     #[test]
     fn errors_and_documents_are_not_converted() {
         let table = "application/json;as=Table;v=v1;g=meta.k8s.io";
-        assert_eq!(negotiate_plain(table), None);
-        assert_eq!(negotiate_plain(&format!("{table},application/yaml")).unwrap().format, Format::Yaml);
-        assert_eq!(negotiate_plain("").unwrap(), Encoding::default());
+        assert_eq!(negotiate_format(table), None);
+        assert_eq!(negotiate_format(&format!("{table},application/yaml")).unwrap().format, Format::Yaml);
+        assert_eq!(negotiate_format("").unwrap(), Encoding::default());
     }
 
     #[test]

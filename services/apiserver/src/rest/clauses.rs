@@ -54,8 +54,8 @@ impl<'a> Clause<'a> {
         let media = parts.next()?.trim_matches(' ');
         let media = match media.split_once('/').unwrap_or((media, "")) {
             ("*", "") => ("*", "*"),
-            (_, sub) if sub.is_empty() || sub.contains('/') => return None,
-            (kind, sub) => (kind.trim_matches(' '), sub.trim_matches(' ')),
+            (_, subtype) if subtype.is_empty() || subtype.contains('/') => return None,
+            (kind, subtype) => (kind.trim_matches(' '), subtype.trim_matches(' ')),
         };
         let mut clause = Self { media, quality: 1.0, parameters: Vec::new() };
         for (name, value) in parts.filter_map(|part| part.split_once('=')) {
@@ -76,11 +76,11 @@ impl<'a> Clause<'a> {
 
     /// Whether the clause accepts this format.
     pub(super) fn accepts(&self, format: Format) -> bool {
-        let (kind, sub) = format.media_type().split_once('/').unwrap_or_default();
+        let (kind, subtype) = format.media_type().split_once('/').unwrap_or_default();
         match self.media {
             ("*", "*") => true,
             (accepted, "*") => accepted == kind,
-            accepted => accepted == (kind, sub),
+            accepted => accepted == (kind, subtype),
         }
     }
 

@@ -34,7 +34,7 @@ pub(super) struct EncodeOptions {
 /// Encodes one object.
 pub(super) fn object(response: &ObjectResponse, options: &EncodeOptions) -> Vec<u8> {
     let encoding = &options.encoding;
-    match (&encoding.shape, &response.kind, &response.object) {
+    match (&encoding.representation, &response.kind, &response.object) {
         (Representation::Table(version), Some(kind), object) => value(&table(kind, object, version, options), encoding),
         (Representation::Metadata(version) | Representation::MetadataList(version), _, object) => {
             metadata(object, version, encoding)
@@ -86,7 +86,7 @@ pub(super) fn write_partial_metadata(object: &ObjectBody, version: &str, out: &m
 /// Encodes a list in any form except the default, which is streamed as [`ListChunks`](super::list_chunks::ListChunks).
 pub(super) fn list(response: &ListResponse, options: &EncodeOptions) -> Vec<u8> {
     let encoding = &options.encoding;
-    match (&encoding.shape, encoding.format) {
+    match (&encoding.representation, encoding.format) {
         (Representation::Object, Format::Protobuf) => protobuf::list(response),
         (Representation::Object, _) => value(&response.value(), encoding),
         (Representation::Table(version), _) => {
@@ -151,7 +151,7 @@ fn pretty(value: &Value) -> String {
 /// The object of a watch event.
 pub(super) fn event_object(kind: &Arc<Kind>, body: ObjectBody, options: &EncodeOptions, first: bool) -> Vec<u8> {
     let response = ObjectResponse { code: 200, kind: Some(kind.clone()), object: body };
-    match options.encoding.shape {
+    match options.encoding.representation {
         Representation::Table(version) => {
             let mut table = table(kind, &response.object, version, options);
             if !first {

@@ -41,7 +41,7 @@ pub(super) fn get_or_encode(
     encode: impl FnOnce() -> Bytes,
 ) -> Bytes {
     // Tables are not shared: ages depend on when each watch started, and only the first event has columns.
-    if matches!(encoding.shape, Representation::Table(_)) {
+    if matches!(encoding.representation, Representation::Table(_)) {
         return encode();
     }
     let is_same = |cached: &&CachedEvent| {
@@ -78,9 +78,9 @@ mod tests {
     fn reuses_bytes_only_for_the_same_event_and_encoding() {
         let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
         let object = Arc::new(stored("/registry/configmaps/a/x", 5));
-        let same = Arc::new(stored("/registry/configmaps/a/x", 5));
+        let equal_object = Arc::new(stored("/registry/configmaps/a/x", 5));
         let json = Encoding::default();
-        let encoding_of = |format, shape| Encoding { format, shape, pretty: false };
+        let encoding_of = |format, representation| Encoding { format, representation, pretty: false };
         let (protobuf, metadata) = (
             encoding_of(Format::Protobuf, Representation::Object),
             encoding_of(Format::Json, Representation::Metadata("v1")),
@@ -89,7 +89,7 @@ mod tests {
         let cases = [
             (Change::Added, &object, &json, "first"),
             (Change::Modified, &object, &json, "another change"),
-            (Change::Added, &same, &json, "another object"),
+            (Change::Added, &equal_object, &json, "another object"),
             (Change::Added, &object, &protobuf, "another format"),
             (Change::Added, &object, &metadata, "another shape"),
         ];

@@ -61,9 +61,9 @@ impl ListChunks {
             }
         };
         let items: Vec<Item> = list.items.into_iter().map(item).collect();
-        let objects: usize = items.iter().map(|item| item_prefix.len() + item.after_open_brace().len()).sum();
+        let items_len: usize = items.iter().map(|item| item_prefix.len() + item.after_open_brace().len()).sum();
         // The first has no comma.
-        let remaining = list_prefix.len() + objects.saturating_sub(1) + LIST_SUFFIX.len();
+        let remaining = list_prefix.len() + items_len.saturating_sub(1) + LIST_SUFFIX.len();
         Self { list_prefix, item_prefix, items, part: 0, written: 0, remaining }
     }
 

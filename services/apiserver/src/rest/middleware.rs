@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn tracks_connections_only_if_goaway_is_enabled() {
+    fn sends_goaway_only_if_enabled() {
         assert!(!middleware(&["--goaway-chance=0", "--shutdown-delay-duration=1s"]).sends_goaway());
         assert!(
             middleware(&["--goaway-chance=0.01"]).sends_goaway()
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn cors_headers_go_only_to_allowed_origins() {
+    fn preflight_requires_options_and_an_allowed_origin() {
         let cors = middleware(&["--cors-allowed-origins=^https://a$"]);
         let is_preflight = |method, origin: &str| {
             let request = TestRequest::default().method(method).insert_header((header::ORIGIN, origin));

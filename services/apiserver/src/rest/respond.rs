@@ -26,7 +26,7 @@ const MIN_GZIP_BYTES: usize = 128 << 10;
 /// too much.
 const FLOW_SCHEMA_HEADER: &str = "X-Kubernetes-PF-FlowSchema-UID";
 const PRIORITY_LEVEL_HEADER: &str = "X-Kubernetes-PF-PriorityLevel-UID";
-/// The header that gives an object's readers its trace, as a `traceparent`.
+/// The response header that carries an object's intent, as a `traceparent`.
 const INTENT_HEADER: &str = "trireme-intent";
 
 /// Writes the pipeline's result as an HTTP response.
@@ -34,7 +34,9 @@ pub(super) fn respond(completion: Completion, request: &Request, options: Encode
     let Completion { context, outcome } = completion;
     match outcome {
         Ok(ApiResponse::Object(reply)) => {
-            if let Err(rejection) = accept::check_shape(&options.encoding.shape, reply.kind.as_deref(), false) {
+            if let Err(rejection) =
+                accept::check_representation(&options.encoding.representation, reply.kind.as_deref(), false)
+            {
                 return error_response(&context, request, &rejection, &options);
             }
             let body = encode::object(&reply, &options);
@@ -45,7 +47,9 @@ pub(super) fn respond(completion: Completion, request: &Request, options: Encode
             send_bytes(response, options.encoding.format.media_type(), body, gzip)
         }
         Ok(ApiResponse::List(reply)) => {
-            if let Err(rejection) = accept::check_shape(&options.encoding.shape, Some(&reply.kind), true) {
+            if let Err(rejection) =
+                accept::check_representation(&options.encoding.representation, Some(&reply.kind), true)
+            {
                 return error_response(&context, request, &rejection, &options);
             }
             let (response, media_type) = (builder(&context, 200), options.encoding.format.media_type());

@@ -199,7 +199,7 @@ fn negotiate(engine: &Engine, request: &Request) -> (EncodeOptions, Option<Statu
     let info = &request.info;
     // A client that accepts no error format gets pretty-printed text.
     let mut error_encoding =
-        accept::negotiate_plain(&request.accept).unwrap_or(Encoding { pretty: true, ..Encoding::default() });
+        accept::negotiate_format(&request.accept).unwrap_or(Encoding { pretty: true, ..Encoding::default() });
     error_encoding.pretty |= wants_pretty(request);
     let options_for = |encoding: Encoding| EncodeOptions {
         encoding,

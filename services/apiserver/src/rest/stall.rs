@@ -9,7 +9,8 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Drops `stream` at the deadline. actix does not poll a body while its connection is full, so a separate task on the
-/// same thread has to do that. A client that reads again finds the end after the items that were already sent.
+/// same thread drops it. A client that resumes reading gets the items that were already sent, and then the end of the
+/// stream.
 pub(super) fn drop_at<S: Stream + 'static>(deadline: Instant, stream: S) -> impl Stream<Item = S::Item> {
     let slot = Rc::new(RefCell::new(Some((Box::pin(stream), Waker::noop().clone()))));
     let shared = Rc::clone(&slot);

@@ -387,12 +387,12 @@ mod tests {
     #[tokio::test]
     async fn fails_over_from_an_unresponsive_member() {
         let (_listener, client) = unresponsive("http").await;
-        let waited = time_to_fail(&client).await;
-        assert!(waited >= KEEPALIVE && waited < ATTEMPT_TIMEOUT, "an open connection: {waited:?}");
+        let elapsed = time_to_fail(&client).await;
+        assert!(elapsed >= KEEPALIVE && elapsed < ATTEMPT_TIMEOUT, "an open connection: {elapsed:?}");
         let _ = rustls::crypto::ring::default_provider().install_default();
         let (_listener, client) = unresponsive("https").await;
-        let waited = time_to_fail(&client).await;
-        assert!(waited < ATTEMPT_TIMEOUT, "a new connection: {waited:?}");
+        let elapsed = time_to_fail(&client).await;
+        assert!(elapsed < ATTEMPT_TIMEOUT, "a new connection: {elapsed:?}");
     }
 
     #[test]

@@ -207,11 +207,11 @@ pub(super) fn write_body(metadata: &RawObject<'_>, revision: i64, parts: &RawObj
     for (name, value) in metadata.iter().filter(|(name, _)| !matches!(*name, "resourceVersion" | "managedFields")) {
         push_member(&mut body, name, value);
     }
-    let managed_range = body.len();
+    let managed_start = body.len();
     if let Some(managed_fields) = metadata.get("managedFields") {
         push_member(&mut body, "managedFields", managed_fields);
     }
-    let managed_range = managed_range..body.len();
+    let managed_range = managed_start..body.len();
     body.push(b'}');
     for (name, value) in parts.iter().filter(|(name, _)| !matches!(*name, "metadata" | "kind" | "apiVersion")) {
         push_member(&mut body, name, value);
@@ -279,7 +279,7 @@ mod tests {
 
     /// The object prepared before a write equals the one decoded afterwards.
     #[test]
-    fn written_object_reads_back_as_announced() {
+    fn prepared_object_equals_the_one_read_back() {
         let kind = Registry::builtin().by_resource("", "v1", "pods").unwrap();
         let codec = Codec::new(kind);
         let object = json!({
@@ -322,8 +322,8 @@ mod tests {
         for (kind, sample) in kinds.flat_map(|kind| [json!("x"), json!(7), json!(true)].map(|sample| (kind, sample))) {
             let mut object = json!({"metadata": {"name": "a"}});
             for path in kind.hooks.selectable_field_paths() {
-                let at = path.split('.').fold(&mut object, |value, key| &mut value[key]);
-                *at = sample.clone();
+                let field = path.split('.').fold(&mut object, |value, key| &mut value[key]);
+                *field = sample.clone();
             }
             let stored = Codec::new(kind.clone()).read("/k", &value(&object), 1, None).unwrap();
             let actual: Vec<(String, String)> =

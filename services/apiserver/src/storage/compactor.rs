@@ -74,11 +74,11 @@ async fn compact_once(client: &Client, version: i64, revision: i64) -> Result<(i
         .response;
     let store_revision = txn_response.header.as_ref().map_or(0, |header| header.revision);
     if !txn_response.succeeded {
-        let seen = txn_response.responses.first().and_then(|response| match &response.response {
+        let current_version = txn_response.responses.first().and_then(|response| match &response.response {
             Some(OpResponse::ResponseRange(range)) => range.kvs.first().map(|kv| kv.version),
             _ => None,
         });
-        return Ok((seen.unwrap_or(0), store_revision));
+        return Ok((current_version.unwrap_or(0), store_revision));
     }
     if revision > 0 {
         let request = CompactionRequest { revision, ..CompactionRequest::default() };

@@ -63,20 +63,20 @@ impl Feed {
 /// Feeds the cache from the store's Watch alone, until the receiver is dropped.
 pub(crate) async fn run(client: Client, root: String, feed: mpsc::Sender<Feed>) {
     let mut backoff = backoff();
-    let mut seen = None;
+    let mut last_revision = None;
     loop {
-        let result = match &mut seen {
+        let result = match &mut last_revision {
             None => match list(&client, &root, &feed).await {
-                Ok(listed) => {
-                    seen = Some(listed.revision);
+                Ok(revisions) => {
+                    last_revision = Some(revisions.revision);
                     Ok(())
                 }
                 Err(error) => Err(error),
             },
             Some(last) => {
-                let before = *last;
+                let start_revision = *last;
                 let result = watch(&client, last, i64::MAX, Versions::New, &feed).await;
-                if *last > before {
+                if *last > start_revision {
                     backoff.reset();
                 }
                 result
@@ -87,7 +87,7 @@ pub(crate) async fn run(client: Client, root: String, feed: mpsc::Sender<Feed>) 
             Err(Error::Stopped(_)) => return,
             Err(Error::Compacted) => {
                 tracing::warn!("unseen revisions were compacted; relisting");
-                seen = None;
+                last_revision = None;
             }
             Err(error) => {
                 tracing::warn!(%error, "failed to watch the store; retrying");
@@ -103,7 +103,7 @@ pub(super) fn backoff() -> Backoff {
     Backoff::new(Duration::from_millis(20), Duration::from_secs(1))
 }
 
-/// A list that was sent to the cache.
+/// The revisions of a list that was sent to the cache.
 pub(super) struct ListRevisions {
     /// The revision of the list.
     pub(super) revision: i64,
@@ -232,7 +232,7 @@ pub(super) fn stopped() -> Error {
     Error::Stopped("the watch cache")
 }
 
-/// Returns an event's key as text, or `None` if it is not an API server key.
+/// Returns a key as text, or `None` if it is not UTF-8 and so cannot be an API server key.
 pub(crate) fn key_of(kv: &KeyValue) -> Option<&str> {
     std::str::from_utf8(&kv.key).ok()
 }

@@ -60,14 +60,14 @@ impl Follower {
     async fn follow(&mut self) -> Result<StopReason, Error> {
         let Some(store) = self.query_store().await? else { return Ok(StopReason::StockEtcd) };
         let mut hints = self.bus.subscribe(store.cluster_id).await?;
-        let listed = follow::list(&self.client, &self.root, &self.feed).await?;
-        let mut sequence = Sequence::new(store.cluster_id, store.incarnation, listed.revision, Instant::now());
-        self.catch_up(&mut sequence, listed.target).await?;
+        let revisions = follow::list(&self.client, &self.root, &self.feed).await?;
+        let mut sequence = Sequence::new(store.cluster_id, store.incarnation, revisions.revision, Instant::now());
+        self.catch_up(&mut sequence, revisions.target).await?;
         loop {
-            let due = sequence.deadline();
+            let deadline = sequence.deadline();
             let hint = tokio::select! {
                 hint = hints.next() => hint,
-                () = sleep_until(due.unwrap_or_else(|| Instant::now() + TIMEOUT)) => {
+                () = sleep_until(deadline.unwrap_or_else(|| Instant::now() + TIMEOUT)) => {
                     match sequence.due(Instant::now()) {
                         Some(Missing::Gap { to, .. }) => self.catch_up(&mut sequence, to).await?,
                         Some(Missing::Silent) => if let Some(reason) = self.watch_store(&mut sequence, &mut hints).await? {

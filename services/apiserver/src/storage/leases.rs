@@ -75,11 +75,11 @@ mod tests {
     #[tokio::test]
     async fn waiting_for_a_slow_grant_honors_the_deadline() {
         let leases = Leases::new(Duration::from_secs(3600), Duration::from_secs(60));
-        let slow = leases.lock(Instant::now()).await.unwrap();
+        let guard = leases.lock(Instant::now()).await.unwrap();
         let waiting = leases.lock(Instant::now() + Duration::from_millis(20));
-        let waited = tokio::time::timeout(Duration::from_secs(20), waiting).await.unwrap();
-        assert!(matches!(waited, Err(Error::StoreTimeout(_))));
-        drop(slow);
+        let result = tokio::time::timeout(Duration::from_secs(20), waiting).await.unwrap();
+        assert!(matches!(result, Err(Error::StoreTimeout(_))));
+        drop(guard);
         drop(leases.lock(Instant::now()).await.unwrap());
     }
 }

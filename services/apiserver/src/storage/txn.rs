@@ -85,12 +85,12 @@ impl Transaction {
         if reply.succeeded {
             return Ok(Outcome::Written(revision));
         }
-        let mut found = reply.responses.into_iter().map(|response| match response.response {
+        let mut ranges = reply.responses.into_iter().map(|response| match response.response {
             Some(OpResponse::ResponseRange(mut range)) => range.kvs.pop(),
             _ => None,
         });
-        let compared = self.compared().count();
-        let current: Vec<Option<KeyValue>> = found.by_ref().take(compared).collect();
+        let compared_count = self.compared_count().count();
+        let current: Vec<Option<KeyValue>> = ranges.by_ref().take(compared_count).collect();
         if result.retried {
             if let Some(revision) = self.find_lost_write(&current, revision) {
                 return Ok(Outcome::Written(revision));
@@ -99,17 +99,17 @@ impl Transaction {
             if let Some(revision) = self.find_lost_update(&current, read).await? {
                 return Ok(Outcome::Written(revision));
             }
-            if let Some(found) = self.find_lost_create(&current) {
-                return Ok(Outcome::Conflict { index: 0, current: Some(Box::new(found)) });
+            if let Some(existing) = self.find_lost_create(&current) {
+                return Ok(Outcome::Conflict { index: 0, current: Some(Box::new(existing)) });
             }
         }
         if let Some(fence) = &self.fence {
-            let epoch = found.next().flatten().map_or(0, |kv| kv.mod_revision);
+            let epoch = ranges.next().flatten().map_or(0, |kv| kv.mod_revision);
             if epoch != fence.epoch {
                 return Ok(Outcome::ShardLeaseLost { epoch });
             }
         }
-        for ((index, change), current) in self.compared().zip(current) {
+        for ((index, change), current) in self.compared_count().zip(current) {
             if change.expected != Some(current.as_ref().map_or(0, |kv| kv.mod_revision)) {
                 return Ok(Outcome::Conflict { index, current: current.map(Box::new) });
             }
@@ -119,7 +119,7 @@ impl Transaction {
         Err(Error::UnexplainedTxnFailure)
     }
 
-    fn compared(&self) -> impl Iterator<Item = (usize, &Change)> {
+    fn compared_count(&self) -> impl Iterator<Item = (usize, &Change)> {
         self.changes.iter().enumerate().filter(|(_, change)| change.expected.is_some())
     }
 
@@ -127,7 +127,7 @@ impl Transaction {
     /// state. A created object has a uid that this server generated, so it cannot be another writer's.
     fn find_lost_write(&self, current: &[Option<KeyValue>], store_revision: i64) -> Option<i64> {
         let mut revision = None;
-        for ((_, change), current) in self.compared().zip(current) {
+        for ((_, change), current) in self.compared_count().zip(current) {
             match (&change.value, current) {
                 (Some(intended), Some(kv)) if change.expected == Some(0) && *intended == kv.value => {
                     revision = Some(kv.mod_revision);
@@ -157,9 +157,9 @@ impl Transaction {
             return Ok(None);
         };
         let (mut version, mut successor) = (current.first().cloned().flatten(), None);
-        while let Some(later) = version.filter(|kv| kv.mod_revision > *expected) {
-            version = read_at(later.key.clone(), later.mod_revision - 1).await?;
-            successor = Some(later);
+        while let Some(newer) = version.filter(|kv| kv.mod_revision > *expected) {
+            version = read_at(newer.key.clone(), newer.mod_revision - 1).await?;
+            successor = Some(newer);
         }
         let Some(same_value) = successor.filter(|kv| kv.value == *intended) else { return Ok(None) };
         let cause = same_value
@@ -181,7 +181,7 @@ impl Transaction {
 
     fn request(&self) -> TxnRequest {
         let mut request = TxnRequest::default();
-        for (_, change) in self.compared() {
+        for (_, change) in self.compared_count() {
             request.compare.push(mod_revision_equals(&change.key, change.expected.unwrap_or_default()));
             request.failure.push(range_op(&change.key));
         }
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn inspects_a_lost_create_that_others_changed() {
+    fn lost_create_returns_the_existing_object() {
         assert_eq!(Transaction::new(change(0, Some("x"))).find_lost_create(&[kv("y", 7)]), kv("y", 7));
         assert_eq!(Transaction::new(change(0, Some("x"))).find_lost_create(&[None]), None);
         assert_eq!(Transaction::new(change(5, Some("x"))).find_lost_create(&[kv("y", 7)]), None);

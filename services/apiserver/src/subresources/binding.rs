@@ -35,9 +35,9 @@ impl Subresources {
         validate_target(&binding)?;
         admission.validate(&mut binding).await?;
         let (uid, version) = (meta::uid(&binding).to_owned(), meta::resource_version(&binding).to_owned());
-        let found = self.inner.objects.find(&self.inner.pods, &info.namespace, &name).await?;
+        let stored = self.inner.objects.find(&self.inner.pods, &info.namespace, &name).await?;
         let mut change = |pod: &mut Value| {
-            check_preconditions(pod, &found.key, &uid, &version)?;
+            check_preconditions(pod, &stored.key, &uid, &version)?;
             assign(pod, &binding, context.now)
                 .map_err(|reason| Status::conflict(&GroupResource::new("", "pods/binding"), &name, reason))
         };
@@ -63,11 +63,13 @@ fn validate_target(binding: &Value) -> Result<(), Status> {
     if !matches!(text("kind"), "" | "Node") {
         errors.push(field::not_supported(&target.child("kind"), text("kind"), ["Node", "<empty>"]));
     }
-    let (at, name) = (target.child("name"), text("name"));
+    let (name_path, name) = (target.child("name"), text("name"));
     if name.is_empty() {
-        errors.push(field::required(&at, ""));
+        errors.push(field::required(&name_path, ""));
     } else if errors.is_empty() {
-        errors.extend(names::is_dns1123_subdomain(name).into_iter().map(|reason| field::invalid(&at, name, reason)));
+        errors.extend(
+            names::is_dns1123_subdomain(name).into_iter().map(|reason| field::invalid(&name_path, name, reason)),
+        );
     }
     if errors.is_empty() { Ok(()) } else { Err(Status::failure(500, Reason::Unknown, field::aggregate(&errors))) }
 }

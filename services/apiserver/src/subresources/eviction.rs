@@ -41,21 +41,21 @@ impl Subresources {
             return Err(Status::bad_request("name in URL does not match name in Eviction object"));
         }
         if eviction["deleteOptions"][UNSAFE_DELETE_OPTION] == true {
-            let at = Path::new("deleteOptions").child(UNSAFE_DELETE_OPTION);
-            let error = field::invalid(&at, &true, "can not be set for pod eviction, try after removing the option");
+            let path = Path::new("deleteOptions").child(UNSAFE_DELETE_OPTION);
+            let error = field::invalid(&path, &true, "can not be set for pod eviction, try after removing the option");
             return Err(Status::invalid(&kind.gvk_at("eviction"), &info.name, vec![error]));
         }
         let options = delete_options(&eviction, request)?;
         admission.validate(&mut eviction).await?;
         // Reject invalid delete options before consuming any budget.
         let dry_run = DeleteOptions::from_value(&options)?.dry_run;
-        let (has_version, required) = (requires_version(&options), preconditions(&options));
+        let (has_version, expected) = (requires_version(&options), preconditions(&options));
         let mut last_conflict = None;
         for _ in 0..MAX_ATTEMPTS {
             let pod = self.inner.objects.get(&self.inner.pods, &info.namespace, &info.name).await?;
             let value = pod.value();
             // A Pod that fails the preconditions must not consume its budget.
-            check_preconditions(&self.inner.pods, &value, &required)?;
+            check_preconditions(&self.inner.pods, &value, &expected)?;
             let mut options = options.clone();
             let ignores_budget = can_ignore_budget(&value);
             let budget = if ignores_budget { None } else { self.consume_budget(context, &value, dry_run).await? };
@@ -119,9 +119,9 @@ impl Subresources {
         dry_run: bool,
     ) -> Result<(), Status> {
         if !dry_run {
-            let (pods, required) = (&self.inner.pods, preconditions(&options));
+            let (pods, expected) = (&self.inner.pods, preconditions(&options));
             let mut mark = |pod: &mut Value| {
-                check_preconditions(pods, pod, &required)?;
+                check_preconditions(pods, pod, &expected)?;
                 let condition = json!({
                     "type": "DisruptionTarget",
                     "status": "True",
@@ -164,8 +164,8 @@ fn decrement(budget: &mut Value, pod: &str, now: &str) -> Result<(), Status> {
     if remaining == 0 {
         conditions::set(budget, DISRUPTION_ALLOWED, false, "InsufficientPods", "", now);
         let observed = budget["status"]["observedGeneration"].clone();
-        let mut all = budget["status"]["conditions"].as_array_mut().into_iter().flatten();
-        if let Some(condition) = all.find(|condition| condition["type"] == DISRUPTION_ALLOWED) {
+        let mut entries = budget["status"]["conditions"].as_array_mut().into_iter().flatten();
+        if let Some(condition) = entries.find(|condition| condition["type"] == DISRUPTION_ALLOWED) {
             condition["observedGeneration"] = observed;
         }
     }

@@ -211,11 +211,11 @@ impl HtmlRewriter {
         Some(length)
     }
 
-    fn write_tag(&mut self, write_tag: &Tag<'_>, rest: &[u8], out: &mut Vec<u8>) {
-        let is = |name: &str| write_tag.name.eq_ignore_ascii_case(name.as_bytes());
-        let links = LINK_ATTRIBUTES.iter().find(|(name, _)| is(name)).map_or(&[][..], |&(_, links)| links);
+    fn write_tag(&mut self, tag: &Tag<'_>, rest: &[u8], out: &mut Vec<u8>) {
+        let has_name = |name: &str| tag.name.eq_ignore_ascii_case(name.as_bytes());
+        let links = LINK_ATTRIBUTES.iter().find(|(name, _)| has_name(name)).map_or(&[][..], |&(_, links)| links);
         let mut written = 0;
-        for Attribute { name, from, to, quoted } in &write_tag.attributes {
+        for Attribute { name, value_start: from, value_end: to, quoted } in &tag.attributes {
             if !links.iter().any(|link| name.eq_ignore_ascii_case(link.as_bytes())) {
                 continue;
             }
@@ -229,8 +229,8 @@ impl HtmlRewriter {
             out.extend_from_slice(&[quote, rewritten.as_bytes(), quote].concat());
             written = *to;
         }
-        out.extend_from_slice(&rest[written..write_tag.length]);
-        self.raw_text_element = RAW_TEXT_ELEMENTS.into_iter().find(|name| is(name));
+        out.extend_from_slice(&rest[written..tag.length]);
+        self.raw_text_element = RAW_TEXT_ELEMENTS.into_iter().find(|name| has_name(name));
     }
 }
 
@@ -249,9 +249,9 @@ struct Tag<'a> {
 
 struct Attribute<'a> {
     name: &'a [u8],
-    /// The start of its value.
-    from: usize,
-    to: usize,
+    /// The byte range of its value, without quotes.
+    value_start: usize,
+    value_end: usize,
     quoted: bool,
 }
 
@@ -283,7 +283,7 @@ impl<'a> Tag<'a> {
                 Some(quote) => (at + 1, find(at + 1, &|byte| byte == quote)?),
                 None => (at, find(at, &|byte| is_space(byte) || byte == b'>')?),
             };
-            attributes.push(Attribute { name, from, to, quoted: quote.is_some() });
+            attributes.push(Attribute { name, value_start: from, value_end: to, quoted: quote.is_some() });
             at = to + usize::from(quote.is_some());
         }
     }

@@ -73,7 +73,7 @@ pub(crate) struct Dependencies {
     /// The cache, which knows all kinds.
     pub(crate) cache: Cache,
     /// Authentication and authorization.
-    pub(crate) auth: auth::Parts,
+    pub(crate) auth: auth::AuthComponents,
     /// The admission plugins for subresource bodies.
     pub(crate) chain: admission::Chain,
     /// The aggregated API servers.
@@ -146,7 +146,7 @@ impl Subresources {
         dedup_owners(context, &mut review, true);
         Reviews::check(&kind.kind, namespace, &review)?;
         admission.validate(&mut review).await?;
-        Ok(created(kind, self.inner.reviews.evaluate(context, &kind.kind, review).await))
+        Ok(created_response(kind, self.inner.reviews.evaluate(context, &kind.kind, review).await))
     }
 
     async fn token(&self, context: &Context, request: &Request, kind: &Arc<Kind>) -> Result<ApiResponse, Status> {
@@ -158,7 +158,7 @@ impl Subresources {
         admission.mutate(&mut body).await?;
         let account = issuer.complete(context, &info.namespace, &info.name, &mut body).await?;
         admission.validate(&mut body).await?;
-        Ok(created(body_kind, issuer.issue(context, &account, body).await?))
+        Ok(created_response(body_kind, issuer.issue(context, &account, body).await?))
     }
 }
 
@@ -178,7 +178,7 @@ fn is_dry_run(request: &Request) -> bool {
     request.params("dryRun").any(|value| value == "All")
 }
 
-fn created(kind: &Arc<Kind>, object: Value) -> ApiResponse {
+fn created_response(kind: &Arc<Kind>, object: Value) -> ApiResponse {
     ApiResponse::Object(ObjectResponse { code: 201, kind: Some(kind.clone()), object: ObjectBody::Value(object) })
 }
 

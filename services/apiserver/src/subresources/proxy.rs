@@ -223,16 +223,16 @@ mod tests {
 
     #[test]
     fn paths_reach_the_backend_intact() {
-        let subpath_for = |path: &str| {
+        let backend_path_for = |path: &str| {
             let info = RequestInfo::parse("GET", path, false, None);
             super::backend_path(&info, &subpath(&info))
         };
         let pod = "/api/v1/namespaces/a/pods/p/proxy";
-        assert_eq!(subpath_for(pod), "/");
-        assert_eq!(subpath_for(&format!("{pod}/")), "/");
-        assert_eq!(subpath_for(&format!("{pod}/a/b")), "/a/b");
-        assert_eq!(subpath_for(&format!("{pod}/a/b/")), "/a/b/");
-        assert_eq!(subpath_for(&format!("{pod}/a b?c%/x;y=z")), "/a%20b%3Fc%25/x;y=z");
+        assert_eq!(backend_path_for(pod), "/");
+        assert_eq!(backend_path_for(&format!("{pod}/")), "/");
+        assert_eq!(backend_path_for(&format!("{pod}/a/b")), "/a/b");
+        assert_eq!(backend_path_for(&format!("{pod}/a/b/")), "/a/b/");
+        assert_eq!(backend_path_for(&format!("{pod}/a b?c%/x;y=z")), "/a%20b%3Fc%25/x;y=z");
         // A path that a webhook has changed.
         let info = RequestInfo::parse("GET", &format!("{pod}/a"), false, None);
         assert_eq!(super::backend_path(&info, "/b c"), "/b%20c");

@@ -139,7 +139,7 @@ impl TestProxy {
 }
 
 #[test]
-fn forwards_requests_unchanged() {
+fn forwards_requests_without_credentials() {
     System::new().block_on(async {
         let proxy = start().await;
         let headers = "cookie: a=b\r\nrange: bytes=0-1\r\nif-none-match: \"1\"\r\nx-forwarded-for: 192.0.2.1\r\n\

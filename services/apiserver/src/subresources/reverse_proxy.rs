@@ -63,7 +63,8 @@ pub(super) fn query(http_request: &HttpRequest) -> String {
     if query.is_empty() { String::new() } else { format!("?{query}") }
 }
 
-/// Forwards the request with `send`, and returns the response, both unchanged.
+/// Forwards the request with `send`, adding `X-Forwarded-*` headers, and returns the response or joins the upgraded
+/// connections.
 pub(super) async fn forward_request(
     proxy_target: ProxyTarget,
     context: &Context,

@@ -25,12 +25,12 @@ struct Header {
 /// Signs claims.
 pub(crate) fn encode(claims: &impl Serialize, key: &SigningKey) -> Result<String, String> {
     jwt_provider::install();
-    let public = key.verifying();
+    let public = key.verifying_key();
     let mut header = jsonwebtoken::Header::new(public.algorithm.into());
     // Upstream's tokens have no type.
     header.typ = None;
     header.kid = Some(public.id.clone());
-    jsonwebtoken::encode(&header, claims, key.private()).map_err(|error| error.to_string())
+    jsonwebtoken::encode(&header, claims, key.encoding_key()).map_err(|error| error.to_string())
 }
 
 /// Returns the claims without verifying them.
@@ -109,10 +109,10 @@ mod tests {
         let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
         let other = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
         let token = encode(&json!({"sub": "a"}), &key).unwrap();
-        assert_eq!(decode::<Value>(&token, &[key.verifying().clone()]).unwrap()["sub"], "a");
-        assert!(decode::<Value>(&token, &[other.verifying().clone()]).is_err());
+        assert_eq!(decode::<Value>(&token, &[key.verifying_key().clone()]).unwrap()["sub"], "a");
+        assert!(decode::<Value>(&token, &[other.verifying_key().clone()]).is_err());
         let forged = token.replacen('.', "x.", 1);
-        assert!(decode::<Value>(&forged, &[key.verifying().clone()]).is_err());
+        assert!(decode::<Value>(&forged, &[key.verifying_key().clone()]).is_err());
         assert!(decode::<Value>("nope", &[]).is_err());
     }
 
@@ -127,19 +127,19 @@ mod tests {
         let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
         let token = encode(&json!({}), &key).unwrap();
         let header = decode_segment::<Value>(token.split('.').next().unwrap());
-        assert_eq!(header, Some(json!({"alg": "ES256", "kid": key.verifying().id})));
+        assert_eq!(header, Some(json!({"alg": "ES256", "kid": key.verifying_key().id})));
     }
 
     #[test]
     fn rejects_unknown_critical_headers() {
         let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
-        let keys = [key.verifying().clone()];
+        let keys = [key.verifying_key().clone()];
         let token_with_crit = |crit: Value| {
-            let header = json!({"alg": key.verifying().algorithm.name(), "crit": crit}).to_string();
+            let header = json!({"alg": key.verifying_key().algorithm.name(), "crit": crit}).to_string();
             let message = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode("{}"));
             jwt_provider::install();
             let signature =
-                jsonwebtoken::crypto::sign(message.as_bytes(), key.private(), jsonwebtoken::Algorithm::ES256);
+                jsonwebtoken::crypto::sign(message.as_bytes(), key.encoding_key(), jsonwebtoken::Algorithm::ES256);
             format!("{message}.{}", signature.unwrap())
         };
         assert!(decode::<Value>(&token_with_crit(json!(["exp2"])), &keys).is_err());

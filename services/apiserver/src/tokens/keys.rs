@@ -88,12 +88,12 @@ impl SigningKey {
 
     /// Returns the matching public key.
     #[must_use]
-    pub(crate) fn verifying(&self) -> &VerifyingKey {
+    pub(crate) fn verifying_key(&self) -> &VerifyingKey {
         &self.public
     }
 
     /// The private key, for `jsonwebtoken`.
-    pub(super) fn private(&self) -> &EncodingKey {
+    pub(super) fn encoding_key(&self) -> &EncodingKey {
         &self.private
     }
 }
@@ -222,7 +222,7 @@ pub(crate) mod tests {
         let pem = pem_key();
         let signing = SigningKey::from_pem(pem.as_bytes()).unwrap();
         let verifying = VerifyingKey::all_from_pem(pem.as_bytes()).unwrap();
-        assert_eq!(verifying, [signing.verifying().clone()]);
+        assert_eq!(verifying, [signing.verifying_key().clone()]);
         let jwk = verifying[0].jwk().unwrap();
         assert_eq!((jwk["kty"].as_str(), jwk["alg"].as_str()), (Some("EC"), Some("ES256")));
     }

@@ -142,8 +142,8 @@ impl ServiceAccountTokens {
             BindingError::Missing | BindingError::Deleted => "service account token has been invalidated".to_owned(),
         };
         if let Some(secret) = &binding.secret {
-            let found = self.check_object(&self.secrets, &binding.namespace, secret, now);
-            found.map_err(|reason| invalidated("secret", secret, reason))?;
+            let result = self.check_object(&self.secrets, &binding.namespace, secret, now);
+            result.map_err(|reason| invalidated("secret", secret, reason))?;
         }
         if let Some(pod) = &binding.pod {
             self.check_object(&self.pods, &binding.namespace, pod, now)
@@ -215,7 +215,7 @@ mod tests {
     fn cached_token_is_revalidated_each_time() {
         let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
         let objects = Objects::new([account("u1")]);
-        let (keys, issuers) = (vec![key.verifying().clone()], vec!["us".to_owned()]);
+        let (keys, issuers) = (vec![key.verifying_key().clone()], vec!["us".to_owned()]);
         let verifier =
             ServiceAccountTokens::new(objects.clone(), Registry::builtin(), keys, issuers.clone(), issuers).unwrap();
         let claims = json!({
@@ -238,7 +238,7 @@ mod tests {
     fn legacy_token_is_valid_only_while_its_secret_holds_it() {
         let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
         let objects = Objects::new([account("u1")]);
-        let (keys, issuers) = (vec![key.verifying().clone()], vec!["us".to_owned()]);
+        let (keys, issuers) = (vec![key.verifying_key().clone()], vec!["us".to_owned()]);
         let verifier =
             ServiceAccountTokens::new(objects.clone(), Registry::builtin(), keys, issuers.clone(), issuers).unwrap();
         let claims = json!({

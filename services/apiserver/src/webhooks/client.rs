@@ -42,7 +42,7 @@ pub(crate) struct Clients {
     reader: Arc<dyn Reader>,
     identities: Arc<Identities>,
     /// One client per target and credentials, since they differ in trusted CAs and client identity.
-    cached: Arc<LookupCache<HttpClient, (Target, ClientCredentials)>>,
+    client: Arc<LookupCache<HttpClient, (Target, ClientCredentials)>>,
 }
 
 /// Why a call failed.
@@ -66,7 +66,7 @@ impl Clients {
     /// Creates clients that resolve Service endpoints from the cache.
     #[must_use]
     pub(crate) fn new(reader: Arc<dyn Reader>) -> Self {
-        Self { reader, identities: Arc::default(), cached: Arc::new(LookupCache::new(MAX_CLIENTS)) }
+        Self { reader, identities: Arc::default(), client: Arc::new(LookupCache::new(MAX_CLIENTS)) }
     }
 
     /// Returns clients that present these credentials. Without them, calls are anonymous.
@@ -166,8 +166,8 @@ impl Clients {
 
     fn client(&self, target: &Target, credentials: ClientCredentials) -> Result<HttpClient, String> {
         let key = (target.clone(), credentials);
-        if let Some(cached) = self.cached.get(&key) {
-            return Ok(cached);
+        if let Some(client) = self.client.get(&key) {
+            return Ok(client);
         }
         let connection = &target.connection;
         let verifier = if connection.insecure_skip_verify { any_server() } else { trust::verifier(&target.ca_bundle)? };
@@ -180,7 +180,7 @@ impl Clients {
         let settings = Https { name, patience: TIMEOUT, plain: connection.plaintext, http2: false };
         let connector = settings.connector(Arc::unwrap_or_clone(tls)).map_err(|error| error.to_string())?;
         let client = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);
-        self.cached.put_without_ttl(key, client.clone());
+        self.client.put_without_ttl(key, client.clone());
         Ok(client)
     }
 }

@@ -28,10 +28,10 @@ impl<T> Review<T> {
 }
 
 /// Rejects a response to a different request.
-pub(crate) fn check_uid(requested: &str, found: Option<&str>) -> Result<(), String> {
+pub(crate) fn check_uid(expected: &str, found: Option<&str>) -> Result<(), String> {
     let found = found.unwrap_or_default();
-    if found == requested {
+    if found == expected {
         return Ok(());
     }
-    Err(format!("expected response.uid={}, got {}", quote(requested), quote(found)))
+    Err(format!("expected response.uid={}, got {}", quote(expected), quote(found)))
 }

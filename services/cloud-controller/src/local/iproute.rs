@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// A route of the main table.
 pub(super) struct KernelRoute {
     pub(super) destination: Cidr,
-    /// None if it has several.
+    /// `None` for a multipath route.
     pub(super) gateway: Option<Ipv4Addr>,
 }
 

@@ -51,7 +51,7 @@ pub(super) enum Withdraw {
     AllExcept(BTreeSet<String>),
 }
 
-/// Returns where a client's connection goes, unless it is to be closed.
+/// Returns the address to forward a client's connection to, or `None` to close it.
 #[derive(Message)]
 #[rtype(result = "Option<SocketAddrV4>")]
 struct Resolve {
@@ -93,10 +93,10 @@ impl Publisher {
     fn other_holder(&self, service: &Service, port: u16) -> Option<ObjectKey> {
         match self.holders.get(&port) {
             Some(holder) => (holder.service.uid() != service.uid()).then(|| holder.service.key()),
-            None if had_port(service, port) => None,
+            None if has_port_in_status(service, port) => None,
             None => {
                 let mut others = self.services.list().into_iter().filter(|other| other.uid() != service.uid());
-                others.find(|other| had_port(other, port)).map(|other| other.key())
+                others.find(|other| has_port_in_status(other, port)).map(|other| other.key())
             }
         }
     }
@@ -111,13 +111,13 @@ fn has_port(service: &Service, port: u16) -> bool {
             .any(|service_port| service_port.port == i32::from(port) && is_tcp(&service_port.protocol))
 }
 
-fn had_port(service: &Service, port: u16) -> bool {
+fn has_port_in_status(service: &Service, port: u16) -> bool {
     let mut served = service.port_statuses().filter(|status| status.protocol == "TCP" && status.error.is_none());
     has_port(service, port) && served.any(|status| status.port == i32::from(port))
 }
 
 /// The nodes see this process as the client, so the real client's address is checked here.
-fn allows(service: &Service, client: IpAddr) -> bool {
+fn is_client_allowed(service: &Service, client: IpAddr) -> bool {
     let ranges = service.spec.as_ref().and_then(|spec| spec.load_balancer_source_ranges.as_deref()).unwrap_or_default();
     let contains = |range: &String| match (range.trim().parse::<Cidr>(), client.to_canonical()) {
         (Ok(range), IpAddr::V4(client)) => range.has(client),
@@ -153,7 +153,7 @@ impl Handler<Resolve> for Publisher {
     type Result = Option<SocketAddrV4>;
 
     fn handle(&mut self, Resolve { port, client }: Resolve, _: &mut Self::Context) -> Self::Result {
-        let holder = self.holders.get(&port).filter(|holder| allows(&holder.service, client))?;
+        let holder = self.holders.get(&port).filter(|holder| is_client_allowed(&holder.service, client))?;
         Some(SocketAddrV4::new(holder.address, port))
     }
 }
@@ -178,7 +178,7 @@ async fn accept(listener: TcpListener, port: u16, publisher: Address<Publisher>)
 }
 
 async fn forward(mut client: TcpStream, resolve: Resolve, publisher: Address<Publisher>) -> anyhow::Result<()> {
-    let target = publisher.send(resolve).await?.context("no load balancer accepts it")?;
+    let target = publisher.send(resolve).await?.context("no load balancer accepts this connection")?;
     let mut server = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await??;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
@@ -233,8 +233,8 @@ mod tests {
     fn source_ranges_apply_to_the_real_client() {
         let limited = from_json(&json!({"spec": {"loadBalancerSourceRanges": [" 10.0.0.0/8", "fd00::/8"]}}));
         for (client, allowed) in [("10.1.2.3", true), ("::ffff:10.1.2.3", true), ("127.0.0.1", false)] {
-            assert_eq!(allows(&limited, client.parse().unwrap()), allowed, "{client}");
-            assert!(allows(&Service::default(), client.parse().unwrap()));
+            assert_eq!(is_client_allowed(&limited, client.parse().unwrap()), allowed, "{client}");
+            assert!(is_client_allowed(&Service::default(), client.parse().unwrap()));
         }
     }
 }

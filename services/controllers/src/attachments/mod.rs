@@ -115,8 +115,8 @@ impl Reconciler for Attachments {
             attachments: self.attachments.by_index(BY_VOLUME, &key.name),
             nodes: &self.nodes,
         };
-        let waiting = self.unwanted_since.lock().get(&key.name).cloned().unwrap_or_default();
-        let plan = plan::plan(&volume, &observed, &waiting, self.clock.monotonic());
+        let unwanted_since = self.unwanted_since.lock().get(&key.name).cloned().unwrap_or_default();
+        let plan = plan::plan(&volume, &observed, &unwanted_since, self.clock.monotonic());
         self.unwanted_since.lock().insert(key.name.clone(), plan.unwanted_since);
         for step in plan.steps {
             self.execute(&volume, step).await?;

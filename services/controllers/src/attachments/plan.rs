@@ -15,8 +15,8 @@ use crate::common::effects::PlannedEvent;
 
 /// How long an unhealthy node may keep a volume that no Pod there needs.
 const FORCE_DETACH_AFTER: Duration = Duration::from_secs(6 * 60);
-const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
-const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+const MANAGED_ANNOTATION: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
+const OUT_OF_SERVICE_TAINT: &str = "node.kubernetes.io/out-of-service";
 
 /// A PersistentVolume of an external CSI driver.
 pub(super) struct Volume<'a> {
@@ -109,7 +109,7 @@ pub(super) fn plan(
         .collect();
 
     let mut plan = Plan::default();
-    // Someone else has deleted these attachments.
+    // Remove the volume from the status of Nodes whose VolumeAttachment was deleted externally.
     let name = volume.unique_name();
     for node in observed.nodes.list().into_iter().filter(|node| csi::is_attached(node, &name)) {
         if attachments.get(node.key().name.as_str()).is_none_or(|attachment| attachment.is_deleting()) {
@@ -126,13 +126,13 @@ pub(super) fn plan(
             (None, _) => plan.steps.push(Step::Detach { attachment: attachment.clone() }),
         }
     }
-    // A node has the volume until its VolumeAttachment is gone.
+    // The volume counts as attached to a node until its VolumeAttachment has been removed.
     let mut holder = attachments.keys().next().copied();
     for (&node, pods) in desired.iter().filter(|(node, _)| !attachments.contains_key(*node)) {
         match holder.filter(|_| !volume.allows_multi_attach) {
             Some(holder) => {
                 let message = multi_attach_error(volume, desired.get(holder).map(Vec::as_slice).unwrap_or_default());
-                plan.notify(pods, || PlannedEvent::warning("FailedAttachVolume", &message));
+                plan.add_events(pods, || PlannedEvent::warning("FailedAttachVolume", &message));
             }
             None => {
                 plan.steps.push(Step::Attach { node: node.to_owned() });
@@ -158,13 +158,13 @@ impl Plan {
             self.steps.push(Step::SetAttached { node, is_attached: status.attached });
             if status.attached {
                 let message = format!("AttachVolume.Attach succeeded for volume {name:?} ");
-                self.notify(pods, || PlannedEvent::normal("SuccessfulAttachVolume", &message));
+                self.add_events(pods, || PlannedEvent::normal("SuccessfulAttachVolume", &message));
             }
         }
         if let Some(error) = status.attach_error.filter(|_| !status.attached) {
             let cause = error.message.unwrap_or_default();
             let message = format!("AttachVolume.Attach failed for volume {name:?} : {cause}");
-            self.notify(pods, || PlannedEvent::warning("FailedAttachVolume", &message));
+            self.add_events(pods, || PlannedEvent::warning("FailedAttachVolume", &message));
         }
     }
 
@@ -191,7 +191,7 @@ impl Plan {
         self.steps.push(Step::Detach { attachment: attachment.clone() });
     }
 
-    fn notify(&mut self, pods: &[Arc<Consumer>], event: impl Fn() -> PlannedEvent) {
+    fn add_events(&mut self, pods: &[Arc<Consumer>], event: impl Fn() -> PlannedEvent) {
         self.steps.extend(pods.iter().map(|pod| Step::Event { pod: pod.clone(), event: event() }));
     }
 }
@@ -207,7 +207,7 @@ fn multi_attach_error(volume: &Volume<'_>, users: &[Arc<Consumer>]) -> String {
 }
 
 fn is_managed(node: &Node) -> bool {
-    storage::annotation(&node.metadata, MANAGED).is_some()
+    storage::annotation(&node.metadata, MANAGED_ANNOTATION).is_some()
 }
 
 fn is_ready(node: &Node) -> bool {
@@ -216,5 +216,5 @@ fn is_ready(node: &Node) -> bool {
 }
 
 fn is_out_of_service(node: &Node) -> bool {
-    node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE)
+    node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE_TAINT)
 }

@@ -9,7 +9,7 @@ use trireme_client::{Object, Store};
 
 use super::plan::{Observed, Step, Volume, plan};
 
-const UNIQUE: &str = "kubernetes.io/csi/disk^handle";
+const UNIQUE_NAME: &str = "kubernetes.io/csi/disk^handle";
 
 fn node(name: &str, status: Value) -> Value {
     let annotations = json!({"volumes.kubernetes.io/controller-managed-attach-detach": "true"});
@@ -18,13 +18,13 @@ fn node(name: &str, status: Value) -> Value {
 
 fn status(is_attached: bool, is_in_use: bool, ready: &str) -> Value {
     json!({
-        "volumesAttached": is_attached.then(|| json!([{"name": UNIQUE, "devicePath": ""}])),
-        "volumesInUse": is_in_use.then_some([UNIQUE]),
+        "volumesAttached": is_attached.then(|| json!([{"name": UNIQUE_NAME, "devicePath": ""}])),
+        "volumesInUse": is_in_use.then_some([UNIQUE_NAME]),
         "conditions": [{"type": "Ready", "status": ready}],
     })
 }
 
-/// Node `a` as given, and an idle node `b`.
+/// A test case with two nodes: `a`, as specified here, and an idle `b`.
 struct Case {
     access_mode: &'static str,
     pods_on: &'static [&'static str],
@@ -116,6 +116,6 @@ fn a_volume_in_use_is_detached_only_from_a_failed_node() {
 }
 
 #[test]
-fn a_deleted_attachment_is_withdrawn_and_created_again() {
+fn deleted_attachment_is_removed_from_node_status_and_recreated() {
     assert_eq!(Case { pods_on: &["a"], attachment: None, ..Case::default() }.steps(), ["list a false", "attach a"]);
 }

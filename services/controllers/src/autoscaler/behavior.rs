@@ -49,8 +49,8 @@ impl History {
         let (up_window, down_window) = (window(up).unwrap_or_default(), window(down).unwrap_or(default_window));
 
         self.recommendations.retain(|(at, _)| is_recent(*at, now, up_window.max(down_window)));
-        let lowest = within(&self.recommendations, now, up_window).fold(recommended, i32::min);
-        let highest = within(&self.recommendations, now, down_window).fold(recommended, i32::max);
+        let lowest = values_in_window(&self.recommendations, now, up_window).fold(recommended, i32::min);
+        let highest = values_in_window(&self.recommendations, now, down_window).fold(recommended, i32::max);
         self.recommendations.push((now, recommended));
 
         let (stable, floor, ceiling) = if spec.behavior.is_some() {
@@ -59,14 +59,15 @@ impl History {
         } else {
             (highest, 0, current.saturating_mul(2).max(4))
         };
-        let (replicas, limited) = bound(stable, spec, floor, ceiling);
-        Decision { replicas, conditions: [stabilized(recommended, stable), limited] }
+        let (replicas, limited) = clamp_replicas(stable, spec, floor, ceiling);
+        Decision { replicas, conditions: [stabilization_condition(recommended, stable), limited] }
     }
 
     /// The furthest count that the policies allow upwards (`direction` 1) or downwards (-1).
     fn limit(&self, rules: Option<&HPAScalingRules>, current: i32, direction: i32, now: Timestamp) -> i32 {
         let allowed = |policy: &HPAScalingPolicy| {
-            let start = within(&self.changes, now, seconds(policy.period_seconds)).fold(current, i32::saturating_sub);
+            let start =
+                values_in_window(&self.changes, now, seconds(policy.period_seconds)).fold(current, i32::saturating_sub);
             let step = policy.value.saturating_mul(direction);
             if policy.type_ == "Pods" {
                 return start.saturating_add(step);
@@ -86,7 +87,7 @@ impl History {
     }
 }
 
-fn within(entries: &[(Timestamp, i32)], now: Timestamp, window: Duration) -> impl Iterator<Item = i32> {
+fn values_in_window(entries: &[(Timestamp, i32)], now: Timestamp, window: Duration) -> impl Iterator<Item = i32> {
     entries.iter().filter(move |(at, _)| is_recent(*at, now, window)).map(|(_, value)| *value)
 }
 
@@ -98,7 +99,7 @@ fn seconds(count: i32) -> Duration {
     Duration::from_secs(u64::try_from(count).unwrap_or(0))
 }
 
-fn stabilized(recommended: i32, stable: i32) -> Condition {
+fn stabilization_condition(recommended: i32, stable: i32) -> Condition {
     let (reason, message) = match stable.cmp(&recommended) {
         std::cmp::Ordering::Equal => ("ReadyForNewScale", "recommended size matches current size"),
         std::cmp::Ordering::Less => (
@@ -113,8 +114,8 @@ fn stabilized(recommended: i32, stable: i32) -> Condition {
     Condition::able_to_scale(true, reason, message)
 }
 
-/// Keeps a count between the autoscaler's minimum and maximum, and between the limits of its scaling rate.
-fn bound(desired: i32, spec: &HorizontalPodAutoscalerSpec, floor: i32, ceiling: i32) -> (i32, Condition) {
+/// Clamps a count to the autoscaler's minimum and maximum, and to the limits of its scaling rate.
+fn clamp_replicas(desired: i32, spec: &HorizontalPodAutoscalerSpec, floor: i32, ceiling: i32) -> (i32, Condition) {
     let (min, max) = (spec.min_replicas.unwrap_or(1), spec.max_replicas);
     let (replicas, reason, message) = if desired < floor && min < floor {
         (floor, "ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate")

@@ -26,7 +26,7 @@ pub(super) struct MetricsApi<'a> {
     pub(super) client: &'a Client,
     pub(super) namespace: &'a str,
     /// The label selector of the target's Pods.
-    pub(super) pods: &'a str,
+    pub(super) pod_selector: &'a str,
 }
 
 #[derive(Deserialize)]
@@ -70,7 +70,7 @@ impl MetricsApi<'_> {
         let path = format!(
             "/apis/metrics.k8s.io/v1beta1/namespaces/{}/pods?labelSelector={}",
             self.namespace,
-            escape(self.pods)
+            escape(self.pod_selector)
         );
         let pods: Vec<PodMetrics> = self.list("resource", "pods.metrics.k8s.io", &path).await?;
         Ok(pods
@@ -145,7 +145,7 @@ impl MetricsApi<'_> {
         );
         path += &format!("?metricLabelSelector={}", series_selector(metric));
         if name == Some("*") {
-            path += &format!("&labelSelector={}", escape(self.pods));
+            path += &format!("&labelSelector={}", escape(self.pod_selector));
         }
         self.list("custom", &format!("{resource}.{CUSTOM}"), &path).await
     }
@@ -161,14 +161,14 @@ impl MetricsApi<'_> {
 }
 
 impl PodMetrics {
-    /// `None` unless every container that counts has a value.
+    /// The Pod's sample, or `None` unless every selected container has a value.
     fn sample(&self, resource: &str, container_name: Option<&str>) -> Option<Sample> {
-        let counted = self
+        let containers = self
             .containers
             .iter()
             .flatten()
             .filter(|container| container_name.is_none_or(|name| name == container.name));
-        let values = counted.map(|container| Some(container.usage.as_ref()?.get(resource)?.milli_value()));
+        let values = containers.map(|container| Some(container.usage.as_ref()?.get(resource)?.milli_value()));
         let value = values.collect::<Option<Vec<_>>>()?.into_iter().reduce(i64::saturating_add)?;
         let window = duration::parse(&self.window).ok().and_then(|nanoseconds| u64::try_from(nanoseconds).ok());
         Some(Sample {

@@ -80,11 +80,11 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 impl Reconciler for Autoscalers {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(autoscaler) = self.autoscalers.get(key) else { return Ok(Action::Done) };
-        let before = autoscaler.status.clone().unwrap_or_default();
+        let old_status = autoscaler.status.clone().unwrap_or_default();
         let mut evaluation =
-            Evaluation { shared: self, autoscaler: &autoscaler, status: before.clone(), now: self.clock.now() };
+            Evaluation { shared: self, autoscaler: &autoscaler, status: old_status.clone(), now: self.clock.now() };
         let next = evaluation.run().await?;
-        if evaluation.status != before {
+        if evaluation.status != old_status {
             let updated = HorizontalPodAutoscaler { status: Some(evaluation.status), ..(*autoscaler).clone() };
             self.client.namespaced(&key.namespace).update_status(&PostParams::default(), &updated).await?;
         }
@@ -137,7 +137,7 @@ impl Evaluation<'_> {
             Some((replicas, _)) if replicas == current => self.status.desired_replicas = current,
             Some((replicas, reason)) if self.rescale(&mut target, replicas, &reason).await => {
                 record.history.record_change(self.now, current, replicas);
-                // A correction consulted no metric, so the status would show none for a whole period.
+                // Clamping reads no metrics, so requeue soon; otherwise the status would show none for a whole period.
                 if step != Step::UseMetrics {
                     next = period.min(Duration::from_millis(100));
                 }
@@ -179,7 +179,7 @@ impl Evaluation<'_> {
         let api = MetricsApi {
             client: &self.shared.client,
             namespace: &self.autoscaler.key().namespace,
-            pods: target.selector(),
+            pod_selector: target.selector(),
         };
         let results =
             join_all(spec.metrics.iter().flatten().map(|metric| proposal::propose(metric, &api, &workload))).await;

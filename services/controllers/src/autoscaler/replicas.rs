@@ -35,7 +35,7 @@ pub(super) struct Tolerance {
 }
 
 impl Tolerance {
-    fn covers(self, ratio: f64) -> bool {
+    fn contains(self, ratio: f64) -> bool {
         (1.0 - self.down..=1.0 + self.up).contains(&ratio)
     }
 }
@@ -106,16 +106,16 @@ impl Workload {
         let assumed: Vec<Usage> = if ratio > 1.0 {
             missing.iter().chain(&unready).map(idle).collect()
         } else if ratio < 1.0 {
-            missing.iter().map(|request| goal.fully_used(*request)).collect()
+            missing.iter().map(|request| goal.fallback_usage(*request)).collect()
         } else {
             Vec::new()
         };
         if assumed.is_empty() {
-            return Ok(estimate(self.scaled(ratio, total(&measured))));
+            return Ok(estimate(self.desired_replicas(ratio, total(&measured))));
         }
         let all = [measured.as_slice(), &assumed].concat();
         let (dampened, _) = goal.ratio(&all)?;
-        let replicas = self.scaled(dampened, total(&all));
+        let replicas = self.desired_replicas(dampened, total(&all));
         Ok(estimate(match (ratio > 1.0, dampened > 1.0) {
             (true, true) => replicas.max(self.replicas),
             (false, false) => replicas.min(self.replicas),
@@ -129,17 +129,17 @@ impl Workload {
         if self.replicas == 0 {
             return Ok(ratio.ceil() as i32);
         }
-        if self.pods.is_empty() && !self.tolerance.covers(ratio) {
+        if self.pods.is_empty() && !self.tolerance.contains(ratio) {
             return Err(format!("unable to calculate ready pods: {NO_PODS}"));
         }
         let ready = self.pods.iter().filter(|pod| pods::phase(pod) == "Running" && pods::is_ready(pod));
-        Ok(self.scaled(ratio, total(ready)))
+        Ok(self.desired_replicas(ratio, total(ready)))
     }
 
     /// For a workload-wide metric with an `AverageValue` target, which is per Pod.
     pub(super) fn for_average_value(&self, value: i64, target: i64) -> Estimate {
         let needed = value as f64 / target as f64;
-        let is_within_tolerance = self.tolerance.covers(needed / f64::from(self.status_replicas));
+        let is_within_tolerance = self.tolerance.contains(needed / f64::from(self.status_replicas));
         Estimate {
             replicas: if is_within_tolerance { self.status_replicas } else { needed.ceil() as i32 },
             average: (value as f64 / f64::from(self.status_replicas.max(1))).ceil() as i64,
@@ -147,8 +147,8 @@ impl Workload {
         }
     }
 
-    fn scaled(&self, ratio: f64, pods: i32) -> i32 {
-        if self.tolerance.covers(ratio) { self.replicas } else { (ratio * f64::from(pods)).ceil() as i32 }
+    fn desired_replicas(&self, ratio: f64, pods: i32) -> i32 {
+        if self.tolerance.contains(ratio) { self.replicas } else { (ratio * f64::from(pods)).ceil() as i32 }
     }
 
     /// Whether a CPU sample may include the burst of the Pod's startup.
@@ -184,7 +184,7 @@ impl Goal<'_> {
     }
 
     /// The usage to assume for a Pod without a sample before scaling down.
-    fn fully_used(self, request: i64) -> Usage {
+    fn fallback_usage(self, request: i64) -> Usage {
         let value = match self {
             Self::AverageValue(target) => target,
             Self::Utilization { percent, .. } => request.saturating_mul(percent.max(100).into()) / 100,
@@ -203,12 +203,12 @@ impl Goal<'_> {
             return Ok(request.saturating_add(overhead.map_or(0, milli)));
         }
         let sidecars = spec.init_containers.iter().flatten().filter(|c| c.restart_policy.as_deref() == Some("Always"));
-        let mut counted =
+        let mut containers =
             spec.containers.iter().chain(sidecars).filter(|c| container.is_none_or(|name| name == c.name)).peekable();
-        if let (Some(name), None) = (container, counted.peek()) {
+        if let (Some(name), None) = (container, containers.peek()) {
             return Err(format!("container {name} not found in Pod {pod_name}"));
         }
-        counted.try_fold(0_i64, |sum, container| match request_in(&container.resources) {
+        containers.try_fold(0_i64, |sum, container| match request_in(&container.resources) {
             Some(request) => Ok(sum.saturating_add(request)),
             None => Err(format!("missing request for {resource} in container {} of Pod {pod_name}", container.name)),
         })
@@ -234,7 +234,7 @@ mod tests {
 
     const HALF_THE_REQUEST: Goal<'_> = Goal::Utilization { percent: 50, resource: "cpu", container: None };
 
-    /// A Pod that requests one CPU, by its state and its usage in millicores.
+    /// The state and usage (in millicores) of a Pod that requests one CPU.
     #[derive(Clone, Copy)]
     enum TestPod {
         Ready(i64),
@@ -275,10 +275,10 @@ mod tests {
             ("twice the target", &[Ready(1000), Ready(1000)][..], 4),
             ("half the target", &[Ready(250); 4], 2),
             ("within the tolerance", &[Ready(540); 3], 3),
-            ("a starting Pod counts as idle on the way up", &[Ready(1500), Starting(9000)], 3),
-            ("and can cancel the change", &[Ready(700), Starting(9000)], 2),
-            ("a missing sample counts as busy on the way down", &[Ready(0), Ready(0), Ready(0), Unmeasured], 2),
-            ("and can cancel that change too", &[Ready(400), Unmeasured], 2),
+            ("a starting Pod counts as idle when scaling up", &[Ready(1500), Starting(9000)], 3),
+            ("a starting Pod can cancel a scale-up", &[Ready(700), Starting(9000)], 2),
+            ("a missing sample counts as busy when scaling down", &[Ready(0), Ready(0), Ready(0), Unmeasured], 2),
+            ("a missing sample can cancel a scale-down", &[Ready(400), Unmeasured], 2),
             ("a failed Pod is ignored", &[Ready(1500), Failed(9000)], 3),
         ] {
             let (workload, samples) = workload(states);
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn metrics_of_the_whole_workload_scale_from_zero_and_saturate() {
+    fn workload_wide_metrics_scale_from_zero_and_saturate() {
         let (three_pods, _) = workload(&[Ready(0); 3]);
         assert_eq!(three_pods.for_value(20_000, 15_000), Ok(4));
         assert_eq!(three_pods.for_value(i64::MAX, 1), Ok(i32::MAX));

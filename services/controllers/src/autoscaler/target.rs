@@ -52,13 +52,13 @@ impl Target {
     /// Sets the replica count, unless another client has changed it since it was read: the decision was based on the
     /// old count.
     pub(super) async fn resize(&mut self, replicas: i32) -> Result<(), Error> {
-        let (before, mut attempts) = (self.replicas(), 1);
+        let (old_replicas, mut attempts) = (self.replicas(), 1);
         loop {
             self.scale["spec"]["replicas"] = replicas.into();
             match self.api.update_subresource(&self.name, "scale", &self.scale).await {
                 Err(conflict) if conflict.is_conflict() && attempts < MAX_ATTEMPTS => {
                     self.scale = self.api.get_subresource(&self.name, "scale").await?;
-                    if self.replicas() != before {
+                    if self.replicas() != old_replicas {
                         return Err(conflict);
                     }
                     attempts += 1;

@@ -37,7 +37,7 @@ impl Reconciler for Cleaner {
         }
         let tokens = self.client.namespaced::<Secret>(&key.namespace);
         match tokens.delete(&key.name, &DeleteParams::uid(token.uid())).await {
-            // It is already gone, or has been replaced.
+            // It was already deleted or replaced.
             Err(error) if error.is_not_found() || error.is_conflict() => Ok(Action::Done),
             other => other.map(|_| Action::Done).map_err(Into::into),
         }

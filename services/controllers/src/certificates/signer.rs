@@ -69,7 +69,7 @@ impl CsrSigner {
             return Ok(with_condition(request, FAILED, "SignerValidationFailure", message, self.clock.now_seconds()));
         }
         let has = |usage: &str| usages.iter().any(|requested| requested == usage);
-        let terms = SigningOptions {
+        let options = SigningOptions {
             usage: signer.usage(),
             signs: has("digital signature"),
             enciphers: has("key encipherment"),
@@ -78,7 +78,7 @@ impl CsrSigner {
         // Loaded each time, since the CA may have been renewed.
         let ca = Ca::load(&self.signing.certificate, &self.signing.key)?;
         let mut signed = request.clone();
-        let certificate = ca.sign(&requested, &terms)?.into_bytes();
+        let certificate = ca.sign(&requested, &options)?.into_bytes();
         signed.status.get_or_insert_default().certificate = Some(ByteString(certificate));
         Ok(signed)
     }

@@ -45,7 +45,7 @@ pub(crate) async fn claim_with_finalizer<K: TypedResource, O: TypedResource>(
             "uid": object.uid(),
         }});
         match api.patch(&object.key().name, &PatchParams::default(), &Patch::Strategic(patch)).await {
-            // It is gone, replaced or already ownerless, so there is nothing to release.
+            // It was deleted, replaced or already released, so there is nothing to do.
             Err(error) if error.is_not_found() || error.is_invalid() || error.is_conflict() => {}
             other => drop(other?),
         }

@@ -30,6 +30,6 @@ pub(crate) fn to_len(count: i32) -> usize {
 /// How long to wait until `seconds` have passed since `start`, or `None` if they have. The wait is at most a day, so
 /// that a user's value cannot overflow a timer.
 pub(crate) fn remaining(start: Timestamp, seconds: i64, now: Timestamp) -> Option<Duration> {
-    let left = SignedDuration::from_secs(seconds).saturating_sub(now.duration_since(start));
-    left.is_positive().then(|| left.min(SignedDuration::from_hours(24)).unsigned_abs())
+    let remaining = SignedDuration::from_secs(seconds).saturating_sub(now.duration_since(start));
+    remaining.is_positive().then(|| remaining.min(SignedDuration::from_hours(24)).unsigned_abs())
 }

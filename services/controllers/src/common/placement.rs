@@ -6,15 +6,15 @@ use k8s_openapi::api::core::v1::{Node, NodeSelector, PodSpec};
 use trireme_client::placement::node_term;
 
 /// Whether the node matches the node selector and one of the required terms.
-pub(crate) fn fits(spec: &PodSpec, node: &Node) -> bool {
+pub(crate) fn matches_node(spec: &PodSpec, node: &Node) -> bool {
     let label = |key: &str| node.metadata.labels.as_ref().and_then(|l| l.get(key)).map(String::as_str);
     let selected = spec.node_selector.iter().flatten().all(|(key, value)| label(key) == Some(value));
     let affinity = spec.affinity.as_ref().and_then(|a| a.node_affinity.as_ref());
     let required = affinity.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref());
-    selected && required.is_none_or(|selector| matches(selector, node))
+    selected && required.is_none_or(|selector| matches_any_term(selector, node))
 }
 
-fn matches(selector: &NodeSelector, node: &Node) -> bool {
+fn matches_any_term(selector: &NodeSelector, node: &Node) -> bool {
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let empty = BTreeMap::new();
     let labels = node.metadata.labels.as_ref().unwrap_or(&empty);
@@ -31,7 +31,7 @@ mod tests {
             pod_spec[name] = value.clone();
         }
         let node = json!({"metadata": {"name": "n1", "labels": {"disk": "ssd", "cpus": "8"}}});
-        super::fits(&serde_json::from_value(pod_spec).unwrap(), &serde_json::from_value(node).unwrap())
+        super::matches_node(&serde_json::from_value(pod_spec).unwrap(), &serde_json::from_value(node).unwrap())
     }
 
     fn term(terms: Value) -> Value {

@@ -63,7 +63,7 @@ fn cost(pod: &Pod) -> i32 {
     annotation.and_then(|c| c.parse().ok()).unwrap_or(0)
 }
 
-/// The restart counts of the containers and of the sidecars.
+/// The highest restart count among the containers, and among the init containers.
 fn restarts(pod: &Pod) -> (i32, i32) {
     let Some(status) = &pod.status else { return (0, 0) };
     let max_restarts =

@@ -1,4 +1,4 @@
-//! Storing the ControllerRevision that [`super::history`] planned.
+//! Stores the ControllerRevision that [`super::history`] planned.
 
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use trireme_client::{Client, Error, Object, PostParams, TypedResource};

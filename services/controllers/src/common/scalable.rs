@@ -1,4 +1,4 @@
-//! Finding the resource of a kind that has a `scale` subresource.
+//! Finds the resource of a kind that has a `scale` subresource.
 
 use serde_json::Value;
 use trireme_client::{ApiResource, Client, ReconcileError};

@@ -1,4 +1,4 @@
-//! CronJobs: starting Jobs on a schedule.
+//! The CronJob controller, which starts Jobs on a schedule.
 
 mod plan;
 mod timing;

@@ -7,7 +7,7 @@ use trireme_machinery::cron::Schedule;
 
 use crate::common::effects::PlannedEvent;
 
-/// More missed runs than this are reported.
+/// Missing more runs than this causes a `TooManyMissedTimes` event.
 const MAX_MISSED_RUNS: usize = 100;
 
 pub(super) struct Timing {

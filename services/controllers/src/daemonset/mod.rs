@@ -25,7 +25,7 @@ use plan::{Observed, Plan};
 
 const NAME: &str = "daemonset";
 /// The maximum number of Pods that one reconcile creates or deletes.
-const BURST: usize = 250;
+const BURST_REPLICAS: usize = 250;
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(15 * 60);
 
@@ -144,10 +144,10 @@ impl DaemonSets {
                 self.pod_control.events.event(set, EventType::Normal, "SucceededDaemonPod", message);
             }
         }
-        let nodes: Vec<String> = plan.create.into_iter().take(BURST).collect();
+        let nodes: Vec<String> = plan.create.into_iter().take(BURST_REPLICAS).collect();
         let build_pod = |n: usize| from_template(&plan::template_for(set, hash, &nodes[n]), set);
         self.pod_control.create(set, nodes.len(), || true, build_pod).await?;
-        let delete: Vec<_> = plan.delete.into_iter().take(BURST).collect();
+        let delete: Vec<_> = plan.delete.into_iter().take(BURST_REPLICAS).collect();
         self.pod_control.delete(set, &delete).await?;
         Ok(())
     }
@@ -169,16 +169,16 @@ impl DaemonSets {
         Ok(())
     }
 
-    fn is_backing_off(&self, set: &str, node: &str) -> bool {
+    fn is_backing_off(&self, set_uid: &str, node: &str) -> bool {
         let failures = self.failures.lock();
-        failures.get(&(set.to_owned(), node.to_owned())).is_some_and(|(_, until)| *until > Instant::now())
+        failures.get(&(set_uid.to_owned(), node.to_owned())).is_some_and(|(_, until)| *until > Instant::now())
     }
 
-    fn record_failure(&self, set: &str, node: &str) {
+    fn record_failure(&self, set_uid: &str, node: &str) {
         let now = Instant::now();
         let mut failures = self.failures.lock();
         failures.retain(|_, (_, until)| now.saturating_duration_since(*until) < 2 * MAX_BACKOFF);
-        let entry = failures.entry((set.to_owned(), node.to_owned())).or_insert((0, now));
+        let entry = failures.entry((set_uid.to_owned(), node.to_owned())).or_insert((0, now));
         *entry = (entry.0 + 1, now + exponential(INITIAL_BACKOFF, MAX_BACKOFF, entry.0));
     }
 

@@ -47,7 +47,7 @@ pub(super) struct Observed<'a> {
 /// The writes to make.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// Names of nodes.
+    /// The names of the nodes that need a new Pod.
     pub(super) create: Vec<String>,
     pub(super) delete: Vec<Arc<Pod>>,
     /// The terminated Pods among those to delete, with their nodes. Each gets an event.
@@ -84,7 +84,7 @@ fn tolerations(spec: &PodSpec) -> Vec<Toleration> {
 /// Whether a Pod should be created on the node, and whether an existing one may keep running.
 fn should_run_on(spec: &PodSpec, tolerations: &[Toleration], node: &Node) -> (bool, bool) {
     let node_name = spec.node_name.as_deref().filter(|n| !n.is_empty());
-    if node_name.is_some_and(|n| Some(n) != node.metadata.name.as_deref()) || !placement::fits(spec, node) {
+    if node_name.is_some_and(|n| Some(n) != node.metadata.name.as_deref()) || !placement::matches_node(spec, node) {
         return (false, false);
     }
     let taints = node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
@@ -168,20 +168,20 @@ fn sync_nodes(observed: &Observed<'_>) -> Plan {
     let has_surge = is_rolling(observed.set) && surge_and_unavailable(observed.set, 1).0 > 0;
     for node in observed.nodes {
         let name = node.key().name;
-        let found = nodes.remove(&name);
+        let node_pods = nodes.remove(&name);
         let (should_create, should_keep) = should_run_on(&spec, &tolerations, node);
-        let Some(found) = found else {
+        let Some(node_pods) = node_pods else {
             if should_create {
                 plan.create.push(name);
             }
             continue;
         };
         if !should_keep {
-            plan.delete.extend(found.into_iter().filter(|p| !p.is_deleting()));
+            plan.delete.extend(node_pods.into_iter().filter(|p| !p.is_deleting()));
             continue;
         }
         let mut running = Vec::new();
-        for pod in found.into_iter().filter(|p| !p.is_deleting()) {
+        for pod in node_pods.into_iter().filter(|p| !p.is_deleting()) {
             if !pods::is_finished(&pod) {
                 running.push(pod);
             } else if pods::phase(&pod) == "Succeeded" || !(observed.is_backing_off)(&name) {
@@ -228,13 +228,13 @@ fn rolling_update(observed: &Observed<'_>, plan: &mut Plan) {
     let set = observed.set;
     let spec = spec(set);
     let tolerations = tolerations(&spec);
-    let eligible: BTreeMap<String, bool> =
+    let eligibility: BTreeMap<String, bool> =
         observed.nodes.iter().map(|n| (n.key().name, should_run_on(&spec, &tolerations, n).0)).collect();
-    let desired = eligible.values().filter(|e| **e).count();
-    let (surge, unavailable) = surge_and_unavailable(set, desired);
+    let desired = eligibility.values().filter(|e| **e).count();
+    let (max_surge, max_unavailable) = surge_and_unavailable(set, desired);
     let available = |pod: &Pod| pods::is_available(pod, min_ready(set), observed.now);
     let mut nodes = by_node(observed.pods);
-    for (name, _) in eligible.iter().filter(|(_, eligible)| **eligible) {
+    for (name, _) in eligibility.iter().filter(|(_, eligible)| **eligible) {
         nodes.entry(name.clone()).or_default();
     }
 
@@ -242,27 +242,27 @@ fn rolling_update(observed: &Observed<'_>, plan: &mut Plan) {
     // The available old Pods on nodes where no new one may run.
     let mut irreplaceable = Vec::new();
     let (mut unavailable_count, mut surging, mut serving_nodes) = (0, 0, 0_usize);
-    for (name, found) in &nodes {
+    for (name, node_pods) in &nodes {
         let (new, old): (Vec<_>, Vec<_>) =
-            found.iter().filter(|p| !p.is_deleting()).partition(|p| is_updated(set, p, observed.hash));
-        let is_eligible = eligible.get(name) == Some(&true);
+            node_pods.iter().filter(|p| !p.is_deleting()).partition(|p| is_updated(set, p, observed.hash));
+        let is_eligible = eligibility.get(name) == Some(&true);
         serving_nodes += usize::from(old.first().or(new.first()).is_some_and(|pod| available(pod)));
         match (new.as_slice(), old.as_slice()) {
             ([], [old]) if !available(old) => {
                 unavailable_count += 1;
-                if surge > 0 && is_eligible {
+                if max_surge > 0 && is_eligible {
                     plan.create.push(name.clone());
                 } else {
                     deletable.push((*old).clone());
                 }
             }
-            ([], [old]) if surge > 0 && !is_eligible => irreplaceable.push((*old).clone()),
+            ([], [old]) if max_surge > 0 && !is_eligible => irreplaceable.push((*old).clone()),
             ([], [old]) => {
                 candidates.push((*old).clone());
                 new_nodes.push(name.clone());
             }
             ([new], []) => unavailable_count += usize::from(!available(new)),
-            ([new], [old]) if surge > 0 => {
+            ([new], [old]) if max_surge > 0 => {
                 if available(new) {
                     deletable.push((*old).clone())
                 } else {
@@ -276,11 +276,11 @@ fn rolling_update(observed: &Observed<'_>, plan: &mut Plan) {
         }
     }
     plan.delete.extend(deletable);
-    if surge > 0 {
-        plan.create.extend(new_nodes.into_iter().take(surge.saturating_sub(surging)));
+    if max_surge > 0 {
+        plan.create.extend(new_nodes.into_iter().take(max_surge.saturating_sub(surging)));
         plan.delete.extend(irreplaceable.into_iter().take(serving_nodes.saturating_sub(desired)));
     } else {
-        plan.delete.extend(candidates.into_iter().take(unavailable.saturating_sub(unavailable_count)));
+        plan.delete.extend(candidates.into_iter().take(max_unavailable.saturating_sub(unavailable_count)));
     }
 }
 
@@ -294,7 +294,7 @@ pub(super) fn template_for(set: &DaemonSet, hash: &str, node: &str) -> PodTempla
     }
     let spec = template.spec.get_or_insert_default();
     spec.tolerations = Some(tolerations(spec));
-    let name = NodeSelectorRequirement {
+    let node_requirement = NodeSelectorRequirement {
         key: "metadata.name".to_owned(),
         operator: "In".to_owned(),
         values: Some(vec![node.to_owned()]),
@@ -303,7 +303,10 @@ pub(super) fn template_for(set: &DaemonSet, hash: &str, node: &str) -> PodTempla
     let affinity: &mut Affinity = spec.affinity.get_or_insert_default();
     affinity.node_affinity.get_or_insert_default().required_during_scheduling_ignored_during_execution =
         Some(NodeSelector {
-            node_selector_terms: vec![NodeSelectorTerm { match_expressions: None, match_fields: Some(vec![name]) }],
+            node_selector_terms: vec![NodeSelectorTerm {
+                match_expressions: None,
+                match_fields: Some(vec![node_requirement]),
+            }],
         });
     template
 }

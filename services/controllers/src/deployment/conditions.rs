@@ -88,7 +88,7 @@ pub(super) fn record_created(deployment: &mut Deployment, set_name: &str, now: T
     }
 }
 
-/// Records that the new set already existed, unless there is a condition.
+/// Records that the new set already existed, unless there is a Progressing condition.
 pub(super) fn record_found(deployment: &mut Deployment, set_name: &str, now: Timestamp) {
     let status = deployment.status.get_or_insert_default();
     if find(status, PROGRESSING).is_none() && progress_deadline(deployment).is_some() {
@@ -222,7 +222,7 @@ pub(super) fn rollout_status(
                 if let Some(current) = current.filter(|c| c.status.as_deref() == Some("True")) {
                     next.last_transition_time = current.last_transition_time;
                 }
-                // Even with the same reason, since the deadline restarts now.
+                // Replace the condition even if its reason is the same, since the deadline restarts now.
                 remove(&mut status, PROGRESSING);
                 set(&mut status, next);
             } else if has_timed_out(&status, seconds, now) {

@@ -1,4 +1,4 @@
-//! Deployments: rollouts by means of ReplicaSets.
+//! The Deployment controller, which rolls out templates through ReplicaSets.
 //!
 //! A reconciliation reads the Deployment, its ReplicaSets and whether old Pods are still running, and plans every step
 //! that is possible now ([`plan`]). The resulting changes trigger the next one.
@@ -143,7 +143,7 @@ impl Deployments {
                 // The informer has not seen it yet.
                 return Err(error.into());
             }
-            // Another template has this name, so the next reconciliation chooses another.
+            // A hash collision: another template has this name, so the next reconciliation uses a different hash.
             let mut updated = deployment.clone();
             let collisions = &mut updated.status.get_or_insert_default().collision_count;
             *collisions = Some(collisions.unwrap_or(0) + 1);

@@ -63,13 +63,13 @@ pub(super) struct WorkingSet {
 pub(super) fn plan(observed: &Observed<'_>) -> Plan {
     let mut planner = Planner::new(observed);
     if planner.deployment.is_deleting() {
-        planner.find_new(false);
+        planner.find_new_set(false);
         let status = planner.base_status();
         return planner.finish(status);
     }
     conditions::record_pause(&mut planner.deployment, observed.now);
     let paused = planner.deployment.spec.paused.unwrap_or(false);
-    planner.find_new(false);
+    planner.find_new_set(false);
     let status = if paused || planner.was_scaled() {
         planner.scale();
         if paused {
@@ -100,7 +100,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Finds the current template's set and updates its annotations. If it is missing and `create` is set, builds it.
-    pub(super) fn find_new(&mut self, create: bool) {
+    pub(super) fn find_new_set(&mut self, create: bool) {
         let new = self.sets.iter().position(|s| sets::has_same_template(&s.desired, &self.deployment));
         let old_sets = self.sets.iter().enumerate().filter(|(at, _)| Some(*at) != new).map(|(_, s)| &s.desired);
         let revision = old_sets.filter_map(sets::revision).max().unwrap_or(0) + 1;
@@ -201,12 +201,12 @@ impl<'a> Planner<'a> {
     fn scale(&mut self) {
         let desired = desired(&self.deployment);
         let active: Vec<usize> = (0..self.sets.len()).filter(|at| size(&self.sets[*at].desired) > 0).collect();
-        let only = match active.as_slice() {
+        let active_or_latest = match active.as_slice() {
             [] => self.new.or_else(|| self.old().last().copied()),
             [only] => Some(*only),
             _ => None,
         };
-        if let Some(at) = only {
+        if let Some(at) = active_or_latest {
             self.resize(at, desired, true);
         } else if self.is_saturated() {
             for at in self.active_old() {

@@ -24,18 +24,18 @@ struct World {
     sets: Vec<Arc<ReplicaSet>>,
     /// The availability of each Pod, by the UID of its set.
     pods: BTreeMap<String, Vec<bool>>,
-    unavailable: i32,
+    max_unavailable: i32,
     now: Timestamp,
     created: usize,
 }
 
 impl World {
-    fn new(replicas: i32, surge: i32, unavailable: i32) -> Self {
+    fn new(replicas: i32, max_surge: i32, max_unavailable: i32) -> Self {
         let deployment = json!({
             "metadata": {"name": "web", "namespace": "d", "uid": "d", "generation": 1},
             "spec": {
                 "replicas": replicas,
-                "strategy": {"rollingUpdate": {"maxSurge": surge, "maxUnavailable": unavailable}},
+                "strategy": {"rollingUpdate": {"maxSurge": max_surge, "maxUnavailable": max_unavailable}},
                 "selector": {"matchLabels": {"app": "web"}},
                 "template": {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "c", "image": "1"}]}},
             },
@@ -44,7 +44,7 @@ impl World {
             deployment: serde_json::from_value(deployment).unwrap(),
             sets: Vec::new(),
             pods: BTreeMap::new(),
-            unavailable,
+            max_unavailable,
             now: Timestamp::UNIX_EPOCH,
             created: 0,
         }
@@ -54,8 +54,8 @@ impl World {
         self.deployment.spec.replicas.unwrap()
     }
 
-    fn set_image(&mut self, set_image: u32) {
-        self.deployment.spec.template.spec.as_mut().unwrap().containers[0].image = Some(set_image.to_string());
+    fn set_image(&mut self, image: u32) {
+        self.deployment.spec.template.spec.as_mut().unwrap().containers[0].image = Some(image.to_string());
     }
 
     fn sizes(&self) -> Vec<i32> {
@@ -92,7 +92,7 @@ impl World {
         if let Some(updated) = plan.status {
             self.deployment = *updated;
         }
-        let min_available = desired - self.unavailable.min(desired);
+        let min_available = desired - self.max_unavailable.min(desired);
         let (after, new_sizes) = (self.available(), self.sizes());
         assert!(
             was_scaled || after >= before.min(min_available),

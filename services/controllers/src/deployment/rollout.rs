@@ -10,7 +10,7 @@ use super::sets::size;
 
 /// RollingUpdate: the new set grows as far as the surge allows, the old ones shrink as far as availability allows.
 pub(super) fn rolling(planner: &mut Planner<'_>) -> DeploymentStatus {
-    planner.find_new(true);
+    planner.find_new_set(true);
     if !scale_up_new(planner) && !scale_down_old(planner) {
         clean_up_if_complete(planner);
     }
@@ -26,7 +26,7 @@ pub(super) fn recreate(planner: &mut Planner<'_>) -> DeploymentStatus {
     if scaled || has_old_pods(planner) {
         return status(planner);
     }
-    planner.find_new(true);
+    planner.find_new_set(true);
     if let Some(at) = planner.new {
         let desired = desired(&planner.deployment);
         planner.resize(at, desired, false);

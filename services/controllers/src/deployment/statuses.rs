@@ -29,17 +29,17 @@ enum StatusFreshness {
 
 impl Planner<'_> {
     fn freshness(&self, set: &ReplicaSet) -> StatusFreshness {
-        let seen = set.status.as_ref().and_then(|status| status.observed_generation).unwrap_or(0);
-        if seen == 0 && !self.observed.running.contains(set.uid()) {
+        let observed_generation = set.status.as_ref().and_then(|status| status.observed_generation).unwrap_or(0);
+        if observed_generation == 0 && !self.observed.running.contains(set.uid()) {
             StatusFreshness::Unwritten
-        } else if seen < set.metadata.generation.unwrap_or(0) {
+        } else if observed_generation < set.metadata.generation.unwrap_or(0) {
             StatusFreshness::Stale
         } else {
             StatusFreshness::Current
         }
     }
 
-    /// The number of Pods that may exist. A scaled-down set keeps its Pods until its status says otherwise, and they
+    /// The number of Pods that may exist. A scaled-down set keeps its Pods until its status reports otherwise, and they
     /// count against the surge.
     pub(super) fn max_existing_pods(&self) -> i32 {
         let max = desired(&self.deployment) + max_surge(&self.deployment);

@@ -60,8 +60,8 @@ impl World {
         *self.deployment.metadata.generation.get_or_insert_default() += 1;
     }
 
-    fn set_image(&mut self, set_image: &str) {
-        self.change(|d| d.spec.template.spec.as_mut().unwrap().containers[0].image = Some(set_image.to_owned()));
+    fn set_image(&mut self, image: &str) {
+        self.change(|d| d.spec.template.spec.as_mut().unwrap().containers[0].image = Some(image.to_owned()));
     }
 
     fn advance(&mut self, seconds: i64) {

@@ -39,8 +39,8 @@ pub(super) fn status(
         None => scaled(spec.min_available.as_ref(), expected, true),
     };
 
-    // The API server lists a Pod when it grants its eviction. It is not healthy, although the cache may not show that
-    // yet.
+    // The API server adds a Pod to `disruptedPods` when it grants its eviction. Such a Pod does not count as healthy,
+    // even if the cache does not show its deletion yet.
     let timeout = |granted_at: &Time| remaining(granted_at.0, DELETION_TIMEOUT_SECS, now);
     let (mut disrupted, mut healthy) = (BTreeMap::new(), 0);
     for pod in pods.iter().filter(|pod| !pod.is_deleting()) {
@@ -68,7 +68,7 @@ pub(super) fn status(
     (with_allowed(status, allowed, if allowed > 0 { "SufficientPods" } else { "InsufficientPods" }, "", now), recheck)
 }
 
-/// The status of a budget that cannot be computed: it allows nothing.
+/// The status of a budget that cannot be computed: it allows no disruptions.
 pub(super) fn failed_status(budget: &PodDisruptionBudget, message: &str, now: Timestamp) -> PodDisruptionBudgetStatus {
     with_allowed(budget.status.clone().unwrap_or_default(), 0, "SyncFailed", message, now)
 }
@@ -108,7 +108,7 @@ mod tests {
 
     use super::*;
 
-    /// With seven ready Pods.
+    /// The allowed disruptions for seven ready Pods.
     fn allowed(budget: &Value, scale: i32, second: i64) -> i32 {
         let pod = |n: i32| json!({"metadata": {"name": n.to_string()}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
         let pods: Vec<_> = (0..7).map(|n| from_value(pod(n)).unwrap()).collect();

@@ -42,7 +42,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 }
 
 /// The keys that a change of an Endpoints object affects. A manually created one is left alone, since its Service may
-/// come later or never.
+/// be created later or never.
 fn affected_keys(change: &Change<Endpoints>, services: &Store<Service>) -> Vec<ObjectKey> {
     let key = change.object().key();
     let has_service = services.get(&key).is_some();
@@ -67,7 +67,7 @@ impl Reconciler for EndpointsReconciler {
                 annotations.is_some_and(|a| a.contains_key("control-plane.alpha.kubernetes.io/leader"))
             });
             let Some(existing) = existing.filter(|_| !is_leader_lock) else { return Ok(Action::Done) };
-            // Confirm with the API server that the Service is gone.
+            // Confirm with the API server that the Service was deleted.
             if self.client.namespaced::<Service>(&key.namespace).get_opt(&key.name).await?.is_none() {
                 match api.delete(&key.name, &DeleteParams::uid(existing.uid())).await {
                     Err(error) if error.is_not_found() => {}
@@ -111,8 +111,8 @@ mod tests {
         let is_affected = |change| !affected_keys(&change, &services).is_empty();
         assert!(!is_affected(Change::Added(endpoints("db", foreign))));
         assert!(!is_affected(Change::Deleted(endpoints("db", foreign))));
-        assert!(is_affected(Change::Added(endpoints("db", managed))), "a Service left it behind");
+        assert!(is_affected(Change::Added(endpoints("db", managed))), "its Service was deleted");
         assert!(!is_affected(Change::Added(endpoints("web", managed))));
-        assert!(is_affected(Change::Deleted(endpoints("web", managed))), "the Service needs it");
+        assert!(is_affected(Change::Deleted(endpoints("web", managed))), "it must be recreated for its Service");
     }
 }

@@ -18,7 +18,7 @@ const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// The maximum number of addresses in an Endpoints object. The rest are only in slices.
 const MAX_ADDRESSES: usize = 1000;
 
-/// Whether this controller or upstream's created it.
+/// Whether this controller, or upstream's endpoint controller, created the Endpoints.
 pub(super) fn is_managed(endpoints: &Endpoints) -> bool {
     endpoints
         .metadata

@@ -1,4 +1,4 @@
-//! Mirroring the hand-written Endpoints of a Service without a selector into EndpointSlices, which the proxy and DNS
+//! Mirrors the manually managed Endpoints of a Service without a selector into EndpointSlices, which the proxy and DNS
 //! read.
 
 use std::collections::BTreeMap;
@@ -30,13 +30,13 @@ struct Mirror {
 
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (services, endpoints, slices) = (cluster.services(), cluster.endpoints(), cluster.slices());
-    let key_if_manual = |service: &Service| is_manual(service).then(|| service.key());
+    let key_if_selectorless = |service: &Service| is_selectorless(service).then(|| service.key());
     let service_store = services.store();
     let controller = cluster
         .controller("endpointslice-mirroring")
-        .watch(&services, move |service| key_if_manual(service).into_iter().collect())
+        .watch(&services, move |service| key_if_selectorless(service).into_iter().collect())
         .watch(&endpoints, move |endpoints| {
-            service_store.get(&endpoints.key()).as_deref().and_then(key_if_manual).into_iter().collect()
+            service_store.get(&endpoints.key()).as_deref().and_then(key_if_selectorless).into_iter().collect()
         })
         .watch(&slices, |slice| source_of(slice).into_iter().collect());
     (
@@ -50,7 +50,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     )
 }
 
-fn is_manual(service: &Service) -> bool {
+fn is_selectorless(service: &Service) -> bool {
     service.spec.as_ref().and_then(|spec| spec.selector.as_ref()).is_none_or(BTreeMap::is_empty)
 }
 
@@ -64,7 +64,7 @@ fn source_of(slice: &EndpointSlice) -> Option<ObjectKey> {
 #[async_trait::async_trait]
 impl Reconciler for Mirror {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
-        let source = self.services.get(key).filter(|service| is_manual(service)).and(self.endpoints.get(key));
+        let source = self.services.get(key).filter(|service| is_selectorless(service)).and(self.endpoints.get(key));
         let mut unused = self.slices.by_index(SLICE_SERVICE, &key.to_string());
         unused.retain(|slice| source_of(slice).is_some() && !slice.is_deleting());
         let api = self.client.namespaced::<EndpointSlice>(&key.namespace);

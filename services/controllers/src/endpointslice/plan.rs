@@ -40,7 +40,7 @@ pub(super) struct Plan {
     pub(super) create: Vec<EndpointSlice>,
     pub(super) update: Vec<EndpointSlice>,
     pub(super) delete: Vec<EndpointSlice>,
-    /// The unknown nodes of selected Pods. The key is retried.
+    /// The nodes of selected Pods that are not cached yet. If there are any, the Service is retried.
     pub(super) unknown_nodes: Vec<String>,
 }
 
@@ -95,9 +95,9 @@ fn plan_family(observed: &Observed<'_>, family: &'static str, plan: &mut Plan) {
             continue;
         }
         let ports = pod_ports(service, pod);
-        let slot = desired.entry(port_key(&ports)).or_insert_with(|| (ports, Vec::new()));
+        let group = desired.entry(port_key(&ports)).or_insert_with(|| (ports, Vec::new()));
         if let Some(endpoint) = endpoint(service, pod, node.as_deref(), family) {
-            slot.1.push(endpoint);
+            group.1.push(endpoint);
         }
     }
     let family_slices = observed.slices.iter().filter(|s| s.address_type == family);

@@ -99,7 +99,7 @@ impl Graph {
         match change {
             Change::Deleted(object) => {
                 // Its dependents may have no owner left, and its owners may have been waiting for it.
-                let dependents = self.dependents(&object.uid).into_iter().map(|f| key_of(&f.resource, &f.object.key));
+                let dependents = self.dependents(&object.uid).into_iter().map(|d| key_of(&d.resource, &d.object.key));
                 dependents.chain(self.owner_keys(object)).collect()
             }
             Change::Updated { old, new } => {
@@ -116,7 +116,7 @@ impl Graph {
                 // When the owner starts a foreground deletion, its dependents must be deleted.
                 if !old.is_deleting_dependents() && new.is_deleting_dependents() {
                     let dependents = self.dependents(&new.uid);
-                    keys.extend(dependents.into_iter().map(|f| key_of(&f.resource, &f.object.key)));
+                    keys.extend(dependents.into_iter().map(|d| key_of(&d.resource, &d.object.key)));
                 }
                 keys
             }

@@ -1,4 +1,4 @@
-//! The garbage collector. It deletes objects whose owners are gone, completes foreground deletions, and orphans
+//! The garbage collector. It deletes objects whose owners no longer exist, completes foreground deletions, and orphans
 //! dependents.
 //!
 //! It watches the metadata of every resource, and restarts when the set of resources changes. Only the leader runs it,
@@ -168,7 +168,7 @@ impl Collector {
                 };
                 match self.api(item).delete(&item.object.key.name, &params).await {
                     Err(error) if error.is_not_found() => {}
-                    // It has changed, usually its status, and the new version queues it again.
+                    // It has changed, usually in its status, so the decision is retried with the new version.
                     Err(error) if error.is_conflict() => return Err(error.into()),
                     other => drop(other?),
                 }
@@ -252,7 +252,7 @@ impl Collector {
     async fn remove_finalizer(&self, item: &GraphObject, finalizer: &str) -> Result<Action, ReconcileError> {
         let name = &item.object.key.name;
         let api = self.api(item);
-        // It may have new dependents, so read it again before releasing it.
+        // The cache lacks the full list of finalizers, so read the object again.
         let Some(live) = api.get_opt(name).await? else { return Ok(Action::Done) };
         let finalizers = live.metadata.finalizers.as_deref().unwrap_or_default();
         let rest: Vec<_> = finalizers.iter().filter(|f| *f != finalizer).collect();

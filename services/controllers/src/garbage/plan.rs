@@ -53,8 +53,8 @@ pub(super) fn plan_terminating(object: &Vertex, dependents: &[GraphObject]) -> S
     if blocking.is_empty() { Step::RemoveFinalizer(FOREGROUND) } else { Step::Foreground(blocking) }
 }
 
-/// Plans for an object with owners. `owner_states` is in the order of its references, and `dependents_waiting` says,
-/// for each dependent, whether it is waiting for its own dependents.
+/// Plans for an object with owners. `owner_states` is in the order of its references, and `dependents_waiting`
+/// indicates, for each dependent, whether it is waiting for its own dependents.
 pub(super) fn plan_live(object: &Vertex, owner_states: &[OwnerState], dependents_waiting: &[bool]) -> Step {
     let uids = |states: &[OwnerState]| -> Vec<String> {
         let pairs = object.owners.iter().zip(owner_states);

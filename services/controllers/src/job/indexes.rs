@@ -7,7 +7,7 @@ use std::fmt;
 pub(super) struct Indexes(Vec<(i32, i32)>);
 
 impl Indexes {
-    /// Parses a set, dropping indexes from `completions` on: an Indexed Job can shrink.
+    /// Parses a set, dropping indexes at or above `completions`, since an Indexed Job can be scaled down.
     pub(super) fn parse(text: Option<&str>, completions: i32) -> Self {
         let range = |part: &str| {
             let (first, last) = part.split_once('-').unwrap_or((part, part));

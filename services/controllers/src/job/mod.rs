@@ -1,4 +1,5 @@
-//! Jobs: running Pods until enough of them succeed. [`tracking`] explains how each Pod is counted exactly once.
+//! The Job controller, which runs Pods until enough of them succeed. [`tracking`] explains how each Pod is counted
+//! exactly once.
 
 mod indexes;
 pub(crate) mod orphans;

@@ -1,4 +1,5 @@
-//! Removing the tracking finalizer from Pods that no Job will count: their Job is gone, is finished, or released them.
+//! Removes the tracking finalizer from Pods that no Job will count: their Job was deleted, has finished, or released
+//! them.
 
 use std::sync::Arc;
 
@@ -19,14 +20,14 @@ struct Orphans {
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (jobs, pods) = (cluster.jobs(), cluster.pods());
     let orphans = Arc::new(Orphans { client: cluster.client.clone(), jobs: jobs.store(), pods: pods.store() });
-    let (on_pod, on_job) = (orphans.clone(), orphans.clone());
+    let (for_pods, for_jobs) = (orphans.clone(), orphans.clone());
     let controller = cluster
         .controller("job-orphans")
-        .watch(&pods, move |pod| on_pod.is_orphan(pod).then(|| pod.key()).into_iter().collect())
+        .watch(&pods, move |pod| for_pods.is_orphan(pod).then(|| pod.key()).into_iter().collect())
         .depends_on(&jobs, move |change| match change {
-            Change::Deleted(job) => on_job.tracked_pod_keys(job),
+            Change::Deleted(job) => for_jobs.tracked_pod_keys(job),
             Change::Updated { old, new } if old.uid() != new.uid() || finished_condition(new).is_some() => {
-                on_job.tracked_pod_keys(old)
+                for_jobs.tracked_pod_keys(old)
             }
             _ => Vec::new(),
         });

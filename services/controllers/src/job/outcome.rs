@@ -26,7 +26,7 @@ impl Outcome {
     }
 }
 
-/// The outcome, if it is decided. The order of the checks is Kubernetes'.
+/// The outcome, if it is decided. The checks run in upstream's order.
 pub(super) fn decide(progress: &Progress<'_>, status: &JobStatus, past_deadline: bool) -> Option<Outcome> {
     let outcome = |succeeded, reason: &str, message: &str| {
         Some(Outcome { succeeded, reason: reason.to_owned(), message: message.to_owned() })

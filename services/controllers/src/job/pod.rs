@@ -23,7 +23,7 @@ pub(super) struct Attempt {
     pub(super) index: Option<i32>,
     /// The earlier failures of the index, with `backoffLimitPerIndex`.
     pub(super) failures: i32,
-    /// Those that the failure policy ignored.
+    /// The earlier failures that the Pod failure policy ignored.
     pub(super) ignored: i32,
 }
 

@@ -23,8 +23,8 @@ pub(super) fn on_failure(spec: &JobSpec, pod: &Pod) -> OnFailure {
     match rules.find_map(|(index, rule)| Some((rule.action.as_str(), match_rule(rule, pod)?, index))) {
         Some(("Ignore", ..)) => OnFailure::Ignore,
         Some(("FailIndex", ..)) => OnFailure::FailIndex,
-        Some(("FailJob", cause, index)) => {
-            OnFailure::FailJob(format!("{cause} matching FailJob rule at index {index}"))
+        Some(("FailJob", description, index)) => {
+            OnFailure::FailJob(format!("{description} matching FailJob rule at index {index}"))
         }
         _ => OnFailure::Count,
     }

@@ -17,7 +17,7 @@ use crate::common::{pods, rank};
 use crate::slim::Pod;
 
 /// How many Pods should be active.
-fn desired(progress: &Progress<'_>) -> usize {
+fn desired_active(progress: &Progress<'_>) -> usize {
     let parallelism = progress.spec.parallelism.unwrap_or(1);
     match progress.spec.completions {
         _ if progress.spec.suspend == Some(true) => 0,
@@ -30,7 +30,7 @@ fn desired(progress: &Progress<'_>) -> usize {
 
 /// The active Pods beyond the desired number, and those with an invalid or duplicate index.
 pub(super) fn pods_to_delete(progress: &Progress<'_>, now: Timestamp) -> Vec<Arc<Pod>> {
-    let (mut slots, mut indexes) = (desired(progress), HashSet::new());
+    let (mut slots, mut indexes) = (desired_active(progress), HashSet::new());
     let most_valuable_first = rank::deletion_order(progress.active.clone(), &[], now).into_iter().rev();
     let excess = most_valuable_first.filter(|pod| {
         let valid = !pod::is_indexed(progress.spec)
@@ -48,7 +48,7 @@ pub(super) fn pods_to_create(progress: &Progress<'_>, now: Timestamp) -> (Vec<At
     let occupies =
         |pod: &&Arc<Pod>| pods::is_active(pod) || (pods::is_terminating(pod) && pod::waits_for_termination(spec));
     let occupying = progress.pods.iter().filter(occupies);
-    let count = desired(progress).saturating_sub(occupying.clone().count()).min(MAX_BATCH);
+    let count = desired_active(progress).saturating_sub(occupying.clone().count()).min(MAX_BATCH);
     let delay = if count > 0 && spec.backoff_limit_per_index.is_none() { job_backoff(progress, now) } else { None };
     if delay.is_some() {
         return (Vec::new(), delay);

@@ -1,4 +1,4 @@
-//! Counting each finished Pod exactly once, wherever a worker crashes.
+//! Counts each finished Pod exactly once, even if a worker crashes at any point.
 //!
 //! 1. The Pod's UID is added to `status.uncountedTerminatedPods`.
 //! 2. After that status is stored, the Pod's finalizer is removed.
@@ -50,7 +50,7 @@ pub(super) fn count_finished(
         list.get_or_insert_default().push(pod.uid().to_owned());
     }
 
-    // A set of indexes is idempotent by itself.
+    // Recording indexes in a set is idempotent, so they need no uncounted list.
     if pod::is_indexed(spec) {
         status.succeeded = count(progress.succeeded);
         status.completed_indexes = status.succeeded.map(|_| progress.succeeded_indexes.to_string());

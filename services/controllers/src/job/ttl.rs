@@ -1,4 +1,4 @@
-//! Deleting finished Jobs after `ttlSecondsAfterFinished`.
+//! Deletes finished Jobs after `ttlSecondsAfterFinished`.
 
 use std::sync::Arc;
 

@@ -13,9 +13,9 @@ pub(super) struct DeletionReport {
     pub(super) discovery_failures: Vec<(String, String)>,
     /// The errors from listing or deleting resources.
     pub(super) failures: Vec<String>,
-    /// "configmaps." → how many remain.
+    /// The number of remaining objects by resource, such as `configmaps.`.
     pub(super) remaining: BTreeMap<String, usize>,
-    /// Finalizer → how many objects have it.
+    /// The number of remaining objects that have each finalizer.
     pub(super) finalizers: BTreeMap<String, usize>,
     /// Pods remain, so no other resource was processed.
     pub(super) waits_for_pods: bool,

@@ -19,8 +19,8 @@ const REPORTED_CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure
 #[derive(Debug, Clone)]
 pub(super) struct Health {
     uid: String,
-    heartbeat: Option<Timestamp>,
-    renewed: Option<Timestamp>,
+    status_heartbeat: Option<Timestamp>,
+    is_renewed: Option<Timestamp>,
     last_heartbeat: Instant,
 }
 
@@ -28,36 +28,44 @@ pub(super) struct Health {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Heartbeats {
     /// `lastHeartbeatTime` of its Ready condition.
-    pub(super) heartbeat: Option<Timestamp>,
+    pub(super) status_heartbeat: Option<Timestamp>,
     /// `renewTime` of its Lease.
-    pub(super) renewed: Option<Timestamp>,
+    pub(super) is_renewed: Option<Timestamp>,
 }
 
 impl Heartbeats {
-    pub(super) fn of(node: &Node, renewed: Option<Timestamp>) -> Self {
+    pub(super) fn of(node: &Node, renew_time: Option<Timestamp>) -> Self {
         let ready = conditions::of_node(node, "Ready");
-        Self { heartbeat: ready.and_then(|c| c.last_heartbeat_time.as_ref()).map(|t| t.0), renewed }
+        Self {
+            status_heartbeat: ready.and_then(|c| c.last_heartbeat_time.as_ref()).map(|t| t.0),
+            is_renewed: renew_time,
+        }
     }
 }
 
 impl Health {
     pub(super) fn new(uid: &str, heartbeats: Heartbeats, now: Instant) -> Self {
-        Self { uid: uid.to_owned(), heartbeat: heartbeats.heartbeat, renewed: heartbeats.renewed, last_heartbeat: now }
+        Self {
+            uid: uid.to_owned(),
+            status_heartbeat: heartbeats.status_heartbeat,
+            is_renewed: heartbeats.is_renewed,
+            last_heartbeat: now,
+        }
     }
 
-    /// Whether this is about the node with this UID, and not an earlier one of the same name.
+    /// Whether this record belongs to the node with this UID, and not to an earlier one of the same name.
     pub(super) fn has_uid(&self, uid: &str) -> bool {
         self.uid == uid
     }
 
     /// Records the current timestamps, and returns the time since the last heartbeat.
     pub(super) fn observe(&mut self, heartbeats: Heartbeats, now: Instant) -> Duration {
-        let renewed = heartbeats.renewed > self.renewed;
-        if heartbeats.heartbeat != self.heartbeat || renewed {
+        let is_renewed = heartbeats.is_renewed > self.is_renewed;
+        if heartbeats.status_heartbeat != self.status_heartbeat || is_renewed {
             self.last_heartbeat = now;
         }
-        self.heartbeat = heartbeats.heartbeat;
-        self.renewed = heartbeats.renewed.or(self.renewed);
+        self.status_heartbeat = heartbeats.status_heartbeat;
+        self.is_renewed = heartbeats.is_renewed.or(self.is_renewed);
         now.saturating_duration_since(self.last_heartbeat)
     }
 
@@ -111,13 +119,28 @@ mod tests {
     fn heartbeats_are_timed_from_their_observation() {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
-        let mut health = Health::new("u", Heartbeats { heartbeat: at(1), renewed: at(1) }, start);
-        assert_eq!(health.observe(Heartbeats { heartbeat: at(1), renewed: at(1) }, after(30)), Duration::from_secs(30));
-        assert_eq!(health.observe(Heartbeats { heartbeat: at(1), renewed: at(5) }, after(31)), Duration::ZERO);
-        assert_eq!(health.observe(Heartbeats { heartbeat: at(1), renewed: at(5) }, after(41)), Duration::from_secs(10));
+        let mut health = Health::new("u", Heartbeats { status_heartbeat: at(1), is_renewed: at(1) }, start);
+        assert_eq!(
+            health.observe(Heartbeats { status_heartbeat: at(1), is_renewed: at(1) }, after(30)),
+            Duration::from_secs(30)
+        );
+        assert_eq!(
+            health.observe(Heartbeats { status_heartbeat: at(1), is_renewed: at(5) }, after(31)),
+            Duration::ZERO
+        );
+        assert_eq!(
+            health.observe(Heartbeats { status_heartbeat: at(1), is_renewed: at(5) }, after(41)),
+            Duration::from_secs(10)
+        );
         // An older Lease, as after a restore, is not a heartbeat. A different status time is.
-        assert_eq!(health.observe(Heartbeats { heartbeat: at(1), renewed: at(4) }, after(42)), Duration::from_secs(11));
-        assert_eq!(health.observe(Heartbeats { heartbeat: at(0), renewed: at(4) }, after(43)), Duration::ZERO);
+        assert_eq!(
+            health.observe(Heartbeats { status_heartbeat: at(1), is_renewed: at(4) }, after(42)),
+            Duration::from_secs(11)
+        );
+        assert_eq!(
+            health.observe(Heartbeats { status_heartbeat: at(0), is_renewed: at(4) }, after(43)),
+            Duration::ZERO
+        );
     }
 
     #[test]

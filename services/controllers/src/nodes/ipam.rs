@@ -26,7 +26,7 @@ pub(crate) struct Ranges {
 }
 
 impl Ranges {
-    /// Reads the flags.
+    /// Parses `--cluster-cidr` and `--node-cidr-mask-size`.
     pub(crate) fn parse(cidr: &str, node_bits: u8) -> Result<Self, String> {
         let cluster_cidr: Cidr = cidr.parse().map_err(|reason| format!("--cluster-cidr {cidr:?}: {reason}"))?;
         if node_bits < cluster_cidr.bits() || node_bits > 30 || node_bits - cluster_cidr.bits() > 16 {
@@ -86,19 +86,19 @@ pub(crate) fn controller(cluster: &Cluster, ranges: Ranges) -> (Controller, Arc<
     (controller, Arc::new(reconciler))
 }
 
-fn range_of(node: &Node) -> Option<&str> {
+fn pod_cidr(node: &Node) -> Option<&str> {
     node.spec.as_ref()?.pod_cidr.as_deref().filter(|c| !c.is_empty())
 }
 
 #[async_trait::async_trait]
 impl Reconciler for Ipam {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
-        let node = self.nodes.get(key).filter(|n| !n.is_deleting() && range_of(n).is_none());
+        let node = self.nodes.get(key).filter(|n| !n.is_deleting() && pod_cidr(n).is_none());
         let Some(node) = node else {
             self.assigned.lock().remove(&key.name);
             return Ok(Action::Done);
         };
-        let Some(range) = self.choose(&key.name) else {
+        let Some(range) = self.allocate(&key.name) else {
             record_status_event(&self.events, &node, "CIDRNotAvailable");
             return Err(ReconcileError::other("no Pod CIDR is available"));
         };
@@ -119,19 +119,24 @@ impl Reconciler for Ipam {
 }
 
 impl Ipam {
-    fn choose(&self, name: &str) -> Option<String> {
-        choose(self.ranges, &self.nodes.list(), &mut self.assigned.lock(), name)
+    fn allocate(&self, name: &str) -> Option<String> {
+        allocate(self.ranges, &self.nodes.list(), &mut self.assigned.lock(), name)
     }
 }
 
 /// The range that is already assigned to this node, or else a free one.
-fn choose(ranges: Ranges, nodes: &[Arc<Node>], assigned: &mut BTreeMap<String, String>, name: &str) -> Option<String> {
+fn allocate(
+    ranges: Ranges,
+    nodes: &[Arc<Node>],
+    assigned: &mut BTreeMap<String, String>,
+    name: &str,
+) -> Option<String> {
     // This worker may have missed the deletion of a node, or another worker's assignment.
-    let unassigned = nodes.iter().filter(|n| range_of(n).is_none()).filter_map(|n| n.metadata.name.as_deref());
+    let unassigned = nodes.iter().filter(|n| pod_cidr(n).is_none()).filter_map(|n| n.metadata.name.as_deref());
     let unassigned: HashSet<&str> = unassigned.collect();
     assigned.retain(|node, _| unassigned.contains(node.as_str()));
-    let in_use = || nodes.iter().filter_map(|n| range_of(n));
-    // Another worker may have given it to another node while this one was paused.
+    let in_use = || nodes.iter().filter_map(|n| pod_cidr(n));
+    // Another worker may have assigned it to another node while this worker was not the leader.
     if let Some(range) = assigned.get(name).filter(|range| !in_use().any(|used| used == *range)) {
         return Some(range.clone());
     }
@@ -154,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_range_is_used_up() {
+    fn a_small_range_is_exhausted() {
         let ranges = Ranges::parse("10.1.0.0/25", 26).unwrap();
         assert_eq!(ranges.first_free(["10.1.0.0/26"]).unwrap(), "10.1.0.64/26");
         assert_eq!(ranges.first_free(["10.1.0.0/26", "10.1.0.64/26"]), None);
@@ -166,18 +171,18 @@ mod tests {
             Arc::new(serde_json::from_value(json!({"metadata": {"name": name}, "spec": {"podCIDR": range}})).unwrap())
         };
         let (ranges, mut assigned) = (Ranges::parse("10.1.0.0/24", 25).unwrap(), BTreeMap::new());
-        let mut choose = |nodes: &[Arc<Node>], name: &str| choose(ranges, nodes, &mut assigned, name);
+        let mut allocate = |nodes: &[Arc<Node>], name: &str| allocate(ranges, nodes, &mut assigned, name);
         let (first, second) = ("10.1.0.0/25", "10.1.0.128/25");
-        assert_eq!(choose(&[node("a", None), node("b", None)], "a").as_deref(), Some(first));
+        assert_eq!(allocate(&[node("a", None), node("b", None)], "a").as_deref(), Some(first));
         assert_eq!(
-            choose(&[node("a", None), node("b", None)], "a").as_deref(),
+            allocate(&[node("a", None), node("b", None)], "a").as_deref(),
             Some(first),
             "the assignment is stable"
         );
-        assert_eq!(choose(&[node("a", None), node("b", None)], "b").as_deref(), Some(second));
-        assert_eq!(choose(&[node("a", None), node("b", None), node("c", None)], "c"), None);
+        assert_eq!(allocate(&[node("a", None), node("b", None)], "b").as_deref(), Some(second));
+        assert_eq!(allocate(&[node("a", None), node("b", None), node("c", None)], "c"), None);
         // Another worker handled the deletion of "a".
-        assert_eq!(choose(&[node("b", Some(second)), node("c", None)], "c").as_deref(), Some(first));
+        assert_eq!(allocate(&[node("b", Some(second)), node("c", None)], "c").as_deref(), Some(first));
     }
 
     #[test]

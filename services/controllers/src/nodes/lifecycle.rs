@@ -48,8 +48,8 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     let rates = Rates {
         normal: config.node_eviction_rate,
         secondary: config.secondary_node_eviction_rate,
-        large_size: config.large_cluster_size_threshold,
-        threshold: config.unhealthy_zone_threshold,
+        large_cluster_size: config.large_cluster_size_threshold,
+        unhealthy_threshold: config.unhealthy_zone_threshold,
     };
     let reconciler = Nodes {
         client: cluster.client.clone(),
@@ -85,7 +85,7 @@ impl Reconciler for Nodes {
             node
         };
         let retry_after = self.sync_labels_and_taints(&node).await?;
-        Ok(Action::RequeueAfter(retry_after.map_or(self.period, |w| w.min(self.period))))
+        Ok(Action::RequeueAfter(retry_after.map_or(self.period, |delay| delay.min(self.period))))
     }
 }
 

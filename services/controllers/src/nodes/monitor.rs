@@ -1,7 +1,7 @@
 //! The heartbeats that this worker has observed. No I/O.
 //!
-//! If they are lost, every node's grace period restarts. The same applies after a time in which this worker did not
-//! lead or the API server was unavailable, since the nodes could not report either.
+//! If this state is lost, every node's grace period restarts. The same applies after a period in which this worker was
+//! not the leader or the API server was unavailable, since no heartbeat could be observed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -126,11 +126,11 @@ mod tests {
     }
 
     fn renewed(second: i64) -> Heartbeats {
-        Heartbeats { heartbeat: None, renewed: Timestamp::from_second(second).ok() }
+        Heartbeats { status_heartbeat: None, is_renewed: Timestamp::from_second(second).ok() }
     }
 
     fn monitor() -> Monitor {
-        Monitor::new(PERIOD, Rates { normal: 0.1, secondary: 0.01, large_size: 50, threshold: 0.55 })
+        Monitor::new(PERIOD, Rates { normal: 0.1, secondary: 0.01, large_cluster_size: 50, unhealthy_threshold: 0.55 })
     }
 
     /// Checks once per period over a range of seconds. Returns whether the node exceeded its grace period.

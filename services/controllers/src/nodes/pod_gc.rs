@@ -61,8 +61,8 @@ struct Orphans {
 struct MissingNodes(HashMap<String, (Instant, Instant)>);
 
 impl MissingNodes {
-    /// The remaining quarantine of a missing node's Pods. Each Pod checks again when it ends, so an entry that is not
-    /// checked means that the node returned or has no Pods.
+    /// The remaining quarantine of a missing node's Pods. Each Pod is checked again when the quarantine expires, so an
+    /// entry that is not checked means that the node has returned or has no Pods.
     fn quarantine(&mut self, node: &str, now: Instant) -> Duration {
         self.0.retain(|_, (_, checked_at)| now.saturating_duration_since(*checked_at) < 2 * QUARANTINE);
         let (since, checked_at) = self.0.entry(node.to_owned()).or_insert((now, now));
@@ -118,7 +118,7 @@ impl Reconciler for Orphans {
         if !remaining.is_zero() {
             return Ok(Action::RequeueAfter(remaining));
         }
-        // Confirm with the API server that the node is gone.
+        // Confirm with the API server that the node was deleted.
         if reason == Reason::NodeDeleted && self.client.api::<Node>().get_opt(node_of(&pod)).await?.is_some() {
             return Ok(Action::RequeueAfter(QUARANTINE));
         }

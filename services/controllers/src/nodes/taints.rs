@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cordoned_node_and_pressure() {
+    fn cordon_and_pressure_add_no_schedule_taints() {
         let node: Node = serde_json::from_value(json!({"metadata": {}, "spec": {"unschedulable": true},
             "status": {"conditions": [{"type": "Ready", "status": "True"}, {"type": "MemoryPressure", "status": "True"}]}}))
         .unwrap();

@@ -83,8 +83,8 @@ fn bound_at(pod: &Pod) -> Option<Timestamp> {
     bound.or(pod.metadata.creation_timestamp.as_ref()).map(|time| time.0)
 }
 
-/// When to evict a Pod, or `None` for never. A toleration runs from the later of the taint and the Pod's arrival.
-/// `first_seen` replaces a taint's missing timestamp.
+/// When to evict a Pod, or `None` for never. A toleration counts from when the taint was added or the Pod was bound,
+/// whichever is later. `first_seen` replaces a taint's missing timestamp.
 fn eviction_deadline(
     tolerations: &[Toleration],
     taints: &[Taint],

@@ -11,7 +11,7 @@ use trireme_client::Object as _;
 use super::taints::Eviction;
 use crate::common::conditions;
 
-const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";
+const EXCLUDE_DISRUPTION_LABEL: &str = "node.kubernetes.io/exclude-disruption";
 
 /// The state of a zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,9 +19,9 @@ pub(super) enum State {
     /// Few nodes are not ready.
     Normal,
     /// Many nodes are not ready.
-    Partial,
+    PartialDisruption,
     /// No node is ready.
-    Full,
+    FullDisruption,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -41,8 +41,8 @@ impl Count {
 pub(super) struct Rates {
     pub(super) normal: f64,
     pub(super) secondary: f64,
-    pub(super) large_size: usize,
-    pub(super) threshold: f64,
+    pub(super) large_cluster_size: usize,
+    pub(super) unhealthy_threshold: f64,
 }
 
 /// The zone of a node.
@@ -75,7 +75,7 @@ impl Zones {
         {
             *count.counter_mut(ready) -= 1;
         }
-        if node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(EXCLUDED)) {
+        if node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(EXCLUDE_DISRUPTION_LABEL)) {
             return;
         }
         let (zone, ready) = (zone_of(node), conditions::of_node(node, "Ready").is_some_and(|c| c.status == "True"));
@@ -89,8 +89,10 @@ impl Zones {
         #[allow(clippy::cast_precision_loss, reason = "a count of nodes")]
         let not_ready_ratio = count.not_ready as f64 / total.max(1) as f64;
         match count {
-            Count { ready: 0, not_ready: 1.. } => State::Full,
-            Count { not_ready: 3.., .. } if not_ready_ratio >= self.rates.threshold => State::Partial,
+            Count { ready: 0, not_ready: 1.. } => State::FullDisruption,
+            Count { not_ready: 3.., .. } if not_ready_ratio >= self.rates.unhealthy_threshold => {
+                State::PartialDisruption
+            }
             _ => State::Normal,
         }
     }
@@ -109,9 +111,9 @@ impl Zones {
     pub(super) fn rate(&self, zone: &str) -> f64 {
         let size = self.counts.get(zone).map_or(0, |c| c.ready + c.not_ready);
         match self.state(zone) {
-            State::Normal | State::Full => self.rates.normal,
-            State::Partial if size > self.rates.large_size => self.rates.secondary,
-            State::Partial => 0.0,
+            State::Normal | State::FullDisruption => self.rates.normal,
+            State::PartialDisruption if size > self.rates.large_cluster_size => self.rates.secondary,
+            State::PartialDisruption => 0.0,
         }
     }
 }
@@ -165,7 +167,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    const RATES: Rates = Rates { normal: 0.1, secondary: 0.01, large_size: 50, threshold: 0.55 };
+    const RATES: Rates = Rates { normal: 0.1, secondary: 0.01, large_cluster_size: 50, unhealthy_threshold: 0.55 };
 
     fn nodes(ready: usize, not_ready: usize) -> Vec<Arc<Node>> {
         (0..ready + not_ready).map(|n| node(n, if n < ready { "True" } else { "Unknown" })).collect()
@@ -181,12 +183,12 @@ mod tests {
     }
 
     #[test]
-    fn states_of_a_zone() {
+    fn zone_state_depends_on_unready_nodes() {
         assert_eq!(state(1, 1), State::Normal);
         assert_eq!(state(1, 2), State::Normal);
-        assert_eq!(state(2, 3), State::Partial);
+        assert_eq!(state(2, 3), State::PartialDisruption);
         assert_eq!(state(3, 3), State::Normal);
-        assert_eq!(state(0, 1), State::Full);
+        assert_eq!(state(0, 1), State::FullDisruption);
         assert!(Zones::new(&nodes(0, 2), RATES).is_full_disruption());
         assert!(!Zones::new(&[], RATES).is_full_disruption());
     }
@@ -194,7 +196,7 @@ mod tests {
     #[test]
     fn a_node_counts_with_its_latest_state() {
         let mut zones = Zones::new(&nodes(3, 0), RATES);
-        for (number, state) in [(0, State::Normal), (1, State::Normal), (2, State::Full)] {
+        for (number, state) in [(0, State::Normal), (1, State::Normal), (2, State::FullDisruption)] {
             zones.observe(&node(number, "False"));
             zones.observe(&node(number, "Unknown"));
             assert_eq!(zones.state(":\0:"), state, "{number}");
@@ -205,7 +207,7 @@ mod tests {
         zones.observe(&moved);
         assert_eq!(
             (zones.state(":\0:"), zones.state(":\0:b"), zones.is_full_disruption()),
-            (State::Full, State::Normal, false)
+            (State::FullDisruption, State::Normal, false)
         );
     }
 

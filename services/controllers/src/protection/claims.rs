@@ -51,7 +51,8 @@ fn is_shut_down(pod: &Pod) -> bool {
 }
 
 /// Whether the Pod protects the claim. An unscheduled Pod does not, since a kubelet starts no Pod with a deleted claim.
-/// A terminated one does until it is gone, unless it is shut down and owns the claim, which it may be waiting for.
+/// A terminated one does until it is removed, unless it is shut down and owns the claim, whose deletion it may be
+/// waiting for.
 fn uses(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     let is_scheduled = pod.spec.as_ref().and_then(|s| s.node_name.as_ref()).is_some_and(|node| !node.is_empty());
     let key = claim.key();

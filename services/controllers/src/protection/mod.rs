@@ -27,7 +27,7 @@ fn needs_update(object: &impl Object, finalizer: &str) -> bool {
     object.is_deleting() == has_finalizer(object.meta(), finalizer)
 }
 
-/// The planner. It calls `is_used` only when that matters.
+/// Decides whether to add or remove the finalizer. Calls `is_used` only if the decision depends on it.
 fn plan(object: &impl Object, finalizer: &str, is_used: impl FnOnce() -> bool) -> Option<Step> {
     match (needs_update(object, finalizer), object.is_deleting()) {
         (true, true) => (!is_used()).then_some(Step::Remove),
@@ -36,7 +36,7 @@ fn plan(object: &impl Object, finalizer: &str, is_used: impl FnOnce() -> bool) -
     }
 }
 
-/// The object to write.
+/// A copy of the object with the finalizer added or removed.
 fn with_step<K: Object>(object: &K, finalizer: &str, step: Step) -> K {
     let mut next = object.clone();
     let finalizers = next.meta_mut().finalizers.get_or_insert_default();

@@ -33,7 +33,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(Usage { client, clock, claims: claims.store(), pods: pods.store() }))
 }
 
-/// Unlike for the finalizer, a Pod counts before it is scheduled and not after it has finished.
+/// Whether the Pod uses the claim. Unlike for the finalizer, an unscheduled Pod counts and a finished one does not.
 fn uses(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     let is_owner = owner::is_controlled_by(&claim.metadata, pod.uid());
     !pods::is_finished(pod) && pods::claims(pod).any(|used| used.key == claim.key() && (is_owner || !used.ephemeral))

@@ -26,7 +26,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(reconciler))
 }
 
-/// The binder reports this in the phase.
+/// Whether the volume's phase, which the binder sets, is `Bound`.
 fn is_bound(volume: &PersistentVolume) -> bool {
     volume.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Bound")
 }

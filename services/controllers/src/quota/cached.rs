@@ -63,7 +63,7 @@ impl Cacheable for CountedObject {
         self.revision
     }
     fn is_deleting(&self) -> bool {
-        // It counts until it is gone.
+        // It counts until it is removed from the API.
         false
     }
 }

@@ -73,7 +73,7 @@ fn controller(
         quotas: quotas.store(),
         sources: sources.clone(),
         clock: cluster.clock.clone(),
-        waiting: Mutex::default(),
+        waiting_since: Mutex::default(),
     };
     (controller, Arc::new(reconciler))
 }
@@ -83,8 +83,8 @@ struct Quotas {
     quotas: Store<CachedQuota>,
     sources: Sources,
     clock: Clock,
-    /// Since when each quota has been waiting for a pause in writes.
-    waiting: Mutex<HashMap<ObjectKey, Instant>>,
+    /// When each quota started waiting for its writes to settle.
+    waiting_since: Mutex<HashMap<ObjectKey, Instant>>,
 }
 
 impl EvaluatorContext for Quotas {
@@ -107,7 +107,7 @@ impl EvaluatorContext for Quotas {
 impl Reconciler for Quotas {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(cached) = self.quotas.get(key) else {
-            self.waiting.lock().remove(key);
+            self.waiting_since.lock().remove(key);
             return Ok(Action::Done);
         };
         if !self.sources.covers(&cached) {
@@ -134,7 +134,7 @@ impl Quotas {
     /// How long until the last charged write has either appeared or failed.
     fn in_flight_delay(&self, key: &ObjectKey, cached: &CachedQuota) -> Option<Duration> {
         let remaining = IN_FLIGHT_WINDOW.checked_sub(cached.at.elapsed()).filter(|remaining| !remaining.is_zero());
-        let mut waiting = self.waiting.lock();
+        let mut waiting = self.waiting_since.lock();
         let delay = remaining.filter(|_| waiting.entry(key.clone()).or_insert_with(Instant::now).elapsed() < MAX_DELAY);
         if delay.is_none() {
             waiting.remove(key);

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_follows_the_limits() {
+    fn status_is_updated_when_limits_change() {
         // Matches the recorded scenario `quota-hard-changed`.
         let first = quota(json!({"configmaps": "5"}), json!({}));
         assert!(!is_complete(&first));

@@ -28,10 +28,10 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) trait Source: Send + Sync {
     fn resource(&self) -> &ApiResource;
     fn evaluator(&self) -> &Evaluator;
-    /// Makes the controller queue the quotas that count an object when that is added or deleted, or its usage changes.
+    /// Makes the controller enqueue the quotas that count an object when it is added or deleted, or its usage changes.
     fn add_watch(&self, controller: Controller, quotas: &Store<CachedQuota>) -> Controller;
     /// The usage of a namespace's objects, or `None` until they have synced.
-    fn used(&self, quota: &Value, namespace: &str, environment: &dyn EvaluatorContext) -> Option<Resources>;
+    fn used(&self, quota: &Value, namespace: &str, context: &dyn EvaluatorContext) -> Option<Resources>;
 }
 
 struct WatchedSource<K> {
@@ -66,10 +66,10 @@ impl<K: Cacheable> Source for WatchedSource<K> {
         })
     }
 
-    fn used(&self, quota: &Value, namespace: &str, environment: &dyn EvaluatorContext) -> Option<Resources> {
+    fn used(&self, quota: &Value, namespace: &str, context: &dyn EvaluatorContext) -> Option<Resources> {
         let objects =
             self.informer.watches_partition(namespace).then(|| self.informer.store().in_namespace(namespace))?;
-        Some(self.evaluator.used(quota, objects.iter().map(|object| (self.to_value)(object)), environment))
+        Some(self.evaluator.used(quota, objects.iter().map(|object| (self.to_value)(object)), context))
     }
 }
 
@@ -79,7 +79,7 @@ pub(super) struct Sources {
     /// The resources that quotas have referenced. They are never removed, since another quota will probably reference
     /// them.
     referenced: BTreeSet<GroupResource>,
-    /// The discovery result at that time.
+    /// The served resources, as of the last refresh.
     served: Arc<[ServedResource]>,
     watched: BTreeMap<GroupResource, Arc<dyn Source>>,
     /// Set if ResourceClaims are counted.
@@ -100,12 +100,12 @@ impl Sources {
     pub(super) async fn refreshed(&self, cluster: &Cluster, quotas: &Informer<CachedQuota>) -> Self {
         let mut referenced = self.referenced.clone();
         referenced.extend(quotas.store().list().iter().flat_map(|quota| referenced_resources(quota)));
-        let found = if referenced.iter().all(|resource| built_in(resource).is_some()) {
+        let discovered = if referenced.iter().all(|resource| built_in(resource).is_some()) {
             Discovery::default()
         } else {
             discovery::discover_with_retry(&cluster.client, "quota controller").await
         };
-        let served = discovery::merge_with_cached(found, &self.served);
+        let served = discovery::merge_with_cached(discovered, &self.served);
         let source = |name: &GroupResource| {
             let resource = find(name, &served)?;
             let existing = self.watched.get(name).filter(|source| *source.resource() == resource).cloned();
@@ -145,8 +145,8 @@ impl Sources {
             }
             loop {
                 tokio::time::sleep(DISCOVERY_INTERVAL).await;
-                let Ok(found) = client.discover().await else { continue };
-                let current = discovery::merge_with_cached(found, &self.served);
+                let Ok(discovered) = client.discover().await else { continue };
+                let current = discovery::merge_with_cached(discovered, &self.served);
                 if self.referenced.iter().any(|resource| find(resource, &current) != find(resource, &self.served)) {
                     return;
                 }
@@ -238,14 +238,14 @@ fn to_value<K: Serialize>(object: &K) -> Value {
 
 /// Whether a Pod has terminated, got a deadline, or was resized.
 fn pod_usage_changed(old: &Pod, new: &Pod) -> bool {
-    let lifetime = |pod: &Pod| {
+    let lifecycle = |pod: &Pod| {
         (pods::is_finished(pod), pod.spec.as_ref().is_some_and(|spec| spec.active_deadline_seconds.is_some()))
     };
-    lifetime(old) != lifetime(new) || amounts(old) != amounts(new)
+    lifecycle(old) != lifecycle(new) || resource_requirements(old) != resource_requirements(new)
 }
 
 /// The Pod's own resources, and its containers' requested and allocated ones.
-fn amounts(pod: &Pod) -> Vec<Option<&k8s_openapi::api::core::v1::ResourceRequirements>> {
+fn resource_requirements(pod: &Pod) -> Vec<Option<&k8s_openapi::api::core::v1::ResourceRequirements>> {
     let (spec, status) = (pod.spec.iter(), pod.status.iter());
     let pod_level = pod.spec.iter().map(|s| s.resources.as_ref());
     let requests =

@@ -52,7 +52,7 @@ impl<K: Replicated> Reconciler for Replicas<K> {
         });
 
         let now = self.clock.now();
-        let plan = plan::plan(&set, &active, &self.related(&*object), now);
+        let plan = plan::plan(&set, &active, &self.related_pods(&*object), now);
         let template = set.spec.template.clone().unwrap_or_default();
         // A set that has changed meanwhile is already queued again.
         let should_continue = || {
@@ -68,7 +68,7 @@ impl<K: Replicated> Reconciler for Replicas<K> {
         .await;
         let failure = result.as_ref().err().map(ToString::to_string);
         if is_initial && plan.create > 0 && failure.is_none() {
-            // The new Pods will queue this key, and only that status is worth writing.
+            // The new Pods will requeue this key, so the status is written only then.
             return Ok(Action::RequeueAfter(FIRST_PODS_TIMEOUT));
         }
         if let Some(status) = plan::status(&set, &active, terminating, failure.as_deref(), self.clock.now_seconds()) {
@@ -82,8 +82,9 @@ impl<K: Replicated> Reconciler for Replicas<K> {
 
 impl<K: Replicated> Replicas<K> {
     /// The Pods of all sets with the same owner, so that a rollout's old and new sets are ranked together.
-    fn related(&self, set: &K) -> Vec<Arc<Pod>> {
-        // As in Kubernetes, a set without an owner has none, so its scale-down ignores how Pods are spread over nodes.
+    fn related_pods(&self, set: &K) -> Vec<Arc<Pod>> {
+        // As upstream, a set without an owner has no related Pods, so its scale-down ignores how Pods are spread over
+        // nodes.
         let Some(reference) = owner::controller_of(set.meta()) else { return Vec::new() };
         let sets = self.sets.by_index(OWNER, &reference.uid);
         sets.iter().flat_map(|s| self.pods.by_index(POD_CONTROLLER, s.uid())).collect()

@@ -14,7 +14,7 @@ use crate::common::{conditions::count, pods};
 use crate::slim::Pod;
 
 /// The maximum number of Pods that one reconcile creates or deletes.
-const BURST: usize = 500;
+const BURST_REPLICAS: usize = 500;
 const REPLICA_FAILURE: &str = "ReplicaFailure";
 
 /// The Pods to create or delete.
@@ -33,7 +33,7 @@ pub(crate) fn plan(set: &ReplicaSet, active: &[Arc<Pod>], related: &[Arc<Pod>], 
         return Plan::default();
     }
     let desired = desired_replicas(set);
-    let surplus = active.len().saturating_sub(desired).min(BURST);
+    let surplus = active.len().saturating_sub(desired).min(BURST_REPLICAS);
     let delete = if surplus == 0 {
         Vec::new()
     } else {
@@ -41,7 +41,7 @@ pub(crate) fn plan(set: &ReplicaSet, active: &[Arc<Pod>], related: &[Arc<Pod>], 
         order.truncate(surplus);
         order
     };
-    Plan { create: desired.saturating_sub(active.len()).min(BURST), delete }
+    Plan { create: desired.saturating_sub(active.len()).min(BURST_REPLICAS), delete }
 }
 
 fn desired_replicas(set: &ReplicaSet) -> usize {
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn missing_pods_are_created_and_surplus_ones_deleted() {
         assert_eq!(plan(&set(3, 0), &[], &[], now()).create, 3);
-        assert_eq!(plan(&set(2000, 0), &[], &[], now()).create, BURST);
+        assert_eq!(plan(&set(2000, 0), &[], &[], now()).create, BURST_REPLICAS);
         let pods = [pod("ready", Some("2026-01-01T11:00:00Z")), pod("unready", None)];
         let plan = plan(&set(1, 0), &pods, &pods, now());
         assert_eq!((plan.create, plan.delete.len()), (0, 1));

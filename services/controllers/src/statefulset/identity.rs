@@ -26,8 +26,9 @@ pub(super) fn ordinal_of(set: &StatefulSet, name: &str) -> Option<i32> {
 
 /// Whether a claim name is one of this set's.
 pub(super) fn is_claim_of(set: &StatefulSet, claim: &str) -> bool {
-    let mut pods = templates(set).filter_map(|template| claim.strip_prefix(&template.key().name)?.strip_prefix('-'));
-    pods.any(|pod| ordinal_of(set, pod).is_some())
+    let mut pod_names =
+        templates(set).filter_map(|template| claim.strip_prefix(&template.key().name)?.strip_prefix('-'));
+    pod_names.any(|name| ordinal_of(set, name).is_some())
 }
 
 pub(super) fn labels(set: &StatefulSet, ordinal: i32) -> [(String, String); 2] {

@@ -124,7 +124,7 @@ impl StatefulSets {
         let collisions = set.status.as_ref().and_then(|status| status.collision_count).unwrap_or(0);
         let mut history =
             history::current(set, &set.spec.template, Some(collisions), &adopt::claim(client, set, classified).await?);
-        // Unlike a DaemonSet's, these revisions carry their hash under a label that differs from the Pods'.
+        // Unlike a DaemonSet's, these revisions store their hash under a different label than the Pods do.
         let labels = history.revision.metadata.labels.get_or_insert_default();
         if let Some(hash) = labels.remove(history::HASH_LABEL) {
             labels.insert("controller.kubernetes.io/hash".to_owned(), hash);

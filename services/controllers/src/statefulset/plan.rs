@@ -58,8 +58,8 @@ impl Observed<'_> {
         self.delete(last).filter(|_| can_delete).into_iter().collect()
     }
 
-    /// Creates a missing Pod, or deletes a finished one. The name is free only once the old Pod is gone from the API,
-    /// so an ordinal never has two Pods.
+    /// Creates a missing Pod, or deletes a finished one. The name is free only once the old Pod is deleted from the
+    /// API, so an ordinal never has two Pods.
     fn replace(&self, ordinal: i32) -> Option<Step> {
         match self.pods.get(&ordinal) {
             None => Some(Step::Create(ordinal)),
@@ -94,7 +94,7 @@ impl Observed<'_> {
         let partition = match self.strategy() {
             _ if self.is_on_delete() => 0,
             Some(strategy) => strategy.partition.unwrap_or(0),
-            None => self.count_of(self.current),
+            None => self.count_at_revision(self.current),
         };
         self.current != self.update && ordinal - ordinals(self.set).start < partition
     }
@@ -102,7 +102,7 @@ impl Observed<'_> {
     pub(super) fn status(&self) -> StatefulSetStatus {
         let before = self.set.status.clone().unwrap_or_default();
         let ready = || self.pods.values().filter(|pod| is_ready(pod));
-        let (replicas, updated) = (total(self.pods), self.count_of(self.update));
+        let (replicas, updated) = (total(self.pods), self.count_at_revision(self.update));
         let complete = [replicas, updated, total(ready())] == [self.set.spec.replicas.unwrap_or(1); 3];
         let current = if complete { self.update } else { self.current };
         StatefulSetStatus {
@@ -112,7 +112,7 @@ impl Observed<'_> {
             available_replicas: Some(total(
                 ready().filter(|pod| pods::is_available(pod, self.min_ready_seconds(), self.now)),
             )),
-            current_replicas: count(self.count_of(current)),
+            current_replicas: count(self.count_at_revision(current)),
             updated_replicas: count(updated),
             current_revision: Some(current.to_owned()),
             update_revision: Some(self.update.to_owned()),
@@ -125,7 +125,7 @@ impl Observed<'_> {
         self.set.spec.min_ready_seconds.unwrap_or(0)
     }
 
-    fn count_of(&self, revision: &str) -> i32 {
+    fn count_at_revision(&self, revision: &str) -> i32 {
         total(self.pods.values().filter(|pod| !pod.is_deleting() && hash_of(&pod.metadata) == revision))
     }
 

@@ -28,7 +28,12 @@ impl StatefulPodControl {
             match self.claims.get(&claim.key()) {
                 // The claim's deletion requeues the set.
                 Some(old) if retention::is_condemned(&old, &key.name) => {
-                    self.report(set, "Create", &key.name, Some(format!("pvc {} is being deleted", old.key().name)));
+                    self.record_event(
+                        set,
+                        "Create",
+                        &key.name,
+                        Some(format!("pvc {} is being deleted", old.key().name)),
+                    );
                     return Ok(());
                 }
                 Some(_) => {}
@@ -36,7 +41,7 @@ impl StatefulPodControl {
             }
         }
         let result = self.client.namespaced(key.namespace).create(&PostParams::default(), pod).await;
-        self.report(set, "Create", &key.name, result.as_ref().err());
+        self.record_event(set, "Create", &key.name, result.as_ref().err());
         result.map(drop)
     }
 
@@ -45,7 +50,7 @@ impl StatefulPodControl {
         let result = ignore_not_found(
             self.client.namespaced::<Pod>(key.namespace).delete(&key.name, &DeleteParams::uid(pod.uid())).await,
         );
-        self.report(set, "Delete", &key.name, result.as_ref().err());
+        self.record_event(set, "Delete", &key.name, result.as_ref().err());
         result
     }
 
@@ -72,7 +77,7 @@ impl StatefulPodControl {
             let patch = Patch::Strategic(json!({"metadata": {"uid": pod.uid(), "labels": labels}}));
             let result =
                 self.client.namespaced::<Pod>(key.namespace).patch(&key.name, &PatchParams::default(), &patch).await;
-            self.report(set, "Update", &key.name, result.as_ref().err());
+            self.record_event(set, "Update", &key.name, result.as_ref().err());
             result?;
         }
         Ok(())
@@ -108,7 +113,7 @@ impl StatefulPodControl {
         result.map(drop)
     }
 
-    fn report(&self, set: &StatefulSet, verb: &str, pod: &str, error: Option<impl std::fmt::Display>) {
+    fn record_event(&self, set: &StatefulSet, verb: &str, pod: &str, error: Option<impl std::fmt::Display>) {
         let (kind, reason, result) = match error {
             None => (EventType::Normal, "Successful", "successful".to_owned()),
             Some(error) => (EventType::Warning, "Failed", format!("failed error: {error}")),

@@ -32,13 +32,13 @@ struct Binder {
 
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (claims, volumes, classes) = (cluster.all_claims(), cluster.volumes(), cluster.storage_classes());
-    let (for_volumes, for_classes) = (claims.store(), claims.store());
+    let (claims_for_volume, claims_for_class) = (claims.store(), claims.store());
     let controller = cluster
         .leader_controller("persistentvolume-binder")
         .watch(&claims, |claim| vec![claim.key()])
-        .depends_on(&volumes, move |change| affected_claims(change.object(), &for_volumes))
+        .depends_on(&volumes, move |change| affected_claims(change.object(), &claims_for_volume))
         .depends_on(&classes, move |_| {
-            for_classes.by_index(CLAIM_VOLUME, "").iter().map(|claim| claim.key()).collect()
+            claims_for_class.by_index(CLAIM_VOLUME, "").iter().map(|claim| claim.key()).collect()
         });
     let binder = Binder {
         client: cluster.client.clone(),
@@ -99,7 +99,7 @@ impl Binder {
         let Some(name) = storage::volume_name(claim) else { return Ok(self.volumes.list()) };
         let volume = match self.volumes.find("", name) {
             Some(volume) => Some(volume),
-            // A cache that lags must not make a claim Lost.
+            // A stale cache must not make a claim Lost.
             None => self.client.api().get_opt(name).await?.map(Arc::new),
         };
         Ok(volume.into_iter().collect())
@@ -148,8 +148,8 @@ impl Binder {
         Ok(())
     }
 
-    /// Records which Pods the claim waits for. They are listed, since the leader caches only the Pods of its own
-    /// shards.
+    /// Records an event that names the Pods that the claim waits for. They are listed from the API server, since the
+    /// leader caches only the Pods of its own shards.
     async fn report_consumers(&self, claim: &PersistentVolumeClaim) -> Result<(), Error> {
         let key = claim.key();
         let unscheduled = ListParams::default().fields("spec.nodeName=");

@@ -14,7 +14,7 @@ use crate::common::effects::PlannedEvent;
 
 const DEFAULT_CLASS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
-/// On a volume that was expanded while its file system was not.
+/// The annotation of a volume that was expanded but whose file system was not.
 const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
 
 #[derive(Debug)]
@@ -52,7 +52,7 @@ pub(super) fn plan(
             lost("ClaimMisbound", "Two claims are bound to the same volume, this one is bound incorrectly")
         }
         (false, Some(_), None) => Step::Pending(None),
-        (false, Some(_), Some(volume)) => bind_requested(claim, volume),
+        (false, Some(_), Some(volume)) => bind_to_requested_volume(claim, volume),
         (false, None, _) => find_volume(claim, volumes, classes),
     }
 }
@@ -65,7 +65,7 @@ fn blocked(reason: &str, message: String) -> Step {
     Step::Pending(Some(PlannedEvent::warning(reason, message)))
 }
 
-fn bind_requested(claim: &PersistentVolumeClaim, volume: &Arc<PersistentVolume>) -> Step {
+fn bind_to_requested_volume(claim: &PersistentVolumeClaim, volume: &Arc<PersistentVolume>) -> Step {
     let name = volume.key().name;
     if storage::refers_to(volume, claim) {
         Step::Bind(volume.clone())
@@ -117,7 +117,7 @@ fn best_match<'a>(
     candidates.min_by_key(|volume| (modes(volume), storage::capacity(volume)))
 }
 
-/// An empty class name is a choice too: it opts out of the default.
+/// Whether the claim specifies a class. An empty name counts: it opts out of the default.
 fn has_class(claim: &PersistentVolumeClaim) -> bool {
     annotation(&claim.metadata, BETA_CLASS).is_some()
         || claim.spec.as_ref().is_some_and(|spec| spec.storage_class_name.is_some())
@@ -131,7 +131,7 @@ fn default_class(classes: &[Arc<StorageClass>]) -> Option<&Arc<StorageClass>> {
     defaults.min_by_key(|class| (Reverse(&class.metadata.creation_timestamp), &class.metadata.name))
 }
 
-/// The claim with its half of the binding; `None` if it has that already.
+/// The claim with its `volumeName` and bind annotations set; `None` if it already has them.
 pub(super) fn with_volume_name(claim: &PersistentVolumeClaim, volume: &str) -> Option<PersistentVolumeClaim> {
     let mut bound = claim.clone();
     if storage::volume_name(claim) != Some(volume) {

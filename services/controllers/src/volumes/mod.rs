@@ -37,7 +37,7 @@ fn phase_of(volume: &PersistentVolume) -> &str {
     volume.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
 }
 
-/// Writes a volume's phase unless it is in it already, and returns the current volume.
+/// Writes a volume's phase unless it is unchanged, and returns the current volume.
 async fn set_phase(
     api: &Api<PersistentVolume>,
     mut volume: PersistentVolume,

@@ -20,7 +20,7 @@ pub(super) enum Step {
     },
     /// Its claim was bound to another volume.
     Unbind,
-    /// Its claim wants another volume mode, so the binding cannot complete.
+    /// Its claim requests another volume mode, so the binding cannot complete.
     ReportModeMismatch,
 }
 

@@ -1,4 +1,4 @@
-//! Keeps the phase of PersistentVolumes current, and releases those whose claim is gone.
+//! Updates the phase of PersistentVolumes, and releases those whose claim was deleted.
 
 use std::sync::Arc;
 

@@ -11,8 +11,8 @@ const NODATA: &[&str] = &["NODATA"];
 /// The expected result for a name outside the cluster.
 const FORWARDED: &[&str] = &["ELSEWHERE"];
 
-/// Sends each query (`NAME TYPE`, where a name without a trailing dot omits the cluster's domain) and compares the
-/// answers, each `NAME TTL IN TYPE DATA`, with additional records after a `+`.
+/// Sends each query (`NAME TYPE`, where `@` stands for `.cluster.local.`) and compares the answers, each `NAME TTL IN
+/// TYPE DATA`, with additional records after a `+`.
 fn check(pod_names: PodNames, cases: &[(&str, &[&str])]) {
     let zone = zone(pod_names);
     let expand = |line: &str| line.replace('@', ".cluster.local.");
@@ -79,7 +79,7 @@ fn a_service_with_a_cluster_ip() {
             ("_https._tcp.kubernetes.default.svc@ A", NODATA),
             ("_tcp.kubernetes.default.svc@ SRV", NODATA),
             ("_udp.kubernetes.default.svc@ SRV", NXDOMAIN),
-            // Unnamed ports do not have one.
+            // Unnamed ports have no SRV record.
             ("_._tcp.six.default.svc@ SRV", NXDOMAIN),
             ("_tcp.six.default.svc@ SRV", NXDOMAIN),
             // 2.3.3
@@ -167,7 +167,7 @@ fn external_name_services() {
                 "inner.default.svc@ A",
                 &["inner.default.svc@ 5 IN CNAME kubernetes.default.svc@", "kubernetes.default.svc@ 5 IN A 10.3.0.1"],
             ),
-            // The code is that of the last name (RFC 6604).
+            // The response code is that of the last name in the chain (RFC 6604).
             ("nowhere.default.svc@ A", &["nowhere.default.svc@ 5 IN CNAME gone.default.svc@", "NXDOMAIN"]),
             ("ring.default.svc@ A", &[cycle; 8]),
             // An external name that looks like an IP address is not resolved (see Kubernetes' Service documentation).

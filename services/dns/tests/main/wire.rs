@@ -18,7 +18,7 @@ use trireme_testkit::poll::TIMEOUT;
 
 use crate::objects::zone;
 
-/// A resolver that knows `example.com`, and counts its queries.
+/// A fake resolver that serves `example.com` and counts its queries.
 #[derive(Clone, Default)]
 struct Upstream {
     queries: Arc<AtomicUsize>,
@@ -34,41 +34,41 @@ impl Upstream {
             let mut buffer = [0; 1500];
             loop {
                 let (length, from) = socket.recv_from(&mut buffer).await.unwrap();
-                socket.send_to(&udp.answer(&buffer[..length], true), from).await.unwrap();
+                socket.send_to(&udp.respond(&buffer[..length], true), from).await.unwrap();
             }
         });
         tokio::spawn(async move {
             loop {
                 let (mut stream, _) = listener.accept().await.unwrap();
-                let question = read(&mut stream).await;
-                write(&mut stream, &tcp.answer(&question, false)).await;
+                let request = read(&mut stream).await;
+                write(&mut stream, &tcp.respond(&request, false)).await;
             }
         });
         address
     }
 
-    fn answer(&self, question: &[u8], is_udp: bool) -> Vec<u8> {
+    fn respond(&self, request: &[u8], is_udp: bool) -> Vec<u8> {
         self.queries.fetch_add(1, Ordering::SeqCst);
-        let question = Message::from_vec(question).unwrap();
-        let query = question.queries[0].clone();
-        let mut answer = Message::response(question.metadata.id, OpCode::Query);
-        answer.add_query(query.clone());
+        let request = Message::from_vec(request).unwrap();
+        let query = request.queries[0].clone();
+        let mut response = Message::response(request.metadata.id, OpCode::Query);
+        response.add_query(query.clone());
         let address = |last| Record::from_rdata(query.name().clone(), 300, RData::A(A(Ipv4Addr::new(192, 0, 2, last))));
         match query.name().to_ascii().to_ascii_lowercase().as_str() {
-            "www.example.com." => answer.add_answers([address(53)]),
+            "www.example.com." => response.add_answers([address(53)]),
             "many.example.com." if is_udp => {
-                answer.metadata.truncation = true;
-                &mut answer
+                response.metadata.truncation = true;
+                &mut response
             }
-            "many.example.com." => answer.add_answers((0..100).map(address)),
+            "many.example.com." => response.add_answers((0..100).map(address)),
             _ => {
-                answer.metadata.response_code = ResponseCode::NXDomain;
+                response.metadata.response_code = ResponseCode::NXDomain;
                 let domain = Name::from_ascii("example.com.").unwrap();
                 let soa = SOA::new(domain.clone(), domain.clone(), 1, 1, 1, 1, 60);
-                answer.add_authorities([Record::from_rdata(domain, 60, RData::SOA(soa))])
+                response.add_authorities([Record::from_rdata(domain, 60, RData::SOA(soa))])
             }
         };
-        answer.to_vec().unwrap()
+        response.to_vec().unwrap()
     }
 }
 
@@ -99,26 +99,26 @@ impl Fixture {
         Self { server, address, synced }
     }
 
-    async fn udp(&self, question: &Message) -> Message {
+    async fn udp(&self, request: &Message) -> Message {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        socket.send_to(&question.to_vec().unwrap(), self.address).await.unwrap();
+        socket.send_to(&request.to_vec().unwrap(), self.address).await.unwrap();
         let mut buffer = [0; 4096];
-        let length = timeout(TIMEOUT, socket.recv(&mut buffer)).await.expect("an answer").unwrap();
+        let length = timeout(TIMEOUT, socket.recv(&mut buffer)).await.expect("a response").unwrap();
         Message::from_vec(&buffer[..length]).unwrap()
     }
 
-    async fn tcp(&self, question: &Message) -> Message {
+    async fn tcp(&self, request: &Message) -> Message {
         let mut stream = TcpStream::connect(self.address).await.unwrap();
-        write(&mut stream, &question.to_vec().unwrap()).await;
-        Message::from_vec(&timeout(TIMEOUT, read(&mut stream)).await.expect("an answer")).unwrap()
+        write(&mut stream, &request.to_vec().unwrap()).await;
+        Message::from_vec(&timeout(TIMEOUT, read(&mut stream)).await.expect("a response")).unwrap()
     }
 
     async fn query(&self, name: &str, kind: RecordType) -> Message {
-        self.udp(&question(name, kind)).await
+        self.udp(&build_request(name, kind)).await
     }
 }
 
-fn question(name: &str, kind: RecordType) -> Message {
+fn build_request(name: &str, kind: RecordType) -> Message {
     let mut message = Message::new(7, MessageType::Query, OpCode::Query);
     message.metadata.recursion_desired = true;
     message.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
@@ -155,16 +155,16 @@ async fn resolves_cluster_names() {
 async fn long_responses_are_truncated_over_udp_and_complete_over_tcp() {
     let upstream = Upstream::default().serve().await;
     let fixture = Fixture::new(vec![upstream]).await;
-    let mut question = question("many.example.com.", RecordType::A);
-    let truncated = fixture.udp(&question).await;
+    let mut request = build_request("many.example.com.", RecordType::A);
+    let truncated = fixture.udp(&request).await;
     assert!(truncated.metadata.truncation && truncated.answers.len() < 100 && truncated.to_vec().unwrap().len() <= 512);
     let mut edns = Edns::new();
     edns.set_max_payload(4096);
-    question.edns = Some(edns);
-    let longer = fixture.udp(&question).await;
+    request.edns = Some(edns);
+    let longer = fixture.udp(&request).await;
     assert!(longer.metadata.truncation && longer.answers.len() > truncated.answers.len());
     assert!(longer.edns.is_some() && longer.to_vec().unwrap().len() <= 1232);
-    let complete = fixture.tcp(&question).await;
+    let complete = fixture.tcp(&request).await;
     assert!(!complete.metadata.truncation);
     assert_eq!(complete.answers.len(), 100);
 }
@@ -172,10 +172,10 @@ async fn long_responses_are_truncated_over_udp_and_complete_over_tcp() {
 #[tokio::test]
 async fn external_names_are_forwarded_and_cached() {
     let upstream = Upstream::default();
-    let first = upstream.serve().await;
+    let live = upstream.serve().await;
     // One of two resolvers is dead.
     let dead = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let fixture = Fixture::new(vec![dead.local_addr().unwrap(), first]).await;
+    let fixture = Fixture::new(vec![dead.local_addr().unwrap(), live]).await;
     for _ in 0..3 {
         let found = fixture.query("www.example.com.", RecordType::A).await;
         assert_eq!((addresses(&found), found.metadata.authoritative), (vec!["192.0.2.53".to_owned()], false));
@@ -184,7 +184,7 @@ async fn external_names_are_forwarded_and_cached() {
     let missing = fixture.query("gone.example.com.", RecordType::A).await;
     assert_eq!(missing.metadata.response_code, ResponseCode::NXDomain);
     assert_eq!(missing.authorities[0].name.to_ascii(), "example.com.");
-    // 2.5: a CNAME comes with its target's records.
+    // Section 2.5 of the specification: a CNAME comes with its target's records.
     let alias = fixture.query("foo.default.svc.cluster.local.", RecordType::A).await;
     assert_eq!(addresses(&alias), ["192.0.2.53", "www.example.com."]);
     assert_eq!(alias.answers[0].record_type(), RecordType::CNAME);
@@ -202,10 +202,10 @@ async fn no_nxdomain_before_the_cache_has_synced() {
     let fixture = Fixture::new(vec![upstream]).await;
     fixture.synced.store(false, Ordering::SeqCst);
     for name in ["kubernetes", "gone"] {
-        let answer = fixture.query(&format!("{name}.default.svc.cluster.local."), RecordType::A).await;
-        assert_eq!((answer.metadata.response_code, answer.answers.len()), (ResponseCode::ServFail, 0));
+        let response = fixture.query(&format!("{name}.default.svc.cluster.local."), RecordType::A).await;
+        assert_eq!((response.metadata.response_code, response.answers.len()), (ResponseCode::ServFail, 0));
     }
-    // An upstream resolver would deny that a Service's address has a name.
+    // An upstream resolver would return NXDOMAIN for the reverse lookup of a Service's address.
     let reverse = fixture.query("1.0.3.10.in-addr.arpa.", RecordType::PTR).await;
     assert_eq!(reverse.metadata.response_code, ResponseCode::ServFail);
     assert_eq!(addresses(&fixture.query("www.example.com.", RecordType::A).await), ["192.0.2.53"]);
@@ -216,13 +216,13 @@ async fn unsupported_queries_are_rejected() {
     let mut fixture = Fixture::new(Vec::new()).await;
     let name = "kubernetes.default.svc.cluster.local.";
     assert_eq!(fixture.query(name, RecordType::AXFR).await.metadata.response_code, ResponseCode::Refused);
-    let mut chaos = question(name, RecordType::TXT);
+    let mut chaos = build_request(name, RecordType::TXT);
     chaos.queries[0].set_query_class(DNSClass::CH);
     assert_eq!(fixture.udp(&chaos).await.metadata.response_code, ResponseCode::Refused);
-    let mut notify = question(name, RecordType::SOA);
+    let mut notify = build_request(name, RecordType::SOA);
     notify.metadata.op_code = OpCode::Notify;
     assert_eq!(fixture.udp(&notify).await.metadata.response_code, ResponseCode::NotImp);
-    let mut future_version = question(name, RecordType::A);
+    let mut future_version = build_request(name, RecordType::A);
     let mut edns = Edns::new();
     edns.set_version(1);
     future_version.edns = Some(edns);

@@ -40,7 +40,7 @@ pub struct NodeCapabilities<'a> {
 
 /// Checks whether the Pod can run alongside `others`. Covers the checks that do not need the Node object.
 pub fn check_pod(pod: &Pod, others: &[Arc<Pod>], node: NodeCapabilities<'_>) -> Option<Rejection> {
-    if is_finishing(pod) {
+    if is_terminal_or_deleting(pod) {
         return None;
     }
     let rejection = check_confinement(pod, node);
@@ -52,10 +52,10 @@ pub fn check_pod(pod: &Pod, others: &[Arc<Pod>], node: NodeCapabilities<'_>) -> 
 
 /// Whether the Pod has yet to be admitted. One with a start time was admitted before the kubelet restarted.
 pub(crate) fn is_new(pod: &Pod) -> bool {
-    !is_finishing(pod) && pod.status.as_ref().is_none_or(|status| status.start_time.is_none())
+    !is_terminal_or_deleting(pod) && pod.status.as_ref().is_none_or(|status| status.start_time.is_none())
 }
 
-fn is_finishing(pod: &Pod) -> bool {
+fn is_terminal_or_deleting(pod: &Pod) -> bool {
     view::is_terminal_phase(view::phase(pod)) || pod.metadata.deletion_timestamp.is_some()
 }
 

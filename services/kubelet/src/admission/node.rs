@@ -69,7 +69,8 @@ fn check_resources(pod: &Pod, others: &[Arc<Pod>], node: &Node) -> Option<Reject
     })
 }
 
-/// Ephemeral storage, huge pages and extended resources. CPU and memory are checked against the machine itself.
+/// The Pod's requests of ephemeral storage, huge pages and extended resources. CPU and memory are checked against the
+/// machine itself.
 fn other_requests(pod: &Pod) -> Resources {
     let mut requests = resources::of_pod_with_overhead(&json!(spec(pod)), "requests");
     requests.retain(|name, _| !matches!(name.as_str(), "cpu" | "memory"));

@@ -24,7 +24,7 @@ const SAFE: [(&str, (u32, u32)); 14] = [
     ("net.ipv4.tcp_slow_start_after_idle", (4, 15)),
     ("net.ipv4.tcp_notsent_lowat", (4, 6)),
 ];
-/// Sysctls of a namespace that have no prefix of their own.
+/// Namespaced sysctls that no prefix covers, each with its kernel namespace.
 const NAMESPACED: [(&str, &str); 11] = [
     ("kernel.domainname", "UTS"),
     ("kernel.sem", "IPC"),
@@ -52,7 +52,7 @@ impl Allowlist {
     /// in `*`.
     pub fn new(kernel: &str, allowed_unsafe: &[String]) -> Result<Self> {
         let mut list = Self::default();
-        let kernel = version(kernel);
+        let kernel = kernel_version(kernel);
         let safe = SAFE.iter().filter(|(_, since)| kernel >= *since).map(|(name, _)| *name);
         for pattern in safe.chain(allowed_unsafe.iter().map(String::as_str)) {
             list.allow(pattern)?;
@@ -61,7 +61,7 @@ impl Allowlist {
     }
 
     fn allow(&mut self, pattern: &str) -> Result<()> {
-        if !is_pattern(pattern) {
+        if !is_valid_pattern(pattern) {
             return Err(Error::Config(format!(
                 "allowedUnsafeSysctls: sysctl \"{pattern}\" must have at most {MAX_NAME_LENGTH} characters and consist of lower \
                  case letters, digits, - and _ in dot-separated segments, with an optional trailing *"
@@ -125,7 +125,7 @@ fn namespace(name: &str) -> Option<&'static str> {
     NAMESPACED.into_iter().find(|(candidate, _)| *candidate == name).or_else(prefixed).map(|(_, namespace)| namespace)
 }
 
-fn is_pattern(pattern: &str) -> bool {
+fn is_valid_pattern(pattern: &str) -> bool {
     let name = pattern.strip_suffix('*').unwrap_or(pattern);
     let is_part = |part: &str| {
         part.starts_with(|c: char| c.is_ascii_lowercase() || c.is_ascii_digit())
@@ -139,7 +139,7 @@ fn is_pattern(pattern: &str) -> bool {
 }
 
 /// The first two numbers of a kernel's release.
-fn version(release: &str) -> (u32, u32) {
+fn kernel_version(release: &str) -> (u32, u32) {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|digits| digits.parse().unwrap_or_default());
     (numbers.next().unwrap_or_default(), numbers.next().unwrap_or_default())
 }

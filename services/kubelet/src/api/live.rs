@@ -34,7 +34,7 @@ pub struct Live {
     tasks: Tasks,
     /// Started when the first Pod needs it.
     trust_bundles: OnceLock<Informer<ClusterTrustBundle>>,
-    /// Likewise, and limited to this node's Pods.
+    /// Also started on first use, and limited to this node's Pods.
     certificate_requests: OnceLock<Informer<PodCertificateRequest>>,
 }
 

@@ -56,7 +56,7 @@ pub trait Objects: Send + Sync {
         Err(Error::Pod("ClusterTrustBundle projection is not supported in static kubelet mode".into()))
     }
 
-    /// Creates a certificate request for a Pod, and fills in the identity of the node and the service account.
+    /// Creates a PodCertificateRequest, after filling in the identity of the node and the service account.
     async fn request_certificate(&self, request: PodCertificateRequest) -> Result<PodCertificateRequest> {
         let pod = request.spec.pod_name;
         Err(Error::Pod(format!("couldn't request a certificate for pod {pod}, no kubeClient defined")))

@@ -38,7 +38,8 @@ pub(super) fn set_limit(path: &Path, limit: Option<i64>) -> Result<()> {
 
 /// Sends SIGKILL to the processes of a cgroup and its descendants.
 pub(super) fn kill(path: &Path) {
-    // A process of another PID namespace is listed as 0, which `kill` would take for the kubelet's own process group.
+    // A process in another PID namespace is listed as 0, which `kill` would interpret as the kubelet's own process
+    // group.
     for pid in read(&path.join("cgroup.procs")).lines().filter_map(|pid| pid.parse().ok()).filter(|pid| *pid > 0) {
         tracing::info!(pid, cgroup = %path.display(), "killing a process that the runtime left behind");
         // If the process survives, removing the cgroup reports it.

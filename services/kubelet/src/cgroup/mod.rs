@@ -88,7 +88,7 @@ impl Cgroups {
         let mut cgroups = Self { root, driver, hierarchy, unified, can_limit_swap: false, policy };
         cgroups.hierarchy.create(&driver.actual_path(&cgroups.pods_path()))?;
         for class in [Class::Burstable, Class::BestEffort] {
-            cgroups.ensure(&cgroups.class(class), &Limits::from_cpu_request(0))?;
+            cgroups.ensure(&cgroups.class_path(class), &Limits::from_cpu_request(0))?;
         }
         cgroups.can_limit_swap = cgroups.reader().accounts_for_swap();
         Ok(cgroups)
@@ -120,7 +120,7 @@ impl Cgroups {
         self.root.join("kubepods")
     }
 
-    fn class(&self, class: Class) -> PathBuf {
+    fn class_path(&self, class: Class) -> PathBuf {
         match class {
             Class::Guaranteed => self.pods_path(),
             Class::Burstable => self.pods_path().join("burstable"),
@@ -129,7 +129,7 @@ impl Cgroups {
     }
 
     fn pod_path(&self, pod: &Pod) -> PathBuf {
-        self.class(qos::class(pod)).join(format!("pod{}", view::uid(pod)))
+        self.class_path(qos::class(pod)).join(format!("pod{}", view::uid(pod)))
     }
 
     /// The `cgroup_parent` of the Pod's sandbox.
@@ -158,8 +158,8 @@ impl Cgroups {
         self.ensure(&self.pod_path(pod), &Limits { shares, quota, memory, pids: self.policy.pod_pids_limit })
     }
 
-    /// Adds the settings that depend on the node to a container's resources: no swap, and on cgroup v2 an OOM kill
-    /// that takes all of the container's processes.
+    /// Adds the settings that depend on the node to a container's resources: no swap, and on cgroup v2 an OOM kill of
+    /// all the container's processes together (`memory.oom.group`).
     pub(crate) fn apply_node_settings(&self, resources: &mut pb::LinuxContainerResources) {
         if self.unified && self.policy.single_process_oom_kill != Some(true) {
             resources.unified.insert("memory.oom.group".into(), "1".into());
@@ -184,14 +184,14 @@ impl Cgroups {
 
     /// Sets the CPU weight of the Burstable class to the sum of its Pods' requests.
     pub fn set_burstable_weight(&self, milli_cpu: i64) -> Result<()> {
-        self.ensure(&self.class(Class::Burstable), &Limits::from_cpu_request(milli_cpu))
+        self.ensure(&self.class_path(Class::Burstable), &Limits::from_cpu_request(milli_cpu))
     }
 
     /// The cgroups of unknown Pods, by UID, for [`Cgroups::remove_at`].
     pub fn orphans(&self, is_known: impl Fn(&str) -> bool) -> BTreeMap<String, Vec<PathBuf>> {
         let mut orphans: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
         for class in [Class::Guaranteed, Class::Burstable, Class::BestEffort] {
-            let parent = self.driver.actual_path(&self.class(class));
+            let parent = self.driver.actual_path(&self.class_path(class));
             for child in self.hierarchy.children(&parent) {
                 if let Some(uid) = self.driver.pod_uid(&child).filter(|uid| !is_known(uid)) {
                     orphans.entry(uid).or_default().push(parent.join(&child));

@@ -1,6 +1,7 @@
 //! The systemd driver: each cgroup is a transient slice, managed through `busctl`.
 //!
-//! systemd resets a cgroup's files to the unit's properties whenever it reloads, so limits have to be set as both.
+//! systemd resets a cgroup's files to the unit's properties whenever it reloads, so each limit is set both as a
+//! property and in the file.
 
 use super::{Hierarchy, Limits, v2};
 use crate::error::{Error, Result};

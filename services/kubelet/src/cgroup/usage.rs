@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 /// One reading of a cgroup.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Usage {
-    /// The cgroup's path, as cAdvisor's `id` label has it.
+    /// The cgroup's path, which is the value of cAdvisor's `id` label.
     pub(crate) id: String,
     pub(crate) time: Timestamp,
     pub(crate) cpu: Option<Cpu>,
@@ -82,7 +82,7 @@ impl Reader {
     /// The node's task count and limit, if its cgroups report them. A machine's root cgroup has neither.
     pub(crate) fn node_pids(&self) -> (Option<u64>, Option<u64>) {
         let (cgroup, limit) = self.inherited_limit("pids", "pids.max").unzip();
-        (self.number("pids", cgroup.as_deref().unwrap_or(Path::new("/")), "pids.current"), limit)
+        (self.read_number("pids", cgroup.as_deref().unwrap_or(Path::new("/")), "pids.current"), limit)
     }
 
     fn inherited_limit(&self, controller: &str, file: &str) -> Option<(PathBuf, u64)> {
@@ -114,7 +114,7 @@ impl Reader {
 
     /// A process in the cgroup.
     pub(crate) fn any_process(&self, path: &Path) -> Option<u32> {
-        self.text("memory", path, "cgroup.procs").lines().find_map(|pid| pid.parse().ok().filter(|pid| *pid > 0))
+        self.read_text("memory", path, "cgroup.procs").lines().find_map(|pid| pid.parse().ok().filter(|pid| *pid > 0))
     }
 
     /// Returns `None` if the cgroup no longer exists.
@@ -128,25 +128,25 @@ impl Reader {
             time: Timestamp::now(),
             cpu,
             memory,
-            threads: self.number("pids", path, "pids.current"),
+            threads: self.read_number("pids", path, "pids.current"),
         })
     }
 
     fn cpu_v1(&self, path: &Path) -> Option<Cpu> {
         const NANOS_PER_TICK: u64 = 10_000_000;
-        let ticks = self.table("cpuacct", path, "cpuacct.stat");
-        let quota = self.number("cpu", path, "cpu.cfs_quota_us").and_then(|quota_micros| {
-            let stat = self.table("cpu", path, "cpu.stat");
+        let ticks = self.read_table("cpuacct", path, "cpuacct.stat");
+        let quota = self.read_number("cpu", path, "cpu.cfs_quota_us").and_then(|quota_micros| {
+            let stat = self.read_table("cpu", path, "cpu.stat");
             Some(Quota {
                 quota_micros,
-                period_micros: self.number("cpu", path, "cpu.cfs_period_us")?,
+                period_micros: self.read_number("cpu", path, "cpu.cfs_period_us")?,
                 periods: stat.get("nr_periods")?,
                 throttled_periods: stat.get("nr_throttled")?,
                 throttled_nanos: stat.get("throttled_time")?,
             })
         });
         Some(Cpu {
-            total: self.number("cpuacct", path, "cpuacct.usage")?,
+            total: self.read_number("cpuacct", path, "cpuacct.usage")?,
             user: ticks.get("user").map(|ticks| ticks * NANOS_PER_TICK),
             system: ticks.get("system").map(|ticks| ticks * NANOS_PER_TICK),
             quota,
@@ -155,9 +155,9 @@ impl Reader {
     }
 
     fn cpu_v2(&self, path: &Path) -> Option<Cpu> {
-        let stat = self.table("cpu", path, "cpu.stat");
+        let stat = self.read_table("cpu", path, "cpu.stat");
         let nanos = |key| stat.get(key).map(|micros| micros * 1000);
-        let quota = self.text("cpu", path, "cpu.max").split_once(' ').and_then(|(quota, period)| {
+        let quota = self.read_text("cpu", path, "cpu.max").split_once(' ').and_then(|(quota, period)| {
             Some(Quota {
                 quota_micros: quota.parse().ok()?,
                 period_micros: period.parse().ok()?,
@@ -171,9 +171,9 @@ impl Reader {
     }
 
     fn memory_v1(&self, path: &Path) -> Option<Memory> {
-        let number = |file| self.number("memory", path, file);
+        let number = |file| self.read_number("memory", path, file);
         let limit = |file| number(file).filter(|limit| *limit < UNLIMITED);
-        let stat = self.table("memory", path, "memory.stat");
+        let stat = self.read_table("memory", path, "memory.stat");
         let usage = number("memory.usage_in_bytes")?;
         let limits = limit("memory.memsw.limit_in_bytes").zip(limit("memory.limit_in_bytes"));
         Some(Memory {
@@ -186,13 +186,13 @@ impl Reader {
             swap_limit: limits.map(|(with_swap, memory)| with_swap.saturating_sub(memory)),
             page_faults: stat.get("total_pgfault"),
             major_page_faults: stat.get("total_pgmajfault"),
-            oom_kills: self.table("memory", path, "memory.oom_control").get("oom_kill"),
+            oom_kills: self.read_table("memory", path, "memory.oom_control").get("oom_kill"),
         })
     }
 
     fn memory_v2(&self, path: &Path) -> Option<Memory> {
-        let number = |file| self.number("memory", path, file);
-        let stat = self.table("memory", path, "memory.stat");
+        let number = |file| self.read_number("memory", path, file);
+        let stat = self.read_table("memory", path, "memory.stat");
         // A machine's root cgroup has no `memory.current`.
         let usage = number("memory.current").or_else(|| Some(stat.get("anon")? + stat.get("file")?))?;
         Some(Memory {
@@ -205,7 +205,7 @@ impl Reader {
             swap_limit: number("memory.swap.max"),
             page_faults: stat.get("pgfault"),
             major_page_faults: stat.get("pgmajfault"),
-            oom_kills: self.table("memory", path, "memory.events").get("oom_kill"),
+            oom_kills: self.read_table("memory", path, "memory.events").get("oom_kill"),
         })
     }
 
@@ -215,17 +215,17 @@ impl Reader {
         tree.join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    fn text(&self, controller: &str, path: &Path, file: &str) -> String {
+    fn read_text(&self, controller: &str, path: &Path, file: &str) -> String {
         files::read(&self.dir(controller, path).join(file))
     }
 
     /// `None` for a missing file, and for `max` and `-1`, which mean "unlimited".
-    fn number(&self, controller: &str, path: &Path, file: &str) -> Option<u64> {
-        self.text(controller, path, file).parse().ok()
+    fn read_number(&self, controller: &str, path: &Path, file: &str) -> Option<u64> {
+        self.read_text(controller, path, file).parse().ok()
     }
 
-    fn table(&self, controller: &str, path: &Path, file: &str) -> Table {
-        let text = self.text(controller, path, file);
+    fn read_table(&self, controller: &str, path: &Path, file: &str) -> Table {
+        let text = self.read_text(controller, path, file);
         let pairs = text.lines().filter_map(|line| line.split_once(' '));
         Table(pairs.filter_map(|(key, value)| Some((key.to_owned(), value.parse().ok()?))).collect())
     }
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_v2_node_is_the_machine_or_its_container() {
+    fn v2_node_usage_is_read_with_or_without_memory_current() {
         let stat = ("memory.stat", "anon 600\nfile 400\ninactive_file 100\n");
         let working_set =
             |files: &[_]| tree(true, Driver::Cgroupfs, files).1.node().unwrap().memory.unwrap().working_set;

@@ -200,7 +200,7 @@ fn flatten<'a>(prefix: &str, object: &'a Value) -> Vec<(String, &'a Value)> {
     fields
 }
 
-/// kubeadm writes the fields that were left out with their zero values.
+/// Whether this is a zero value, which kubeadm writes for unset fields.
 fn is_unset(value: &Value) -> bool {
     match value {
         Value::Null => true,

@@ -69,7 +69,7 @@ pub(super) struct File {
     pub(super) fail_cgroup_v1: bool,
     #[serde(skip)]
     pub(super) resources: ResourceFields,
-    /// One for each field that has no effect.
+    /// One warning for each field that has no effect.
     #[serde(skip)]
     pub(super) warnings: Vec<String>,
 }

@@ -31,10 +31,10 @@ pub struct Flags {
     /// Socket of the container runtime
     #[arg(long, value_name = "ENDPOINT")]
     pub container_runtime_endpoint: Option<String>,
-    /// Name of the node; the host's name by default
+    /// Name of the node; defaults to the hostname
     #[arg(long, value_name = "NAME")]
     pub hostname_override: Option<String>,
-    /// Address of the node; by default that of the interface with the default route
+    /// IP address of the node; defaults to that of the interface with the default route
     #[arg(long, value_name = "IP")]
     pub node_ip: Option<String>,
     /// Labels to register the node with
@@ -88,7 +88,7 @@ pub struct Flags {
     /// CA bundle for client certificates
     #[arg(long, value_name = "FILE")]
     pub client_ca_file: Option<PathBuf>,
-    /// Addresses of the cluster's DNS
+    /// IP addresses of the cluster DNS servers
     #[arg(long, value_name = "IP,…", value_delimiter = ',')]
     pub cluster_dns: Vec<String>,
     /// Domain of the cluster
@@ -100,7 +100,7 @@ pub struct Flags {
     /// How often the Node's status is computed [default: 10s]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub node_status_update_frequency: Option<Duration>,
-    /// Duration of the node's Lease, which is renewed after a quarter of it [default: 40]
+    /// Duration of the node's Lease, which is renewed every quarter of this duration [default: 40]
     #[arg(long, value_name = "SECONDS")]
     pub node_lease_duration_seconds: Option<i32>,
     /// Maximum number of Pods [default: 110]

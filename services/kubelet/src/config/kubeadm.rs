@@ -5,7 +5,7 @@ use clap::Parser as _;
 use std::path::Path;
 use std::time::Duration;
 
-/// `/var/lib/kubelet/config.yaml`. Kubernetes writes durations that were left out as zero.
+/// `/var/lib/kubelet/config.yaml`. kubeadm writes unset durations as zero.
 const FILE: &str = r#"
 apiVersion: kubelet.config.k8s.io/v1beta1
 authentication:

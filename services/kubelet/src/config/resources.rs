@@ -14,8 +14,8 @@ type Map = BTreeMap<String, String>;
 /// Flags for reservations, eviction, image garbage collection and cgroups.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ResourceFlags {
-    /// Change the defaults for a disk shared with other work, as on a developer's machine: a full disk neither evicts
-    /// Pods nor removes images
+    /// Use defaults for a disk shared with other workloads, as on a developer machine: a full disk neither evicts Pods
+    /// nor removes images
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     shared_disk: Option<bool>,
     /// Thresholds that evict Pods once they have been met for their grace period

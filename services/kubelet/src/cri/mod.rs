@@ -107,10 +107,10 @@ impl Cri {
     pub async fn version(&self) -> Result<Identity> {
         let request = pb::VersionRequest { version: "0.1.0".into() };
         let call = async { self.services.runtime().version(request).await };
-        Ok(Identity::from_response(self.method("Version", Duration::from_secs(10), call).await?))
+        Ok(Identity::from_response(self.call("Version", Duration::from_secs(10), call).await?))
     }
 
-    async fn method<T, F>(&self, method: &'static str, timeout: Duration, future: F) -> Result<T>
+    async fn call<T, F>(&self, method: &'static str, timeout: Duration, future: F) -> Result<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
@@ -125,7 +125,7 @@ impl Cri {
         response.map_err(|status| Error::Cri { call: method, status: Box::new(status) })
     }
 
-    /// Like [`Cri::method`], in a span of its own. For calls that change something.
+    /// Like [`Cri::call`], in a span of its own. Used for mutating calls.
     async fn call_traced<T, F>(
         &self,
         method: &'static str,
@@ -138,7 +138,7 @@ impl Cri {
     {
         let started = std::time::Instant::now();
         span.attribute(RPC_METHOD, method);
-        let response = self.method(method, timeout, future).instrument(span.clone()).await;
+        let response = self.call(method, timeout, future).instrument(span.clone()).await;
         metrics::histogram!("kubelet_runtime_operations_duration_seconds", "operation_type" => method)
             .record(started.elapsed().as_secs_f64());
         if let Err(error) = &response {
@@ -150,7 +150,7 @@ impl Cri {
     /// Conditions `RuntimeReady` and `NetworkReady`.
     pub async fn status(&self) -> Result<pb::StatusResponse> {
         let request = pb::StatusRequest { verbose: false };
-        self.method("Status", Duration::from_secs(10), async { self.services.runtime().status(request).await }).await
+        self.call("Status", Duration::from_secs(10), async { self.services.runtime().status(request).await }).await
     }
 
     /// The runtime's cgroup driver, if it reports one (containerd 2, CRI-O 1.28).
@@ -191,14 +191,14 @@ impl Cri {
             .unwrap_or_default();
         let request = pb::ListPodSandboxRequest { filter: Some(filter) };
         let call = async { self.services.runtime().list_pod_sandbox(request).await };
-        Ok(self.method("ListPodSandbox", CALL_TIMEOUT, call).await?.items)
+        Ok(self.call("ListPodSandbox", CALL_TIMEOUT, call).await?.items)
     }
 
     /// One sandbox, with its addresses.
     pub async fn pod_sandbox_status(&self, id: &str) -> Result<Option<pb::PodSandboxStatus>> {
         let request = pb::PodSandboxStatusRequest { pod_sandbox_id: id.to_owned(), verbose: false };
         let call = async { self.services.runtime().pod_sandbox_status(request).await };
-        match self.method("PodSandboxStatus", CALL_TIMEOUT, call).await {
+        match self.call("PodSandboxStatus", CALL_TIMEOUT, call).await {
             Ok(response) => Ok(response.status),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
@@ -212,14 +212,14 @@ impl Cri {
             .unwrap_or_default();
         let request = pb::ListContainersRequest { filter: Some(filter) };
         let call = async { self.services.runtime().list_containers(request).await };
-        Ok(self.method("ListContainers", CALL_TIMEOUT, call).await?.containers)
+        Ok(self.call("ListContainers", CALL_TIMEOUT, call).await?.containers)
     }
 
     /// The full status of a container; `None` if it no longer exists.
     pub async fn container_status(&self, id: &str) -> Result<Option<pb::ContainerStatus>> {
         let request = pb::ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
         let call = async { self.services.runtime().container_status(request).await };
-        match self.method("ContainerStatus", CALL_TIMEOUT, call).await {
+        match self.call("ContainerStatus", CALL_TIMEOUT, call).await {
             Ok(response) => Ok(response.status),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
@@ -279,14 +279,14 @@ impl Cri {
     pub async fn remove_container(&self, id: &str) -> Result<()> {
         let request = pb::RemoveContainerRequest { container_id: id.to_owned() };
         let call = async { self.services.runtime().remove_container(request).await };
-        self.method("RemoveContainer", CALL_TIMEOUT, call).await.map(|_| ())
+        self.call("RemoveContainer", CALL_TIMEOUT, call).await.map(|_| ())
     }
 
     /// Makes the runtime reopen a container's log file after rotation.
     pub async fn reopen_container_log(&self, id: &str) -> Result<()> {
         let request = pb::ReopenContainerLogRequest { container_id: id.to_owned() };
         let call = async { self.services.runtime().reopen_container_log(request).await };
-        self.method("ReopenContainerLog", CALL_TIMEOUT, call).await.map(|_| ())
+        self.call("ReopenContainerLog", CALL_TIMEOUT, call).await.map(|_| ())
     }
 
     /// Runs a command to completion and returns its output. A timeout of zero means none.
@@ -299,38 +299,38 @@ impl Cri {
         // Without a timeout, the call is cancelled when the Pod is deleted.
         let call_timeout = if timeout.is_zero() { Duration::MAX } else { timeout + Duration::from_secs(2) };
         let call = async { self.services.runtime().exec_sync(request).await };
-        self.method("ExecSync", call_timeout, call).await
+        self.call("ExecSync", call_timeout, call).await
     }
 
     /// The streaming URL for a command.
     pub async fn exec(&self, request: pb::ExecRequest) -> Result<String> {
         let call = async { self.services.runtime().exec(request).await };
-        Ok(self.method("Exec", CALL_TIMEOUT, call).await?.url)
+        Ok(self.call("Exec", CALL_TIMEOUT, call).await?.url)
     }
 
     /// The streaming URL for a running container.
     pub async fn attach(&self, request: pb::AttachRequest) -> Result<String> {
         let call = async { self.services.runtime().attach(request).await };
-        Ok(self.method("Attach", CALL_TIMEOUT, call).await?.url)
+        Ok(self.call("Attach", CALL_TIMEOUT, call).await?.url)
     }
 
     /// The streaming URL for connections into a sandbox.
     pub async fn port_forward(&self, request: pb::PortForwardRequest) -> Result<String> {
         let call = async { self.services.runtime().port_forward(request).await };
-        Ok(self.method("PortForward", CALL_TIMEOUT, call).await?.url)
+        Ok(self.call("PortForward", CALL_TIMEOUT, call).await?.url)
     }
 
     /// The resource usage of all containers.
     pub async fn list_container_stats(&self) -> Result<Vec<pb::ContainerStats>> {
         let request = pb::ListContainerStatsRequest { filter: None };
         let call = async { self.services.runtime().list_container_stats(request).await };
-        Ok(self.method("ListContainerStats", CALL_TIMEOUT, call).await?.stats)
+        Ok(self.call("ListContainerStats", CALL_TIMEOUT, call).await?.stats)
     }
 
     /// The stream of container events, where the runtime has one.
     pub async fn container_events(&self) -> Result<tonic::Streaming<pb::ContainerEventResponse>> {
         let call = async { self.services.runtime().get_container_events(pb::GetEventsRequest {}).await };
-        self.method("GetContainerEvents", Duration::from_secs(10), call).await
+        self.call("GetContainerEvents", Duration::from_secs(10), call).await
     }
 
     /// The status of an image; `None` if the runtime does not have it.
@@ -338,13 +338,13 @@ impl Cri {
         let spec = pb::ImageSpec { image: image.to_owned(), ..Default::default() };
         let request = pb::ImageStatusRequest { image: Some(spec), verbose: false };
         let call = async { self.services.images().image_status(request).await };
-        Ok(self.method("ImageStatus", CALL_TIMEOUT, call).await?.image)
+        Ok(self.call("ImageStatus", CALL_TIMEOUT, call).await?.image)
     }
 
     /// All images.
     pub async fn list_images(&self) -> Result<Vec<pb::Image>> {
         let call = async { self.services.images().list_images(pb::ListImagesRequest { filter: None }).await };
-        Ok(self.method("ListImages", CALL_TIMEOUT, call).await?.images)
+        Ok(self.call("ListImages", CALL_TIMEOUT, call).await?.images)
     }
 
     /// Pulls an image and returns its reference.
@@ -366,13 +366,13 @@ impl Cri {
     pub(crate) async fn remove_image(&self, id: &str) -> Result<()> {
         let spec = pb::ImageSpec { image: id.to_owned(), ..Default::default() };
         let call = async { self.services.images().remove_image(pb::RemoveImageRequest { image: Some(spec) }).await };
-        self.method("RemoveImage", CALL_TIMEOUT, call).await.map(drop)
+        self.call("RemoveImage", CALL_TIMEOUT, call).await.map(drop)
     }
 
     /// The name of the sandbox image, if the runtime's verbose status has it, as containerd's does.
     pub(crate) async fn sandbox_image(&self) -> Result<Option<String>> {
         let call = async { self.services.runtime().status(pb::StatusRequest { verbose: true }).await };
-        let info = self.method("Status", CALL_TIMEOUT, call).await?.info;
+        let info = self.call("Status", CALL_TIMEOUT, call).await?.info;
         let config = info.get("config").and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
         Ok(config.and_then(|config| config["sandboxImage"].as_str().filter(|name| !name.is_empty()).map(str::to_owned)))
     }
@@ -380,7 +380,7 @@ impl Cri {
     /// The file systems that hold images.
     pub async fn image_fs_info(&self) -> Result<pb::ImageFsInfoResponse> {
         let call = async { self.services.images().image_fs_info(pb::ImageFsInfoRequest {}).await };
-        self.method("ImageFsInfo", CALL_TIMEOUT, call).await
+        self.call("ImageFsInfo", CALL_TIMEOUT, call).await
     }
 }
 

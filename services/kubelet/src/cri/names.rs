@@ -97,9 +97,9 @@ pub struct Annotated {
     pub termination_grace_seconds: Option<i64>,
     /// The grace period requested when the Pod was deleted.
     pub deletion_grace_seconds: Option<i64>,
-    /// To be run before the container is stopped.
+    /// The preStop hook.
     pub pre_stop: Option<LifecycleHandler>,
-    /// For handlers that name a port.
+    /// The container's ports, to resolve a named port in the hook.
     pub ports: Vec<ContainerPort>,
 }
 

@@ -44,7 +44,7 @@ pub struct ContainerState {
     pub sandbox_id: String,
     /// See [`Stage`].
     pub stage: Stage,
-    /// Nanoseconds since 1970, or zero if unset, as for the next two fields.
+    /// When it was created. Like the next two fields, in nanoseconds since the Unix epoch, or zero if unset.
     pub created_at: i64,
     /// When its process started.
     pub started_at: i64,
@@ -104,7 +104,7 @@ pub struct SandboxState {
     pub attempt: u32,
     /// Its namespaces and network are set up.
     pub ready: bool,
-    /// Nanoseconds since 1970.
+    /// When it was created, in nanoseconds since the Unix epoch.
     pub created_at: i64,
     /// Addresses of the Pod; empty on the host's network.
     pub ips: Vec<String>,

@@ -66,7 +66,7 @@ pub(super) fn root_cause(status: &tonic::Status) -> String {
     last
 }
 
-/// The span of a call that changes something, or none outside a trace.
+/// The span of a mutating call, or a disabled span outside a trace.
 pub(super) fn span(name: &'static str) -> tracing::Span {
     if trireme_telemetry::current().is_none() {
         return tracing::Span::none();

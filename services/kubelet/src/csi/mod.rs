@@ -15,7 +15,7 @@ pub(crate) use staging::{Staging, VolumeId};
 use crate::api::Events;
 use crate::error::{Error, Result};
 use k8s_openapi::api::core::v1::Node;
-use registry::{Registered, Registry};
+use registry::{RegisteredDrivers, Registry};
 use reporter::{ReportVolumes, Reporter};
 use std::path::Path;
 use std::sync::Arc;
@@ -30,9 +30,9 @@ pub struct Csi {
     pub(crate) node_name: String,
     pub(crate) events: Arc<dyn Events>,
     pub(crate) staging: Staging,
-    registered: watch::Receiver<Registered>,
+    registered: watch::Receiver<RegisteredDrivers>,
     reporter: Address<Reporter>,
-    /// The actor stops with its last address.
+    /// Keeps the actor running; it stops when its last address is dropped.
     _registry: Address<Registry>,
 }
 

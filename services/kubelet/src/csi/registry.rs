@@ -22,7 +22,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(120);
 
 /// The drivers that can be called.
 #[derive(Debug, Default)]
-pub(super) struct Registered {
+pub(super) struct RegisteredDrivers {
     pub(super) drivers: BTreeMap<String, Arc<Driver>>,
     /// Every socket that existed at startup has been tried, so a driver that is missing here has really been removed.
     pub(super) is_complete: bool,
@@ -31,7 +31,7 @@ pub(super) struct Registered {
 pub(super) struct Registry {
     dir: PathBuf,
     sockets: HashMap<PathBuf, Socket>,
-    registered: watch::Sender<Registered>,
+    registered: watch::Sender<RegisteredDrivers>,
 }
 
 struct Socket {
@@ -54,10 +54,10 @@ enum State {
 }
 
 impl Registry {
-    pub(super) fn start(root_dir: &Path) -> Result<(Address<Self>, watch::Receiver<Registered>)> {
+    pub(super) fn start(root_dir: &Path) -> Result<(Address<Self>, watch::Receiver<RegisteredDrivers>)> {
         let dir = root_dir.join("plugins_registry");
         create_private_dir(&dir)?;
-        let (registered, receiver) = watch::channel(Registered::default());
+        let (registered, receiver) = watch::channel(RegisteredDrivers::default());
         let create = move || Self { dir: dir.clone(), sockets: HashMap::new(), registered: registered.clone() };
         Ok((actor::spawn("plugin registry", create, Limits::default()), receiver))
     }
@@ -116,7 +116,7 @@ impl Registry {
         }
         let is_idle = !sockets.iter().any(|socket| matches!(socket.state, State::Registering));
         self.registered.send_if_modified(|old| {
-            let new = Registered { drivers, is_complete: old.is_complete || is_idle };
+            let new = RegisteredDrivers { drivers, is_complete: old.is_complete || is_idle };
             let is_same = new.drivers.values().map(Arc::as_ptr).eq(old.drivers.values().map(Arc::as_ptr));
             let is_changed = !is_same || new.is_complete != old.is_complete;
             *old = new;

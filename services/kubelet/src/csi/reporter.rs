@@ -1,7 +1,7 @@
 //! The actor that publishes the node's CSI drivers and the volumes that it uses.
 
 use super::node_info;
-use super::registry::Registered;
+use super::registry::RegisteredDrivers;
 use super::staging::Staging;
 use crate::api::Events;
 use crate::blocking;
@@ -26,7 +26,7 @@ pub(super) struct Sources {
     pub(super) node_name: String,
     pub(super) events: Arc<dyn Events>,
     pub(super) staging: Staging,
-    pub(super) registered: watch::Receiver<Registered>,
+    pub(super) registered: watch::Receiver<RegisteredDrivers>,
 }
 
 pub(super) struct Reporter {

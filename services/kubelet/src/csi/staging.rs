@@ -53,8 +53,8 @@ impl Staging {
         Ok(Self { root, locked: Arc::default() })
     }
 
-    /// The volume manager serializes operations by PersistentVolume, but after a reboot it no longer knows which one a
-    /// deleted Pod used, and two may have the same handle.
+    /// Locks a volume's directory. The volume manager serializes operations by PersistentVolume, but after a reboot it
+    /// no longer knows which one a deleted Pod used, and two may have the same handle.
     pub(crate) fn lock<'a>(&'a self, id: &'a VolumeId) -> Result<StagedVolume<'a>> {
         if !self.locked.lock().insert(id.clone()) {
             return Err(Error::Pod(format!("another operation on the volume {} is in progress", id.handle)));
@@ -124,7 +124,8 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(if_exists("list", dir, listing)?.unwrap_or_default())
 }
 
-/// Drivers keep files of their own next to the volumes' directories.
+/// Maps a missing path to `None`. That includes `NotADirectory`, since drivers store their own files next to the volume
+/// directories.
 fn if_exists<T>(action: &'static str, path: &Path, outcome: io::Result<T>) -> Result<Option<T>> {
     match outcome {
         Ok(value) => Ok(Some(value)),

@@ -15,7 +15,7 @@ struct Threshold {
     /// Zero for a hard threshold.
     grace_period: Duration,
     minimum_reclaim: Option<Amount>,
-    /// Since when it has been met continuously.
+    /// The time since which it has been met continuously.
     met_since: Option<Instant>,
     last_met: Option<Instant>,
     /// It has been met for its grace period.
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_disk_evicts_nothing() {
+    fn shared_disk_disables_disk_evictions() {
         let full = [Signal::NodeFsBytes, Signal::NodeFsInodes, Signal::ImageFsBytes, Signal::ImageFsInodes];
         let mut node = Node::new(&["--shared-disk"]);
         assert_eq!((node.update(0, &full.map(|signal| (signal, 0))), node.pressure(0)), (None, Pressure::default()));

@@ -69,8 +69,8 @@ pub(super) fn eviction(pod: &Pod, shortage: &Shortage, stats: Option<&PodStats>,
         resource.name()
     );
     if let Some(stats) = stats {
-        message.extend(pod_consumption(pod, stats, resource));
-        message.extend(stats.containers.iter().filter_map(|stats| container_consumption(pod, stats, resource)));
+        message.extend(pod_usage_message(pod, stats, resource));
+        message.extend(stats.containers.iter().filter_map(|stats| container_usage_message(pod, stats, resource)));
     }
     let grace_seconds = match max_grace_seconds {
         _ if *is_hard => Eviction::IMMEDIATE,
@@ -80,30 +80,30 @@ pub(super) fn eviction(pod: &Pod, shortage: &Shortage, stats: Option<&PodStats>,
     Eviction { message, grace_seconds, is_disruption: true }
 }
 
-/// Only for a Pod with a Pod-level memory request.
-fn pod_consumption(pod: &Pod, stats: &PodStats, resource: Resource) -> Option<String> {
-    let request = requested(spec(pod).resources.as_ref(), resource).filter(|_| resource == Resource::Memory)?;
-    Some(consumption(&format!("Pod {}", view::name(pod)), working_set(stats.usage.as_ref())?, &request, resource))
+/// The Pod's part of the eviction message, if it has a Pod-level memory request.
+fn pod_usage_message(pod: &Pod, stats: &PodStats, resource: Resource) -> Option<String> {
+    let request = request_quantity(spec(pod).resources.as_ref(), resource).filter(|_| resource == Resource::Memory)?;
+    Some(usage_message(&format!("Pod {}", view::name(pod)), working_set(stats.usage.as_ref())?, &request, resource))
 }
 
-/// Only for a container that uses more than it requests.
-fn container_consumption(pod: &Pod, stats: &ContainerStats, resource: Resource) -> Option<String> {
+/// A container's part of the eviction message, if it uses more than it requests.
+fn container_usage_message(pod: &Pod, stats: &ContainerStats, resource: Resource) -> Option<String> {
     let used = match resource {
         Resource::Memory => working_set(stats.usage.as_ref())?,
         Resource::Storage => stats.rootfs?.used_bytes + stats.logs?.used_bytes,
         Resource::Inodes | Resource::Pids => return None,
     };
     let (_, container) = view::container(pod, &stats.name)?;
-    let request = requested(container.resources.as_ref(), resource).unwrap_or_else(Quantity::zero);
+    let request = request_quantity(container.resources.as_ref(), resource).unwrap_or_else(Quantity::zero);
     let exceeds = used > request.value().unsigned_abs();
-    exceeds.then(|| consumption(&format!("Container {}", stats.name), used, &request, resource))
+    exceeds.then(|| usage_message(&format!("Container {}", stats.name), used, &request, resource))
 }
 
-fn requested(resources: Option<&ResourceRequirements>, resource: Resource) -> Option<Quantity> {
+fn request_quantity(resources: Option<&ResourceRequirements>, resource: Resource) -> Option<Quantity> {
     Quantity::parse(&resources?.requests.as_ref()?.get(resource.name())?.0).ok()
 }
 
-fn consumption(subject: &str, used: u64, request: &Quantity, resource: Resource) -> String {
+fn usage_message(subject: &str, used: u64, request: &Quantity, resource: Resource) -> String {
     let used = resource.quantity(used);
     format!("{subject} was using {used}, request is {request}, has larger consumption of {}. ", resource.name())
 }

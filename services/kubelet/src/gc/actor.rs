@@ -52,7 +52,7 @@ struct Collector {
 
 /// How many unused images to remove.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Extent {
+enum ImageGcMode {
     ToLowThreshold,
     All,
 }
@@ -62,9 +62,9 @@ impl Actor for Collector {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         // `wait` holds back messages and timers, so collections never overlap.
-        ctx.wait(self.collect_images(Extent::ToLowThreshold));
+        ctx.wait(self.collect_images(ImageGcMode::ToLowThreshold));
         ctx.run_interval(IMAGE_GC_INTERVAL, |collector, ctx| {
-            ctx.wait(collector.collect_images(Extent::ToLowThreshold))
+            ctx.wait(collector.collect_images(ImageGcMode::ToLowThreshold))
         });
         ctx.run_interval(LOG_GC_INTERVAL, |collector, ctx| {
             let removal = remove_orphaned_logs(collector.host.clone(), collector.manager.clone());
@@ -80,17 +80,17 @@ impl Handler<Reclaim> for Collector {
         let removal = remove_finished_pods(self.host.clone(), self.manager.clone()).into_actor(self);
         AtomicResponse::new(Box::pin(removal.then(|outcome, collector, _| {
             log_failure("containers", outcome);
-            collector.collect_images(Extent::All)
+            collector.collect_images(ImageGcMode::All)
         })))
     }
 }
 
 impl Collector {
-    fn collect_images(&self, extent: Extent) -> ResponseActFuture<Self, ()> {
+    fn collect_images(&self, mode: ImageGcMode) -> ResponseActFuture<Self, ()> {
         let host = self.host.clone();
         let observed = async move { Ok((inventory(&host).await?, host.stats.node().await?.image_fs)) };
         Box::pin(observed.into_actor(self).then(move |observed: Result<_>, collector, _| {
-            let plan = observed.map(|(inventory, fs)| collector.plan(&inventory, fs, extent));
+            let plan = observed.map(|(inventory, fs)| collector.plan(&inventory, fs, mode));
             let host = collector.host.clone();
             async move {
                 match plan {
@@ -102,11 +102,11 @@ impl Collector {
         }))
     }
 
-    fn plan(&mut self, inventory: &Inventory, fs: Option<Filesystem>, extent: Extent) -> ImagePlan {
+    fn plan(&mut self, inventory: &Inventory, fs: Option<Filesystem>, mode: ImageGcMode) -> ImagePlan {
         let policy = &self.host.config.image_gc;
         let fs = fs.unwrap_or_default();
-        let required = if extent == Extent::All { 0 } else { images::bytes_to_free(&fs, policy) };
-        let bytes_to_free = if extent == Extent::All { u64::MAX } else { required };
+        let required = if mode == ImageGcMode::All { 0 } else { images::bytes_to_free(&fs, policy) };
+        let bytes_to_free = if mode == ImageGcMode::All { u64::MAX } else { required };
         ImagePlan { removals: self.history.plan(inventory, policy, bytes_to_free, Instant::now()), fs, required }
     }
 }

@@ -17,7 +17,7 @@ pub(super) struct Inventory {
 pub(super) struct Removal {
     pub(super) id: String,
     pub(super) size: u64,
-    /// `age` or `space`, as the metric's label has it.
+    /// `age` or `space`: the value of the metric's `reason` label.
     pub(super) reason: &'static str,
 }
 

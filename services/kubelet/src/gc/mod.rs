@@ -1,4 +1,4 @@
-//! Garbage collection of unused images, and of what finished and unknown Pods leave on the node.
+//! Garbage collection of unused images, and of the containers and logs of finished and unknown Pods.
 //!
 //! [`images`] and [`pods`] are pure planners, and [`actor`] runs them. A Pod's worker removes the old attempts of its
 //! own containers, and everything else once the Pod is deleted or evicted.

@@ -36,7 +36,7 @@ mod tests {
     }
 
     #[test]
-    fn only_finished_pods_lose_their_containers() {
+    fn only_finished_pods_are_collected() {
         let uids: Vec<String> = finished(pods()).map(|pod| view::uid(&pod).to_owned()).collect();
         assert_eq!(uids, ["Succeeded", "Failed"]);
     }

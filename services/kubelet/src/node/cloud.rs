@@ -14,7 +14,7 @@ pub(super) fn taint(config: &Config) -> Option<Taint> {
     })
 }
 
-/// Tells the provider which of the instance's addresses is the node's.
+/// The annotation that specifies to the cloud provider which of the instance's addresses is the node's.
 pub(super) fn annotation(config: &Config) -> Option<(String, String)> {
     let node_ip = config.node_ip.clone().filter(|_| config.external_cloud_provider)?;
     Some(("alpha.kubernetes.io/provided-node-ip".to_owned(), node_ip))

@@ -36,6 +36,6 @@ pub(super) fn read(runtime: &Identity) -> NodeSystemInfo {
 
 fn os_image() -> String {
     let text = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
-    let name = text.lines().find_map(|read_trimmed| read_trimmed.strip_prefix("PRETTY_NAME="));
+    let name = text.lines().find_map(|line| line.strip_prefix("PRETTY_NAME="));
     name.map_or_else(|| "Unknown".into(), |name| name.trim_matches('"').to_owned())
 }

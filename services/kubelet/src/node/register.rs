@@ -33,11 +33,11 @@ pub struct Registration {
     pub cri: Cri,
     /// The runtime's health.
     pub runtime: watch::Receiver<Condition>,
-    /// When the runtime's Pods were last listed.
+    /// The time of the last successful PLEG relist.
     pub last_look: LastRelist,
-    /// Published by the eviction manager.
+    /// The node's pressure conditions, published by the eviction manager.
     pub pressure: watch::Receiver<Pressure>,
-    /// The API.
+    /// The API client for Nodes and Leases.
     pub nodes: Arc<dyn Nodes>,
     /// Records events.
     pub events: Arc<dyn Events>,
@@ -52,8 +52,8 @@ impl Registration {
         let mut runtime_ready_since = None;
         let mut backoff = Backoff::new(Duration::from_millis(100), self.config.status_frequency);
         // Waiting briefly for the runtime's first status avoids registering as NotReady.
-        let first = self.runtime.wait_for(|condition| condition.runtime.is_ok() && condition.network.is_ok());
-        if tokio::time::timeout(Duration::from_millis(300), first).await.is_err() {
+        let runtime_ready = self.runtime.wait_for(|condition| condition.runtime.is_ok() && condition.network.is_ok());
+        if tokio::time::timeout(Duration::from_millis(300), runtime_ready).await.is_err() {
             tracing::info!("the runtime or its network is not ready yet");
         }
         loop {
@@ -172,9 +172,9 @@ impl Registration {
                 Ok(())
             }
             Err(Error::Exists(_)) => {
-                let labels =
+                let metadata_patch =
                     json!({"metadata": {"labels": node.metadata.labels, "annotations": node.metadata.annotations}});
-                self.nodes.patch(name, labels).await?;
+                self.nodes.patch(name, metadata_patch).await?;
                 self.nodes.patch_status(name, status_patch(status)).await?;
                 tracing::info!(node = name, "the Node is already registered");
                 Ok(())

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 const OLD_TIMESTAMP: &str = "2026-01-01T00:00:00Z";
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A request of the kubelet.
+/// A request from the kubelet.
 #[derive(Debug, PartialEq)]
 enum Request {
     Read,
@@ -64,7 +64,7 @@ impl Events for RecordedEvents {
 
 /// A kubelet of a healthy machine, and the API server that it sees.
 struct Fixture {
-    stored: Arc<FakeNodes>,
+    nodes: Arc<FakeNodes>,
     recorded: Arc<RecordedEvents>,
     requests: mpsc::UnboundedReceiver<Request>,
     _senders: (watch::Sender<Condition>, watch::Sender<Option<Instant>>),
@@ -78,7 +78,7 @@ impl Fixture {
         let (relist_tx, last_relist) = watch::channel(Some(Instant::now()));
         let (requests, received) = mpsc::unbounded_channel();
         let conditions = stored.iter().map(|(type_, status)| condition(type_, status)).collect();
-        let stored = Arc::new(FakeNodes { conditions: Mutex::new(conditions), requests });
+        let nodes = Arc::new(FakeNodes { conditions: Mutex::new(conditions), requests });
         let recorded = Arc::new(RecordedEvents::default());
         let registration = Registration {
             config: Config::resolve(&crate::Flags::parse_from(flags)).unwrap(),
@@ -88,11 +88,11 @@ impl Fixture {
             runtime,
             last_look: last_relist,
             pressure: watch::channel(Pressure::default()).1,
-            nodes: stored.clone(),
+            nodes: nodes.clone(),
             events: recorded.clone(),
         };
         let task = tokio::spawn(registration.run());
-        Self { stored, recorded, requests: received, _senders: (runtime_tx, relist_tx), task }
+        Self { nodes, recorded, requests: received, _senders: (runtime_tx, relist_tx), task }
     }
 
     async fn next(&mut self) -> Request {
@@ -108,7 +108,7 @@ impl Fixture {
         }
     }
 
-    /// The next updates write nothing.
+    /// Asserts that the next status updates only read.
     async fn assert_no_writes(&mut self) {
         for _ in 0..4 {
             assert_eq!(self.next().await, Request::Read);
@@ -162,7 +162,7 @@ async fn conditions_overwritten_by_others_are_corrected() {
         condition
     };
     for type_ in ["Ready", "DiskPressure"] {
-        for condition in fixture.stored.conditions.lock().iter_mut().filter(|c| c["type"] == type_) {
+        for condition in fixture.nodes.conditions.lock().iter_mut().filter(|c| c["type"] == type_) {
             *condition = mark_unknown(condition.clone());
         }
         let conditions = fixture.next_write().await;
@@ -188,7 +188,7 @@ async fn transitions_are_recorded_as_events() {
     let sufficient = ["NodeHasSufficientMemory", "NodeHasNoDiskPressure", "NodeHasSufficientPID"];
     assert_eq!(fixture.recorded.0.lock()[1].1, "Node n status is now: NodeHasSufficientMemory");
     assert_eq!(fixture.events()[1..], sufficient);
-    for condition in fixture.stored.conditions.lock().iter_mut().filter(|c| c["type"] == "Ready") {
+    for condition in fixture.nodes.conditions.lock().iter_mut().filter(|c| c["type"] == "Ready") {
         condition["status"] = json!("Unknown");
     }
     fixture.next_write().await;

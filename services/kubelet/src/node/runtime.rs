@@ -12,9 +12,9 @@ const UNHEALTHY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The health that the runtime reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
-    /// It responds and is ready.
+    /// Whether the runtime responds and is ready (`RuntimeReady`).
     pub runtime: Result<(), String>,
-    /// Pods can get addresses.
+    /// Whether the Pod network is ready (`NetworkReady`).
     pub network: Network,
 }
 

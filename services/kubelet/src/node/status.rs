@@ -15,7 +15,7 @@ use k8s_openapi::jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// A runtime that hangs must not hold up the status that reports it.
+/// A hung runtime must not block the status update that reports the hang.
 const IMAGES_TIMEOUT: Duration = Duration::from_secs(5);
 /// The node is not ready if the runtime's Pods have not been listed for this long.
 const RELIST_THRESHOLD: Duration = Duration::from_secs(180);
@@ -94,9 +94,10 @@ fn resources(amounts: &Allocatable) -> BTreeMap<String, Quantity> {
 }
 
 fn conditions(inputs: &Inputs<'_>) -> Vec<NodeCondition> {
-    let pressure = |type_, bad: bool, (bad_reason, bad_message), (good_reason, good_message)| {
-        let (reason, message) = if bad { (bad_reason, bad_message) } else { (good_reason, good_message) };
-        condition(inputs, type_, bad, reason, message)
+    let pressure = |type_, under_pressure: bool, (true_reason, true_message), (false_reason, false_message)| {
+        let (reason, message) =
+            if under_pressure { (true_reason, true_message) } else { (false_reason, false_message) };
+        condition(inputs, type_, under_pressure, reason, message)
     };
     let Pressure { memory, disk, pids } = inputs.pressure;
     vec![

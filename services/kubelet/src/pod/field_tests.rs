@@ -1,4 +1,4 @@
-//! No field of a Pod is accepted and ignored: each must be listed here with how it is handled.
+//! Checks that no Pod field is accepted but ignored: each must be listed here with how it is handled.
 
 use super::spec::{container, dns, downward, env, sandbox, security};
 use super::{plan, resources, view};
@@ -175,7 +175,7 @@ const PROBE: Fields = &[
     ("timeoutSeconds", ReadIn("probe")),
 ];
 
-/// A deserializer that only notes the field names that a struct expects.
+/// A deserializer that only records the field names that a struct expects.
 struct FieldNames<'a>(&'a mut Vec<&'static str>);
 
 impl<'de> Deserializer<'de> for FieldNames<'_> {
@@ -197,7 +197,7 @@ impl<'de> Deserializer<'de> for FieldNames<'_> {
 
     serde::forward_to_deserialize_any! {
         bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct newtype_struct
-        seq tuple tuple_struct map enum identifier ignored_any
+        seq tuple tuple_struct map enum validate_identifier ignored_any
     }
 }
 

@@ -20,7 +20,7 @@ pub mod worker;
 
 pub use helpers::{backoff, desired, expand, failure, qos, resources, view};
 
-// The paths of the first release.
+// Module paths from the first release, re-exported for compatibility.
 #[doc(hidden)]
 pub use {
     images::{keyring, records as pulled},

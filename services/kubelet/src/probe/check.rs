@@ -36,11 +36,11 @@ impl Check {
     pub fn from_probe(probe: &Probe, container: &Container, ip: &str) -> Result<Self, Failure> {
         let errored = |error: Error| Failure::Errored(error.to_string());
         if let Some(exec) = &probe.exec {
-            let literal = |name: &str| {
+            let env_value = |name: &str| {
                 let mut matching = container.env.iter().flatten().filter(|variable| variable.name == name);
                 matching.next_back().and_then(|variable| variable.value.clone())
             };
-            return Ok(Self::Exec(exec.command.iter().flatten().map(|arg| expand(arg, literal)).collect()));
+            return Ok(Self::Exec(exec.command.iter().flatten().map(|arg| expand(arg, env_value)).collect()));
         }
         if let Some(get) = &probe.http_get {
             return Target::from_action(get, container, ip).map(Self::Http).map_err(errored);

@@ -12,8 +12,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 const MAX_BODY_BYTES: usize = 10 << 10;
 const MAX_REDIRECTS: usize = 10;
-const PROBE_AGENT: &str = "kube-probe/1.37";
-const HOOK_AGENT: &str = "kube-lifecycle/1.37";
+const PROBE_USER_AGENT: &str = "kube-probe/1.37";
+const HOOK_USER_AGENT: &str = "kube-lifecycle/1.37";
 
 /// The target of a GET.
 #[derive(Debug, Clone)]
@@ -57,7 +57,7 @@ pub(super) async fn probe_with_warning(target: &Target, timeout: Duration) -> Re
             target.url
         ))
     };
-    match tokio::time::timeout(timeout, get_with_redirects(target, PROBE_AGENT, timeout))
+    match tokio::time::timeout(timeout, get_with_redirects(target, PROBE_USER_AGENT, timeout))
         .await
         .map_err(|_| timed_out())?
     {
@@ -74,20 +74,20 @@ pub(super) async fn probe_with_warning(target: &Target, timeout: Duration) -> Re
 ///
 /// As upstream, an HTTPS hook whose server speaks plain HTTP is repeated without TLS and without its credentials.
 pub async fn get(target: &Target, timeout: Duration) -> Result<(), String> {
-    let Err(error) = get_with_redirects(target, HOOK_AGENT, timeout).await else { return Ok(()) };
+    let Err(error) = get_with_redirects(target, HOOK_USER_AGENT, timeout).await else { return Ok(()) };
     let mut fallback = target.clone();
-    if !error.ends_with(tls::PLAIN_HTTP) || fallback.url.set_scheme("http").is_err() {
+    if !error.ends_with(tls::PLAIN_HTTP_ERROR) || fallback.url.set_scheme("http").is_err() {
         return Err(error);
     }
     let _ = fallback.url.set_port(target.url.port_or_known_default());
     fallback.headers.retain(|(name, _)| !name.eq_ignore_ascii_case("authorization"));
-    get_with_redirects(&fallback, HOOK_AGENT, timeout).await.map(drop).map_err(|_| error)
+    get_with_redirects(&fallback, HOOK_USER_AGENT, timeout).await.map(drop).map_err(|_| error)
 }
 
 /// The response after redirects on the same host.
-async fn get_with_redirects(target: &Target, agent: &str, timeout: Duration) -> Result<Response, String> {
+async fn get_with_redirects(target: &Target, user_agent: &str, timeout: Duration) -> Result<Response, String> {
     let mut headers = target.headers.clone();
-    for (name, default) in [("User-Agent", agent), ("Accept", "*/*")] {
+    for (name, default) in [("User-Agent", user_agent), ("Accept", "*/*")] {
         if !headers.iter().any(|(existing, _)| existing.eq_ignore_ascii_case(name)) {
             headers.push((name.to_owned(), default.to_owned()));
         }
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn codes_and_redirects() {
+    async fn probe_checks_status_codes_and_follows_redirects() {
         let timeout = Duration::from_secs(5);
         let ok = serve(&[
             "HTTP/1.1 302 Found\r\nLocation: /y\r\nContent-Length: 0\r\n\r\n",

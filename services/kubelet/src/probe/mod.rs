@@ -1,7 +1,7 @@
 //! Startup, liveness and readiness probes.
 //!
-//! Each probe of a running container is one task (`Watcher`), which reports a result only when it changes. The Pod's
-//! worker starts and stops the tasks after every sync, and owns the [`Results`].
+//! Each probe of a running container is one task (`Watcher`), which reports a result once it has reached its threshold.
+//! The Pod's worker starts and stops the tasks after every sync, and owns the [`Results`].
 
 mod check;
 pub mod http;
@@ -39,7 +39,7 @@ impl Kind {
     }
 }
 
-/// A result that changed.
+/// A probe result that has reached its threshold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
     /// The runtime's id of the container.
@@ -77,8 +77,8 @@ impl Results {
     }
 
     /// Drops the results of containers that no longer exist.
-    pub fn retain(&mut self, alive: impl Fn(&str) -> bool) {
-        self.entries.retain(|(id, _), _| alive(id));
+    pub fn retain(&mut self, exists: impl Fn(&str) -> bool) {
+        self.entries.retain(|(id, _), _| exists(id));
     }
 
     fn get(&self, id: &str, kind: Kind) -> Option<bool> {

@@ -12,24 +12,24 @@ use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVe
 use tokio_rustls::rustls::{DigitallySignedStruct, Error, InvalidMessage, SignatureScheme};
 
 /// The error when the server does not speak TLS, as Go's client reports it.
-pub(super) const PLAIN_HTTP: &str = "http: server gave HTTP response to HTTPS client";
+pub(super) const PLAIN_HTTP_ERROR: &str = "http: server gave HTTP response to HTTPS client";
 
 pub(super) async fn handshake(host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
     let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-    let config = trireme_service::tls::client_config_with(Arc::new(Unverified), None, &[]);
+    let config = trireme_service::tls::client_config_with(Arc::new(NoVerification), None, &[]);
     let connector = TlsConnector::from(config.map_err(|error| error.to_string())?);
     connector.connect(name, stream).await.map_err(|error| {
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-            Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => PLAIN_HTTP.to_owned(),
+            Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => PLAIN_HTTP_ERROR.to_owned(),
             _ => error.to_string(),
         }
     })
 }
 
 #[derive(Debug)]
-struct Unverified;
+struct NoVerification;
 
-impl ServerCertVerifier for Unverified {
+impl ServerCertVerifier for NoVerification {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

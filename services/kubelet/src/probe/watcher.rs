@@ -15,12 +15,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// How often a check that cannot be run is attempted in one period.
+/// How many times a probe that cannot be run is attempted in one period.
 const MAX_ATTEMPTS: usize = 3;
 /// The delay before probing resumes after a panic.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// Called when a result changed.
+/// Called with each result that has reached its threshold.
 pub type Report = Arc<dyn Fn(Outcome) + Send + Sync>;
 
 /// The probe tasks of one Pod. Dropping it cancels them.
@@ -211,7 +211,7 @@ impl Watcher {
         }
     }
 
-    /// Runs the probe and reports a changed result. Returns whether the task is finished.
+    /// Runs the probe, and reports the result if it has reached its threshold. Returns whether the task is finished.
     async fn run_period(&self, streak: &mut Streak, timeout: Duration) -> bool {
         let started = Instant::now();
         let success = self.attempt(timeout).await;

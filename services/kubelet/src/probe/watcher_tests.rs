@@ -35,7 +35,7 @@ async fn run_script(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bo
         })
         .collect();
     let script = Arc::new(Mutex::new(results.into_iter()));
-    let recorded = Arc::new(RecordedEvents::default());
+    let events = Arc::new(RecordedEvents::default());
     let reported = Arc::new(Mutex::new(Vec::new()));
     let sink = reported.clone();
     let watcher = Watcher {
@@ -46,7 +46,7 @@ async fn run_script(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bo
         probe: Probe { failure_threshold: Some(failure_threshold), success_threshold: Some(1), ..Probe::default() },
         started_at: 0,
         prober: Box::new(Script(script.clone())),
-        events: recorded.clone(),
+        events: events.clone(),
         report: Arc::new(move |outcome: Outcome| sink.lock().unwrap().push(outcome.success)),
         observer: None,
     };
@@ -57,19 +57,19 @@ async fn run_script(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bo
         }
     }
     let reported = reported.lock().unwrap().clone();
-    let recorded = recorded.0.lock().unwrap().clone();
-    (reported, recorded)
+    let events = events.0.lock().unwrap().clone();
+    (reported, events)
 }
 
 #[tokio::test]
 async fn a_probe_that_could_not_run_has_no_result() {
     for kind in [Kind::Liveness, Kind::Readiness, Kind::Startup] {
         // Each period makes three attempts, and none of the five periods has a result.
-        let (reported, recorded) = run_script(kind, 1, &"???".repeat(5)).await;
+        let (reported, events) = run_script(kind, 1, &"???".repeat(5)).await;
         assert!(reported.is_empty(), "{kind:?}");
-        let unknown =
+        let message =
             format!("{} probe errored and resulted in unknown state: the runtime is unavailable", kind.title());
-        assert_eq!(recorded, vec![unknown; 5]);
+        assert_eq!(events, vec![message; 5]);
     }
 }
 
@@ -86,8 +86,8 @@ async fn an_error_keeps_the_previous_result() {
 
 #[tokio::test]
 async fn an_attempt_that_could_not_run_is_retried_immediately() {
-    let (reported, recorded) = run_script(Kind::Liveness, 1, "??-").await;
-    assert_eq!((reported, recorded), (vec![false], vec!["Liveness probe failed: no".to_owned()]));
+    let (reported, events) = run_script(Kind::Liveness, 1, "??-").await;
+    assert_eq!((reported, events), (vec![false], vec!["Liveness probe failed: no".to_owned()]));
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ const CACHE_TTLS: CacheTtls =
 pub(super) enum Denial {
     Unauthenticated,
     Forbidden(String),
-    Unknown(String),
+    Internal(String),
 }
 
 impl Denial {
@@ -27,7 +27,7 @@ impl Denial {
         match self {
             Self::Unauthenticated => StatusCode::UNAUTHORIZED,
             Self::Forbidden(_) => StatusCode::FORBIDDEN,
-            Self::Unknown(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Internal(_) => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
 }
@@ -36,7 +36,7 @@ impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unauthenticated => f.write_str("Unauthorized"),
-            Self::Forbidden(text) | Self::Unknown(text) => f.write_str(text),
+            Self::Forbidden(text) | Self::Internal(text) => f.write_str(text),
         }
     }
 }
@@ -52,7 +52,7 @@ pub(super) struct Authorizer {
 pub(super) fn store_peer_identity(connection: &TlsStream<TcpStream>, data: &mut actix_web::dev::Extensions) {
     let chain = connection.get_ref().1.peer_certificates().unwrap_or_default();
     let peer = chain.first().and_then(|certificate| Peer::from_certificate(certificate).ok());
-    if let Some(caller) = peer.as_ref().and_then(Caller::of) {
+    if let Some(caller) = peer.as_ref().and_then(Caller::from_peer) {
         data.insert(caller);
     }
 }
@@ -66,15 +66,15 @@ impl Authorizer {
     pub(super) async fn check(&self, request: &HttpRequest) -> Result<(), Denial> {
         let caller = self.authenticate(request).await?;
         let verb = verb(request.method());
-        let any_of = subresources(request.path());
-        for subresource in any_of {
+        let candidates = subresources(request.path());
+        for subresource in candidates {
             if self.authorize(&caller, verb, subresource).await? {
                 return Ok(());
             }
         }
-        let (name, any_of) = (caller.name, any_of.join(" "));
+        let (name, candidates) = (caller.name, candidates.join(" "));
         Err(Denial::Forbidden(format!(
-            "Forbidden (user={name}, verb={verb}, resource=nodes, subresource(s)=[{any_of}])\n"
+            "Forbidden (user={name}, verb={verb}, resource=nodes, subresource(s)=[{candidates}])\n"
         )))
     }
 
@@ -95,7 +95,7 @@ impl Authorizer {
         self.access.allows(caller, &attributes).await.map_err(|error| {
             let name = &caller.name;
             tracing::info!(%error, user = name, verb, subresource, "failed to authorize request");
-            Denial::Unknown(format!(
+            Denial::Internal(format!(
                 "Authorization error (user={name}, verb={verb}, resource=nodes, subresource={subresource})"
             ))
         })

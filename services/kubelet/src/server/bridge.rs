@@ -2,9 +2,9 @@
 //!
 //! Neither direction may block the other: a command such as `cat` reads input only while its output is consumed.
 
-use super::outcome::Version;
+use super::error_channel::Version;
 use super::runtime;
-use super::spdy::{self, Frame, Frames, Streams};
+use super::spdy::{self, Frame, FrameReader, FrameWriter};
 use super::websocket::{Codec, Input};
 use actix_ws::{AggregatedMessage, AggregatedMessageStream, CloseCode, CloseReason, Session};
 use futures::StreamExt as _;
@@ -48,17 +48,17 @@ pub(super) struct Client {
 /// Runs until the command exits or the client disconnects.
 pub(super) async fn run(mut client: Client, url: String, channels: Channels) {
     // An empty message signals that the connection is established.
-    let first = if channels.stdout {
+    let first_channel = if channels.stdout {
         STDOUT
     } else if channels.stderr {
         STDERR
     } else {
         ERROR
     };
-    client.codec.send(&mut client.session, first, &[]).await;
+    client.codec.send(&mut client.session, first_channel, &[]).await;
     let message = match connect(&url, channels).await {
-        Ok((frames, streams, opened)) => relay(&mut client, frames, streams, opened).await,
-        Err(error) => client.version.failed(&error.to_string()),
+        Ok((frames, streams, stream_ids)) => relay(&mut client, frames, streams, stream_ids).await,
+        Err(error) => client.version.failure_message(&error.to_string()),
     };
     if !message.is_empty() {
         client.codec.send(&mut client.session, ERROR, message.as_bytes()).await;
@@ -67,16 +67,16 @@ pub(super) async fn run(mut client: Client, url: String, channels: Channels) {
     let _ = client.session.close(Some(CloseReason { code: CloseCode::Normal, description: None })).await;
 }
 
-async fn connect(url: &str, channels: Channels) -> crate::error::Result<(Frames, Streams, HashMap<u8, u32>)> {
+async fn connect(url: &str, channels: Channels) -> crate::error::Result<(FrameReader, FrameWriter, HashMap<u8, u32>)> {
     let (frames, mut streams) = spdy::session(runtime::connect(url, &RUNTIME_PROTOCOLS).await?);
-    let opened = open(&mut streams, channels).await;
-    let opened =
-        opened.map_err(|error| crate::error::Error::Pod(format!("the runtime's streaming server: {error}")))?;
-    Ok((frames, streams, opened))
+    let stream_ids = open(&mut streams, channels).await;
+    let stream_ids =
+        stream_ids.map_err(|error| crate::error::Error::Pod(format!("the runtime's streaming server: {error}")))?;
+    Ok((frames, streams, stream_ids))
 }
 
 /// Opens a stream for each channel, in the order that runtimes expect.
-async fn open(streams: &mut Streams, channels: Channels) -> std::io::Result<HashMap<u8, u32>> {
+async fn open(streams: &mut FrameWriter, channels: Channels) -> std::io::Result<HashMap<u8, u32>> {
     let all = [
         (ERROR, "error", true),
         (STDIN, "stdin", channels.stdin),
@@ -84,20 +84,25 @@ async fn open(streams: &mut Streams, channels: Channels) -> std::io::Result<Hash
         (STDERR, "stderr", channels.stderr),
         (RESIZE, "resize", channels.tty),
     ];
-    let mut opened = HashMap::new();
+    let mut stream_ids = HashMap::new();
     for (channel, name, _) in all.into_iter().filter(|(_, _, enabled)| *enabled) {
-        opened.insert(channel, streams.open(&[("streamtype", name)]).await?);
+        stream_ids.insert(channel, streams.open(&[("streamtype", name)]).await?);
     }
-    Ok(opened)
+    Ok(stream_ids)
 }
 
 /// Copies in both directions, and returns the final message for the error channel.
-async fn relay(client: &mut Client, frames: Frames, mut streams: Streams, opened: HashMap<u8, u32>) -> String {
+async fn relay(
+    client: &mut Client,
+    frames: FrameReader,
+    mut streams: FrameWriter,
+    stream_ids: HashMap<u8, u32>,
+) -> String {
     let (pings, pings_rx) = mpsc::channel(8);
     let mut session = client.session.clone();
     let upstream =
-        copy_to_runtime(&mut client.messages, session.clone(), client.codec, &mut streams, &opened, pings_rx);
-    let downstream = copy_to_client(frames, &mut session, client.codec, &opened, pings);
+        copy_to_runtime(&mut client.messages, session.clone(), client.codec, &mut streams, &stream_ids, pings_rx);
+    let downstream = copy_to_client(frames, &mut session, client.codec, &stream_ids, pings);
     let end = tokio::select! {
         () = upstream => SessionEnd::Disconnected,
         end = downstream => end,
@@ -105,8 +110,10 @@ async fn relay(client: &mut Client, frames: Frames, mut streams: Streams, opened
     streams.close().await;
     match end {
         SessionEnd::Disconnected => String::new(),
-        SessionEnd::Exited(status) => client.version.exited(&status),
-        SessionEnd::Broken(reason) => client.version.failed(&format!("error reading from error stream: {reason}")),
+        SessionEnd::Exited(status) => client.version.exit_message(&status),
+        SessionEnd::Broken(reason) => {
+            client.version.failure_message(&format!("error reading from error stream: {reason}"))
+        }
     }
 }
 
@@ -125,8 +132,8 @@ async fn copy_to_runtime(
     messages: &mut AggregatedMessageStream,
     mut session: Session,
     codec: Codec,
-    streams: &mut Streams,
-    opened: &HashMap<u8, u32>,
+    streams: &mut FrameWriter,
+    stream_ids: &HashMap<u8, u32>,
     mut pings: mpsc::Receiver<u32>,
 ) {
     let mut is_open = true;
@@ -148,11 +155,11 @@ async fn copy_to_runtime(
             Input::Closed => return,
             // The command has exited, but its output may still be on the way to the client.
             _ if !is_open => continue,
-            Input::Data { channel: channel @ (STDIN | RESIZE), data } => match opened.get(&channel) {
+            Input::Data { channel: channel @ (STDIN | RESIZE), data } => match stream_ids.get(&channel) {
                 Some(stream) => streams.data(*stream, &data, false).await,
                 None => continue,
             },
-            Input::End { channel: channel @ (STDIN | RESIZE) } => match opened.get(&channel) {
+            Input::End { channel: channel @ (STDIN | RESIZE) } => match stream_ids.get(&channel) {
                 Some(stream) => streams.data(*stream, &[], true).await,
                 None => continue,
             },
@@ -167,15 +174,15 @@ async fn copy_to_runtime(
 
 /// Copies from the runtime to the client, until the runtime has closed all output streams.
 async fn copy_to_client(
-    mut frames: Frames,
+    mut frames: FrameReader,
     session: &mut Session,
     codec: Codec,
-    opened: &HashMap<u8, u32>,
+    stream_ids: &HashMap<u8, u32>,
     pings: mpsc::Sender<u32>,
 ) -> SessionEnd {
-    let by_stream: HashMap<u32, u8> = opened.iter().map(|(channel, stream)| (*stream, *channel)).collect();
+    let by_stream: HashMap<u32, u8> = stream_ids.iter().map(|(channel, stream)| (*stream, *channel)).collect();
     let mut open_outputs: Vec<u8> =
-        opened.keys().copied().filter(|channel| matches!(*channel, STDOUT | STDERR | ERROR)).collect();
+        stream_ids.keys().copied().filter(|channel| matches!(*channel, STDOUT | STDERR | ERROR)).collect();
     let mut status = Vec::new();
     while !open_outputs.is_empty() {
         let (stream, data, fin) = match frames.next().await {

@@ -1,7 +1,7 @@
 //! port-forward: relays connections to a Pod through the runtime. Neither direction blocks the other.
 
 use super::runtime::SpdyConnection;
-use super::spdy::{self, Frame, Frames, Streams};
+use super::spdy::{self, Frame, FrameReader, FrameWriter};
 use super::websocket::{Codec, Input};
 use actix_ws::{AggregatedMessage, AggregatedMessageStream, CloseCode, CloseReason, Session};
 use bytes::{Bytes, BytesMut};
@@ -15,8 +15,8 @@ const BUFFER_SIZE: usize = 32 << 10;
 const MAX_PORTS: usize = 100;
 
 /// Tunnels SPDY through a WebSocket without parsing it.
-pub(super) async fn tunnel(session: Session, messages: AggregatedMessageStream, wire: SpdyConnection) {
-    let (read, mut write) = tokio::io::split(wire);
+pub(super) async fn tunnel(session: Session, messages: AggregatedMessageStream, conn: SpdyConnection) {
+    let (read, mut write) = tokio::io::split(conn);
     tokio::select! {
         () = tunnel_to_runtime(messages, session.clone(), &mut write) => {}
         () = tunnel_to_client(read, session.clone()) => {}
@@ -59,10 +59,10 @@ pub(super) async fn relay_channels(
     mut session: Session,
     messages: AggregatedMessageStream,
     codec: Codec,
-    wire: SpdyConnection,
+    conn: SpdyConnection,
     ports: Vec<u16>,
 ) {
-    let (frames, mut streams) = spdy::session(wire);
+    let (frames, mut streams) = spdy::session(conn);
     let outcome: std::io::Result<()> = async {
         let by_channel = open(&mut session, codec, &mut streams, &ports).await?;
         let by_stream = by_channel.iter().map(|(channel, stream)| (*stream, *channel)).collect();
@@ -84,7 +84,7 @@ pub(super) async fn relay_channels(
 async fn open(
     session: &mut Session,
     codec: Codec,
-    streams: &mut Streams,
+    streams: &mut FrameWriter,
     ports: &[u16],
 ) -> std::io::Result<HashMap<u8, u32>> {
     let mut by_channel = HashMap::new();
@@ -110,7 +110,7 @@ async fn copy_to_runtime(
     mut messages: AggregatedMessageStream,
     mut session: Session,
     codec: Codec,
-    streams: &mut Streams,
+    streams: &mut FrameWriter,
     by_channel: &HashMap<u8, u32>,
     mut pings: mpsc::Receiver<u32>,
 ) -> std::io::Result<()> {
@@ -141,7 +141,7 @@ async fn copy_to_runtime(
 }
 
 async fn copy_to_client(
-    mut frames: Frames,
+    mut frames: FrameReader,
     mut session: Session,
     codec: Codec,
     mut by_stream: HashMap<u32, u8>,

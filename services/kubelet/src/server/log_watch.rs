@@ -27,7 +27,7 @@ pub(super) enum WatchEvent {
 /// Watches one file by its name.
 pub(super) struct Watch {
     path: PathBuf,
-    /// The file's identity and length at the last poll.
+    /// The file's inode and length at the last poll.
     seen: Option<(u64, u64)>,
     check_intervals: Backoff,
     /// The time of the next state check.

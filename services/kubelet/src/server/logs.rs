@@ -247,7 +247,7 @@ pub fn stream(cri: Cri, log_file: LogFile, options: Options) -> impl Stream<Item
                 yield writer.take();
             }
             let Some(watcher) = &mut watch else { break };
-            if let Some(newer) = file.replaced(&log_file.path).await? {
+            if let Some(newer) = file.reopen_if_rotated(&log_file.path).await? {
                 // Start watching before reading, so that no write is missed.
                 *watcher = Watch::new(&log_file.path);
                 file = newer;
@@ -260,8 +260,8 @@ pub fn stream(cri: Cri, log_file: LogFile, options: Options) -> impl Stream<Item
             if watcher.wait().await == WatchEvent::Changed {
                 continue;
             }
-            let running = cri.container_status(&log_file.container_id).await;
-            has_exited = match running {
+            let status = cri.container_status(&log_file.container_id).await;
+            has_exited = match status {
                 Ok(Some(status)) => Stage::from(status.state()) != Stage::Running,
                 Ok(None) => true,
                 Err(_) => false,
@@ -280,7 +280,7 @@ struct OpenFile {
 
 impl OpenFile {
     /// The new file, if this one was rotated and has been read to its end.
-    async fn replaced(&mut self, path: &Path) -> std::io::Result<Option<Self>> {
+    async fn reopen_if_rotated(&mut self, path: &Path) -> std::io::Result<Option<Self>> {
         match tokio::fs::metadata(path).await {
             Ok(meta) if meta.ino() != self.inode => open(path, None).await,
             _ => Ok(None),
@@ -291,12 +291,12 @@ impl OpenFile {
 async fn open(path: &Path, tail: Option<u64>) -> std::io::Result<Option<OpenFile>> {
     let offset = {
         let path = path.to_owned();
-        let measured = tokio::task::spawn_blocking(move || match std::fs::File::open(&path) {
+        let offset_task = tokio::task::spawn_blocking(move || match std::fs::File::open(&path) {
             Ok(mut file) => tail.map_or(Ok(0), |lines| tail_offset(&mut file, lines)).map(Some),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         });
-        match measured.await.map_err(std::io::Error::other)?? {
+        match offset_task.await.map_err(std::io::Error::other)?? {
             Some(offset) => offset,
             None => return Ok(None),
         }

@@ -5,11 +5,11 @@
 
 mod access;
 mod bridge;
+mod error_channel;
 mod forward;
 pub mod healthz;
 mod log_watch;
 pub mod logs;
-mod outcome;
 mod relay;
 mod remote;
 mod running_pods;
@@ -80,11 +80,11 @@ pub fn serve(
 ) -> Result<(ServerHandle, impl Future<Output = std::io::Result<()>> + use<>)> {
     let identity = identity(&host.config)?;
     let invalid = |error: trireme_service::Error| Error::Config(error.to_string());
-    let clients = match &host.config.client_ca {
+    let client_auth = match &host.config.client_ca {
         Some(file) => ClientAuth::Optional(CaBundle::from_file(file).map_err(invalid)?),
         None => ClientAuth::None,
     };
-    let tls = tls::server_config(&identity, &clients, tls::ALPN_HTTP).map_err(invalid)?;
+    let tls = tls::server_config(&identity, &client_auth, tls::ALPN_HTTP).map_err(invalid)?;
     let authorizer = Authorizer::new(&host.config.node_name, host.api.reviews.clone());
     let state = State { host, manager, authorizer, health };
     let server = trireme_https::serve(listener, &tls, SETTINGS, access::store_peer_identity, move || {
@@ -128,21 +128,22 @@ fn identity(config: &Config) -> Result<Identity> {
 type Data = web::Data<State>;
 
 /// Checks access, and returns the error response if it is denied.
-async fn admit(state: &State, request: &HttpRequest) -> std::result::Result<(), HttpResponse> {
+async fn authorize(state: &State, request: &HttpRequest) -> std::result::Result<(), HttpResponse> {
     state.authorizer.check(request).await.map_err(|denial| {
         HttpResponse::build(denial.code()).content_type(ContentType::plaintext()).body(denial.to_string())
     })?;
-    let debugging = ["containerLogs", "exec", "attach", "portForward", "run", "runningpods"];
+    let debug_routes = ["containerLogs", "exec", "attach", "portForward", "run", "runningpods"];
     let route = request.match_pattern().unwrap_or_default();
-    if !state.host.config.debugging_handlers && route.split('/').nth(1).is_some_and(|name| debugging.contains(&name)) {
+    if !state.host.config.debugging_handlers && route.split('/').nth(1).is_some_and(|name| debug_routes.contains(&name))
+    {
         return Err(HttpResponse::MethodNotAllowed().body("Debug endpoints are disabled.\n"));
     }
     Ok(())
 }
 
-macro_rules! admitted {
+macro_rules! authorize_or_return {
     ($state:expr, $request:expr) => {
-        if let Err(denial) = admit(&$state, &$request).await {
+        if let Err(denial) = authorize(&$state, &$request).await {
             return denial;
         }
     };
@@ -155,12 +156,12 @@ fn text(code: u16, body: impl Into<String>) -> HttpResponse {
 }
 
 async fn not_found(state: Data, request: HttpRequest) -> HttpResponse {
-    admitted!(state, request);
+    authorize_or_return!(state, request);
     text(404, "404 page not found\n")
 }
 
 async fn health_endpoint(state: Data, request: HttpRequest) -> HttpResponse {
-    admitted!(state, request);
+    authorize_or_return!(state, request);
     match trireme_service::endpoints::handle(&state.health, request.path(), request.query_string()).await {
         Some(response) => {
             let code = actix_web::http::StatusCode::from_u16(response.status).unwrap_or_default();
@@ -171,17 +172,17 @@ async fn health_endpoint(state: Data, request: HttpRequest) -> HttpResponse {
 }
 
 async fn metrics(state: Data, request: HttpRequest) -> HttpResponse {
-    admitted!(state, request);
+    authorize_or_return!(state, request);
     stats::kubelet_metrics(&state).await
 }
 
 async fn named_metrics(state: Data, request: HttpRequest, name: web::Path<String>) -> HttpResponse {
-    admitted!(state, request);
+    authorize_or_return!(state, request);
     stats::named_metrics(&state, &name).await
 }
 
 async fn pods(state: Data, request: HttpRequest) -> HttpResponse {
-    admitted!(state, request);
+    authorize_or_return!(state, request);
     let items: Vec<Pod> = match state.manager.send(Query::All).await {
         Ok(pods) => pods.into_iter().map(|pod| (*pod).clone()).collect(),
         Err(error) => return text(500, error.to_string()),
@@ -191,7 +192,7 @@ async fn pods(state: Data, request: HttpRequest) -> HttpResponse {
 }
 
 async fn running_pods(state: Data, request: HttpRequest) -> HttpResponse {
-    admitted!(state, request);
+    authorize_or_return!(state, request);
     let cri = &state.host.cri;
     match futures::try_join!(cri.list_pod_sandboxes(None), cri.list_containers(None)) {
         Ok((sandboxes, containers)) => HttpResponse::Ok().json(running_pods::list(&sandboxes, &containers)),
@@ -200,7 +201,7 @@ async fn running_pods(state: Data, request: HttpRequest) -> HttpResponse {
 }
 
 async fn stats(state: Data, request: HttpRequest) -> HttpResponse {
-    admitted!(state, request);
+    authorize_or_return!(state, request);
     stats::summary(&state, &request).await
 }
 
@@ -240,7 +241,7 @@ async fn container_logs(
     path: web::Path<ContainerPath>,
     query: web::Query<logs::Parameters>,
 ) -> HttpResponse {
-    admitted!(state, request);
+    authorize_or_return!(state, request);
     let pod = match find_pod(&state, &path).await {
         Ok(pod) => pod,
         Err(response) => return response,
@@ -250,20 +251,20 @@ async fn container_logs(
     }
     let options = match Options::from_parameters(&query) {
         Ok(options) => options,
-        Err(problem) => return text(422, problem),
+        Err(message) => return text(422, message),
     };
     let log_file = match LogFile::find(&state.host.cri, &pod, &path.container, query.previous()).await {
         Ok(log_file) => log_file,
-        Err(problem) => return text(400, problem),
+        Err(message) => return text(400, message),
     };
     let stream = logs::stream(state.host.cri.clone(), log_file, options);
     HttpResponse::Ok().content_type("text/plain; charset=utf-8").streaming(stream)
 }
 
 async fn exec(state: Data, request: HttpRequest, body: web::Payload, path: web::Path<ContainerPath>) -> HttpResponse {
-    admitted!(state, request);
+    authorize_or_return!(state, request);
     let target = async {
-        remote::check(&request)?;
+        remote::check_streams(&request)?;
         let pod = find_pod(&state, &path).await?;
         running_container_id(&state.host.cri, &pod, &path.container).await
     };
@@ -274,9 +275,9 @@ async fn exec(state: Data, request: HttpRequest, body: web::Payload, path: web::
 }
 
 async fn attach(state: Data, request: HttpRequest, body: web::Payload, path: web::Path<ContainerPath>) -> HttpResponse {
-    admitted!(state, request);
+    authorize_or_return!(state, request);
     let target = async {
-        remote::check(&request)?;
+        remote::check_streams(&request)?;
         let pod = find_pod(&state, &path).await?;
         let tty = view::container(&pod, &path.container).is_some_and(|(_, container)| container.tty == Some(true));
         Ok::<_, HttpResponse>((running_container_id(&state.host.cri, &pod, &path.container).await?, tty))
@@ -293,7 +294,7 @@ async fn port_forward(
     body: web::Payload,
     path: web::Path<ContainerPath>,
 ) -> HttpResponse {
-    admitted!(state, request);
+    authorize_or_return!(state, request);
     let found = match remote::check_ports(&request) {
         Ok(()) => find_pod(&state, &path).await,
         Err(response) => Err(response),
@@ -324,7 +325,7 @@ async fn run(
     path: web::Path<ContainerPath>,
     query: web::Query<Command>,
 ) -> HttpResponse {
-    admitted!(state, request);
+    authorize_or_return!(state, request);
     let target = async {
         let pod = find_pod(&state, &path).await?;
         running_container_id(&state.host.cri, &pod, &path.container).await

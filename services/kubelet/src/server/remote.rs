@@ -3,7 +3,7 @@
 //! SPDY clients (kubectl before 1.31, API servers before 1.36) are proxied to the runtime: see [`proxy_spdy`].
 
 use super::bridge::{self, Channels, Client};
-use super::outcome::Version;
+use super::error_channel::Version;
 use super::websocket::Codec;
 use super::{forward, relay, runtime};
 use crate::cri::Cri;
@@ -58,7 +58,7 @@ fn error_response(code: u16, text: impl Into<String>) -> HttpResponse {
 }
 
 /// The response to a request without an upgrade.
-fn no_upgrade() -> HttpResponse {
+fn upgrade_required() -> HttpResponse {
     error_response(500, "Upgrade request required")
 }
 
@@ -91,7 +91,7 @@ fn negotiate(request: &HttpRequest, supported: &[&str]) -> Result<String, HttpRe
 
 /// Rejects an exec or attach without streams, before the Pod is looked up. As upstream, the runtime validates the
 /// command.
-pub(super) fn check(request: &HttpRequest) -> Result<(), HttpResponse> {
+pub(super) fn check_streams(request: &HttpRequest) -> Result<(), HttpResponse> {
     if StreamOptions::from_query(request.query_string()).channels.any() {
         return Ok(());
     }
@@ -155,7 +155,7 @@ fn accept(
 /// Runs a command in a container.
 pub(super) async fn exec(cri: &Cri, request: &HttpRequest, body: web::Payload, id: String) -> HttpResponse {
     let StreamOptions { command, channels } = StreamOptions::from_query(request.query_string());
-    let call = pb::ExecRequest {
+    let cri_request = pb::ExecRequest {
         container_id: id,
         cmd: command,
         tty: channels.tty,
@@ -163,7 +163,7 @@ pub(super) async fn exec(cri: &Cri, request: &HttpRequest, body: web::Payload, i
         stdout: channels.stdout,
         stderr: channels.stderr,
     };
-    match cri.exec(call).await {
+    match cri.exec(cri_request).await {
         Ok(url) => stream(request, body, url, channels).await,
         Err(error) => error_response(500, error.to_string()),
     }
@@ -180,14 +180,14 @@ pub(super) async fn attach(
     let mut channels = StreamOptions::from_query(request.query_string()).channels;
     channels.tty = tty;
     channels.stderr &= !tty;
-    let call = pb::AttachRequest {
+    let cri_request = pb::AttachRequest {
         container_id: id,
         stdin: channels.stdin,
         tty: channels.tty,
         stdout: channels.stdout,
         stderr: channels.stderr,
     };
-    match cri.attach(call).await {
+    match cri.attach(cri_request).await {
         Ok(url) => stream(request, body, url, channels).await,
         Err(error) => error_response(500, error.to_string()),
     }
@@ -198,11 +198,11 @@ async fn stream(request: &HttpRequest, body: web::Payload, url: String, channels
     match Upgrade::requested(request) {
         Some(Upgrade::WebSocket) => {}
         Some(Upgrade::Spdy) => return proxy_spdy(request, body, &url).await,
-        None => return no_upgrade(),
+        None => return upgrade_required(),
     }
     let protocol = match negotiate(request, &EXEC_PROTOCOLS) {
         Ok(protocol) => protocol,
-        Err(rejected) => return rejected,
+        Err(response) => return response,
     };
     let (response, session, messages) = match accept(request, body, &EXEC_PROTOCOLS) {
         Ok(accepted) => accepted,
@@ -225,16 +225,16 @@ pub(super) async fn port_forward(
     body: web::Payload,
     sandbox: String,
 ) -> HttpResponse {
-    let Some(upgrade) = Upgrade::requested(request) else { return no_upgrade() };
+    let Some(upgrade) = Upgrade::requested(request) else { return upgrade_required() };
     let protocol = match negotiate(request, &FORWARD_PROTOCOLS) {
         Ok(protocol) => protocol,
-        Err(rejected) => return rejected,
+        Err(response) => return response,
     };
     // With SPDY the ports are optional, and only a hint to the runtime.
     let ports = parse_ports(request.query_string()).unwrap_or_default();
-    let call =
+    let cri_request =
         pb::PortForwardRequest { pod_sandbox_id: sandbox, port: ports.iter().map(|port| i32::from(*port)).collect() };
-    let url = match cri.port_forward(call).await {
+    let url = match cri.port_forward(cri_request).await {
         Ok(url) => url,
         Err(error) => return error_response(500, error.to_string()),
     };
@@ -315,7 +315,7 @@ mod tests {
         let check = |query: &str| {
             let uri = format!("/exec/n/p/c?command=ls&{query}");
             let request = actix_web::test::TestRequest::with_uri(&uri).to_http_request();
-            check(&request).map_err(|response| response.status().as_u16())
+            check_streams(&request).map_err(|response| response.status().as_u16())
         };
         assert_eq!(check("output=1"), Ok(()));
         for query in ["", "tty=1", "tty=1&error=1", "output=0"] {

@@ -1,4 +1,4 @@
-//! The runtime's streaming server. It serves exec, attach and port-forward over SPDY/3.1, in the protocols of clients.
+//! The client of the runtime's streaming server, which serves exec, attach and port-forward over SPDY/3.1.
 
 use crate::error::{Error, Result};
 use bytes::Bytes;
@@ -149,16 +149,16 @@ mod tests {
                 assert!(response_head.contains(&format!("\r\n{header}\r\n")), "{header}: {response_head}");
             }
             let (input, output) = (b"\0\0\0\x03\0\0\0\x01i", b"\0\0\0\x05\0\0\0\x01o");
-            let mut read = [0; 9];
+            let mut buffer = [0; 9];
             client.write_all(input).await.unwrap();
-            runtime.read_exact(&mut read).await.unwrap();
-            assert_eq!(&read, input);
+            runtime.read_exact(&mut buffer).await.unwrap();
+            assert_eq!(&buffer, input);
             runtime.write_all(output).await.unwrap();
-            client.read_exact(&mut read).await.unwrap();
-            assert_eq!(&read, output);
+            client.read_exact(&mut buffer).await.unwrap();
+            assert_eq!(&buffer, output);
             // Closing either side closes the other.
             drop(client);
-            assert_eq!(runtime.read(&mut read).await.unwrap(), 0);
+            assert_eq!(runtime.read(&mut buffer).await.unwrap(), 0);
             handle.stop(false).await;
         });
     }

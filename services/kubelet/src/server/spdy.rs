@@ -19,9 +19,9 @@ const MAX_FRAME_DATA: usize = 32 << 10;
 const HEADER_LEN: usize = 8;
 
 /// The two halves of a session.
-pub(super) fn session(conn: SpdyConnection) -> (Frames, Streams) {
+pub(super) fn session(conn: SpdyConnection) -> (FrameReader, FrameWriter) {
     let (read, write) = tokio::io::split(conn);
-    (Frames { read, buffer: BytesMut::new() }, Streams { write, next_id: 1, headers_started: false })
+    (FrameReader { read, buffer: BytesMut::new() }, FrameWriter { write, next_id: 1, headers_started: false })
 }
 
 /// An incoming frame.
@@ -44,12 +44,12 @@ pub(super) enum Frame {
 }
 
 /// Reads frames.
-pub(super) struct Frames {
+pub(super) struct FrameReader {
     read: ReadHalf<SpdyConnection>,
     buffer: BytesMut,
 }
 
-impl Frames {
+impl FrameReader {
     /// The next frame, or `None` at the end of the connection.
     pub(super) async fn next(&mut self) -> std::io::Result<Option<Frame>> {
         loop {
@@ -82,10 +82,10 @@ fn parse(buffer: &mut BytesMut) -> Option<Frame> {
     if word & 0x8000_0000 == 0 {
         return Some(Frame::Data { stream: word, data: payload, fin: flags & FIN != 0 });
     }
-    let number = || payload.get(..4).map(|bytes| u32::from_be_bytes([bytes[0] & 0x7f, bytes[1], bytes[2], bytes[3]]));
+    let read_id = || payload.get(..4).map(|bytes| u32::from_be_bytes([bytes[0] & 0x7f, bytes[1], bytes[2], bytes[3]]));
     let frame = match (word & 0xffff) as u16 {
-        RST_STREAM => number().map(|stream| Frame::Reset { stream }),
-        PING => number().map(|id| Frame::Ping { id }),
+        RST_STREAM => read_id().map(|stream| Frame::Reset { stream }),
+        PING => read_id().map(|id| Frame::Ping { id }),
         GOAWAY => Some(Frame::GoAway),
         _ => None,
     };
@@ -93,13 +93,13 @@ fn parse(buffer: &mut BytesMut) -> Option<Frame> {
 }
 
 /// Opens streams and writes to them.
-pub(super) struct Streams {
+pub(super) struct FrameWriter {
     write: WriteHalf<SpdyConnection>,
     next_id: u32,
     headers_started: bool,
 }
 
-impl Streams {
+impl FrameWriter {
     /// Opens a stream with these headers (names in lower case).
     pub(super) async fn open(&mut self, headers: &[(&str, &str)]) -> std::io::Result<u32> {
         let id = self.next_id;
@@ -142,7 +142,7 @@ impl Streams {
         block
     }
 
-    /// Writes to a stream; `fin` ends our side of it.
+    /// Writes to a stream; `fin` half-closes it.
     pub(super) async fn data(&mut self, stream: u32, data: &[u8], fin: bool) -> std::io::Result<()> {
         let mut chunks = data.chunks(MAX_FRAME_DATA).peekable();
         if data.is_empty() {

@@ -5,12 +5,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 
-/// How channels are written.
+/// The encoding of messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Codec {
-    /// A byte, then bytes.
+    /// The channel number as a byte, then the raw data.
     Binary,
-    /// A digit, then base64.
+    /// The channel number as an ASCII digit, then the data in base64.
     Base64,
 }
 

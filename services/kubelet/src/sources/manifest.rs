@@ -58,7 +58,7 @@ pub(super) fn decode(text: &[u8], file: &Path, node: &str) -> Result<Pod> {
     if !errors.is_empty() {
         return Err(invalid(&errors.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")));
     }
-    if let Some(resource) = reference(&value["spec"]) {
+    if let Some(resource) = referenced_resource(&value["spec"]) {
         return Err(Error::Pod(format!("static pods may not reference {resource}")));
     }
     serde_json::from_value(value).map(mark_static).map_err(|error| invalid(&error))
@@ -74,16 +74,16 @@ fn uid(pod: &Value, file: &Path, node: &str) -> String {
 }
 
 /// The first API resource that a spec refers to. A node is authorized to read only what its bound Pods refer to.
-fn reference(value: &Value) -> Option<&'static str> {
+fn referenced_resource(value: &Value) -> Option<&'static str> {
     // These maps have keys that users choose.
     const FREE_FORM: [&str; 5] = ["nodeSelector", "matchLabels", "limits", "requests", "options"];
     match value {
-        Value::Array(items) => items.iter().find_map(reference),
+        Value::Array(items) => items.iter().find_map(referenced_resource),
         Value::Object(fields) => {
             let mut fields = fields.iter().filter(|(name, _)| !FREE_FORM.contains(&name.as_str()));
             fields.find_map(|(name, value)| {
                 let direct = REFERENCES.iter().find(|(field, _)| field == name).map(|(_, resource)| *resource);
-                direct.or_else(|| reference(value))
+                direct.or_else(|| referenced_resource(value))
             })
         }
         _ => None,
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn invalid_pods_and_references_to_api_objects_are_rejected() {
-        for (text, cause) in [
+        for (text, expected) in [
             (WEB.replace("web", "My_Web"), "metadata.name: Invalid value"),
             (WEB.replace("Pod", "Deployment"), "expected a v1 Pod"),
             (format!("{WEB}  restartPolicy: always\n"), "spec.restartPolicy: Unsupported value"),
@@ -151,7 +151,7 @@ mod tests {
             (format!("{WEB}  serviceAccountName: robot\n"), "may not reference serviceaccounts"),
         ] {
             let error = read(&text).unwrap_err().to_string();
-            assert!(error.contains(cause), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
         read(&format!("{WEB}  nodeSelector: {{secret: x}}\n")).unwrap();
     }

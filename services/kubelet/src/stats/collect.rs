@@ -38,7 +38,7 @@ pub(crate) enum Detail {
     Everything,
 }
 
-/// What the runtime reports once per container, by container ID.
+/// The image and start time of each container, by container ID. They are fetched from the runtime only once.
 pub(super) type Identities = HashMap<String, Identity>;
 
 #[derive(Debug, Clone)]
@@ -67,7 +67,7 @@ pub(super) async fn snapshot(sources: Arc<Sources>, detail: Detail, cached: Iden
     }
     if detail == Detail::Everything || lacks_cgroup {
         match sources.cri.list_container_stats().await {
-            Ok(reported) => add_runtime_stats(&mut snapshot, &reported),
+            Ok(runtime_stats) => add_runtime_stats(&mut snapshot, &runtime_stats),
             Err(error) => tracing::info!(%error, "failed to list container stats"),
         }
     }
@@ -89,7 +89,7 @@ pub(crate) fn pids(cgroups: &Reader) -> Option<Pids> {
     Some(Pids { used: used.unwrap_or(machine.used), limit, ..machine })
 }
 
-/// One Pod for each name, the newest, since metrics identify Pods by name.
+/// The running Pods. Only the newest of each name is returned, since metrics identify Pods by name.
 async fn running_pods(cri: &Cri, cached: &Identities) -> Result<Vec<RunningPod>> {
     let (mut sandboxes, containers) = tokio::try_join!(cri.list_pod_sandboxes(None), cri.list_containers(None))?;
     let running = containers.iter().filter(|container| container.state() == pb::ContainerState::ContainerRunning);
@@ -168,12 +168,12 @@ fn measure_pod(sources: &Sources, RunningPod { sandbox, mut containers }: Runnin
 }
 
 async fn add_image_fs(sources: &Sources, node: &mut NodeStats) {
-    let Some(reported) = reported_image_fs(&sources.cri).await else { return };
-    let mount_point = PathBuf::from(reported.fs_id.clone().unwrap_or_default().mountpoint);
+    let Some(fs_usage) = reported_image_fs(&sources.cri).await else { return };
+    let mount_point = PathBuf::from(fs_usage.fs_id.clone().unwrap_or_default().mountpoint);
     let root_dir = sources.root_dir.clone();
     let measure = move || Ok((disk::filesystem(&mount_point), disk::is_same_filesystem(&mount_point, &root_dir)));
     if let Ok((Some(fs), is_shared)) = blocking::run(measure).await {
-        node.image_fs = Some(with_reported_usage(fs, &reported));
+        node.image_fs = Some(with_reported_usage(fs, &fs_usage));
         node.has_dedicated_image_fs = !is_shared;
     }
 }
@@ -185,9 +185,9 @@ async fn reported_image_fs(cri: &Cri) -> Option<pb::FilesystemUsage> {
 }
 
 /// Adds writable layers, and CPU and memory for containers without a cgroup on the node (those in a VM, for example).
-fn add_runtime_stats(snapshot: &mut Snapshot, reported: &[pb::ContainerStats]) {
+fn add_runtime_stats(snapshot: &mut Snapshot, runtime_stats: &[pb::ContainerStats]) {
     let by_id: HashMap<&str, _> =
-        reported.iter().filter_map(|stats| Some((stats.attributes.as_ref()?.id.as_str(), stats))).collect();
+        runtime_stats.iter().filter_map(|stats| Some((stats.attributes.as_ref()?.id.as_str(), stats))).collect();
     let image_fs = snapshot.node.image_fs;
     for container in snapshot.pods.iter_mut().flat_map(|pod| &mut pod.containers) {
         let Some(stats) = by_id.get(container.id.as_str()) else { continue };
@@ -215,10 +215,10 @@ fn runtime_usage(id: &str, stats: &pb::ContainerStats) -> Option<Usage> {
     })
 }
 
-fn with_reported_usage(fs: Filesystem, reported: &pb::FilesystemUsage) -> Filesystem {
+fn with_reported_usage(fs: Filesystem, fs_usage: &pb::FilesystemUsage) -> Filesystem {
     Filesystem {
-        used_bytes: value(&reported.used_bytes).unwrap_or_default(),
-        inodes_used: value(&reported.inodes_used).unwrap_or_default(),
+        used_bytes: value(&fs_usage.used_bytes).unwrap_or_default(),
+        inodes_used: value(&fs_usage.inodes_used).unwrap_or_default(),
         ..fs
     }
 }

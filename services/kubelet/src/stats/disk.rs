@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// The whole filesystem that holds `path`.
+/// The stats of the filesystem that holds `path`.
 pub(super) fn filesystem(path: &Path) -> Option<Filesystem> {
     let stat = nix::sys::statvfs::statvfs(path).ok()?;
     Some(Filesystem {

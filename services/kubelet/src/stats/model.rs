@@ -24,7 +24,7 @@ pub(crate) struct NodeStats {
     /// The filesystem of `--root-dir`.
     pub(crate) fs: Option<Filesystem>,
     pub(crate) image_fs: Option<Filesystem>,
-    /// Images and writable layers are on another filesystem than `--root-dir`.
+    /// Images and writable layers are on a different filesystem from `--root-dir`.
     pub(crate) has_dedicated_image_fs: bool,
     pub(crate) pids: Option<Pids>,
 }
@@ -119,7 +119,7 @@ impl Snapshot {
 }
 
 impl PodStats {
-    /// Writable layers, logs and volumes on the node's disk together.
+    /// The total usage of writable layers, logs, and volumes on the node's disk.
     pub(crate) fn ephemeral_storage(&self, node_fs: Filesystem) -> Filesystem {
         let containers = self.containers.iter().flat_map(|container| [container.rootfs, container.logs]).flatten();
         let volumes = self.volumes.iter().filter(|volume| volume.is_ephemeral_storage).map(|volume| volume.fs);

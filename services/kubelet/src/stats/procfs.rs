@@ -26,7 +26,7 @@ fn parse_interface(line: &str) -> Option<Interface> {
     Some(Interface { name: name.to_owned(), receive: traffic(0)?, transmit: traffic(8)? })
 }
 
-/// The tasks of the whole machine.
+/// The task count and limit of the whole machine.
 pub(super) fn pids() -> Option<Pids> {
     let sysctl = |name| read_to_string(format!("/proc/sys/kernel/{name}")).ok()?.trim().parse::<u64>().ok();
     let limit = ["pid_max", "threads-max"].into_iter().filter_map(sysctl).min()?;
@@ -38,11 +38,11 @@ pub(super) fn pids() -> Option<Pids> {
 /// When process 1 started: the boot of a machine, or the start of the container that the node runs in.
 pub(super) fn start_time() -> Option<Timestamp> {
     /// `starttime` is field 22, and the fields after the command name begin with field 3.
-    const START_TIME: usize = 22 - 3;
+    const START_TIME_INDEX: usize = 22 - 3;
     const MILLIS_PER_TICK: i64 = 10;
     let boot = read_to_string("/proc/stat").ok()?.lines().find_map(|line| line.strip_prefix("btime ")?.parse().ok())?;
     let stat = read_to_string("/proc/1/stat").ok()?;
-    let ticks: i64 = stat.rsplit_once(')')?.1.split_whitespace().nth(START_TIME)?.parse().ok()?;
+    let ticks: i64 = stat.rsplit_once(')')?.1.split_whitespace().nth(START_TIME_INDEX)?.parse().ok()?;
     Some(Timestamp::from_second(boot).ok()? + SignedDuration::from_millis(ticks * MILLIS_PER_TICK))
 }
 

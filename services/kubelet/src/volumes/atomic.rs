@@ -30,10 +30,12 @@ pub(super) fn write(target: &Path, payload: &Payload, group: Option<u32>) -> Res
         return Ok(false);
     }
     let dir_name = OsString::from(k8s_openapi::jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S.%N").to_string());
-    let files = target.join(&dir_name);
-    if let Err(error) = write_files(&files, payload).and_then(|()| ownership::apply_group(&files, group, true)) {
+    let timestamp_dir = target.join(&dir_name);
+    if let Err(error) =
+        write_files(&timestamp_dir, payload).and_then(|()| ownership::apply_group(&timestamp_dir, group, true))
+    {
         // Each attempt uses a new directory, so failed ones must be removed or they would fill the disk.
-        let _ = remove(&files);
+        let _ = remove(&timestamp_dir);
         return Err(error);
     }
     let link = target.join(DATA_TMP);

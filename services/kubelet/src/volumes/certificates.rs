@@ -91,8 +91,8 @@ impl Certificates {
 
     /// When the next certificate is due for renewal, or a pending request is due to be checked.
     pub(super) fn next_renewal(&self) -> Option<Timestamp> {
-        let waiting = self.projections.values().filter(|state| state.denial.is_none());
-        waiting
+        let active = self.projections.values().filter(|state| state.denial.is_none());
+        active
             .filter_map(|state| {
                 state
                     .pending

@@ -27,14 +27,14 @@ pub(super) async fn resolve(pod: &Pod, volume: &Volume, objects: &dyn Objects) -
         (None, None) => return Ok(None),
     };
     let namespace = view::namespace(pod);
-    let in_context = |error: Error| Error::Pod(format!("error processing PVC {namespace}/{name}: {error}"));
-    let claim = fetch_claim(namespace, &name, objects).await.map_err(in_context)?;
+    let with_context = |error: Error| Error::Pod(format!("error processing PVC {namespace}/{name}: {error}"));
+    let claim = fetch_claim(namespace, &name, objects).await.map_err(with_context)?;
     if volume.ephemeral.is_some() && !is_controlled_by(&claim, pod) {
         let pod = view::name(pod);
         let message = format!("PVC {namespace}/{name} was not created for pod {namespace}/{pod} (pod is not owner)");
         return Err(Error::Pod(message));
     }
-    let PersistentVolume { metadata, spec, .. } = fetch_volume(&claim, objects).await.map_err(in_context)?;
+    let PersistentVolume { metadata, spec, .. } = fetch_volume(&claim, objects).await.map_err(with_context)?;
     let spec = spec.unwrap_or_default();
     check_mode(pod, &volume.name, &spec)?;
     let gid = metadata.annotations.as_ref().and_then(|annotations| annotations.get(GID_ANNOTATION)?.parse().ok());
@@ -43,7 +43,7 @@ pub(super) async fn resolve(pod: &Pod, volume: &Volume, objects: &dyn Objects) -
     Ok(Some(BoundVolume { claimed, claim, spec, read_only }))
 }
 
-/// The scheduler has checked this, unless the Pod came with a `nodeName`.
+/// Checks the volume's node affinity. The scheduler has already done so, unless the Pod was created with a `nodeName`.
 pub(super) async fn check_node_affinity(spec: &PersistentVolumeSpec, objects: &dyn Objects) -> Result<()> {
     let Some(required) = spec.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref()) else {
         return Ok(());

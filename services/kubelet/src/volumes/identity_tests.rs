@@ -95,12 +95,12 @@ async fn bundles_are_chosen_by_name_or_by_signer_and_labels() {
     assert_eq!(file(json!({"signerName": "s.t/a", "labelSelector": alive, "path": "p"})).await, Ok(pem(&[1, 3])));
 
     let missing = "while getting ClusterTrustBundle: clustertrustbundle.certificates.k8s.io \"x\" not found";
-    let zero = "combination of signerName and labelSelector matched zero ClusterTrustBundles";
+    let no_match = "combination of signerName and labelSelector matched zero ClusterTrustBundles";
     let unknown = json!({"matchLabels": {"signer.alive": "unknown"}});
     for (mut source, reason) in [
         (json!({"name": "x", "path": "p"}), missing),
-        (json!({"signerName": "s.t/a", "path": "p"}), zero),
-        (json!({"signerName": "s.t/a", "labelSelector": unknown, "path": "p"}), zero),
+        (json!({"signerName": "s.t/a", "path": "p"}), no_match),
+        (json!({"signerName": "s.t/a", "labelSelector": unknown, "path": "p"}), no_match),
     ] {
         assert_eq!(file(source.clone()).await, Err(reason.to_owned()));
         source["optional"] = json!(true);
@@ -129,8 +129,8 @@ impl Fixture {
         self.certificates.get(&pod, id, &projection, &self.fake).await.map_err(|error| error.to_string())
     }
 
-    fn issue(&self, contents: &[u8], renewed_in: SignedDuration) {
-        let begin = (Timestamp::now() + renewed_in).to_string();
+    fn issue(&self, contents: &[u8], renew_after: SignedDuration) {
+        let begin = (Timestamp::now() + renew_after).to_string();
         self.fake.respond(json!({
             "conditions": [{"type": "Issued", "status": "True", "reason": "r", "message": "m", "lastTransitionTime": begin}],
             "certificateChain": format!("a comment\n{}", pem(contents)), "beginRefreshAt": begin,

@@ -83,7 +83,7 @@ impl VolumeManager {
     }
 
     /// Like [`Self::available`], but fails unless every volume is usable.
-    pub async fn all(&self, pod: &Arc<Pod>) -> Result<Volumes> {
+    pub async fn require_all(&self, pod: &Arc<Pod>) -> Result<Volumes> {
         let volumes = self.available(pod).await?;
         let names = needs::volumes(pod).map(|volume| volume.name.as_str());
         let missing: Vec<&str> = names.filter(|name| !volumes.contains_key(*name)).collect();
@@ -267,8 +267,8 @@ impl Manager {
         let Some(state) = self.state.volume(&uid, &name) else { return };
         let Step::Prepared(prepared) = std::mem::replace(&mut state.step, Step::SettingUp) else { return };
         (state.plugin, state.persistent_volume) = (Some(prepared.plugin.clone()), persistent_volume);
-        let (root, pod) = (self.dependencies.root.clone(), uid.clone());
-        let work = blocking::run(move || prepared.set_up(&root, &pod, sharing));
+        let (root, pod_uid) = (self.dependencies.root.clone(), uid.clone());
+        let work = blocking::run(move || prepared.set_up(&root, &pod_uid, sharing));
         ctx.spawn(work.into_actor(self).map(move |outcome, manager, ctx| {
             manager.finish(&uid, &name, outcome);
             manager.reconcile(ctx);
@@ -314,10 +314,10 @@ impl Manager {
         if let Some(teardown) = self.state.pods.get_mut(&uid).and_then(|pod| pod.teardown.as_mut()) {
             teardown.running = true;
         }
-        let pod = uid.clone();
+        let pod_uid = uid.clone();
         let work = blocking::run(move || {
             releases.iter().try_for_each(|(plugin, dir, sharing)| plugin.tear_down(dir, *sharing))?;
-            root.tear_down(&pod)
+            root.tear_down(&pod_uid)
         });
         ctx.spawn(work.into_actor(self).map(move |outcome, manager, ctx| {
             manager.finish_teardown(&uid, outcome);

@@ -151,12 +151,12 @@ async fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
 /// Waits until all the Pod's volumes are usable.
 async fn mount(manager: &VolumeManager, pod: &Arc<Pod>) -> Volumes {
     for _ in 0..100 {
-        match manager.all(pod).await {
+        match manager.require_all(pod).await {
             Ok(volumes) => return volumes,
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
-    manager.all(pod).await.unwrap()
+    manager.require_all(pod).await.unwrap()
 }
 
 /// A Pod that mounts each volume at `/<name>`, unless `spec` has containers.
@@ -213,18 +213,18 @@ async fn volumes_succeed_or_fail_independently() {
     manager.refresh(&pod).await.unwrap();
     fixture.wait_for_event("MountVolume.SetUp failed for volume \"late\" : configmap \"m\" not found").await;
 
-    let empty_dir = async {
+    let empty_dir_mounted = async {
         while !manager.mounted().await.unwrap()["u"].contains_key("works") {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), empty_dir).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(30), empty_dir_mounted).await.unwrap();
 
     // The retry needs no further request, and notifies the worker.
     fixture.api.notified.lock().clear();
     fixture.put("configmap/m", json!({"data": {"a": "1"}}));
     eventually("the retry", || fixture.api.notified.lock().len() == 1).await;
-    assert_eq!(manager.all(&pod).await.unwrap_err().to_string(), "unmounted volumes=[hangs]");
+    assert_eq!(manager.require_all(&pod).await.unwrap_err().to_string(), "unmounted volumes=[hangs]");
 
     manager.tear_down("u").await.unwrap();
     assert!(!fixture.root().pod_dir("u").exists() && manager.mounted().await.unwrap().is_empty());
@@ -237,10 +237,13 @@ async fn a_volume_outlives_its_config_map_and_the_kubelet() {
     fixture.put("configmap/m", json!({"data": {"a": "old"}}));
     let manager = fixture.start();
     let path = mount(&manager, &pod).await["v"].path.clone();
-    assert!(path.ends_with("pods/u/volumes/kubernetes.io~configmap/v"), "the released layout");
+    assert!(
+        path.ends_with("pods/u/volumes/kubernetes.io~configmap/v"),
+        "the on-disk layout must match earlier releases"
+    );
     fixture.api.objects.lock().clear();
     for manager in [manager, fixture.start()] {
-        assert_eq!(read(manager.all(&pod).await.unwrap()["v"].path.join("a")), "old");
+        assert_eq!(read(manager.require_all(&pod).await.unwrap()["v"].path.join("a")), "old");
     }
     fixture.wait_for_event("configmap \"m\" not found").await;
 }
@@ -300,7 +303,7 @@ async fn a_missing_directory_is_never_recreated() {
     fs::remove_dir_all(&data).unwrap();
     assert!(fixture.mounts(&pod, &volumes).unwrap_err().to_string().ends_with("does not exist"));
     let restarted = fixture.start();
-    restarted.all(&pod).await.unwrap_err();
+    restarted.require_all(&pod).await.unwrap_err();
     fixture.wait_for_event(&format!("MountVolume.SetUp failed for volume \"pv\" : path {data:?} does not exist")).await;
     assert!(!data.exists());
 }
@@ -314,7 +317,7 @@ async fn a_recovered_volume_follows_the_local_path_directory() {
     mount(&fixture.start(), &pod).await;
     fixture.api.objects.lock().clear();
     fs::rename(fixture.path("local-path"), fixture.path("moved")).unwrap();
-    let volume = fixture.start_with(Some(fixture.path("moved"))).all(&pod).await.unwrap().remove("v").unwrap();
+    let volume = fixture.start_with(Some(fixture.path("moved"))).require_all(&pod).await.unwrap().remove("v").unwrap();
     assert_eq!((read(volume.path.join("rows")), volume.read_only), ("precious".into(), true));
 }
 
@@ -323,16 +326,16 @@ async fn fs_group_is_applied_by_the_first_user_according_to_its_policy() {
     let fixture = Fixture::new();
     let rows = fixture.path("local-path/data/rows");
     let group = || fs::metadata(&rows).unwrap().gid();
-    let always = |uid| pod_with_claim(uid, json!({"fsGroup": 4711}));
+    let pod_with_fs_group = |uid| pod_with_claim(uid, json!({"fsGroup": 4711}));
     fixture.bind("c", local_path("data"));
-    mount(&fixture.start(), &always("first")).await;
+    mount(&fixture.start(), &pod_with_fs_group("first")).await;
     assert_eq!((group(), fs::metadata(&rows).unwrap().mode() & 0o660), (4711, 0o660));
     assert_eq!(fs::metadata(rows.parent().unwrap()).unwrap().mode() & 0o2770, 0o2770);
 
     std::os::unix::fs::chown(&rows, None, Some(1)).unwrap();
     let manager = fixture.start();
-    mount(&manager, &always("second")).await;
-    mount(&manager, &always("first")).await;
+    mount(&manager, &pod_with_fs_group("second")).await;
+    mount(&manager, &pod_with_fs_group("first")).await;
     assert_eq!(group(), 1, "neither a second user nor a restart changes a volume in use");
 
     manager.tear_down("first").await.unwrap();
@@ -340,7 +343,7 @@ async fn fs_group_is_applied_by_the_first_user_according_to_its_policy() {
     mount(&manager, &pod_with_claim("third", json!({"fsGroup": 4711, "fsGroupChangePolicy": "OnRootMismatch"}))).await;
     assert_eq!(group(), 1);
     manager.tear_down("third").await.unwrap();
-    mount(&manager, &always("fourth")).await;
+    mount(&manager, &pod_with_fs_group("fourth")).await;
     assert_eq!(group(), 4711);
 }
 
@@ -351,7 +354,7 @@ async fn an_ephemeral_volume_needs_a_claim_that_its_pod_owns() {
     let spec = json!({"volumes": [{"name": "v", "ephemeral": {}}]});
     fixture.bind("p-v", local_path("data"));
     assert_eq!(read(mount(&manager, &pod("owner", spec.clone())).await["v"].path.join("rows")), "precious");
-    manager.all(&pod("stranger", spec)).await.unwrap_err();
+    manager.require_all(&pod("stranger", spec)).await.unwrap_err();
     fixture.wait_for_event("PVC n/p-v was not created for pod n/p (pod is not owner)").await;
 }
 
@@ -382,7 +385,7 @@ async fn an_unusable_persistent_volume_is_reported() {
         let fixture = Fixture::new();
         fixture.bind("c", spec);
         let manager = fixture.start();
-        manager.all(&pod_with_claim("u", Value::Null)).await.unwrap_err();
+        manager.require_all(&pod_with_claim("u", Value::Null)).await.unwrap_err();
         fixture.wait_for_event(message).await;
     }
 }
@@ -401,6 +404,6 @@ async fn unbound_claims_block_devices_and_a_disabled_driver_are_reported() {
     fixture.bind("c", json!({"local": {"path": "/dev/sdb"}, "volumeMode": "Block"}));
     let containers = json!([{"name": "c", "volumeDevices": [{"name": "v", "devicePath": "/dev/v"}]}]);
     let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]);
-    manager.all(&pod("block", json!({"containers": containers, "volumes": volumes}))).await.unwrap_err();
+    manager.require_all(&pod("block", json!({"containers": containers, "volumes": volumes}))).await.unwrap_err();
     fixture.wait_for_event("volumeMode Block is supported only for CSI drivers").await;
 }

@@ -1,8 +1,8 @@
 //! Volumes of Pods.
 //!
-//! A Pod worker hands its Pod to the node's [`VolumeManager`], which sets up each volume through its plugin, refreshes
-//! the ones that follow API objects, and retries failures volume by volume. [`VolumeRoot`] is the layout on disk:
-//! all files of a Pod are below `<root-dir>/pods/<uid>`, as upstream has it.
+//! A Pod worker passes its Pod to the node's [`VolumeManager`], which sets up each volume through its plugin, refreshes
+//! those that are projected from API objects, and retries failures per volume. [`VolumeRoot`] is the layout on disk:
+//! all files of a Pod are below `<root-dir>/pods/<uid>`, as in upstream.
 
 mod atomic;
 mod certificates;

@@ -19,7 +19,7 @@ impl Node {
         self.dir.path().join(name)
     }
 
-    fn directory(&self, name: &str) -> PathBuf {
+    fn create_dir(&self, name: &str) -> PathBuf {
         fs::create_dir_all(self.path(name)).unwrap();
         self.path(name)
     }
@@ -51,14 +51,14 @@ fn mode(path: &Path) -> u32 {
 #[test]
 fn mounted_sources_outlive_the_pod() {
     let node = Node::new();
-    fs::write(node.directory("srv/x").join("data"), "kept").unwrap();
+    fs::write(node.create_dir("srv/x").join("data"), "kept").unwrap();
     // As on machines with a second disk.
-    node.directory("data");
+    node.create_dir("data");
     symlink(node.path("data"), node.path("kubelet")).unwrap();
     let root = VolumeRoot::open(&node.path("kubelet")).unwrap();
     root.make_pod_dirs("u").unwrap();
     subpath::prepare(&node.path("srv"), "x", &node.path("kubelet/pods/u/volume-subpaths/v/c/0")).unwrap();
-    let bind_target = node.directory("data/pods/u/volumes/kubernetes.io~empty-dir/e/in");
+    let bind_target = node.create_dir("data/pods/u/volumes/kubernetes.io~empty-dir/e/in");
     bind(&node.path("srv"), &bind_target);
     root.tear_down("u").unwrap();
     assert_eq!(read(node.path("srv/x/data")), "kept");
@@ -68,8 +68,8 @@ fn mounted_sources_outlive_the_pod() {
 #[test]
 fn a_mount_during_removal_is_not_deleted() {
     let node = Node::new();
-    fs::write(node.directory("srv").join("data"), "kept").unwrap();
-    bind(&node.path("srv"), &node.directory("pod/a/b"));
+    fs::write(node.create_dir("srv").join("data"), "kept").unwrap();
+    bind(&node.path("srv"), &node.create_dir("pod/a/b"));
     symlink(node.path("srv"), node.path("pod/link")).unwrap();
     assert!(removal::remove(&node.path("pod")).is_err());
     mountinfo::unmount_below(&node.path("pod")).unwrap();
@@ -81,7 +81,7 @@ fn a_mount_during_removal_is_not_deleted() {
 #[test]
 fn deep_trees_are_removed() {
     let node = Node::new();
-    let mut dir_fd = nix::fcntl::open(&node.directory("pod/deep"), nix::fcntl::OFlag::O_PATH, Mode::empty()).unwrap();
+    let mut dir_fd = nix::fcntl::open(&node.create_dir("pod/deep"), nix::fcntl::OFlag::O_PATH, Mode::empty()).unwrap();
     for _ in 0..5000 {
         nix::sys::stat::mkdirat(&dir_fd, "d", Mode::S_IRWXU).unwrap();
         dir_fd = nix::fcntl::openat(&dir_fd, "d", nix::fcntl::OFlag::O_PATH, Mode::empty()).unwrap();
@@ -94,13 +94,13 @@ fn deep_trees_are_removed() {
 #[test]
 fn host_submounts_of_a_source_stay_mounted() {
     let node = Node::new();
-    let srv = node.directory("srv");
+    let srv = node.create_dir("srv");
     mount(Some("tmpfs"), &srv, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
     mount(None::<&str>, &srv, None::<&str>, MsFlags::MS_SHARED, None::<&str>).unwrap();
     let root = VolumeRoot::open(&node.path("kubelet")).unwrap();
     root.make_pod_dirs("u").unwrap();
     let mount_point = subpath::prepare(&srv, "x", &root.pod_dir("u").join("volume-subpaths/v/c/0")).unwrap();
-    let inner = node.directory("srv/x/disk");
+    let inner = node.create_dir("srv/x/disk");
     mount(Some("tmpfs"), &inner, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
     assert_eq!(mounts_at(&mount_point.join("disk")), 1, "later submounts propagate to the bind mount");
     root.tear_down("u").unwrap();
@@ -121,13 +121,13 @@ fn a_uid_cannot_escape_the_pods_directory() {
 #[test]
 fn a_sub_path_stays_in_its_volume() {
     let node = Node::new();
-    let volume = node.directory("volume");
-    node.directory("other");
+    let volume = node.create_dir("volume");
+    node.create_dir("other");
     symlink("/etc", volume.join("out")).unwrap();
     symlink("../other", volume.join("beside")).unwrap();
     symlink("missing", volume.join("nowhere")).unwrap();
-    for (n, sub) in ["out/passwd", "beside", "beside/x", "nowhere/x", "../other", "/etc"].into_iter().enumerate() {
-        assert!(subpath::prepare(&volume, sub, &node.path(&format!("place/{n}"))).is_err(), "{sub}");
+    for (n, sub_path) in ["out/passwd", "beside", "beside/x", "nowhere/x", "../other", "/etc"].into_iter().enumerate() {
+        assert!(subpath::prepare(&volume, sub_path, &node.path(&format!("place/{n}"))).is_err(), "{sub_path}");
     }
     assert_eq!(fs::read_dir(node.path("other")).unwrap().count(), 0);
     fs::set_permissions(&volume, fs::Permissions::from_mode(0o2777)).unwrap();
@@ -140,7 +140,7 @@ fn a_sub_path_stays_in_its_volume() {
 #[test]
 fn a_file_that_was_renamed_keeps_its_content() {
     let node = Node::new();
-    let (volume, mount_point) = (node.directory("volume"), node.path("place/0"));
+    let (volume, mount_point) = (node.create_dir("volume"), node.path("place/0"));
     fs::write(volume.join("app.log"), "old").unwrap();
     subpath::prepare(&volume, "app.log", &mount_point).unwrap();
     fs::rename(volume.join("app.log"), volume.join("app.log.1")).unwrap();
@@ -153,7 +153,7 @@ fn a_file_that_was_renamed_keeps_its_content() {
     assert_eq!(mounts_at(&mount_point), 1);
     // The path becomes a directory, and then a file again.
     fs::remove_file(volume.join("app.log")).unwrap();
-    fs::write(node.directory("volume/app.log").join("f"), "within").unwrap();
+    fs::write(node.create_dir("volume/app.log").join("f"), "within").unwrap();
     subpath::prepare(&volume, "app.log", &mount_point).unwrap();
     assert_eq!(read(mount_point.join("f")), "within");
     fs::rename(volume.join("app.log"), volume.join("folder")).unwrap();
@@ -166,7 +166,7 @@ fn a_file_that_was_renamed_keeps_its_content() {
 #[test]
 fn a_sub_path_may_be_a_socket_or_a_pipe() {
     let node = Node::new();
-    let volume = node.directory("volume");
+    let volume = node.create_dir("volume");
     let _socket = std::os::unix::net::UnixListener::bind(volume.join("socket")).unwrap();
     nix::unistd::mkfifo(&volume.join("pipe"), Mode::S_IRWXU).unwrap();
     for name in ["socket", "pipe"] {
@@ -186,7 +186,7 @@ fn a_sub_path_may_be_a_socket_or_a_pipe() {
 #[test]
 fn pod_directories_are_private() {
     let node = Node::new();
-    let old = node.directory("kubelet/pods/u/volumes");
+    let existing_dir = node.create_dir("kubelet/pods/u/volumes");
     for directory in ["kubelet/pods", "kubelet/pods/u", "kubelet/pods/u/volumes"] {
         fs::set_permissions(node.path(directory), fs::Permissions::from_mode(0o755)).unwrap();
     }
@@ -194,7 +194,7 @@ fn pod_directories_are_private() {
     root.make_pod_dirs("u").unwrap();
     let new_root = VolumeRoot::open(&node.path("new/kubelet")).unwrap();
     new_root.make_pod_dirs("w").unwrap();
-    let mut paths = vec![node.path("kubelet/pods"), root.pod_dir("u"), old];
+    let mut paths = vec![node.path("kubelet/pods"), root.pod_dir("u"), existing_dir];
     paths.extend([node.path("new/kubelet"), node.path("new/kubelet/pods"), new_root.pod_dir("w")]);
     paths.extend(["volumes", "plugins", "containers"].map(|name| new_root.pod_dir("w").join(name)));
     for path in paths {

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mountinfo_escapes() {
+    fn decodes_octal_escapes() {
         assert_eq!(unescape(b"/a\\040b\\134c"), PathBuf::from("/a b\\c"));
     }
 }

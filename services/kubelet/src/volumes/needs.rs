@@ -36,18 +36,18 @@ fn projections(pod: &Pod) -> impl Iterator<Item = &VolumeProjection> {
 
 /// The Pod's service account token projections.
 pub(super) fn tokens(pod: &Pod) -> impl Iterator<Item = &ServiceAccountTokenProjection> {
-    projections(pod).filter_map(|part| part.service_account_token.as_ref())
+    projections(pod).filter_map(|projection| projection.service_account_token.as_ref())
 }
 
 /// Prefetches the volumes' ConfigMaps and Secrets. Errors are reported later, when a volume needs the object.
 pub async fn warm(pod: &Pod, objects: &dyn Objects) {
     let config_maps: BTreeSet<&str> = volumes(pod)
         .filter_map(|volume| Some(volume.config_map.as_ref()?.name.as_str()))
-        .chain(projections(pod).filter_map(|part| Some(part.config_map.as_ref()?.name.as_str())))
+        .chain(projections(pod).filter_map(|projection| Some(projection.config_map.as_ref()?.name.as_str())))
         .collect();
     let secrets: BTreeSet<&str> = volumes(pod)
         .filter_map(|volume| volume.secret.as_ref()?.secret_name.as_deref())
-        .chain(projections(pod).filter_map(|part| Some(part.secret.as_ref()?.name.as_str())))
+        .chain(projections(pod).filter_map(|projection| Some(projection.secret.as_ref()?.name.as_str())))
         .collect();
     crate::api::warm(objects, view::namespace(pod), config_maps, secrets).await;
 }

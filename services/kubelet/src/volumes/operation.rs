@@ -66,7 +66,7 @@ fn mount_error(step: &str, volume: &str, error: &Error) -> Error {
 
 /// Names the type of a source by its field in the API.
 fn describe(source: Source<'_>) -> String {
-    const NOT_SOURCES: [&str; 3] = ["capacity", "claimRef", "nodeAffinity"];
+    const NON_SOURCE_FIELDS: [&str; 3] = ["capacity", "claimRef", "nodeAffinity"];
     let fields = match source {
         Source::Inline(volume) => serde_json::to_value(volume),
         Source::Persistent(bound) => serde_json::to_value(&bound.spec),
@@ -76,7 +76,7 @@ fn describe(source: Source<'_>) -> String {
         return format!("the CSI driver {driver}");
     }
     let mut entries = fields.as_object().into_iter().flatten();
-    match entries.find(|(field, value)| value.is_object() && !NOT_SOURCES.contains(&field.as_str())) {
+    match entries.find(|(field, value)| value.is_object() && !NON_SOURCE_FIELDS.contains(&field.as_str())) {
         Some((field, _)) => format!("the volume type {field}"),
         None => "a volume without a source".to_owned(),
     }

@@ -93,23 +93,23 @@ impl Sources<'_> {
     pub(super) async fn projected_volume(&mut self, source: &ProjectedVolumeSource) -> Result<Payload> {
         let mode = source.default_mode.unwrap_or(DEFAULT_MODE);
         let mut payload = Payload::new();
-        for (index, part) in source.sources.iter().flatten().enumerate() {
-            if let Some(source) = &part.config_map {
+        for (index, projection) in source.sources.iter().flatten().enumerate() {
+            if let Some(source) = &projection.config_map {
                 let optional = source.optional == Some(true);
                 payload.extend(self.config_map(&source.name, source.items.as_deref(), optional, mode).await?);
-            } else if let Some(source) = &part.secret {
+            } else if let Some(source) = &projection.secret {
                 let optional = source.optional == Some(true);
                 payload.extend(self.secret(&source.name, source.items.as_deref(), optional, mode).await?);
-            } else if let Some(source) = &part.downward_api {
+            } else if let Some(source) = &projection.downward_api {
                 payload.extend(self.downward(source.items.as_deref().unwrap_or_default(), mode)?);
-            } else if let Some(source) = &part.service_account_token {
+            } else if let Some(source) = &projection.service_account_token {
                 if let Some(token) = self.token(source, mode).await? {
                     payload.insert(source.path.clone(), token);
                 }
-            } else if let Some(source) = &part.cluster_trust_bundle {
+            } else if let Some(source) = &projection.cluster_trust_bundle {
                 let anchors = trust::trust_anchors(source, self.objects).await?;
                 payload.insert(source.path.clone(), self.restricted_file(anchors, mode));
-            } else if let Some(source) = &part.pod_certificate {
+            } else if let Some(source) = &projection.pod_certificate {
                 payload.extend(self.certificate(index, source, mode).await?);
             } else {
                 return Err(Error::Pod(format!("volume {}: unsupported projection", self.volume)));

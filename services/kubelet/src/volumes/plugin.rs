@@ -45,7 +45,8 @@ pub(super) enum Sharing {
 /// One type of volume.
 #[async_trait]
 pub(super) trait Plugin: Send + Sync {
-    /// Such as `kubernetes.io/configmap`. It names the plugin's directory in each Pod, so it must never change.
+    /// The plugin's name, such as `kubernetes.io/configmap`. It names the plugin's directory in each Pod, so it must
+    /// never change.
     fn name(&self) -> &'static str;
 
     /// Gathers what the volume needs from the API server. Returns `None` for a source of another plugin.

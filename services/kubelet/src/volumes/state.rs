@@ -131,7 +131,7 @@ impl State {
 }
 
 impl PodVolumes {
-    /// Schedules the volumes that are missing or follow API objects. One that is failing keeps its backoff.
+    /// Schedules the volumes that are missing or are projected from API objects. A failing volume keeps its backoff.
     pub(super) fn set_desired(&mut self, pod: Arc<Pod>, span: &tracing::Span, now: Instant) {
         for spec in needs::volumes(&pod) {
             let volume = self.volumes.entry(spec.name.clone()).or_default();

@@ -13,14 +13,18 @@ use std::sync::{Arc, Mutex};
 
 struct FakeObjects {
     config_maps: Mutex<BTreeMap<String, ConfigMap>>,
-    requested: Mutex<Vec<Option<Vec<String>>>>,
+    requested_audiences: Mutex<Vec<Option<Vec<String>>>>,
     /// Blocks token responses until this many requests are in flight.
     barrier: tokio::sync::Barrier,
 }
 
 impl Default for FakeObjects {
     fn default() -> Self {
-        Self { config_maps: Mutex::default(), requested: Mutex::default(), barrier: tokio::sync::Barrier::new(1) }
+        Self {
+            config_maps: Mutex::default(),
+            requested_audiences: Mutex::default(),
+            barrier: tokio::sync::Barrier::new(1),
+        }
     }
 }
 
@@ -43,7 +47,7 @@ impl Objects for FakeObjects {
     }
 
     async fn token(&self, _: &str, account: &str, spec: TokenRequestSpec) -> Result<TokenRequest> {
-        self.requested.lock().unwrap().push(spec.audiences);
+        self.requested_audiences.lock().unwrap().push(spec.audiences);
         self.barrier.wait().await;
         let status = TokenRequestStatus {
             token: Some(format!("token-of-{account}")),
@@ -118,7 +122,7 @@ async fn missing_sources_are_reported() {
 }
 
 #[tokio::test]
-async fn an_unmounted_volume_is_not_required() {
+async fn a_volume_that_no_container_mounts_is_skipped() {
     let fixture = Fixture::new();
     let mut pod = pod(serde_json::json!([{"name": "v", "configMap": {"name": "m"}}]));
     pod.spec.as_mut().unwrap().containers[0].volume_mounts = None;
@@ -172,7 +176,7 @@ async fn tokens_are_fetched_concurrently_and_once() {
     // Everything except tokens is set up first.
     let downward_values = DownwardValues::default();
     let mounted = root.set_up(&pod, &downward_values, &fixture.fake, None).await.unwrap();
-    assert!(fixture.fake.requested.lock().unwrap().is_empty() && !mounted["v"].path.join("a").exists());
+    assert!(fixture.fake.requested_audiences.lock().unwrap().is_empty() && !mounted["v"].path.join("a").exists());
     let fetch = fixture.credentials.fetch(&pod, &fixture.fake);
     tokio::time::timeout(std::time::Duration::from_secs(10), fetch)
         .await
@@ -181,7 +185,7 @@ async fn tokens_are_fetched_concurrently_and_once() {
     for (volume, file) in [("v", "a"), ("v", "b"), ("w", "c")] {
         assert_eq!(std::fs::read_to_string(mounted[volume].path.join(file)).unwrap(), "token-of-default");
     }
-    assert_eq!(fixture.fake.requested.lock().unwrap().len(), 2, "one request per audience");
+    assert_eq!(fixture.fake.requested_audiences.lock().unwrap().len(), 2, "one request per audience");
 }
 
 #[tokio::test]

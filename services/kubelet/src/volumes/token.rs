@@ -82,7 +82,7 @@ impl Tokens {
         }
     }
 
-    /// When the token that [`Self::get`] returned last expires.
+    /// The expiry time of the token that [`Self::get`] last returned.
     pub(super) fn expiry(&self, projection: &ServiceAccountTokenProjection) -> Option<Time> {
         self.cache.get(&key(projection)).map(|cached| Time(cached.expires_at))
     }

@@ -188,11 +188,11 @@ conf_dir = "{cni}"
         let mut node_mounts: Vec<&str> = mounts
             .lines()
             .filter_map(|line| line.split(' ').nth(1))
-            .filter(|point| Path::new(point).starts_with(self.dir.path()))
+            .filter(|mount_point| Path::new(mount_point).starts_with(self.dir.path()))
             .collect();
-        node_mounts.sort_by_key(|point| std::cmp::Reverse(point.len()));
-        for point in node_mounts {
-            let _ = nix::mount::umount2(point, nix::mount::MntFlags::MNT_DETACH);
+        node_mounts.sort_by_key(|mount_point| std::cmp::Reverse(mount_point.len()));
+        for mount_point in node_mounts {
+            let _ = nix::mount::umount2(mount_point, nix::mount::MntFlags::MNT_DETACH);
         }
         remove_cgroups(Path::new("/sys/fs/cgroup"), &self.id, 2);
     }

@@ -1,4 +1,4 @@
-//! Pods that require confinement which the runtime does not support must not run with less confinement.
+//! A Pod that requires isolation which the runtime does not support must be rejected rather than run without it.
 
 use crate::node::{Node, wait_until};
 use serde_json::{Value, json};
@@ -59,5 +59,5 @@ async fn pods_that_cannot_be_confined_are_rejected() {
         sandboxes.iter().filter_map(|sandbox| Some(sandbox.metadata.as_ref()?.name.as_str())).collect();
     names.sort_unstable();
     assert_eq!(names, ["ground-node", "safe-node"]);
-    assert_eq!(cri.list_containers(None).await.unwrap().len(), 1, "only the admissible Pod has a sandbox");
+    assert_eq!(cri.list_containers(None).await.unwrap().len(), 1, "only the admissible Pod has a container");
 }

@@ -1,4 +1,4 @@
-//! Whether a claim gets a volume on this node, and which.
+//! Decides whether a claim gets a volume on this node, and builds that volume.
 
 use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume,

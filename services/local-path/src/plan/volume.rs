@@ -83,14 +83,14 @@ mod tests {
     }
 
     #[test]
-    fn a_released_volume_is_deleted_also_after_an_interrupted_attempt() {
+    fn a_released_volume_is_deleted_even_after_an_interrupted_attempt() {
         assert_eq!(plan_with(&[]), Plan::Delete);
         assert_eq!(plan_with(&[no_finalizer()]), Plan::Delete);
         assert_eq!(plan_with(&[deleting()]), Plan::Delete);
     }
 
     #[test]
-    fn data_is_removed_in_no_other_case() {
+    fn data_is_preserved_in_all_other_cases() {
         for phase in ["Pending", "Available", "Bound", "Failed"] {
             assert_eq!(plan_with(&[("/status/phase", json!(phase)), deleting()]), Plan::Ignore, "{phase}");
         }

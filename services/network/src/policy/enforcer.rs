@@ -80,8 +80,8 @@ pub(crate) async fn remove_table(settings: &Settings) -> Result<(), Error> {
 
 fn record_isolated_pods(plan: &Plan) {
     for direction in [Direction::Ingress, Direction::Egress] {
-        let pods = plan.get(&direction).into_iter().flat_map(|filter| filter.values());
-        let isolated = pods.filter(|access| matches!(access, Access::Isolated(_))).count();
+        let accesses = plan.get(&direction).into_iter().flat_map(|filter| filter.values());
+        let isolated = accesses.filter(|access| matches!(access, Access::Isolated(_))).count();
         metrics::gauge!("trireme_network_isolated_pods", "direction" => direction.to_string()).set(isolated as f64);
     }
 }

@@ -14,7 +14,7 @@ use trireme_netpol::{AddressSet, Direction, PortRange};
 
 use super::plan::{Access, Allowance, Filter, Plan, Remote};
 
-/// nft's limit.
+/// nft's limit for the length of a comment.
 const MAX_COMMENT_LENGTH: usize = 128;
 const ACCEPT_ESTABLISHED: &str = "ct state established,related accept";
 

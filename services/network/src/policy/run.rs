@@ -70,8 +70,9 @@ impl Controller {
         }
     }
 
-    /// Credentials from before the agent enforced policies, such as kube-proxy's, may not read them. Such a node keeps
-    /// its Pod network and reports the problem; enforcement starts when the permission is granted.
+    /// Checks that the agent may list NetworkPolicies. Credentials that predate policy enforcement, such as
+    /// kube-proxy's, may not. Such a node keeps its Pod network and reports the problem; enforcement starts when the
+    /// permission is granted.
     async fn check_permission(&self) {
         let policies = self.client.metadata(&ApiResource::of::<NetworkPolicy>(), "");
         let probe = policies.list(&ListParams::default().limit(1)).await;

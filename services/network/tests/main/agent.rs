@@ -18,7 +18,7 @@ use trireme_testkit::netns::{self, Namespace};
 
 use crate::topology::{NEIGHBOUR, NODE_1, NODE_1_OUTSIDE, NODE_2, TestNetwork, observed_source, serve};
 
-const PLUGIN_DIR: &str = "/usr/lib/cni";
+const REQUIRED_PLUGINS: &str = "/usr/lib/cni";
 
 fn node(name: &str, range: Option<&str>, address: Ipv4Addr) -> Node {
     let mut node = json!({
@@ -72,7 +72,7 @@ pub(crate) fn add_pod(node: &Namespace, conf: &Value, pod: &Namespace, ports: &V
 }
 
 fn call_plugin(node: &Namespace, command: &'static str, plugin: &str, pod: &Namespace, config: &Value) -> Value {
-    let binary = format!("{PLUGIN_DIR}/{plugin}");
+    let binary = format!("{REQUIRED_PLUGINS}/{plugin}");
     let (pod_path, pod_id, input) = (pod.path(), pod.name().to_owned(), config.to_string());
     let output = node.run(move || {
         let mut child = Command::new(binary)
@@ -80,7 +80,7 @@ fn call_plugin(node: &Namespace, command: &'static str, plugin: &str, pod: &Name
             .env("CNI_CONTAINERID", pod_id.replace('-', ""))
             .env("CNI_NETNS", pod_path)
             .env("CNI_IFNAME", "eth0")
-            .env("CNI_PATH", PLUGIN_DIR)
+            .env("CNI_PATH", REQUIRED_PLUGINS)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -197,8 +197,11 @@ fn cleanup_removes_the_network_and_runtime_leftovers() {
     let network = TestNetwork::new();
     let node = &network.nodes[0];
     let dir = tempfile::tempdir().unwrap();
-    let dirs =
-        CniDirs { conf_dir: dir.path().join("net.d"), bin_dir: PLUGIN_DIR.into(), results: dir.path().join("results") };
+    let dirs = CniDirs {
+        conf_dir: dir.path().join("net.d"),
+        bin_dir: REQUIRED_PLUGINS.into(),
+        results: dir.path().join("results"),
+    };
     node.ip(&["route", "add", "10.99.0.0/24", "via", &NODE_2.to_string()]).unwrap();
     let status = node.run(|| Command::new("iptables").args(["-P", "FORWARD", "DROP"]).status().unwrap());
     assert!(status.success());
@@ -208,8 +211,8 @@ fn cleanup_removes_the_network_and_runtime_leftovers() {
     let pod = Namespace::new("left").unwrap();
     add_pod(node, &conflist(dir.path(), "n1"), &pod, &ports);
     let result_path = write_cached_result(dir.path(), "trireme-n1", &pod, &ports);
-    let policies = node.run(|| Command::new("nft").arg("add table inet trireme-n1").status().unwrap());
-    assert!(policies.success());
+    let added_policy_table = node.run(|| Command::new("nft").arg("add table inet trireme-n1").status().unwrap());
+    assert!(added_policy_table.success());
     let before = network_state(node);
     for marker in ["tri-n1", "trireme-n1", "10.244.1.0/24", "8088", "trireme pods"] {
         assert!(before.contains(marker), "{marker}: {before}");
@@ -251,7 +254,7 @@ fn the_error_names_a_missing_plugin() {
     let dir = tempfile::tempdir().unwrap();
     let error = check_plugins(dir.path()).unwrap_err().to_string();
     assert!(error.contains("bridge is missing") && error.contains("containernetworking-plugins"), "{error}");
-    check_plugins(Path::new(PLUGIN_DIR)).unwrap();
+    check_plugins(Path::new(REQUIRED_PLUGINS)).unwrap();
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use trireme_testkit::poll::TIMEOUT;
 use crate::agent::{add_pod, agent, conflist, nodes, settings, sync};
 use crate::topology::{NEIGHBOUR, NODE_1, TestNetwork, serve};
 
-/// Each node serves this port, which its Pods can always reach.
+/// Each node serves this port, which its Pods can always reach. It is the witness for `is_blackholed`.
 const WITNESS_PORT: u16 = 9000;
 const SERVICE: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 5);
 const DNS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);

@@ -24,7 +24,7 @@ pub(crate) struct Plan {
     node: Option<NodeView>,
     ports: BTreeMap<ServiceName, Vec<ServicePort>>,
     port_count: usize,
-    /// The Service to which each frontend leads; empty in iptables mode.
+    /// The Service to which each frontend is routed; empty in iptables mode.
     frontends: Claims<Frontend, ServiceName>,
     /// The nftables table; empty in iptables mode.
     chains: Claims<String, Vec<String>>,
@@ -90,7 +90,7 @@ impl Plan {
         self.dynamic_sets.set(name, dynamic_sets);
         let flattened = elements
             .into_iter()
-            .flat_map(|(container, elements)| elements.into_iter().map(move |(key, value)| ((container, key), value)));
+            .flat_map(|(set_name, elements)| elements.into_iter().map(move |(key, value)| ((set_name, key), value)));
         self.elements.set(name, flattened);
     }
 
@@ -145,8 +145,8 @@ fn ruleset(
     elements: BTreeMap<Element, String>,
 ) -> Ruleset {
     let mut ruleset = Ruleset { chains, dynamic_sets, ..Ruleset::default() };
-    for ((container, key), value) in elements {
-        ruleset.map(container, key, value);
+    for ((set_name, key), value) in elements {
+        ruleset.map(set_name, key, value);
     }
     ruleset
 }

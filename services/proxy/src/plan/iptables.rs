@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use super::options::{NodePorts, Options, is_unrestricted};
 use super::routing::{Chain, ChainKind, Frontend, Rejection, Routing, Rule, Source};
 
-/// iptables' limit.
+/// iptables' limit for the name of a chain.
 const MAX_NAME_LENGTH: usize = 28;
 
 /// A proxy's part of one table.

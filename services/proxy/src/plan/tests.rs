@@ -93,7 +93,7 @@ fn options() -> Options {
 }
 
 #[test]
-fn a_contested_address_leads_to_one_service() {
+fn a_conflicting_address_routes_to_one_service() {
     let (mut services, mut slices) = (Vec::new(), Vec::new());
     for (number, endpoints) in [(1, 3), (2, 1)] {
         let name = format!("s{number}");

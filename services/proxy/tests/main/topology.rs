@@ -13,7 +13,8 @@ pub(crate) const NODE: Ipv4Addr = Ipv4Addr::new(192, 168, 77, 1);
 /// The neighbour's address on the external network.
 pub(crate) const NEIGHBOUR: Ipv4Addr = Ipv4Addr::new(192, 168, 77, 2);
 
-/// The node itself serves this port on all its addresses, regardless of the rules.
+/// The node itself serves this port on all its addresses, regardless of the rules. It is the witness for
+/// `is_blackholed`.
 pub(crate) const WITNESS_PORT: u16 = 9000;
 
 /// Responds to every TCP connection to `port` with `name` and the client's address.

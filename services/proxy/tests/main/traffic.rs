@@ -218,17 +218,17 @@ fn node_ports_preserve_or_masquerade_the_source(mode: Mode) {
 
     proxy.sync(&state(", type: NodePort, externalTrafficPolicy: Local", "TCP", &[0]));
     let response = network.neighbour.fetch(NODE, 30080).unwrap();
-    assert_eq!(response, format!("server {NEIGHBOUR}"), "the client's address is kept");
+    assert_eq!(response, format!("server {NEIGHBOUR}"), "the client's address is preserved");
 
     // The endpoint is declared on another node, but runs here so that it responds. External traffic is dropped, and
     // traffic from this node and its Pods is served.
-    let elsewhere = format!("{{addresses: [{}], conditions: {{ready: true}}, nodeName: node-2}}", pod_ip(0));
-    proxy.sync(&state_with_endpoints(", type: NodePort, externalTrafficPolicy: Local", "TCP", &elsewhere));
+    let remote_endpoint = format!("{{addresses: [{}], conditions: {{ready: true}}, nodeName: node-2}}", pod_ip(0));
+    proxy.sync(&state_with_endpoints(", type: NodePort, externalTrafficPolicy: Local", "TCP", &remote_endpoint));
     assert!(is_dropped(&network.neighbour, NODE, 30080, NODE), "external traffic is dropped");
     assert_eq!(responders(client, NODE, 30080, 3), ["server"]);
     assert_eq!(responders(&network.node, NODE, 30080, 3), ["server"]);
 
-    proxy.sync(&state_with_endpoints(", internalTrafficPolicy: Local", "TCP", &elsewhere));
+    proxy.sync(&state_with_endpoints(", internalTrafficPolicy: Local", "TCP", &remote_endpoint));
     assert!(is_dropped(client, SERVICE, 80, GATEWAY), "no local endpoint");
 
     proxy.sync(&state(", type: NodePort", "TCP", &[]));
@@ -350,7 +350,7 @@ fn foreign_changes_are_detected_and_reverted() {
         let node = Arc::clone(&proxy.node);
         let seen = proxy.node.block_on(move || async move {
             let mut monitor = Monitor::start("kube-proxy-test").unwrap();
-            poll::holds("the monitor is subscribed", || node.has_nft_monitor().unwrap()).await.unwrap();
+            poll::until_true("the monitor is subscribed", || node.has_nft_monitor().unwrap()).await.unwrap();
             nft::transaction(&format!("{tampering}\n")).await.unwrap();
             tokio::time::timeout(TIMEOUT, monitor.next()).await.unwrap()
         });
@@ -389,7 +389,7 @@ async fn the_rules_converge_after_a_panic() {
         netns::enter(&namespace);
         Syncer::new(options("kube-proxy-test"), stores.clone(), Duration::from_secs(600), Progress::default())
     });
-    let sync = async || actor.send(SyncRules { wakes: Triggers::default(), rewrite: false }).await.unwrap().unwrap();
+    let sync = async || actor.send(SyncRules { triggers: Triggers::default(), rewrite: false }).await.unwrap().unwrap();
     assert_eq!((sync().await, sync().await), (1, 0));
 
     // The panic may have left the kernel in any state, so the new actor writes all rules.

@@ -40,7 +40,7 @@ pub(crate) struct Api {
     pub(crate) writer: Address<Writer>,
 }
 
-/// A response with its type.
+/// A response body with its `kind` and `apiVersion`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Typed<T> {

@@ -33,7 +33,7 @@ pub(super) struct HistoryQuery {
     pub(super) resource: String,
     pub(super) namespace: String,
     pub(super) name: String,
-    /// Its `until` is the `at` parameter.
+    /// `filter.until` holds the `at` parameter.
     pub(super) filter: ChangeFilter,
 }
 
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn an_objects_name_may_contain_colons() {
         let path = "/histories/clusterroles.rbac.authorization.k8s.io%3Asystem:node?limit=999";
-        let Ok(Route::History(query)) = route(path) else { panic!("no history") };
+        let Ok(Route::History(query)) = route(path) else { panic!("expected a history query") };
         assert_eq!(
             (query.resource.as_str(), query.name.as_str()),
             ("clusterroles.rbac.authorization.k8s.io", "system:node")

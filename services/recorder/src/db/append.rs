@@ -18,7 +18,7 @@ const AUDIT_COLUMNS: &str = "recorder_audit (time_us, audit_id, revision, userna
     verb, resource, subresource, namespace, name, path, dry_run, code, source_ip, user_agent, size)";
 
 /// API servers give up on a batch of audit events after about 40 s of retries. Recorders commit at least every 10 s, so
-/// a longer silence than this, in microseconds, may have lost some.
+/// if no commit happens for longer than this, in microseconds, some events may have been lost.
 const AUDIT_RETRY_WINDOW_MICROS: i64 = 30_000_000;
 const MAX_MESSAGE_BYTES: usize = 4096;
 

@@ -53,8 +53,8 @@ pub(super) fn key(text: &str) -> String {
         return text.replace('\0', "?");
     }
     let hash = hex::encode(Sha256::digest(text));
-    let start = &text[..text.floor_char_boundary(MAX_KEY_BYTES - hash.len())];
-    start.replace('\0', "?") + &hash
+    let prefix = &text[..text.floor_char_boundary(MAX_KEY_BYTES - hash.len())];
+    prefix.replace('\0', "?") + &hash
 }
 
 /// A statement that is built from constant text and bound values.
@@ -131,8 +131,8 @@ pub(super) async fn insert(
 }
 
 fn size_of_row(row: &[Param]) -> i64 {
-    let text = row.iter().map(|param| if let Param::Text(text) = param { text.len() } else { 0 });
-    (ROW_OVERHEAD + text.sum::<usize>()) as i64
+    let text_sizes = row.iter().map(|param| if let Param::Text(text_sizes) = param { text_sizes.len() } else { 0 });
+    (ROW_OVERHEAD + text_sizes.sum::<usize>()) as i64
 }
 
 /// SQLite takes quadratic time to bind numbered placeholders, so it gets anonymous ones.

@@ -1,4 +1,4 @@
-//! The statements on SQLite. `tests/compose` runs the recorder on PostgreSQL.
+//! Tests the SQL statements on SQLite. `tests/compose` runs the recorder on PostgreSQL.
 
 use std::time::Duration;
 
@@ -155,7 +155,7 @@ async fn an_event_is_listed_once_and_outlives_its_expiry() {
     let fixture = Fixture::new(entries.into()).await;
     assert_eq!(fixture.scalar("SELECT COUNT(*) FROM recorder_events").await, 2);
     let target = EventTarget { namespace: "shop", group: "apps", kind: "Deployment", name: "web" };
-    let [event] = &fixture.db.events(&target, None).await.unwrap()[..] else { panic!("one Event") };
+    let [event] = &fixture.db.events(&target, None).await.unwrap()[..] else { panic!("expected one Event") };
     assert_eq!((event.count, event.message.as_str(), event.origin.user.as_str()), (2, "a\u{fffd}b", "ann"));
 }
 
@@ -183,13 +183,13 @@ async fn audit_records_are_stored_once_and_filtered() {
 }
 
 #[tokio::test]
-async fn only_a_long_silence_is_a_gap_in_the_audit_log() {
+async fn only_a_long_outage_is_a_gap_in_the_audit_log() {
     let fixture = Fixture::new(Vec::new()).await;
     for second in [11, 100] {
         let cursor = fixture.db.cursor().await.unwrap();
         fixture.db.append(&cursor, batch(Vec::new()), second * SECOND).await.unwrap();
     }
-    let [gap] = &fixture.db.gaps(Table::Audit, None, None).await.unwrap()[..] else { panic!("one gap") };
+    let [gap] = &fixture.db.gaps(Table::Audit, None, None).await.unwrap()[..] else { panic!("expected one gap") };
     assert_eq!((gap.from, gap.to), (Some(timestamp(11 * SECOND)), timestamp(100 * SECOND)));
     assert_eq!(fixture.db.gaps(Table::Audit, Some(timestamp(101 * SECOND)), None).await.unwrap(), []);
     assert_eq!(fixture.db.gaps(Table::Changes, None, None).await.unwrap(), []);

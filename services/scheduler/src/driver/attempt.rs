@@ -36,9 +36,9 @@ impl Scheduler {
                 let _reserve = trireme_telemetry::span("reserve").attribute(NODE, node.clone()).start();
                 self.reserve(queued, node, reservations);
             }
-            Err((reason, victims)) => {
+            Err((unschedulable, victims)) => {
                 record_attempt("unschedulable");
-                let message = reason.to_string();
+                let message = unschedulable.to_string();
                 span.fail(message.clone());
                 tracing::debug!(pod = %pod.key(), "{message}");
                 if let Some(victims) = &victims {
@@ -46,7 +46,7 @@ impl Scheduler {
                 }
                 let _entered = span.entered();
                 self.report_failure(&pod, report::Reason::Unschedulable, message, victims);
-                self.queue.failed(queued, reason.plugins, Instant::now());
+                self.queue.failed(queued, unschedulable.plugins, Instant::now());
             }
         }
     }
@@ -68,13 +68,14 @@ impl Scheduler {
     /// Finds the best node.
     fn select_node(&mut self, pod: &SharedPod) -> Result<Selection, (Box<Unschedulable>, Option<Victims>)> {
         let replicas = replicas::selector_for(pod, &self.informers);
-        let Self { cache, profile, equivalence, informers, next_start_node: start, tie_break: ties, .. } = self;
+        let Self { cache, profile, equivalence, informers, next_start_node: start, tie_break: tie_breaker, .. } = self;
         cache.with_snapshot_for(pod, |snapshot| {
             let input = SchedulingInput { pod, snapshot, replicas: &replicas };
             let mut unshared = NodeResults::default();
             let results = equivalence.results(input).unwrap_or(&mut unshared);
-            let filter = trireme_telemetry::span("filter").attribute("nodes", snapshot.nodes().len() as i64).start();
-            let filtered = filter.in_scope(|| {
+            let filter_span =
+                trireme_telemetry::span("filter").attribute("nodes", snapshot.nodes().len() as i64).start();
+            let filtered = filter_span.in_scope(|| {
                 let state = CycleState::new(profile, input)?;
                 state.filter_reusing(results, start).map(|feasible| (state, feasible.nodes))
             });
@@ -82,11 +83,11 @@ impl Scheduler {
                 let victims = preempt(profile, input, informers, &mut unschedulable);
                 (unschedulable, victims)
             })?;
-            drop(filter);
+            drop(filter_span);
             let _score = trireme_telemetry::span("score").attribute("nodes", feasible.len() as i64).start();
             let node = nominated_node(input, &feasible).unwrap_or_else(|| {
                 let totals = algorithm::totals_reusing(results, profile, input, &feasible);
-                feasible[algorithm::select_best(&totals, ties.as_mut())]
+                feasible[algorithm::select_best(&totals, tie_breaker.as_mut())]
             });
             Ok((node.name().to_owned(), state.reservations(node)))
         })

@@ -137,9 +137,9 @@ impl Scheduler {
 
     fn write_in_slot(&mut self, write: impl Future<Output = TaskResult> + Send + 'static) {
         self.bindings_in_flight += 1;
-        let (reports, write) = (self.results_tx.clone(), self.writes.track_future(write));
+        let (results_tx, write) = (self.results_tx.clone(), self.writes.track_future(write));
         self.spawn("bind", async move {
-            let _ = reports.send(write.await).await;
+            let _ = results_tx.send(write.await).await;
         });
     }
 

@@ -109,7 +109,7 @@ impl Handler<Input> for Scheduler {
             Input::Namespace(event) => self.on_namespace_event(event),
             Input::Storage(event, triggers) => self.on_storage_event(&event, &triggers),
             Input::Pod(event) => self.on_pod_event(event),
-            Input::TaskResult(report) => self.on_task_result(report),
+            Input::TaskResult(result) => self.on_task_result(result),
             Input::PodReady => self.schedule_next(),
             Input::Deadline => self.check_permits(),
         }

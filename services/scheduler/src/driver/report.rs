@@ -44,7 +44,7 @@ impl Scheduler {
         }
         let Some(fence) = self.fence(pod) else { return };
         let (client, recorder, pod) = (self.deps.client.clone(), self.recorder.clone(), pod.clone());
-        let name = self.deps.scheduler_name.clone();
+        let scheduler_name = self.deps.scheduler_name.clone();
         let now = self.deps.clock.now();
         let writes = async move {
             if let Some(patch) = patch {
@@ -57,17 +57,17 @@ impl Scheduler {
                     continue;
                 }
                 let pods = client.namespaced::<Pod>(victim.namespace());
-                let disruption = disruption_patch(&victim, &name, now);
+                let disruption = disruption_patch(&victim, &scheduler_name, now);
                 let patched =
                     pods.patch_status(victim.name(), &PatchParams::default(), &Patch::Strategic(disruption)).await;
                 warn_on_error(&victim, "failed to set the DisruptionTarget condition", patched.map(|_| ()));
                 let deleted = pods.delete(victim.name(), &DeleteParams::uid(victim.uid())).await;
                 if deleted.is_ok() {
                     metrics::counter!("scheduler_preemption_victims_total").increment(1);
-                    let text = format!("Preempted by pod {} on node {}", pod.uid(), victim.node_name());
+                    let note = format!("Preempted by pod {} on node {}", pod.uid(), victim.node_name());
                     let reason_and_action = ("Preempted", "Preempting");
                     let preemptor = Some(reference(pod.pod.as_ref()));
-                    recorder.event(&victim.stub(), preemptor, EventType::Normal, reason_and_action, text);
+                    recorder.event(&victim.stub(), preemptor, EventType::Normal, reason_and_action, note);
                 }
                 warn_on_error(&victim, "failed to delete preemption victim", deleted.map(|_| ()));
             }

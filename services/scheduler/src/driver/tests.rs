@@ -24,7 +24,7 @@ fn start(api: &MockApi, holdings: watch::Receiver<Arc<Holdings>>) -> Address<Sch
 }
 
 fn add_node(api: &MockApi, name: &str) {
-    api.put("nodes", serde_json::to_value(node(name).size("4", "8Gi").build()).unwrap());
+    api.put("nodes", serde_json::to_value(node(name).allocatable("4", "8Gi").build()).unwrap());
 }
 
 fn add_pod(api: &MockApi, name: &str, cpu: &str) {
@@ -45,23 +45,23 @@ async fn a_restart_loses_no_pod_and_overcommits_no_node() {
     add_pod(&api, "b-in-flight", "3");
     api.pause_writes(true);
     let scheduler = start(&api, holdings);
-    poll::holds("the binding is in flight", || api.creates_received("binding") == 1).await.unwrap();
+    poll::until_true("the binding is in flight", || api.creates_received("binding") == 1).await.unwrap();
     // A new actor sees this Pod first, and a node that still looks empty.
     add_pod(&api, "a-too-large", "3");
     add_pod(&api, "c-small", "1");
-    poll::holds("the small Pod's binding is in flight", || api.creates_received("binding") == 2).await.unwrap();
+    poll::until_true("the small Pod's binding is in flight", || api.creates_received("binding") == 2).await.unwrap();
 
     timeout(TIMEOUT, scheduler.inject_panic()).await.unwrap();
     // An actor that did not wait for the earlier bindings would schedule in this time.
     tokio::time::sleep(Duration::from_millis(500)).await;
     api.pause_writes(false);
     add_pod(&api, "d-after-restart", "0");
-    poll::holds("scheduling resumes", || node_of(&api, "d-after-restart") == "n1").await.unwrap();
+    poll::until_true("scheduling resumes", || node_of(&api, "d-after-restart") == "n1").await.unwrap();
     assert_eq!(["b-in-flight", "c-small"].map(|pod| node_of(&api, pod)), ["n1", "n1"]);
     assert_eq!(node_of(&api, "a-too-large"), Value::Null);
 
     add_node(&api, "n2");
-    poll::holds("the pending Pod gets the new node", || node_of(&api, "a-too-large") == "n2").await.unwrap();
+    poll::until_true("the pending Pod gets the new node", || node_of(&api, "a-too-large") == "n2").await.unwrap();
     assert_eq!(api.creates_received("binding"), 4, "no Pod is bound twice");
 }
 
@@ -73,7 +73,7 @@ async fn each_bound_pod_gets_one_event() {
     add_pod(&api, "a", "1");
     add_pod(&api, "b", "1");
     let _scheduler = start(&api, holdings);
-    poll::holds("both Events are written", || api.list("events").len() >= 2).await.unwrap();
+    poll::until_true("both Events are written", || api.list("events").len() >= 2).await.unwrap();
     let mut notes: Vec<_> =
         api.list("events").iter().map(|event| format!("{} {}", event["reason"], event["note"])).collect();
     notes.sort();

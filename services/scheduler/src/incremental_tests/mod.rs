@@ -64,7 +64,7 @@ impl Simulation {
 
     /// A Pod as the informer would decode it.
     fn pod(&mut self, name: &str, node: &str) -> Arc<PodInfo> {
-        let template = pick(&mut self.rng, &self.templates).with_name(name).on(node);
+        let template = pick(&mut self.rng, &self.templates).with_name(name).on_node(node);
         let is_terminating = !node.is_empty() && self.rng.random_ratio(1, 8);
         let pod = if is_terminating { template.terminating() } else { template };
         serde_json::from_value::<SlimPod>(pod.json()).unwrap().0
@@ -168,7 +168,7 @@ fn outcome(
     results: &mut NodeResults,
 ) -> Result<Vec<(String, i64)>, String> {
     let state = CycleState::new(profile, input).unwrap();
-    let feasible = state.filter_reusing(results, &mut 0).map_err(|reason| reason.to_string())?.nodes;
+    let feasible = state.filter_reusing(results, &mut 0).map_err(|diagnosis| diagnosis.to_string())?.nodes;
     let totals = algorithm::totals_reusing(results, profile, input, &feasible);
     Ok(feasible.iter().map(|node| node.name().to_owned()).zip(totals).collect())
 }

@@ -32,7 +32,7 @@ pub(super) fn namespace_labels(rng: &mut StdRng) -> LabelMap {
 }
 
 pub(super) fn node(rng: &mut StdRng, name: &str) -> Arc<Node> {
-    let mut node = testing::node(name).size(pick(rng, &["2", "4", "8"]), "8Gi");
+    let mut node = testing::node(name).allocatable(pick(rng, &["2", "4", "8"]), "8Gi");
     for (key, values) in [(ZONE, &["x", "y", "z", ""][..]), ("rack", &["1", "2"])] {
         if rng.random_ratio(5, 6) {
             node = node.label(key, pick(rng, values));

@@ -89,7 +89,7 @@ impl NodeAffinity {
         Self { labels: labels.cloned().unwrap_or_default(), required, preferred }
     }
 
-    /// Whether it has no constraints.
+    /// Whether it has no required constraints. Preferred terms are ignored.
     pub fn is_empty(&self) -> bool {
         self.labels.is_empty() && self.required.is_none()
     }

@@ -39,7 +39,10 @@ pub(crate) fn selector(selector: Option<&LabelSelector>) -> Selector {
         .unwrap_or_else(Selector::nothing)
 }
 
-/// The labels that everything matched by the selector has.
+/// The labels for which the selector requires one exact value.
 pub(crate) fn exact_labels(selector: &Selector) -> impl Iterator<Item = (&str, &str)> {
-    selector.requirements().iter().filter_map(|term| Some((term.key.as_str(), selector.requires_exact(&term.key)?)))
+    selector
+        .requirements()
+        .iter()
+        .filter_map(|requirement| Some((requirement.key.as_str(), selector.requires_exact(&requirement.key)?)))
 }

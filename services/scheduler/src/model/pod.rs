@@ -14,7 +14,7 @@ use super::resources::{self, Resources};
 /// A Pod with the derived values that scheduling needs.
 #[derive(Debug, Clone)]
 pub struct PodInfo {
-    /// The Pod. The informer's copy lacks the fields from which the others here are computed, and is empty once the
+    /// The Pod. The informer's copy omits the fields from which the derived values are computed, and is empty once the
     /// Pod is bound.
     pub pod: Arc<Pod>,
     /// Its resource requests.

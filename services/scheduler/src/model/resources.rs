@@ -143,7 +143,7 @@ fn container_requests(container: &Container) -> Option<&ResourceList> {
     container.resources.as_ref()?.requests.as_ref()
 }
 
-/// Whether a resource is counted in whole numbers: extended ones, huge pages, attachable volumes.
+/// Whether a resource is a scalar resource: an extended resource, huge pages or attachable volumes.
 fn is_scalar(name: &str) -> bool {
     let native = !name.contains('/') || name.contains("kubernetes.io/");
     let extended = !native && !name.starts_with("requests.");

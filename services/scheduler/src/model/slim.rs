@@ -98,7 +98,7 @@ mod tests {
     use super::*;
     use crate::testing::{PodBuilder, pod};
 
-    fn detailed() -> PodBuilder {
+    fn detailed_pod() -> PodBuilder {
         let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}, {"name": "w", "emptyDir": {}},
             {"name": "x", "ephemeral": {"volumeClaimTemplate": {"spec": {}}}}]);
         let sidecar =
@@ -127,8 +127,8 @@ mod tests {
     #[test]
     fn a_slim_pod_has_the_derived_values_of_the_whole_pod() {
         for (node, tolerations) in [("", 1), ("n1", 0)] {
-            let SlimPod(slim) = serde_json::from_value(detailed().on(node).json()).unwrap();
-            assert_eq!(derived(&slim), derived(&detailed().on(node).info()));
+            let SlimPod(slim) = serde_json::from_value(detailed_pod().on_node(node).json()).unwrap();
+            assert_eq!(derived(&slim), derived(&detailed_pod().on_node(node).info()));
             assert!(slim.spec().is_none_or(|spec| spec.containers.is_empty() && spec.volumes.is_none()));
             assert_eq!((slim.requests.milli_cpu, slim.claims.len(), slim.revision()), (3010, 2, 9));
             assert_eq!(slim.tolerations().len(), tolerations);

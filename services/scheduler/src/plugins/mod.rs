@@ -38,8 +38,8 @@ impl std::fmt::Debug for Profile {
 }
 
 impl Profile {
-    /// Whether the event may make a Pod schedulable that these plugins rejected. If no plugin rejected it, the cluster
-    /// had no nodes.
+    /// The queueing hint: whether the event may make a Pod that these plugins rejected schedulable. If no plugin
+    /// rejected it, the cluster had no nodes.
     pub fn helps(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &ClusterEvent) -> bool {
         if plugins.is_empty() {
             return event.is_new_node();
@@ -114,7 +114,7 @@ mod testing {
         }
     }
 
-    /// The normalised scores of each node.
+    /// The normalized score of each node.
     pub(crate) fn run_score(
         score: &dyn Score,
         pod: &PodInfo,

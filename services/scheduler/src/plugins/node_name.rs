@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn only_the_named_node_passes() {
         let snapshot = cluster(vec![node("a"), node("b")], vec![]);
-        let results = run_filter(&NodeName, &pod("p").on("b").info(), &snapshot);
+        let results = run_filter(&NodeName, &pod("p").on_node("b").info(), &snapshot);
         assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, true]);
         assert!(run_filter(&NodeName, &pod("p").info(), &snapshot).iter().all(Result::is_ok));
     }

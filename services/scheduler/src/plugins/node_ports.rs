@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn ports_conflict_only_if_address_protocol_and_number_match() {
         let used = json!({"containerPort": 80, "hostPort": 8080, "hostIP": "10.0.0.1"});
-        let snapshot = cluster(vec![node("a")], vec![pod("q").port(used).on("a")]);
+        let snapshot = cluster(vec![node("a")], vec![pod("q").port(used).on_node("a")]);
         for (requested, free) in [
             (json!({"containerPort": 1, "hostPort": 8080}), false),
             (json!({"containerPort": 1, "hostPort": 8080, "hostIP": "10.0.0.2"}), true),

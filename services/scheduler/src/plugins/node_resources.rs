@@ -44,7 +44,7 @@ impl Filter for Fit {
     }
 }
 
-/// Whether the Pod would fit on the empty node. If not, preemption cannot help.
+/// Whether the Pod would fit on the node if it were empty. If not, deleting other Pods cannot help.
 fn fits_empty_node(pod: &PodInfo, node: &NodeInfo) -> bool {
     pod.node_affinity.allows(node)
         && taints::first_untolerated(node.taints(), pod.tolerations()).is_none()
@@ -119,11 +119,11 @@ impl Scorer for LeastAllocated<'_> {
                 }
             })
         };
-        let shares = [
+        let scores = [
             free_score(node.allocatable.milli_cpu, used.milli_cpu, self.0.milli_cpu),
             free_score(node.allocatable.memory, used.memory, self.0.memory),
         ];
-        match shares {
+        match scores {
             [Some(cpu), Some(memory)] => (cpu + memory) / 2,
             [cpu, memory] => cpu.or(memory).unwrap_or_default(),
         }
@@ -156,12 +156,13 @@ impl Scorer for Balanced<'_> {
 
 /// How evenly CPU and memory are used; the closer the two fractions, the higher.
 fn balance_score(node: &NodeInfo, milli_cpu: i64, memory: i64) -> i64 {
-    let share = |used: i64, allocatable: i64| (allocatable != 0).then(|| (used as f64 / allocatable as f64).min(1.0));
-    let spread = match (share(milli_cpu, node.allocatable.milli_cpu), share(memory, node.allocatable.memory)) {
+    let fraction =
+        |used: i64, allocatable: i64| (allocatable != 0).then(|| (used as f64 / allocatable as f64).min(1.0));
+    let deviation = match (fraction(milli_cpu, node.allocatable.milli_cpu), fraction(memory, node.allocatable.memory)) {
         (Some(cpu), Some(memory)) => ((cpu - memory) / 2.0).abs(),
         _ => 0.0,
     };
-    ((1.0 - spread) * MAX_SCORE as f64) as i64
+    ((1.0 - deviation) * MAX_SCORE as f64) as i64
 }
 
 #[cfg(test)]
@@ -177,11 +178,11 @@ mod tests {
     fn reports_insufficient_resources_and_preemptibility() {
         let snapshot = cluster(
             vec![
-                node("a").size("4", "8Gi"),
-                node("b").size("1", "1Gi"),
+                node("a").allocatable("4", "8Gi"),
+                node("b").allocatable("1", "1Gi"),
                 node("c").set(&["status", "allocatable", "pods"], json!("1")),
             ],
-            vec![pod("x").cpu("3").on("a"), pod("y").on("c")],
+            vec![pod("x").cpu("3").on_node("a"), pod("y").on_node("c")],
         );
         let results = run_filter(&Fit, &pod("p").cpu("2").memory("2Gi").info(), &snapshot);
         let rejection = |reasons: &[&str], preemptible| {
@@ -202,15 +203,17 @@ mod tests {
     #[test]
     fn less_allocated_and_more_balanced_nodes_score_higher() {
         let everything = Selector::everything();
-        let snapshot = cluster(vec![node("a"), node("b")], vec![pod("x").cpu("2").memory("4Gi").on("a")]);
+        let snapshot = cluster(vec![node("a"), node("b")], vec![pod("x").cpu("2").memory("4Gi").on_node("a")]);
         assert_eq!(
             run_score(&Fit, &pod("p").cpu("1").memory("2Gi").info(), &snapshot, &everything),
             Some(vec![25, 75])
         );
         // A container without requests is scored as 200 MiB and 100 millicores.
         assert_eq!(run_score(&Fit, &pod("p").info(), &snapshot, &everything), Some(vec![47, 97]));
-        let snapshot =
-            cluster(vec![node("a"), node("b")], vec![pod("x").cpu("3").on("a"), pod("y").memory("6Gi").on("b")]);
+        let snapshot = cluster(
+            vec![node("a"), node("b")],
+            vec![pod("x").cpu("3").on_node("a"), pod("y").memory("6Gi").on_node("b")],
+        );
         let scores = run_score(&BalancedAllocation, &pod("p").cpu("1").info(), &snapshot, &everything).unwrap();
         assert!(scores[1] > scores[0], "{scores:?}");
         assert_eq!(run_score(&BalancedAllocation, &pod("p").info(), &snapshot, &everything), None);
@@ -219,13 +222,13 @@ mod tests {
     #[test]
     fn node_growth_and_pod_deletion_requeue() {
         let pending = pod("p").cpu("2").info();
-        let node_with_cpu = |cpu: &str| std::sync::Arc::new(NodeInfo::new(node("a").size(cpu, "1Gi").build()));
+        let node_with_cpu = |cpu: &str| std::sync::Arc::new(NodeInfo::new(node("a").allocatable(cpu, "1Gi").build()));
         let resized =
             |old: &str, new: &str| ClusterEvent::Node { old: Some(node_with_cpu(old)), new: node_with_cpu(new) };
         assert!(Fit.helps(&pending, &resized("1", "2")));
         assert!(!Fit.helps(&pending, &resized("2", "2")));
         assert!(!Fit.helps(&pending, &resized("1", "1500m")));
-        let deleted = |node| ClusterEvent::PodGone { pod: pod("q").on("a").info(), node };
+        let deleted = |node| ClusterEvent::PodGone { pod: pod("q").on_node("a").info(), node };
         assert!(Fit.helps(&pending, &deleted(None)));
         assert!(Fit.helps(&pending, &deleted(Some(node_with_cpu("2")))));
         assert!(!Fit.helps(&pending, &deleted(Some(node_with_cpu("1")))));

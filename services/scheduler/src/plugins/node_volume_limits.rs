@@ -65,7 +65,7 @@ impl Check for RequestedVolumes<'_> {
                 return Err(Rejection::preemptible(format!("{name} CSI driver is not installed on the node")));
             }
             let limit = installed.and_then(|driver| driver.allocatable.as_ref()?.count);
-            if limit.is_some_and(|limit| self.exceeds(node, name, usize::try_from(limit).unwrap_or(0))) {
+            if limit.is_some_and(|limit| self.exceeds_limit(node, name, usize::try_from(limit).unwrap_or(0))) {
                 return Err(Rejection::preemptible("node(s) exceed max volume count"));
             }
         }
@@ -79,8 +79,9 @@ impl RequestedVolumes<'_> {
         driver.is_some_and(|driver| driver.spec.prevent_pod_scheduling_if_missing == Some(true))
     }
 
-    /// Volumes that are still attached count even if their Pods have been deleted.
-    fn exceeds(&self, node: &NodeInfo, driver: &str, limit: usize) -> bool {
+    /// Whether the Pod's volumes would exceed the driver's limit on the node. Volumes that are still attached count
+    /// even if their Pods have been deleted.
+    fn exceeds_limit(&self, node: &NodeInfo, driver: &str, limit: usize) -> bool {
         let storage = self.storage;
         let used = node.pods().iter().flat_map(|pod| volumes_of(pod, storage));
         let attached = storage.attachments_on(node.name()).filter_map(|attachment| {

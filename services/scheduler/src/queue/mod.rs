@@ -36,9 +36,9 @@ pub struct QueuedPod {
     pub attempts: u32,
     /// When it was first queued.
     pub since: Instant,
-    /// The trace contexts of the events that queued it.
+    /// Its triggers: the trace contexts of the events that queued it.
     pub wakes: Triggers,
-    /// The intents that earlier attempts have already been traced under.
+    /// The handled intents: those that earlier attempts have already been traced under.
     pub reacted: HandledIntents,
     /// The plugins that rejected it in the last attempt.
     plugins: BTreeSet<&'static str>,
@@ -126,14 +126,14 @@ impl QueuedPod {
 // === impl Queue ===
 
 impl Queue {
-    /// Adds or updates an unbound Pod. `helps` decides, from the plugins that rejected it, whether an update requeues
-    /// it.
+    /// Adds or updates an unbound Pod. `should_requeue` is the queueing hint: it decides, from the plugins that
+    /// rejected the Pod, whether an update requeues it.
     pub fn set(
         &mut self,
         pod: Arc<PodInfo>,
         triggers: Triggers,
         now: Instant,
-        helps: impl FnOnce(&BTreeSet<&'static str>, &Arc<PodInfo>, &Arc<PodInfo>) -> bool,
+        should_requeue: impl FnOnce(&BTreeSet<&'static str>, &Arc<PodInfo>, &Arc<PodInfo>) -> bool,
     ) {
         let uid = pod.uid().to_owned();
         if self.changed_in_flight(&pod) {
@@ -152,7 +152,7 @@ impl Queue {
                 entry.queued.queued_at = now;
                 self.enqueue(entry.queued);
             }
-            Location::Parked(_) if helps(&entry.queued.plugins, &old, &new) => {
+            Location::Parked(_) if should_requeue(&entry.queued.plugins, &old, &new) => {
                 entry.queued.wakes.merge(triggers);
                 self.requeue(entry.queued, now);
             }
@@ -191,7 +191,7 @@ impl Queue {
         Some(queued)
     }
 
-    /// Parks an unschedulable Pod until an event helps one of the plugins that rejected it.
+    /// Parks an unschedulable Pod until the queueing hint of one of the plugins that rejected it matches an event.
     pub fn failed(&mut self, queued: QueuedPod, plugins: BTreeSet<&'static str>, now: Instant) {
         let Some(mut queued) = self.finish_attempt(queued) else { return };
         queued.failures += 1;
@@ -220,18 +220,19 @@ impl Queue {
         self.in_flight.remove(uid);
     }
 
-    /// Requeues the unschedulable Pods that an event may help.
+    /// Requeues the unschedulable Pods that an event may make schedulable, according to the queueing hint
+    /// `should_requeue`.
     pub fn requeue_on_event(
         &mut self,
         triggers: &Triggers,
         now: Instant,
-        helps: impl Fn(&BTreeSet<&'static str>, &PodInfo) -> bool,
+        should_requeue: impl Fn(&BTreeSet<&'static str>, &PodInfo) -> bool,
     ) {
-        let is_helped = |queued: &QueuedPod| helps(&queued.plugins, &queued.pod);
-        let mut helped = self.matching(&self.parked, is_helped);
+        let matches_hint = |queued: &QueuedPod| should_requeue(&queued.plugins, &queued.pod);
+        let mut uids = self.matching(&self.parked, matches_hint);
         // After an error, no plugin has rejected the Pod, so no hint applies.
-        helped.extend(self.matching(&self.errored, |queued| !queued.plugins.is_empty() && is_helped(queued)));
-        for uid in helped {
+        uids.extend(self.matching(&self.errored, |queued| !queued.plugins.is_empty() && matches_hint(queued)));
+        for uid in uids {
             if let Some(mut entry) = self.take(&uid) {
                 entry.queued.wakes.merge(triggers.clone());
                 self.requeue(entry.queued, now);
@@ -260,7 +261,7 @@ impl Queue {
         self.in_flight.shrink_to_fit();
     }
 
-    /// Whether [`Queue::pop`] has a pod now.
+    /// Whether [`Queue::pop`] would return a Pod now.
     pub fn has_next(&self, now: Instant) -> bool {
         !self.active.is_empty() || !self.backoff.is_empty() || self.next_due().is_some_and(|due| due <= now)
     }
@@ -383,9 +384,9 @@ impl Queue {
         &mut self,
         triggers: &Triggers,
         now: Instant,
-        helps: impl Fn(&BTreeSet<&'static str>, &PodInfo) -> bool,
+        should_requeue: impl Fn(&BTreeSet<&'static str>, &PodInfo) -> bool,
     ) {
-        self.requeue_on_event(triggers, now, helps)
+        self.requeue_on_event(triggers, now, should_requeue)
     }
 
     #[doc(hidden)]

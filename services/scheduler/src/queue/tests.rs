@@ -37,7 +37,7 @@ fn only_a_matching_event_requeues_a_parked_pod() {
     queue.requeue_on_event(&Triggers::default(), now, |plugins, _| plugins.contains("Taint"));
     assert!(!queue.has_next(now));
     queue.requeue_on_event(&Triggers::default(), now, |plugins, _| plugins.contains("Fit"));
-    // It still backs off, but there is nothing else to do.
+    // It is still backing off, but is popped early because no Pod is active.
     assert_eq!(queue.counts(), [0, 1, 0, 0]);
     assert_eq!(pop(&mut queue, now).as_deref(), Some("p"));
 }

@@ -35,8 +35,8 @@ impl Cluster {
         self.images.get(image).copied().unwrap_or_default()
     }
 
-    pub(super) fn count(&self, pods: PodQuery, partition: Partition, namespaces: &Namespaces) -> Arc<DomainCounts> {
-        self.counters.get_or_count(pods, partition, &self.nodes, namespaces, |query| self.candidates(query))
+    pub(super) fn count(&self, query: PodQuery, partition: Partition, namespaces: &Namespaces) -> Arc<DomainCounts> {
+        self.counters.get_or_count(query, partition, &self.nodes, namespaces, |query| self.candidates(query))
     }
 
     /// A superset of the Pods that match the query.
@@ -135,7 +135,7 @@ impl Cluster {
     fn remove_images(&mut self, node: &NodeInfo) {
         for image in node.images.keys() {
             match self.images.get_mut(image) {
-                Some(nodes @ 2..) => *nodes -= 1,
+                Some(count @ 2..) => *count -= 1,
                 _ => drop(self.images.remove(image)),
             }
         }

@@ -36,7 +36,7 @@ pub(crate) enum PodQuery {
 pub(crate) struct DomainCounts {
     query: PodQuery,
     topology: Arc<Topology>,
-    /// By domain.
+    /// The number of matching Pods, indexed by domain.
     pods: Vec<i32>,
     total: i64,
 }
@@ -162,15 +162,15 @@ impl Counters {
     }
 
     pub(super) fn evict_idle(&mut self) {
-        let mut cached = self.lock();
-        cached.counts.evict_idle();
-        cached.topologies.evict_idle();
+        let mut cache = self.lock();
+        cache.counts.evict_idle();
+        cache.topologies.evict_idle();
     }
 
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        let cached = self.lock();
-        cached.counts.is_empty() && cached.topologies.is_empty()
+        let cache = self.lock();
+        cache.counts.is_empty() && cache.topologies.is_empty()
     }
 
     fn lock(&self) -> MutexGuard<'_, CountCache> {

@@ -1,7 +1,7 @@
 //! A view of the cluster, with the indexes that keep a scheduling attempt from visiting every Pod.
 //!
-//! The cache owns one snapshot and changes it in place. A clone shares everything with it, and is not affected by later
-//! changes: the first of them copies what is shared.
+//! The cache owns one snapshot and changes it in place. A clone shares its data and is not affected by later changes,
+//! because the data is copied on write.
 
 mod cluster;
 mod counts;
@@ -33,7 +33,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// These nodes, and the labels of the namespaces.
+    /// Creates a snapshot of these nodes and namespace labels.
     pub fn new(nodes: Vec<Arc<NodeInfo>>, namespaces: Arc<BTreeMap<String, LabelMap>>) -> Self {
         let mut snapshot = Self { namespaces, ..Self::default() };
         nodes.into_iter().for_each(|node| snapshot.set_node(Arc::unwrap_or_clone(node)));
@@ -66,7 +66,7 @@ impl Snapshot {
         self.cluster.nodes()
     }
 
-    /// One node.
+    /// The node with this name.
     pub fn node(&self, name: &str) -> Option<&Arc<NodeInfo>> {
         self.cluster.node(name)
     }
@@ -82,8 +82,8 @@ impl Snapshot {
 
     /// The number of matching Pods in each topology domain. The first call counts them; from then on the counts are
     /// updated as Pods are added and removed.
-    pub(crate) fn count(&self, pods: PodQuery, partition: Partition) -> Arc<DomainCounts> {
-        self.cluster.count(pods, partition, &self.namespaces)
+    pub(crate) fn count(&self, query: PodQuery, partition: Partition) -> Arc<DomainCounts> {
+        self.cluster.count(query, partition, &self.namespaces)
     }
 
     /// The distinct affinity terms of placed Pods that select this Pod.

@@ -15,7 +15,7 @@ pub(super) type PlacedPod<'a> = (usize, &'a Arc<PodInfo>);
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct PodIndex {
-    /// By the [`digest`] of a [`Tag`].
+    /// The Pods that have each [`Tag`], keyed by its [`digest`].
     tagged: BTreeMap<u64, PodSet>,
     /// The number of Pods of each priority.
     priorities: BTreeMap<i32, usize>,
@@ -61,7 +61,7 @@ impl PodIndex {
             }
         }
         match self.priorities.get_mut(&pod.priority()) {
-            Some(pods @ 2..) => *pods -= 1,
+            Some(count @ 2..) => *count -= 1,
             _ => drop(self.priorities.remove(&pod.priority())),
         }
     }

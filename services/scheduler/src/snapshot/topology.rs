@@ -26,7 +26,7 @@ pub(crate) struct Partition {
 /// A [`Partition`] applied to the current nodes.
 #[derive(Debug)]
 pub(super) struct Topology {
-    /// By slot.
+    /// Each node's membership, indexed by its slot.
     members: Vec<Member>,
     /// The number of domains.
     pub(super) domains: usize,
@@ -46,7 +46,7 @@ pub(super) struct Member {
 // === impl Partition ===
 
 impl Partition {
-    /// The nodes that have this label, by its value.
+    /// Groups the nodes that have this label by its value.
     pub(crate) fn by_label(key: &str) -> Self {
         Self { topology_key: key.to_owned(), required_keys: vec![key.to_owned()], ..Self::default() }
     }

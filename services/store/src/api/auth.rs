@@ -5,16 +5,16 @@ use trireme_proto::etcdserverpb::auth_server::Auth;
 
 use super::Api;
 
-fn precondition(message: &str) -> Status {
+fn failed_precondition(message: &str) -> Status {
     Status::failed_precondition(format!("etcdserver: {message}"))
 }
 
 fn user_not_found() -> Status {
-    precondition("user name not found")
+    failed_precondition("user name not found")
 }
 
 fn role_not_found() -> Status {
-    precondition("role name not found")
+    failed_precondition("role name not found")
 }
 
 fn unsupported() -> Status {
@@ -24,7 +24,7 @@ fn unsupported() -> Status {
 #[tonic::async_trait]
 impl Auth for Api {
     async fn auth_enable(&self, _: Request<pb::AuthEnableRequest>) -> Result<Response<pb::AuthEnableResponse>, Status> {
-        Err(precondition("root user does not exist"))
+        Err(failed_precondition("root user does not exist"))
     }
 
     async fn auth_disable(
@@ -42,7 +42,7 @@ impl Auth for Api {
         &self,
         _: Request<pb::AuthenticateRequest>,
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
-        Err(precondition("authentication is not enabled"))
+        Err(failed_precondition("authentication is not enabled"))
     }
 
     async fn user_add(

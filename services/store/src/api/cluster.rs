@@ -31,7 +31,7 @@ impl Api {
 }
 
 /// Validates peer URLs, and normalizes them like those of `--initial-cluster`.
-fn peer_urls(urls: &[String]) -> Result<Vec<String>> {
+fn normalize_peer_urls(urls: &[String]) -> Result<Vec<String>> {
     let normalize = |text: &String| {
         let url = Url::parse(text).ok()?;
         let is_origin = url.path() == "/" && url.query().is_none() && url.fragment().is_none();
@@ -53,7 +53,8 @@ impl Cluster for Api {
         let request = request.into_inner();
         // Random, so that a replacement at the same URLs is never mistaken for its predecessor.
         let id = rand::rng().random_range(1..=u64::MAX);
-        let change = MemberChange::Add { id, peer_urls: peer_urls(&request.peer_ur_ls)?, learner: request.is_learner };
+        let change =
+            MemberChange::Add { id, peer_urls: normalize_peer_urls(&request.peer_ur_ls)?, learner: request.is_learner };
         let members = self.change(change).await?;
         let member = members.iter().find(|member| member.id == id).cloned();
         Ok(Response::new(pb::MemberAddResponse { header: self.header(0), member, members }))
@@ -74,8 +75,8 @@ impl Cluster for Api {
         let request = request.into_inner();
         // Like etcd, report an unknown member before malformed URLs.
         let is_known = self.node.cluster_config().members.contains_key(&request.id);
-        let peer_urls =
-            peer_urls(&request.peer_ur_ls).map_err(|error| if is_known { error } else { Error::MemberNotFound })?;
+        let peer_urls = normalize_peer_urls(&request.peer_ur_ls)
+            .map_err(|error| if is_known { error } else { Error::MemberNotFound })?;
         let members = self.change(MemberChange::Update { id: request.id, peer_urls }).await?;
         Ok(Response::new(pb::MemberUpdateResponse { header: self.header(0), members }))
     }

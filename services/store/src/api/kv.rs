@@ -23,14 +23,14 @@ use crate::mvcc::{self, RangeQuery, State};
 const STREAM_CHUNK_BYTES: usize = 1 << 20;
 
 impl Api {
-    async fn write(&self, op: Op, size: usize, grows: bool) -> Result<Reply> {
+    async fn write(&self, op: Op, size: usize, needs_space: bool) -> Result<Reply> {
         if size > ETCD_MAX_MESSAGE_BYTES {
             return Err(Error::MessageTooLarge(size, ETCD_MAX_MESSAGE_BYTES));
         }
         if size > MAX_REQUEST_BYTES {
             return Err(Error::RequestTooLarge);
         }
-        if grows && self.node.view().state.size() > self.settings.quota {
+        if needs_space && self.node.view().state.size() > self.settings.quota {
             self.raise_no_space().await?;
         }
         self.node.propose(op).await
@@ -126,8 +126,8 @@ impl Kv for Api {
             state.txn(&request)?.0
         } else {
             // A delete-only transaction must be accepted over quota, since it is how space is freed.
-            let (size, grows) = (request.encoded_len(), mvcc::has_put(&request));
-            match self.write(Op::Txn(request), size, grows).await?.answer {
+            let (size, needs_space) = (request.encoded_len(), mvcc::has_put(&request));
+            match self.write(Op::Txn(request), size, needs_space).await?.answer {
                 Some(Answer::Txn(response)) => response,
                 other => return Err(unexpected_reply(other).into()),
             }

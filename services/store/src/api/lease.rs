@@ -53,8 +53,8 @@ impl Lease for Api {
         let (api, mut requests) = (self.clone(), request.into_inner());
         let responses = async_stream::try_stream! {
             while let Some(request) = requests.message().await? {
-                let time = api.node.lease_ttl(request.id, true).await?;
-                let ttl = time.map_or(0, |t| t.remaining);
+                let lease_ttl = api.node.lease_ttl(request.id, true).await?;
+                let ttl = lease_ttl.map_or(0, |t| t.remaining);
                 yield LeaseKeepAliveResponse { header: api.current_header(), id: request.id, ttl };
             }
         };
@@ -66,17 +66,22 @@ impl Lease for Api {
         request: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         let request = request.into_inner();
-        let time = self.node.lease_ttl(request.id, false).await?;
+        let lease_ttl = self.node.lease_ttl(request.id, false).await?;
         let view = self.view(false).await?;
         let header = self.header(view.state.revision);
         let lease = view.state.leases.get(&request.id);
-        let (Some(time), Some(lease)) = (time, lease) else {
+        let (Some(lease_ttl), Some(lease)) = (lease_ttl, lease) else {
             let not_found = LeaseTimeToLiveResponse { header, id: request.id, ttl: -1, ..Default::default() };
             return Ok(Response::new(not_found));
         };
         let keys = if request.keys { lease.keys.iter().map(|key| key.to_vec().into()).collect() } else { Vec::new() };
-        let response =
-            LeaseTimeToLiveResponse { header, id: request.id, ttl: time.remaining, granted_ttl: time.granted, keys };
+        let response = LeaseTimeToLiveResponse {
+            header,
+            id: request.id,
+            ttl: lease_ttl.remaining,
+            granted_ttl: lease_ttl.granted,
+            keys,
+        };
         Ok(Response::new(response))
     }
 

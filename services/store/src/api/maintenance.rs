@@ -159,9 +159,9 @@ async fn hash_state(view: std::sync::Arc<crate::raft::View>, revision: i64) -> R
     hash.await?
 }
 
-/// Bytes of a snapshot in one message.
+/// The number of snapshot bytes per message.
 const CHUNK_BYTES: usize = 256 << 10;
-/// etcdctl saves a snapshot only if it consists of whole sectors and a SHA-256.
+/// etcdctl saves a snapshot only if its size is a whole number of sectors plus a SHA-256 digest.
 const SECTOR_BYTES: u64 = 512;
 const DIGEST_BYTES: u64 = 32;
 

@@ -18,7 +18,7 @@ impl State {
         Ok(())
     }
 
-    /// Whether [`State::trim`] has something to do.
+    /// Whether [`State::trim`] has compacted versions left to drop.
     pub(crate) fn needs_trim(&self) -> bool {
         self.trimmed < self.compacted
     }

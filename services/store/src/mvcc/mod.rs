@@ -48,7 +48,7 @@ pub(crate) struct Version {
     pub sub: i64,
     /// The revision that created the key.
     pub create_revision: i64,
-    /// Writes since the creation; 0 is a deletion.
+    /// The number of writes since the key was created; 0 marks a deletion.
     pub version: i64,
     /// The value.
     pub value: Value,
@@ -169,12 +169,12 @@ impl State {
     }
 
     /// Number of keys.
-    pub(crate) fn keys(&self) -> usize {
+    pub(crate) fn key_count(&self) -> usize {
         self.live.len()
     }
 
     /// Number of stored versions.
-    pub(crate) fn versions(&self) -> usize {
+    pub(crate) fn version_count(&self) -> usize {
         self.live.len() + self.history.len()
     }
 

@@ -1,5 +1,5 @@
-//! The snapshot format: a magic number, a version, and frames (length, CRC, bytes) holding a header and the versions in
-//! key order. A SHA-256 of all that ends the file.
+//! The snapshot format: a magic number, a format version, and frames (length, CRC, bytes) holding a header and the
+//! versions in key order. The file ends with a SHA-256 digest of everything before it.
 use std::io::{Read, Write};
 use std::sync::Arc;
 
@@ -101,7 +101,7 @@ impl<R: Read> SnapshotReader<R> {
     pub(crate) fn open(input: R) -> Result<Self> {
         let mut reader = Self { input, hash: Sha256::new(), head: SnapshotHead::default() };
         let mut magic = [0; MAGIC.len()];
-        reader.fill(&mut magic)?;
+        reader.read_exact(&mut magic)?;
         if &magic != MAGIC {
             return Err(Error::Corrupt("not a snapshot of this store".into()));
         }
@@ -152,14 +152,14 @@ impl<R: Read> SnapshotReader<R> {
     fn check_digest(&mut self) -> Result<()> {
         let digest = std::mem::take(&mut self.hash).finalize();
         let mut stored = [0; 32];
-        self.fill(&mut stored)?;
+        self.read_exact(&mut stored)?;
         if stored != digest[..] {
             return Err(Error::Corrupt("snapshot is damaged: digest mismatch".into()));
         }
         Ok(())
     }
 
-    fn fill(&mut self, buf: &mut [u8]) -> Result<()> {
+    fn read_exact(&mut self, buf: &mut [u8]) -> Result<()> {
         self.input.read_exact(buf).map_err(|e| match e.kind() {
             std::io::ErrorKind::UnexpectedEof => Error::Corrupt("snapshot is damaged: truncated".into()),
             _ => e.into(),
@@ -170,7 +170,7 @@ impl<R: Read> SnapshotReader<R> {
 
     fn read_u32(&mut self) -> Result<u32> {
         let mut number = [0; 4];
-        self.fill(&mut number)?;
+        self.read_exact(&mut number)?;
         Ok(u32::from_be_bytes(number))
     }
 
@@ -180,7 +180,7 @@ impl<R: Read> SnapshotReader<R> {
             return Err(Error::Corrupt("snapshot is damaged: a frame is too long".into()));
         }
         let mut bytes = vec![0; length as usize];
-        self.fill(&mut bytes)?;
+        self.read_exact(&mut bytes)?;
         if crc32fast::hash(&bytes) != crc {
             return Err(Error::Corrupt("snapshot is damaged: checksum mismatch".into()));
         }

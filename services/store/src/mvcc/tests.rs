@@ -66,7 +66,7 @@ fn a_rejected_transaction_changes_nothing() {
     let success = ops.into_iter().map(|request| RequestOp { request: Some(request) }).collect();
     let result = state.txn(&TxnRequest { success, ..Default::default() });
     assert_eq!(result.err(), Some(crate::Error::FutureRevision));
-    assert_eq!((state.revision, state.keys(), state.versions()), (1, 0, 0));
+    assert_eq!((state.revision, state.key_count(), state.version_count()), (1, 0, 0));
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn revoking_a_lease_deletes_its_keys_in_one_revision() {
     let changes = state.revoke(9).unwrap().unwrap();
     let keys: Vec<_> = changes.iter().map(|c| &*c.version.key).collect();
     assert_eq!(keys, [b"a", b"b"]);
-    assert_eq!((state.revision, state.keys()), (6, 1));
+    assert_eq!((state.revision, state.key_count()), (6, 1));
 }
 
 #[derive(Debug, Clone)]

@@ -19,15 +19,16 @@ use crate::error::{Error, Result};
 /// The maximum number of operations in a transaction, including nested ones.
 const MAX_OPS: usize = 128;
 
-// === before a request is proposed ===
+// === validation, before a request is proposed ===
 
 /// Rejects an invalid range request.
 pub(crate) fn check_range(request: &RangeRequest) -> Result<()> {
     if request.key.is_empty() {
         return Err(Error::EmptyKey);
     }
-    let sortable = SortOrder::try_from(request.sort_order).is_ok() && SortTarget::try_from(request.sort_target).is_ok();
-    if sortable { Ok(()) } else { Err(Error::InvalidSortOption) }
+    let is_sort_valid =
+        SortOrder::try_from(request.sort_order).is_ok() && SortTarget::try_from(request.sort_target).is_ok();
+    if is_sort_valid { Ok(()) } else { Err(Error::InvalidSortOption) }
 }
 
 /// Rejects a put with contradictory options.
@@ -69,8 +70,8 @@ fn check_ops(request: &TxnRequest, budget: usize) -> Result<()> {
 
 /// Whether a transaction writes nothing on any path. A nested one counts as writing, as in etcd.
 pub(crate) fn is_read_only(request: &TxnRequest) -> bool {
-    let reads = |op: &RequestOp| matches!(op.request, Some(Request::RequestRange(_)));
-    request.success.iter().chain(&request.failure).all(reads)
+    let is_read = |op: &RequestOp| matches!(op.request, Some(Request::RequestRange(_)));
+    request.success.iter().chain(&request.failure).all(is_read)
 }
 
 /// Whether a transaction contains a put, on any path.
@@ -82,7 +83,7 @@ pub(crate) fn has_put(request: &TxnRequest) -> bool {
     })
 }
 
-/// Keys put and ranges deleted by one branch and everything below it.
+/// The keys put and the ranges deleted by one branch, including its nested transactions.
 #[derive(Default)]
 struct WriteSet {
     puts: HashSet<Bytes>,

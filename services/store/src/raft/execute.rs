@@ -94,12 +94,12 @@ fn check_alarms(state: &State, op: &Op) -> Result<()> {
     if is_raised(AlarmType::Corrupt) {
         return Err(Error::CorruptCluster);
     }
-    let grows = match op {
+    let needs_space = match op {
         Op::Put(_) | Op::LeaseGrant(_) => true,
         Op::Txn(txn) => mvcc::has_put(txn),
         _ => false,
     };
-    if grows && is_raised(AlarmType::Nospace) { Err(Error::NoSpace) } else { Ok(()) }
+    if needs_space && is_raised(AlarmType::Nospace) { Err(Error::NoSpace) } else { Ok(()) }
 }
 
 fn grant_lease(state: &mut State, grant: &LeaseGrantRequest, index: u64) -> Result<LeaseGrantResponse> {

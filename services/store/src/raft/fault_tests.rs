@@ -137,14 +137,14 @@ async fn a_member_does_not_campaign_during_a_transfer() {
     let (finish, rest) = tokio::sync::mpsc::channel(1);
     let chunks = tokio_stream::once(snapshot()).chain(tokio_stream::wrappers::ReceiverStream::new(rest));
     let transfer = tokio::spawn(async move { client.install_snapshot(chunks).await });
-    poll::holds("the transfer starts", || node.0.snapshot_lock.try_lock().is_err()).await.unwrap();
+    poll::until_true("the transfer starts", || node.0.snapshot_lock.try_lock().is_err()).await.unwrap();
     let term = async || node.raft().with_raft_state(|state| state.vote_ref().leader_id.term).await.unwrap();
     let before = term().await;
     tokio::time::sleep(2 * ELECTION_TIMEOUT).await;
     assert_eq!(term().await, before);
     drop(finish);
     transfer.await.unwrap().unwrap();
-    poll::holds("elections resume", || node.cluster_status().term > SNAPSHOT_TERM).await.unwrap();
+    poll::until_true("elections resume", || node.cluster_status().term > SNAPSHOT_TERM).await.unwrap();
 }
 
 #[tokio::test]
@@ -154,7 +154,7 @@ async fn a_restarted_leader_reads_its_last_acknowledged_write() {
     let peer = serve(Routes::new(PeerServer::new(Follower { stalled: stalled.clone() }))).await;
     let node = start(dir.path(), Some(&peer)).await;
     node.initialize().await.unwrap();
-    poll::holds("the cluster is bootstrapped", || !node.view().state.incarnation.is_empty()).await.unwrap();
+    poll::until_true("the cluster is bootstrapped", || !node.view().state.incarnation.is_empty()).await.unwrap();
     node.propose(pb::command::Op::LeaseGrant(LeaseGrantRequest { id: 5, ttl: 600 })).await.unwrap();
     let written = node.view().applied;
     node.stop().await;
@@ -168,7 +168,7 @@ async fn a_restarted_leader_reads_its_last_acknowledged_write() {
         stalled.store(false, Ordering::Relaxed);
     };
     let (lease, ()) = tokio::join!(node.lease_ttl(5, true), resume);
-    assert_eq!(lease.unwrap().map(|time| time.granted), Some(600));
+    assert_eq!(lease.unwrap().map(|ttl| ttl.granted), Some(600));
 }
 
 /// Grants every vote and accepts every entry. While stalled, it only confirms leadership.

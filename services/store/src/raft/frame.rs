@@ -60,7 +60,7 @@ pub(super) fn decode_frame(bytes: &[u8]) -> Option<(pb::LogFrame, usize)> {
     pb::LogFrame::decode(payload).ok().map(|frame| (frame, end))
 }
 
-/// The bytes up to the last one that is not zero.
+/// Strips the trailing zeros.
 pub(super) fn without_padding(bytes: &[u8]) -> &[u8] {
     &bytes[..bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)]
 }

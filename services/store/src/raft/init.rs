@@ -8,7 +8,8 @@ use super::Node;
 use crate::error::{Error, Result};
 
 impl Node {
-    /// Bootstraps a new cluster, unless this member has been part of one, joins one or is not admitted yet.
+    /// Bootstraps a new cluster, unless this member is already initialized, is joining an existing cluster, or is not
+    /// admitted yet.
     pub(crate) async fn initialize(&self) -> Result<()> {
         if !self.0.settings.is_initial_member || !self.can_vote() {
             return Ok(());

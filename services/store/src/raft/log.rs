@@ -27,7 +27,8 @@ use crate::error::{Error, Result};
 const MAX_READ_BYTES: usize = 512 << 10;
 
 enum Write {
-    /// With the commit index, which is only a hint for the next startup and so needs no write of its own.
+    /// The entries and the commit index. The index is only a hint for the next startup, and so needs no write of its
+    /// own.
     Append(Vec<pb::Entry>, Option<pb::LogId>, LogFlushed<TypeConfig>),
     Vote(pb::Vote, oneshot::Sender<Result<()>>),
     Truncate(pb::LogId, oneshot::Sender<Result<()>>),
@@ -83,10 +84,10 @@ impl Log {
     /// The size in bytes and the number of the entries after `index`.
     pub(crate) fn size_after(&self, index: u64) -> (usize, usize) {
         let contents = self.contents.lock();
-        // Most entries are usually after it, so the others are subtracted.
-        let others = contents.sizes().take_while(|(id, _)| id.index <= index);
+        // Most entries are usually after `index`, so subtract the earlier ones from the total.
+        let earlier = contents.sizes().take_while(|(id, _)| id.index <= index);
         let total = (self.bytes(), contents.evicted.len() + contents.entries.len());
-        others.fold(total, |(bytes, count), (_, size)| (bytes - size, count - 1))
+        earlier.fold(total, |(bytes, count), (_, size)| (bytes - size, count - 1))
     }
 
     /// The last index that can be purged while retaining the latest entries, up to `bytes` and `count`.

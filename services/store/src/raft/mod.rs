@@ -117,7 +117,7 @@ struct Inner {
     snapshot_lock: tokio::sync::Mutex<()>,
     /// Held while the membership is changed.
     membership_lock: tokio::sync::Mutex<()>,
-    /// Set by every message from a leader, and cleared by [`Node::removed`].
+    /// Set by every message from a leader, and cleared by [`Node::wait_removed`].
     leader_contacted: AtomicBool,
     /// Set during a leadership transfer.
     transferring_leadership: AtomicBool,
@@ -162,12 +162,12 @@ impl Node {
         };
         let last_at_start = log.last_id();
         let peers = Peers::new(settings.cluster_id, settings.tls.clone(), log.last_index());
-        let damaged = !machine.damaged().is_empty();
+        let has_damaged_snapshot = !machine.damaged().is_empty();
         let admission = if dir.join(JOINING_FILE).try_exists()? { Admission::Waiting } else { Admission::Admitted };
         let raft =
             Raft::new(settings.id, raft_config(&settings, admission)?, peers.clone(), log.clone(), machine).await;
         let raft = raft.map_err(Error::raft("failed to start Raft"))?;
-        if damaged {
+        if has_damaged_snapshot {
             raft.trigger().snapshot().await.map_err(Error::raft("failed to replace the damaged snapshot"))?;
         }
         let (proposals, proposal_batches) = batching::queue();

@@ -211,7 +211,7 @@ impl Peer {
             tracing::error!(
                 member = self.member.name,
                 entry = missing.map(|id| id.index),
-                "a member lost data that it had acknowledged and gets nothing more from this leader; run `etcdctl \
+                "a member lost data that it had acknowledged, so this leader no longer replicates to it; run `etcdctl \
                  move-leader`, or replace it with `etcdctl member remove` and `add`"
             );
         }
@@ -342,8 +342,8 @@ impl RaftNetwork<TypeConfig> for Peer {
             )))
         };
         tokio::select! {
-            sent = tokio::time::timeout(SNAPSHOT_TIMEOUT, sending) => match sent {
-                Ok(sent) => sent,
+            result = tokio::time::timeout(SNAPSHOT_TIMEOUT, sending) => match result {
+                Ok(result) => result,
                 Err(_) => Err(StreamingError::Timeout(Timeout {
                     action: RPCTypes::InstallSnapshot, id: 0, target: self.target, timeout: SNAPSHOT_TIMEOUT,
                 })),

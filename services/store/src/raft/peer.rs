@@ -32,7 +32,7 @@ impl PeerService {
         if cluster_id == self.node.cluster_id() { Ok(()) } else { Err(Error::ClusterMismatch) }
     }
 
-    /// Rejects a message for another member: one that was replaced may still run at its successor's URL.
+    /// Rejects a message for another member: a replaced member may still be running at its successor's URL.
     fn check_target(&self, cluster_id: u64, target: u64) -> Result<(), Status> {
         self.check_cluster_id(cluster_id)?;
         if target != 0 && target != self.node.id() {

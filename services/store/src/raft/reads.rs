@@ -43,7 +43,7 @@ async fn next_round(queue: &mpsc::Sender<ReadWaiter>) -> Result<(u64, u64)> {
     rx.await.map_err(|_| Error::Stopped)?
 }
 
-/// The leader's round.
+/// Runs a read round on the leader: confirms its leadership with a quorum.
 ///
 /// No read index is lower than `floor`, the end of the log when it was opened. A restarted leader resumes its term with
 /// the commit index on disk, which lags behind acknowledged writes. Log IDs order by term first, so the bound has no
@@ -94,7 +94,7 @@ impl Node {
         next_round(&self.0.reads).await
     }
 
-    /// A follower's round.
+    /// Runs a read round on a follower: requests the read index from the leader.
     pub(super) async fn request_read_index(self) -> Result<(u64, u64)> {
         let leader = self.cluster_status().leader.ok_or(Error::NoLeader)?;
         let mut client = self.client(leader).ok_or(Error::NoLeader)?;

@@ -38,6 +38,6 @@ pub(super) fn install(dir: &Path, cluster_id: u64, members: &BTreeMap<u64, Membe
     let last_membership = StoredMembership::new(last_log_id, membership);
     store.save(&state, &SnapshotMeta { last_log_id, last_membership, snapshot_id: store.name(last_log_id) })?;
     data_dir::remove_durably(dir, SEED_FILE)?;
-    tracing::info!(revision = state.revision, keys = state.keys(), "restored from a backup");
+    tracing::info!(revision = state.revision, keys = state.key_count(), "restored from a backup");
     Ok(())
 }

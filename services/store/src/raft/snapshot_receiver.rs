@@ -29,7 +29,7 @@ impl Node {
             file.write_all(&chunk.data).await?;
         }
         file.flush().await?;
-        // A cancelled stream ends like a complete one; only the file's digest tells them apart.
+        // A cancelled stream ends like a complete one; only the file's digest distinguishes them.
         let verified = verify(*file, meta.last_log_id).await;
         let file = verified.inspect_err(|error| tracing::warn!(%error, "discarded a received snapshot"))?;
         let snapshot = Snapshot { meta, snapshot: Box::new(file) };

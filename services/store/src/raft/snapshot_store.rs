@@ -81,7 +81,7 @@ impl SnapshotStore {
         self.dir.join(format!("{}.tmp", self.temp_counter.fetch_add(1, Ordering::Relaxed)))
     }
 
-    /// File names sort by their last entry.
+    /// The file name, without its extension, of a snapshot that ends at `last`. Names sort by that entry.
     pub(super) fn name(&self, last: Option<LogId>) -> String {
         let (index, term) = last.map_or((0, 0), |id| (id.index, id.leader_id.term));
         format!("{index:016x}-{term:016x}")
@@ -89,22 +89,22 @@ impl SnapshotStore {
 
     /// Lists the snapshots, newest first.
     fn list(&self) -> Result<Vec<PathBuf>> {
-        let mut stored = Vec::new();
+        let mut paths = Vec::new();
         for entry in std::fs::read_dir(&self.dir)? {
             let path = entry?.path();
             if path.extension().is_some_and(|e| e == "snap") {
-                stored.push(path);
+                paths.push(path);
             }
         }
-        stored.sort_unstable_by(|a, b| b.cmp(a));
-        Ok(stored)
+        paths.sort_unstable_by(|a, b| b.cmp(a));
+        Ok(paths)
     }
 
     /// The latest usable snapshot.
     pub(super) fn newest(&self) -> Result<Option<PathBuf>> {
-        let stored = self.list()?;
+        let paths = self.list()?;
         let damaged = self.damaged.lock();
-        Ok(stored.into_iter().find(|path| !damaged.contains(path)))
+        Ok(paths.into_iter().find(|path| !damaged.contains(path)))
     }
 
     /// Returns the state of the latest valid snapshot, or an empty state, and any newer damaged snapshots. An I/O
@@ -167,7 +167,7 @@ impl SnapshotStore {
         Ok(path)
     }
 
-    /// Reads a file.
+    /// Reads a snapshot file.
     pub(super) fn load(&self, path: &Path) -> Result<(State, pb::SnapshotHead)> {
         let reader = SnapshotReader::open(BufReader::with_capacity(1 << 20, File::open(path)?))?;
         if reader.head().cluster_id != self.cluster_id {

@@ -34,7 +34,7 @@ impl Node {
                 && upto > purged
                 && let Err(error) = raft.trigger().purge_log(upto).await
             {
-                tracing::warn!(%error, "failed to truncate the log");
+                tracing::warn!(%error, "failed to purge the log");
             }
         }
     }

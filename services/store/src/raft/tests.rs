@@ -31,7 +31,7 @@ pub(crate) async fn single_member(dir: &std::path::Path) -> Node {
     };
     let node = Node::start(settings, &Tasks::new(CancellationToken::new())).await.unwrap();
     node.initialize().await.unwrap();
-    poll::holds("the cluster is bootstrapped", || !node.view().state.incarnation.is_empty()).await.unwrap();
+    poll::until_true("the cluster is bootstrapped", || !node.view().state.incarnation.is_empty()).await.unwrap();
     node
 }
 

@@ -54,7 +54,7 @@ impl Node {
         }
     }
 
-    /// The queue of the proposer, if this member is the leader and accepts writes.
+    /// The proposer's queue, if this member is the leader and accepts writes.
     pub(super) fn leader_queue(&self) -> Result<&Queue> {
         let accepts_writes = self.cluster_status().is_leader && !self.is_transferring_leadership();
         if accepts_writes { Ok(&self.0.proposals) } else { Err(Error::NotLeader) }

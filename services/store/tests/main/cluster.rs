@@ -32,7 +32,7 @@ async fn a_killed_leader_is_replaced_within_3_seconds_and_nothing_acknowledged_i
         let survivor = (leader + 1) % 3;
         let mut watch = open_watch(&cluster.client(survivor), "load/", 0).await;
         assert!(watch.message().await.unwrap().unwrap().created);
-        let from = cluster.client(survivor).put("load/mark", "x").await.unwrap();
+        let mark_revision = cluster.client(survivor).put("load/mark", "x").await.unwrap();
         cluster.kill(leader);
         let killed = Instant::now();
         load.wait_for_progress(100).await;
@@ -50,9 +50,9 @@ async fn a_killed_leader_is_replaced_within_3_seconds_and_nothing_acknowledged_i
         let last = cluster.client(survivor).put("load/end", "x").await.unwrap();
         let events = read_until(&mut watch, last).await;
         let seen: Vec<i64> =
-            events.iter().map(|e| e.kv.as_ref().unwrap().mod_revision).filter(|r| *r >= from).collect();
+            events.iter().map(|e| e.kv.as_ref().unwrap().mod_revision).filter(|r| *r >= mark_revision).collect();
         assert!(seen.windows(2).all(|w| w[0] < w[1]), "revisions must be strictly increasing");
-        for (key, revision) in history.puts.iter().filter(|(_, r)| *r >= from) {
+        for (key, revision) in history.puts.iter().filter(|(_, r)| *r >= mark_revision) {
             assert!(seen.binary_search(revision).is_ok(), "{key} at {revision} was not seen");
         }
 
@@ -101,7 +101,7 @@ async fn five_members_tolerate_two_failures_but_not_three() {
     cluster.kill(leader);
     cluster.kill(second);
     let client = cluster.client((leader + 3) % 5);
-    poll::found("a write with two members down", TIMEOUT, async || client.put("a", "2").await.ok()).await.unwrap();
+    poll::until_some("a write with two members down", TIMEOUT, async || client.put("a", "2").await.ok()).await.unwrap();
     assert_eq!(client.get("a").await.unwrap().unwrap().value, "2");
     cluster.kill(third);
     let error = timeout(TIMEOUT, client.put("a", "3")).await.unwrap().unwrap_err();
@@ -110,7 +110,9 @@ async fn five_members_tolerate_two_failures_but_not_three() {
     let list = client.list("a", true).await.unwrap();
     assert!(list.kvs[0].mod_revision > first);
     cluster.restart(&[leader, second, third]).await;
-    poll::found("a write after all members restart", TIMEOUT, async || client.put("a", "4").await.ok()).await.unwrap();
+    poll::until_some("a write after all members restart", TIMEOUT, async || client.put("a", "4").await.ok())
+        .await
+        .unwrap();
     assert_same_data(&cluster, &[0, 1, 2, 3, 4]).await;
 }
 
@@ -120,9 +122,9 @@ async fn a_lagging_member_gets_a_snapshot_and_its_watches_continue() {
     let leader = cluster.leader().await;
     let lagging = (leader + 1) % 3;
     cluster.kill(lagging);
-    let mut logs: Vec<_> = std::fs::read_dir(cluster.data_dir(leader).join("wal")).unwrap().collect();
-    let first_wal_file = logs.pop().unwrap().unwrap().path();
-    assert!(logs.is_empty());
+    let mut wal_files: Vec<_> = std::fs::read_dir(cluster.data_dir(leader).join("wal")).unwrap().collect();
+    let first_wal_file = wal_files.pop().unwrap().unwrap().path();
+    assert!(wal_files.is_empty());
     let client = cluster.client(leader);
     let mut puts = tokio::task::JoinSet::new();
     for i in 0..200 {
@@ -134,7 +136,7 @@ async fn a_lagging_member_gets_a_snapshot_and_its_watches_continue() {
     }
     // Once the log file from before the outage is deleted, the member cannot catch up from the log. The file is deleted
     // when a snapshot covers it, and the next snapshot is due once the writes exceed the state's size.
-    poll::found("the leader's log to be purged", TIMEOUT, async || {
+    poll::until_some("the leader's log to be purged", TIMEOUT, async || {
         let last = client.put("big/0", vec![b'x'; 100_000]).await.unwrap();
         client.compact(last - 1).await.unwrap();
         (!first_wal_file.exists()).then_some(())
@@ -166,7 +168,7 @@ async fn a_lagging_member_catches_up_from_the_leaders_log_files() {
         }
     };
     put_megabytes("before", 5).await;
-    poll::holds("the leader takes a snapshot", || cluster.snapshot_count(leader) == 1).await.unwrap();
+    poll::until_true("the leader takes a snapshot", || cluster.snapshot_count(leader) == 1).await.unwrap();
     assert_same_data(&cluster, &[0, 1, 2]).await;
     cluster.kill(lagging);
     let last_received = client.status().await.unwrap().raft_index;
@@ -176,7 +178,7 @@ async fn a_lagging_member_catches_up_from_the_leaders_log_files() {
         metrics.lines().find_map(|line| line.strip_prefix("trireme_store_log_evicted_index "))?.parse().ok()
     };
     let has_evicted = async || evicted().await.filter(|index| *index > last_received as f64);
-    poll::found("the leader evicts an entry that the member missed", TIMEOUT, has_evicted).await.unwrap();
+    poll::until_some("the leader evicts an entry that the member missed", TIMEOUT, has_evicted).await.unwrap();
     cluster.restart(&[lagging]).await;
     assert_same_data(&cluster, &[0, 1, 2]).await;
     assert!(!cluster.log(lagging).contains("installed a snapshot"));
@@ -195,7 +197,7 @@ async fn a_wiped_member_does_not_crash_the_leader() {
     cluster.kill(wiped);
     cluster.wipe(wiped);
     cluster.spawn(wiped);
-    poll::found("the leader to report the data loss", TIMEOUT, async || {
+    poll::until_some("the leader to report the data loss", TIMEOUT, async || {
         cluster.log(leader).contains("lost data that it had acknowledged").then_some(())
     })
     .await

@@ -63,11 +63,11 @@ impl Load {
         self.history.lock().await.acknowledged.len()
     }
 
-    /// Waits until more than `more` additional writes are acknowledged.
-    pub(crate) async fn wait_for_progress(&self, more: usize) {
+    /// Waits until more than `count` additional writes are acknowledged.
+    pub(crate) async fn wait_for_progress(&self, count: usize) {
         let before = self.acknowledged().await;
-        poll::found("writes to make progress", TIMEOUT, async || {
-            (self.acknowledged().await > before + more).then_some(())
+        poll::until_some("writes to make progress", TIMEOUT, async || {
+            (self.acknowledged().await > before + count).then_some(())
         })
         .await
         .unwrap();
@@ -75,8 +75,8 @@ impl Load {
 
     pub(crate) async fn stop(mut self) -> History {
         self.stop.store(true, Ordering::Relaxed);
-        while let Some(client) = self.tasks.join_next().await {
-            client.unwrap();
+        while let Some(result) = self.tasks.join_next().await {
+            result.unwrap();
         }
         std::mem::take(&mut *self.history.lock().await)
     }
@@ -91,7 +91,7 @@ async fn step(
     stop: &AtomicBool,
 ) {
     let timeout = Duration::from_secs(10);
-    let read = poll::found("a response to a read", TIMEOUT, async || {
+    let read = poll::until_some("a response to a read", TIMEOUT, async || {
         if stop.load(Ordering::Relaxed) {
             return Some(None);
         }
@@ -113,7 +113,7 @@ async fn step(
         history.lock().await.violations.push(format!("a read saw {seen} after {floor} was acknowledged"));
     }
     let started = Instant::now();
-    let response = tokio::time::timeout(timeout, client.swap(REGISTER_KEY, seen, format!("{i}-{n}"))).await;
+    let response = tokio::time::timeout(timeout, client.compare_and_swap(REGISTER_KEY, seen, format!("{i}-{n}"))).await;
     history.lock().await.record_latency(started);
     match response {
         Ok(Ok(Ok(to))) => {
@@ -156,9 +156,10 @@ impl History {
             assert_eq!(stored.get(key.as_bytes()), Some(revision), "{key} was acknowledged");
         }
         // No two swaps replaced the same revision, and revisions are unique.
-        let mut froms: Vec<_> = self.swaps.iter().map(|s| s.from).collect();
-        let mut tos: Vec<_> = self.swaps.iter().map(|s| s.to).chain(self.puts.iter().map(|(_, r)| *r)).collect();
-        for list in [&mut froms, &mut tos] {
+        let mut old_revisions: Vec<_> = self.swaps.iter().map(|s| s.from).collect();
+        let mut new_revisions: Vec<_> =
+            self.swaps.iter().map(|s| s.to).chain(self.puts.iter().map(|(_, r)| *r)).collect();
+        for list in [&mut old_revisions, &mut new_revisions] {
             let count = list.len();
             list.sort_unstable();
             list.dedup();

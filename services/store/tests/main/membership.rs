@@ -26,7 +26,7 @@ async fn remove(client: &Client, id: u64) -> RpcResult<()> {
 async fn list(client: &Client) -> Vec<pb::Member> {
     let request = pb::MemberListRequest { linearizable: true };
     let list = async || client.members().member_list(request).await.ok();
-    poll::found("the member list", TIMEOUT, list).await.unwrap().into_inner().members
+    poll::until_some("the member list", TIMEOUT, list).await.unwrap().into_inner().members
 }
 
 async fn member_id(cluster: &Cluster, i: usize) -> u64 {
@@ -39,7 +39,7 @@ async fn retry_until_listed(client: &Client, attempt: impl AsyncFn(), is_done: i
         attempt().await;
         is_done(&list(client).await).then_some(())
     };
-    poll::found("the membership change", TIMEOUT, step).await.unwrap();
+    poll::until_some("the membership change", TIMEOUT, step).await.unwrap();
 }
 
 /// Adds a member at member `i`'s peer URL, and returns its ID.
@@ -55,13 +55,15 @@ async fn remove_member(client: &Client, id: u64) {
 }
 
 async fn wait_until_voter(cluster: &Cluster, i: usize) {
-    let votes = async || cluster.client(i).status().await.ok().filter(|status| !status.is_learner);
-    poll::found("the member votes", TIMEOUT, votes).await.unwrap();
+    let voter_status = async || cluster.client(i).status().await.ok().filter(|status| !status.is_learner);
+    poll::until_some("the member to become a voter", TIMEOUT, voter_status).await.unwrap();
 }
 
 /// An election may cause another error first, but no attempt may succeed.
 async fn assert_rejected(attempt: impl AsyncFn() -> RpcResult<()>, expected: &str) {
-    poll::found(expected, TIMEOUT, async || (error_message(attempt().await) == expected).then_some(())).await.unwrap();
+    poll::until_some(expected, TIMEOUT, async || (error_message(attempt().await) == expected).then_some(()))
+        .await
+        .unwrap();
 }
 
 fn error_message<T: std::fmt::Debug>(result: RpcResult<T>) -> String {
@@ -139,7 +141,7 @@ async fn a_dead_member_is_replaced_and_another_changes_its_url() {
     let update = async || drop(client.members().member_update(request.clone()).await);
     retry_until_listed(&client, update, |members| members.iter().any(|m| m.peer_ur_ls == request.peer_ur_ls)).await;
     cluster.restart(&[1]).await;
-    poll::found("a write", TIMEOUT, async || client.put("a", "1").await.ok()).await.unwrap();
+    poll::until_some("a write", TIMEOUT, async || client.put("a", "1").await.ok()).await.unwrap();
     assert_same_data(&cluster, &[0, 1, 2]).await;
 }
 
@@ -149,21 +151,21 @@ async fn a_wiped_member_does_not_vote_until_it_has_caught_up() {
     let mut cluster = Cluster::start(3, &[]).await;
     cluster.wait_until_recorded(1).await;
     cluster.kill(2);
-    poll::found("a write", TIMEOUT, async || cluster.client(0).put("a", "1").await.ok()).await.unwrap();
+    poll::until_some("a write", TIMEOUT, async || cluster.client(0).put("a", "1").await.ok()).await.unwrap();
     cluster.kill(0);
     cluster.kill(1);
     cluster.wipe(1);
 
     cluster.spawn(1);
     cluster.spawn(2);
-    poll::holds("the data loss is detected", || cluster.log(1).contains("has lost its data")).await.unwrap();
+    poll::until_true("the data loss is detected", || cluster.log(1).contains("has lost its data")).await.unwrap();
     // Several election timeouts.
     let read = tokio::time::timeout(Duration::from_secs(3), cluster.client(2).get("a")).await;
     assert!(!matches!(read, Ok(Ok(_))), "a quorum formed without the write: {read:?}");
 
     cluster.restart(&[0]).await;
-    poll::holds("the wiped member is admitted", || !cluster.data_dir(1).join("joining").exists()).await.unwrap();
+    poll::until_true("the wiped member is admitted", || !cluster.data_dir(1).join("joining").exists()).await.unwrap();
     cluster.kill(0);
-    let read = poll::found("a read", TIMEOUT, async || cluster.client(1).get("a").await.ok()).await.unwrap();
+    let read = poll::until_some("a read", TIMEOUT, async || cluster.client(1).get("a").await.ok()).await.unwrap();
     assert_eq!(read.unwrap().value, "1");
 }

@@ -45,5 +45,5 @@ async fn a_restored_cluster_has_the_keys_and_leases_but_no_history() {
         let _ = client.leases().lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await;
         matches!(client.get("k/leased").await, Ok(None)).then_some(())
     };
-    poll::found("the lease's key is deleted", TIMEOUT, revoke).await.unwrap();
+    poll::until_some("the lease's key is deleted", TIMEOUT, revoke).await.unwrap();
 }

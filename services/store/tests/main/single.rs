@@ -19,9 +19,9 @@ async fn acknowledged_writes_survive_kill_9() {
         // Hit a different phase of a batch in each round.
         load.wait_for_progress(100 + round * 37).await;
         cluster.kill(0);
-        let record = load.stop().await;
+        let history = load.stop().await;
         cluster.restart(&[0]).await;
-        record.verify(&cluster.client(0)).await;
+        history.verify(&cluster.client(0)).await;
         let revision = cluster.client(0).read_index().await.unwrap().revision;
         assert!(revision > last_revision);
         last_revision = revision;
@@ -50,7 +50,7 @@ async fn the_log_is_purged_and_a_restart_from_a_snapshot_loses_nothing() {
     let revision = client.read_index().await.unwrap().revision;
     client.compact(revision).await.unwrap();
     let wal = cluster.data_dir(0).join("wal");
-    poll::found("the log to be purged", TIMEOUT, async || {
+    poll::until_some("the log to be purged", TIMEOUT, async || {
         // Write, so that the files are rotated.
         client.put("tick", vec![b'z'; 50_000]).await.unwrap();
         let files = std::fs::read_dir(&wal).unwrap().map(|e| e.unwrap().metadata().unwrap().len());
@@ -87,7 +87,7 @@ async fn a_damaged_snapshot_is_rebuilt_from_the_log_or_rejected() {
         client.put(&format!("big/{}", i % 40), vec![b'x'; 100_000]).await.unwrap();
     }
     client.compact(client.read_index().await.unwrap().revision - 10).await.unwrap();
-    poll::found("a snapshot", TIMEOUT, async || (cluster.snapshot_count(0) == 1).then_some(())).await.unwrap();
+    poll::until_some("a snapshot", TIMEOUT, async || (cluster.snapshot_count(0) == 1).then_some(())).await.unwrap();
     client.put("after", "it").await.unwrap();
     let (hash, incarnation) = (client.hash(0).await.unwrap(), client.read_index().await.unwrap().incarnation);
     let snap = cluster.data_dir(0).join("snap");
@@ -100,7 +100,7 @@ async fn a_damaged_snapshot_is_rebuilt_from_the_log_or_rejected() {
     cluster.restart(&[0]).await;
     assert_eq!(cluster.client(0).hash(0).await.unwrap(), hash);
     assert_eq!(cluster.client(0).read_index().await.unwrap().incarnation, incarnation);
-    poll::found("the damaged snapshot to be renamed", TIMEOUT, async || {
+    poll::until_some("the damaged snapshot to be renamed", TIMEOUT, async || {
         (files(".snap.broken").len() == 1 && cluster.snapshot_count(0) == 1).then_some(())
     })
     .await
@@ -168,7 +168,7 @@ async fn leases_expire_after_a_restart_and_never_early() {
     client.leases().lease_grant(grant).await.unwrap();
     let put = pb::PutRequest { key: "leased".into(), lease: 5, ..Default::default() };
     client.kv().put(put).await.unwrap();
-    poll::found("most of the TTL to pass", TIMEOUT, async || {
+    poll::until_some("most of the TTL to pass", TIMEOUT, async || {
         let ttl_request = pb::LeaseTimeToLiveRequest { id: 5, keys: false };
         (client.leases().lease_time_to_live(ttl_request).await.unwrap().into_inner().ttl <= 1).then_some(())
     })
@@ -178,9 +178,11 @@ async fn leases_expire_after_a_restart_and_never_early() {
     let restarted = Instant::now();
     cluster.restart(&[0]).await;
     let client = cluster.client(0);
-    poll::found("the lease to expire", TIMEOUT, async || client.get("leased").await.unwrap().is_none().then_some(()))
-        .await
-        .unwrap();
+    poll::until_some("the lease to expire", TIMEOUT, async || {
+        client.get("leased").await.unwrap().is_none().then_some(())
+    })
+    .await
+    .unwrap();
     // The new leader restarted the TTL.
     assert!(restarted.elapsed() >= Duration::from_secs(3), "{:?}", restarted.elapsed());
 }
@@ -190,7 +192,7 @@ async fn untrusted_clients_are_rejected() {
     let cluster = Cluster::start(1, &[]).await;
     assert!(cluster.client_with(0, false).get("a").await.is_err());
     assert!(cluster.client(0).get("a").await.is_ok());
-    // A second process on the same data, or different flags for the same data, fails with a clear error.
+    // A second process on the same data directory fails with a clear error.
     let second = cluster.command(0).output().unwrap();
     assert!(!second.status.success());
     let text = String::from_utf8_lossy(&second.stderr).into_owned() + &String::from_utf8_lossy(&second.stdout);
@@ -201,10 +203,11 @@ async fn untrusted_clients_are_rejected() {
 async fn a_full_store_accepts_deletions_and_reports_no_space() {
     let cluster = Cluster::start(1, &["--quota-backend-bytes=1000000"]).await;
     let client = cluster.client(0);
-    let error =
-        poll::found("the quota to be exceeded", TIMEOUT, async || client.put("fill", vec![b'x'; 100_000]).await.err())
-            .await
-            .unwrap();
+    let error = poll::until_some("the quota to be exceeded", TIMEOUT, async || {
+        client.put("fill", vec![b'x'; 100_000]).await.err()
+    })
+    .await
+    .unwrap();
     assert_eq!(error.code(), tonic::Code::ResourceExhausted);
     assert_eq!(error.message(), "etcdserver: mvcc: database space exceeded");
     let delete = pb::DeleteRangeRequest { key: "fill".into(), ..Default::default() };

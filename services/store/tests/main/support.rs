@@ -99,7 +99,7 @@ impl Cluster {
     /// Waits until a member's process exits by itself.
     pub(crate) async fn wait_for_exit(&mut self, i: usize) {
         let child = self.members[i].child.as_mut().unwrap();
-        poll::holds(&format!("member {i} exits"), || child.try_wait().unwrap().is_some()).await.unwrap();
+        poll::until_true(&format!("member {i} exits"), || child.try_wait().unwrap().is_some()).await.unwrap();
         self.members[i].child = None;
     }
 
@@ -111,7 +111,7 @@ impl Cluster {
             let mut files = log.filter_map(|file| std::fs::read(file.ok()?.path()).ok());
             files.any(|bytes| bytes.windows(url.len()).any(|window| window == url.as_bytes()))
         };
-        poll::holds(&format!("member {i} is recorded"), || (0..self.members.len()).all(has_record)).await.unwrap();
+        poll::until_true(&format!("member {i} is recorded"), || (0..self.members.len()).all(has_record)).await.unwrap();
     }
 
     pub(crate) fn data_dir(&self, i: usize) -> PathBuf {
@@ -168,7 +168,7 @@ impl Cluster {
 
     /// Waits until a member serves linearizable reads.
     pub(crate) async fn wait_ready(&self, i: usize) {
-        poll::found(&format!("member {i} serves"), TIMEOUT, async || self.client(i).read_index().await.ok())
+        poll::until_some(&format!("member {i} serves"), TIMEOUT, async || self.client(i).read_index().await.ok())
             .await
             .unwrap();
     }
@@ -207,7 +207,7 @@ impl Cluster {
 
     /// Returns the leader among the running members.
     pub(crate) async fn leader(&self) -> usize {
-        poll::found("a leader", TIMEOUT, async || {
+        poll::until_some("a leader", TIMEOUT, async || {
             for (i, _) in self.members.iter().enumerate().filter(|(_, m)| m.child.is_some()) {
                 if let Ok(status) = self.client(i).status().await
                     && status.leader != 0
@@ -336,7 +336,12 @@ impl Client {
     }
 
     /// Sets a key if it has the expected revision. Returns the new revision, or `Err` on a mismatch.
-    pub(crate) async fn swap(&self, key: &str, expected: i64, value: String) -> RpcResult<Result<i64, i64>> {
+    pub(crate) async fn compare_and_swap(
+        &self,
+        key: &str,
+        expected: i64,
+        value: String,
+    ) -> RpcResult<Result<i64, i64>> {
         let compare = pb::Compare {
             result: CompareResult::Equal as i32,
             target: CompareTarget::Mod as i32,

@@ -42,7 +42,7 @@ async fn a_traced_write_forms_one_chain_across_members_without_duplicates() {
     // A write without a trace leaves no span.
     cluster.client(follower).put("untraced", "x").await.unwrap();
     traced_put(&cluster.client(follower)).await;
-    let spans = poll::found("spans of all members", TIMEOUT, async || {
+    let spans = poll::until_some("spans of all members", TIMEOUT, async || {
         let mut spans = Vec::new();
         for i in 0..3 {
             spans.extend(fetch_spans(&cluster, i).await);

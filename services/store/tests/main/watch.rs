@@ -1,4 +1,4 @@
-//! Watches deliver each revision once, in order and complete.
+//! Watches deliver each revision exactly once, in order and in one response.
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -27,7 +27,7 @@ pub(crate) async fn open_watch(client: &Client, prefix: &str, start_revision: i6
     stream
 }
 
-/// Reads events until that revision was seen.
+/// Reads events until one at `revision` or later arrives.
 pub(crate) async fn read_until(stream: &mut Streaming<pb::WatchResponse>, revision: i64) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     let mut last_revision = None;

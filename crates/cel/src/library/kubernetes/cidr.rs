@@ -94,7 +94,7 @@ pub(super) fn functions() -> Vec<Function> {
         Function::new("string").global(target, Type::String, |args, _| {
             unary(args, |cidr| Value::string(format!("{}/{}", cidr.address, cidr.bits)))
         }),
-        // Their cost depends on how many bits are compared.
+        // The cost of these depends on how many bits are compared, so they charge it themselves.
         Function::new("containsIP")
             .member(&[cidr.clone(), Type::String], Type::Bool, contains_ip)
             .with_cost(|_| 0)

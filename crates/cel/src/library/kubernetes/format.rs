@@ -21,7 +21,7 @@ const MAX_PATTERN_LENGTH: u64 = 128;
 /// A named string format.
 #[derive(Debug)]
 struct Format {
-    /// The name of its constructor, after `format.`.
+    /// The name of its constructor: `format.` followed by `name`.
     constructor_name: &'static str,
     name: &'static str,
     /// Validates a string.
@@ -111,7 +111,7 @@ static FORMATS: [Format; 13] = [
     },
 ];
 
-/// Each returns the format at the same index.
+/// Each returns the entry of [`FORMATS`] at the same index.
 const CONSTRUCTORS: [Body; 13] = [
     construct::<0>,
     construct::<1>,
@@ -166,7 +166,7 @@ pub(super) fn functions() -> Vec<Function> {
             .member(&[format.clone(), Type::String], Type::optional(Type::list(Type::String)), validate)
             .with_cost(|_| 0)
             .with_estimate(|args| {
-                let max_size = args.get(1).map_or(u64::MAX, |max_size| max_size.size.max);
+                let max_size = args.get(1).map_or(u64::MAX, |text| text.size.max);
                 let min_size = args.get(1).map_or(0, |text| text.size.min);
                 let cost = |size| cost::traverse(size).saturating_mul(MAX_PATTERN_LENGTH / 4);
                 (crate::estimate::Range { min: cost(min_size), max: cost(max_size) }, None)
@@ -184,7 +184,7 @@ pub(super) fn functions() -> Vec<Function> {
 fn validate(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
     let [format, Value::String(text)] = args else { return Err(Error::no_such_overload()) };
     let format: &&'static Format = format.as_opaque()?;
-    meter.charge(cost::matching(text.chars().count() as u64, format.pattern_len))?;
+    meter.charge(cost::regex_match(text.chars().count() as u64, format.pattern_len))?;
     let errors: Vec<Value> = (format.check)(text).into_iter().map(Value::string).collect();
     Ok(Value::Optional((!errors.is_empty()).then(|| Value::list(errors).into())))
 }

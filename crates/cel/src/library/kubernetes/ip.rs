@@ -65,9 +65,9 @@ pub(super) fn functions() -> Vec<Function> {
     functions
 }
 
-fn predicate(args: &[Value], predicate: fn(&IpAddr) -> bool) -> Result<Value, Error> {
+fn predicate(args: &[Value], test: fn(&IpAddr) -> bool) -> Result<Value, Error> {
     match args {
-        [ip] => Ok(Value::Bool(predicate(ip.as_opaque()?))),
+        [ip] => Ok(Value::Bool(test(ip.as_opaque()?))),
         _ => Err(Error::no_such_overload()),
     }
 }
@@ -76,9 +76,9 @@ fn predicate(args: &[Value], predicate: fn(&IpAddr) -> bool) -> Result<Value, Er
 pub(super) fn parse(text: &str) -> Result<IpAddr, Error> {
     let quoted = quote(text);
     let with_zone = text.split_once('%').filter(|(ip, zone)| ip.contains(':') && !zone.is_empty());
-    let zoned = with_zone.is_some();
+    let has_zone = with_zone.is_some();
     match with_zone.map_or(text, |(ip, _)| ip).parse() {
-        Ok(_) if zoned => Err(Error::evaluate(format!("IP address {quoted} with zone value is not allowed"))),
+        Ok(_) if has_zone => Err(Error::evaluate(format!("IP address {quoted} with zone value is not allowed"))),
         Ok(IpAddr::V6(ip)) if ip.to_ipv4_mapped().is_some() => {
             Err(Error::evaluate(format!("IPv4-mapped IPv6 address {quoted} is not allowed")))
         }

@@ -63,8 +63,8 @@ pub(super) fn functions() -> Vec<Function> {
 }
 
 /// -1, 0 or 1.
-pub(super) fn ordering_value(ordering_value: Ordering) -> Value {
-    Value::Int(ordering_value as i64)
+pub(super) fn ordering_value(ordering: Ordering) -> Value {
+    Value::Int(ordering as i64)
 }
 
 /// The quantity as a 64-bit integer, if it is one.

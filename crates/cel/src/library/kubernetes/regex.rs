@@ -11,7 +11,7 @@ use crate::types::Type;
 use crate::value::Value;
 
 const SEARCH_COST: CostFn = |sizes| match sizes {
-    [text, pattern, ..] => cost::matching(*text, *pattern),
+    [text, pattern, ..] => cost::regex_match(*text, *pattern),
     _ => 1,
 };
 
@@ -19,8 +19,8 @@ const SEARCH_COST: CostFn = |sizes| match sizes {
 const FIND_ESTIMATE: Estimate = |args| match args {
     [text, pattern, ..] => {
         let range = Range {
-            min: cost::matching(text.size.min, pattern.size.min),
-            max: cost::matching(text.size.max, pattern.size.max),
+            min: cost::regex_match(text.size.min, pattern.size.min),
+            max: cost::regex_match(text.size.max, pattern.size.max),
         };
         (range, Some(Range { min: 0, max: text.size.max }))
     }
@@ -66,11 +66,11 @@ fn find_all(pattern: Result<&Regex, Error>, args: &[Value], meter: &mut Meter) -
         _ => return Err(Error::no_such_overload()),
     };
     // Each search may read the whole rest of the text.
-    let found = require_valid(pattern)?
+    let matches = require_valid(pattern)?
         .find_iter(&**text)
         .take(limit)
         .map(|found| meter.count_iteration().map(|()| text[found.range()].into()));
-    Ok(Value::list(found.collect::<Result<_, _>>()?))
+    Ok(Value::list(matches.collect::<Result<_, _>>()?))
 }
 
 fn require_valid(pattern: Result<&Regex, Error>) -> Result<&Regex, Error> {

@@ -36,11 +36,11 @@ pub(super) fn functions() -> Vec<Function> {
     let url = Type::opaque(NAME);
     let target = std::slice::from_ref(&url);
     let getters: [(&'static str, Body); 5] = [
-        ("getScheme", |args, _| get(args, |url| url.scheme.clone())),
-        ("getHost", |args, _| get(args, |url| url.host.clone())),
-        ("getHostname", |args, _| get(args, |url| url.host_and_port().0.to_owned())),
-        ("getPort", |args, _| get(args, |url| url.host_and_port().1.to_owned())),
-        ("getEscapedPath", |args, _| get(args, Url::escaped_path)),
+        ("getScheme", |args, _| get_part(args, |url| url.scheme.clone())),
+        ("getHost", |args, _| get_part(args, |url| url.host.clone())),
+        ("getHostname", |args, _| get_part(args, |url| url.host_and_port().0.to_owned())),
+        ("getPort", |args, _| get_part(args, |url| url.host_and_port().1.to_owned())),
+        ("getEscapedPath", |args, _| get_part(args, Url::escaped_path)),
     ];
     let mut functions: Vec<Function> =
         getters.into_iter().map(|(name, body)| Function::new(name).member(target, Type::String, body)).collect();
@@ -70,9 +70,9 @@ pub(super) fn functions() -> Vec<Function> {
     functions
 }
 
-fn get(args: &[Value], get: fn(&Url) -> String) -> Result<Value, Error> {
+fn get_part(args: &[Value], getter: fn(&Url) -> String) -> Result<Value, Error> {
     match args {
-        [url] => Ok(Value::string(get(url.as_opaque()?))),
+        [url] => Ok(Value::string(getter(url.as_opaque()?))),
         _ => Err(Error::no_such_overload()),
     }
 }
@@ -94,7 +94,7 @@ pub(super) fn parse_request_uri(text: &str) -> Result<Url, String> {
     parse(text).map_err(|reason| parse_error(text, &reason))
 }
 
-/// Whether Go's `url.ParseRequestURI` accepts a text.
+/// Whether Go's `url.ParseRequestURI` accepts `text`.
 #[must_use]
 pub fn is_request_uri(text: &str) -> bool {
     parse(text).is_ok()
@@ -159,7 +159,7 @@ fn parse_host(host: &str) -> Result<String, String> {
     unescape(host, Component::Host)
 }
 
-/// Whether it is empty, or a colon with digits or nothing after it.
+/// Whether `text` is empty, or a colon followed by zero or more digits.
 fn is_port(text: &str) -> bool {
     text.is_empty() || text.strip_prefix(':').is_some_and(|port| port.bytes().all(|b| b.is_ascii_digit()))
 }

@@ -89,7 +89,7 @@ impl<R: RecordStore> LeaseManager<R> {
         self.expiry_tracker.since_renewal(worker) < self.duration / 2
     }
 
-    /// The keys of a split shard are spread evenly, so they add to no worker's load.
+    /// Builds the pool of these leases. The keys of a split shard are spread evenly, so they add to no worker's load.
     fn pool(&self, ids: impl Iterator<Item = LeaseId>) -> Pool {
         let ids: Vec<LeaseId> = ids.collect();
         let workers: Vec<Arc<str>> = self.snapshot.workers.keys().cloned().collect();
@@ -107,11 +107,11 @@ impl<R: RecordStore> LeaseManager<R> {
         let assign = |id: LeaseId| async move {
             let (snapshot, holder) = (&this.snapshot, this.identity.clone());
             let previous = snapshot.records.get(&id).cloned();
-            let vacant = previous.as_ref().is_none_or(|previous| previous.holder != holder);
+            let is_takeover = previous.as_ref().is_none_or(|previous| previous.holder != holder);
             let (layout, keys) = (snapshot.layout(id.shard), snapshot.keys(id.shard));
             let update =
-                RecordUpdate { id, layout, shards: this.shards, previous, holder, keys, holder_expired: vacant };
-            (id, layout, with_timeout(this.interval(), this.records.assign(&update)).await)
+                RecordUpdate { id, layout, shards: this.shards, previous, holder, keys, holder_expired: is_takeover };
+            (id, layout, with_timeout(this.renew_interval(), this.records.assign(&update)).await)
         };
         for (id, layout, assigned) in join_all(ids.into_iter().map(assign)).await {
             match assigned {
@@ -128,7 +128,7 @@ impl<R: RecordStore> LeaseManager<R> {
                     if stuck && self.stuck.insert(id) {
                         tracing::warn!(group = self.group, shard = %id, %error, "failed to acquire a free shard");
                     } else {
-                        tracing::debug!(group = self.group, shard = %id, %error, "another worker acquired the shard first");
+                        tracing::debug!(group = self.group, shard = %id, %error, "failed to acquire shard; another worker may have acquired it first");
                     }
                 }
             }

@@ -28,7 +28,7 @@ impl<R: RecordStore> LeaseManager<R> {
             id,
             to,
             layout: self.snapshot.layout(id.shard),
-            deadline: Instant::now() + self.interval(),
+            deadline: Instant::now() + self.renew_interval(),
         });
     }
 
@@ -58,10 +58,10 @@ impl<R: RecordStore> LeaseManager<R> {
     }
 
     pub(super) async fn finish_handover(&mut self) {
-        let Some(Handover { id, to: update, layout, .. }) = self.handover.take() else { return };
+        let Some(Handover { id, to: new_holder, layout, .. }) = self.handover.take() else { return };
         let Some(previous) = self.snapshot.records.get(&id).cloned() else { return };
         self.abort(id);
-        // Cancel any work that is still running there.
+        // Cancel any work that is still running under the lease.
         self.publish();
         let keys = self.snapshot.keys(id.shard);
         let update = RecordUpdate {
@@ -69,13 +69,13 @@ impl<R: RecordStore> LeaseManager<R> {
             layout,
             shards: self.shards,
             previous: Some(previous),
-            holder: update,
+            holder: new_holder,
             keys,
             holder_expired: false,
         };
-        match with_timeout(self.interval(), self.records.assign(&update)).await {
+        match with_timeout(self.renew_interval(), self.records.assign(&update)).await {
             Ok(_) => {
-                self.count_move("given");
+                self.record_move("given");
                 tracing::debug!(group = self.group, shard = %id, to = %update.holder, "handed over shard lease");
             }
             // The next read shows who holds it.

@@ -19,13 +19,14 @@ impl<R: RecordStore> LeaseManager<R> {
 
     async fn renew(&mut self) -> Result<(), Error> {
         let sent_at = Instant::now();
-        if self.heartbeat_revision > 0 && sent_at.duration_since(self.renewed_at) < self.interval() {
+        if self.heartbeat_revision > 0 && sent_at.duration_since(self.renewed_at) < self.renew_interval() {
             return Ok(());
         }
         let keys = self.shared.keys.borrow().clone();
         self.unconfirmed_since.get_or_insert(sent_at);
         self.heartbeat_revision =
-            with_timeout(self.interval(), self.records.renew(&self.identity, self.heartbeat_revision, &keys)).await?;
+            with_timeout(self.renew_interval(), self.records.renew(&self.identity, self.heartbeat_revision, &keys))
+                .await?;
         (self.renewed_at, self.unconfirmed_since) = (sent_at, None);
         if !self.snapshot.workers.contains_key(&self.identity) {
             let mut snapshot = GroupSnapshot::clone(&self.snapshot);
@@ -46,11 +47,11 @@ impl<R: RecordStore> LeaseManager<R> {
 
     /// Deletes the Leases of expired workers.
     pub(super) async fn delete_expired_workers(&mut self) {
-        let expired = |worker: &&Arc<str>| **worker != self.identity && self.expiry_tracker.is_expired(worker);
-        let expired: Vec<Arc<str>> = self.snapshot.workers.keys().filter(expired).cloned().collect();
+        let is_expired = |worker: &&Arc<str>| **worker != self.identity && self.expiry_tracker.is_expired(worker);
+        let expired: Vec<Arc<str>> = self.snapshot.workers.keys().filter(is_expired).cloned().collect();
         for worker in expired {
             let revision = self.snapshot.workers.get(&worker).map_or(0, |heartbeat| heartbeat.revision);
-            match with_timeout(self.interval(), self.records.delete_worker(&worker, revision)).await {
+            match with_timeout(self.renew_interval(), self.records.delete_worker(&worker, revision)).await {
                 Ok(()) => {
                     tracing::info!(group = self.group, %worker, "a worker's lease expired; its shards are free");
                     let mut snapshot = GroupSnapshot::clone(&self.snapshot);
@@ -66,7 +67,9 @@ impl<R: RecordStore> LeaseManager<R> {
                     snapshot.workers.remove(&worker);
                     self.publish_overview(snapshot);
                 }
-                Err(error) => tracing::debug!(group = self.group, %worker, %error, "the worker's lease was renewed"),
+                Err(error) => {
+                    tracing::debug!(group = self.group, %worker, %error, "failed to delete an expired worker's lease; it may have been renewed")
+                }
             }
         }
     }
@@ -91,7 +94,8 @@ impl<R: RecordStore> LeaseManager<R> {
         self.publish();
         if self.heartbeat_revision > 0
             && let Err(error) =
-                with_timeout(self.interval(), self.records.delete_worker(&self.identity, self.heartbeat_revision)).await
+                with_timeout(self.renew_interval(), self.records.delete_worker(&self.identity, self.heartbeat_revision))
+                    .await
         {
             tracing::debug!(group = self.group, %error, "failed to release shard leases");
         }

@@ -8,7 +8,7 @@ use crate::leases::id::LeaseId;
 use crate::leases::record::{Layout, RecordStore};
 use crate::leases::split::{ShardSize, ShardSizes};
 
-/// For how many lease durations a shard must be small before it is merged.
+/// The number of lease durations for which a shard must be small before it is merged.
 const MERGE_DELAY_LEASES: u32 = 3;
 
 impl<R: RecordStore> LeaseManager<R> {
@@ -32,12 +32,12 @@ impl<R: RecordStore> LeaseManager<R> {
             self.start_layout_change(shard, Layout::Whole, now);
         } else if let Some((&shard, _)) = self.merge_at.iter().find(|(_, due)| **due <= now) {
             tracing::info!(group = self.group, shard, "merging a split shard");
-            self.start_layout_change(shard, Layout::Merging, now + self.interval());
+            self.start_layout_change(shard, Layout::Merging, now + self.renew_interval());
         } else if let Some(shard) = sizes.to_split()
             && let Some(term) = self.terms.get(&LeaseId::of_shard(shard))
         {
             tracing::info!(group = self.group, shard, "splitting a large shard among the workers");
-            self.start_layout_change(shard, Layout::Split(term.epoch()), now + self.interval());
+            self.start_layout_change(shard, Layout::Split(term.epoch()), now + self.renew_interval());
         }
     }
 
@@ -62,7 +62,8 @@ impl<R: RecordStore> LeaseManager<R> {
     async fn delete_obsolete_parts(&mut self) {
         let shards = self.held_shards().filter(|shard| !self.snapshot.layout(*shard).is_split());
         let parts = shards.flat_map(|shard| self.snapshot.parts(shard));
-        let deletes = parts.map(|(id, record)| with_timeout(self.interval(), self.records.delete(*id, record.epoch)));
+        let deletes =
+            parts.map(|(id, record)| with_timeout(self.renew_interval(), self.records.delete(*id, record.epoch)));
         let deletes: Vec<_> = deletes.collect();
         for result in join_all(deletes).await {
             match result {

@@ -55,7 +55,7 @@ pub(super) struct LeaseManager<R> {
     handover: Option<Handover>,
     /// When to start rebalancing, if the shards are uneven.
     rebalance_at: Option<Instant>,
-    /// The number of keys from which a shard may be split; 0 if none may.
+    /// The minimum number of keys for a shard to be split; 0 disables splitting.
     split_threshold: u64,
     /// When to merge each split shard that has become small.
     merge_at: BTreeMap<u32, Instant>,
@@ -93,7 +93,7 @@ impl<R: RecordStore> Protocol for LeaseManager<R> {
     }
 
     fn next_trigger(&self) -> BoxFuture<'static, Trigger> {
-        self.shared.trigger(self.next_round(), self.drained())
+        self.shared.wait_for_trigger(self.next_round(), self.drained())
     }
 }
 
@@ -138,7 +138,7 @@ impl<R: RecordStore> LeaseManager<R> {
     }
 
     /// The renewal interval, which is also the timeout of a call.
-    fn interval(&self) -> Duration {
+    fn renew_interval(&self) -> Duration {
         self.duration / 5
     }
 
@@ -179,7 +179,7 @@ impl<R: RecordStore> LeaseManager<R> {
         }
         // A worker with all leases need not watch for expiries.
         let holds_all = self.terms.len() == self.snapshot.lease_ids(self.shards).count();
-        let interval = if holds_all { self.interval() } else { self.poll_interval() };
+        let interval = if holds_all { self.renew_interval() } else { self.poll_interval() };
         let next_poll = (self.last_read + interval).max(now + interval / 4);
         let overdue = self.free.iter().map(|(id, since)| *since + self.grace_period(*id)).filter(|at| *at > now).min();
         [self.expiry_tracker.next_expiry(now), overdue].into_iter().flatten().fold(next_poll, Instant::min)
@@ -213,7 +213,7 @@ impl<R: RecordStore> LeaseManager<R> {
         self.handover = None;
     }
 
-    fn count_move(&self, kind: &'static str) {
+    fn record_move(&self, kind: &'static str) {
         metrics::counter!("trireme_claims_moves_total", "claims" => self.group.clone(), "how" => kind).increment(1);
     }
 }

@@ -45,12 +45,12 @@ impl<R: RecordStore> LeaseManager<R> {
     async fn list(&mut self) -> Result<GroupSnapshot, Error> {
         let mut sent_at = Instant::now();
         self.last_read = sent_at;
-        let mut snapshot = with_timeout(self.interval(), self.records.list()).await?;
+        let mut snapshot = with_timeout(self.renew_interval(), self.records.list()).await?;
         if snapshot.shards.is_none() && !self.single {
             // The first writer wins, which the next read shows.
-            let created = with_timeout(self.interval(), self.records.set_shard_count(self.shards)).await;
+            let created = with_timeout(self.renew_interval(), self.records.set_shard_count(self.shards)).await;
             sent_at = Instant::now();
-            snapshot = with_timeout(self.interval(), self.records.list()).await?;
+            snapshot = with_timeout(self.renew_interval(), self.records.list()).await?;
             let failure = created.err().filter(|_| snapshot.shards.is_none());
             if let Some(error) = failure.as_ref().filter(|_| !self.shard_count_failed) {
                 tracing::warn!(group = self.group, %error, "failed to create shards; reconciliation cannot start");
@@ -79,7 +79,7 @@ impl<R: RecordStore> LeaseManager<R> {
         let lost: Vec<LeaseId> = lost.map(|(id, _)| id).collect();
         // The parts of a merged shard end as planned.
         for id in lost.into_iter().filter(|id| id.part.is_none() || snapshot.layout(id.shard).is_split()) {
-            self.count_move("lost");
+            self.record_move("lost");
             tracing::warn!(group = self.group, shard = %id, "lost shard lease; pausing its reconciliation");
         }
     }
@@ -100,7 +100,7 @@ impl<R: RecordStore> LeaseManager<R> {
     pub(super) fn begin_term(&mut self, id: LeaseId, epoch: i64, layout: Layout) {
         self.aborted.remove(&id);
         self.terms.insert(id, Term::new(epoch, layout));
-        self.count_move("gained");
+        self.record_move("gained");
         tracing::debug!(group = self.group, shard = %id, epoch, "acquired shard lease");
     }
 

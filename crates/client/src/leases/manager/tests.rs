@@ -30,7 +30,7 @@ impl RecordStore for FailingRecords {
     }
 
     async fn assign(&self, _: &RecordUpdate) -> Result<i64, Error> {
-        Err(Error::disconnected("it cannot be written"))
+        Err(Error::disconnected("injected failure"))
     }
 
     async fn delete(&self, _: LeaseId, _: i64) -> Result<(), Error> {

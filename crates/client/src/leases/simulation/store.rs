@@ -127,7 +127,7 @@ impl Store {
                 } else {
                     // An aborted write may still be in flight.
                     (last_epoch == *epoch && last_operation > *operation)
-                        .then(|| format!("by work {operation} after {last_operation}"))
+                        .then(|| format!("by operation {operation} after {last_operation}"))
                 };
                 if let Some(detail) = detail {
                     self.violation.get_or_insert(format!("key {key} is written in epoch {epoch} {detail}"));
@@ -171,7 +171,7 @@ impl Connection {
         tokio::time::sleep(self.delay(Self::MAX_FAULTY_DELAY)).await;
         let roll = self.rng.lock().random_range(0..10);
         if roll < 3 {
-            return Err(Error::disconnected("the request got lost"));
+            return Err(Error::disconnected("the request was lost"));
         }
         let response = apply(&mut self.store.lock());
         tokio::time::sleep(self.delay(Self::MAX_FAULTY_DELAY)).await;

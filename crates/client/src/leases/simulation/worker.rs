@@ -25,7 +25,7 @@ pub(super) const SPLIT_THRESHOLD: u64 = 100;
 const KEYS: usize = 24;
 const NAMESPACES: usize = 8;
 
-/// Freezes and resumes a process without its noticing.
+/// Freezes and resumes a process, which cannot detect that it was frozen.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FreezeSwitch(Arc<Mutex<(bool, Option<Waker>)>>);
 
@@ -70,14 +70,14 @@ pub(super) struct Worker {
     pub(super) freeze: FreezeSwitch,
     pub(super) shutdown: CancellationToken,
     pub(super) process: JoinHandle<()>,
-    /// Since when it has been healthy.
+    /// When the worker last became healthy.
     pub(super) healthy_since: Instant,
 }
 
 impl Worker {
-    pub(super) fn start(identity: usize, shards: u32, connection: Connection) -> Self {
+    pub(super) fn start(index: usize, shards: u32, connection: Connection) -> Self {
         let settings = Settings::sharded("test", shards, "").duration(DURATION).split_threshold(SPLIT_THRESHOLD);
-        let identity: Arc<str> = format!("w_{identity}").into();
+        let identity: Arc<str> = format!("w_{index}").into();
         let shutdown = CancellationToken::new();
         let (lease, shared) = ShardLease::new(&settings, identity.clone(), shards, &shutdown);
         let manager = LeaseManager::new(connection.clone(), &settings, identity, shared);

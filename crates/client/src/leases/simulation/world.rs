@@ -45,7 +45,7 @@ struct World {
     rng: Arc<Mutex<StdRng>>,
     shards: u32,
     workers: Vec<Worker>,
-    started: usize,
+    workers_started: usize,
     /// The shard that has enough keys to be split.
     large_shard: Option<u32>,
     /// When each lease last had a live holder.
@@ -76,7 +76,7 @@ pub(super) async fn simulate(seed: u64, fenced: bool, verbose: bool) -> Outcome 
         rng,
         shards,
         workers: Vec::new(),
-        started: 0,
+        workers_started: 0,
         large_shard: None,
         ownership: BTreeMap::new(),
         violation: None,
@@ -113,9 +113,9 @@ impl World {
 
     fn start_worker(&mut self) {
         let connection = Connection { store: self.store.clone(), rng: self.rng.clone(), faulty: Arc::default() };
-        self.started += 1;
-        self.workers.push(Worker::start(self.started, self.shards, connection));
-        log_event!(self, "w_{} starts", self.started);
+        self.workers_started += 1;
+        self.workers.push(Worker::start(self.workers_started, self.shards, connection));
+        log_event!(self, "w_{} starts", self.workers_started);
     }
 
     /// Makes a random shard large, or the large one small.
@@ -179,7 +179,7 @@ impl World {
         let now = Instant::now();
         self.workers.retain(|worker| !worker.process.is_finished());
         for worker in self.workers.iter_mut().filter(|worker| !worker.is_healthy()) {
-            // Until the last call on the faulty connection has finished.
+            // The worker counts as healthy only once its last call on the faulty connection has finished.
             worker.healthy_since =
                 if *worker.connection.faulty.lock() { now + Connection::MAX_FAULTY_DELAY * 2 } else { now };
         }
@@ -196,11 +196,11 @@ impl World {
             let ownership =
                 self.ownership.entry(shard).or_insert(ShardObservation { epoch: 0, heartbeat: 0, last_owned: now });
             if ownership.epoch != epoch {
-                log_event!(self, "shard {shard} is {holder}'s in epoch {epoch}");
+                log_event!(self, "shard {shard} is held by {holder} in epoch {epoch}");
             }
             let holds =
                 |worker: &Worker| !worker.freeze.is_frozen() && worker.lease.holdings().is_current(shard, epoch);
-            // A failed worker's renewals may arrive late, and the others cannot tell.
+            // A failed worker's renewals may arrive late, and the other workers cannot distinguish them from live ones.
             let renewed = heartbeat > ownership.heartbeat
                 && !self.workers.iter().any(|w| w.lease.identity() == holder && w.is_healthy());
             if ownership.epoch != epoch || renewed || self.workers.iter().any(holds) {
@@ -223,7 +223,7 @@ impl World {
         if counts.iter().sum::<usize>() != self.shards as usize || max - min > 1 {
             self.violation = Some(format!("{} shards are unevenly assigned at the end: {counts:?}", self.shards));
         }
-        // A split shard is whole again once it is small, and leaves no records behind.
+        // A split shard is merged once it is small, and leaves no part records behind.
         let snapshot = &self.store.lock().snapshot;
         let split = self.large_shard.filter(|_| self.workers.len() > 1);
         for shard in 0..self.shards {

@@ -1,4 +1,4 @@
-//! CEL support for the schemas of definitions.
+//! CEL support for CRD schemas.
 //!
 //! Upstream: `k8s.io/apiserver/pkg/cel/common`.
 

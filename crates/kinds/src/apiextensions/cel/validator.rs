@@ -30,7 +30,7 @@ pub(crate) struct Rules {
     fields: BTreeMap<String, Rules>,
 }
 
-/// A successfully compiled rule.
+/// A rule's program, or its compile error.
 #[derive(Debug)]
 struct RuleProgram {
     program: Result<Program, String>,
@@ -67,7 +67,7 @@ impl Rules {
         let mut checker = Checker::new(std::mem::replace(meter, Meter::new(0)), interrupt, false);
         for value in [Some(default), None] {
             if checker.errors.is_empty() {
-                _ = checker.value(
+                _ = checker.check_value(
                     &rules,
                     props,
                     default,
@@ -154,7 +154,7 @@ impl Rules {
         let mut checker = Checker::new(Meter::new(limit::REQUEST), interrupt, warnings_only);
         let old = Correlated { value: old, unchanged: ratcheting::is_unchanged(props, object, old), ratcheting: true };
         // An error here only means that the budget or time ran out, which has already been reported.
-        _ = checker.value(self, props, object, old, &Path::nil());
+        _ = checker.check_value(self, props, object, old, &Path::nil());
         checker
     }
 }
@@ -177,7 +177,7 @@ impl Checker {
         Self { meter, interrupt, errors: ErrorList::new(), warnings: Vec::new(), warnings_only }
     }
 
-    fn value(
+    fn check_value(
         &mut self,
         rules: &Rules,
         props: &Props,
@@ -194,16 +194,16 @@ impl Checker {
                 let Some((rules, item_props)) = rules.element.as_deref().zip(props.item()) else { return Ok(()) };
                 for (index, (item, previous)) in ratcheting::correlate(props, items, old.value).enumerate() {
                     let old = old.child(item_props, item, previous);
-                    self.value(rules, item_props, item, old, &at.index(index))?;
+                    self.check_value(rules, item_props, item, old, &at.index(index))?;
                 }
             }
             Value::Object(fields) => {
                 for (name, value) in fields {
                     let previous = old.value.and_then(|old| old.get(name));
                     if let Some((rules, props)) = rules.fields.get(name).zip(props.properties.get(name)) {
-                        self.value(rules, props, value, old.child(props, value, previous), &at.child(name))?;
+                        self.check_value(rules, props, value, old.child(props, value, previous), &at.child(name))?;
                     } else if let Some((rules, props)) = rules.element.as_deref().zip(props.additional()) {
-                        self.value(rules, props, value, old.child(props, value, previous), &at.key(name))?;
+                        self.check_value(rules, props, value, old.child(props, value, previous), &at.key(name))?;
                     }
                 }
             }
@@ -271,7 +271,7 @@ impl Checker {
                     continue;
                 }
             }
-            let message = compiled.message.as_ref().and_then(|message| self.message(message, &variables));
+            let message = compiled.message.as_ref().and_then(|message| self.eval_message(message, &variables));
             let error = violation_error(rule, props, value, at, message);
             if old.unchanged && !compiled.uses_old_self {
                 self.warnings.push(error.to_string());
@@ -293,7 +293,7 @@ impl Checker {
     }
 
     /// The result of a message expression, if it is a valid message.
-    fn message(&mut self, program: &Program, variables: &[(&str, Cel); 2]) -> Option<String> {
+    fn eval_message(&mut self, program: &Program, variables: &[(&str, Cel); 2]) -> Option<String> {
         let Ok(Cel::String(text)) = self.run(program, variables) else { return None };
         let text = text.trim();
         let is_valid = !text.is_empty() && text.len() <= MAX_MESSAGE_BYTES && !text.contains('\n');

@@ -12,27 +12,27 @@ const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
 pub(super) fn validate(affinity: &Node<'_>, errors: &mut ErrorList) {
-    let node = affinity.get("nodeAffinity");
-    if let Some(selector) = node.get_opt(REQUIRED) {
-        node_selector(&selector, true, errors);
+    let node_affinity = affinity.get("nodeAffinity");
+    if let Some(selector) = node_affinity.get_opt(REQUIRED) {
+        validate_node_selector(&selector, true, errors);
     }
-    for term in node.list(PREFERRED) {
-        weight(&term, errors);
-        node_selector_term(&term.get("preference"), false, errors);
+    for term in node_affinity.list(PREFERRED) {
+        validate_weight(&term, errors);
+        validate_node_selector_term(&term.get("preference"), false, errors);
     }
     for key in ["podAffinity", "podAntiAffinity"] {
-        let pods = affinity.get(key);
-        for term in pods.list(REQUIRED) {
-            pod_term(&term, errors);
+        let pod_affinity = affinity.get(key);
+        for term in pod_affinity.list(REQUIRED) {
+            validate_pod_affinity_term(&term, errors);
         }
-        for term in pods.list(PREFERRED) {
-            weight(&term, errors);
-            pod_term(&term.get("podAffinityTerm"), errors);
+        for term in pod_affinity.list(PREFERRED) {
+            validate_weight(&term, errors);
+            validate_pod_affinity_term(&term.get("podAffinityTerm"), errors);
         }
     }
 }
 
-fn weight(term: &Node<'_>, errors: &mut ErrorList) {
+fn validate_weight(term: &Node<'_>, errors: &mut ErrorList) {
     let weight = term.int("weight");
     if !(1..=100).contains(&weight) {
         errors.push(field::invalid(&term.path.child("weight"), &weight, "must be in the range 1-100"));
@@ -40,29 +40,31 @@ fn weight(term: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates a node selector. With `check_values`, the values must be valid label values.
-pub(crate) fn node_selector(selector: &Node<'_>, check_values: bool, errors: &mut ErrorList) {
+pub(crate) fn validate_node_selector(selector: &Node<'_>, check_values: bool, errors: &mut ErrorList) {
     if selector.required_with_detail("nodeSelectorTerms", "must have at least one node selector term", errors) {
         for term in selector.list("nodeSelectorTerms") {
-            node_selector_term(&term, check_values, errors);
+            validate_node_selector_term(&term, check_values, errors);
         }
     }
 }
 
 /// Validates one term of a node selector.
-fn node_selector_term(term: &Node<'_>, check_values: bool, errors: &mut ErrorList) {
+fn validate_node_selector_term(term: &Node<'_>, check_values: bool, errors: &mut ErrorList) {
     for requirement in term.list("matchExpressions") {
         let values = requirement.list("values");
-        let at = requirement.path.child("values");
+        let path = requirement.path.child("values");
         match requirement.str("operator") {
             "In" | "NotIn" if values.is_empty() => {
-                errors.push(field::required(&at, "must be specified when `operator` is 'In' or 'NotIn'"))
+                errors.push(field::required(&path, "must be specified when `operator` is 'In' or 'NotIn'"))
             }
             "Exists" | "DoesNotExist" if !values.is_empty() => {
-                errors
-                    .push(field::forbidden(&at, "may not be specified when `operator` is 'Exists' or 'DoesNotExist'"));
+                errors.push(field::forbidden(
+                    &path,
+                    "may not be specified when `operator` is 'Exists' or 'DoesNotExist'",
+                ));
             }
             "Gt" | "Lt" if values.len() != 1 => {
-                errors.push(field::required(&at, "must be specified single value when `operator` is 'Lt' or 'Gt'"));
+                errors.push(field::required(&path, "must be specified single value when `operator` is 'Lt' or 'Gt'"));
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" | "Gt" | "Lt" => {}
             operator => errors.push(field::invalid(
@@ -71,7 +73,7 @@ fn node_selector_term(term: &Node<'_>, check_values: bool, errors: &mut ErrorLis
                 "not a valid selector operator",
             )),
         }
-        label_name(requirement.str("key"), &requirement.path.child("key"), errors);
+        validate_label_name(requirement.str("key"), &requirement.path.child("key"), errors);
         if check_values {
             values.iter().for_each(|v| v.check_as_name(names::is_label_value, errors));
         }
@@ -97,26 +99,26 @@ fn node_selector_term(term: &Node<'_>, check_values: bool, errors: &mut ErrorLis
     }
 }
 
-fn label_name(name: &str, at: &Path, errors: &mut ErrorList) {
-    errors.extend(names::is_qualified_name(name).into_iter().map(|m| field::invalid(at, name, m)));
+fn validate_label_name(name: &str, path: &Path, errors: &mut ErrorList) {
+    errors.extend(names::is_qualified_name(name).into_iter().map(|m| field::invalid(path, name, m)));
 }
 
-fn pod_term(term: &Node<'_>, errors: &mut ErrorList) {
+fn validate_pod_affinity_term(term: &Node<'_>, errors: &mut ErrorList) {
     term.selector("labelSelector", errors);
     term.selector("namespaceSelector", errors);
     for namespace in term.list("namespaces") {
-        let at = term.path.child("namespace");
+        let path = term.path.child("namespace");
         errors.extend(
-            names::is_dns1123_label(namespace.text()).into_iter().map(|m| field::invalid(&at, namespace.text(), m)),
+            names::is_dns1123_label(namespace.text()).into_iter().map(|m| field::invalid(&path, namespace.text(), m)),
         );
     }
-    label_keys(term, errors);
+    validate_label_keys(term, errors);
     term.required_with_detail("topologyKey", "can not be empty", errors);
-    label_name(term.str("topologyKey"), &term.path.child("topologyKey"), errors);
+    validate_label_name(term.str("topologyKey"), &term.path.child("topologyKey"), errors);
 }
 
 /// Validates `matchLabelKeys` and `mismatchLabelKeys`, whose values are taken from the Pod's own labels.
-fn label_keys(term: &Node<'_>, errors: &mut ErrorList) {
+fn validate_label_keys(term: &Node<'_>, errors: &mut ErrorList) {
     let selector = term.get_opt("labelSelector");
     for key in ["matchLabelKeys", "mismatchLabelKeys"] {
         let keys = term.list(key);
@@ -127,7 +129,7 @@ fn label_keys(term: &Node<'_>, errors: &mut ErrorList) {
             errors.push(field::forbidden(&term.path.child(key), "must not be specified when labelSelector is not set"));
             continue;
         }
-        keys.iter().for_each(|k| label_name(k.text(), &k.path, errors));
+        keys.iter().for_each(|k| validate_label_name(k.text(), &k.path, errors));
     }
     let matching = term.list("matchLabelKeys");
     if let Some(selector) = selector {
@@ -154,12 +156,12 @@ fn label_keys(term: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-pub(super) fn topology_spread(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_topology_spread(spec: &Node<'_>, errors: &mut ErrorList) {
     let constraints = spec.list("topologySpreadConstraints");
     let identity = |c: &Node<'_>| format!("{{{}, {}}}", c.str("topologyKey"), c.str("whenUnsatisfiable"));
     let last: HashMap<String, usize> = constraints.iter().enumerate().map(|(i, c)| (identity(c), i)).collect();
     for (i, constraint) in constraints.iter().enumerate() {
-        positive(constraint, "maxSkew", errors);
+        validate_positive(constraint, "maxSkew", errors);
         constraint.required_with_detail("topologyKey", "can not be empty", errors);
         constraint.always_one_of("whenUnsatisfiable", &["DoNotSchedule", "ScheduleAnyway"], errors);
         if last.get(&identity(constraint)).is_some_and(|last| i < *last) {
@@ -169,7 +171,7 @@ pub(super) fn topology_spread(spec: &Node<'_>, errors: &mut ErrorList) {
             ));
         }
         if let Some(domains) = constraint.get_opt("minDomains") {
-            positive(constraint, "minDomains", errors);
+            validate_positive(constraint, "minDomains", errors);
             let action = constraint.str("whenUnsatisfiable");
             if action != "DoNotSchedule" {
                 let detail = format!("can only use minDomains if whenUnsatisfiable=DoNotSchedule, not {action}");
@@ -179,23 +181,23 @@ pub(super) fn topology_spread(spec: &Node<'_>, errors: &mut ErrorList) {
         for key in ["nodeAffinityPolicy", "nodeTaintsPolicy"] {
             constraint.one_of(key, &["Honor", "Ignore"], errors);
         }
-        label_keys(constraint, errors);
+        validate_label_keys(constraint, errors);
         constraint.selector("labelSelector", errors);
     }
 }
 
 /// Validates the tolerations of a Pod or RuntimeClass.
-pub(crate) fn tolerations(parent: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_tolerations(parent: &Node<'_>, errors: &mut ErrorList) {
     for toleration in parent.list("tolerations") {
         let (key, operator, value, effect) =
             (toleration.str("key"), toleration.str("operator"), toleration.str("value"), toleration.str("effect"));
         if !key.is_empty() {
-            label_name(key, &toleration.path.child("key"), errors);
+            validate_label_name(key, &toleration.path.child("key"), errors);
         }
-        let at = toleration.path.child("operator");
+        let path = toleration.path.child("operator");
         if key.is_empty() && operator != "Exists" {
             let detail = "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
-            errors.push(field::invalid(&at, operator, detail));
+            errors.push(field::invalid(&path, operator, detail));
         }
         if toleration.has("tolerationSeconds") && effect != "NoExecute" {
             let detail = "effect must be 'NoExecute' when `tolerationSeconds` is set";
@@ -205,15 +207,15 @@ pub(crate) fn tolerations(parent: &Node<'_>, errors: &mut ErrorList) {
             "" | "Equal" => {
                 let messages = names::is_label_value(value);
                 if !messages.is_empty() {
-                    errors.push(field::invalid(&at, value, messages.join(";")));
+                    errors.push(field::invalid(&path, value, messages.join(";")));
                 }
             }
             "Exists" if !value.is_empty() => {
-                errors.push(field::invalid(&at, value, "value must be empty when `operator` is 'Exists'"))
+                errors.push(field::invalid(&path, value, "value must be empty when `operator` is 'Exists'"))
             }
             "Exists" => {}
-            "Lt" | "Gt" => errors.push(field::not_supported(&at, &operator, ["Equal", "Exists", "Lt", "Gt"])),
-            other => errors.push(field::not_supported(&at, &other, ["Equal", "Exists"])),
+            "Lt" | "Gt" => errors.push(field::not_supported(&path, &operator, ["Equal", "Exists", "Lt", "Gt"])),
+            other => errors.push(field::not_supported(&path, &other, ["Equal", "Exists"])),
         }
         if !effect.is_empty() {
             toleration.one_of("effect", &["NoSchedule", "PreferNoSchedule", "NoExecute"], errors);
@@ -221,8 +223,8 @@ pub(crate) fn tolerations(parent: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// A number that must be positive.
-fn positive(node: &Node<'_>, key: &str, errors: &mut ErrorList) {
+/// Validates that a number is positive.
+fn validate_positive(node: &Node<'_>, key: &str, errors: &mut ErrorList) {
     if node.int(key) <= 0 {
         errors.push(field::invalid(&node.path.child(key), &node.int(key), POSITIVE));
     }

@@ -21,44 +21,44 @@ const FORBIDDEN_EPHEMERAL_FIELDS: [&str; 8] = [
     "restartPolicy",
 ];
 
-pub(super) fn validate(spec: &Node<'_>, shared: &PodContext<'_>, errors: &mut ErrorList) {
+pub(super) fn validate(spec: &Node<'_>, pod: &PodContext<'_>, errors: &mut ErrorList) {
     let containers = spec.list("containers");
-    regular(spec, &containers, shared, errors);
+    validate_regular(spec, &containers, pod, errors);
     let mut names: HashSet<&str> = containers.iter().map(|c| c.str("name")).collect();
     for container in spec.list("initContainers") {
-        common(&container, shared, errors);
-        init(&container, shared, &mut names, errors);
+        validate_common(&container, pod, errors);
+        validate_init(&container, pod, &mut names, errors);
     }
     let targets = names.clone();
     for container in spec.list("ephemeralContainers") {
-        common(&container, shared, errors);
-        ephemeral(&container, &targets, &mut names, errors);
+        validate_common(&container, pod, errors);
+        validate_ephemeral(&container, &targets, &mut names, errors);
     }
 }
 
-fn regular(spec: &Node<'_>, containers: &[Node<'_>], shared: &PodContext<'_>, errors: &mut ErrorList) {
+fn validate_regular(spec: &Node<'_>, containers: &[Node<'_>], pod: &PodContext<'_>, errors: &mut ErrorList) {
     if containers.is_empty() {
         spec.required("containers", errors);
         return;
     }
     let mut seen: HashSet<&str> = HashSet::new();
     for container in containers {
-        common(container, shared, errors);
+        validate_common(container, pod, errors);
         let name = container.str("name");
         if seen.contains(&name) {
             errors.push(field::duplicate(&container.path.child("name"), name));
         } else {
             seen.insert(name);
         }
-        probes::validate(container, shared, errors);
-        restart_policy(container, errors);
+        probes::validate(container, pod, errors);
+        validate_restart_policy(container, errors);
     }
-    host_ports(containers, errors);
+    validate_host_ports(containers, errors);
 }
 
-fn init<'a>(container: &Node<'a>, shared: &PodContext<'_>, names: &mut HashSet<&'a str>, errors: &mut ErrorList) {
+fn validate_init<'a>(container: &Node<'a>, pod: &PodContext<'_>, names: &mut HashSet<&'a str>, errors: &mut ErrorList) {
     if container.has("restartPolicy") {
-        restart_policy(container, errors);
+        validate_restart_policy(container, errors);
     } else if !container.is_empty("restartPolicyRules") {
         container.required_with_detail(
             "restartPolicy",
@@ -72,10 +72,10 @@ fn init<'a>(container: &Node<'a>, shared: &PodContext<'_>, names: &mut HashSet<&
     } else if !name.is_empty() {
         names.insert(name);
     }
-    host_ports(std::slice::from_ref(container), errors);
+    validate_host_ports(std::slice::from_ref(container), errors);
     let sidecar = container.str("restartPolicy") == "Always";
     if sidecar {
-        probes::validate(container, shared, errors);
+        probes::validate(container, pod, errors);
     } else {
         for key in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
             container.forbidden(key, "may not be set for init containers without restartPolicy=Always", errors);
@@ -90,7 +90,12 @@ fn init<'a>(container: &Node<'a>, shared: &PodContext<'_>, names: &mut HashSet<&
     }
 }
 
-fn ephemeral<'a>(container: &Node<'a>, targets: &HashSet<&str>, names: &mut HashSet<&'a str>, errors: &mut ErrorList) {
+fn validate_ephemeral<'a>(
+    container: &Node<'a>,
+    targets: &HashSet<&str>,
+    names: &mut HashSet<&'a str>,
+    errors: &mut ErrorList,
+) {
     validate_pod_only(container, errors);
     let name = container.str("name");
     if names.contains(&name) {
@@ -121,18 +126,18 @@ fn ephemeral<'a>(container: &Node<'a>, targets: &HashSet<&str>, names: &mut Hash
     }
 }
 
-fn common(container: &Node<'_>, shared: &PodContext<'_>, errors: &mut ErrorList) {
+fn validate_common(container: &Node<'_>, pod: &PodContext<'_>, errors: &mut ErrorList) {
     container.required_name("name", names::is_dns1123_label, errors);
     container.required("image", errors);
     container.required_one_of("terminationMessagePolicy", &["File", "FallbackToLogsOnError"], errors);
-    ports(container, errors);
+    validate_ports(container, errors);
     env::validate(container, errors);
-    volumes::mounts(container, shared.volumes, errors);
-    volumes::devices(container, shared.volumes, errors);
+    volumes::validate_mounts(container, pod.volumes, errors);
+    volumes::validate_devices(container, pod.volumes, errors);
     container.required_one_of("imagePullPolicy", &["Always", "IfNotPresent", "Never"], errors);
-    resources::validate_container(&container.get("resources"), shared.claims, errors);
-    resize_policy(container, shared.restart_policy, errors);
-    security::validate_container(container, shared.host_users, errors);
+    resources::validate_container(&container.get("resources"), pod.claims, errors);
+    validate_resize_policy(container, pod.restart_policy, errors);
+    security::validate_container(container, pod.host_users, errors);
 }
 
 /// Checks that apply to the containers of Pods but not of templates.
@@ -143,7 +148,7 @@ pub(super) fn validate_pod_only(container: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn ports(container: &Node<'_>, errors: &mut ErrorList) {
+fn validate_ports(container: &Node<'_>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for port in container.list("ports") {
         let name = port.str("name");
@@ -165,14 +170,14 @@ fn ports(container: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn host_ports(containers: &[Node<'_>], errors: &mut ErrorList) {
+fn validate_host_ports(containers: &[Node<'_>], errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for port in containers.iter().flat_map(|c| c.list("ports")) {
-        let host = port.int("hostPort");
-        if host == 0 {
+        let host_port = port.int("hostPort");
+        if host_port == 0 {
             continue;
         }
-        let key = format!("{}/{}/{host}", port.str("protocol"), port.str("hostIP"));
+        let key = format!("{}/{}/{host_port}", port.str("protocol"), port.str("hostIP"));
         if seen.contains(&key) {
             errors.push(field::duplicate(&port.path.child("hostPort"), &key));
         } else {
@@ -181,8 +186,8 @@ fn host_ports(containers: &[Node<'_>], errors: &mut ErrorList) {
     }
 }
 
-fn resize_policy(container: &Node<'_>, restart_policy: &str, errors: &mut ErrorList) {
-    let at = container.path.child("resizePolicy");
+fn validate_resize_policy(container: &Node<'_>, restart_policy: &str, errors: &mut ErrorList) {
+    let path = container.path.child("resizePolicy");
     let mut seen = HashSet::new();
     for policy in container.list("resizePolicy") {
         let (resource, restart) = (policy.str("resourceName"), policy.str("restartPolicy"));
@@ -192,18 +197,18 @@ fn resize_policy(container: &Node<'_>, restart_policy: &str, errors: &mut ErrorL
         seen.insert(resource);
         for (value, supported) in [(resource, ["cpu", "memory"]), (restart, ["NotRequired", "RestartContainer"])] {
             if value.is_empty() {
-                errors.push(field::required(&at, ""));
+                errors.push(field::required(&path, ""));
             } else if !supported.contains(&value) {
-                errors.push(field::not_supported(&at, &value, supported));
+                errors.push(field::not_supported(&path, &value, supported));
             }
         }
         if restart_policy == "Never" && restart != "NotRequired" {
-            errors.push(field::invalid(&at, restart, "must be 'NotRequired' when pod `restartPolicy` is 'Never'"));
+            errors.push(field::invalid(&path, restart, "must be 'NotRequired' when pod `restartPolicy` is 'Never'"));
         }
     }
 }
 
-fn restart_policy(container: &Node<'_>, errors: &mut ErrorList) {
+fn validate_restart_policy(container: &Node<'_>, errors: &mut ErrorList) {
     let rules = container.list("restartPolicyRules");
     if !container.has("restartPolicy") {
         if !rules.is_empty() {

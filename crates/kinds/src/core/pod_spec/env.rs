@@ -4,12 +4,12 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use super::paths::no_backsteps;
+use super::paths::validate_no_backsteps;
 use super::shared::containers;
 use crate::check::Node;
 
 /// The Pod fields that an environment variable may reference.
-const FIELDS: [&str; 9] = [
+const ENV_FIELDS: [&str; 9] = [
     "metadata.name",
     "metadata.namespace",
     "metadata.uid",
@@ -38,7 +38,7 @@ pub(super) fn validate(container: &Node<'_>, errors: &mut ErrorList) {
     for variable in container.list("env") {
         variable.required_name("name", names::is_env_var_name, errors);
         if let Some(from) = variable.get_opt("valueFrom") {
-            value_from(&from, !variable.is_empty("value"), errors);
+            validate_value_from(&from, !variable.is_empty("value"), errors);
         }
     }
     for source in container.list("envFrom") {
@@ -57,21 +57,21 @@ pub(super) fn validate(container: &Node<'_>, errors: &mut ErrorList) {
                 );
             }
         }
-        let at = container.path.child("envFrom");
+        let path = container.path.child("envFrom");
         match sources {
-            0 => errors.push(field::invalid(&at, "", "must specify one of: `configMapRef` or `secretRef`")),
+            0 => errors.push(field::invalid(&path, "", "must specify one of: `configMapRef` or `secretRef`")),
             1 => {}
-            _ => errors.push(field::invalid(&at, "", "may not have more than one field specified at a time")),
+            _ => errors.push(field::invalid(&path, "", "may not have more than one field specified at a time")),
         }
     }
 }
 
-fn value_from(from: &Node<'_>, has_value: bool, errors: &mut ErrorList) {
+fn validate_value_from(from: &Node<'_>, has_value: bool, errors: &mut ErrorList) {
     if let Some(reference) = from.get_opt("fieldRef") {
-        field_ref(&reference, &FIELDS, errors);
+        validate_field_ref(&reference, &ENV_FIELDS, errors);
     }
     if let Some(reference) = from.get_opt("resourceFieldRef") {
-        resource_ref(&reference, false, errors);
+        validate_resource_ref(&reference, false, errors);
     }
     for key in ["configMapKeyRef", "secretKeyRef"] {
         if let Some(reference) = from.get_opt(key) {
@@ -83,7 +83,7 @@ fn value_from(from: &Node<'_>, has_value: bool, errors: &mut ErrorList) {
         reference.required_name("key", names::is_env_var_name, errors);
         reference.required_name("volumeName", names::is_dns1123_label, errors);
         if reference.required("path", errors) {
-            no_backsteps(reference.str("path"), &reference.path.child("path"), errors);
+            validate_no_backsteps(reference.str("path"), &reference.path.child("path"), errors);
         }
     }
     match SOURCES.iter().filter(|s| from.has(s)).count() {
@@ -98,7 +98,7 @@ fn value_from(from: &Node<'_>, has_value: bool, errors: &mut ErrorList) {
 }
 
 /// Validates a reference to one of the allowed Pod `fields`.
-pub(super) fn field_ref(reference: &Node<'_>, fields: &[&str], errors: &mut ErrorList) {
+pub(super) fn validate_field_ref(reference: &Node<'_>, fields: &[&str], errors: &mut ErrorList) {
     if !reference.required("apiVersion", errors) || !reference.required("fieldPath", errors) {
         return;
     }
@@ -113,8 +113,8 @@ pub(super) fn field_ref(reference: &Node<'_>, fields: &[&str], errors: &mut Erro
     }
     if let Some((name, subscript)) = split_subscript(path) {
         match name {
-            "metadata.annotations" => qualified_name(&subscript.to_lowercase(), &reference.path, errors),
-            "metadata.labels" => qualified_name(subscript, &reference.path, errors),
+            "metadata.annotations" => validate_qualified_name(&subscript.to_lowercase(), &reference.path, errors),
+            "metadata.labels" => validate_qualified_name(subscript, &reference.path, errors),
             _ => reference.invalid(
                 "fieldPath",
                 format!("error converting fieldPath: field label does not support subscript: {path}"),
@@ -123,7 +123,7 @@ pub(super) fn field_ref(reference: &Node<'_>, fields: &[&str], errors: &mut Erro
         }
         return;
     }
-    let is_known = FIELDS.contains(&path)
+    let is_known = ENV_FIELDS.contains(&path)
         || VOLUME_FIELDS.contains(&path)
         || matches!(path, "spec.restartPolicy" | "spec.schedulerName" | "status.phase");
     if !is_known {
@@ -141,12 +141,12 @@ fn split_subscript(path: &str) -> Option<(&str, &str)> {
     path.strip_suffix("']")?.split_once("['")
 }
 
-fn qualified_name(name: &str, at: &Path, errors: &mut ErrorList) {
-    errors.extend(names::is_qualified_name(name).into_iter().map(|m| field::invalid(at, name, m)));
+fn validate_qualified_name(name: &str, path: &Path, errors: &mut ErrorList) {
+    errors.extend(names::is_qualified_name(name).into_iter().map(|m| field::invalid(path, name, m)));
 }
 
 /// Validates a reference to a container resource.
-pub(super) fn resource_ref(reference: &Node<'_>, in_volume: bool, errors: &mut ErrorList) {
+pub(super) fn validate_resource_ref(reference: &Node<'_>, in_volume: bool, errors: &mut ErrorList) {
     let resource = reference.str("resource");
     let huge_pages = ["requests.hugepages-", "limits.hugepages-"].iter().any(|p| resource.starts_with(p));
     if in_volume && reference.is_empty("containerName") {
@@ -175,7 +175,7 @@ pub(super) fn resource_ref(reference: &Node<'_>, in_volume: bool, errors: &mut E
 const BYTE_DIVISORS: [&str; 13] = ["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
 
 /// Files that variables are read from must be in the Pod's volumes.
-pub(super) fn file_key_volumes(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_file_key_volumes(spec: &Node<'_>, errors: &mut ErrorList) {
     let volumes = spec.list("volumes");
     for variable in containers(spec).iter().flat_map(|c| c.list("env")) {
         let Some(reference) = variable.get("valueFrom").get_opt("fileKeyRef") else { continue };

@@ -11,13 +11,15 @@ mod security;
 mod shared;
 mod volumes;
 
-pub(crate) use affinity::{node_selector, tolerations};
-pub(super) use annotations::{APP_ARMOR, CONTAINER_SECCOMP, POD_SECCOMP, validate_pod as pod_annotations};
-pub(crate) use resources::{
-    container_resource_name, is_huge_page, is_native_resource, is_quota_resource, limit_resource_name, may_overcommit,
-    overhead, quantity_value, quota_resource_name,
+pub(crate) use affinity::{validate_node_selector, validate_tolerations};
+pub(super) use annotations::{
+    APP_ARMOR_PREFIX, CONTAINER_SECCOMP_PREFIX, POD_SECCOMP_ANNOTATION, validate_pod as validate_pod_annotations,
 };
-pub(crate) use volumes::{access_modes, claim_spec, persistent_sources};
+pub(crate) use resources::{
+    is_huge_page, is_native_resource, is_quota_resource, may_overcommit, validate_container_resource_name,
+    validate_limit_resource_name, validate_overhead, validate_quantity, validate_quota_resource_name,
+};
+pub(crate) use volumes::{validate_access_modes, validate_claim_spec, validate_persistent_sources};
 
 use std::collections::HashSet;
 
@@ -33,8 +35,8 @@ const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_CHARACTERS: usize = 2048;
 
 /// Validates a new Pod.
-pub(crate) fn new_pod(new: &Value) -> ErrorList {
-    let mut errors = pod(new);
+pub(crate) fn validate_new_pod(new: &Value) -> ErrorList {
+    let mut errors = validate_metadata_and_spec(new);
     let spec = Node::field(new, "spec");
     if !spec.is_empty("ephemeralContainers") {
         errors.push(field::forbidden(&spec.path.child("ephemeralContainers"), "cannot be set on create"));
@@ -45,18 +47,18 @@ pub(crate) fn new_pod(new: &Value) -> ErrorList {
             "cannot be set until all schedulingGates have been cleared",
         ));
     }
-    annotations::match_fields(&new["metadata"]["annotations"], &spec, &mut errors);
+    annotations::validate_fields_match(&new["metadata"]["annotations"], &spec, &mut errors);
     errors
 }
 
 /// Validates a whole Pod, new or updated.
-pub(crate) fn pod(pod: &Value) -> ErrorList {
+pub(crate) fn validate_metadata_and_spec(pod: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let spec = Node::field(pod, "spec");
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
     annotations::validate_pod(pod, &mut errors);
     validate_token_projections(&spec, &mut errors);
-    errors.extend(validate(&spec, Some(name)));
+    errors.extend(validate_spec(&spec, Some(name)));
     spec.nonnegative("terminationGracePeriodSeconds", &mut errors);
     for list in ["containers", "initContainers"] {
         for container in spec.list(list) {
@@ -67,15 +69,15 @@ pub(crate) fn pod(pod: &Value) -> ErrorList {
 }
 
 /// Validates a template.
-pub(crate) fn template(template: &Node<'_>) -> ErrorList {
+pub(crate) fn validate_template(template: &Node<'_>) -> ErrorList {
     let mut errors = ErrorList::new();
     let metadata = &template.value["metadata"];
     errors.extend(metadata::labels(&metadata["labels"], &template.path.child("labels")));
     errors.extend(metadata::annotations(&metadata["annotations"], &template.path.child("annotations")));
     let spec = template.get("spec");
     annotations::validate(&metadata["annotations"], &spec, &template.path.child("annotations"), &mut errors);
-    errors.extend(validate(&spec, None));
-    annotations::match_fields(&metadata["annotations"], &spec, &mut errors);
+    errors.extend(validate_spec(&spec, None));
+    annotations::validate_fields_match(&metadata["annotations"], &spec, &mut errors);
     if !spec.is_empty("ephemeralContainers") {
         errors.push(field::forbidden(
             &spec.path.child("ephemeralContainers"),
@@ -85,16 +87,16 @@ pub(crate) fn template(template: &Node<'_>) -> ErrorList {
     errors
 }
 
-/// Validates a spec. `pod` is the Pod's name, or `None` for a template.
-fn validate(spec: &Node<'_>, pod: Option<&str>) -> ErrorList {
+/// Validates a spec. `pod_name` is `None` for a template.
+fn validate_spec(spec: &Node<'_>, pod_name: Option<&str>) -> ErrorList {
     let mut errors = ErrorList::new();
     let e = &mut errors;
     spec.required_non_null("terminationGracePeriodSeconds", e);
-    let volumes = volumes::validate(spec, pod, e);
+    let volumes = volumes::validate(spec, pod_name, e);
     let claims: Vec<&str> =
         spec.list("resourceClaims").iter().map(|c| c.str("name")).filter(|n| !n.is_empty()).collect();
-    resource_claims(spec, e);
-    let shared = shared::PodContext {
+    validate_resource_claims(spec, e);
+    let context = shared::PodContext {
         volumes: &volumes,
         claims: &claims,
         grace_period: spec.opt_int("terminationGracePeriodSeconds"),
@@ -102,9 +104,9 @@ fn validate(spec: &Node<'_>, pod: Option<&str>) -> ErrorList {
         os: spec.get_opt("os").map(|os| os.str("name")),
         host_users: !spec.has("hostUsers") || spec.flag("hostUsers"),
     };
-    containers::validate(spec, &shared, e);
+    containers::validate(spec, &context, e);
     resources::validate_pod(spec, &claims, e);
-    host_network(spec, pod.is_some(), e);
+    validate_host_network(spec, pod_name.is_some(), e);
     spec.required_one_of("restartPolicy", &["Always", "OnFailure", "Never"], e);
     spec.required_one_of("dnsPolicy", &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"], e);
     e.extend(metadata::labels(spec.get("nodeSelector").value, &spec.path.child("nodeSelector")));
@@ -113,15 +115,15 @@ fn validate(spec: &Node<'_>, pod: Option<&str>) -> ErrorList {
         spec.invalid("shareProcessNamespace", "ShareProcessNamespace and HostPID cannot both be enabled", e);
     }
     affinity::validate(&spec.get("affinity"), e);
-    dns(spec, e);
+    validate_dns(spec, e);
     for gate in spec.list("readinessGates") {
         gate.check_name("conditionType", names::is_qualified_name, e);
     }
-    scheduling_gates(spec, e);
-    affinity::topology_spread(spec, e);
-    security::host_process(spec, e);
-    host_users(spec, e);
-    hostname_override(spec, e);
+    validate_scheduling_gates(spec, e);
+    affinity::validate_topology_spread(spec, e);
+    security::validate_host_process(spec, e);
+    validate_host_users(spec, e);
+    validate_hostname_override(spec, e);
     for (key, rule) in [
         ("serviceAccountName", names::is_dns1123_subdomain as fn(&str) -> Vec<String>),
         ("nodeName", names::is_dns1123_subdomain),
@@ -134,9 +136,9 @@ fn validate(spec: &Node<'_>, pod: Option<&str>) -> ErrorList {
         }
     }
     spec.in_range("activeDeadlineSeconds", 1, i64::from(i32::MAX), e);
-    affinity::tolerations(spec, e);
+    affinity::validate_tolerations(spec, e);
     for alias in spec.list("hostAliases") {
-        e.extend(ip::address(&alias.path.child("ip"), alias.str("ip")));
+        e.extend(ip::validate_address(&alias.path.child("ip"), alias.str("ip")));
         for hostname in alias.list("hostnames") {
             hostname.check_as_name(names::is_dns1123_subdomain, e);
         }
@@ -148,15 +150,15 @@ fn validate(spec: &Node<'_>, pod: Option<&str>) -> ErrorList {
         spec.required_one_of("preemptionPolicy", &["PreemptLowerPriority", "Never"], e);
     }
     if let Some(amounts) = spec.get_opt("overhead") {
-        overhead(&amounts, e);
+        validate_overhead(&amounts, e);
     }
     if let Some(os) = spec.get_opt("os") {
         match os.str("name") {
             "" => {
                 os.required("name", e);
             }
-            "linux" => security::linux(spec, e),
-            "windows" => security::windows(spec, e),
+            "linux" => security::validate_linux(spec, e),
+            "windows" => security::validate_windows(spec, e),
             other => e.push(field::not_supported(&os.path, &other, ["linux", "windows"])),
         }
     }
@@ -167,7 +169,7 @@ fn validate(spec: &Node<'_>, pod: Option<&str>) -> ErrorList {
             group.invalid("podGroupName", "must specify one of: `podGroupName`", e);
         }
     }
-    env::file_key_volumes(spec, e);
+    env::validate_file_key_volumes(spec, e);
     errors
 }
 
@@ -179,7 +181,7 @@ fn validate_token_projections(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn resource_claims(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_resource_claims(spec: &Node<'_>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for claim in spec.list("resourceClaims") {
         let name = claim.str("name");
@@ -208,22 +210,22 @@ fn resource_claims(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn host_network(spec: &Node<'_>, is_pod: bool, errors: &mut ErrorList) {
+fn validate_host_network(spec: &Node<'_>, is_pod: bool, errors: &mut ErrorList) {
     if !spec.flag("hostNetwork") {
         return;
     }
     for container in spec.list("containers") {
         for port in container.list("ports") {
-            let (host, container_port) = (port.int("hostPort"), port.int("containerPort"));
-            if (is_pod || host != 0) && host != container_port {
+            let (host_port, container_port) = (port.int("hostPort"), port.int("containerPort"));
+            if (is_pod || host_port != 0) && host_port != container_port {
                 let detail = "must match `containerPort` when `hostNetwork` is true";
-                errors.push(field::invalid(&port.path.child("hostPort"), &host, detail));
+                errors.push(field::invalid(&port.path.child("hostPort"), &host_port, detail));
             }
         }
     }
 }
 
-fn dns(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_dns(spec: &Node<'_>, errors: &mut ErrorList) {
     let config = spec.get("dnsConfig");
     if spec.str("dnsPolicy") == "None" {
         if config.value.is_null() {
@@ -244,7 +246,7 @@ fn dns(spec: &Node<'_>, errors: &mut ErrorList) {
         config.invalid("nameservers", format!("must not have more than {MAX_NAMESERVERS} nameservers"), errors);
     }
     for server in servers {
-        errors.extend(ip::address(&server.path, server.text()));
+        errors.extend(ip::validate_address(&server.path, server.text()));
     }
     let searches = config.list("searches");
     if searches.len() > MAX_SEARCHES {
@@ -271,7 +273,7 @@ fn dns(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn scheduling_gates(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_scheduling_gates(spec: &Node<'_>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for gate in spec.list("schedulingGates") {
         let name = gate.str("name");
@@ -283,7 +285,7 @@ fn scheduling_gates(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn host_users(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_host_users(spec: &Node<'_>, errors: &mut ErrorList) {
     if !spec.has("hostUsers") || spec.flag("hostUsers") {
         return;
     }
@@ -299,7 +301,7 @@ fn host_users(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn hostname_override(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_hostname_override(spec: &Node<'_>, errors: &mut ErrorList) {
     let Some(name) = spec.get_opt("hostnameOverride") else { return };
     for key in ["setHostnameAsFQDN", "hostNetwork"] {
         if spec.flag(key) {

@@ -4,24 +4,24 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
 /// The path must be relative and must not contain `..`.
-pub(super) fn local_path(path: &str, at: &Path, errors: &mut ErrorList) {
+pub(super) fn validate_local_path(path: &str, field_path: &Path, errors: &mut ErrorList) {
     if path.starts_with('/') {
-        errors.push(field::invalid(at, path, "must be a relative path"));
+        errors.push(field::invalid(field_path, path, "must be a relative path"));
     }
-    no_backsteps(path, at, errors);
+    validate_no_backsteps(path, field_path, errors);
 }
 
 /// The path must not contain `..`.
-pub(super) fn no_backsteps(path: &str, at: &Path, errors: &mut ErrorList) {
+pub(super) fn validate_no_backsteps(path: &str, field_path: &Path, errors: &mut ErrorList) {
     if path.split('/').any(|part| part == "..") {
-        errors.push(field::invalid(at, path, "must not contain '..'"));
+        errors.push(field::invalid(field_path, path, "must not contain '..'"));
     }
 }
 
 /// The path must be relative and must not start with the prefix that the kubelet reserves.
-pub(super) fn non_reserved_path(path: &str, at: &Path, errors: &mut ErrorList) {
-    local_path(path, at, errors);
+pub(super) fn validate_non_reserved_path(path: &str, field_path: &Path, errors: &mut ErrorList) {
+    validate_local_path(path, field_path, errors);
     if path.starts_with("..") && !path.starts_with("../") {
-        errors.push(field::invalid(at, path, "must not start with '..'"));
+        errors.push(field::invalid(field_path, path, "must not start with '..'"));
     }
 }

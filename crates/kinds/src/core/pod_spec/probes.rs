@@ -8,23 +8,22 @@ use trireme_machinery::path::Path;
 use super::shared::PodContext;
 use crate::check::Node;
 
-pub(super) fn validate(container: &Node<'_>, shared: &PodContext<'_>, errors: &mut ErrorList) {
+pub(super) fn validate(container: &Node<'_>, pod: &PodContext<'_>, errors: &mut ErrorList) {
     if let Some(lifecycle) = container.get_opt("lifecycle") {
         for key in ["postStart", "preStop"] {
             if let Some(hook) = lifecycle.get_opt(key) {
-                handler(&hook, shared.grace_period, errors);
+                validate_handler(&hook, pod.grace_period, errors);
             }
         }
         if let Some(signal) = lifecycle.get_opt("stopSignal") {
-            stop_signal(&signal, shared.os, errors);
+            validate_stop_signal(&signal, pod.os, errors);
         }
     }
     for key in ["livenessProbe", "readinessProbe", "startupProbe"] {
         let Some(probe) = container.get_opt(key) else { continue };
-        handler(&probe, shared.grace_period, errors);
-        for number in ["initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"]
-        {
-            probe.nonnegative(number, errors);
+        validate_handler(&probe, pod.grace_period, errors);
+        for key in ["initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"] {
+            probe.nonnegative(key, errors);
         }
         let grace = "terminationGracePeriodSeconds";
         if probe.opt_int(grace).is_some_and(|g| g <= 0) {
@@ -41,7 +40,7 @@ pub(super) fn validate(container: &Node<'_>, shared: &PodContext<'_>, errors: &m
     }
 }
 
-fn stop_signal(signal: &Node<'_>, os: Option<&str>, errors: &mut ErrorList) {
+fn validate_stop_signal(signal: &Node<'_>, os: Option<&str>, errors: &mut ErrorList) {
     match os {
         None => errors.push(field::forbidden(&signal.path, "may not be set for containers with empty `spec.os.name`")),
         Some("windows") if !matches!(signal.text(), "SIGKILL" | "SIGTERM") => {
@@ -66,7 +65,7 @@ fn signals() -> Vec<String> {
 }
 
 /// A probe or hook must have exactly one handler.
-fn handler(parent: &Node<'_>, grace: Option<i64>, errors: &mut ErrorList) {
+fn validate_handler(parent: &Node<'_>, grace: Option<i64>, errors: &mut ErrorList) {
     let mut found = false;
     for key in ["exec", "httpGet", "tcpSocket", "grpc", "sleep"] {
         let Some(action) = parent.get_opt(key) else { continue };
@@ -79,10 +78,10 @@ fn handler(parent: &Node<'_>, grace: Option<i64>, errors: &mut ErrorList) {
             "exec" => {
                 action.required("command", errors);
             }
-            "httpGet" => http_get(&action, errors),
-            "tcpSocket" => port(&action, errors),
+            "httpGet" => validate_http_get(&action, errors),
+            "tcpSocket" => validate_port(&action, errors),
             "grpc" => {
-                port(&action, errors);
+                validate_port(&action, errors);
                 action.one_of("mode", &["Plaintext", "TLS"], errors);
             }
             _ => {
@@ -99,14 +98,14 @@ fn handler(parent: &Node<'_>, grace: Option<i64>, errors: &mut ErrorList) {
     }
 }
 
-fn http_get(action: &Node<'_>, errors: &mut ErrorList) {
+fn validate_http_get(action: &Node<'_>, errors: &mut ErrorList) {
     action.required("path", errors);
-    port(action, errors);
+    validate_port(action, errors);
     action.always_one_of("scheme", &["HTTP", "HTTPS"], errors);
     for header in action.list("httpHeaders") {
         let name = header.str("name");
-        let at = action.path.child("httpHeaders");
-        errors.extend(names::is_http_header_name(name).into_iter().map(|m| field::invalid(&at, name, m)));
+        let path = action.path.child("httpHeaders");
+        errors.extend(names::is_http_header_name(name).into_iter().map(|m| field::invalid(&path, name, m)));
     }
     if let Some(protocol) = action.get_opt("protocol") {
         action.one_of("protocol", &["HTTP1", "HTTP2"], errors);
@@ -120,17 +119,17 @@ fn http_get(action: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn port(action: &Node<'_>, errors: &mut ErrorList) {
-    errors.extend(number_or_name(&action.get("port").value.clone(), &action.path.child("port")));
+fn validate_port(action: &Node<'_>, errors: &mut ErrorList) {
+    errors.extend(validate_port_number_or_name(&action.get("port").value.clone(), &action.path.child("port")));
 }
 
 /// A port must be a number or a port name.
-fn number_or_name(port: &Value, at: &Path) -> ErrorList {
+fn validate_port_number_or_name(port: &Value, path: &Path) -> ErrorList {
     match port.as_str() {
-        Some(name) => names::is_port_name(name).into_iter().map(|m| field::invalid(at, name, m)).collect(),
+        Some(name) => names::is_port_name(name).into_iter().map(|m| field::invalid(path, name, m)).collect(),
         None => {
             let number = port.as_i64().unwrap_or_default();
-            names::is_port_number(number).into_iter().map(|m| field::invalid(at, &number, m)).collect()
+            names::is_port_number(number).into_iter().map(|m| field::invalid(path, &number, m)).collect()
         }
     }
 }

@@ -72,17 +72,17 @@ fn is_integer(resource: &str) -> bool {
 }
 
 /// Validates a resource name. An unqualified name must be a standard resource.
-fn resource_name(resource: &str, at: &Path, errors: &mut ErrorList) -> bool {
+fn validate_resource_name(resource: &str, path: &Path, errors: &mut ErrorList) -> bool {
     let messages = names::is_qualified_name(resource);
     let is_valid = messages.is_empty();
-    errors.extend(messages.into_iter().map(|m| field::invalid(at, resource, m)));
+    errors.extend(messages.into_iter().map(|m| field::invalid(path, resource, m)));
     if is_valid
         && !resource.contains('/')
         && !STANDARD_RESOURCES.contains(&resource)
         && !is_huge_page(resource)
         && !is_quota_huge_page(resource)
     {
-        errors.push(field::invalid(at, resource, "must be a standard resource type or fully qualified"));
+        errors.push(field::invalid(path, resource, "must be a standard resource type or fully qualified"));
         return false;
     }
     is_valid
@@ -93,23 +93,23 @@ fn is_quota_huge_page(resource: &str) -> bool {
 }
 
 /// Checks that a container can request the resource.
-pub(crate) fn container_resource_name(resource: &str, at: &Path, errors: &mut ErrorList) {
-    resource_name(resource, at, errors);
+pub(crate) fn validate_container_resource_name(resource: &str, path: &Path, errors: &mut ErrorList) {
+    validate_resource_name(resource, path, errors);
     if !resource.contains('/') {
         if !CONTAINER_RESOURCES.contains(&resource) && !is_huge_page(resource) {
-            errors.push(field::invalid(at, resource, "must be a standard resource for containers"));
+            errors.push(field::invalid(path, resource, "must be a standard resource for containers"));
         }
     } else if !is_native_resource(resource) && !is_extended_resource(resource) {
-        errors.push(field::invalid(at, resource, "doesn't follow extended resource name standard"));
+        errors.push(field::invalid(path, resource, "doesn't follow extended resource name standard"));
     }
 }
 
 /// Checks that a limit range of this type can limit the resource.
-pub(crate) fn limit_resource_name(ty: &str, resource: &str, at: &Path, errors: &mut ErrorList) {
+pub(crate) fn validate_limit_resource_name(ty: &str, resource: &str, path: &Path, errors: &mut ErrorList) {
     if matches!(ty, "Pod" | "Container") {
-        container_resource_name(resource, at, errors)
+        validate_container_resource_name(resource, path, errors)
     } else {
-        let _ = resource_name(resource, at, errors);
+        let _ = validate_resource_name(resource, path, errors);
     }
 }
 
@@ -121,21 +121,24 @@ pub(crate) fn is_quota_resource(resource: &str) -> bool {
 }
 
 /// Checks that a quota can limit the resource.
-pub(crate) fn quota_resource_name(resource: &str, at: &Path, errors: &mut ErrorList) {
-    resource_name(resource, at, errors);
+pub(crate) fn validate_quota_resource_name(resource: &str, path: &Path, errors: &mut ErrorList) {
+    validate_resource_name(resource, path, errors);
     if !resource.contains('/') && !is_quota_resource(resource) {
-        errors.push(field::invalid(at, resource, "must be a standard resource for quota"));
+        errors.push(field::invalid(path, resource, "must be a standard resource for quota"));
     }
 }
 
-fn pod_resource_name(resource: &str, at: &Path, errors: &mut ErrorList) {
-    if resource_name(resource, at, errors) && !matches!(resource, "cpu" | "memory") && !is_huge_page(resource) {
-        errors.push(field::not_supported(at, &resource, ["cpu", "hugepages-", "memory"]));
+fn validate_pod_resource_name(resource: &str, path: &Path, errors: &mut ErrorList) {
+    if validate_resource_name(resource, path, errors)
+        && !matches!(resource, "cpu" | "memory")
+        && !is_huge_page(resource)
+    {
+        errors.push(field::not_supported(path, &resource, ["cpu", "hugepages-", "memory"]));
     }
 }
 
 /// Validates an amount of a resource.
-pub(crate) fn quantity_value(resource: &str, amount: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_quantity(resource: &str, amount: &Node<'_>, errors: &mut ErrorList) {
     let Some(quantity) = amount.quantity() else { return };
     if quantity.is_negative() {
         errors.push(field::invalid(&amount.path, amount.text(), NOT_NEGATIVE));
@@ -157,12 +160,12 @@ fn validate_huge_pages(resource: &str, amount: &Node<'_>, errors: &mut ErrorList
 }
 
 /// A runtime's overhead is validated like a container's limits.
-pub(crate) fn overhead(amounts: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_overhead(amounts: &Node<'_>, errors: &mut ErrorList) {
     validate_container(&Node { value: &json!({"limits": amounts.value}), path: amounts.path.clone() }, &[], errors);
 }
 
 pub(super) fn validate_container(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
-    requirements(resources, claims, container_resource_name, errors);
+    validate_requirements(resources, claims, validate_container_resource_name, errors);
 }
 
 pub(super) fn validate_pod(spec: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
@@ -172,11 +175,11 @@ pub(super) fn validate_pod(spec: &Node<'_>, claims: &[&str], errors: &mut ErrorL
         return;
     }
     resources.forbidden("claims", "claims may not be set for Resources at pod-level", errors);
-    requirements(&resources, claims, pod_resource_name, errors);
-    consistency(spec, &resources, errors);
+    validate_requirements(&resources, claims, validate_pod_resource_name, errors);
+    validate_consistency(spec, &resources, errors);
 }
 
-fn requirements(
+fn validate_requirements(
     resources: &Node<'_>,
     claims: &[&str],
     name_rule: fn(&str, &Path, &mut ErrorList),
@@ -185,23 +188,23 @@ fn requirements(
     let (limits, requests) = (resources.entries("limits"), resources.entries("requests"));
     for (resource, limit) in &limits {
         name_rule(resource, &limit.path, errors);
-        quantity_value(resource, limit, errors);
+        validate_quantity(resource, limit, errors);
         validate_huge_pages(resource, limit, errors);
     }
-    let at = resources.path.child("requests");
+    let path = resources.path.child("requests");
     for (resource, request) in &requests {
         name_rule(resource, &request.path, errors);
-        quantity_value(resource, request, errors);
+        validate_quantity(resource, request, errors);
         validate_huge_pages(resource, request, errors);
         let limit = limits.iter().find(|(r, _)| r == resource).and_then(|(_, limit)| limit.quantity());
         match (request.quantity(), limit) {
             (Some(request), Some(limit)) if request != limit && !may_overcommit(resource) => {
                 let detail = format!("must be equal to {resource} limit of {limit}");
-                errors.push(field::invalid(&at, &request.to_string(), detail));
+                errors.push(field::invalid(&path, &request.to_string(), detail));
             }
             (Some(request), Some(limit)) if request > limit => {
                 let detail = format!("must be less than or equal to {resource} limit of {limit}");
-                errors.push(field::invalid(&at, &request.to_string(), detail));
+                errors.push(field::invalid(&path, &request.to_string(), detail));
             }
             (_, None) if !may_overcommit(resource) => {
                 errors.push(field::required(
@@ -216,10 +219,10 @@ fn requirements(
     if resource_names().any(is_huge_page) && !resource_names().any(|r| matches!(r, "cpu" | "memory")) {
         errors.push(field::forbidden(&resources.path, "HugePages require cpu or memory"));
     }
-    claim_names(resources, claims, errors);
+    validate_claim_names(resources, claims, errors);
 }
 
-fn claim_names(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
+fn validate_claim_names(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
     let mut seen: Vec<String> = Vec::new();
     for claim in resources.list("claims") {
         let (name, request) = (claim.str("name"), claim.str("request"));
@@ -257,7 +260,7 @@ fn claim_names(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
 }
 
 /// The containers' resources must fit within the Pod's.
-fn consistency(spec: &Node<'_>, resources: &Node<'_>, errors: &mut ErrorList) {
+fn validate_consistency(spec: &Node<'_>, resources: &Node<'_>, errors: &mut ErrorList) {
     let containers = spec.list("containers");
     let parts = json!({"containers": spec.value["containers"], "initContainers": spec.value["initContainers"]});
     for key in ["requests", "limits"] {
@@ -277,9 +280,9 @@ fn consistency(spec: &Node<'_>, resources: &Node<'_>, errors: &mut ErrorList) {
             if let (Some(limit), Some(pod_limit)) = (limit.quantity(), pod_limit)
                 && limit > pod_limit
             {
-                let at = resources.path.child("containers").index(i).key(resource).child("limits");
+                let path = resources.path.child("containers").index(i).key(resource).child("limits");
                 errors.push(field::invalid(
-                    &at,
+                    &path,
                     &limit.to_string(),
                     format!("must be less than or equal to pod limits of {pod_limit}"),
                 ));

@@ -6,7 +6,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::go;
 use trireme_machinery::names;
 
-use super::paths::local_path;
+use super::paths::validate_local_path;
 use super::shared::containers;
 use crate::check::{Node, go_json_object};
 
@@ -15,28 +15,28 @@ const SYSCTL_PATTERN: &str = r"([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\./])*[a-z0-9]([-
 
 pub(super) fn validate_pod(spec: &Node<'_>, errors: &mut ErrorList) {
     let Some(context) = spec.get_opt("securityContext") else { return };
-    group_id(&context.get("fsGroup"), errors);
-    user_id(&context.get("runAsUser"), errors);
-    group_id(&context.get("runAsGroup"), errors);
-    context.list("supplementalGroups").iter().for_each(|g| group_id(g, errors));
-    sysctls(spec, &context, errors);
+    validate_group_id(&context.get("fsGroup"), errors);
+    validate_user_id(&context.get("runAsUser"), errors);
+    validate_group_id(&context.get("runAsGroup"), errors);
+    context.list("supplementalGroups").iter().for_each(|g| validate_group_id(g, errors));
+    validate_sysctls(spec, &context, errors);
     context.one_of("fsGroupChangePolicy", &["Always", "OnRootMismatch"], errors);
-    seccomp(&context, errors);
-    windows_options(&context, errors);
-    app_armor(&context, errors);
+    validate_seccomp(&context, errors);
+    validate_windows_options(&context, errors);
+    validate_app_armor(&context, errors);
     context.one_of("supplementalGroupsPolicy", &["Merge", "Strict"], errors);
     context.one_of("seLinuxChangePolicy", &["MountOption", "Recursive"], errors);
 }
 
 pub(super) fn validate_container(container: &Node<'_>, host_users: bool, errors: &mut ErrorList) {
     let Some(context) = container.get_opt("securityContext") else { return };
-    user_id(&context.get("runAsUser"), errors);
-    group_id(&context.get("runAsGroup"), errors);
+    validate_user_id(&context.get("runAsUser"), errors);
+    validate_group_id(&context.get("runAsGroup"), errors);
     context.one_of("procMount", &["Default", "Unmasked"], errors);
     if host_users && context.str("procMount") == "Unmasked" {
         context.invalid("procMount", "`hostUsers` must be false to use `Unmasked`", errors);
     }
-    seccomp(&context, errors);
+    validate_seccomp(&context, errors);
     if *context.get("allowPrivilegeEscalation").value == false {
         if context.flag("privileged") {
             let detail = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
@@ -47,23 +47,23 @@ pub(super) fn validate_container(container: &Node<'_>, host_users: bool, errors:
             errors.push(field::invalid(&context.path, context.value, detail));
         }
     }
-    windows_options(&context, errors);
-    app_armor(&context, errors);
+    validate_windows_options(&context, errors);
+    validate_app_armor(&context, errors);
 }
 
-fn user_id(id: &Node<'_>, errors: &mut ErrorList) {
+fn validate_user_id(id: &Node<'_>, errors: &mut ErrorList) {
     if let Some(number) = id.value.as_i64() {
         errors.extend(names::is_user_id(number).into_iter().map(|m| field::invalid(&id.path, &number, m)));
     }
 }
 
-fn group_id(id: &Node<'_>, errors: &mut ErrorList) {
+fn validate_group_id(id: &Node<'_>, errors: &mut ErrorList) {
     if let Some(number) = id.value.as_i64() {
         errors.extend(names::is_group_id(number).into_iter().map(|m| field::invalid(&id.path, &number, m)));
     }
 }
 
-fn sysctls(spec: &Node<'_>, context: &Node<'_>, errors: &mut ErrorList) {
+fn validate_sysctls(spec: &Node<'_>, context: &Node<'_>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for sysctl in context.list("sysctls") {
         let name = sysctl.str("name");
@@ -108,7 +108,7 @@ fn is_sysctl(name: &str) -> bool {
     name.len() <= MAX_SYSCTL_LEN && name.split(['.', '/']).all(is_segment)
 }
 
-fn seccomp(context: &Node<'_>, errors: &mut ErrorList) {
+fn validate_seccomp(context: &Node<'_>, errors: &mut ErrorList) {
     let Some(profile) = context.get_opt("seccompProfile") else { return };
     if profile.required_with_detail("type", "type is required when seccompProfile is set", errors) {
         profile.one_of("type", &["Localhost", "RuntimeDefault", "Unconfined"], errors);
@@ -118,7 +118,7 @@ fn seccomp(context: &Node<'_>, errors: &mut ErrorList) {
             &profile.path.child("localhostProfile"),
             "must be set when seccomp type is Localhost",
         )),
-        (true, Some(local)) => local_path(local.text(), &local.path, errors),
+        (true, Some(local)) => validate_local_path(local.text(), &local.path, errors),
         (false, Some(local)) => {
             let formatted = go_json_object([
                 ("Type", go::json(&profile.str("type").into())),
@@ -131,21 +131,21 @@ fn seccomp(context: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn app_armor(context: &Node<'_>, errors: &mut ErrorList) {
+fn validate_app_armor(context: &Node<'_>, errors: &mut ErrorList) {
     const MAX_PROFILE_LEN: usize = 4095;
     let Some(profile) = context.get_opt("appArmorProfile") else { return };
     let local = profile.get_opt("localhostProfile");
     match profile.str("type") {
         "Localhost" => {
-            let at = profile.path.child("localhostProfile");
+            let path = profile.path.child("localhostProfile");
             let text = local.as_ref().map(Node::text).unwrap_or_default();
             if text.trim() != text {
-                errors.push(field::invalid(&at, text, "must not be padded with whitespace"));
+                errors.push(field::invalid(&path, text, "must not be padded with whitespace"));
             } else if text.is_empty() {
-                errors.push(field::required(&at, "must be set when AppArmor type is Localhost"));
+                errors.push(field::required(&path, "must be set when AppArmor type is Localhost"));
             }
             if text.len() > MAX_PROFILE_LEN {
-                errors.push(field::too_long(&at, MAX_PROFILE_LEN));
+                errors.push(field::too_long(&path, MAX_PROFILE_LEN));
             }
         }
         "RuntimeDefault" | "Unconfined" => {
@@ -158,7 +158,7 @@ fn app_armor(context: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn windows_options(context: &Node<'_>, errors: &mut ErrorList) {
+fn validate_windows_options(context: &Node<'_>, errors: &mut ErrorList) {
     const MAX_SPEC_KIB: usize = 64;
     let Some(options) = context.get_opt("windowsOptions") else { return };
     if options.has("gmsaCredentialSpecName") {
@@ -220,7 +220,7 @@ fn user_name_errors(name: &str) -> Option<Vec<String>> {
 }
 
 /// Validates Windows HostProcess containers.
-pub(super) fn host_process(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_host_process(spec: &Node<'_>, errors: &mut ErrorList) {
     let host_process =
         |node: &Node<'_>| node.get("securityContext").get("windowsOptions").get("hostProcess").value.as_bool();
     let pod_value = host_process(spec);
@@ -231,9 +231,9 @@ pub(super) fn host_process(spec: &Node<'_>, errors: &mut ErrorList) {
         if let (Some(pod), Some(container_value)) = (pod_value, container_value)
             && pod != container_value
         {
-            let at = container.path.child("securityContext").child("windowsOptions").child("hostProcess");
+            let path = container.path.child("securityContext").child("windowsOptions").child("hostProcess");
             errors.push(field::invalid(
-                &at,
+                &path,
                 &container_value,
                 format!("pod hostProcess value must be identical if both are specified, was {pod}"),
             ));
@@ -254,7 +254,7 @@ pub(super) fn host_process(spec: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Rejects the fields that a Linux Pod may not set.
-pub(super) fn linux(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_linux(spec: &Node<'_>, errors: &mut ErrorList) {
     let detail = "windows options cannot be set for a linux pod";
     spec.get("securityContext").forbidden("windowsOptions", detail, errors);
     for container in containers(spec) {
@@ -263,7 +263,7 @@ pub(super) fn linux(spec: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Rejects the fields that a Windows Pod may not set.
-pub(super) fn windows(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_windows(spec: &Node<'_>, errors: &mut ErrorList) {
     const POD_FIELDS: [&str; 11] = [
         "appArmorProfile",
         "seLinuxOptions",

@@ -4,7 +4,7 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
-use super::{MIRROR, annotations, copy_field, is_equivalent};
+use super::{MIRROR, copy_field, is_equivalent, validate_annotation_updates};
 use crate::cells;
 use crate::check::Node;
 use crate::core::{pod_create, pod_spec, qos};
@@ -29,12 +29,12 @@ fn reset_all_but_spec(new: &mut Value, old: &Value, spec: Value) {
 }
 
 /// Validates an `ephemeralcontainers` update, which may add containers but not change them.
-pub(crate) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorList {
+pub(crate) fn validate_ephemeral_containers(new: &Value, old: &Value) -> ErrorList {
     if !old["metadata"]["annotations"][MIRROR].is_null() {
         return vec![field::forbidden(&Path::new(""), "static pods do not support ephemeral containers")];
     }
-    let mut errors = pod_spec::pod(new);
-    annotations(new, old, &mut errors);
+    let mut errors = pod_spec::validate_metadata_and_spec(new);
+    validate_annotation_updates(new, old, &mut errors);
     let containers = Node::field(new, "spec").get("ephemeralContainers");
     for old_container in Node::field(old, "spec").list("ephemeralContainers") {
         let name = old_container.str("name");
@@ -86,14 +86,14 @@ pub(crate) fn prepare_resize(new: &mut Value, old: &Value, _: &Context<'_>) {
 }
 
 /// Validates a `resize` update.
-pub(crate) fn resize(new: &Value, old: &Value) -> ErrorList {
+pub(crate) fn validate_resize(new: &Value, old: &Value) -> ErrorList {
     if !old["metadata"]["annotations"][MIRROR].is_null() {
         return vec![field::forbidden(&Path::new(""), "static pods cannot be resized")];
     }
     if cells::str(old, "spec.os.name") == "windows" {
         return vec![field::forbidden(&Path::new(""), "windows pods cannot be resized")];
     }
-    let mut errors = pod_spec::pod(new);
+    let mut errors = pod_spec::validate_metadata_and_spec(new);
     let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
     let class = match cells::str(old, "status.qosClass") {
         "" => qos::class(old),
@@ -133,7 +133,7 @@ pub(crate) fn resize(new: &Value, old: &Value) -> ErrorList {
     for list in ["initContainers", "containers"] {
         for (container, old_container) in spec.list(list).iter().zip(old_spec.list(list)) {
             forbid_removal(&container.get("resources"), &old_container.get("resources"), "resource ", &mut errors);
-            if !is_equivalent(&without_compute(container.value), &without_compute(old_container.value)) {
+            if !is_equivalent(&without_cpu_and_memory(container.value), &without_cpu_and_memory(old_container.value)) {
                 errors.push(match list {
                     "containers" => field::forbidden(&spec.path, ONLY_RESOURCES_MUTABLE),
                     _ => field::forbidden(
@@ -169,7 +169,7 @@ fn forbid_removal(new: &Node<'_>, old: &Node<'_>, prefix: &str, errors: &mut Err
 }
 
 /// A container without the fields that a resize may change.
-fn without_compute(container: &Value) -> Value {
+fn without_cpu_and_memory(container: &Value) -> Value {
     let mut copy = container.clone();
     for list in ["requests", "limits"] {
         if let Some(amounts) = copy["resources"].get_mut(list).and_then(Value::as_object_mut) {

@@ -11,22 +11,24 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta::MIRROR;
 use trireme_machinery::path::Path;
 
-use super::pod_spec::{self, APP_ARMOR};
+use super::pod_spec::{self, APP_ARMOR_PREFIX};
 use crate::cells;
 use crate::check::{Node, semantic_eq};
 use crate::internal::unified_diff;
 
-pub(crate) use containers::{ephemeral_containers, prepare_ephemeral_containers, prepare_resize, resize};
-pub(crate) use status::status;
+pub(crate) use containers::{
+    prepare_ephemeral_containers, prepare_resize, validate_ephemeral_containers, validate_resize,
+};
+pub(crate) use status::validate_status;
 
-const UPDATABLE: &str = "`spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,\
+const UPDATABLE_FIELDS: &str = "`spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,\
                          `spec.tolerations` (only additions to existing tolerations),\
                          `spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
 /// Validates an update of the Pod itself.
-pub(crate) fn update(new: &Value, old: &Value) -> ErrorList {
-    let mut errors = pod_spec::pod(new);
-    annotations(new, old, &mut errors);
+pub(crate) fn validate_update(new: &Value, old: &Value) -> ErrorList {
+    let mut errors = pod_spec::validate_metadata_and_spec(new);
+    validate_annotation_updates(new, old, &mut errors);
     let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
     for list in ["containers", "initContainers"] {
         let (containers, old_containers) = (spec.list(list), old_spec.list(list));
@@ -56,8 +58,8 @@ pub(crate) fn update(new: &Value, old: &Value) -> ErrorList {
         }
         _ => {}
     }
-    added_tolerations(&spec, &old_spec, &mut errors);
-    deleted_gates(&spec, &old_spec, &mut errors);
+    validate_only_added_tolerations(&spec, &old_spec, &mut errors);
+    validate_only_deleted_gates(&spec, &old_spec, &mut errors);
 
     // Reset the mutable fields; the rest must be unchanged.
     let mut rest = spec.value.as_object().cloned().unwrap_or_default();
@@ -81,7 +83,7 @@ pub(crate) fn update(new: &Value, old: &Value) -> ErrorList {
         let diff = unified_diff("core.v1.PodSpec", old_spec.value, &rest);
         errors.push(field::forbidden(
             &spec.path,
-            format!("pod updates may not change fields other than {UPDATABLE}\n{diff}"),
+            format!("pod updates may not change fields other than {UPDATABLE_FIELDS}\n{diff}"),
         ));
     }
     errors
@@ -106,16 +108,16 @@ fn validate_gated_placement(
 
     const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
     let terms = spec.get("affinity").get("nodeAffinity").get(REQUIRED).get("nodeSelectorTerms");
-    let old_term = old_spec.get("affinity").get("nodeAffinity").get(REQUIRED).list("nodeSelectorTerms");
+    let old_terms = old_spec.get("affinity").get("nodeAffinity").get(REQUIRED).list("nodeSelectorTerms");
     let new_terms = terms.items();
-    if !old_term.is_empty() && old_term.len() != new_terms.len() {
+    if !old_terms.is_empty() && old_terms.len() != new_terms.len() {
         errors.push(field::invalid(
             &terms.path,
             terms.value,
             "no additions/deletions to non-empty NodeSelectorTerms list are allowed",
         ));
     } else {
-        for (term, old) in new_terms.iter().zip(&old_term) {
+        for (term, old) in new_terms.iter().zip(&old_terms) {
             let only_adds = ["matchExpressions", "matchFields"].iter().all(|list| {
                 let (new, old) = (cells::list(term.value, list), cells::list(old.value, list));
                 new.starts_with(old)
@@ -136,7 +138,7 @@ fn validate_gated_placement(
 }
 
 /// Tolerations may be added, and their seconds may change.
-fn added_tolerations(spec: &Node<'_>, old_spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_only_added_tolerations(spec: &Node<'_>, old_spec: &Node<'_>, errors: &mut ErrorList) {
     let without_seconds = |toleration: &Value| {
         let mut copy = toleration.clone();
         if let Some(map) = copy.as_object_mut() {
@@ -152,7 +154,7 @@ fn added_tolerations(spec: &Node<'_>, old_spec: &Node<'_>, errors: &mut ErrorLis
 }
 
 /// Scheduling gates may only be removed.
-fn deleted_gates(spec: &Node<'_>, old_spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_only_deleted_gates(spec: &Node<'_>, old_spec: &Node<'_>, errors: &mut ErrorList) {
     let old_gates = old_spec.list("schedulingGates");
     for gate in spec.list("schedulingGates") {
         let name = gate.str("name");
@@ -164,18 +166,18 @@ fn deleted_gates(spec: &Node<'_>, old_spec: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Annotations about the Pod's origin or confinement are immutable.
-fn annotations(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let at = Path::new("metadata").child("annotations");
+fn validate_annotation_updates(new: &Value, old: &Value, errors: &mut ErrorList) {
+    let path = Path::new("metadata").child("annotations");
     let (new_annotations, old_annotations) = (&new["metadata"]["annotations"], &old["metadata"]["annotations"]);
     for (key, value) in old_annotations.as_object().into_iter().flatten() {
         if new_annotations.get(key) == Some(value) {
             continue;
         }
-        if key.starts_with(APP_ARMOR) {
-            errors.push(field::forbidden(&at.key(key), "may not remove or update AppArmor annotations"));
+        if key.starts_with(APP_ARMOR_PREFIX) {
+            errors.push(field::forbidden(&path.key(key), "may not remove or update AppArmor annotations"));
         }
         if key == MIRROR {
-            errors.push(field::forbidden(&at.key(key), "may not remove or update mirror pod annotation"));
+            errors.push(field::forbidden(&path.key(key), "may not remove or update mirror pod annotation"));
         }
     }
     for key in new_annotations
@@ -185,11 +187,11 @@ fn annotations(new: &Value, old: &Value, errors: &mut ErrorList) {
         .map(|(k, _)| k)
         .filter(|k| old_annotations.get(k.as_str()).is_none())
     {
-        if key.starts_with(APP_ARMOR) {
-            errors.push(field::forbidden(&at.key(key), "may not add AppArmor annotations"));
+        if key.starts_with(APP_ARMOR_PREFIX) {
+            errors.push(field::forbidden(&path.key(key), "may not add AppArmor annotations"));
         }
         if key == MIRROR {
-            errors.push(field::forbidden(&at.key(key), "may not add mirror pod annotation"));
+            errors.push(field::forbidden(&path.key(key), "may not add mirror pod annotation"));
         }
     }
 }

@@ -14,24 +14,24 @@ const MAX_MESSAGE_BYTES: usize = 1024;
 
 /// Validates a new status.
 pub(super) fn validate(status: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
-    claims(status, spec, errors);
+    validate_claim_statuses(status, spec, errors);
     if let Some(claim) = status.get_opt(EXTENDED_CLAIM_STATUS) {
-        extended_claim(&claim, spec, errors);
+        validate_extended_claim(&claim, spec, errors);
     }
     for (statuses, list) in [("containerStatuses", "containers"), ("initContainerStatuses", "initContainers")] {
         let containers = by_name(spec, &[list]);
         for container_status in status.list(statuses) {
-            user(&container_status, spec, errors);
+            validate_user(&container_status, spec, errors);
             for resource in container_status.list(RESOURCES_STATUS) {
                 if let Some(container) = containers.get(container_status.str("name")) {
                     validate_requested(&resource, container, &status.get(EXTENDED_CLAIM_STATUS), errors);
                 }
-                health(&resource, errors);
+                validate_health(&resource, errors);
             }
         }
     }
     for container_status in status.list("ephemeralContainerStatuses") {
-        user(&container_status, spec, errors);
+        validate_user(&container_status, spec, errors);
         container_status.forbidden(RESOURCES_STATUS, "must not be specified in container status", errors);
     }
 }
@@ -45,7 +45,7 @@ fn has_request(container: &Value, resource: &str) -> bool {
     !container["resources"]["requests"][resource].is_null()
 }
 
-fn claims(status: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_claim_statuses(status: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
     let (spec_claims, mut seen) = (by_name(spec, &["resourceClaims"]), HashSet::new());
     for claim in status.list("resourceClaimStatuses") {
         let name = claim.str("name");
@@ -62,7 +62,7 @@ fn claims(status: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates the claim that the scheduler created for extended resources.
-fn extended_claim(claim: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_extended_claim(claim: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
     const KEYS: [&str; 3] = ["containerName", "resourceName", "requestName"];
     let (containers, mut seen) = (by_name(spec, &["initContainers", "containers"]), HashSet::new());
     claim.required_with_detail("requestMappings", "at least one request mapping is required", errors);
@@ -92,7 +92,7 @@ fn extended_claim(claim: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
     claim.required_name("resourceClaimName", names::is_dns1123_subdomain, errors);
 }
 
-fn user(container_status: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_user(container_status: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
     let Some(linux) = container_status.get("user").get_opt("linux") else { return };
     if spec.value["os"]["name"] == "windows" {
         return errors.push(field::forbidden(&linux.path, "cannot be set for a windows pod"));
@@ -125,7 +125,7 @@ fn validate_requested(resource: &Node<'_>, container: &Value, extended: &Node<'_
     }
 }
 
-fn health(resource: &Node<'_>, errors: &mut ErrorList) {
+fn validate_health(resource: &Node<'_>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for device in resource.list("resources") {
         device.always_one_of("health", &["Healthy", "Unhealthy", "Unknown"], errors);

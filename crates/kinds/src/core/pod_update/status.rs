@@ -4,17 +4,17 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use super::{annotations, resource_status};
+use super::{resource_status, validate_annotation_updates};
 use crate::cells;
 use crate::check::{IMMUTABLE, Node};
 use crate::core::pod_spec;
 use crate::ip;
 
 /// Validates a status update.
-pub(crate) fn status(new: &Value, old: &Value) -> ErrorList {
+pub(crate) fn validate_status(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    annotations(new, old, &mut errors);
-    pod_spec::pod_annotations(new, &mut errors);
+    validate_annotation_updates(new, old, &mut errors);
+    pod_spec::validate_pod_annotations(new, &mut errors);
     let (status, old_status) = (Node::field(new, "status"), Node::field(old, "status"));
     for condition in status.list("conditions") {
         if condition.int("observedGeneration") < 0 {
@@ -22,8 +22,8 @@ pub(crate) fn status(new: &Value, old: &Value) -> ErrorList {
         }
         let name = condition.str("type");
         if !matches!(name, "PodScheduled" | "Ready" | "Initialized") {
-            let at = condition.path.child("Type");
-            errors.extend(names::is_qualified_name(name).into_iter().map(|m| field::invalid(&at, name, m)));
+            let path = condition.path.child("Type");
+            errors.extend(names::is_qualified_name(name).into_iter().map(|m| field::invalid(&path, name, m)));
         }
     }
     let nominated = status.str("nominatedNodeName");
@@ -50,10 +50,10 @@ pub(crate) fn status(new: &Value, old: &Value) -> ErrorList {
     ] {
         validate_state_transitions(&status, &old_status, list, &spec, containers, &mut errors);
     }
-    addresses(&status, "podIP", "podIPs", true, &mut errors);
-    addresses(&status, "hostIP", "hostIPs", false, &mut errors);
+    validate_ips(&status, "podIP", "podIPs", true, &mut errors);
+    validate_ips(&status, "hostIP", "hostIPs", false, &mut errors);
     let old_ips = ["status.podIPs", "status.hostIPs"].into_iter().flat_map(|list| cells::list(old, list));
-    ip::tolerate(old_ips.filter_map(|address| address["ip"].as_str()), &mut errors);
+    ip::allow_existing_legacy_forms(old_ips.filter_map(|address| address["ip"].as_str()), &mut errors);
     resource_status::validate(&status, &spec, &mut errors);
     errors
 }
@@ -90,10 +90,10 @@ fn validate_state_transitions(
                 .is_some_and(|c| should_restart(&c, spec.str("restartPolicy"), terminated.int("exitCode")))
         });
         if !may_restart {
-            let at = status.path.child(list);
+            let path = status.path.child(list);
             let index = old_status.list(list).iter().position(|s| s.str("name") == name).unwrap_or_default();
             let detail = "may not be transitioned to non-terminated state";
-            errors.push(field::forbidden(&at.index(index).child("state"), detail));
+            errors.push(field::forbidden(&path.index(index).child("state"), detail));
         }
     }
 }
@@ -126,12 +126,12 @@ fn should_restart(container: &Node<'_>, pod_policy: &str, code: i64) -> bool {
 }
 
 /// The single IP and the list must agree.
-fn addresses(status: &Node<'_>, ip: &str, list_key: &str, require_both: bool, errors: &mut ErrorList) {
+fn validate_ips(status: &Node<'_>, ip_key: &str, list_key: &str, require_both: bool, errors: &mut ErrorList) {
     let list = status.list(list_key);
     for address in &list {
-        errors.extend(ip::address(&address.path, address.str("ip")));
+        errors.extend(ip::validate_address(&address.path, address.str("ip")));
     }
-    let (ip, first) = (status.str(ip), list.first());
+    let (ip, first) = (status.str(ip_key), list.first());
     match first {
         None if require_both && !ip.is_empty() => {
             status.invalid(list_key, "podIP and podIPs must either both be set or both be unset", errors);

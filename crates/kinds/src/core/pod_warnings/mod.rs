@@ -11,7 +11,7 @@ use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
 use super::pod_create::app_armor_profile;
-use super::pod_spec::{APP_ARMOR, CONTAINER_SECCOMP, POD_SECCOMP};
+use super::pod_spec::{APP_ARMOR_PREFIX, CONTAINER_SECCOMP_PREFIX, POD_SECCOMP_ANNOTATION};
 use crate::check::Node;
 use crate::ip;
 
@@ -43,18 +43,18 @@ const DEPRECATED_ANNOTATIONS: [(&str, &str); 3] = [
 const USE_SECCOMP_PROFILE: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
 const NULL_SELECTOR: &str = "a null labelSelector results in matching no pod";
 
-/// Warnings for a workload's template at the path `at`, usually `spec.template`.
-pub(crate) fn for_template(object: &Value, at: &[&str]) -> Vec<String> {
-    let Some((first, rest)) = at.split_first() else { return Vec::new() };
+/// Warnings for a workload's template at `path`, usually `spec.template`.
+pub(crate) fn for_template(object: &Value, path: &[&str]) -> Vec<String> {
+    let Some((first, rest)) = path.split_first() else { return Vec::new() };
     let template = rest.iter().fold(Node::field(object, first), |node, key| node.get(key));
     for_pod(&template)
 }
 
 /// Warnings for a workload's template, on create or when the generation changes.
-pub(crate) fn for_workload(object: &Value, old: Option<&Value>, at: &[&str]) -> Vec<String> {
+pub(crate) fn for_workload(object: &Value, old: Option<&Value>, path: &[&str]) -> Vec<String> {
     match old {
         Some(old) if old["metadata"]["generation"] == object["metadata"]["generation"] => Vec::new(),
-        _ => for_template(object, at),
+        _ => for_template(object, path),
     }
 }
 
@@ -74,21 +74,21 @@ pub(crate) fn for_name(object: &Value, old: Option<&Value>, used_in: &str) -> Op
 pub(crate) fn for_pod(pod: &Node<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     let spec = pod.get("spec");
-    placement(&spec, &mut warnings);
+    check_placement(&spec, &mut warnings);
     let annotations = pod.get("metadata").get("annotations");
     for (key, message) in DEPRECATED_ANNOTATIONS.iter().filter(|(key, _)| annotations.has(key)) {
         add_warning(&mut warnings, &annotations.path.key(key), message);
     }
-    volumes::deprecated_types(&spec, &mut warnings);
-    volumes::overlaps(&spec, &mut warnings);
-    duplicates(&spec, "hostAliases", "ip", &mut warnings);
-    duplicates(&spec, "imagePullSecrets", "name", &mut warnings);
+    volumes::check_deprecated_types(&spec, &mut warnings);
+    volumes::check_overlapping_paths(&spec, &mut warnings);
+    check_duplicates(&spec, "hostAliases", "ip", &mut warnings);
+    check_duplicates(&spec, "imagePullSecrets", "name", &mut warnings);
     for secret in spec.list("imagePullSecrets").iter().filter(|secret| secret.str("name").is_empty()) {
         add_warning(&mut warnings, &secret.path.child("name"), "invalid empty name \"\"");
     }
-    fractional_bytes(&spec, "overhead", &mut warnings);
-    if !spec.get("securityContext").has("seccompProfile") && annotations.has(POD_SECCOMP) {
-        add_warning(&mut warnings, &annotations.path.key(POD_SECCOMP), USE_SECCOMP_PROFILE);
+    check_fractional_bytes(&spec, "overhead", &mut warnings);
+    if !spec.get("securityContext").has("seccompProfile") && annotations.has(POD_SECCOMP_ANNOTATION) {
+        add_warning(&mut warnings, &annotations.path.key(POD_SECCOMP_ANNOTATION), USE_SECCOMP_PROFILE);
     }
     let containers = containers(&spec);
     for container in &containers {
@@ -100,7 +100,7 @@ pub(crate) fn for_pod(pod: &Node<'_>) -> Vec<String> {
         add_warning(&mut warnings, &spec.path.child("terminationGracePeriodSeconds"), message);
     }
     for key in ["podAffinity", "podAntiAffinity"] {
-        null_selectors(&spec.get("affinity").get(key), &mut warnings);
+        check_null_selectors(&spec.get("affinity").get(key), &mut warnings);
     }
     warnings.extend(spec.get("dnsConfig").list("nameservers").iter().filter_map(ip::address_warning));
     warnings.extend(spec.list("hostAliases").iter().filter_map(|alias| ip::address_warning(&alias.get("ip"))));
@@ -119,12 +119,12 @@ pub(super) fn for_app_armor(pod: &Value) -> Vec<String> {
         return Vec::new();
     }
     let (spec, annotations) = (Node::field(pod, "spec"), Node::field(pod, "metadata").get("annotations"));
-    containers(&spec).iter().filter_map(|container| app_armor(&spec, &annotations, container)).collect()
+    containers(&spec).iter().filter_map(|container| app_armor_warning(&spec, &annotations, container)).collect()
 }
 
 /// A warning for an annotation that no field matches.
-fn app_armor(spec: &Node<'_>, annotations: &Node<'_>, container: &Node<'_>) -> Option<String> {
-    let key = format!("{APP_ARMOR}{}", container.str("name"));
+fn app_armor_warning(spec: &Node<'_>, annotations: &Node<'_>, container: &Node<'_>) -> Option<String> {
+    let key = format!("{APP_ARMOR_PREFIX}{}", container.str("name"));
     let annotated = app_armor_profile(annotations.get_opt(&key)?.text());
     let [container_profile, pod_profile] =
         [container, spec].map(|node| &node.value["securityContext"]["appArmorProfile"]);
@@ -133,8 +133,8 @@ fn app_armor(spec: &Node<'_>, annotations: &Node<'_>, container: &Node<'_>) -> O
         .then(|| format!("{}: {message}", annotations.path.key(&key)))
 }
 
-fn add_warning(warnings: &mut Vec<String>, at: &Path, message: &str) {
-    warnings.push(format!("{at}: {message}"));
+fn add_warning(warnings: &mut Vec<String>, path: &Path, message: &str) {
+    warnings.push(format!("{path}: {message}"));
 }
 
 /// All containers, in the order in which upstream visits them.
@@ -148,7 +148,7 @@ pub(crate) fn label_deprecation(key: &str) -> Option<&'static str> {
 }
 
 /// Warnings for the Pod's node placement.
-fn placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
+fn check_placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
     for (key, label) in spec.entries("nodeSelector") {
         if let Some(message) = label_deprecation(key) {
             add_warning(warnings, &label.path, message);
@@ -156,10 +156,10 @@ fn placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
     }
     let affinity = spec.get("affinity").get("nodeAffinity");
     for term in affinity.get("requiredDuringSchedulingIgnoredDuringExecution").list("nodeSelectorTerms") {
-        expressions(&term, false, warnings);
+        check_expressions(&term, false, warnings);
     }
     for preferred in affinity.list("preferredDuringSchedulingIgnoredDuringExecution") {
-        expressions(&preferred.get("preference"), true, warnings);
+        check_expressions(&preferred.get("preference"), true, warnings);
     }
     for constraint in spec.list("topologySpreadConstraints") {
         let key = constraint.str("topologyKey");
@@ -173,7 +173,7 @@ fn placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
 }
 
 /// Warnings for the expressions of a node selector term, and for their values if `check_values` is set.
-pub(crate) fn expressions(term: &Node<'_>, check_values: bool, warnings: &mut Vec<String>) {
+pub(crate) fn check_expressions(term: &Node<'_>, check_values: bool, warnings: &mut Vec<String>) {
     for expression in term.list("matchExpressions") {
         let key = expression.str("key");
         if let Some(message) = label_deprecation(key) {
@@ -188,7 +188,7 @@ pub(crate) fn expressions(term: &Node<'_>, check_values: bool, warnings: &mut Ve
 }
 
 /// Warns about Pod affinity terms that match no Pod.
-fn null_selectors(affinity: &Node<'_>, warnings: &mut Vec<String>) {
+fn check_null_selectors(affinity: &Node<'_>, warnings: &mut Vec<String>) {
     let required = affinity.list("requiredDuringSchedulingIgnoredDuringExecution");
     let preferred = affinity.list("preferredDuringSchedulingIgnoredDuringExecution");
     let preferred = preferred.iter().map(|weighted| weighted.get("podAffinityTerm"));
@@ -197,7 +197,7 @@ fn null_selectors(affinity: &Node<'_>, warnings: &mut Vec<String>) {
     }
 }
 
-fn duplicates(spec: &Node<'_>, list: &str, key: &str, warnings: &mut Vec<String>) {
+fn check_duplicates(spec: &Node<'_>, list: &str, key: &str, warnings: &mut Vec<String>) {
     let mut seen = HashSet::new();
     for item in spec.list(list) {
         let name = item.str(key);
@@ -207,8 +207,8 @@ fn duplicates(spec: &Node<'_>, list: &str, key: &str, warnings: &mut Vec<String>
     }
 }
 
-/// Memory and storage should be whole bytes.
-fn fractional_bytes(node: &Node<'_>, key: &str, warnings: &mut Vec<String>) {
+/// Warns about memory and storage amounts that are not whole bytes.
+fn check_fractional_bytes(node: &Node<'_>, key: &str, warnings: &mut Vec<String>) {
     for resource in ["memory", "ephemeral-storage"] {
         let amount = node.get(key).get(resource);
         let Some(quantity) = amount.quantity() else { continue };
@@ -228,13 +228,13 @@ fn for_container(
     warnings: &mut Vec<String>,
 ) {
     let security = container.get("securityContext");
-    let key = format!("{CONTAINER_SECCOMP}{}", container.str("name"));
+    let key = format!("{CONTAINER_SECCOMP_PREFIX}{}", container.str("name"));
     if !security.has("seccompProfile") && annotations.has(&key) {
         add_warning(warnings, &annotations.path.key(&key), USE_SECCOMP_PROFILE);
     }
     // A Pod gets these warnings earlier, before its annotations are converted to fields.
     if !pod.path.is_nil() {
-        warnings.extend(app_armor(spec, annotations, container));
+        warnings.extend(app_armor_warning(spec, annotations, container));
     }
     let resources = container.get("resources");
     for resource in ["memory", "ephemeral-storage"] {
@@ -248,11 +248,11 @@ fn for_container(
             add_warning(warnings, &resources.path.child(key).key(resource), &message);
         }
     }
-    shadowed_variables(container, warnings);
+    check_shadowed_env(container, warnings);
 }
 
 /// Warns about variables that are redefined without using their previous value.
-fn shadowed_variables(container: &Node<'_>, warnings: &mut Vec<String>) {
+fn check_shadowed_env(container: &Node<'_>, warnings: &mut Vec<String>) {
     let mut seen = HashSet::new();
     for variable in container.list("env") {
         let name = variable.str("name");

@@ -19,10 +19,10 @@ const DEPRECATED_TYPES: [(&str, &str); 9] = [
 ];
 
 /// Warns about deprecated volume types.
-pub(super) fn deprecated_types(spec: &Node<'_>, warnings: &mut Vec<String>) {
+pub(super) fn check_deprecated_types(spec: &Node<'_>, warnings: &mut Vec<String>) {
     for volume in spec.list("volumes") {
         for (key, message) in DEPRECATED_TYPES.iter().filter(|(key, _)| volume.has(key)) {
-            // Upstream names one by its Go field.
+            // Upstream reports this one under its Go field name.
             let key = if *key == "storageos" { "storageOS" } else { key };
             add_warning(warnings, &volume.path.child(key), message);
         }
@@ -56,7 +56,7 @@ impl File {
 }
 
 /// Warns about overlapping files.
-pub(super) fn overlaps(spec: &Node<'_>, warnings: &mut Vec<String>) {
+pub(super) fn check_overlapping_paths(spec: &Node<'_>, warnings: &mut Vec<String>) {
     for volume in spec.list("volumes") {
         let name = go::quote(volume.str("name"));
         let mut report = |label: &str, files: &[File]| {
@@ -67,13 +67,13 @@ pub(super) fn overlaps(spec: &Node<'_>, warnings: &mut Vec<String>) {
                 }
             }
         };
-        let map = volume.get("configMap");
-        report(&format!("ConfigMap {}", go::quote(map.str("name"))), &items(&map, ""));
+        let config_map = volume.get("configMap");
+        report(&format!("ConfigMap {}", go::quote(config_map.str("name"))), &item_files(&config_map, ""));
         let secret = volume.get("secret");
-        report(&format!("Secret {}", go::quote(secret.str("secretName"))), &items(&secret, ""));
-        report("DownwardAPI", &items(&volume.get("downwardAPI"), ""));
+        report(&format!("Secret {}", go::quote(secret.str("secretName"))), &item_files(&secret, ""));
+        report("DownwardAPI", &item_files(&volume.get("downwardAPI"), ""));
         let sources = volume.get("projected").list("sources");
-        let files: Vec<File> = sources.iter().flat_map(projected).collect();
+        let files: Vec<File> = sources.iter().flat_map(projected_files).collect();
         report("Projected", &files);
         for _ in sources.iter().filter(|source| source.value.as_object().is_none_or(serde_json::Map::is_empty)) {
             warnings.push(format!("volume {name} (Projected) has no sources provided"));
@@ -81,20 +81,20 @@ pub(super) fn overlaps(spec: &Node<'_>, warnings: &mut Vec<String>) {
     }
 }
 
-fn items(from: &Node<'_>, source: &str) -> Vec<File> {
-    from.list("items").iter().map(|item| File::new(item.str("path"), source)).collect()
+fn item_files(parent: &Node<'_>, source: &str) -> Vec<File> {
+    parent.list("items").iter().map(|item| File::new(item.str("path"), source)).collect()
 }
 
 /// The files of one source of a projected volume.
-fn projected(source: &Node<'_>) -> Vec<File> {
-    if let Some(map) = source.get_opt("configMap").filter(|map| map.has("items")) {
-        return items(&map, &format!("ConfigMap {}", go::quote(map.str("name"))));
+fn projected_files(source: &Node<'_>) -> Vec<File> {
+    if let Some(config_map) = source.get_opt("configMap").filter(|config_map| config_map.has("items")) {
+        return item_files(&config_map, &format!("ConfigMap {}", go::quote(config_map.str("name"))));
     }
     if let Some(secret) = source.get_opt("secret").filter(|secret| secret.has("items")) {
-        return items(&secret, &format!("Secret {}", go::quote(secret.str("name"))));
+        return item_files(&secret, &format!("Secret {}", go::quote(secret.str("name"))));
     }
-    if let Some(api) = source.get_opt("downwardAPI").filter(|api| api.has("items")) {
-        return items(&api, "DownwardAPI");
+    if let Some(downward_api) = source.get_opt("downwardAPI").filter(|downward_api| downward_api.has("items")) {
+        return item_files(&downward_api, "DownwardAPI");
     }
     if let Some(token) = source.get_opt("serviceAccountToken") {
         return vec![File::new(token.str("path"), "ServiceAccountToken")];
@@ -131,8 +131,8 @@ mod tests {
             {"name": "c", "rbd": {}},
         ]}});
         let mut warnings = Vec::new();
-        deprecated_types(&Node::field(&pod, "spec"), &mut warnings);
-        overlaps(&Node::field(&pod, "spec"), &mut warnings);
+        check_deprecated_types(&Node::field(&pod, "spec"), &mut warnings);
+        check_overlapping_paths(&Node::field(&pod, "spec"), &mut warnings);
         assert_eq!(
             warnings,
             [

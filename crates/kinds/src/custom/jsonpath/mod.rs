@@ -45,31 +45,31 @@ struct Search {
 impl JsonPath {
     /// The first value that the path matches.
     pub(super) fn first<'a>(&'a self, object: &'a Value) -> Option<&'a Value> {
-        Search { visits_left: MAX_VISITS }.path(self, vec![object])?.first().copied()
+        Search { visits_left: MAX_VISITS }.eval_path(self, vec![object])?.first().copied()
     }
 }
 
 // === impl Search ===
 
 impl Search {
-    fn visit(&mut self, values: usize) -> Option<()> {
-        self.visits_left = self.visits_left.checked_sub(values)?;
+    fn charge_visits(&mut self, count: usize) -> Option<()> {
+        self.visits_left = self.visits_left.checked_sub(count)?;
         Some(())
     }
 
-    fn path<'a>(&mut self, path: &'a JsonPath, mut values: Vec<&'a Value>) -> Option<Vec<&'a Value>> {
-        self.visit(1 + path.0.len())?;
+    fn eval_path<'a>(&mut self, path: &'a JsonPath, mut values: Vec<&'a Value>) -> Option<Vec<&'a Value>> {
+        self.charge_visits(1 + path.0.len())?;
         for step in &path.0 {
             for value in std::mem::take(&mut values) {
-                let found = self.step(step, value)?;
-                self.visit(found.len())?;
+                let found = self.eval_step(step, value)?;
+                self.charge_visits(found.len())?;
                 values.extend(found);
             }
         }
         Some(values)
     }
 
-    fn step<'a>(&mut self, step: &'a Step, value: &'a Value) -> Option<Vec<&'a Value>> {
+    fn eval_step<'a>(&mut self, step: &'a Step, value: &'a Value) -> Option<Vec<&'a Value>> {
         let mut found = Vec::new();
         match step {
             Step::Field(name) => found.extend(value.get(name)),
@@ -85,14 +85,14 @@ impl Search {
             }
             Step::Union(paths) => {
                 for path in paths {
-                    found.extend(self.path(path, vec![value])?);
+                    found.extend(self.eval_path(path, vec![value])?);
                 }
             }
             Step::Filter(left, comparison) => {
                 for item in value.as_array()? {
-                    let left = self.path(left, vec![item])?;
+                    let left = self.eval_path(left, vec![item])?;
                     let passes = match comparison {
-                        Some((operator, right)) => compare(&left, operator, &self.path(right, vec![item])?)?,
+                        Some((operator, right)) => compare(&left, operator, &self.eval_path(right, vec![item])?)?,
                         None => !left.is_empty(),
                     };
                     found.extend(passes.then_some(item));
@@ -106,7 +106,7 @@ impl Search {
 
     /// Finds all non-empty containers, outermost first.
     fn descend<'a>(&mut self, value: &'a Value, found: &mut Vec<&'a Value>) -> Option<()> {
-        self.visit(1)?;
+        self.charge_visits(1)?;
         found.extend(children(value).next().map(|_| value));
         children(value).try_for_each(|child| self.descend(child, found))
     }

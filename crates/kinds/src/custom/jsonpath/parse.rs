@@ -20,7 +20,7 @@ impl JsonPath {
             if text.is_empty() || text.starts_with('}') {
                 return Some(Self(steps));
             }
-            let (next, rest) = step(text, matches!(steps.last(), Some(Step::Descent)))?;
+            let (next, rest) = parse_step(text, matches!(steps.last(), Some(Step::Descent)))?;
             steps.push(next);
             text = rest;
         }
@@ -28,23 +28,23 @@ impl JsonPath {
 }
 
 /// Parses the leading step and returns it with the remaining text.
-fn step(text: &str, follows_descent: bool) -> Option<(Step, &str)> {
+fn parse_step(text: &str, follows_descent: bool) -> Option<(Step, &str)> {
     if let Some(rest) = text.strip_prefix("..") {
         return (!follows_descent).then_some((Step::Descent, rest));
     }
     if let Some(rest) = text.strip_prefix(FILTER) {
-        return filter(rest);
+        return parse_filter(rest);
     }
     let is_word = |c: char| c == '_' || c.is_alphanumeric();
     match text.chars().next()? {
-        '.' => Some(field(&text[1..])),
+        '.' => Some(parse_field(&text[1..])),
         '[' => {
             let (inner, rest) = text[1..].split_once(']')?;
-            let members = inner.split(',').map(|member| subscript(member.trim_matches(' ')));
+            let members = inner.split(',').map(|member| parse_subscript(member.trim_matches(' ')));
             Some((Step::Union(members.collect::<Option<_>>()?), rest))
         }
-        '"' | '\'' => quoted(text).map(|(string, rest)| (Step::Literal(string.into()), rest)),
-        first if follows_descent && is_word(first) => Some(field(text)),
+        '"' | '\'' => parse_quoted(text).map(|(string, rest)| (Step::Literal(string.into()), rest)),
+        first if follows_descent && is_word(first) => Some(parse_field(text)),
         '+' | '-' | '0'..='9' => {
             let rest = text[1..].trim_start_matches(|c: char| c == '.' || c.is_ascii_digit());
             let digits = text.strip_suffix(rest)?;
@@ -59,13 +59,13 @@ fn step(text: &str, follows_descent: bool) -> Option<(Step, &str)> {
     }
 }
 
-fn field(text: &str) -> (Step, &str) {
+fn parse_field(text: &str) -> (Step, &str) {
     let (name, rest) = split_unescaped(text, TERMINATORS);
     (if name == "*" { Step::Wildcard } else { Step::Field(name.replace('\\', "")) }, rest)
 }
 
 /// Parses the contents of brackets. A quoted name is itself a path, so its dots must be escaped too.
-fn subscript(text: &str) -> Option<JsonPath> {
+fn parse_subscript(text: &str) -> Option<JsonPath> {
     if let Some(name) = text.strip_prefix('\'') {
         return JsonPath::parse(&format!(".{}", name.strip_suffix('\'')?));
     }
@@ -82,14 +82,14 @@ fn subscript(text: &str) -> Option<JsonPath> {
 }
 
 /// A filter ends at the first unquoted parenthesis, so filters cannot nest.
-fn filter(text: &str) -> Option<(Step, &str)> {
+fn parse_filter(text: &str) -> Option<(Step, &str)> {
     let mut rest = text;
     loop {
         (_, rest) = split_unescaped(rest, &[')', '"', '\'']);
         if !rest.starts_with(QUOTES) {
             break;
         }
-        (_, rest) = quoted(rest)?;
+        (_, rest) = parse_quoted(rest)?;
     }
     let condition = text.strip_suffix(rest).filter(|condition| !condition.contains(FILTER))?;
     let (left, comparison) = split_unescaped(condition, &OPERATORS);
@@ -102,7 +102,7 @@ fn filter(text: &str) -> Option<(Step, &str)> {
 }
 
 /// Parses the leading string and returns it with the remaining text. Supports the Go escapes that JSON has, and `\'`.
-fn quoted(text: &str) -> Option<(String, &str)> {
+fn parse_quoted(text: &str) -> Option<(String, &str)> {
     let quote = text.chars().next()?;
     let (inner, rest) = split_unescaped(text.strip_prefix(QUOTES)?, &[quote]);
     let inner = if quote == '"' { inner.to_owned() } else { inner.replace("\\'", "'").replace('"', "\\\"") };

@@ -54,20 +54,20 @@ impl Draft {
         match self.slots[at] {
             Some(chain) => chain,
             None if is_always_written(field, schema.shape(field.ty)) => {
-                self.unset_field(schema, field.proto_number, field.ty)
+                self.zero_field(schema, field.proto_number, field.ty)
             }
             None => Chain::default(),
         }
     }
 
     /// Encodes an unset singular field.
-    pub(super) fn unset_field(&mut self, schema: &Schema, number: u32, ty: TypeId) -> Chain {
-        let content = self.unset(schema, number, ty);
+    pub(super) fn zero_field(&mut self, schema: &Schema, number: u32, ty: TypeId) -> Chain {
+        let content = self.zero_content(schema, number, ty);
         if is_scalar(schema.shape(ty)) { content } else { self.pieces.wrap(number, content) }
     }
 
     /// The contents of a type's zero message. For a type without a message, its zero value as field `number`.
-    pub(super) fn unset(&mut self, schema: &Schema, number: u32, ty: TypeId) -> Chain {
+    pub(super) fn zero_content(&mut self, schema: &Schema, number: u32, ty: TypeId) -> Chain {
         match schema.shape(ty) {
             Shape::Object(object) => {
                 let start = self.open(object);

@@ -24,16 +24,16 @@ pub(super) fn write<'de>(
     from: impl Deserializer<'de>,
     out: &mut Vec<u8>,
 ) {
-    let encoded = Reader { schema, draft: &mut *draft, number: 1, ty }.content(from);
+    let encoded = Transcoder { schema, draft: &mut *draft, number: 1, ty }.content(from);
     let message = encoded.ok().flatten().unwrap_or_else(|| {
         draft.slots.clear();
-        draft.unset(schema, 1, ty)
+        draft.zero_content(schema, 1, ty)
     });
     draft.pieces.drain_into(message, out);
 }
 
-/// Reads a value of a type.
-struct Reader<'a> {
+/// Transcodes one JSON value of a given type.
+struct Transcoder<'a> {
     schema: &'a Schema,
     draft: &'a mut Draft,
     /// The field number to use if the type has no message: for a scalar, or the items of a list or map.
@@ -41,9 +41,9 @@ struct Reader<'a> {
     ty: TypeId,
 }
 
-// === impl Reader ===
+// === impl Transcoder ===
 
-impl Reader<'_> {
+impl Transcoder<'_> {
     /// Encodes the contents of the type's message, or else the value's plain fields. Returns `None` for an unset value:
     /// null, or one of the wrong type.
     fn content<'de, D: Deserializer<'de>>(self, from: D) -> Result<Option<Chain>, D::Error> {
@@ -58,20 +58,20 @@ impl Reader<'_> {
 
     /// Encodes the field that holds the value's message.
     fn nested<'de, D: Deserializer<'de>>(self, from: D) -> Result<Option<Chain>, D::Error> {
-        let Reader { schema, draft, number, ty } = self;
-        let message = Reader { schema, draft: &mut *draft, number: 1, ty }.content(from)?;
+        let Transcoder { schema, draft, number, ty } = self;
+        let message = Transcoder { schema, draft: &mut *draft, number: 1, ty }.content(from)?;
         Ok(message.map(|message| draft.pieces.wrap(number, message)))
     }
 
     fn scalar(self, value: Scalar<'_>) -> Option<Chain> {
-        let Reader { schema, draft, number, ty } = self;
+        let Transcoder { schema, draft, number, ty } = self;
         let shape = schema.shape(ty);
         let is_composite = matches!(shape, Shape::List { .. } | Shape::Map { .. } | Shape::Object(_) | Shape::AnyOf(_));
         (!is_composite).then(|| draft.pieces.piece(|out| value.put(shape, number, out)))
     }
 
     fn object<'de, A: MapAccess<'de>>(self, object: &Object, mut map: A) -> Result<Chain, A::Error> {
-        let Reader { schema, draft, .. } = self;
+        let Transcoder { schema, draft, .. } = self;
         let start = draft.open(object);
         while let Some(index) = map.next_key_seed(FieldNameSeed(object))? {
             let Some(at) = index else {
@@ -79,20 +79,20 @@ impl Reader<'_> {
                 continue;
             };
             let field = &object.fields[at];
-            let reader = Reader { schema, draft: &mut *draft, number: field.proto_number, ty: field.ty };
-            let found = map.next_value_seed(FieldSeed(reader))?;
-            draft.slots[start + at] = found;
+            let transcoder = Transcoder { schema, draft: &mut *draft, number: field.proto_number, ty: field.ty };
+            let encoded = map.next_value_seed(FieldSeed(transcoder))?;
+            draft.slots[start + at] = encoded;
         }
         Ok(draft.close(schema, object, start))
     }
 
     /// Encodes a map's entries in key order.
     fn entries<'de, A: MapAccess<'de>>(self, value_type: TypeId, mut map: A) -> Result<Chain, A::Error> {
-        let Reader { schema, draft, number, .. } = self;
+        let Transcoder { schema, draft, number, .. } = self;
         let mut entries = BTreeMap::new();
         while let Some(Key(key)) = map.next_key::<Key<'de>>()? {
             let value =
-                map.next_value_seed(ItemSeed(Reader { schema, draft: &mut *draft, number: 2, ty: value_type }))?;
+                map.next_value_seed(ItemSeed(Transcoder { schema, draft: &mut *draft, number: 2, ty: value_type }))?;
             entries.insert(key, value);
         }
         let mut chain = Chain::default();
@@ -108,12 +108,12 @@ impl Reader<'_> {
     /// Encodes `JSONSchemaPropsOrBool` and similar types. Each alternative has a field, and `sample` selects one.
     /// Values of the wrong type also arrive here, and match none.
     fn any_of<'de, D: Deserializer<'de>>(self, sample: &Value, from: D) -> Result<Option<Chain>, D::Error> {
-        let Reader { schema, draft, ty, .. } = self;
+        let Transcoder { schema, draft, ty, .. } = self;
         let types: &[TypeId] = if let Shape::AnyOf(types) = schema.shape(ty) { types } else { &[] };
         let Some((number, ty)) = (1..).zip(types).find(|(_, ty)| schema.accepts(**ty, sample)) else {
             return IgnoredAny::deserialize(from).map(|_| None);
         };
-        let value = FieldSeed(Reader { schema, draft: &mut *draft, number, ty: *ty }).deserialize(from)?;
+        let value = FieldSeed(Transcoder { schema, draft: &mut *draft, number, ty: *ty }).deserialize(from)?;
         // A schema also sets the `allows` field.
         let sets_allows = number > 1 && types.first().is_some_and(|first| matches!(schema.shape(*first), Shape::Bool));
         Ok(value.map(|value| {
@@ -127,7 +127,7 @@ impl Reader<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Reader<'_> {
+impl<'de> Visitor<'de> for Transcoder<'_> {
     type Value = Option<Chain>;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -166,10 +166,10 @@ impl<'de> Visitor<'de> for Reader<'_> {
         let Shape::List { of: item_type, .. } = schema.shape(self.ty) else {
             return self.any_of(&Value::Array(Vec::new()), SeqAccessDeserializer::new(items));
         };
-        let Reader { draft, number, .. } = self;
+        let Transcoder { draft, number, .. } = self;
         let mut chain = Chain::default();
         while let Some(item) =
-            items.next_element_seed(ItemSeed(Reader { schema, draft: &mut *draft, number, ty: *item_type }))?
+            items.next_element_seed(ItemSeed(Transcoder { schema, draft: &mut *draft, number, ty: *item_type }))?
         {
             chain = draft.pieces.join(chain, item);
         }
@@ -187,7 +187,7 @@ impl<'de> Visitor<'de> for Reader<'_> {
 }
 
 /// A field's value, including all items of a list or map.
-struct FieldSeed<'a>(Reader<'a>);
+struct FieldSeed<'a>(Transcoder<'a>);
 
 impl<'de> DeserializeSeed<'de> for FieldSeed<'_> {
     type Value = Option<Chain>;
@@ -200,20 +200,20 @@ impl<'de> DeserializeSeed<'de> for FieldSeed<'_> {
 }
 
 /// A list item or map value. It is written even if null, and a nested list gets its own message.
-struct ItemSeed<'a>(Reader<'a>);
+struct ItemSeed<'a>(Transcoder<'a>);
 
 impl<'de> DeserializeSeed<'de> for ItemSeed<'_> {
     type Value = Chain;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Chain, D::Error> {
-        let Reader { schema, draft, number, ty } = self.0;
-        let reader = Reader { schema, draft: &mut *draft, number, ty };
-        let encoded = if is_scalar(schema.shape(ty)) { reader.content(from)? } else { reader.nested(from)? };
-        Ok(encoded.unwrap_or_else(|| draft.unset_field(schema, number, ty)))
+        let Transcoder { schema, draft, number, ty } = self.0;
+        let transcoder = Transcoder { schema, draft: &mut *draft, number, ty };
+        let encoded = if is_scalar(schema.shape(ty)) { transcoder.content(from)? } else { transcoder.nested(from)? };
+        Ok(encoded.unwrap_or_else(|| draft.zero_field(schema, number, ty)))
     }
 }
 
-/// The key of a map. Without the attribute it would be copied.
+/// A map key, borrowed from the input where possible.
 #[derive(Deserialize)]
 struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 

@@ -24,8 +24,8 @@ pub(super) fn header(out: &mut Vec<u8>, number: u32, length: usize) {
     varint(out, length as u64);
 }
 
-fn tag(out: &mut Vec<u8>, number: u32, wire: u32) {
-    varint(out, u64::from((number << 3) | wire));
+fn tag(out: &mut Vec<u8>, number: u32, wire_type: u32) {
+    varint(out, u64::from((number << 3) | wire_type));
 }
 
 fn varint(out: &mut Vec<u8>, mut value: u64) {

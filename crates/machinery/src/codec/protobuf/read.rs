@@ -38,8 +38,8 @@ pub fn decode_envelope(body: &[u8]) -> Result<Unknown<'_>, Error> {
             (1, Wire::Bytes(meta)) => {
                 for field in fields(meta) {
                     match field? {
-                        (1, Wire::Bytes(bytes)) => unknown.api_version = text(bytes)?,
-                        (2, Wire::Bytes(bytes)) => unknown.kind = text(bytes)?,
+                        (1, Wire::Bytes(bytes)) => unknown.api_version = decode_string(bytes)?,
+                        (2, Wire::Bytes(bytes)) => unknown.kind = decode_string(bytes)?,
                         _ => {}
                     }
                 }
@@ -79,10 +79,10 @@ impl Reader<'_> {
                 let nanos = number(message, 1)?;
                 Ok(Value::String(format!("{nanos}ns")))
             }
-            Shape::Quantity => Ok(Value::String(text(bytes(message, 1)?.unwrap_or_default())?)),
+            Shape::Quantity => Ok(Value::String(decode_string(bytes(message, 1)?.unwrap_or_default())?)),
             Shape::IntOrString => match number(message, 1)? {
                 0 => Ok(number(message, 2)?.into()),
-                _ => Ok(Value::String(text(bytes(message, 3)?.unwrap_or_default())?)),
+                _ => Ok(Value::String(decode_string(bytes(message, 3)?.unwrap_or_default())?)),
             },
             Shape::Any | Shape::Free => match bytes(message, 1)? {
                 Some(raw) if !raw.is_empty() => match json::parse(raw)? {
@@ -169,7 +169,7 @@ impl Reader<'_> {
             },
             Shape::Map { of, .. } => {
                 let Wire::Bytes(entry) = wire else { return Err(decode_error("map entry is not a message")) };
-                let key = text(bytes(entry, 1)?.unwrap_or_default())?;
+                let key = decode_string(bytes(entry, 1)?.unwrap_or_default())?;
                 let mut value = crate::schema::zero::zero(self.schema, *of);
                 for field in fields(entry) {
                     if let (2, wire) = field? {
@@ -196,7 +196,7 @@ impl Reader<'_> {
             (Shape::Double, Wire::Fixed32(bits)) => {
                 Ok(Number::from_f64(f32::from_bits(bits).into()).map_or(Value::Null, Value::Number))
             }
-            (Shape::String, Wire::Bytes(bytes)) => text(bytes).map(Value::String),
+            (Shape::String, Wire::Bytes(bytes)) => decode_string(bytes).map(Value::String),
             (Shape::Bytes, Wire::Bytes(bytes)) => Ok(Value::String(STANDARD.encode(bytes))),
             (_, Wire::Bytes(message)) => self.message(ty, message, depth),
             _ => Err(decode_error("wrong wire type for field")),
@@ -234,7 +234,7 @@ impl Reader<'_> {
     }
 }
 
-fn text(bytes: &[u8]) -> Result<String, Error> {
+fn decode_string(bytes: &[u8]) -> Result<String, Error> {
     Ok(String::from_utf8_lossy(bytes).into_owned())
 }
 

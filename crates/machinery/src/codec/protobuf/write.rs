@@ -35,7 +35,7 @@ impl Writer {
         self.out
     }
 
-    /// Writes a field that holds the message which `content` writes.
+    /// Writes a nested message field, whose contents `content` writes.
     pub fn part(&mut self, number: u32, content: impl FnOnce(&mut Self)) {
         let start = self.out.len();
         content(self);

@@ -20,7 +20,7 @@ struct Positions<'v> {
 // === impl Positions ===
 
 impl<'v> Positions<'v> {
-    fn of(list: &'v [Value], key: Option<&'v str>) -> Self {
+    fn new(list: &'v [Value], key: Option<&'v str>) -> Self {
         let mut first = HashMap::with_capacity(list.len());
         for (at, item) in list.iter().enumerate() {
             first.entry(identity(item, key)).or_insert(at);
@@ -72,7 +72,7 @@ impl Merger<'_> {
         };
         let (original, patch) = apply_directives(original, patch, key)?;
         let mut merged = original.clone();
-        let mut positions = Positions::of(&original, Some(key)).first;
+        let mut positions = Positions::new(&original, Some(key)).first;
         for item in &patch {
             let Value::Object(map) = item else { continue };
             let value = map.get(key).ok_or_else(|| no_merge_key(map, key))?;
@@ -140,7 +140,7 @@ pub(super) fn split(
     key: Option<&str>,
 ) -> Result<(Vec<Value>, Vec<Value>), Error> {
     let (mut listed, mut others) = (Vec::new(), Vec::new());
-    let reference = Positions::of(reference, key);
+    let reference = Positions::new(reference, key);
     for item in list {
         if let Some(key) = key {
             let map = item.as_object().ok_or_else(|| expected_map(&item))?;
@@ -161,7 +161,7 @@ pub(super) fn arrange(
     before: &[Value],
     key: Option<&str>,
 ) -> Vec<Value> {
-    let (order, before) = (Positions::of(order, key), Positions::of(before, key));
+    let (order, before) = (Positions::new(order, key), Positions::new(before, key));
     listed.sort_by_cached_key(|item| order.find(item).unwrap_or(usize::MAX));
     others.sort_by_cached_key(|item| before.find(item).unwrap_or(usize::MAX));
     let mut out = Vec::with_capacity(listed.len() + others.len());

@@ -19,8 +19,8 @@ struct CelAuthorizer {
 
 /// `authorizer`, and `authorizer.requestResource`, which is scoped to the request's resource.
 pub(super) fn values(decider: &Decider, attributes: &Attributes<'_>) -> [Value; 2] {
-    let access = CelAuthorizer { decider: decider.clone(), caller: attributes.context.user.clone() };
-    let access: Arc<dyn cel::Authorizer> = Arc::new(access);
+    let authorizer = CelAuthorizer { decider: decider.clone(), caller: attributes.context.user.clone() };
+    let authorizer: Arc<dyn cel::Authorizer> = Arc::new(authorizer);
     let request_resource = AccessRequest {
         group: attributes.kind.group.clone(),
         resource: attributes.kind.plural.clone(),
@@ -29,12 +29,12 @@ pub(super) fn values(decider: &Decider, attributes: &Attributes<'_>) -> [Value; 
         name: attributes.object_name().to_owned(),
         ..AccessRequest::default()
     };
-    [cel::authorizer(access.clone()), cel::resource_check(access, request_resource)]
+    [cel::authorizer(authorizer.clone()), cel::resource_check(authorizer, request_resource)]
 }
 
 impl fmt::Debug for CelAuthorizer {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Access").field("caller", &self.caller.name).finish_non_exhaustive()
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CelAuthorizer").field("caller", &self.caller.name).finish_non_exhaustive()
     }
 }
 

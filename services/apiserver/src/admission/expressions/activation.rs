@@ -23,7 +23,7 @@ pub(in crate::admission) struct Activation {
     params: Value,
     /// `authorizer` and `authorizer.requestResource`.
     authorizer_vars: Option<[Value; 2]>,
-    /// The authorizer behind them.
+    /// Makes the authorization decisions for `authorizer_vars`.
     decider: Decider,
     /// The request's deadline.
     deadline: Instant,

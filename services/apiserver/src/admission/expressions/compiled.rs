@@ -26,12 +26,12 @@ pub(in crate::admission) struct Variable {
 
 impl Compiled {
     /// Compiles an expression whose result must have one of the `expected` types, or any type if that is empty.
-    pub(in crate::admission) fn new(names: &Environment, source: &str, expected: &[Type]) -> Self {
-        Self::typed(names, source, expected).0
+    pub(in crate::admission) fn new(env: &Environment, source: &str, expected: &[Type]) -> Self {
+        Self::with_output_type(env, source, expected).0
     }
 
-    fn typed(names: &Environment, source: &str, expected: &[Type]) -> (Self, Type) {
-        let expression = names.compile(source, expected);
+    fn with_output_type(env: &Environment, source: &str, expected: &[Type]) -> (Self, Type) {
+        let expression = env.compile(source, expected);
         let ty = expression.as_ref().map_or(Type::Dyn, |expression| expression.output().clone());
         (Self { source: source.to_owned(), program: expression.map(|expression| expression.program()) }, ty)
     }
@@ -41,14 +41,14 @@ impl Compiled {
 
 impl Variable {
     /// Compiles `variables`, each of which can refer to earlier ones. The returned `Environment` includes them all.
-    pub(in crate::admission) fn compile_all(variables: &Value, mut names: Environment) -> (Arc<[Self]>, Environment) {
+    pub(in crate::admission) fn compile_all(variables: &Value, mut env: Environment) -> (Arc<[Self]>, Environment) {
         let mut compiled = Vec::new();
         for variable in variables.as_array().into_iter().flatten() {
             let text = |key: &str| variable[key].as_str().unwrap_or_default();
-            let (expression, ty) = Compiled::typed(&names, text("expression"), &[]);
-            names = names.with_variable(text("name"), ty);
+            let (expression, ty) = Compiled::with_output_type(&env, text("expression"), &[]);
+            env = env.with_variable(text("name"), ty);
             compiled.push(Self { name: text("name").to_owned(), expression });
         }
-        (compiled.into(), names)
+        (compiled.into(), env)
     }
 }

@@ -20,13 +20,12 @@ pub(in crate::admission) struct Conditions {
 // === impl Conditions ===
 
 impl Conditions {
-    /// Reads `matchConditions`. `fail_open`: whether the `failurePolicy` is Ignore.
-    pub(in crate::admission) fn read(conditions: &Json, names: &Environment, fail_open: bool) -> Self {
+    /// Compiles `matchConditions`. `fail_open`: whether the `failurePolicy` is Ignore.
+    pub(in crate::admission) fn compile(conditions: &Json, env: &Environment, fail_open: bool) -> Self {
         let conditions = conditions.as_array().into_iter().flatten();
-        let compile = |condition: &Json| {
-            Compiled::new(names, condition["expression"].as_str().unwrap_or_default(), &[Type::Bool])
-        };
-        Self { conditions: conditions.map(compile).collect(), fail_open }
+        let compile_one =
+            |condition: &Json| Compiled::new(env, condition["expression"].as_str().unwrap_or_default(), &[Type::Bool]);
+        Self { conditions: conditions.map(compile_one).collect(), fail_open }
     }
 
     /// Whether there are no conditions.

@@ -29,7 +29,7 @@ struct Shared {
     variables: Arc<[Variable]>,
     /// The values of the variables that have been evaluated.
     values: Vec<OnceLock<Result<Value, Error>>>,
-    /// Their cost that has not been charged to the budget yet.
+    /// The cost of evaluated variables that has not been charged to the budget yet.
     uncharged_cost: AtomicU64,
 }
 
@@ -39,7 +39,7 @@ struct Scope<'a> {
     variables: LazyVariables,
 }
 
-/// The value of `variables`. It may be stored in one of them, so it must not hold a strong reference to them.
+/// The value of `variables`. It may be stored in a variable's value, so it holds a weak reference to avoid a cycle.
 #[derive(Debug, Clone)]
 struct LazyVariables {
     shared: Weak<Shared>,

@@ -37,10 +37,10 @@ fn endpoints() -> Write {
 
 /// Evaluates an expression with the variable `x` and this cost budget.
 fn run(variable: &str, expression: &str, budget: u64) -> Result<Value, String> {
-    let (variables, names) =
+    let (variables, env) =
         Variable::compile_all(&json!([{"name": "x", "expression": variable}]), Environment::new(false));
     let mut evaluator = Evaluator::new(activation_of(&mut endpoints()), &variables, Meter::new(budget));
-    evaluator.value(&Compiled::new(&names, expression, &[Type::Bool])).map_err(|exceeded| exceeded.to_string())?
+    evaluator.value(&Compiled::new(&env, expression, &[Type::Bool])).map_err(|exceeded| exceeded.to_string())?
 }
 
 /// The cases of upstream's `TestCompositedPolicies`, with their costs.
@@ -91,9 +91,9 @@ fn evaluates_long_variable_chains() {
         0 => json!({"name": "v0", "expression": "1"}),
         n => json!({"name": format!("v{n}"), "expression": format!("variables.v{} + 1", n - 1)}),
     };
-    let (variables, names) = Variable::compile_all(&(0..1000).map(variable).collect(), Environment::new(false));
+    let (variables, env) = Variable::compile_all(&(0..1000).map(variable).collect(), Environment::new(false));
     let mut evaluator = Evaluator::new(activation_of(&mut endpoints()), &variables, Meter::new(limit::REQUEST));
-    let value = evaluator.value(&Compiled::new(&names, "variables.v999 == 1000", &[Type::Bool]));
+    let value = evaluator.value(&Compiled::new(&env, "variables.v999 == 1000", &[Type::Bool]));
     assert!(matches!(value, Ok(Ok(Value::Bool(true)))), "{value:?}");
 }
 
@@ -103,7 +103,7 @@ fn conditions_skip_or_fail() {
     let activation = activation_of(&mut endpoints());
     let evaluate = |expressions: &[&str], fail_open: bool| {
         let conditions = expressions.iter().map(|text| json!({"name": "c", "expression": text})).collect();
-        let conditions = Conditions::read(&conditions, &Environment::new(false).with_authorizer(), fail_open);
+        let conditions = Conditions::compile(&conditions, &Environment::new(false).with_authorizer(), fail_open);
         conditions.matches(&activation, &Arc::default())
     };
     let failing = "object.nope == 1";
@@ -124,7 +124,7 @@ fn authorizer_checks_the_caller() {
     let mut write = endpoints();
     write.context.user = UserInfo::new("alice", &[]);
     let activation = activation_of(&mut write);
-    let names = Environment::new(false).with_authorizer();
+    let env = Environment::new(false).with_authorizer();
     for (expression, expected) in [
         ("authorizer.group('').resource('endpoints').check('create').allowed()", true),
         ("authorizer.group('').resource('endpoints').check('create').errored()", false),
@@ -135,7 +135,7 @@ fn authorizer_checks_the_caller() {
         ("authorizer.serviceAccount('a', 'b').group('').resource('endpoints').check('create').allowed()", false),
     ] {
         let mut evaluator = Evaluator::new(activation.clone(), &Arc::default(), Meter::new(limit::REQUEST));
-        let value = evaluator.value(&Compiled::new(&names, expression, &[Type::Bool])).unwrap();
+        let value = evaluator.value(&Compiled::new(&env, expression, &[Type::Bool])).unwrap();
         assert!(matches!(value, Ok(Value::Bool(value)) if value == expected), "{expression}: {value:?}");
     }
 }

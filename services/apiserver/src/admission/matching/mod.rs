@@ -56,7 +56,7 @@ pub(crate) struct Criteria {
     objects: Selector,
 }
 
-/// The resource and kind as which a write matched.
+/// The resource and kind that a write matched.
 #[derive(Debug, Clone)]
 pub(crate) struct Matched {
     /// The resource that the rule names: the requested one or an equivalent one.
@@ -88,13 +88,13 @@ impl Criteria {
         Self::read(resources, "resourceRules", true)
     }
 
-    fn read(value: &Value, rules: &str, empty_matches_all: bool) -> Result<Self, Error> {
+    fn read(value: &Value, rules_key: &str, empty_matches_all: bool) -> Result<Self, Error> {
         let selector = |key: &str| match &value[key] {
             Value::Null => Ok(Selector::everything()),
             selector => Selector::from_label_selector(selector),
         };
         Ok(Self {
-            rules: Rule::parse_list(&value[rules]),
+            rules: Rule::parse_list(&value[rules_key]),
             excluded: Rule::parse_list(&value["excludeResourceRules"]),
             empty_matches_all,
             equivalent: value["matchPolicy"] == "Equivalent",
@@ -103,8 +103,8 @@ impl Criteria {
         })
     }
 
-    /// The resource as which the write matches, if any.
-    fn resource(&self, attributes: &Attributes<'_>, kinds: &Registry) -> Option<Arc<Kind>> {
+    /// The resource that the write matches, if any.
+    fn matched_resource(&self, attributes: &Attributes<'_>, kinds: &Registry) -> Option<Arc<Kind>> {
         if self.find(&self.excluded, attributes, kinds).is_some() {
             return None;
         }
@@ -152,13 +152,13 @@ impl Matcher {
         Self { objects, namespaces }
     }
 
-    /// How a write matches, or `None` if it does not.
+    /// Matches a write against the criteria; `None` if it does not match.
     pub(crate) async fn find(
         &self,
         criteria: &Criteria,
         attributes: &Attributes<'_>,
     ) -> Result<Option<Matched>, Status> {
-        let Some(kind) = criteria.resource(attributes, &self.objects.reader().kinds()) else { return Ok(None) };
+        let Some(kind) = criteria.matched_resource(attributes, &self.objects.reader().kinds()) else { return Ok(None) };
         if !criteria.selects_object(attributes) || !self.selects_namespace(&criteria.namespaces, attributes).await? {
             return Ok(None);
         }

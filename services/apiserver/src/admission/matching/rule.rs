@@ -51,18 +51,18 @@ impl Rule {
         }
     }
 
-    /// Whether the rule matches the write as one of `kind`, which is the requested kind or an equivalent one.
+    /// Whether the rule matches the write when treated as `kind`, which is the requested kind or an equivalent one.
     pub(super) fn matches(&self, attributes: &Attributes<'_>, kind: &Kind) -> bool {
         let name = attributes.object_name();
-        self.has_scope(attributes)
-            && self.has_operation(attributes.operation)
+        self.matches_scope(attributes)
+            && self.matches_operation(attributes.operation)
             && contains_or_wildcard(&self.groups, &kind.group)
             && contains_or_wildcard(&self.versions, &kind.version)
             && self.resources.iter().any(|resource| matches_resource(resource, &kind.plural, attributes.subresource))
             && (self.names.is_empty() || self.names.iter().any(|allowed| allowed == name))
     }
 
-    fn has_scope(&self, attributes: &Attributes<'_>) -> bool {
+    fn matches_scope(&self, attributes: &Attributes<'_>) -> bool {
         let in_namespace = !attributes.namespace.is_empty() && !attributes.is_namespaces();
         match self.scope {
             Scope::All => true,
@@ -71,7 +71,7 @@ impl Rule {
         }
     }
 
-    fn has_operation(&self, operation: Operation) -> bool {
+    fn matches_operation(&self, operation: Operation) -> bool {
         contains_or_wildcard(&self.operations, operation.as_str())
     }
 }

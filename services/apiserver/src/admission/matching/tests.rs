@@ -21,7 +21,7 @@ fn create(group: &'static str, version: &'static str, resource: &'static str) ->
     Write { group, version, resource, subresource: "", operation: Operation::Create, object, old: None }
 }
 
-/// The API version as which a write matches, in a namespace labelled `env=test`.
+/// The API version that a write matches, in a namespace labelled `env=test`.
 async fn matched_version(criteria: Value, mut write: Write) -> Option<String> {
     let namespace =
         json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a", "labels": {"env": "test"}}});

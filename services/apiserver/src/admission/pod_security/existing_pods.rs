@@ -23,12 +23,12 @@ pub(super) async fn warnings(policy: &Policy, namespace: &str, pods: &[Arc<Store
     let until = now + (deadline.saturating_duration_since(now) / 2).min(TIME_LIMIT);
     let mut checked = 0_usize;
     // For each violation: the first Pod that has it, and the number of such Pods.
-    let mut found: BTreeMap<String, (&str, usize)> = BTreeMap::new();
+    let mut violations: BTreeMap<String, (&str, usize)> = BTreeMap::new();
     for pod in pods.iter().take(MAX_PODS) {
         let value = pod.value();
         let reasons = policy.reasons(&value["metadata"], &value["spec"]);
         if !reasons.is_empty() {
-            found.entry(reasons).or_insert((&*pod.name, 0)).1 += 1;
+            violations.entry(reasons).or_insert((&*pod.name, 0)).1 += 1;
         }
         checked += 1;
         if Instant::now() >= until {
@@ -45,7 +45,7 @@ pub(super) async fn warnings(policy: &Policy, namespace: &str, pods: &[Arc<Store
             "new PodSecurity enforce level only checked against the first {checked} of {total} existing pods"
         ));
     }
-    if !found.is_empty() {
+    if !violations.is_empty() {
         let namespace = quote(namespace);
         warnings.push(format!(
             "existing pods in namespace {namespace} violate the new PodSecurity enforce level \"{policy}\""
@@ -56,7 +56,7 @@ pub(super) async fn warnings(policy: &Policy, namespace: &str, pods: &[Arc<Store
         2 => format!("{first} (and 1 other pod): {reasons}"),
         _ => format!("{first} (and {} other pods): {reasons}", count - 1),
     };
-    let mut pod_warnings: Vec<String> = found.into_iter().map(format_warning).collect();
+    let mut pod_warnings: Vec<String> = violations.into_iter().map(format_warning).collect();
     pod_warnings.sort();
     warnings.extend(pod_warnings);
     warnings

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::pod;
 
-/// `"a", "b"`.
+/// Formats the items as `"a", "b"`.
 pub(super) fn quoted<S: AsRef<str>>(items: impl IntoIterator<Item = S>) -> String {
     let items: Vec<String> = items.into_iter().map(|item| format!("\"{}\"", item.as_ref())).collect();
     items.join(", ")
@@ -17,12 +17,12 @@ pub(super) fn plural(count: usize, singular: &'static str, plural: &'static str)
     if count == 1 { singular } else { plural }
 }
 
-/// `container "a"` or `containers "a", "b"`.
+/// Formats the names as `container "a"` or `containers "a", "b"`.
 pub(super) fn containers(names: &[&str]) -> String {
     format!("{} {}", plural(names.len(), "container", "containers"), quoted(names))
 }
 
-/// Names what set a field: `pod`, `container "a"`, or both.
+/// Formats where a field is set: `pod`, `container "a"`, or both.
 pub(super) fn setters(pod: bool, names: &[&str]) -> Option<String> {
     let mut parts = Vec::new();
     if pod {

@@ -45,12 +45,12 @@ impl PodSecurity {
     /// The namespace's policies. A missing or unreadable namespace is an error, and is not treated as unrestricted.
     async fn policies(&self, namespace: &str) -> Result<Policies, Status> {
         let stored = self.namespaces.get(namespace).await?;
-        Ok(Policies::read(|key| stored.label(key), self.settings.defaults).0)
+        Ok(Policies::from_labels(|key| stored.label(key), self.settings.defaults).0)
     }
 
     /// Validates a namespace's labels. Tightening enforcement returns warnings about existing Pods.
     async fn validate_namespace(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        let read = |object: &Value| Policies::read(|key| meta::label(object, key), self.settings.defaults);
+        let read = |object: &Value| Policies::from_labels(|key| meta::label(object, key), self.settings.defaults);
         let ((policies, errors), before) = (read(attributes.object()), attributes.old.map(read));
         // Existing errors are tolerated, so that the object can still be updated.
         if !errors.is_empty() && before.as_ref().is_none_or(|(_, old_errors)| *old_errors != errors) {
@@ -114,10 +114,10 @@ impl Plugin for PodSecurity {
         if attributes.is("", "namespaces") {
             return self.validate_namespace(attributes).await;
         }
-        let sub = attributes.subresource;
+        let subresource = attributes.subresource;
         let is_pod = attributes.kind.group.is_empty() && attributes.kind.plural == "pods";
-        let changes_containers = is_pod && matches!(sub, "ephemeralcontainers" | "resize");
-        if !sub.is_empty() && !changes_containers {
+        let changes_containers = is_pod && matches!(subresource, "ephemeralcontainers" | "resize");
+        if !subresource.is_empty() && !changes_containers {
             return Ok(());
         }
         let Some((meta, spec)) = template(attributes.kind, attributes.object()) else { return Ok(()) };
@@ -131,12 +131,12 @@ impl Plugin for PodSecurity {
         }
         let policies = match self.policies(attributes.namespace).await {
             Ok(policies) => policies,
-            Err(reason) => {
+            Err(status) => {
                 let message = format!("failed to lookup namespace {}", quote(attributes.namespace));
                 if is_pod {
                     tracing::warn!(
                         namespace = attributes.namespace,
-                        reason = reason.message,
+                        reason = status.message,
                         "PodSecurity failed to get the namespace"
                     );
                     return Err(Status::internal(message));
@@ -144,7 +144,7 @@ impl Plugin for PodSecurity {
                 // This path only warns and audits, so ignoring the error bypasses no enforcement.
                 attributes
                     .context
-                    .annotate("pod-security.kubernetes.io/error", format!("{message}: {}", reason.message));
+                    .annotate("pod-security.kubernetes.io/error", format!("{message}: {}", status.message));
                 return Ok(());
             }
         };

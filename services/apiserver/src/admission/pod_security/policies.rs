@@ -23,7 +23,7 @@ pub(super) struct Policies {
 impl Policies {
     /// The policies of a namespace with these labels, and any label errors. An invalid label means the strictest level
     /// for `enforce` and no restriction otherwise.
-    pub(super) fn read<'a>(label: impl Fn(&str) -> Option<&'a str>, defaults: Self) -> (Self, ErrorList) {
+    pub(super) fn from_labels<'a>(label: impl Fn(&str) -> Option<&'a str>, defaults: Self) -> (Self, ErrorList) {
         let mut errors = ErrorList::new();
         let mut read = |[level, version]: [&str; 2], mut policy: Policy, fallback: Level| {
             let mut reject = |key: &str, value: &str, reason: &str| {
@@ -68,7 +68,7 @@ mod tests {
             let key = key.strip_prefix("pod-security.kubernetes.io/").unwrap();
             labels.iter().find(|(name, _)| *name == key).map(|(_, value)| *value)
         };
-        let (Policies { enforce, audit, warn }, errors) = Policies::read(label, Policies::default());
+        let (Policies { enforce, audit, warn }, errors) = Policies::from_labels(label, Policies::default());
         (format!("{enforce} {audit} {warn}"), errors.iter().map(ToString::to_string).collect())
     }
 

@@ -72,7 +72,7 @@ impl Pod<'_> {
 type Check = fn(&Pod<'_>) -> Option<Violation>;
 
 impl Policy {
-    /// Parses `latest` or `v1.30`.
+    /// Sets the version from `latest` or `v1.30`. Returns `false` if the text is invalid.
     pub(super) fn set_version(&mut self, text: &str) -> bool {
         if text == "latest" {
             self.minor = None;

@@ -3,7 +3,7 @@ use super::*;
 use crate::admission::testing::{FakeStore, Write, validate_pod};
 use serde_json::json;
 
-fn restricted(spec: Value) -> String {
+fn restricted_violations(spec: Value) -> String {
     let policy = Policy { level: Level::Restricted, minor: None };
     policy.check(&Value::Null, &spec).unwrap_err()
 }
@@ -12,7 +12,7 @@ fn restricted(spec: Value) -> String {
 fn violations_match_upstream() {
     let spec = json!({"containers": [{"name": "c"}], "volumes": [{"name": "v", "hostPath": {"path": "/x"}}]});
     assert_eq!(
-        restricted(spec),
+        restricted_violations(spec),
         "allowPrivilegeEscalation != false (container \"c\" must set securityContext.allowPrivilegeEscalation=false), \
          unrestricted capabilities (container \"c\" must set securityContext.capabilities.drop=[\"ALL\"]), \
          restricted volume types (volume \"v\" uses restricted volume type \"hostPath\"), \
@@ -73,12 +73,12 @@ async fn updates_are_checked_only_when_images_change() {
         json!({"metadata": {"name": "p"}, "spec": spec})
     };
     let old = || pod("a", Value::Null);
-    let change = async |new: Value| Write::update("", "pods", old(), new).validate(&plugin).await.is_ok();
-    assert!(change(pod("a", json!(5))).await);
-    assert!(!change(pod("b", Value::Null)).await);
+    let is_update_allowed = async |new: Value| Write::update("", "pods", old(), new).validate(&plugin).await.is_ok();
+    assert!(is_update_allowed(pod("a", json!(5))).await);
+    assert!(!is_update_allowed(pod("b", Value::Null)).await);
     let mut debugged = old();
     debugged["spec"]["ephemeralContainers"] = json!([{"name": "d", "image": "a"}]);
-    assert!(!change(debugged).await);
+    assert!(!is_update_allowed(debugged).await);
 }
 
 #[tokio::test]
@@ -150,7 +150,7 @@ async fn configuration_sets_defaults_and_exemptions() {
     });
     plugin.configure(Some(configuration)).unwrap();
     assert!(validate_pod(&plugin, pod()).await.is_err());
-    let create_as = |name: &str| Write::create("", "pods", pod()).by(crate::contract::UserInfo::new(name, &[]));
+    let create_as = |name: &str| Write::create("", "pods", pod()).with_user(crate::contract::UserInfo::new(name, &[]));
     assert!(create_as("alice").validate(&plugin).await.is_ok());
     assert!(create_as("bob").validate(&plugin).await.is_err());
     let mut sandboxed = pod();

@@ -97,7 +97,7 @@ impl<R: Rules> Policies<R> {
             let misconfigured = |binding: Option<&Binding>, reason: String| {
                 (!policy.fail_open).then(|| Err(policy.misconfigured(binding, &reason)))
             };
-            let matched = match self.find(&policy.criteria, attributes).await {
+            let matched = match self.match_criteria(&policy.criteria, attributes).await {
                 Ok(Some(matched)) => matched,
                 Ok(None) => continue,
                 Err(reason) => {
@@ -130,8 +130,8 @@ impl<R: Rules> Policies<R> {
         selected
     }
 
-    /// How a write matches, if it does.
-    async fn find(
+    /// Matches a write against the criteria; `None` if it does not match.
+    async fn match_criteria(
         &self,
         criteria: &Result<Criteria, String>,
         attributes: &Attributes<'_>,
@@ -147,7 +147,7 @@ impl<R: Rules> Policies<R> {
         kind: Option<&Arc<Kind>>,
         attributes: &Attributes<'_>,
     ) -> Result<Vec<Param>, String> {
-        if self.find(&binding.criteria, attributes).await?.is_none() {
+        if self.match_criteria(&binding.criteria, attributes).await?.is_none() {
             return Ok(Vec::new());
         }
         match (kind, &binding.params) {
@@ -168,8 +168,8 @@ impl<R: Rules> Policies<R> {
             return Ok(Value::Null);
         }
         let mut namespace = self.evaluator.matcher.namespace(attributes.namespace).await?.value();
-        for hidden in ["managedFields", "ownerReferences"] {
-            tree::remove(&mut namespace, &["metadata", hidden]);
+        for field in ["managedFields", "ownerReferences"] {
+            tree::remove(&mut namespace, &["metadata", field]);
         }
         Ok(from_json(&namespace))
     }

@@ -55,11 +55,11 @@ impl From<String> for MutationError {
 // === impl Mutations ===
 
 impl Rules for Mutations {
-    fn read(spec: &Json, names: Environment) -> Self {
-        let names = names.with_patches();
+    fn compile(spec: &Json, env: Environment) -> Self {
+        let env = env.with_patches();
         let mutations = spec["mutations"].as_array().into_iter().flatten();
         Self {
-            list: mutations.map(|mutation| Mutation::read(mutation, &names)).collect(),
+            list: mutations.map(|mutation| Mutation::read(mutation, &env)).collect(),
             reinvoke_if_needed: spec["reinvocationPolicy"] == "IfNeeded",
         }
     }
@@ -68,14 +68,14 @@ impl Rules for Mutations {
 // === impl Mutation ===
 
 impl Mutation {
-    fn read(mutation: &Json, names: &Environment) -> Self {
+    fn read(mutation: &Json, env: &Environment) -> Self {
         let object_type = |name: &str| patch_object_type(name).map_or(Type::Dyn, Type::Object);
         let (patch_type, key, expected) = match mutation["patchType"].as_str() {
             Some("JSONPatch") => (PatchType::JsonPatch, "jsonPatch", Type::list(object_type("JSONPatch"))),
             _ => (PatchType::ApplyConfiguration, "applyConfiguration", object_type("Object")),
         };
         let source = mutation[key]["expression"].as_str().unwrap_or_default();
-        Self { patch_type, expression: Compiled::new(names, source, &[expected]) }
+        Self { patch_type, expression: Compiled::new(env, source, &[expected]) }
     }
 
     /// Mutates `object`, which is of this kind. The result is decoded and defaulted like a request body.
@@ -114,7 +114,7 @@ fn apply_configuration(kind: &Kind, object: &Json, value: &Value) -> Result<Json
 /// Applies `[JSONPatch{…}]` to the object. A failed `test` operation leaves the object unchanged.
 fn apply_json_patch(kind: &Kind, object: &Json, value: &Value) -> Result<Json, MutationError> {
     let operations = value.as_list().map_err(|error| error.to_string())?;
-    let operations = operations.iter().map(operation).collect::<Result<Vec<Json>, String>>()?;
+    let operations = operations.iter().map(operation_to_json).collect::<Result<Vec<Json>, String>>()?;
     let patch = Patch::decode(&operations.into()).map_err(|error| error.to_string())?;
     let patched = match patch.apply(object) {
         Ok(patched) => patched,
@@ -128,8 +128,8 @@ fn apply_json_patch(kind: &Kind, object: &Json, value: &Value) -> Result<Json, M
     }
 }
 
-/// `JSONPatch{…}` as JSON.
-fn operation(result: &Value) -> Result<Json, String> {
+/// Converts `JSONPatch{…}` to JSON.
+fn operation_to_json(result: &Value) -> Result<Json, String> {
     let Value::Map(fields) = result else {
         return Err("type mismatch: JSONPatchType.expression should evaluate to array of JSONPatch".to_owned());
     };

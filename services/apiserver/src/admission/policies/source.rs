@@ -16,8 +16,8 @@ use crate::contract::{Derived, Objects, Stored};
 
 /// The part specific to a policy kind: validations or mutations.
 pub(super) trait Rules: Send + Sync + 'static {
-    /// Compiles the rules from a policy's `spec`, whose variables are already in `names`.
-    fn read(spec: &Value, names: Environment) -> Self;
+    /// Compiles the rules from a policy's `spec`, whose variables are already declared in `env`.
+    fn compile(spec: &Value, env: Environment) -> Self;
 }
 
 /// A compiled policy.
@@ -83,7 +83,7 @@ impl<R: Rules> PolicySource<R> {
             };
             let bound = reader.list(&self.policies, None).into_iter().filter_map(|stored| {
                 let bindings = bindings.remove(&*stored.name)?;
-                let policy = find_compiled(&stored).unwrap_or_else(|| Arc::new(Policy::read(&stored)));
+                let policy = find_compiled(&stored).unwrap_or_else(|| Arc::new(Policy::compile(&stored)));
                 Some(BoundPolicy { policy, bindings })
             });
             bound.collect()
@@ -94,15 +94,15 @@ impl<R: Rules> PolicySource<R> {
 // === impl Policy ===
 
 impl<R: Rules> Policy<R> {
-    fn read(stored: &Stored) -> Self {
+    fn compile(stored: &Stored) -> Self {
         let policy = stored.value();
         let spec = &policy["spec"];
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let param_kind = spec.get("paramKind").filter(|kind| !kind.is_null());
         let param_kind =
             param_kind.map(|kind| GroupVersionKind::from_api_version(&text(&kind["apiVersion"]), text(&kind["kind"])));
-        let names = Environment::new(param_kind.is_some()).with_authorizer();
-        let (variables, names) = Variable::compile_all(&spec["variables"], names);
+        let env = Environment::new(param_kind.is_some()).with_authorizer();
+        let (variables, env) = Variable::compile_all(&spec["variables"], env);
         let fail_open = spec["failurePolicy"] == "Ignore";
         Self {
             name: meta::name(&policy).to_owned(),
@@ -110,9 +110,9 @@ impl<R: Rules> Policy<R> {
             criteria: criteria(&spec["matchConstraints"]),
             param_kind,
             fail_open,
-            conditions: Conditions::read(&spec["matchConditions"], &names, fail_open),
+            conditions: Conditions::compile(&spec["matchConditions"], &env, fail_open),
             variables,
-            rules: R::read(spec, names),
+            rules: R::compile(spec, env),
         }
     }
 }

@@ -49,7 +49,7 @@ impl Plugin for ValidatingAdmissionPolicy {
         }
         let namespace = self.policies.namespace(attributes).await?;
         let mut report = Report::default();
-        // The match condition variables, cached by the kind as which the object matched.
+        // The match condition variables, cached by matched kind.
         let mut activations: Vec<(GroupVersionKind, Activation)> = Vec::new();
         for selected in selected {
             let invocation = match selected {

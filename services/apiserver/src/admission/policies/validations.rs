@@ -20,7 +20,7 @@ pub(super) struct Validations {
 struct Validation {
     expression: Compiled,
     message: String,
-    /// `messageExpression`
+    /// The compiled `messageExpression`.
     message_expression: Option<Compiled>,
     reason: Reason,
 }
@@ -52,14 +52,11 @@ pub(super) struct Failure {
 // === impl Validations ===
 
 impl Rules for Validations {
-    fn read(spec: &Json, names: Environment) -> Self {
+    fn compile(spec: &Json, env: Environment) -> Self {
         let list = |key: &str| spec[key].as_array().map(Vec::as_slice).unwrap_or_default();
         Self {
-            validations: list("validations").iter().map(|validation| Validation::read(validation, &names)).collect(),
-            annotations: list("auditAnnotations")
-                .iter()
-                .map(|annotation| Annotation::read(annotation, &names))
-                .collect(),
+            validations: list("validations").iter().map(|validation| Validation::read(validation, &env)).collect(),
+            annotations: list("auditAnnotations").iter().map(|annotation| Annotation::read(annotation, &env)).collect(),
         }
     }
 }
@@ -100,7 +97,7 @@ impl Policy<Validations> {
                 Ok(Value::Bool(true)) => {}
                 Ok(_) => found.push((index, validation, None)),
                 Err(_) if self.fail_open => {}
-                Err(cause) => found.push((index, validation, Some(cause))),
+                Err(error) => found.push((index, validation, Some(error))),
             }
         }
         if found.is_empty() {
@@ -109,7 +106,7 @@ impl Policy<Validations> {
         let mut message_evaluator = evaluator.with_activation(activation.without_authorizer());
         let failures = found.into_iter().filter_map(|(index, validation, error)| {
             let (message, reason) = match error {
-                Some(cause) => (cause, Reason::Invalid),
+                Some(error) => (error, Reason::Invalid),
                 None => match validation.denial_message(&mut message_evaluator) {
                     Ok(message) => (message, validation.reason.clone()),
                     Err(_) if self.fail_open => return None,
@@ -140,14 +137,14 @@ impl Policy<Validations> {
 // === impl Validation ===
 
 impl Validation {
-    fn read(validation: &Json, names: &Environment) -> Self {
+    fn read(validation: &Json, env: &Environment) -> Self {
         let text = |key: &str| validation[key].as_str().unwrap_or_default();
         let message_expression = text("messageExpression");
         Self {
-            expression: Compiled::new(names, text("expression"), &[Type::Bool]),
+            expression: Compiled::new(env, text("expression"), &[Type::Bool]),
             message: text("message").trim().to_owned(),
             message_expression: (!message_expression.is_empty())
-                .then(|| Compiled::new(names, message_expression, &[Type::String])),
+                .then(|| Compiled::new(env, message_expression, &[Type::String])),
             reason: match text("reason") {
                 "" => Reason::Invalid,
                 reason => reason.to_owned().into(),
@@ -175,9 +172,9 @@ impl Validation {
 // === impl Annotation ===
 
 impl Annotation {
-    fn read(annotation: &Json, names: &Environment) -> Self {
+    fn read(annotation: &Json, env: &Environment) -> Self {
         let text = |key: &str| annotation[key].as_str().unwrap_or_default();
-        let value = Compiled::new(names, text("valueExpression"), &[Type::String, Type::Null]);
+        let value = Compiled::new(env, text("valueExpression"), &[Type::String, Type::Null]);
         Self { key: text("key").to_owned(), value }
     }
 }

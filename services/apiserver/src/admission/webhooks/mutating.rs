@@ -1,7 +1,7 @@
 //! MutatingAdmissionWebhook: calls the webhooks one after another.
 //!
-//! Each sees the previous one's changes, decoded and defaulted again. Audit events record that the object changed and,
-//! from the level Request on, the patch.
+//! Each webhook sees the previous one's changes, decoded and defaulted again. Audit events record whether the object
+//! changed and, at level Request or above, the patch.
 
 use std::sync::Arc;
 
@@ -144,7 +144,7 @@ impl Plugin for MutatingAdmissionWebhook {
                 Some((matched, objects)) => self.invoke(webhook, attributes, &matched, &objects).await,
                 None => continue,
             };
-            let mutated = matches!(&result, Ok(Some(changed)) if changed.mutated);
+            let mutated = matches!(&result, Ok(Some(patched)) if patched.mutated);
             let (configuration, name) = (quote(&webhook.configuration), quote(&webhook.name));
             let suffix = format!("round_{}_index_{index}", u8::from(is_reinvoke));
             let key = format!("{MUTATION_ANNOTATION_PREFIX}{suffix}");
@@ -160,15 +160,15 @@ impl Plugin for MutatingAdmissionWebhook {
             }
             match result {
                 Ok(None) => {}
-                Ok(Some(changed)) => {
+                Ok(Some(patched)) => {
                     if context.audit.level >= Level::Request {
-                        let patch = String::from_utf8_lossy(&changed.patch);
+                        let patch = String::from_utf8_lossy(&patched.patch);
                         let value = format!(
                             r#"{{"configuration":{configuration},"webhook":{name},"patch":{patch},"patchType":"JSONPatch"}}"#
                         );
                         context.annotate(&format!("{PATCH_ANNOTATION_PREFIX}{suffix}"), value);
                     }
-                    attributes.replace(changed.object);
+                    attributes.replace(patched.object);
                 }
                 Err(CallError::Rejected(status)) => return Err(status),
                 Err(CallError::CallFailed(reason)) if webhook.fail_open => {

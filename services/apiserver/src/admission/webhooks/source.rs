@@ -79,12 +79,12 @@ impl Webhook {
                 let occurrence = seen.entry(name).or_default();
                 let id = format!("{}/{name}/{occurrence}", meta::name(configuration));
                 *occurrence += 1;
-                Self::read(webhook, meta::name(configuration), id)
+                Self::from_value(webhook, meta::name(configuration), id)
             })
             .collect()
     }
 
-    fn read(webhook: &Value, configuration: &str, id: String) -> Self {
+    fn from_value(webhook: &Value, configuration: &str, id: String) -> Self {
         let fail_open = webhook["failurePolicy"] == "Ignore";
         Self {
             name: webhook["name"].as_str().unwrap_or_default().to_owned(),
@@ -97,7 +97,7 @@ impl Webhook {
             fail_open,
             timeout: webhook["timeoutSeconds"].as_u64().map(Duration::from_secs),
             reinvoke_if_needed: webhook["reinvocationPolicy"] == "IfNeeded",
-            conditions: Conditions::read(
+            conditions: Conditions::compile(
                 &webhook["matchConditions"],
                 &Environment::new(false).with_authorizer(),
                 fail_open,

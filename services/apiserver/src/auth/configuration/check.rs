@@ -70,16 +70,17 @@ fn validate_webhook(webhook: &WebhookConfiguration, path: &Path, errors: &mut Er
     if webhook.timeout == Nanoseconds::default() {
         errors.push(field::required(&path.child("timeout"), ""));
     }
-    let mut one_of = |name: &str, value: &str, supported: &[&str], missing: Option<&str>| match (value, missing) {
-        ("", None) => {}
-        ("", Some(reason)) => errors.push(field::required(&path.child(name), reason)),
-        _ if supported.contains(&value) => {}
-        _ => errors.push(field::not_supported(&path.child(name), value, supported)),
-    };
+    let mut one_of =
+        |name: &str, value: &str, supported: &[&str], required_reason: Option<&str>| match (value, required_reason) {
+            ("", None) => {}
+            ("", Some(reason)) => errors.push(field::required(&path.child(name), reason)),
+            _ if supported.contains(&value) => {}
+            _ => errors.push(field::not_supported(&path.child(name), value, supported)),
+        };
     one_of("subjectAccessReviewVersion", &webhook.subject_access_review_version, &["v1", "v1beta1"], Some(""));
-    let missing = (!webhook.conditions().is_empty()).then_some("required if match conditions are specified");
+    let required_reason = (!webhook.conditions().is_empty()).then_some("required if match conditions are specified");
     let condition_version = &webhook.match_condition_subject_access_review_version;
-    one_of("matchConditionSubjectAccessReviewVersion", condition_version, &["v1"], missing);
+    one_of("matchConditionSubjectAccessReviewVersion", condition_version, &["v1"], required_reason);
     one_of("failurePolicy", &webhook.failure_policy, &["NoOpinion", "Deny"], Some(""));
     check_connection_info(&webhook.connection_info, &path.child("connectionInfo"), errors);
     if let Err(condition_errors) = Conditions::read(webhook.conditions(), path) {
@@ -122,6 +123,6 @@ fn path_error(file: &FilePath) -> Option<String> {
     }
     match std::fs::metadata(file) {
         Err(error) => Some(format!("error loading file: {error}")),
-        Ok(found) => (!found.is_file()).then(|| "must be a regular file".to_owned()),
+        Ok(metadata) => (!metadata.is_file()).then(|| "must be a regular file".to_owned()),
     }
 }

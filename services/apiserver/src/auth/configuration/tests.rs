@@ -24,8 +24,9 @@ fn applies_upstream_defaults() {
     let kubeconfig = tempfile::NamedTempFile::new().unwrap();
     let path = kubeconfig.path().to_str().unwrap();
     let node = json!({"type": "Node", "name": "node"});
-    let found = read(json!([node, webhook(path, json!({"unauthorizedTTL": "0s", "matchConditions": null}))])).unwrap();
-    let hook = found.authorizers[1].webhook.as_ref().unwrap();
+    let configuration =
+        read(json!([node, webhook(path, json!({"unauthorizedTTL": "0s", "matchConditions": null}))])).unwrap();
+    let hook = configuration.authorizers[1].webhook.as_ref().unwrap();
     assert_eq!(
         (hook.authorized_ttl.to_duration(), hook.unauthorized_ttl.to_duration()),
         (Duration::from_secs(300), Duration::from_secs(30))
@@ -95,18 +96,20 @@ fn flags_yield_the_same_configuration() {
         let config = Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).unwrap();
         Configuration::from_flags(&config.authorization)
     };
-    let names = |found: Configuration| found.authorizers.into_iter().map(|entry| entry.name).collect::<Vec<_>>();
+    let names = |configuration: Configuration| {
+        configuration.authorizers.into_iter().map(|entry| entry.name).collect::<Vec<_>>()
+    };
     assert_eq!(names(from_flags(&[]).unwrap()), ["node", "rbac"]);
     let flags = [
         "--authorization-mode=Webhook,AlwaysAllow",
         "--authorization-webhook-config-file=a",
         "--authorization-webhook-cache-authorized-ttl=0s",
     ];
-    let found = from_flags(&flags).unwrap();
-    let hook = found.authorizers[0].webhook.clone().unwrap();
+    let configuration = from_flags(&flags).unwrap();
+    let hook = configuration.authorizers[0].webhook.clone().unwrap();
     assert!(!hook.cache_authorized_requests && hook.cache_unauthorized_requests);
     assert_eq!((hook.subject_access_review_version.as_str(), hook.failure_policy.as_str()), ("v1beta1", "NoOpinion"));
-    assert_eq!(names(found), ["default", "alwaysallow"]);
+    assert_eq!(names(configuration), ["default", "alwaysallow"]);
     for (flag, reason) in [
         ("--authorization-mode=Nope", "authorization-mode \"Nope\" is not a valid mode"),
         ("--authorization-mode=RBAC,RBAC", "authorization-mode [\"RBAC\" \"RBAC\"] has mode specified more than once"),

@@ -17,7 +17,7 @@ pub(super) enum Reference {
 
 /// Whether the pod references the object of this kind and name in its namespace. A mirror pod references nothing,
 /// because a node creates it and must not gain access that way.
-pub(super) fn pod_refers(pod: &Value, reference: Reference, name: &str) -> bool {
+pub(super) fn pod_references(pod: &Value, reference: Reference, name: &str) -> bool {
     if is_mirror(pod) {
         return false;
     }
@@ -46,7 +46,7 @@ fn is_ephemeral_claim(name: &str, pod: &Value, volume: &Value) -> bool {
 }
 
 /// Whether a volume refers to this secret, and the kubelet (not only a controller) needs it.
-pub(super) fn volume_refers(volume: &Value, namespace: &str, name: &str) -> bool {
+pub(super) fn volume_references_secret(volume: &Value, namespace: &str, name: &str) -> bool {
     let spec = &volume["spec"];
     let claim_namespace = &spec["claimRef"]["namespace"];
     let is_secret = |reference: &Value| {
@@ -93,16 +93,16 @@ mod tests {
             },
         });
         for secret in ["pull", "env", "ceph"] {
-            assert!(pod_refers(&pod, Reference::Secret, secret), "{secret}");
+            assert!(pod_references(&pod, Reference::Secret, secret), "{secret}");
         }
         for map in ["all", "kube-root-ca.crt"] {
-            assert!(pod_refers(&pod, Reference::ConfigMap, map), "{map}");
+            assert!(pod_references(&pod, Reference::ConfigMap, map), "{map}");
         }
-        assert!(pod_refers(&pod, Reference::Claim, "web-d"));
-        assert!(pod_refers(&pod, Reference::ServiceAccount, "default"));
-        assert!(!pod_refers(&pod, Reference::Secret, "other"));
+        assert!(pod_references(&pod, Reference::Claim, "web-d"));
+        assert!(pod_references(&pod, Reference::ServiceAccount, "default"));
+        assert!(!pod_references(&pod, Reference::Secret, "other"));
         let mut mirror = pod.clone();
         mirror["metadata"]["annotations"] = json!({MIRROR: "x"});
-        assert!(!pod_refers(&mirror, Reference::Secret, "pull"), "a mirror pod grants its node no access");
+        assert!(!pod_references(&mirror, Reference::Secret, "pull"), "a mirror pod grants its node no access");
     }
 }

@@ -9,7 +9,7 @@ use trireme_machinery::path::Path;
 use super::rules::{Condition, Rules, Source};
 use super::settings::{ClaimRule, ExtraMapping, Jwt, Mapping, UserRule};
 
-/// The environment with `claims`, a map of dynamic values.
+/// The environment with `claim_rules`, a map of dynamic values.
 static CLAIMS_ENV: LazyLock<Env> =
     LazyLock::new(|| Env::kubernetes().variable("claims", Type::map(Type::String, Type::Dyn)));
 
@@ -29,14 +29,14 @@ static USER_ENV: LazyLock<Env> = LazyLock::new(|| {
 
 /// Compiles an issuer's rules. The result must not be used if there are errors.
 pub(super) fn compile(jwt: &Jwt, path: &Path, errors: &mut ErrorList) -> Rules {
-    let mut rules = Rules { escaped: is_escaped(jwt), ..Rules::default() };
+    let mut rules = Rules { escaped: uses_escaped_names(jwt), ..Rules::default() };
     // Using the email claim as the username requires checking that the address is verified.
-    let mut checks_verified = false;
+    let mut checks_email_verified = false;
     compile_claim_rules(
         &jwt.claim_validation_rules,
         &path.child("claimValidationRules"),
         &mut rules,
-        &mut checks_verified,
+        &mut checks_email_verified,
         errors,
     );
 
@@ -44,14 +44,14 @@ pub(super) fn compile(jwt: &Jwt, path: &Path, errors: &mut ErrorList) -> Rules {
     let (username, username_expression) =
         compile_mapping(&mappings.username, &mappings_path.child("username"), true, errors);
     let uses_email = username_expression.as_ref().is_some_and(|compiled| compiled.selects("claims", "email"));
-    checks_verified |= username_expression.as_ref().is_some_and(uses_email_verified);
+    checks_email_verified |= username_expression.as_ref().is_some_and(uses_email_verified);
     rules.username = username;
     rules.groups = compile_mapping(&mappings.groups, &mappings_path.child("groups"), false, errors).0;
     let (claim, expression) = (mappings.uid.claim.clone(), mappings.uid.expression.clone());
     let prefix = (!claim.is_empty()).then(String::new);
     rules.uid = compile_mapping(&Mapping { claim, prefix, expression }, &mappings_path.child("uid"), false, errors).0;
-    compile_extra(&mappings.extra, &mappings_path.child("extra"), &mut rules, &mut checks_verified, errors);
-    if uses_email && !checks_verified {
+    compile_extra(&mappings.extra, &mappings_path.child("extra"), &mut rules, &mut checks_email_verified, errors);
+    if uses_email && !checks_email_verified {
         let reason = "claims.email_verified must be used in claimMappings.username.expression or \
                    claimMappings.extra[*].valueExpression or claimValidationRules[*].expression when claims.email is used in \
                    claimMappings.username.expression";
@@ -64,7 +64,7 @@ pub(super) fn compile(jwt: &Jwt, path: &Path, errors: &mut ErrorList) -> Rules {
 }
 
 /// Whether an expression names fields in the escaped form.
-fn is_escaped(jwt: &Jwt) -> bool {
+fn uses_escaped_names(jwt: &Jwt) -> bool {
     let mappings = &jwt.claim_mappings;
     let mapping_expressions = [&mappings.username.expression, &mappings.groups.expression, &mappings.uid.expression];
     let mut expressions = mapping_expressions
@@ -83,7 +83,7 @@ fn compile_claim_rules(
     configured: &[ClaimRule],
     path: &Path,
     rules: &mut Rules,
-    checks_verified: &mut bool,
+    checks_email_verified: &mut bool,
     errors: &mut ErrorList,
 ) {
     for (index, rule) in configured.iter().enumerate() {
@@ -110,8 +110,8 @@ fn compile_claim_rules(
                 } else if let Some(compiled) =
                     compile_expression(&CLAIMS_ENV, expression, true, &path.child("expression"), errors)
                 {
-                    *checks_verified |= uses_email_verified(&compiled);
-                    rules.claims.push(Condition { program: compiled.program(), message: rule.message.clone() });
+                    *checks_email_verified |= uses_email_verified(&compiled);
+                    rules.claim_rules.push(Condition { program: compiled.program(), message: rule.message.clone() });
                 }
             }
             (claim, _) => errors.push(field::invalid(&path, claim, "claim and expression can't both be set")),
@@ -127,7 +127,7 @@ fn compile_user_rules(configured: &[UserRule], path: &Path, rules: &mut Rules, e
         } else if configured.iter().take(index).any(|other| other.expression == rule.expression) {
             errors.push(field::duplicate(&path, &rule.expression));
         } else if let Some(compiled) = compile_expression(&USER_ENV, &rule.expression, true, &path, errors) {
-            rules.users.push(Condition { program: compiled.program(), message: rule.message.clone() });
+            rules.user_rules.push(Condition { program: compiled.program(), message: rule.message.clone() });
         }
     }
 }
@@ -136,7 +136,7 @@ fn compile_extra(
     configured: &[ExtraMapping],
     path: &Path,
     rules: &mut Rules,
-    checks_verified: &mut bool,
+    checks_email_verified: &mut bool,
     errors: &mut ErrorList,
 ) {
     for (index, ExtraMapping { key, value_expression }) in configured.iter().enumerate() {
@@ -158,7 +158,7 @@ fn compile_extra(
         } else if value_expression.is_empty() {
             errors.push(field::required(&path, ""));
         } else if let Some(compiled) = compile_expression(&CLAIMS_ENV, value_expression, false, &path, errors) {
-            *checks_verified |= uses_email_verified(&compiled);
+            *checks_email_verified |= uses_email_verified(&compiled);
             rules.extra.push((key.clone(), compiled.program()));
         }
     }

@@ -37,8 +37,8 @@ impl ClaimResolver {
     /// Adds the claim if the token delegates it to another source.
     pub(super) async fn expand(&self, claims: &mut Claims, requirements: &TokenRequirements) -> Result<(), String> {
         let Some(endpoint) = self.endpoint(claims)? else { return Ok(()) };
-        let found = self.resolve(&endpoint, requirements).await?;
-        claims.extend(found.into_iter().filter(|(name, _)| *name == self.claim));
+        let resolved = self.resolve(&endpoint, requirements).await?;
+        claims.extend(resolved.into_iter().filter(|(name, _)| *name == self.claim));
         Ok(())
     }
 
@@ -72,13 +72,13 @@ impl ClaimResolver {
             let reason = format!("verifier not initialized for issuer: {}", quote(&issuer));
             format!("verifying untrusted issuer {issuer} failed: {reason}")
         })?;
-        let found = provider.verify(&token, requirements).await;
-        let found = found.map_err(|reason| format!("verify distributed claim token: {reason}"))?;
-        if !found.contains_key(claim) {
+        let claims = provider.verify(&token, requirements).await;
+        let claims = claims.map_err(|reason| format!("verify distributed claim token: {reason}"))?;
+        if !claims.contains_key(claim) {
             let url = quote(url);
             return Err(format!("jwt returned by distributed claim endpoint {url} did not contain claim: {claim}"));
         }
-        Ok(found)
+        Ok(claims)
     }
 
     fn provider(&self, issuer: &str) -> Arc<Provider> {

@@ -17,7 +17,7 @@ pub(crate) const ALGORITHMS: [&str; 8] = ["ES256", "ES384", "PS256", "PS384", "P
 #[derive(Debug)]
 pub(super) struct Key {
     id: String,
-    public: DecodingKey,
+    public_key: DecodingKey,
 }
 
 #[derive(Default, Deserialize)]
@@ -61,12 +61,12 @@ impl Key {
             ("EC", "P-384") => DecodingKey::from_ec_der(&point(48)?),
             _ => return None,
         };
-        Some(Self { id: jwk.kid, public })
+        Some(Self { id: jwk.kid, public_key: public })
     }
 
     /// Whether this key signed the token. A token without a key ID is tried against every key.
     pub(super) fn verifies(&self, token: &UnverifiedToken<'_>) -> bool {
-        (token.key_id.is_empty() || token.key_id == self.id) && token.is_signed_by(&self.public)
+        (token.key_id.is_empty() || token.key_id == self.id) && token.is_signed_by(&self.public_key)
     }
 }
 
@@ -90,10 +90,10 @@ mod tests {
         for (algorithm, signature) in fixture["signatures"].as_object().unwrap() {
             let signature = signature.as_str().unwrap();
             for other in ALGORITHMS.into_iter().chain(["HS256", "none"]) {
-                let verified = verify(other, "header.claims", signature, &keys[0].public);
+                let verified = verify(other, "header.claims", signature, &keys[0].public_key);
                 assert_eq!(verified, other == algorithm, "{algorithm} as {other}");
             }
-            assert!(!verify(algorithm, "header.others", signature, &keys[0].public));
+            assert!(!verify(algorithm, "header.others", signature, &keys[0].public_key));
         }
     }
 
@@ -107,8 +107,8 @@ mod tests {
         let set = json!({"keys": [{"kty": "EC", "crv": "P-384", "kid": "k", "x": x, "y": y}]});
         let keys = parse(set.to_string().as_bytes()).unwrap();
         let signature = URL_SAFE_NO_PAD.encode(pair.sign(&rng, b"message").unwrap());
-        assert!(verify("ES384", "message", &signature, &keys[0].public));
-        assert!(!verify("ES384", "another", &signature, &keys[0].public));
-        assert!(!verify("ES256", "message", &signature, &keys[0].public));
+        assert!(verify("ES384", "message", &signature, &keys[0].public_key));
+        assert!(!verify("ES384", "another", &signature, &keys[0].public_key));
+        assert!(!verify("ES256", "message", &signature, &keys[0].public_key));
     }
 }

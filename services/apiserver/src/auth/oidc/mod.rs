@@ -44,7 +44,7 @@ pub(crate) struct ServerSettings {
 /// The currently trusted issuers.
 pub(crate) struct Issuers {
     issuers: ArcSwap<Vec<Issuer>>,
-    api_audiences: ServerSettings,
+    server_settings: ServerSettings,
 }
 
 /// Trusts the issuers in `settings`, which were read from `file` if given. The caller must run the returned reloader.
@@ -55,7 +55,7 @@ pub(crate) fn init(
 ) -> Result<(Arc<Issuers>, Reloader), String> {
     let issuers = Arc::new(Issuers {
         issuers: ArcSwap::from_pointee(build_issuers(&settings, &server_settings)?),
-        api_audiences: server_settings,
+        server_settings,
     });
     let reloader = Reloader::new(issuers.clone(), file, settings);
     Ok((issuers, reloader))
@@ -75,7 +75,7 @@ async fn are_ready(issuers: &[Issuer]) -> bool {
 #[async_trait]
 impl RemoteAuthenticator for Issuers {
     async fn authenticate_token(&self, token: &str, audiences: &[String]) -> AuthResult {
-        let api_audiences = &self.api_audiences.audiences;
+        let api_audiences = &self.server_settings.audiences;
         let audiences: Vec<String> =
             audiences.iter().filter(|audience| api_audiences.contains(audience)).cloned().collect();
         if audiences.is_empty() {

@@ -106,28 +106,29 @@ impl Provider {
             jwks_uri: String,
         }
         let document = self.client.get(&self.discovery_url, "").await?;
-        let found: DiscoveryDocument = serde_json::from_slice(&document.body)
+        let discovery: DiscoveryDocument = serde_json::from_slice(&document.body)
             .map_err(|error| format!("oidc: failed to decode provider discovery object: {error}"))?;
-        if found.issuer != self.issuer {
-            let (expected, found) = (quote(&self.issuer), quote(&found.issuer));
+        if discovery.issuer != self.issuer {
+            let (expected, found) = (quote(&self.issuer), quote(&discovery.issuer));
             let reason = "issuer did not match the issuer returned by provider";
             return Err(format!("oidc: {reason}, expected {expected} got {found}"));
         }
-        if found.jwks_uri.is_empty() {
+        if discovery.jwks_uri.is_empty() {
             return Err("provider did not return JWKS URL".to_owned());
         }
-        Ok(found.jwks_uri)
+        Ok(discovery.jwks_uri)
     }
 
     /// Verifies a token's signature and claims, and returns the claims.
     pub(super) async fn verify(&self, token: &str, requirements: &TokenRequirements) -> Result<Claims, String> {
-        let signed = UnverifiedToken::parse(token).map_err(|reason| format!("oidc: malformed jwt: {reason}"))?;
-        if !requirements.algorithms.contains(&signed.algorithm) {
-            let (supported, found) = (quoted_list(&requirements.algorithms), quote(&signed.algorithm));
+        let unverified = UnverifiedToken::parse(token).map_err(|reason| format!("oidc: malformed jwt: {reason}"))?;
+        if !requirements.algorithms.contains(&unverified.algorithm) {
+            let (supported, found) = (quoted_list(&requirements.algorithms), quote(&unverified.algorithm));
             return Err(format!("oidc: id token signed with unsupported algorithm, expected {supported} got {found}"));
         }
-        self.verify_signature(&signed).await.map_err(|reason| format!("failed to verify signature: {reason}"))?;
-        let claims: Claims = signed.claims().map_err(|reason| format!("oidc: failed to unmarshal claims: {reason}"))?;
+        self.verify_signature(&unverified).await.map_err(|reason| format!("failed to verify signature: {reason}"))?;
+        let claims: Claims =
+            unverified.claims().map_err(|reason| format!("oidc: failed to unmarshal claims: {reason}"))?;
         requirements.check(&self.issuer, &claims, Timestamp::now().as_second())?;
         Ok(claims)
     }
@@ -145,7 +146,8 @@ impl Provider {
         }
         let guard = self.refresh_lock.lock().await;
         let mut keys = self.keys.load_full();
-        // Otherwise another task has fetched in the meantime, and its result is used even if it failed.
+        // If the keys have changed, another task has fetched them in the meantime. Its result is used even if it
+        // failed.
         if Arc::ptr_eq(&keys, &cached) {
             let fetched = self.fetch().await;
             keys = Arc::new(fetched.unwrap_or_else(|reason| Keys { failure: Some(reason), ..Keys::clone(&cached) }));
@@ -161,12 +163,12 @@ impl Provider {
 
     async fn fetch(&self) -> Result<Keys, String> {
         let jwks_url = self.ensure_discovered().await?;
-        let found =
+        let fetched =
             self.client.get(jwks_url, "").await.and_then(|document| Ok((jwks::parse(&document.body)?, document)));
         if let Some(fetch_metrics) = &self.fetch_metrics {
-            fetch_metrics.record(found.as_ref().ok().map(|(_, document)| &*document.body));
+            fetch_metrics.record(fetched.as_ref().ok().map(|(_, document)| &*document.body));
         }
-        let (keys, document) = found?;
+        let (keys, document) = fetched?;
         Ok(Keys { keys: keys.into(), expires_at: Instant::now().checked_add(document.ttl), failure: None })
     }
 }

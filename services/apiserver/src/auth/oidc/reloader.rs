@@ -26,7 +26,7 @@ struct File {
     path: PathBuf,
     /// The contents last read, whether valid or not.
     last_contents: Vec<u8>,
-    exists: bool,
+    is_readable: bool,
     /// The anonymous access setting, which cannot change at runtime.
     anonymous: Option<AnonymousAuthConfig>,
     metrics: ReloadMetrics,
@@ -37,13 +37,13 @@ impl Reloader {
     pub(super) fn new(issuers: Arc<Issuers>, file: Option<&Path>, settings: Settings) -> Self {
         let Settings { text: last_contents, anonymous, .. } = settings;
         let file = file.map(|path| {
-            let metrics = ReloadMetrics::new(&issuers.api_audiences.server, &last_contents);
-            File { path: path.to_owned(), last_contents, exists: true, anonymous, metrics }
+            let metrics = ReloadMetrics::new(&issuers.server_settings.server, &last_contents);
+            File { path: path.to_owned(), last_contents, is_readable: true, anonymous, metrics }
         });
         Self { issuers, file }
     }
 
-    /// Runs until there is nothing left to do.
+    /// Polls the file forever. Without a file, returns once discovery has succeeded for all issuers.
     pub(crate) async fn run(mut self) {
         let mut ticker = interval(POLL_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -65,14 +65,14 @@ impl File {
             Ok(text) => text,
             Err(error) => {
                 // Log once, but keep polling.
-                if std::mem::replace(&mut self.exists, false) {
+                if std::mem::replace(&mut self.is_readable, false) {
                     tracing::error!(%error, "failed to read the authentication configuration; keeping the previous one");
                     self.metrics.record(None);
                 }
                 return;
             }
         };
-        self.exists = true;
+        self.is_readable = true;
         if text == self.last_contents {
             return;
         }
@@ -105,7 +105,7 @@ impl File {
 
     fn read(&self, text: &[u8], issuers: &Issuers) -> Result<Vec<super::Issuer>, String> {
         let settings = Settings::parse(text)?;
-        let new_issuers = build_issuers(&settings, &issuers.api_audiences)?;
+        let new_issuers = build_issuers(&settings, &issuers.server_settings)?;
         if settings.anonymous != self.anonymous {
             return Err("anonymous: Forbidden: changed from initial configuration file".to_owned());
         }

@@ -27,9 +27,9 @@ pub(super) struct Rules {
     /// Required claims and their values.
     pub(super) required: Vec<(String, String)>,
     /// Claim validation rules.
-    pub(super) claims: Vec<Condition>,
+    pub(super) claim_rules: Vec<Condition>,
     /// User validation rules.
-    pub(super) users: Vec<Condition>,
+    pub(super) user_rules: Vec<Condition>,
     /// Whether expressions name fields in the escaped form, as `a__dot__b`.
     pub(super) escaped: bool,
 }
@@ -55,9 +55,9 @@ pub(super) struct Condition {
 impl Rules {
     /// Maps the claims to a user. The error messages are upstream's.
     pub(super) fn user(&self, claims: &Claims) -> Result<UserInfo, String> {
-        let cel_claims = self.object(claims);
+        let cel_claims = self.to_cel_map(claims);
         let user = UserInfo {
-            name: self.name(claims, &cel_claims)?,
+            name: self.username(claims, &cel_claims)?,
             groups: self.groups(claims, &cel_claims)?,
             uid: self.uid(claims, &cel_claims)?,
             extra: self.extra(claims, &cel_claims)?,
@@ -72,27 +72,27 @@ impl Rules {
                 return Err(format!("oidc: required claim {claim} value does not match. {values}"));
             }
         }
-        check_conditions(&self.claims, "claims", &cel_claims)
+        check_conditions(&self.claim_rules, "claims", &cel_claims)
             .map_err(|reason| format!("oidc: error evaluating claim validation expression: {reason}"))?;
-        if !self.users.is_empty() {
-            let rendered = json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra});
-            check_conditions(&self.users, "user", &self.value(&rendered))
+        if !self.user_rules.is_empty() {
+            let user_info = json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra});
+            check_conditions(&self.user_rules, "user", &self.to_cel(&user_info))
                 .map_err(|reason| format!("oidc: error evaluating user info validation rule: {reason}"))?;
         }
         Ok(user)
     }
 
-    fn name(&self, claims: &Claims, cel_claims: &Cel) -> Result<String, String> {
+    fn username(&self, claims: &Claims, cel_claims: &Cel) -> Result<String, String> {
         let (name, prefix) = match &self.username {
             Source::Claim { name, prefix } => (name, prefix),
             Source::Expression(program) => {
-                let failed = |reason: String| format!("oidc: error evaluating username claim expression: {reason}");
-                return match evaluate(program, "claims", cel_claims).map_err(failed)? {
+                let eval_error = |reason: String| format!("oidc: error evaluating username claim expression: {reason}");
+                return match evaluate(program, "claims", cel_claims).map_err(eval_error)? {
                     Cel::String(text) if text.is_empty() => {
                         Err("oidc: empty username via CEL expression is not allowed".to_owned())
                     }
                     Cel::String(text) => Ok(text.to_string()),
-                    _ => Err(failed("username claim expression must return a string".to_owned())),
+                    _ => Err(eval_error("username claim expression must return a string".to_owned())),
                 };
             }
             Source::Unset => return Err("oidc: no username claim or expression is configured".to_owned()),
@@ -116,13 +116,13 @@ impl Rules {
         match &self.groups {
             Source::Unset => Ok(Vec::new()),
             Source::Claim { name, prefix } => {
-                let Some(found) = claims.get(name) else { return Ok(Vec::new()) };
-                let found =
-                    texts(found).map_err(|reason| format!("oidc: parse groups claim {}: {reason}", quote(name)))?;
-                Ok(found.into_iter().map(|group| format!("{prefix}{group}")).collect())
+                let Some(groups) = claims.get(name) else { return Ok(Vec::new()) };
+                let groups =
+                    texts(groups).map_err(|reason| format!("oidc: parse groups claim {}: {reason}", quote(name)))?;
+                Ok(groups.into_iter().map(|group| format!("{prefix}{group}")).collect())
             }
             Source::Expression(program) => evaluate(program, "claims", cel_claims)
-                .and_then(|found| result_strings(&found))
+                .and_then(|result| result_strings(&result))
                 .map_err(|reason| format!("oidc: error evaluating group claim expression: {reason}")),
         }
     }
@@ -134,46 +134,46 @@ impl Rules {
                 text(claims.get(name)).map_err(|reason| format!("oidc: parse uid claim {}: {reason}", quote(name)))
             }
             Source::Expression(program) => {
-                let failed = |reason: String| format!("oidc: error evaluating uid claim expression: {reason}");
-                match evaluate(program, "claims", cel_claims).map_err(failed)? {
+                let eval_error = |reason: String| format!("oidc: error evaluating uid claim expression: {reason}");
+                match evaluate(program, "claims", cel_claims).map_err(eval_error)? {
                     Cel::String(text) => Ok(text.to_string()),
-                    _ => Err(failed("uid claim expression must return a string".to_owned())),
+                    _ => Err(eval_error("uid claim expression must return a string".to_owned())),
                 }
             }
         }
     }
 
     fn extra(&self, claims: &Claims, cel_claims: &Cel) -> Result<BTreeMap<String, Vec<String>>, String> {
-        let mut found = BTreeMap::new();
+        let mut extras = BTreeMap::new();
         if let Some(id) = claims.get("jti").and_then(Value::as_str).filter(|id| !id.is_empty()) {
-            found.insert(extra::CREDENTIAL_ID.to_owned(), vec![format!("JTI={id}")]);
+            extras.insert(extra::CREDENTIAL_ID.to_owned(), vec![format!("JTI={id}")]);
         }
         for (key, program) in &self.extra {
             let values = result_strings(&evaluate(program, "claims", cel_claims)?).map_err(|reason| {
                 format!("oidc: error evaluating extra claim expression: {}: {reason}", program.source())
             })?;
             if !values.is_empty() {
-                found.insert(key.clone(), values);
+                extras.insert(key.clone(), values);
             }
         }
-        Ok(found)
+        Ok(extras)
     }
 
     /// JSON as upstream's expressions see it: every number is a `double`.
-    fn value(&self, json: &Value) -> Cel {
+    fn to_cel(&self, json: &Value) -> Cel {
         match json {
             Value::Number(number) => Cel::Double(number.as_f64().unwrap_or(f64::NAN)),
-            Value::Array(items) => Cel::list(items.iter().map(|item| self.value(item)).collect()),
-            Value::Object(fields) => self.object(fields),
+            Value::Array(items) => Cel::list(items.iter().map(|item| self.to_cel(item)).collect()),
+            Value::Object(fields) => self.to_cel_map(fields),
             other => from_json(other),
         }
     }
 
     /// Exposes fields by name, and by escaped name too if any expression uses that form.
-    fn object(&self, fields: &Claims) -> Cel {
+    fn to_cel_map(&self, fields: &Claims) -> Cel {
         let mut entries = BTreeMap::new();
         for (name, field) in fields {
-            let field = self.value(field);
+            let field = self.to_cel(field);
             if self.escaped
                 && let Some(escaped_name) = escape(name)
             {
@@ -190,16 +190,16 @@ impl Rules {
 
 fn evaluate(program: &Program, name: &str, value: &Cel) -> Result<Cel, String> {
     let mut meter = Meter::new(limit::CALL).interrupted_by(&Interrupt::after(EVALUATION_TIMEOUT));
-    let found = program.evaluate(&[(name, value.clone())], &mut meter);
-    found.map_err(|error| format!("expression '{}' resulted in error: {error}", program.source()))
+    let result = program.evaluate(&[(name, value.clone())], &mut meter);
+    result.map_err(|error| format!("expression '{}' resulted in error: {error}", program.source()))
 }
 
 /// Checks that all conditions are true, or returns the message of the first that is not.
 fn check_conditions(conditions: &[Condition], name: &str, value: &Cel) -> Result<(), String> {
-    let found = conditions.iter().map(|condition| evaluate(&condition.program, name, value));
-    let found: Vec<Cel> = found.collect::<Result<_, _>>()?;
-    for (Condition { program, message }, found) in conditions.iter().zip(found) {
-        match found {
+    let results = conditions.iter().map(|condition| evaluate(&condition.program, name, value));
+    let results: Vec<Cel> = results.collect::<Result<_, _>>()?;
+    for (Condition { program, message }, result) in conditions.iter().zip(results) {
+        match result {
             Cel::Bool(true) => {}
             Cel::Bool(false) => {
                 return Err(format!("validation expression '{}' failed: {message}", program.source()));
@@ -210,7 +210,7 @@ fn check_conditions(conditions: &[Condition], name: &str, value: &Cel) -> Result
     Ok(())
 }
 
-/// A claim as Go reads a string.
+/// Reads a claim as a string, with Go's rules and error messages.
 fn text(claim: Option<&Value>) -> Result<String, String> {
     match claim {
         None => Err("claim not present".to_owned()),

@@ -28,7 +28,7 @@ fn new_key() -> Arc<SigningKey> {
 
 /// An issuer that publishes this key and any added later. It also serves groups.
 async fn issuer(key: &Arc<SigningKey>) -> (TestServer, Keys) {
-    let keys: Keys = Arc::new(Mutex::new(vec![key.verifying().jwk().unwrap()]));
+    let keys: Keys = Arc::new(Mutex::new(vec![key.verifying_key().jwk().unwrap()]));
     let (published, key) = (keys.clone(), key.clone());
     let server = TestServer::start(move |origin, request| match request.path.as_str() {
         "/.well-known/openid-configuration" | "/elsewhere" => {
@@ -91,8 +91,8 @@ async fn trusts_the_issuer_from_flags() {
         (json!({"exp": 1}), "oidc: token is expired (Token Expiry: 1970-01-01 00:00:01 +0000 UTC)"),
         (json!({"aud": ["others"]}), "oidc: expected audience \"kubernetes\" got [\"others\"]"),
     ] {
-        let rejected = user_of(token(&key, url, &claims)).await.unwrap_err();
-        assert_eq!(rejected, format!("oidc: verify token: {reason}"));
+        let error = user_of(token(&key, url, &claims)).await.unwrap_err();
+        assert_eq!(error, format!("oidc: verify token: {reason}"));
     }
     assert_eq!(user_of(token(&key, "https://other", &json!({}))).await.unwrap_err(), "invalid bearer token");
 
@@ -100,7 +100,7 @@ async fn trusts_the_issuer_from_flags() {
     let signed = token(&new, url, &json!({}));
     let reason = "oidc: verify token: failed to verify signature: failed to verify id token signature";
     assert_eq!(user_of(signed.clone()).await.unwrap_err(), reason);
-    published.lock().push(new.verifying().jwk().unwrap());
+    published.lock().push(new.verifying_key().jwk().unwrap());
     assert!(user_of(signed).await.is_ok(), "an unknown key triggers a refresh");
 }
 
@@ -126,8 +126,8 @@ async fn waiters_share_a_failed_key_fetch() {
     let key = new_key();
     let [first, second] = ["1", "2"].map(|id| token(&key, &server.origin, &json!({"jti": id})));
     let (first, second) = tokio::join!(authenticator.token(&first, &[]), authenticator.token(&second, &[]));
-    for rejected in [first.unwrap_err(), second.unwrap_err()] {
-        assert!(rejected.contains("failed to verify signature: fetching keys Get "), "{rejected}");
+    for error in [first.unwrap_err(), second.unwrap_err()] {
+        assert!(error.contains("failed to verify signature: fetching keys Get "), "{error}");
     }
     assert_eq!(server.requests().iter().filter(|request| request.path == "/keys").count(), 1);
 }
@@ -161,7 +161,7 @@ async fn reloads_the_file_on_change() {
 
     std::fs::write(&file, config_for(&second_server)).unwrap();
     let check = async || authenticator.token(&second_token, &[]).await.ok();
-    poll::found("the new issuer", poll::TIMEOUT, check).await.unwrap();
+    poll::until_some("the new issuer", poll::TIMEOUT, check).await.unwrap();
     // Use a new token, because results are cached for a few seconds.
     let first_token = token(&first, &first_server.origin, &json!({"jti": "new"}));
     assert_eq!(authenticator.token(&first_token, &[]).await.unwrap_err(), "invalid bearer token");

@@ -65,24 +65,26 @@ pub(crate) fn covers(granted: &[PolicyRule], requested: &[PolicyRule]) -> Result
 // === impl Walk ===
 
 impl Walk {
-    /// Traverses the cross product of these lists of a rule. `granted` are the rules that cover the values `selected`
+    /// Traverses the cross product of these fields of a rule. `granted` are the rules that cover the values `selected`
     /// so far.
     fn visit<'a>(
         &mut self,
         requested: &'a PolicyRule,
-        lists: &[RuleField],
+        fields: &[RuleField],
         granted: &[&PolicyRule],
         selected: &mut Vec<(RuleField, &'a str)>,
     ) -> Option<()> {
-        let Some((&list, rest)) = lists.split_first() else {
+        let Some((&field, rest)) = fields.split_first() else {
             return if granted.is_empty() { self.record_missing(selected) } else { Some(()) };
         };
-        for value in list.values(requested) {
-            let cost: usize =
-                granted.iter().map(|rule| 1 + list.values(rule).iter().map(|entry| weight(entry)).sum::<usize>()).sum();
+        for value in field.values(requested) {
+            let cost: usize = granted
+                .iter()
+                .map(|rule| 1 + field.values(rule).iter().map(|entry| weight(entry)).sum::<usize>())
+                .sum();
             self.comparisons_left = self.comparisons_left.checked_sub(cost + weight(value) * (1 + granted.len()))?;
-            let covering: Vec<_> = granted.iter().copied().filter(|rule| list.covers(rule, value)).collect();
-            selected.push((list, value));
+            let covering: Vec<_> = granted.iter().copied().filter(|rule| field.covers(rule, value)).collect();
+            selected.push((field, value));
             self.visit(requested, rest, &covering, selected)?;
             selected.pop();
         }
@@ -91,9 +93,9 @@ impl Walk {
 
     fn record_missing(&mut self, selected: &[(RuleField, &str)]) -> Option<()> {
         let mut rule = PolicyRule::default();
-        for &(list, value) in selected {
+        for &(field, value) in selected {
             self.bytes_left = self.bytes_left.checked_sub(weight(value) * SHORT_STRING_BYTES)?;
-            let values = match list {
+            let values = match field {
                 RuleField::Groups => &mut rule.api_groups,
                 RuleField::Resources => &mut rule.resources,
                 RuleField::Verbs => &mut rule.verbs,
@@ -125,7 +127,7 @@ impl RuleField {
         }
     }
 
-    /// Whether this list of a granted rule covers a value. Follows upstream's `ruleCovers`.
+    /// Whether this field of a granted rule covers a value. Follows upstream's `ruleCovers`.
     fn covers(self, granted: &PolicyRule, value: &str) -> bool {
         let mut entries = self.values(granted).iter();
         match self {
@@ -147,25 +149,25 @@ impl Uncovered {
     /// One line per resource with all its verbs, in alphabetical order.
     #[must_use]
     pub(crate) fn lines(&self) -> Vec<String> {
-        let mut simple: BTreeMap<_, PolicyRule> = BTreeMap::new();
+        let mut by_resource: BTreeMap<_, PolicyRule> = BTreeMap::new();
         let mut lines = BTreeSet::new();
         for rule in &self.rules {
             if rule.non_resource_urls.is_empty() {
                 let key = (rule.api_groups.clone(), rule.resources.clone(), rule.resource_names.clone());
-                match simple.get_mut(&key) {
+                match by_resource.get_mut(&key) {
                     Some(merged) => merged.verbs.extend(rule.verbs.iter().cloned()),
-                    None => _ = simple.insert(key, rule.clone()),
+                    None => _ = by_resource.insert(key, rule.clone()),
                 }
             } else {
-                lines.insert(line(rule));
+                lines.insert(format_rule(rule));
             }
         }
-        lines.extend(simple.values().map(line));
+        lines.extend(by_resource.values().map(format_rule));
         lines.into_iter().chain((!self.is_complete).then(|| TRUNCATED.to_owned())).collect()
     }
 }
 
-fn line(rule: &PolicyRule) -> String {
+fn format_rule(rule: &PolicyRule) -> String {
     let parts = [
         ("APIGroups", &rule.api_groups),
         ("Resources", &rule.resources),

@@ -77,7 +77,7 @@ struct Bindings {
     by_group: HashMap<String, Vec<usize>>,
 }
 
-/// Everything RBAC needs to decide.
+/// An index of all roles, and of all bindings by scope and subject.
 #[derive(Default)]
 pub(crate) struct Index {
     roles: HashMap<Key, Arc<Role>>,
@@ -139,8 +139,8 @@ impl Index {
                 rules.push(rule.clone());
             }
         }
-        let others = self.roles.iter().filter(|((namespace, _), _)| namespace.is_empty());
-        let mut sources: Vec<&str> = others
+        let cluster_roles = self.roles.iter().filter(|((namespace, _), _)| namespace.is_empty());
+        let mut sources: Vec<&str> = cluster_roles
             .filter(|(_, other)| role.aggregation_selectors.iter().any(|selector| selector.matches(&other.labels)))
             .map(|((_, name), _)| name.as_str())
             .collect();

@@ -23,20 +23,20 @@ pub(in crate::auth) struct Conditions(Vec<Program>);
 impl Conditions {
     /// Compiles the conditions. `webhook_path` is the webhook's field path.
     pub(in crate::auth) fn read(conditions: &[MatchCondition], webhook_path: &Path) -> Result<Self, ErrorList> {
-        let list = webhook_path.child("matchConditions");
+        let list_path = webhook_path.child("matchConditions");
         if conditions.len() > MAX_CONDITIONS {
-            return Err(vec![field::too_many(&list, conditions.len(), MAX_CONDITIONS)]);
+            return Err(vec![field::too_many(&list_path, conditions.len(), MAX_CONDITIONS)]);
         }
-        let (names, mut seen) = (Environment::for_authorization(), HashSet::new());
+        let (environment, mut seen) = (Environment::for_authorization(), HashSet::new());
         let (mut programs, mut errors) = (Vec::new(), ErrorList::new());
         for (index, MatchCondition { expression }) in conditions.iter().enumerate() {
-            let path = list.index(index).child("expression");
+            let path = list_path.index(index).child("expression");
             if expression.trim().is_empty() {
                 errors.push(field::required(&path, ""));
             } else if !seen.insert(expression) {
                 errors.push(field::duplicate(&path, expression));
             } else {
-                match names.compile(expression, &[Type::Bool]) {
+                match environment.compile(expression, &[Type::Bool]) {
                     Ok(expression) => programs.push(expression.program()),
                     Err(reason) => errors.push(field::invalid(&path, expression, reason)),
                 }

@@ -103,12 +103,12 @@ async fn failure_policy_applies_without_a_response() {
         let authorizer = authorizer(&server, |hook| hook.failure_policy = policy.to_owned());
         let (context, path) = (context_for("alice"), Attributes::path("get", "/version"));
         assert_eq!(authorizer.authorize(&context, &path).await.verdict, verdict);
-        let rejected = authorizer.require(&context, &path).await.unwrap_err();
-        assert_eq!(rejected.code, 500, "an authorizer failure is not reported as Forbidden");
+        let status = authorizer.require(&context, &path).await.unwrap_err();
+        assert_eq!(status.code, 500, "an authorizer failure is not reported as Forbidden");
     }
 }
 
-/// Synchronous code gets one decision at a time.
+/// Synchronous callers are rerun, with one more decision fetched each time.
 #[tokio::test]
 async fn work_repeats_until_all_decisions_are_fetched() {
     let server = TestWebhook::start(|review| {

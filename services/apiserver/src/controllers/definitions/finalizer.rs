@@ -10,7 +10,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{conditions, meta, time};
 use trireme_service::Backoff;
 
-use super::CHECK;
+use super::CHECK_NAME;
 use crate::contract::{Context, Objects, Stored};
 use crate::controllers::ensure::ignore_not_found;
 
@@ -42,7 +42,7 @@ impl Finalizer {
     pub(super) async fn run(self) {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
-            let pass = async { self.report(&self.advance().await?).await };
+            let pass = async { self.report(&self.delete_instances().await?).await };
             if let Err(error) = ignore_not_found(pass.await) {
                 tracing::warn!(definition = self.name, %error, "failed to finalize a CustomResourceDefinition");
             }
@@ -50,7 +50,7 @@ impl Finalizer {
         }
     }
 
-    async fn advance(&self) -> Result<Progress, Status> {
+    async fn delete_instances(&self) -> Result<Progress, Status> {
         let definition = self.definition().await?;
         if !custom::is_established(&definition) {
             return Ok(Progress::Done { reason: "NeverEstablished", message: "resource was never established" });
@@ -78,7 +78,7 @@ impl Finalizer {
     async fn delete(&self, kind: &Arc<Kind>, objects: &[Arc<Stored>]) -> Result<(), Status> {
         let mut outcome = Ok(());
         for object in objects.iter().filter(|object| object.summary().deletion_timestamp.is_none()) {
-            let (context, options) = (Context::internal(CHECK), json!({"preconditions": {"uid": object.uid}}));
+            let (context, options) = (Context::internal(CHECK_NAME), json!({"preconditions": {"uid": object.uid}}));
             let deleted = self.objects.delete(&context, kind, &object.namespace, &object.name, &options).await;
             outcome = outcome.and(ignore_not_found(deleted));
         }
@@ -92,7 +92,7 @@ impl Finalizer {
             Progress::Failed(error) => (true, "InstanceDeletionFailed", error.as_str()),
             Progress::Done { reason, message } => (false, *reason, *message),
         };
-        let context = Context::internal(CHECK);
+        let context = Context::internal(CHECK_NAME);
         let mut change = |definition: &mut Value| {
             self.check_uid(definition)?;
             conditions::set(definition, "Terminating", terminating, reason, message, &time::format(context.now));

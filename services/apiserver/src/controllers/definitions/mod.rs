@@ -21,7 +21,7 @@ use crate::contract::{Context, Objects};
 use crate::error::Error;
 use finalizer::Finalizer;
 
-const CHECK: &str = "poststarthook/start-apiextensions-controllers";
+const CHECK_NAME: &str = "poststarthook/start-apiextensions-controllers";
 
 /// The controller that maintains CRDs.
 pub(crate) struct Definitions {
@@ -62,7 +62,7 @@ impl Definitions {
     /// Updates the status of one CRD, in `crds` and in the store. Later CRDs see its names as taken even if the write
     /// fails, since it may still have committed.
     async fn sync_status(&self, crds: &mut [Value], index: usize) -> Result<(), Status> {
-        let context = Context::internal(CHECK);
+        let context = Context::internal(CHECK_NAME);
         let now = time::format(context.now);
         let mut updated = crds[index].clone();
         custom::compute_status(&mut updated, crds, &now);
@@ -83,7 +83,7 @@ impl Definitions {
 #[async_trait]
 impl BootstrapController for Definitions {
     fn check_name(&self) -> &'static str {
-        CHECK
+        CHECK_NAME
     }
 
     fn interval(&self) -> Duration {
@@ -104,7 +104,8 @@ impl BootstrapController for Definitions {
         if self.synced_snapshot.load(Ordering::Relaxed) == snapshot_id {
             return Ok(());
         }
-        // The oldest CRD gets a name, so that a replica that has not seen the newer one yet decides the same way.
+        // The oldest CRD wins a name conflict, so that a replica that has not seen the newer one yet decides the same
+        // way.
         let mut stored = reader.list(&self.kind, None);
         stored.sort_by_key(|stored| stored.revision);
         let mut crds: Vec<Value> = stored.iter().map(|stored| stored.value()).collect();

@@ -1,8 +1,8 @@
 //! JSON that preserves key order, for the messages in which clients see that order: strict decoding errors, and the
 //! result of a rejected patch.
 //!
-//! Upstream decodes and patches text. Its encoder writes fields in declaration order, a patch sorts the maps that it
-//! enters, and strict decoding reports errors as it reads.
+//! Upstream decodes and patches JSON text. Its encoder writes fields in declaration order, a patch sorts the maps that
+//! it visits, and strict decoding reports errors in reading order.
 
 mod patch;
 mod strict_errors;
@@ -30,7 +30,7 @@ pub(crate) enum OrderedJson {
 // === impl OrderedJson ===
 
 impl OrderedJson {
-    /// Parses a text. Returns `None` if it is nested too deeply for its order to matter to a client.
+    /// Parses JSON. Returns `None` if it is invalid, or nested too deeply for its order to matter to a client.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         serde_json::from_slice(text).ok()
     }
@@ -46,9 +46,9 @@ impl OrderedJson {
                 let fields = ty.map(|ty| declared_fields(schema, ty)).unwrap_or_default();
                 let child = |key: &str| ty.and_then(|ty| child_type(schema, ty, key));
                 let mut entries: Vec<(String, Self)> = Vec::with_capacity(map.len());
-                let first = fields.iter().filter_map(|name| map.get_key_value(*name));
+                let declared = fields.iter().filter_map(|name| map.get_key_value(*name));
                 let rest = map.iter().filter(|(key, _)| !fields.contains(&key.as_str()));
-                for (key, value) in first.chain(rest) {
+                for (key, value) in declared.chain(rest) {
                     entries.push((key.clone(), Self::from_value(value, schema, child(key))));
                 }
                 Self::Map(entries)
@@ -104,7 +104,7 @@ fn shapes(schema: &Schema, ty: TypeId) -> Vec<TypeId> {
 /// The type of the items of a list.
 fn item_type(schema: &Schema, ty: TypeId) -> Option<TypeId> {
     shapes(schema, ty).into_iter().find_map(|ty| match schema.shape(ty) {
-        Shape::List { of: from_value, .. } => Some(*from_value),
+        Shape::List { of: item, .. } => Some(*item),
         _ => None,
     })
 }

@@ -5,11 +5,11 @@ use trireme_machinery::patch::json::unescape;
 
 use super::OrderedJson;
 
-/// The work limit of a JSON patch in bytes. Each operation counts as the size of the whole text.
+/// The work limit of a JSON patch in bytes. Each operation is charged the size of the whole document.
 const MAX_WORK_BYTES: usize = 8 << 20;
 
 impl OrderedJson {
-    /// Applies a merge patch to the text.
+    /// Applies a JSON merge patch.
     pub(crate) fn merged(mut self, patch: OrderedJson) -> Self {
         if let (Self::Map(entries), Self::Map(patch)) = (&mut self, patch) {
             merge(entries, patch);
@@ -18,7 +18,7 @@ impl OrderedJson {
     }
 
     /// Applies the operations of a JSON patch, or returns `None` if they exceed the work limit. The limits on patching
-    /// an object do not suffice here, because a text keeps and copies the values of duplicate keys.
+    /// an object do not suffice here, because `OrderedJson` keeps and copies the values of duplicate keys.
     pub(crate) fn patched(mut self, operations: &OrderedJson) -> Option<Self> {
         self.sort_keys();
         let Self::List(operations) = operations else { return Some(self) };

@@ -48,10 +48,10 @@ impl OrderedJson {
             let position = positions.get(quoted_path(error)?)?;
             position.second.filter(|_| error.starts_with(DUPLICATE_PREFIX)).or(position.first)
         };
-        let mut all: Vec<String> =
+        let mut errors: Vec<String> =
             duplicates.iter().filter(|text| is_reported(text)).chain(&unknown).cloned().collect();
-        all.sort_by_cached_key(|error| position(error).unwrap_or(usize::MAX));
-        all
+        errors.sort_by_cached_key(|error| position(error).unwrap_or(usize::MAX));
+        errors
     }
 
     /// Records the positions of the paths in `positions`, which are quoted as in error messages.

@@ -91,10 +91,10 @@ pub(super) fn abandoned(context: &Context, request: &Request) -> Value {
     event
 }
 
-fn truncate_user_agent(name: &str) -> String {
-    match name.char_indices().find(|(at, c)| at + c.len_utf8() > MAX_USER_AGENT_LEN) {
-        Some((end, _)) => format!("{}...TRUNCATED", &name[..end]),
-        None => name.to_owned(),
+fn truncate_user_agent(user_agent: &str) -> String {
+    match user_agent.char_indices().find(|(at, c)| at + c.len_utf8() > MAX_USER_AGENT_LEN) {
+        Some((end, _)) => format!("{}...TRUNCATED", &user_agent[..end]),
+        None => user_agent.to_owned(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The audit log file. A full one is renamed with a timestamp.
+//! The audit log file, which is rotated to a timestamped backup when it reaches its size limit.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -76,7 +76,7 @@ impl Log {
             if current_size > 0 && current_size + line_size > rotation.max_bytes {
                 file.write_all(&text)?;
                 text.clear();
-                // If rotation fails, keep writing to this file for another full size.
+                // If rotation fails, keep appending to this file and retry after another `max_bytes`.
                 *size = 0;
                 match rotate(path, *rotation, now) {
                     Ok(new) => *file = new,

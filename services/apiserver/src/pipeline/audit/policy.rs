@@ -1,4 +1,4 @@
-//! Which requests are audited, and how fully: the `Policy` of `--audit-policy-file`.
+//! The audit `Policy` from `--audit-policy-file`: which requests are audited, and at what level.
 
 use std::path::Path as FilePath;
 
@@ -186,54 +186,54 @@ fn validate(policy: &PolicyFile) -> ErrorList {
     let mut errors = ErrorList::new();
     check_stages(&policy.omit_stages, &Path::new("omitStages"), &mut errors);
     for (index, rule) in policy.rules.iter().enumerate() {
-        let at = Path::new("rules").index(index);
+        let rule_path = Path::new("rules").index(index);
         let levels = Level::ALL.map(Level::name);
         if rule.level.is_empty() {
-            errors.push(field::required(&at.child("level"), ""));
+            errors.push(field::required(&rule_path.child("level"), ""));
         } else if !levels.contains(&rule.level.as_str()) {
-            errors.push(field::not_supported(&at.child("level"), &rule.level, levels));
+            errors.push(field::not_supported(&rule_path.child("level"), &rule.level, levels));
         }
-        check_paths(&rule.paths, &at.child("nonResourceURLs"), &mut errors);
-        check_resources(&rule.resources, &at.child("resources"), &mut errors);
-        check_stages(&rule.omit_stages, &at.child("omitStages"), &mut errors);
+        check_paths(&rule.paths, &rule_path.child("nonResourceURLs"), &mut errors);
+        check_resources(&rule.resources, &rule_path.child("resources"), &mut errors);
+        check_stages(&rule.omit_stages, &rule_path.child("omitStages"), &mut errors);
         let has_resources = !rule.resources.is_empty() || !rule.namespaces.is_empty();
         if has_resources && !rule.paths.is_empty() {
             let reason = "rules cannot apply to both regular resources and non-resource URLs";
-            errors.push(field::invalid(&at.child("nonResourceURLs"), &rule.paths, reason));
+            errors.push(field::invalid(&rule_path.child("nonResourceURLs"), &rule.paths, reason));
         }
     }
     errors
 }
 
 fn check_stages(stages: &[String], path: &Path, errors: &mut ErrorList) {
-    let known = Stage::ALL.map(Stage::name);
-    for (index, stage) in stages.iter().enumerate().filter(|(_, stage)| !known.contains(&stage.as_str())) {
-        errors.push(field::invalid(&path.index(index), stage, format!("allowed stages are {}", known.join(","))));
+    let allowed = Stage::ALL.map(Stage::name);
+    for (index, stage) in stages.iter().enumerate().filter(|(_, stage)| !allowed.contains(&stage.as_str())) {
+        errors.push(field::invalid(&path.index(index), stage, format!("allowed stages are {}", allowed.join(","))));
     }
 }
 
-fn check_paths(paths: &[String], at: &Path, errors: &mut ErrorList) {
+fn check_paths(paths: &[String], field_path: &Path, errors: &mut ErrorList) {
     for (index, path) in paths.iter().enumerate().filter(|(_, path)| *path != "*") {
         if !path.starts_with('/') {
             let reason = "non-resource URL rules must begin with a '/' character";
-            errors.push(field::invalid(&at.index(index), path, reason));
+            errors.push(field::invalid(&field_path.index(index), path, reason));
         }
         if path.strip_suffix('*').unwrap_or(path).contains('*') {
             let reason = "non-resource URL wildcards '*' must be the final character of the rule";
-            errors.push(field::invalid(&at.index(index), path, reason));
+            errors.push(field::invalid(&field_path.index(index), path, reason));
         }
     }
 }
 
-fn check_resources(list: &[GroupResources], at: &Path, errors: &mut ErrorList) {
+fn check_resources(list: &[GroupResources], path: &Path, errors: &mut ErrorList) {
     for GroupResources { group, resources, resource_names } in list {
         let violations = names::is_dns1123_subdomain(group);
         if !group.is_empty() && group != "*" && !violations.is_empty() {
-            errors.push(field::invalid(&at.child("group"), group, violations.join(",")));
+            errors.push(field::invalid(&path.child("group"), group, violations.join(",")));
         }
         if !resource_names.is_empty() && resources.is_empty() {
             let reason = "using resourceNames requires at least one resource";
-            errors.push(field::invalid(&at.child("resourceNames"), resource_names, reason));
+            errors.push(field::invalid(&path.child("resourceNames"), resource_names, reason));
         }
     }
 }

@@ -99,7 +99,7 @@ async fn logged_events(
     while let Some(batch) = queue.next().await {
         for item in batch {
             let event: Value = serde_json::from_slice(&item.text).unwrap();
-            let text = |at: &str| event.pointer(at).and_then(Value::as_str).unwrap_or_default().to_owned();
+            let text = |pointer: &str| event.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
             found.push((text("/stage"), text("/responseStatus/message")));
         }
     }

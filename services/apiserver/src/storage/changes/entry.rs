@@ -22,7 +22,7 @@ use crate::storage::{Encryption, follow, keys};
 pub(super) struct Entry {
     action: Action,
     revision: i64,
-    /// As in `deployments.apps`.
+    /// The resource and its group, such as `deployments.apps`.
     resource: String,
     namespace: String,
     name: String,

@@ -23,7 +23,7 @@ use super::follow::{self, Feed, Versions};
 use super::{author, compactor};
 use crate::error::Error;
 
-/// A page ends with the revision or the object that takes it past this size.
+/// A page ends with the first revision or object that makes it exceed this size.
 const MAX_PAGE_BYTES: usize = 2 << 20;
 /// Keys per page of a snapshot.
 const SNAPSHOT_PAGE_KEYS: i64 = 250;
@@ -143,7 +143,7 @@ impl Reader<'_> {
     }
 }
 
-/// The versions up to the one that takes a page past its size.
+/// The versions up to and including the first that makes the page exceed `MAX_PAGE_BYTES`.
 fn within_page_size(versions: &[KeyValue]) -> &[KeyValue] {
     let mut bytes = 0;
     let last = versions.iter().position(|version| {

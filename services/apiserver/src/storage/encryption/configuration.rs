@@ -83,86 +83,95 @@ pub(super) fn parse(text: &[u8]) -> Result<Encryption, String> {
         document::parse_strict(text, "EncryptionConfiguration", &["apiserver.config.k8s.io/v1"])
             // The kind's name before 1.13, which upstream still accepts.
             .or_else(|reason| document::parse_strict(text, "EncryptionConfig", &["v1"]).map_err(|_| reason))?;
-    let (mut builder, at) = (Builder::default(), Path::new("resources"));
-    builder.require_non_empty(&rules, &at);
+    let (mut builder, field_path) = (Builder::default(), Path::new("resources"));
+    builder.require_non_empty(&rules, &field_path);
     for (index, rule) in rules.iter().enumerate() {
-        builder.rule(rule, &at.index(index));
+        builder.rule(rule, &field_path.index(index));
     }
     if builder.errors.is_empty() { Ok(builder.encryption) } else { Err(field::aggregate(&builder.errors)) }
 }
 
 impl Builder {
-    fn require_non_empty<T>(&mut self, list: &[T], at: &Path) {
+    fn require_non_empty<T>(&mut self, list: &[T], field_path: &Path) {
         if list.is_empty() {
-            self.errors.push(field::required(at, format!("at least one {at} is required")));
+            self.errors.push(field::required(field_path, format!("at least one {field_path} is required")));
         }
     }
 
-    fn rule(&mut self, rule: &Rule, at: &Path) {
-        let resources = self.resources(&rule.resources, &at.child("resources"));
-        let at = at.child("providers");
-        self.require_non_empty(&rule.providers, &at);
+    fn rule(&mut self, rule: &Rule, field_path: &Path) {
+        let resources = self.resources(&rule.resources, &field_path.child("resources"));
+        let field_path = field_path.child("providers");
+        self.require_non_empty(&rule.providers, &field_path);
         let configs = rule.providers.iter().enumerate();
-        let providers: Vec<_> = configs.flat_map(|(index, config)| self.providers(config, &at.index(index))).collect();
+        let providers: Vec<_> =
+            configs.flat_map(|(index, config)| self.providers(config, &field_path.index(index))).collect();
         // A resource listed in several rules gets the providers of all of them.
         for resource in resources {
             self.encryption.resources.entry(resource).or_default().extend(providers.iter().cloned());
         }
     }
 
-    fn resources(&mut self, names: &[String], at: &Path) -> Vec<GroupResource> {
-        self.require_non_empty(names, at);
+    fn resources(&mut self, names: &[String], field_path: &Path) -> Vec<GroupResource> {
+        self.require_non_empty(names, field_path);
         let resources: Vec<GroupResource> = names.iter().map(|name| parse_resource(name)).collect();
         for (index, (name, resource)) in names.iter().zip(&resources).enumerate() {
             if resources[..index].contains(resource) {
-                self.errors.push(field::invalid(at, names, "the same resource cannot be specified multiple times"));
+                self.errors.push(field::invalid(
+                    field_path,
+                    names,
+                    "the same resource cannot be specified multiple times",
+                ));
             }
             for wildcard in wildcards(resource) {
                 if wildcard != *resource && resources.contains(&wildcard) {
                     let reason = "using overlapping resources such as 'secrets' and '*.' in the same resource list is not \
                                allowed as they will be masked";
-                    self.errors.push(field::invalid(at, names, reason));
+                    self.errors.push(field::invalid(field_path, names, reason));
                 }
                 if self.encryption.resources.contains_key(&wildcard) {
                     let reason = format!("resource {name:?} is masked by earlier rule \"*.{}\"", wildcard.group);
-                    self.errors.push(field::invalid(&at.index(index), name, reason));
+                    self.errors.push(field::invalid(&field_path.index(index), name, reason));
                 }
             }
-            self.errors.extend(name_error(name, resource).map(|reason| field::invalid(&at.index(index), name, reason)));
+            self.errors.extend(
+                name_error(name, resource).map(|reason| field::invalid(&field_path.index(index), name, reason)),
+            );
         }
         resources
     }
 
     /// Returns one provider per key.
-    fn providers(&mut self, config: &ProviderConfig, at: &Path) -> Vec<Provider> {
+    fn providers(&mut self, config: &ProviderConfig, field_path: &Path) -> Vec<Provider> {
         let reason = match (&config.aesgcm, &config.aescbc, &config.secretbox, &config.kms, &config.identity) {
-            (Some(keys), None, None, None, None) => return self.keys(Algorithm::AesGcm, keys, at),
-            (None, Some(keys), None, None, None) => return self.keys(Algorithm::AesCbc, keys, at),
-            (None, None, Some(keys), None, None) => return self.keys(Algorithm::Secretbox, keys, at),
-            (None, None, None, Some(plugin), None) => return Vec::from_iter(self.plugin(plugin, &at.child("kms"))),
+            (Some(keys), None, None, None, None) => return self.keys(Algorithm::AesGcm, keys, field_path),
+            (None, Some(keys), None, None, None) => return self.keys(Algorithm::AesCbc, keys, field_path),
+            (None, None, Some(keys), None, None) => return self.keys(Algorithm::Secretbox, keys, field_path),
+            (None, None, None, Some(plugin), None) => {
+                return Vec::from_iter(self.plugin(plugin, &field_path.child("kms")));
+            }
             (None, None, None, None, Some(_)) => return vec![Provider::Identity],
             (None, None, None, None, None) => {
                 "provider does not contain any of the expected providers: KMS, AESGCM, AESCBC, Secretbox, Identity"
             }
             _ => "more than one provider specified in a single element, should split into different list elements",
         };
-        self.errors.push(field::invalid(at, REDACTED, reason));
+        self.errors.push(field::invalid(field_path, REDACTED, reason));
         Vec::new()
     }
 
-    fn keys(&mut self, algorithm: Algorithm, Keys { keys }: &Keys, at: &Path) -> Vec<Provider> {
-        let at = at.child(algorithm.name()).child("keys");
+    fn keys(&mut self, algorithm: Algorithm, Keys { keys }: &Keys, field_path: &Path) -> Vec<Provider> {
+        let field_path = field_path.child(algorithm.name()).child("keys");
         if keys.is_empty() {
-            self.errors.push(field::required(&at, "at least one keys is required"));
+            self.errors.push(field::required(&field_path, "at least one keys is required"));
         }
-        keys.iter().enumerate().filter_map(|(index, key)| self.key(algorithm, key, &at.index(index))).collect()
+        keys.iter().enumerate().filter_map(|(index, key)| self.key(algorithm, key, &field_path.index(index))).collect()
     }
 
-    fn key(&mut self, algorithm: Algorithm, Key { name, secret }: &Key, at: &Path) -> Option<Provider> {
+    fn key(&mut self, algorithm: Algorithm, Key { name, secret }: &Key, field_path: &Path) -> Option<Provider> {
         for (field_name, text) in [("name", name), ("secret", secret)] {
             if text.is_empty() {
                 let reason = format!("{field_name} is a mandatory field for a key");
-                self.errors.push(field::required(&at.child(field_name), reason));
+                self.errors.push(field::required(&field_path.child(field_name), reason));
                 return None;
             }
         }
@@ -173,21 +182,23 @@ impl Builder {
             }),
             Err(_) => Err("secrets must be base64 encoded".to_owned()),
         };
-        let cipher =
-            cipher.map_err(|reason| self.errors.push(field::invalid(&at.child("secret"), REDACTED, reason))).ok()?;
+        let cipher = cipher
+            .map_err(|reason| self.errors.push(field::invalid(&field_path.child("secret"), REDACTED, reason)))
+            .ok()?;
         Some(Provider::Key { prefix: format!("k8s:enc:{}:v1:{name}:", algorithm.name()), cipher: Arc::from(cipher) })
     }
 
-    fn plugin(&mut self, plugin: &KmsConfig, at: &Path) -> Option<Provider> {
+    fn plugin(&mut self, plugin: &KmsConfig, field_path: &Path) -> Option<Provider> {
         let KmsConfig { api_version, name, endpoint, timeout, cachesize } = plugin;
         if name.is_empty() {
-            self.errors.push(field::required(&at.child("name"), "name is a mandatory field for a provider"));
+            self.errors.push(field::required(&field_path.child("name"), "name is a mandatory field for a provider"));
         }
         if let Some(size) = cachesize {
-            self.errors.push(field::invalid(&at.child("cachesize"), size, "cachesize is not supported in v2"));
+            self.errors.push(field::invalid(&field_path.child("cachesize"), size, "cachesize is not supported in v2"));
         }
-        let mut reject =
-            |key: &str, text: &str, reason: &str| self.errors.push(field::invalid(&at.child(key), text, reason));
+        let mut reject = |key: &str, text: &str, reason: &str| {
+            self.errors.push(field::invalid(&field_path.child(key), text, reason))
+        };
         // Upstream has v1 behind a feature gate that is off.
         if api_version != "v2" {
             reject("apiVersion", api_version, "unsupported apiVersion for KMS provider, only v2 is supported");
@@ -215,7 +226,7 @@ impl Builder {
     }
 }
 
-/// Reads `deployments.apps`; `secrets` and `*.` are of the core group.
+/// Parses a name such as `deployments.apps`. `secrets` and `*.` are in the core group.
 fn parse_resource(name: &str) -> GroupResource {
     let (resource, group) = name.split_once('.').unwrap_or((name, ""));
     GroupResource::new(group, resource)

@@ -63,8 +63,8 @@ impl Encryption {
         &self.plugins
     }
 
-    /// Changes when a KMS plugin responds, after which unreadable values may be readable.
-    pub(crate) fn plugin_responses(&self) -> watch::Receiver<()> {
+    /// Changes when a KMS plugin reports that it is healthy, after which unreadable values may be readable.
+    pub(crate) fn subscribe_plugin_health(&self) -> watch::Receiver<()> {
         self.plugin_healthy.subscribe()
     }
 

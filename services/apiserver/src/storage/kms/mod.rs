@@ -43,7 +43,8 @@ pub(crate) struct Kms {
     /// The timeout of plugin calls.
     call_timeout: Duration,
     current: ArcSwapOption<CurrentKey>,
-    /// The plugin's responses to decryption requests. They only expire: the watch cache needs all keys at once.
+    /// The plugin's responses to decryption requests. Entries expire but are never evicted, because the watch cache
+    /// needs all keys at once.
     secrets: LookupCache<Result<Arc<Secret>, String>, DekSource>,
     /// The plugin's error, or `None` if it is healthy.
     health_error: ArcSwap<Option<String>>,
@@ -217,7 +218,7 @@ impl Kms {
         let mut client = self.client.clone();
         let response = match self.call("Decrypt", client.decrypt(request)).await {
             Err(CallError { reason, unresponsive: true }) => {
-                // Spare the next value this timeout: the plugin must pass a health check first.
+                // Mark the plugin unhealthy, so that later values fail fast until it passes a health check.
                 self.health_error.store(Arc::new(Some(reason.clone())));
                 self.failed.notify_one();
                 return Err(reason);
@@ -273,8 +274,8 @@ impl Kms {
 // === impl CallError ===
 
 impl From<CallError> for String {
-    fn from(failure: CallError) -> Self {
-        failure.reason
+    fn from(error: CallError) -> Self {
+        error.reason
     }
 }
 

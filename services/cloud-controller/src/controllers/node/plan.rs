@@ -8,7 +8,7 @@ use crate::provider::InstanceMetadata;
 
 /// A kubelet with `--cloud-provider=external` registers with this taint.
 pub(super) const UNINITIALIZED_TAINT: &str = "node.cloudprovider.kubernetes.io/uninitialized";
-/// Such a kubelet's `--node-ip`.
+/// The annotation that holds such a kubelet's `--node-ip`.
 const PROVIDED_NODE_IP: &str = "alpha.kubernetes.io/provided-node-ip";
 
 pub(super) fn needs_sync(old: &Node, new: &Node) -> bool {
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_set_only_where_the_kubelet_agrees() {
+    fn addresses_are_set_only_if_the_kubelet_delegates_them() {
         let hostname = json!({"type": "Hostname", "address": "a"});
         let desired = |annotations: Value, current: &str| {
             let status = json!({"addresses": [{"type": "InternalIP", "address": current}, hostname]});

@@ -17,13 +17,12 @@ use super::{Cluster, conditional_patch};
 use crate::objects::{NodeExt as _, ServiceExt as _};
 use crate::provider::{self, LoadBalancers, Rejected};
 
-/// As upstream. With one worker, a change of the nodes cannot overtake a Service that is being synced with the old
-/// ones.
+/// As upstream. With one worker, a node update cannot race with a Service sync that still uses the old nodes.
 const WORKERS: usize = 1;
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// A Service that waits for an address or a port is requeued when one is released. This keeps its Event from expiring.
-const REPORT_INTERVAL: Duration = Duration::from_secs(5 * 60);
-const ORPHANS_INTERVAL: Duration = Duration::from_secs(30);
+const EVENT_REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const ORPHAN_CLEANUP_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) fn spawn(cluster: &Cluster, provider: Arc<dyn LoadBalancers>) {
     let services = cluster.services.store();
@@ -85,7 +84,7 @@ impl ServiceController {
                         return Ok(Action::RequeueAfter(RETRY_INTERVAL));
                     }
                     self.set_ingress(service, &[]).await?;
-                    return Ok(Action::RequeueAfter(REPORT_INTERVAL));
+                    return Ok(Action::RequeueAfter(EVENT_REFRESH_INTERVAL));
                 }
             };
         self.set_ingress(service, &load_balancer.ingress).await?;
@@ -93,7 +92,7 @@ impl ServiceController {
         for warning in &load_balancer.warnings {
             self.events.event(service, EventType::Warning, warning.reason, &warning.message);
         }
-        Ok(if load_balancer.warnings.is_empty() { Action::Done } else { Action::RequeueAfter(REPORT_INTERVAL) })
+        Ok(if load_balancer.warnings.is_empty() { Action::Done } else { Action::RequeueAfter(EVENT_REFRESH_INTERVAL) })
     }
 
     async fn delete(&self, service: &Service) -> Result<Action, ReconcileError> {
@@ -147,11 +146,11 @@ impl ServiceController {
             }
             Err(error) => {
                 metrics::counter!(provider::ERRORS_METRIC).increment(1);
-                tracing::warn!(error = format!("{error:#}"), "failed to look for orphaned load balancers; retrying");
+                tracing::warn!(error = format!("{error:#}"), "failed to delete orphaned load balancers; retrying");
                 return Action::RequeueAfter(RETRY_INTERVAL);
             }
         }
-        Action::RequeueAfter(ORPHANS_INTERVAL)
+        Action::RequeueAfter(ORPHAN_CLEANUP_INTERVAL)
     }
 
     fn load_balancer_services(&self) -> Vec<Arc<Service>> {

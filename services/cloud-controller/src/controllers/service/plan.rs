@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn excluded_and_departing_nodes_are_not_eligible() {
+    fn excluded_and_terminating_nodes_are_not_eligible() {
         let eligible = |node: Value| is_eligible(&from_json(&node));
         assert!(eligible(json!({"status": {"conditions": [{"type": "Ready", "status": "False"}]}})));
         assert!(eligible(json!({"metadata": {"labels": {EXCLUDE_LABEL: "false"}}})));

@@ -22,7 +22,7 @@ use super::table::Table;
 use crate::objects::ServiceExt as _;
 use crate::provider::Rejected;
 
-/// Handles one message at a time, including its statements.
+/// Handles one message at a time, including its SQL statements.
 pub(super) struct Allocator {
     pool: Pool,
     table: Table,
@@ -82,7 +82,7 @@ impl Handler<Allocate> for Allocator {
         let allocate = async move {
             let current = pool.current(&service, &services);
             // Skip the database, so that existing load balancers recover from a restart during a database outage.
-            if let Some(address) = current.filter(|address| plan::satisfies(*address, &service)) {
+            if let Some(address) = current.filter(|address| plan::matches_requested_ip(*address, &service)) {
                 return Ok(Allocation { address, unmet_request: None });
             }
             let stored = table.run(sql::load).await?;

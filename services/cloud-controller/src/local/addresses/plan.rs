@@ -22,7 +22,7 @@ fn requested_ip(service: &Service) -> Option<&str> {
 }
 
 /// Whether the Service's `loadBalancerIP` allows this address.
-pub(super) fn satisfies(address: Ipv4Addr, service: &Service) -> bool {
+pub(super) fn matches_requested_ip(address: Ipv4Addr, service: &Service) -> bool {
     requested_ip(service).is_none_or(|text| text.parse() == Ok(address))
 }
 

@@ -20,7 +20,7 @@ use crate::inventory;
 use crate::objects::NodeExt as _;
 use crate::provider::{Instance, InstanceMetadata, Instances};
 
-/// Followed by the node's name.
+/// The prefix of provider IDs, which is followed by the node's name.
 const PROVIDER_ID_PREFIX: &str = "trireme://local/";
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const STORE_INTERVAL: Duration = Duration::from_secs(10);

@@ -25,7 +25,8 @@ impl Presence {
         Self { removal_delay, running: BTreeMap::new(), missing_since: BTreeMap::new() }
     }
 
-    /// While no instance runs, the time does not count: the nodes were stopped together, and Pods have nowhere to move.
+    /// Records the running instances. While none runs, the removal delay is suspended: the nodes were stopped together,
+    /// and Pods have nowhere to move.
     pub(super) fn observe(&mut self, running: BTreeMap<String, Entry>, now: Instant) {
         if self.running.is_empty() {
             self.missing_since.values_mut().for_each(|since| *since = now);
@@ -64,7 +65,8 @@ mod tests {
 
     const ENTRY: Entry = Entry { address: std::net::Ipv4Addr::new(10, 0, 0, 1), proxy_health_port: 10256 };
 
-    /// The state of instance b after each observation: a second, and the instances that are listed then.
+    /// The state of instance b after each observation. An observation is a time in seconds and the instances listed
+    /// then.
     fn states_of_b(observations: &[(u64, &str)]) -> Vec<Option<State>> {
         let (mut presence, start) = (Presence::new(Duration::from_secs(30)), Instant::now());
         let observe = |(second, names): &(u64, &str)| {

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_leaves_after_two_failures_and_returns_after_one_success() {
+    fn node_is_unhealthy_after_two_failures_and_healthy_after_one_success() {
         let [a, b] = [1, 2].map(|last| Backend(SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, last), 10256)));
         let mut health = Health::default();
         let mut round = |results: [bool; 2]| {

@@ -23,15 +23,15 @@ use super::iproute;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs one `ip` at a time.
+/// Programs the routes, running one `ip` process at a time.
 pub(super) struct Router {
     pool: Cidr,
-    /// Where ARP requests for the addresses are answered.
+    /// The interface on which proxy ARP is set up for the addresses.
     interface: Option<String>,
-    /// By the UID of their Service.
+    /// Each load balancer's address and backends, by the UID of its Service.
     load_balancers: BTreeMap<String, (Ipv4Addr, Vec<Backend>)>,
     health: Health,
-    /// The routes in the kernel. An address without next hops may have any route.
+    /// The routes in the kernel. An empty set of next hops means that the kernel's route is unknown.
     applied: Routes,
 }
 

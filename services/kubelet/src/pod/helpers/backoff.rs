@@ -28,7 +28,7 @@ pub struct Backoffs {
 /// A backoff that has not expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ActiveBackoff {
-    /// The total delay.
+    /// The total backoff delay.
     pub pause: Duration,
     /// The remaining time.
     pub left: Duration,
@@ -40,7 +40,7 @@ impl Backoffs {
         Self { cap: Some(cap), ..Self::default() }
     }
 
-    /// Fails while the backoff that began at `from` lasts.
+    /// Returns an error if the backoff that began at `from` has not expired.
     pub fn check(&self, key: &str, from: Timestamp, now: Timestamp) -> Result<(), ActiveBackoff> {
         let Some(entry) = self.entries.get(key).filter(|entry| !entry.is_stale(from)) else { return Ok(()) };
         let elapsed = Duration::try_from(now.duration_since(from)).unwrap_or_default();

@@ -13,7 +13,7 @@ pub struct Desired {
     pub pod: Arc<Pod>,
     /// The trace context of this revision.
     pub cause: Cause,
-    /// The Pod was removed from its source, so there is no object left to report to.
+    /// The Pod was deleted from its source (the API or a manifest), so there is no object left to report status to.
     pub gone: bool,
     /// The reason and message with which admission rejected the Pod.
     pub rejected: Option<(String, String)>,

@@ -20,7 +20,7 @@ fn quantity(map: Option<&Resources>, name: &str) -> Option<Quantity> {
     Quantity::parse(&map?.get(name)?.0).ok()
 }
 
-/// A resource in thousandths, if it is set.
+/// A resource's quantity in milli-units, if it is set.
 pub fn milli(map: Option<&Resources>, name: &str) -> Option<i64> {
     quantity(map, name).map(|quantity| quantity.milli_value())
 }
@@ -141,7 +141,7 @@ fn effective_total(pod: &Pod, amount_of: impl Fn(&Container) -> Option<i64>) -> 
     (total, all_specified)
 }
 
-/// A Pod's request of a resource, as the scheduler counts it: thousandths for cpu, bytes for memory.
+/// A Pod's effective request, as the scheduler computes it: millicores if `cpu` is true, otherwise memory in bytes.
 pub fn pod_request(pod: &Pod, cpu: bool) -> i64 {
     let name = if cpu { "cpu" } else { "memory" };
     let read = |map: Option<&Resources>| if cpu { milli(map, name) } else { whole_units(map, name) };

@@ -131,7 +131,7 @@ pub fn is_terminal_phase(phase: &str) -> bool {
     matches!(phase, "Succeeded" | "Failed")
 }
 
-/// How long its containers may take to stop.
+/// The grace period in seconds: how long the Pod's containers may take to stop.
 pub fn grace_seconds(pod: &Pod) -> i64 {
     pod.metadata
         .deletion_grace_period_seconds

@@ -77,7 +77,7 @@ impl Keyring {
         let source = (text(&metadata.namespace), text(&metadata.name), text(&metadata.uid));
         for (server, entry) in entries {
             let credential = entry.credential(source.clone())?;
-            if let Some(key) = key(&server) {
+            if let Some(key) = registry_key(&server) {
                 self.0.entry(key).or_default().push(credential);
             }
         }
@@ -115,7 +115,7 @@ impl Entry {
 }
 
 /// Normalizes a server name of a Docker configuration to host, port and path.
-fn key(server: &str) -> Option<String> {
+fn registry_key(server: &str) -> Option<String> {
     let bare = server.strip_prefix("https://").or_else(|| server.strip_prefix("http://")).unwrap_or(server);
     let bare = bare.split(['?', '#']).next().unwrap_or_default();
     let (authority, path) = bare.split_at(bare.find('/').unwrap_or(bare.len()));
@@ -144,11 +144,11 @@ fn split(url: &str) -> (Vec<&str>, &str, &str) {
 
 /// Whether a key applies to a repository. A wildcard matches within one label of the host name.
 fn matches(key: &str, repository: &str) -> bool {
-    let ((parts, port, path), (repo_parts, repo_port, repo_path)) = (split(key), split(repository));
+    let ((patterns, port, path), (repo_labels, repo_port, repo_path)) = (split(key), split(repository));
     port == repo_port
-        && parts.len() == repo_parts.len()
+        && patterns.len() == repo_labels.len()
         && repo_path.starts_with(path)
-        && parts.iter().zip(repo_parts).all(|(part, label)| glob_matches(part, label))
+        && patterns.iter().zip(repo_labels).all(|(pattern, label)| glob_matches(pattern, label))
 }
 
 /// Go's `filepath.Match` without character classes, which no host name has.
@@ -246,7 +246,7 @@ pub(super) mod tests {
 
     // Expected: TestUrlsMatch of upstream's credentialprovider/keyring_test.go.
     #[test]
-    fn names_are_matched_part_by_part() {
+    fn hosts_are_matched_label_by_label() {
         for (glob, url, expected) in [
             ("*.kubernetes.io", "prefix.kubernetes.io", true),
             ("prefix.*.io", "prefix.kubernetes.io", true),

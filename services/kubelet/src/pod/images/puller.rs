@@ -115,7 +115,7 @@ impl Puller {
         self.pull(pod, container, (requested, &image), sandbox, pulls, credentials).await
     }
 
-    /// The `ImagePullBackOff` error while the backoff lasts. `is_reported` suppresses the event.
+    /// Returns the `ImagePullBackOff` error if the image is in backoff. `is_reported` suppresses the event.
     pub fn check_backoff(
         &self,
         pod: &Pod,

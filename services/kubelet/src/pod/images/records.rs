@@ -1,4 +1,4 @@
-//! Pull records: an image that was pulled with a Secret is only for Pods that have that Secret.
+//! Pull records: an image that was pulled with a Secret may be used only by Pods that have that Secret.
 //!
 //! The records are in upstream's format below `--root-dir` (`image_manager/pulled`, and `image_manager/pulling` for
 //! pulls in progress), so they survive a restart or a change of kubelet. A pull is recorded before it begins: after an
@@ -24,14 +24,14 @@ const MAX_SECRETS: usize = 100;
 /// The images for which a Pod's credentials are verified (`imagePullCredentialsVerificationPolicy`).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Verification {
-    /// None.
+    /// `NeverVerify`: no images.
     Never,
-    /// Those that a kubelet pulled.
+    /// `NeverVerifyPreloadedImages`: the images that a kubelet pulled.
     #[default]
     NotPreloaded,
-    /// All but these repositories, or prefixes that end in `/`.
+    /// `NeverVerifyAllowlistedImages`: all images except these repositories, or prefixes that end in `/`.
     NotListed(Vec<String>),
-    /// All.
+    /// `AlwaysVerify`: all images.
     Always,
 }
 
@@ -63,7 +63,7 @@ impl Verification {
 }
 
 fn parse_allowlist_entry(pattern: &str) -> Result<String> {
-    let name = pattern.strip_suffix("/*").map_or_else(|| pattern.to_owned(), |start| format!("{start}/"));
+    let name = pattern.strip_suffix("/*").map_or_else(|| pattern.to_owned(), |prefix| format!("{prefix}/"));
     if name.trim() != name || name.contains('*') || matches!(name.as_str(), "" | "/") || without_tag(&name) != name {
         return Err(Error::Config(format!(
             "preloadedImagesVerificationAllowlist: \"{pattern}\" must be a repository, optionally ending in /*"
@@ -154,9 +154,9 @@ impl Records {
         for intent in &intents {
             // Upstream compares names as written, but the runtime reports `busybox` as
             // docker.io/library/busybox:latest.
-            let full = with_tag(&intent.image);
+            let qualified = qualified_name(&intent.image);
             let present_image =
-                images.iter().find(|image| names(image).contains(&full) || names(image).contains(&intent.image));
+                images.iter().find(|image| names(image).contains(&qualified) || names(image).contains(&intent.image));
             let stored = present_image.map_or(Ok(()), |image| self.record_pull(&intent.image, &image.id, None));
             let outcome = stored.and_then(|()| remove(&self.pulling, &intent.image));
             log_failure(outcome, &intent.image);
@@ -182,14 +182,14 @@ impl Records {
     /// Records a successful pull. Without a credential, every Pod may use the image.
     pub fn pulled(&self, image: &str, image_ref: &str, credential: Option<&Credential>) {
         let mut in_progress = self.in_progress.lock();
-        let keys = match credential {
+        let pull_credentials = match credential {
             Some(credential) => PullCredentials {
                 kubernetes_secrets: vec![PullSecret::from_credential(credential)],
                 ..PullCredentials::default()
             },
             None => PullCredentials { node_pods_accessible: true, ..PullCredentials::default() },
         };
-        match self.record_pull(image, image_ref, Some(keys)) {
+        match self.record_pull(image, image_ref, Some(pull_credentials)) {
             Ok(()) => self.finish_pull(&mut in_progress, image),
             // The intent stays on disk, so the image still counts as pulled by a kubelet.
             Err(error) => tracing::error!(%error, image, "failed to write image pull record"),
@@ -237,23 +237,26 @@ impl Records {
         if secrets.is_empty() {
             return true;
         }
-        for key in credentials().iter().map(PullSecret::from_credential) {
-            let by_hash = secrets.iter().any(|secret| secret.credential_hash == key.credential_hash);
-            let same = secrets.iter().find(|secret| secret.is_same_secret(&key));
-            if !by_hash && same.is_none() {
+        for candidate in credentials().iter().map(PullSecret::from_credential) {
+            let hash_matches = secrets.iter().any(|secret| secret.credential_hash == candidate.credential_hash);
+            let same_secret = secrets.iter().find(|secret| secret.is_same_secret(&candidate));
+            if !hash_matches && same_secret.is_none() {
                 continue;
             }
             // Also accept the same credential in another Secret, and the same Secret with a rotated credential.
-            if same.is_none_or(|secret| secret.credential_hash != key.credential_hash) && secrets.len() < MAX_SECRETS {
-                let keys = PullCredentials { kubernetes_secrets: vec![key], ..PullCredentials::default() };
-                log_failure(self.record_pull(image, image_ref, Some(keys)), image);
+            if same_secret.is_none_or(|secret| secret.credential_hash != candidate.credential_hash)
+                && secrets.len() < MAX_SECRETS
+            {
+                let pull_credentials =
+                    PullCredentials { kubernetes_secrets: vec![candidate], ..PullCredentials::default() };
+                log_failure(self.record_pull(image, image_ref, Some(pull_credentials)), image);
             }
             return false;
         }
         true
     }
 
-    fn record_pull(&self, image: &str, image_ref: &str, keys: Option<PullCredentials>) -> Result<()> {
+    fn record_pull(&self, image: &str, image_ref: &str, pull_credentials: Option<PullCredentials>) -> Result<()> {
         let existing = read::<Record>(&self.pulled, image_ref).unwrap_or_default();
         let mut record = existing.clone().unwrap_or_else(|| Record {
             kind: "ImagePulledRecord".into(),
@@ -262,8 +265,8 @@ impl Records {
             image_ref: image_ref.to_owned(),
             credential_mapping: BTreeMap::new(),
         });
-        if let Some(keys) = keys {
-            merge(record.credential_mapping.entry(without_tag(image).to_owned()).or_default(), keys);
+        if let Some(pull_credentials) = pull_credentials {
+            merge(record.credential_mapping.entry(without_tag(image).to_owned()).or_default(), pull_credentials);
         }
         if existing.as_ref() == Some(&record) {
             return Ok(());
@@ -282,26 +285,26 @@ fn merge(existing: &mut PullCredentials, new: PullCredentials) {
         *existing = new;
         return;
     }
-    for key in new.kubernetes_secrets {
-        existing.kubernetes_secrets.retain(|other| !other.is_same_secret(&key));
-        existing.kubernetes_secrets.push(key);
+    for secret in new.kubernetes_secrets {
+        existing.kubernetes_secrets.retain(|other| !other.is_same_secret(&secret));
+        existing.kubernetes_secrets.push(secret);
     }
-    let order = |key: &PullSecret| (key.namespace.clone(), key.name.clone(), key.uid.clone());
+    let order = |secret: &PullSecret| (secret.namespace.clone(), secret.name.clone(), secret.uid.clone());
     existing.kubernetes_secrets.sort_by_key(order);
 }
 
-fn with_tag(image: &str) -> String {
-    let full = super::keyring::repository(image);
-    format!("{full}{}", image.strip_prefix(without_tag(image)).filter(|tag| !tag.is_empty()).unwrap_or(":latest"))
+fn qualified_name(image: &str) -> String {
+    let repository = super::keyring::repository(image);
+    format!("{repository}{}", image.strip_prefix(without_tag(image)).filter(|tag| !tag.is_empty()).unwrap_or(":latest"))
 }
 
-fn file(dir: &Path, name: &str) -> PathBuf {
+fn record_path(dir: &Path, name: &str) -> PathBuf {
     let hash: String = Sha256::digest(name.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect();
     dir.join(format!("sha256-{hash}"))
 }
 
 fn read<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option<T>> {
-    read_at(&file(dir, name))
+    read_at(&record_path(dir, name))
 }
 
 fn read_at<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
@@ -329,7 +332,7 @@ fn read_all<T: DeserializeOwned>(dir: &Path) -> Vec<T> {
 
 /// Writes a file atomically, readable only by root.
 fn write(dir: &Path, name: &str, value: &impl Serialize) -> Result<()> {
-    let path = file(dir, name);
+    let path = record_path(dir, name);
     let temp_path = path.with_extension("tmp");
     let write_atomically = || -> std::io::Result<()> {
         let bytes = serde_json::to_vec(value)?;
@@ -343,7 +346,7 @@ fn write(dir: &Path, name: &str, value: &impl Serialize) -> Result<()> {
 }
 
 fn remove(dir: &Path, name: &str) -> Result<()> {
-    let path = file(dir, name);
+    let path = record_path(dir, name);
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(Error::io("remove", &path, error)),
         _ => Ok(()),
@@ -415,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_pulled_anonymously_is_for_all_pods() {
+    fn any_pod_may_use_an_anonymously_pulled_image() {
         let dir = tempfile::tempdir().unwrap();
         let store = records(dir.path(), "");
         store.pulled(IMAGE, REF, Some(&credential("a", "p")));

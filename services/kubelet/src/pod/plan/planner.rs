@@ -24,11 +24,11 @@ pub enum KillReason {
 /// A container to be stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kill {
-    /// The runtime's id.
+    /// The container's ID in the runtime.
     pub id: String,
     /// Name within the Pod.
     pub name: String,
-    /// The event's text.
+    /// The message of the `Killing` event.
     pub message: String,
     /// See [`KillReason`].
     pub reason: KillReason,
@@ -123,14 +123,14 @@ pub fn plan(pod: &Pod, state: &PodState, probes: &Results) -> Plan {
     for (index, container) in spec(pod).containers.iter().enumerate() {
         match state.latest(&container.name) {
             Some(latest) if latest.stage == Stage::Running => {
-                let Some(kill) = check_running(pod, container, latest, probes) else {
+                let Some(decision) = check_running(pod, container, latest, probes) else {
                     running_count += 1;
                     continue;
                 };
-                if kill.restart {
+                if decision.restart {
                     plan.start.push(index);
                 }
-                plan.kill.push(kill.kill);
+                plan.kill.push(decision.kill);
             }
             latest => {
                 if !restart::is_due(pod, container, state) {
@@ -155,7 +155,7 @@ fn plan_new_sandbox(pod: &Pod, state: &PodState, attempt: u32, plan: &mut Plan) 
     if !restart::on_failure(pod) && attempt != 0 && !state.containers.is_empty() {
         return;
     }
-    let due: Vec<usize> = spec(pod)
+    let to_start: Vec<usize> = spec(pod)
         .containers
         .iter()
         .enumerate()
@@ -165,12 +165,12 @@ fn plan_new_sandbox(pod: &Pod, state: &PodState, attempt: u32, plan: &mut Plan) 
         })
         .map(|(index, _)| index)
         .collect();
-    if due.is_empty() && restart::has_regular_container(pod, state) {
+    if to_start.is_empty() && restart::has_regular_container(pod, state) {
         return;
     }
     plan.create_sandbox = Some(attempt);
     if view::init_containers(pod).is_empty() {
-        plan.start = due;
+        plan.start = to_start;
     } else {
         plan.start_init = vec![0];
     }
@@ -184,7 +184,7 @@ struct KillDecision {
 /// A running container is stopped when its spec has changed or a probe has failed.
 fn check_running(pod: &Pod, container: &Container, latest: &ContainerState, probes: &Results) -> Option<KillDecision> {
     let name = &container.name;
-    let restarts = match container.restart_policy.as_deref() {
+    let policy_restarts = match container.restart_policy.as_deref() {
         Some(policy) => policy != "Never",
         None => restart::on_failure(pod),
     };
@@ -193,9 +193,9 @@ fn check_running(pod: &Pod, container: &Container, latest: &ContainerState, prob
     } else if resize::needs_restart(pod, container, latest) {
         (format!("Container {name} resize requires restart"), KillReason::Other, true)
     } else if probes.liveness(&latest.id) == Some(false) {
-        (format!("Container {name} failed liveness probe"), KillReason::LivenessProbe, restarts)
+        (format!("Container {name} failed liveness probe"), KillReason::LivenessProbe, policy_restarts)
     } else if probes.startup(&latest.id) == Some(false) {
-        (format!("Container {name} failed startup probe"), KillReason::StartupProbe, restarts)
+        (format!("Container {name} failed startup probe"), KillReason::StartupProbe, policy_restarts)
     } else {
         return None;
     };
@@ -259,7 +259,7 @@ fn plan_init(pod: &Pod, state: &PodState, probes: &Results, plan: &mut Plan) -> 
             Stage::Exited if sidecar => plan.start_init.push(index),
             Stage::Exited | Stage::Unknown => {
                 if restart::init_has_failed(current.stage, current.exit_code) {
-                    if !init_restarts(pod, container, current, state) {
+                    if !should_restart_init(pod, container, current, state) {
                         plan.kill_pod = true;
                         plan.start_init.clear();
                         return false;
@@ -285,7 +285,7 @@ fn plan_init(pod: &Pod, state: &PodState, probes: &Results, plan: &mut Plan) -> 
     initialized
 }
 
-fn init_restarts(pod: &Pod, container: &Container, current: &ContainerState, state: &PodState) -> bool {
+fn should_restart_init(pod: &Pod, container: &Container, current: &ContainerState, state: &PodState) -> bool {
     if current.stage == Stage::Unknown {
         return match container.restart_policy.as_deref() {
             Some(policy) => policy != "Never",

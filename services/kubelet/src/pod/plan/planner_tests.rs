@@ -173,7 +173,7 @@ fn failed_init_container_restarts_or_fails_the_pod() {
 }
 
 #[test]
-fn sidecars_keep_running_and_let_the_next_one_start() {
+fn running_sidecar_unblocks_the_next_init_container() {
     let pod = with_init("Always", true);
     assert_eq!(plan_without_probes(&pod, &state(vec![run("i0", Stage::Running, 0)])).start_init, [1]);
     let all = state(vec![run("i0", Stage::Exited, 0), run("i1", Stage::Exited, 0), run("a", Stage::Running, 0)]);

@@ -1,4 +1,4 @@
-//! In-place resize, the pure part: compares the resources allocated to a Pod with those that the runtime enforces.
+//! Plans an in-place resize by comparing the resources allocated to a Pod with those that the runtime enforces.
 
 use crate::cri::state::{ContainerState, Enforced, PodState, Stage};
 use crate::pod::resources;
@@ -11,15 +11,15 @@ pub(in crate::pod) const PENDING: &str = "PodResizePending";
 pub(in crate::pod) const IN_PROGRESS: &str = "PodResizeInProgress";
 
 /// What the runtime should enforce for a container.
-pub(in crate::pod) fn target(pod: &Pod, container: &Container) -> Enforced {
+pub(in crate::pod) fn desired_resources(pod: &Pod, container: &Container) -> Enforced {
     // The node's memory affects only the OOM score, which a resize leaves alone.
     Enforced::from(&resources::container_limits(pod, container, 0))
 }
 
 /// The resources, by name, in which a running container differs from its spec.
-pub(in crate::pod) fn outdated(pod: &Pod, container: &Container, run: &ContainerState) -> Vec<&'static str> {
+pub(in crate::pod) fn outdated_resources(pod: &Pod, container: &Container, run: &ContainerState) -> Vec<&'static str> {
     let Some(actual) = run.enforced.filter(|_| run.stage == Stage::Running) else { return Vec::new() };
-    let desired = target(pod, container);
+    let desired = desired_resources(pod, container);
     let cpu = (actual.cpu_shares, actual.cpu_quota) != (desired.cpu_shares, desired.cpu_quota);
     let memory = actual.memory_limit != desired.memory_limit;
     [("cpu", cpu), ("memory", memory)].into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect()
@@ -29,7 +29,7 @@ pub(in crate::pod) fn outdated(pod: &Pod, container: &Container, run: &Container
 pub(in crate::pod) fn needs_restart(pod: &Pod, container: &Container, run: &ContainerState) -> bool {
     let mut restarting =
         container.resize_policy.iter().flatten().filter(|policy| policy.restart_policy == "RestartContainer");
-    restarting.any(|policy| outdated(pod, container, run).contains(&policy.resource_name.as_str()))
+    restarting.any(|policy| outdated_resources(pod, container, run).contains(&policy.resource_name.as_str()))
 }
 
 /// The running containers that differ from their spec.
@@ -39,5 +39,5 @@ pub(in crate::pod) fn outdated_containers<'a>(
 ) -> Vec<(&'a Container, &'a ContainerState)> {
     let containers = spec(pod).containers.iter().chain(view::init_containers(pod));
     let runs = containers.filter_map(|container| Some((container, state.latest(&container.name)?)));
-    runs.filter(|(container, run)| !outdated(pod, container, run).is_empty()).collect()
+    runs.filter(|(container, run)| !outdated_resources(pod, container, run).is_empty()).collect()
 }

@@ -61,7 +61,7 @@ pub(super) fn containers_to_remove(pod: &Pod, state: &PodState) -> Vec<String> {
     others.chain([trigger]).map(|run| run.id.clone()).collect()
 }
 
-/// Whether the Pod's policy restarts failed containers.
+/// Whether the Pod's restart policy restarts failed containers: `Always` or `OnFailure`.
 pub fn on_failure(pod: &Pod) -> bool {
     spec(pod).restart_policy.as_deref() != Some("Never")
 }

@@ -12,8 +12,7 @@ use std::collections::{HashMap, HashSet};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-/// The newest dead container of each name is retained for its logs and exit code, as is the predecessor of a running
-/// one.
+/// The newest attempts of each container are retained for their logs and exit codes: the current and the previous one.
 const MAX_RETAINED_ATTEMPTS: usize = 2;
 
 /// Removes old attempts of containers with their files, and sandboxes that were replaced and are empty.

@@ -1,4 +1,4 @@
-//! In-place resize, the executor: changes the cgroups of a running Pod and its containers.
+//! Applies an in-place resize to the cgroups of a running Pod and its containers.
 
 use crate::blocking;
 use crate::cgroup::Usage;

@@ -19,9 +19,9 @@ pub struct Parts<'a> {
     pub image_ref: &'a str,
     /// The image's default user.
     pub image_user: &'a ImageUser,
-    /// Its environment.
+    /// The container's environment.
     pub env: &'a Env,
-    /// Volumes, /etc/hosts.
+    /// The mounts of its volumes and of /etc/hosts.
     pub mounts: Vec<pb::Mount>,
     /// The kubelet's root directory.
     pub root_dir: &'a Path,

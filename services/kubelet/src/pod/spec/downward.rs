@@ -23,7 +23,7 @@ pub struct DownwardValues {
     pub node_storage: i64,
 }
 
-/// A field by its path.
+/// Resolves a `fieldRef`.
 pub fn field(pod: &Pod, selector: &ObjectFieldSelector, downward_values: &DownwardValues) -> Result<String> {
     let meta = &pod.metadata;
     let path = selector.field_path.as_str();
@@ -63,7 +63,7 @@ fn format_map(map: Option<&BTreeMap<String, String>>) -> String {
     lines.join("\n")
 }
 
-/// A container's request or limit, divided and rounded up.
+/// Resolves a `resourceFieldRef`: a container's request or limit, divided by the divisor and rounded up.
 pub fn resource(
     pod: &Pod,
     container: &Container,

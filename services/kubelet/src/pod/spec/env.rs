@@ -12,10 +12,10 @@ use k8s_openapi::api::core::v1::{ConfigMap, Container, EnvVarSource, Pod, Secret
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// Variables in the order of their names.
+/// Environment variables, sorted by name.
 pub type Env = BTreeMap<String, String>;
 
-/// The environment of a container that has no volumes for `fileKeyRef` to refer to.
+/// Builds the environment without volumes, so a `fileKeyRef` cannot be resolved.
 pub async fn make(
     pod: &Pod,
     container: &Container,
@@ -35,8 +35,8 @@ pub async fn make_with_volumes(
     services: &[Arc<Service>],
     volumes: &Volumes,
 ) -> Result<Env> {
-    let links = view::spec(pod).enable_service_links.unwrap_or(true);
-    let service_env = service_variables(services, view::namespace(pod), links);
+    let enable_service_links = view::spec(pod).enable_service_links.unwrap_or(true);
+    let service_env = service_variables(services, view::namespace(pod), enable_service_links);
     let mut lookups = Lookups {
         namespace: view::namespace(pod),
         objects,
@@ -226,7 +226,7 @@ fn env_name(name: &str) -> String {
     name.replace('-', "_").to_uppercase()
 }
 
-/// Command and arguments with their `$(NAME)` replaced.
+/// Expands `$(NAME)` references in a command or its arguments.
 pub fn expand_all(args: Option<&Vec<String>>, env: &Env) -> Vec<String> {
     args.into_iter().flatten().map(|arg| expand(arg, |name| env.get(name).cloned())).collect()
 }

@@ -76,7 +76,7 @@ fn sub_path(mount: &VolumeMount, env: &Env) -> Result<String> {
     };
     // The API server validates only the expression, not its value.
     let path = expand(expression, |name| env.get(name).cloned());
-    let problem = if path.contains("$(") {
+    let message = if path.contains("$(") {
         format!("missing value for variable in subPathExpr \"{expression}\"")
     } else if path.starts_with('/') {
         format!("error SubPath `{path}` must not be an absolute path")
@@ -85,7 +85,7 @@ fn sub_path(mount: &VolumeMount, env: &Env) -> Result<String> {
     } else {
         return Ok(path);
     };
-    Err(Error::Pod(problem))
+    Err(Error::Pod(message))
 }
 
 #[cfg(test)]
@@ -110,8 +110,8 @@ mod tests {
 
     fn mounts(part: &str) -> Result<Vec<pb::Mount>> {
         let (pod, env) = (pod(), Env::from([("PART".to_owned(), part.to_owned())]));
-        let volume_mount = spec(&pod).containers[0].volume_mounts.iter().flatten();
-        volume_mount.filter_map(|volume_mount| mount(&pod, volume_mount, &env).transpose()).collect()
+        let volume_mounts = spec(&pod).containers[0].volume_mounts.iter().flatten();
+        volume_mounts.filter_map(|volume_mount| mount(&pod, volume_mount, &env).transpose()).collect()
     }
 
     #[test]

@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn without_its_user_namespace_a_pod_does_not_run() {
+    fn a_pod_does_not_run_without_its_user_namespace() {
         let mut unmasked = pod(serde_json::json!({}), serde_json::json!({"procMount": "Unmasked"}));
         unmasked.spec.as_mut().unwrap().host_users = Some(false);
         let error = context_for(&unmasked, &ImageUser { uid: Some(0), name: String::new() }).unwrap_err().to_string();
@@ -343,7 +343,7 @@ mod tests {
 
     #[test]
     fn recursive_read_only_is_applied_or_rejected() {
-        let applied = |mode: &str, read_only: bool, propagation: Option<&str>, supported| {
+        let apply = |mode: &str, read_only: bool, propagation: Option<&str>, supported| {
             let container: Container = serde_json::from_value(serde_json::json!({"name": "c", "volumeMounts": [{
                 "name": "v", "mountPath": "/v", "readOnly": read_only, "recursiveReadOnly": mode,
                 "mountPropagation": propagation,
@@ -354,18 +354,18 @@ mod tests {
                 .map(|()| mounts[0].recursive_read_only)
                 .map_err(|error| error.to_string())
         };
-        assert_eq!(applied("Enabled", true, None, true), Ok(true));
-        assert_eq!(applied("IfPossible", true, Some("None"), false), Ok(false));
-        assert_eq!(applied("Disabled", false, None, false), Ok(false));
-        let unsupported = applied("Enabled", true, None, false).unwrap_err();
+        assert_eq!(apply("Enabled", true, None, true), Ok(true));
+        assert_eq!(apply("IfPossible", true, Some("None"), false), Ok(false));
+        assert_eq!(apply("Disabled", false, None, false), Ok(false));
+        let unsupported = apply("Enabled", true, None, false).unwrap_err();
         assert_eq!(
             unsupported,
             "failed to resolve recursive read-only mode: volume \"v\" requested recursive read-only mode, but it is not \
              supported by the runtime"
         );
         assert!(
-            applied("Enabled", false, None, true).is_err()
-                && applied("Enabled", true, Some("Bidirectional"), true).is_err()
+            apply("Enabled", false, None, true).is_err()
+                && apply("Enabled", true, Some("Bidirectional"), true).is_err()
         );
     }
 }

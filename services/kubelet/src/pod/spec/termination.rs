@@ -72,7 +72,7 @@ fn read(path: &Path) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&contents).into_owned())
 }
 
-/// A container that failed.
+/// A Pod state with one failed container.
 #[cfg(test)]
 pub(in crate::pod) fn terminated(mounts: &[&Path]) -> PodState {
     let container_path = "/dev/termination-log";
@@ -107,12 +107,12 @@ mod tests {
 
     fn message(mounts: &[&Path], pod_dir: &Path) -> String {
         let (mut state, pod_dir) = (terminated(mounts), pod_dir.to_owned());
-        let (done, reported) = std::sync::mpsc::channel();
+        let (tx, rx) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             add_messages(&mut state, &pod_dir);
-            done.send(state.containers[0].message.clone()).unwrap();
+            tx.send(state.containers[0].message.clone()).unwrap();
         });
-        reported.recv_timeout(std::time::Duration::from_secs(20)).expect("reading a FIFO must not block")
+        rx.recv_timeout(std::time::Duration::from_secs(20)).expect("reading a FIFO must not block")
     }
 
     #[test]
@@ -121,25 +121,26 @@ mod tests {
         let pod_dir = dir.path().join("pods/u");
         let container_dir = directory(&pod_dir, "c");
         fs::create_dir_all(&container_dir).unwrap();
-        let (pipe, secret, contents) = (dir.path().join("pipe"), dir.path().join("secret"), container_dir.join("1234"));
+        let (pipe, secret, message_file) =
+            (dir.path().join("pipe"), dir.path().join("secret"), container_dir.join("1234"));
         nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
         fs::write(&secret, "of the node").unwrap();
-        fs::write(&contents, "why").unwrap();
+        fs::write(&message_file, "why").unwrap();
         assert_eq!(message(&[&pipe], &pod_dir), "");
         assert_eq!(message(&[&secret], &pod_dir), "");
-        assert_eq!(message(&[&pipe, &secret, &contents], &pod_dir), "why");
+        assert_eq!(message(&[&pipe, &secret, &message_file], &pod_dir), "why");
         // The mount was recorded before the root directory's path was canonicalized.
         assert_eq!(message(&[Path::new("/var/lib/kubelet/pods/u/containers/c/1234")], &pod_dir), "why");
         assert_eq!(message(&[Path::new("/var/lib/kubelet/pods/u/containers/c/..")], &pod_dir), "");
-        fs::write(&contents, "x".repeat(5000) + "the end").unwrap();
-        let preserved = message(&[&contents], &pod_dir);
-        assert!(preserved.len() == 4096 && preserved.ends_with("the end"), "as upstream, the end is kept");
-        fs::remove_file(&contents).unwrap();
-        nix::unistd::mkfifo(&contents, nix::sys::stat::Mode::S_IRWXU).unwrap();
-        let reported = message(&[&contents], &pod_dir);
+        fs::write(&message_file, "x".repeat(5000) + "the end").unwrap();
+        let truncated = message(&[&message_file], &pod_dir);
+        assert!(truncated.len() == 4096 && truncated.ends_with("the end"), "as upstream, the end is kept");
+        fs::remove_file(&message_file).unwrap();
+        nix::unistd::mkfifo(&message_file, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let reported = message(&[&message_file], &pod_dir);
         assert_eq!(reported, "Error on reading termination log /dev/termination-log: not a regular file");
-        fs::remove_file(&contents).unwrap();
-        std::os::unix::fs::symlink(&secret, &contents).unwrap();
-        assert!(!message(&[&contents], &pod_dir).contains("of the node"));
+        fs::remove_file(&message_file).unwrap();
+        std::os::unix::fs::symlink(&secret, &message_file).unwrap();
+        assert!(!message(&[&message_file], &pod_dir).contains("of the node"));
     }
 }

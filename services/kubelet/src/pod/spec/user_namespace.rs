@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::path::Path;
 use trireme_proto::runtime::v1 as pb;
 
-const FILE: &str = "userns";
+const RECORD_FILE: &str = "userns";
 const IDS_PER_POD: u32 = 1 << 16;
 /// All blocks of [`IDS_PER_POD`] IDs except the host's own, and the last, which holds the invalid ID -1.
 const ALL_BLOCKS: Range<u32> = 1..u32::MAX / IDS_PER_POD;
@@ -65,8 +65,8 @@ pub(in crate::pod) fn unsupported(handler: &str) -> Error {
 
 /// The user namespace of a Pod, which is allocated on first use. Blocks.
 pub(in crate::pod) fn get_or_allocate(root: &VolumeRoot, uid: &str) -> Result<pb::UserNamespace> {
-    let subordinate = |path| read_optional(Path::new(path)).map(Option::unwrap_or_default);
-    allocate_in(root, uid, allowed_blocks(&subordinate("/etc/subuid")?, &subordinate("/etc/subgid")?)?)
+    let read_id_file = |path| read_optional(Path::new(path)).map(Option::unwrap_or_default);
+    allocate_in(root, uid, allowed_blocks(&read_id_file("/etc/subuid")?, &read_id_file("/etc/subgid")?)?)
 }
 
 fn allocate_in(root: &VolumeRoot, uid: &str, blocks: Range<u32>) -> Result<pb::UserNamespace> {
@@ -86,7 +86,7 @@ fn allocate_in(root: &VolumeRoot, uid: &str, blocks: Range<u32>) -> Result<pb::U
     let record = Record::from_block(block);
     root.make_pod_dirs(uid)?;
     let dir = root.pod_dir(uid);
-    write(&dir, &record).map_err(|error| Error::io("write", dir.join(FILE), error))?;
+    write(&dir, &record).map_err(|error| Error::io("write", dir.join(RECORD_FILE), error))?;
     Ok(record.to_cri())
 }
 
@@ -102,18 +102,18 @@ fn allowed_blocks(subuid: &str, subgid: &str) -> Result<Range<u32>> {
         ([uids], [gids]) if uids == gids => *uids,
         _ => return Err(invalid("both files must have the same single range")),
     };
-    let in_blocks = |ids: &str| {
+    let to_blocks = |ids: &str| {
         let ids = ids.parse::<u32>().ok().filter(|ids| *ids > 0 && ids.is_multiple_of(IDS_PER_POD))?;
         Some(ids / IDS_PER_POD)
     };
-    let range = entry.split_once(':').and_then(|(first, count)| in_blocks(first).zip(in_blocks(count)));
+    let range = entry.split_once(':').and_then(|(first, count)| to_blocks(first).zip(to_blocks(count)));
     let (first, count) = range.ok_or_else(|| invalid("the first ID and the count must be multiples of 65536"))?;
     let blocks = first..(first + count).min(ALL_BLOCKS.end);
     if blocks.is_empty() { Err(invalid("the first ID is too large")) } else { Ok(blocks) }
 }
 
 fn read(root: &VolumeRoot, uid: &str) -> Result<Option<Record>> {
-    let path = root.pod_dir(uid).join(FILE);
+    let path = root.pod_dir(uid).join(RECORD_FILE);
     let record = read_optional(&path)?.map(|text| serde_json::from_str(&text)).transpose();
     record.map_err(|error| Error::Pod(format!("invalid user namespace mappings file {}: {error}", path.display())))
 }
@@ -132,7 +132,7 @@ fn write(dir: &Path, record: &Record) -> std::io::Result<()> {
     let mut file = File::create(&temporary)?;
     file.write_all(&serde_json::to_vec(record)?)?;
     file.sync_all()?;
-    std::fs::rename(temporary, dir.join(FILE))?;
+    std::fs::rename(temporary, dir.join(RECORD_FILE))?;
     File::open(dir)?.sync_all()
 }
 
@@ -166,18 +166,18 @@ mod tests {
         root.make_pod_dirs("old").unwrap();
         let mapping = serde_json::json!([{"hostId": 131_072, "containerId": 0, "length": 131_072}]);
         let record = serde_json::json!({"uidMappings": mapping, "gidMappings": mapping});
-        std::fs::write(root.pod_dir("old").join(FILE), record.to_string()).unwrap();
+        std::fs::write(root.pod_dir("old").join(RECORD_FILE), record.to_string()).unwrap();
         assert_eq!(first_id(&root, "old").unwrap(), 131_072);
         assert!(first_id(&root, "new").is_err(), "the old Pod has both blocks");
     }
 
     #[test]
     fn subordinate_ids_limit_the_range() {
-        let both = |file: &str| allowed_blocks(file, file).ok();
-        assert_eq!(both("alice:100000:65536\n"), Some(1..65535));
-        assert_eq!(both("alice:100000:65536\nkubelet:65536:7208960\n"), Some(1..111));
+        let blocks_for = |file: &str| allowed_blocks(file, file).ok();
+        assert_eq!(blocks_for("alice:100000:65536\n"), Some(1..65535));
+        assert_eq!(blocks_for("alice:100000:65536\nkubelet:65536:7208960\n"), Some(1..111));
         for invalid in ["kubelet:0:65536", "kubelet:100000:65536", "kubelet:65536", "kubelet:4294901760:65536"] {
-            assert_eq!(both(invalid), None, "{invalid}");
+            assert_eq!(blocks_for(invalid), None, "{invalid}");
         }
         assert!(allowed_blocks("kubelet:65536:65536", "").is_err());
     }

@@ -155,7 +155,7 @@ fn format_list(names: &[&str]) -> String {
     format!("[{}]", names.join(" "))
 }
 
-fn problem_message(unknown: &[&str], failing: &[&str], state: &str) -> String {
+fn not_ready_message(unknown: &[&str], failing: &[&str], state: &str) -> String {
     let mut parts = Vec::new();
     if !unknown.is_empty() {
         parts.push(format!("containers with unknown status: {}", format_list(unknown)));
@@ -166,7 +166,7 @@ fn problem_message(unknown: &[&str], failing: &[&str], state: &str) -> String {
     parts.join(", ")
 }
 
-fn find<'a>(status: &'a PodStatus, name: &str) -> Option<&'a ContainerStatus> {
+fn find_container<'a>(status: &'a PodStatus, name: &str) -> Option<&'a ContainerStatus> {
     let lists = [status.container_statuses.as_deref(), status.init_container_statuses.as_deref()];
     lists.into_iter().flatten().flatten().find(|container| container.name == name)
 }
@@ -176,7 +176,7 @@ fn containers_ready(inputs: &Inputs<'_>, status: &PodStatus) -> ConditionState {
     let (mut unknown, mut unready) = (Vec::new(), Vec::new());
     let sidecars = view::init_containers(inputs.pod).iter().filter(|container| view::is_sidecar(container));
     for container in sidecars.chain(&spec(inputs.pod).containers) {
-        match find(status, &container.name) {
+        match find_container(status, &container.name) {
             None => unknown.push(container.name.as_str()),
             Some(container_status) if !container_status.ready => unready.push(container.name.as_str()),
             Some(_) => {}
@@ -187,7 +187,7 @@ fn containers_ready(inputs: &Inputs<'_>, status: &PodStatus) -> ConditionState {
         Some("Failed") => return ConditionState::unmet(TYPE, "PodFailed", String::new()),
         _ => {}
     }
-    let message = problem_message(&unknown, &unready, "unready");
+    let message = not_ready_message(&unknown, &unready, "unready");
     if message.is_empty() {
         ConditionState::met(TYPE)
     } else {
@@ -224,7 +224,7 @@ fn initialized(inputs: &Inputs<'_>, status: &PodStatus) -> ConditionState {
     const TYPE: &str = "Initialized";
     let (mut unknown, mut incomplete) = (Vec::new(), Vec::new());
     for container in view::init_containers(inputs.pod) {
-        let Some(container_status) = find(status, &container.name) else {
+        let Some(container_status) = find_container(status, &container.name) else {
             unknown.push(container.name.as_str());
             continue;
         };
@@ -240,7 +240,7 @@ fn initialized(inputs: &Inputs<'_>, status: &PodStatus) -> ConditionState {
     let started = status.container_statuses.iter().flatten().any(|container_status| {
         container_status.state.as_ref().is_some_and(|state| state.running.is_some() || state.terminated.is_some())
     });
-    let message = problem_message(&unknown, &incomplete, "incomplete");
+    let message = not_ready_message(&unknown, &incomplete, "incomplete");
     let is_restart = restart::can_restart_all(inputs.pod) && was_true(inputs, TYPE);
     if started || is_restart || message.is_empty() {
         ConditionState::met(TYPE)

@@ -61,11 +61,15 @@ pub fn generate(inputs: &Inputs<'_>) -> PodStatus {
     let inits = view::init_containers(pod);
     let ephemeral = view::ephemeral_containers(pod);
     if !was_rejected(inputs) {
-        status.container_statuses =
-            non_empty(containers(inputs, Role::Regular, &spec(pod).containers, previous.container_statuses.as_deref()));
+        status.container_statuses = non_empty(container_statuses(
+            inputs,
+            Role::Regular,
+            &spec(pod).containers,
+            previous.container_statuses.as_deref(),
+        ));
         status.init_container_statuses =
-            non_empty(containers(inputs, Role::Init, inits, previous.init_container_statuses.as_deref()));
-        status.ephemeral_container_statuses = non_empty(containers(
+            non_empty(container_statuses(inputs, Role::Init, inits, previous.init_container_statuses.as_deref()));
+        status.ephemeral_container_statuses = non_empty(container_statuses(
             inputs,
             Role::Ephemeral,
             &ephemeral,
@@ -126,7 +130,7 @@ fn set_addresses(inputs: &Inputs<'_>, phase: &str, status: &mut PodStatus) {
     }
 }
 
-fn containers(
+fn container_statuses(
     inputs: &Inputs<'_>,
     role: Role,
     specs: &[Container],
@@ -154,7 +158,7 @@ fn container_status(
     let mut runs = state.containers.iter().filter(|run| run.name == container.name);
     let mut status = match runs.next() {
         Some(latest) => {
-            let mut status = from_run(inputs, container, latest, old);
+            let mut status = status_from_run(inputs, container, latest, old);
             if let Some(previous_run) = runs.next() {
                 status.last_state = Some(container_state(inputs, previous_run));
             } else if let Some(old) = old {
@@ -162,7 +166,7 @@ fn container_status(
             }
             status
         }
-        None => without_run(inputs, container, old),
+        None => status_without_run(inputs, container, old),
     };
     status.volume_mounts = non_empty(mounts(container, state.latest(&container.name)));
     if role == Role::Init && settle_init_container(inputs, container, &mut status) {
@@ -174,7 +178,7 @@ fn container_status(
     status
 }
 
-/// Reports a container that could not be started as waiting, with the cause.
+/// Reports a container that could not be started as waiting, with the reason.
 fn apply_start_failure(inputs: &Inputs<'_>, container: &Container, status: &mut ContainerStatus) {
     let Some(failure) = inputs.failures.get(&container.name) else { return };
     if !restart::is_due(inputs.pod, container, inputs.state) {
@@ -188,7 +192,8 @@ fn apply_start_failure(inputs: &Inputs<'_>, container: &Container, status: &mut 
     status.state = Some(ContainerState { waiting: Some(waiting), ..ContainerState::default() });
 }
 
-/// Whether an init container has completed, or must have because a regular container exists.
+/// Returns whether an init container has completed. If the runtime has removed it but a regular container exists, it
+/// must have completed, and `status` is updated accordingly.
 fn settle_init_container(inputs: &Inputs<'_>, container: &Container, status: &mut ContainerStatus) -> bool {
     match inputs.state.latest(&container.name) {
         Some(latest) => latest.stage == Stage::Exited && latest.exit_code == 0,
@@ -238,8 +243,8 @@ fn default_waiting(inputs: &Inputs<'_>) -> ContainerState {
     ContainerState { waiting: Some(waiting), ..ContainerState::default() }
 }
 
-/// The runtime has no container of that name (yet, or any more).
-fn without_run(inputs: &Inputs<'_>, container: &Container, old: Option<&ContainerStatus>) -> ContainerStatus {
+/// The status when the runtime has no container of that name (yet, or any more).
+fn status_without_run(inputs: &Inputs<'_>, container: &Container, old: Option<&ContainerStatus>) -> ContainerStatus {
     let initial = ContainerStatus {
         name: container.name.clone(),
         image: container.image.clone().unwrap_or_default(),
@@ -256,8 +261,8 @@ fn without_run(inputs: &Inputs<'_>, container: &Container, old: Option<&Containe
     }
     let mut status =
         ContainerStatus { restart_count: old.restart_count, last_state: old.last_state.clone(), ..initial };
-    let has_last = status.last_state.as_ref().is_some_and(|last| last.terminated.is_some());
-    if old_state.running.is_some() && !has_last {
+    let has_last_termination = status.last_state.as_ref().is_some_and(|last| last.terminated.is_some());
+    if old_state.running.is_some() && !has_last_termination {
         // The container was running and has disappeared, so its exit code is unknown.
         let terminated = ContainerStateTerminated {
             reason: Some("ContainerStatusUnknown".into()),
@@ -292,7 +297,7 @@ fn container_id(inputs: &Inputs<'_>, run: &Observed) -> String {
     format!("{}://{}", inputs.runtime_name, run.id)
 }
 
-fn from_run(
+fn status_from_run(
     inputs: &Inputs<'_>,
     container: &Container,
     run: &Observed,
@@ -339,7 +344,7 @@ fn actual_resources(
         return None;
     }
     let is_ephemeral = || spec(inputs.pod).ephemeral_containers.iter().flatten().any(|c| c.name == container.name);
-    if resize::outdated(inputs.pod, container, run).is_empty() || is_ephemeral() {
+    if resize::outdated_resources(inputs.pod, container, run).is_empty() || is_ephemeral() {
         return container.resources.clone();
     }
     old.and_then(|old| old.resources.clone())
@@ -464,9 +469,9 @@ fn phase(inputs: &Inputs<'_>, status: &PodStatus) -> String {
             }
             continue;
         }
-        let terminal_state =
+        let termination =
             state.terminated.as_ref().or(if state.waiting.is_some() { last.terminated.as_ref() } else { None });
-        match terminal_state {
+        match termination {
             Some(terminated) if terminated.exit_code == 0 => {}
             Some(terminated) if !will_restart(inputs, container, terminated) => return "Failed".into(),
             Some(_) => {}
@@ -474,7 +479,7 @@ fn phase(inputs: &Inputs<'_>, status: &PodStatus) -> String {
         }
     }
     for container in &spec(pod).containers {
-        count(inputs, container, statuses.get(container.name.as_str()).copied(), &mut counts);
+        count_container(inputs, container, statuses.get(container.name.as_str()).copied(), &mut counts);
     }
     let initialized = restart::is_initialized(pod, inputs.state);
     if pending_init || (pending_sidecar && !initialized) || counts.waiting > 0 {
@@ -489,9 +494,9 @@ fn phase(inputs: &Inputs<'_>, status: &PodStatus) -> String {
     if counts.stopped == 0 {
         return "Pending".into();
     }
-    let terminal_state = if counts.stopped == counts.succeeded { "Succeeded" } else { "Failed" };
+    let terminal_phase = if counts.stopped == counts.succeeded { "Succeeded" } else { "Failed" };
     let is_final = counts.stopped == counts.stopped_permanently || (inputs.terminal && !view::is_static(pod));
-    if is_final { terminal_state.into() } else { "Running".into() }
+    if is_final { terminal_phase.into() } else { "Running".into() }
 }
 
 fn will_restart(inputs: &Inputs<'_>, container: &Container, terminated: &ContainerStateTerminated) -> bool {
@@ -500,14 +505,19 @@ fn will_restart(inputs: &Inputs<'_>, container: &Container, terminated: &Contain
     (restarts_all && !inputs.terminal) || restart::restarts_after(container, spec(inputs.pod), terminated.exit_code)
 }
 
-fn count(inputs: &Inputs<'_>, container: &Container, status: Option<&ContainerStatus>, counts: &mut PhaseCounts) {
+fn count_container(
+    inputs: &Inputs<'_>,
+    container: &Container,
+    status: Option<&ContainerStatus>,
+    counts: &mut PhaseCounts,
+) {
     let state = status.and_then(|status| status.state.clone()).unwrap_or_default();
     let last = status.and_then(|status| status.last_state.clone()).unwrap_or_default();
     if state.running.is_some() {
         counts.running += 1;
         return;
     }
-    let terminal_state = match (state.terminated.as_ref(), state.waiting.is_some()) {
+    let termination = match (state.terminated.as_ref(), state.waiting.is_some()) {
         (Some(terminated), _) => Some(terminated),
         (None, true) => last.terminated.as_ref(),
         (None, false) => {
@@ -515,7 +525,7 @@ fn count(inputs: &Inputs<'_>, container: &Container, status: Option<&ContainerSt
             return;
         }
     };
-    let Some(terminated) = terminal_state else {
+    let Some(terminated) = termination else {
         counts.waiting += 1;
         return;
     };

@@ -130,7 +130,7 @@ fn readiness_waits_for_its_probe() {
 }
 
 #[test]
-fn a_container_in_backoff() {
+fn a_container_in_backoff_is_waiting_with_its_last_state() {
     let pod = pod(json!({"restartPolicy": "Always", "containers": [{"name": "a", "image": "x"}]}));
     let mut fixture = Fixture::default();
     fixture
@@ -225,12 +225,12 @@ fn foreign_conditions_are_kept_and_readiness_gates_apply() {
     let mut pod =
         pod(json!({"readinessGates": [{"conditionType": "x/y"}], "containers": [{"name": "a", "image": "x"}]}));
     let running = state(vec![run("a", "1", Stage::Running, 0)]);
-    let closed = Fixture::default().status(&pod, &running);
+    let gated = Fixture::default().status(&pod, &running);
     let text = "corresponding condition of pod readiness gate \"x/y\" does not exist.";
-    assert_eq!(condition(&closed, "Ready"), triple("False", "ReadinessGatesNotReady", text));
+    assert_eq!(condition(&gated, "Ready"), triple("False", "ReadinessGatesNotReady", text));
     pod.status = serde_json::from_value(json!({"conditions": [{"type": "x/y", "status": "True"}]})).unwrap();
-    let open = Fixture::default().status(&pod, &running);
-    assert_eq!((condition(&open, "Ready").0, condition(&open, "x/y").0), ("True".into(), "True".into()));
+    let ungated = Fixture::default().status(&pod, &running);
+    assert_eq!((condition(&ungated, "Ready").0, condition(&ungated, "x/y").0), ("True".into(), "True".into()));
 }
 
 #[test]

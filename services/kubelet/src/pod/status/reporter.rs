@@ -203,8 +203,8 @@ fn patch(uid: &str, status: &PodStatus) -> Value {
     let conditions = status.conditions.as_deref().unwrap_or_default();
     if let Value::Object(fields) = &mut body {
         // These need no explicit removal, because only the kubelet sets them.
-        let optional = ["qosClass", "startTime", "hostIP", "hostIPs", "observedGeneration"];
-        fields.retain(|key, value| !value.is_null() || !optional.contains(&key.as_str()));
+        let omitted_if_null = ["qosClass", "startTime", "hostIP", "hostIPs", "observedGeneration"];
+        fields.retain(|key, value| !value.is_null() || !omitted_if_null.contains(&key.as_str()));
         // These lists are merged by address, so an old entry would remain.
         for addresses in ["hostIPs", "podIPs"] {
             if let Some(Value::Array(list)) = fields.get_mut(addresses) {
@@ -214,10 +214,10 @@ fn patch(uid: &str, status: &PodStatus) -> Value {
         // Conditions of other components keep their position and are not written.
         let owned = conditions.iter().filter(|c| is_kubelet_owned(c) || is_kubelet_disruption(c)).map(condition);
         // Only a Pod whose spec has changed can have had a resize.
-        let was_changed = status.observed_generation.is_some_and(|generation| generation > 1);
-        let finished =
-            RESIZE_TYPES.iter().filter(|type_| was_changed && !conditions.iter().any(|c| c.type_ == **type_));
-        let deletions = finished.map(|type_| json!({"type": type_, "$patch": "delete"}));
+        let spec_changed = status.observed_generation.is_some_and(|generation| generation > 1);
+        let absent_types =
+            RESIZE_TYPES.iter().filter(|type_| spec_changed && !conditions.iter().any(|c| c.type_ == **type_));
+        let deletions = absent_types.map(|type_| json!({"type": type_, "$patch": "delete"}));
         fields.insert("conditions".into(), owned.chain(deletions).collect());
         let order: Value = conditions.iter().map(|condition| json!({"type": condition.type_})).collect();
         fields.insert("$setElementOrder/conditions".into(), order);

@@ -7,7 +7,7 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The time that a Pod which started at `start` has left; zero once its deadline has passed.
+/// The time left for a Pod that started at `start`; zero once its deadline has passed.
 pub(super) fn remaining(pod: &Pod, start: Timestamp) -> Option<Duration> {
     let end = start.checked_add(SignedDuration::from_secs(spec(pod).active_deadline_seconds?)).ok()?;
     Some(Duration::try_from(end.duration_since(Timestamp::now())).unwrap_or_default())

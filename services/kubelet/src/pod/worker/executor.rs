@@ -31,7 +31,7 @@ type Prepared = (Sandbox, Volumes);
 /// Executes the plans of one Pod, and remembers its failures and backoffs.
 pub(super) struct Executor {
     host: Arc<Host>,
-    restarts: Backoffs,
+    restart_backoffs: Backoffs,
     pulls: Pulls,
     /// Locked during `StartContainer`. If that call is cancelled, the runtime records a failed start with exit code
     /// 128.
@@ -44,7 +44,7 @@ pub(super) struct Executor {
 impl Executor {
     pub(super) fn new(host: Arc<Host>) -> Self {
         Self {
-            restarts: Backoffs::with_cap(host.config.max_restart_backoff),
+            restart_backoffs: Backoffs::with_cap(host.config.max_restart_backoff),
             host,
             pulls: Pulls::default(),
             starting: Arc::default(),
@@ -64,7 +64,7 @@ impl Executor {
             if state.latest(&container.name).is_some_and(|run| run.stage == Stage::Running) {
                 return false;
             }
-            let Some(StartError { failure, retry }) = self.backoff(pod, container, state) else { return false };
+            let Some(StartError { failure, retry }) = self.check_backoff(pod, container, state) else { return false };
             self.failures.insert(container.name.clone(), failure);
             next.requeue_within(retry + Duration::from_millis(20));
             true
@@ -167,7 +167,7 @@ impl Executor {
         next: &mut Next,
     ) -> bool {
         if let Some(exited_at) = last_exit(container, state) {
-            self.restarts.next(&backoff_key(container), exited_at);
+            self.restart_backoffs.next(&backoff_key(container), exited_at);
         }
         let (pulls, starting) = (&mut self.pulls, &self.starting);
         match start::start(&self.host, pod, (role, container), sandbox, state, volumes, pulls, starting).await {
@@ -184,18 +184,18 @@ impl Executor {
     }
 
     /// The error to report while a container is in restart or pull backoff.
-    fn backoff(&mut self, pod: &Pod, container: &Container, state: &PodState) -> Option<StartError> {
+    fn check_backoff(&mut self, pod: &Pod, container: &Container, state: &PodState) -> Option<StartError> {
         let now = Timestamp::now();
         let is_reported =
             self.backoff_events.get(&container.name).is_some_and(|at| at.elapsed() < BACKOFF_EVENT_INTERVAL);
-        let error = self.backoff_at(pod, container, state, now, is_reported)?;
+        let error = self.check_backoff_at(pod, container, state, now, is_reported)?;
         if !is_reported {
             self.backoff_events.insert(container.name.clone(), Instant::now());
         }
         Some(error)
     }
 
-    fn backoff_at(
+    fn check_backoff_at(
         &self,
         pod: &Pod,
         container: &Container,
@@ -204,7 +204,7 @@ impl Executor {
         is_reported: bool,
     ) -> Option<StartError> {
         if let Some(exited_at) = last_exit(container, state)
-            && let Err(backoff) = self.restarts.check(&backoff_key(container), exited_at, now)
+            && let Err(backoff) = self.restart_backoffs.check(&backoff_key(container), exited_at, now)
         {
             let pod_name = view::formatted(pod);
             if !is_reported {
@@ -216,8 +216,8 @@ impl Executor {
             let failure = StartFailure { reason: "CrashLoopBackOff".into(), message };
             return Some(StartError { failure, retry: backoff.left });
         }
-        let volumes = image_volumes::images_to_pull(pod, container);
-        volumes
+        let volume_images = image_volumes::images_to_pull(pod, container);
+        volume_images
             .iter()
             .chain([container])
             .find_map(|image| self.host.puller.check_backoff(pod, image, &self.pulls, is_reported))
@@ -226,10 +226,10 @@ impl Executor {
     /// Creates the sandbox once all volumes are ready. The sources of environment variables are fetched meanwhile.
     async fn create_sandbox(&self, pod: &Arc<Pod>, attempt: u32) -> Result<Prepared> {
         let host = &self.host;
-        let (node, owned_pod) = (host.clone(), pod.clone());
-        crate::blocking::run(move || node.cgroups.make(&owned_pod)).await?;
+        let (task_host, task_pod) = (host.clone(), pod.clone());
+        crate::blocking::run(move || task_host.cgroups.make(&task_pod)).await?;
         let sandbox = async {
-            let volumes = host.volume_manager.all(pod).await?;
+            let volumes = host.volume_manager.require_all(pod).await?;
             Ok((sandbox::create(host, pod, attempt).await?, volumes))
         };
         let environment = async {

@@ -38,8 +38,8 @@ impl PodSyncer {
             }
             host.stats.forget_probes(view::uid(pod));
             host.volume_manager.tear_down(view::uid(pod)).await?;
-            let (node, stopped) = (host.clone(), pod.clone());
-            blocking::run(move || node.cgroups.remove(&stopped)).await?;
+            let (task_host, task_pod) = (host.clone(), pod.clone());
+            blocking::run(move || task_host.cgroups.remove(&task_pod)).await?;
             self.state = WorkerState::Stopped;
         }
         // A finished Pod keeps its logs until it is deleted, unless it was evicted to free the node's resources.

@@ -30,7 +30,7 @@ impl Trace {
 
     /// Records the cause of the Pod's newest revision.
     pub(super) fn observe_cause(&mut self, cause: &Cause) {
-        let cause = cause.over(Hop::Informer);
+        let cause = cause.after_hop(Hop::Informer);
         let (newest, at) = match (cause.intent, cause.cause) {
             (Some(intent), _) => (Some(intent), cause.intent_time),
             (None, write) => (write, cause.cause_time),

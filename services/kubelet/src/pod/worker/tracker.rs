@@ -51,7 +51,7 @@ pub(super) struct StatusTracker {
     pub(super) resize_error: Option<String>,
     /// The object that the last status was sent to. A mirror Pod that was created again needs it too.
     reported_to: Option<Target>,
-    written: WriteTracker,
+    write_tracker: WriteTracker,
 }
 
 pub(super) struct PodFailure {
@@ -69,7 +69,7 @@ impl StatusTracker {
             failure: None,
             reported_to: Target::for_pod(desired),
             resize_error: None,
-            written: WriteTracker::default(),
+            write_tracker: WriteTracker::default(),
             previous,
             host,
         }
@@ -77,7 +77,7 @@ impl StatusTracker {
 
     pub(super) fn status(&self, ctx: SyncContext<'_>, state: &PodState) -> PodStatus {
         // A Job replaces a Failed Pod at once, so the phase waits until the containers have stopped.
-        let failed = self.failure.as_ref().filter(|_| state.alive().next().is_none()).map(|failure| PodStatus {
+        let failed_status = self.failure.as_ref().filter(|_| state.alive().next().is_none()).map(|failure| PodStatus {
             phase: Some("Failed".into()),
             reason: Some(failure.reason.into()),
             message: Some(failure.message.clone()),
@@ -87,7 +87,7 @@ impl StatusTracker {
         let inputs = Inputs {
             pod: &ctx.desired.pod,
             state,
-            previous: failed.as_ref().unwrap_or(&self.previous),
+            previous: failed_status.as_ref().unwrap_or(&self.previous),
             failures: ctx.failures,
             probes: &probes,
             terminal: ctx.stopping,
@@ -120,7 +120,8 @@ impl StatusTracker {
         self.watchers.adjust(&ctx.desired.pod, state, &results, ctx.stopping, cri, events, ctx.on_probe);
     }
 
-    /// For the middle of a sync: a terminal phase is final, and the sync may be about to restart what it stopped.
+    /// Like [`Self::update`], for use during a sync: a terminal phase is final, and the sync may be about to restart
+    /// the containers that it stopped.
     pub(super) fn update_unless_terminal(&mut self, ctx: SyncContext<'_>, state: &PodState) {
         if !view::is_terminal_phase(self.status(ctx, state).phase.as_deref().unwrap_or_default()) {
             self.update(ctx, state);
@@ -151,10 +152,10 @@ impl StatusTracker {
                 self.update_unless_terminal(ctx, before);
             }
             let mut is_slow = false;
-            let mut slow = std::pin::pin!(tokio::time::sleep(SLOW_STEP_THRESHOLD));
+            let mut slow_timer = std::pin::pin!(tokio::time::sleep(SLOW_STEP_THRESHOLD));
             loop {
                 tokio::select! {
-                    () = &mut slow, if !is_slow => is_slow = true,
+                    () = &mut slow_timer, if !is_slow => is_slow = true,
                     Ok(()) = changes.changed(), if was_alive || is_slow => {}
                     else => return std::future::pending().await,
                 }
@@ -175,7 +176,7 @@ impl StatusTracker {
     /// Reports a status, unless the API server has it already.
     pub(super) fn report(&mut self, desired: &Desired, status: PodStatus) {
         let stored = desired.mirror.as_ref().unwrap_or(&desired.pod);
-        let diverged = self.written.is_included_in(revision(stored))
+        let diverged = self.write_tracker.is_included_in(revision(stored))
             && stored.status.as_ref().is_some_and(|stored| differs(&self.previous, stored));
         if status == self.previous && !diverged && self.reported_to == Target::for_pod(desired) {
             return;
@@ -195,7 +196,7 @@ impl StatusTracker {
     fn send(&mut self, desired: &Desired, span: tracing::Span, delete: bool) {
         self.reported_to = Target::for_pod(desired);
         let Some(target) = self.reported_to.clone() else { return };
-        let (written, number) = (self.written.clone(), self.written.next());
+        let (written, number) = (self.write_tracker.clone(), self.write_tracker.next());
         self.host.reporter.send(Report { target, status: self.previous.clone(), span, delete, written, number });
     }
 }

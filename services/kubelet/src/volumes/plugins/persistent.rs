@@ -1,7 +1,7 @@
 //! PersistentVolumes that are a path on this node: `local`, `hostPath` and the built-in local-path driver.
 //!
-//! The runtime binds the data directly. The Pod's directory holds only a record of the volume, so removing that
-//! directory cannot reach the data, whoever removes it.
+//! The runtime bind mounts the data directly. The Pod's directory holds only a record of the volume, so removing that
+//! directory can never delete the data.
 
 use crate::error::{Error, Result};
 use crate::volumes::plugin::{Mounter, Plugin, Request, Sharing, Source};

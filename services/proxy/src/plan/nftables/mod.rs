@@ -33,8 +33,8 @@ pub(super) fn node_rules(node: &NodeView, options: &Options) -> Ruleset {
     table
 }
 
-/// The part of the table for these service ports. A frontend leads to the last port that has it, and to none unless
-/// `owns_frontend`: the endpoints of two ports must never be mixed in its map.
+/// The part of the table for these service ports. A frontend is routed to the last port that has it, and only if
+/// `owns_frontend` returns true: the endpoints of two ports must never be mixed in its map.
 pub(super) fn service_rules(
     ports: &[ServicePort],
     node: &NodeView,

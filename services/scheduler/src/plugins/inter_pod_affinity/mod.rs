@@ -1,4 +1,5 @@
-//! InterPodAffinity: places a Pod by its own affinity and anti-affinity to other Pods, and by theirs to it.
+//! InterPodAffinity: places a Pod by its own affinity and anti-affinity terms, and by those of existing Pods that
+//! select it.
 
 mod filter;
 mod score;

@@ -8,7 +8,7 @@ use crate::model::NodeInfo;
 use crate::model::affinity::Effect;
 use crate::snapshot::DomainCounts;
 
-/// The weight of each applicable term, and the Pods that it is added for.
+/// The weight of each applicable term, and the per-domain counts of the Pods that it applies to.
 pub(super) struct TopologyScores(Vec<(i64, Arc<DomainCounts>)>);
 
 impl TopologyScores {

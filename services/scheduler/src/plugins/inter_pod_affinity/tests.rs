@@ -29,9 +29,9 @@ fn fits(pod: PodBuilder, pods: Vec<PodBuilder>) -> Vec<bool> {
 #[test]
 fn required_affinity_selects_matching_domains() {
     let near_db = || required(app("p", "web"), "podAffinity", term("db", "zone"));
-    assert_eq!(fits(near_db(), vec![app("1", "db").on("a")]), [true, true, false, false]);
+    assert_eq!(fits(near_db(), vec![app("1", "db").on_node("a")]), [true, true, false, false]);
     assert_eq!(fits(near_db(), vec![]), [false, false, false, false]);
-    let other_namespace = app("1", "db").on("a").set(&["metadata", "namespace"], "other".into());
+    let other_namespace = app("1", "db").on_node("a").set(&["metadata", "namespace"], "other".into());
     assert_eq!(fits(near_db(), vec![other_namespace]), [false; 4]);
     // The first Pod of a group with affinity to itself may run on any node with the label.
     let self_affine = required(app("p", "web"), "podAffinity", term("web", "zone"));
@@ -41,8 +41,8 @@ fn required_affinity_selects_matching_domains() {
 #[test]
 fn anti_affinity_is_symmetric() {
     let away_from_db = required(app("p", "web"), "podAntiAffinity", term("db", "zone"));
-    assert_eq!(fits(away_from_db, vec![app("1", "db").on("a")]), [false, false, true, true]);
-    let exclusive = required(app("1", "db"), "podAntiAffinity", term("web", "kubernetes.io/hostname")).on("a");
+    assert_eq!(fits(away_from_db, vec![app("1", "db").on_node("a")]), [false, false, true, true]);
+    let exclusive = required(app("1", "db"), "podAntiAffinity", term("web", "kubernetes.io/hostname")).on_node("a");
     let results = run_filter(&InterPodAffinity, &app("p", "web").info(), &cluster(nodes(), vec![exclusive]));
     assert_eq!(results[0], Err(Rejection::preemptible("node(s) didn't satisfy existing pods anti-affinity rules")));
     assert!(results[1..].iter().all(Result::is_ok));
@@ -67,7 +67,7 @@ fn namespaces_are_named_or_selected() {
     let mut cache = crate::cache::Cache::default();
     nodes().into_iter().for_each(|node| cache.set_node(node.build()));
     cache.set_namespace("other", Some(&[("team".to_owned(), "a".to_owned())].into()));
-    cache.set_pod(app("1", "db").on("a").set(&["metadata", "namespace"], "other".into()).info());
+    cache.set_pod(app("1", "db").on_node("a").set(&["metadata", "namespace"], "other".into()).info());
     let snapshot = cache.snapshot();
     let satisfied = |extra: Value| {
         let mut term = term("db", "zone");
@@ -91,7 +91,7 @@ fn preferred_terms_raise_and_lower_scores() {
             json!([{"weight": 10, "podAffinityTerm": term("db", "zone")}]),
         )
     };
-    let snapshot = cluster(nodes(), vec![app("1", "db").on("a")]);
+    let snapshot = cluster(nodes(), vec![app("1", "db").on_node("a")]);
     let scores = |pod: PodBuilder| run_score(&InterPodAffinity, &pod.info(), &snapshot, &Selector::everything());
     assert_eq!(scores(preferring("podAffinity")), Some(vec![100, 100, 0, 0]));
     assert_eq!(scores(preferring("podAntiAffinity")), Some(vec![0, 0, 100, 100]));

@@ -31,8 +31,8 @@ impl<'a> SkewCheck<'a> {
                 input.snapshot.count(constraint.query(input.pod), constraint.partition(input.pod, constraints));
             let too_few_domains = counts.eligible_domains() < constraint.min_domains;
             let min_pods = if too_few_domains { 0 } else { counts.min().unwrap_or(i64::from(i32::MAX)) };
-            let counts_itself = constraint.selector.matches(input.pod.labels());
-            Limit { counts, min_pods, headroom: constraint.max_skew - i64::from(counts_itself) }
+            let self_match = constraint.selector.matches(input.pod.labels());
+            Limit { counts, min_pods, headroom: constraint.max_skew - i64::from(self_match) }
         };
         Self { limits: constraints.iter().map(limit).collect(), namespaces: input.snapshot.namespaces() }
     }

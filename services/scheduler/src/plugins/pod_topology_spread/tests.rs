@@ -14,8 +14,8 @@ fn web(name: &str) -> PodBuilder {
     pod(name).label("app", "web")
 }
 
-fn constrained(when: &str, extra: Value) -> PodBuilder {
-    let mut constraint = json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": when,
+fn constrained(when_unsatisfiable: &str, extra: Value) -> PodBuilder {
+    let mut constraint = json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": when_unsatisfiable,
         "labelSelector": {"matchLabels": {"app": "web"}}});
     if let (Value::Object(constraint), Value::Object(extra)) = (&mut constraint, extra) {
         constraint.extend(extra);
@@ -23,7 +23,7 @@ fn constrained(when: &str, extra: Value) -> PodBuilder {
     web("p").set(&["spec", "topologySpreadConstraints"], json!([constraint]))
 }
 
-fn fits(pod: PodBuilder, nodes: Vec<NodeBuilder>, pods: Vec<PodBuilder>) -> Vec<Result<(), Rejection>> {
+fn filter_nodes(pod: PodBuilder, nodes: Vec<NodeBuilder>, pods: Vec<PodBuilder>) -> Vec<Result<(), Rejection>> {
     run_filter(&PodTopologySpread, &pod.info(), &cluster(nodes, pods))
 }
 
@@ -34,18 +34,31 @@ fn a_hard_constraint_keeps_zones_even() {
     let unlabelled =
         Err(Rejection::unresolvable("node(s) didn't match pod topology spread constraints (missing required label)"));
     let hard = || constrained("DoNotSchedule", json!({}));
-    assert_eq!(fits(hard(), nodes(), vec![web("1").on("a")]), [skewed.clone(), Ok(()), unlabelled.clone()]);
-    assert_eq!(fits(hard(), nodes(), vec![web("1").on("a"), web("2").on("b")]), [Ok(()), Ok(()), unlabelled.clone()]);
-    assert_eq!(fits(constrained("DoNotSchedule", json!({"maxSkew": 2})), nodes(), vec![web("1").on("a")])[0], Ok(()),);
+    assert_eq!(
+        filter_nodes(hard(), nodes(), vec![web("1").on_node("a")]),
+        [skewed.clone(), Ok(()), unlabelled.clone()]
+    );
+    assert_eq!(
+        filter_nodes(hard(), nodes(), vec![web("1").on_node("a"), web("2").on_node("b")]),
+        [Ok(()), Ok(()), unlabelled.clone()]
+    );
+    assert_eq!(
+        filter_nodes(constrained("DoNotSchedule", json!({"maxSkew": 2})), nodes(), vec![web("1").on_node("a")])[0],
+        Ok(()),
+    );
     // With fewer domains than `minDomains`, the global minimum counts as zero.
     assert_eq!(
-        fits(constrained("DoNotSchedule", json!({"minDomains": 3})), nodes(), vec![web("1").on("a"), web("2").on("b")]),
+        filter_nodes(
+            constrained("DoNotSchedule", json!({"minDomains": 3})),
+            nodes(),
+            vec![web("1").on_node("a"), web("2").on_node("b")]
+        ),
         [skewed.clone(), skewed.clone(), unlabelled]
     );
-    let terminating = web("1").on("a").set(&["metadata", "deletionTimestamp"], "2026-01-01T00:00:00Z".into());
-    assert_eq!(fits(hard(), nodes(), vec![terminating])[0], Ok(()));
+    let terminating = web("1").on_node("a").set(&["metadata", "deletionTimestamp"], "2026-01-01T00:00:00Z".into());
+    assert_eq!(filter_nodes(hard(), nodes(), vec![terminating])[0], Ok(()));
     assert_eq!(
-        fits(hard(), nodes(), vec![web("1").on("a").set(&["metadata", "namespace"], "other".into())])[0],
+        filter_nodes(hard(), nodes(), vec![web("1").on_node("a").set(&["metadata", "namespace"], "other".into())])[0],
         Ok(())
     );
 }
@@ -54,15 +67,18 @@ fn a_hard_constraint_keeps_zones_even() {
 fn nodes_that_the_pod_cannot_use_do_not_count() {
     let nodes = || vec![zoned("a", "x").label("d", "1"), zoned("b", "y")];
     let with_selector = |extra| constrained("DoNotSchedule", extra).set(&["spec", "nodeSelector"], json!({"d": "1"}));
-    assert_eq!(fits(with_selector(json!({})), nodes(), vec![web("1").on("a")])[0], Ok(()));
-    assert!(fits(with_selector(json!({"nodeAffinityPolicy": "Ignore"})), nodes(), vec![web("1").on("a")])[0].is_err());
+    assert_eq!(filter_nodes(with_selector(json!({})), nodes(), vec![web("1").on_node("a")])[0], Ok(()));
+    assert!(
+        filter_nodes(with_selector(json!({"nodeAffinityPolicy": "Ignore"})), nodes(), vec![web("1").on_node("a")])[0]
+            .is_err()
+    );
 }
 
 #[test]
 fn soft_constraints_prefer_the_emptier_zone() {
     let snapshot = cluster(
         vec![zoned("a", "x"), zoned("b", "y"), node("c")],
-        vec![web("1").on("a"), web("2").on("a"), web("3").on("b")],
+        vec![web("1").on_node("a"), web("2").on_node("a"), web("3").on_node("b")],
     );
     let soft = constrained("ScheduleAnyway", json!({})).info();
     let scores = run_score(&PodTopologySpread, &soft, &snapshot, &Selector::everything()).unwrap();
@@ -71,7 +87,7 @@ fn soft_constraints_prefer_the_emptier_zone() {
 
 #[test]
 fn replicas_are_spread_without_a_constraint() {
-    let snapshot = cluster(vec![node("a"), node("b")], vec![web("1").on("a")]);
+    let snapshot = cluster(vec![node("a"), node("b")], vec![web("1").on_node("a")]);
     let replicas = Selector::parse("app=web").unwrap();
     let scores = run_score(&PodTopologySpread, &web("p").info(), &snapshot, &replicas).unwrap();
     assert!(scores[1] > scores[0], "{scores:?}");

@@ -49,7 +49,7 @@ pub(super) fn is_bound(claim: &PersistentVolumeClaim) -> bool {
 }
 
 impl<'a> PodClaims<'a> {
-    /// Fails if the claims keep the Pod off every node.
+    /// Fails if the claims make the Pod unschedulable on every node.
     pub(super) fn new(input: SchedulingInput<'a>) -> Result<Self, String> {
         let storage = input.snapshot.storage();
         let claims = input.pod.claims.iter().map(|claim| usable_claim(input.pod, claim, storage));

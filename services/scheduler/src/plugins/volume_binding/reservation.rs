@@ -84,7 +84,7 @@ impl Reservation for VolumeReservation {
     }
 }
 
-/// Fails if the binding can no longer complete on this node.
+/// Whether the claim's binding is complete. Fails if it can no longer complete on this node.
 fn is_complete(
     storage: &Storage,
     key: &ObjectKey,

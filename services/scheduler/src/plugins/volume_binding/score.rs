@@ -23,7 +23,7 @@ impl Score for VolumeBinding {
     }
 }
 
-/// Bytes of one StorageClass.
+/// The requested bytes and the capacity of one StorageClass.
 #[derive(Default)]
 struct Usage {
     requested: f64,

@@ -1,7 +1,8 @@
 //! The Watch service.
 //!
 //! Each stream is a task that owns its watches. It receives revisions from the state machine and reads any that it
-//! missed from the latest view, so a slow client delays only itself. Revisions are sent in order, once and complete.
+//! missed from the latest view, so a slow client delays only itself. Revisions are sent in order, exactly once and with
+//! all their events.
 mod stream;
 mod watcher;
 

@@ -60,13 +60,13 @@ impl WatchStream {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.tick().await;
         let tx = self.tx.clone();
-        let mut open = true;
+        let mut is_open = true;
         loop {
             tokio::select! {
-                request = requests.message(), if open => match request {
+                request = requests.message(), if is_open => match request {
                     Ok(Some(request)) => self.handle_request(request).await?,
                     // The client half-closed the stream and may still be reading.
-                    Ok(None) => open = false,
+                    Ok(None) => is_open = false,
                     Err(_) => return Ok(()),
                 },
                 changed = self.views.changed() => {
@@ -107,8 +107,8 @@ impl WatchStream {
         if request.start_revision < 0 {
             return self.send(rejected(Error::Compacted.to_string())).await;
         }
-        let from = if request.start_revision == 0 { current + 1 } else { request.start_revision };
-        let Some(watcher) = Watcher::new(&request, from) else {
+        let start_revision = if request.start_revision == 0 { current + 1 } else { request.start_revision };
+        let Some(watcher) = Watcher::new(&request, start_revision) else {
             return self.send(rejected("mvcc: watcher range is empty".into())).await;
         };
         if request.watch_id != 0 && self.watchers.contains_key(&request.watch_id) {
@@ -116,13 +116,13 @@ impl WatchStream {
         }
         let id = if request.watch_id == 0 { self.allocate_id() } else { request.watch_id };
         self.send(WatchResponse { watch_id: id, ..created }).await?;
-        if from < view.state.compacted {
+        if start_revision < view.state.compacted {
             return self.send(compacted_response(id, self.response(0), view.state.compacted)).await;
         }
         self.watchers.insert(id, watcher);
         metrics::gauge!("etcd_debugging_mvcc_watcher_total").increment(1.0);
         let mut backlog = Batch::default();
-        for (revision, changes) in view.state.changes_from(from) {
+        for (revision, changes) in view.state.changes_from(start_revision) {
             if backlog.add(revision, changes) {
                 self.send_events(id, &backlog.take(), view.state.compacted).await?;
             }
@@ -191,7 +191,8 @@ impl WatchStream {
     async fn cancel_compacted(&mut self, view: &View) -> SendResult {
         let first = view.state.oldest_logged_revision();
         self.position = first - 1;
-        let compacted_ids: Vec<i64> = self.watchers.iter().filter(|(_, w)| w.from < first).map(|(id, _)| *id).collect();
+        let compacted_ids: Vec<i64> =
+            self.watchers.iter().filter(|(_, w)| w.start_revision < first).map(|(id, _)| *id).collect();
         for id in compacted_ids {
             self.watchers.remove(&id);
             metrics::gauge!("etcd_debugging_mvcc_watcher_total").decrement(1.0);

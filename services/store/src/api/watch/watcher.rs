@@ -16,9 +16,9 @@ const FRAGMENT_BYTES: usize = 2 << 20;
 pub(super) struct Watcher {
     bounds: Bounds,
     /// The first revision to send.
-    pub(super) from: i64,
-    puts: bool,
-    deletes: bool,
+    pub(super) start_revision: i64,
+    send_puts: bool,
+    send_deletes: bool,
     prev_kv: bool,
     pub(super) fragment: bool,
     pub(super) progress_notify: bool,
@@ -28,16 +28,16 @@ pub(super) struct Watcher {
 
 impl Watcher {
     /// Creates a watch from a request. Returns `None` if its range is empty.
-    pub(super) fn new(request: &WatchCreateRequest, from: i64) -> Option<Self> {
+    pub(super) fn new(request: &WatchCreateRequest, start_revision: i64) -> Option<Self> {
         // An empty key means the smallest possible key.
         let key = if request.key.is_empty() { bytes::Bytes::from_static(&[0]) } else { request.key.clone() };
         let bounds = Bounds::new(key, &request.range_end);
         let has_filter = |filter: FilterType| request.filters.contains(&(filter as i32));
         (!bounds.is_empty()).then(|| Self {
             bounds,
-            from,
-            puts: !has_filter(FilterType::Noput),
-            deletes: !has_filter(FilterType::Nodelete),
+            start_revision,
+            send_puts: !has_filter(FilterType::Noput),
+            send_deletes: !has_filter(FilterType::Nodelete),
             prev_kv: request.prev_kv,
             fragment: request.fragment,
             progress_notify: request.progress_notify,
@@ -47,7 +47,7 @@ impl Watcher {
 
     /// Returns this watch's events in `revisions`. Previous versions are unavailable at or before `compact_revision`.
     pub(super) fn events(&self, revisions: &[(i64, Arc<[Change]>)], compact_revision: i64) -> Vec<Event> {
-        let changes = revisions.iter().filter(|(revision, _)| *revision >= self.from);
+        let changes = revisions.iter().filter(|(revision, _)| *revision >= self.start_revision);
         let changes = changes.flat_map(|(revision, changes)| changes.iter().map(move |change| (*revision, change)));
         changes
             .filter(|(_, change)| self.matches(change))
@@ -56,7 +56,7 @@ impl Watcher {
     }
 
     fn matches(&self, change: &Change) -> bool {
-        let is_enabled = if change.version.is_deletion() { self.deletes } else { self.puts };
+        let is_enabled = if change.version.is_deletion() { self.send_deletes } else { self.send_puts };
         is_enabled && self.bounds.contains(&change.version.key)
     }
 }

@@ -68,7 +68,7 @@ impl Node {
     }
 
     /// Returns once this member has been removed from the cluster. The leader stops replicating to a member as it
-    /// removes it, so a member that hears from no leader has to query the others.
+    /// removes it, so a member that has no contact with a leader has to query the others.
     pub(crate) async fn wait_removed(&self) {
         loop {
             tokio::time::sleep(self.0.settings.election_timeout).await;

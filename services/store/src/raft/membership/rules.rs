@@ -1,4 +1,4 @@
-//! Validates membership changes, as etcd does with `--strict-reconfig-check`. Pure.
+//! Validates membership changes, as etcd does with `--strict-reconfig-check`. Performs no I/O.
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::{Error, Result};

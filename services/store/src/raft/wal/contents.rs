@@ -85,10 +85,10 @@ impl Contents {
     /// safe: the member keeps its vote and every entry that it acknowledged.
     pub(super) fn is_orphaned_purge(&self, frame: &pb::LogFrame, snapshot: Option<LogId>, in_first_file: bool) -> bool {
         let purge = frame.purged.map(log_id_from_proto);
-        let only_purges = frame.entries.is_empty() && frame.vote.is_none() && frame.truncate.is_none();
+        let is_purge_only = frame.entries.is_empty() && frame.vote.is_none() && frame.truncate.is_none();
         // The purge has deleted all earlier files.
         let intact = self.entries.front().map_or(in_first_file, |first| first.log_id.index == self.purged.next_index());
-        only_purges && purge > self.last().max(snapshot) && intact && self.purged <= snapshot && !self.with_purged
+        is_purge_only && purge > self.last().max(snapshot) && intact && self.purged <= snapshot && !self.with_purged
     }
 
     /// Recovers from an older snapshot, or from none, because the later ones are damaged. The log must hold all their

@@ -1,4 +1,4 @@
-//! The write-ahead log: append-only files of [frames](super::frame), each made durable as a whole.
+//! The write-ahead log: append-only files of [frames](super::frame), each of which is written and synced as a unit.
 //!
 //! A file's first frame repeats the vote and the committed and purged indexes, so earlier files can be deleted. A torn
 //! write can only be the last frame of the last file, and is dropped on opening. A bad frame without an unwritten

@@ -4,20 +4,20 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
 use crate::check::{Node, POSITIVE};
-use crate::core::pod_spec::resources::quantity_value;
+use crate::core::pod_spec::resources::validate_quantity;
 use crate::metadata;
 
-pub(super) fn ephemeral(source: &Node<'_>, volume: &Node<'_>, pod: Option<&str>, errors: &mut ErrorList) {
+pub(super) fn validate_ephemeral(source: &Node<'_>, volume: &Node<'_>, pod_name: Option<&str>, errors: &mut ErrorList) {
     match source.get_opt("volumeClaimTemplate") {
         None => errors.push(field::required(&source.path.child("volumeClaimTemplate"), "")),
         Some(template) => {
             metadata::validate_template(&template.get("metadata"), errors);
-            claim_spec(&template.get("spec"), errors);
+            validate_claim_spec(&template.get("spec"), errors);
         }
     }
     let name = volume.str("name");
-    if let Some(pod) = pod.filter(|_| !name.is_empty()) {
-        let claim = format!("{pod}-{name}");
+    if let Some(pod_name) = pod_name.filter(|_| !name.is_empty()) {
+        let claim = format!("{pod_name}-{name}");
         for message in names::is_dns1123_subdomain(&claim) {
             volume.invalid("name", format!("PVC name {claim:?}: {message}"), errors);
         }
@@ -27,32 +27,32 @@ pub(super) fn ephemeral(source: &Node<'_>, volume: &Node<'_>, pod: Option<&str>,
 const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
 /// Validates access modes.
-pub(crate) fn access_modes(spec: &Node<'_>, detail: &str, errors: &mut ErrorList) {
+pub(crate) fn validate_access_modes(spec: &Node<'_>, detail: &str, errors: &mut ErrorList) {
     spec.required_with_detail("accessModes", detail, errors);
     let modes: Vec<&str> = spec.list("accessModes").iter().map(Node::text).collect();
-    let at = spec.path.child("accessModes");
+    let path = spec.path.child("accessModes");
     for mode in modes.iter().filter(|m| !ACCESS_MODES.contains(m)) {
-        errors.push(field::not_supported(&at, mode, ACCESS_MODES));
+        errors.push(field::not_supported(&path, mode, ACCESS_MODES));
     }
     let has_rwop = modes.contains(&"ReadWriteOncePod");
     if has_rwop && modes.iter().any(|m| *m != "ReadWriteOncePod" && ACCESS_MODES.contains(m)) {
-        errors.push(field::forbidden(&at, "may not use ReadWriteOncePod with other access modes"));
+        errors.push(field::forbidden(&path, "may not use ReadWriteOncePod with other access modes"));
     }
 }
 
 /// Validates a claim's spec.
-pub(crate) fn claim_spec(spec: &Node<'_>, errors: &mut ErrorList) {
-    access_modes(spec, "at least 1 access mode is required", errors);
+pub(crate) fn validate_claim_spec(spec: &Node<'_>, errors: &mut ErrorList) {
+    validate_access_modes(spec, "at least 1 access mode is required", errors);
     spec.selector("selector", errors);
-    let at = spec.path.child("resources").key("storage");
+    let path = spec.path.child("resources").key("storage");
     match spec.get("resources").get("requests").get_opt("storage") {
-        None => errors.push(field::required(&at, "")),
+        None => errors.push(field::required(&path, "")),
         Some(storage) => {
-            let storage = Node { value: storage.value, path: at };
+            let storage = Node { value: storage.value, path };
             if storage.quantity().is_some_and(|q| q.is_zero() || q.is_negative()) {
                 errors.push(field::invalid(&storage.path, storage.text(), POSITIVE));
             } else {
-                quantity_value("storage", &storage, errors);
+                validate_quantity("storage", &storage, errors);
             }
         }
     }
@@ -64,7 +64,7 @@ pub(crate) fn claim_spec(spec: &Node<'_>, errors: &mut ErrorList) {
     spec.one_of("volumeMode", &["Block", "Filesystem"], errors);
     for key in ["dataSource", "dataSourceRef"] {
         if let Some(source) = spec.get_opt(key) {
-            data_source(&source, errors);
+            validate_data_source(&source, errors);
         }
     }
     let (source, reference) = (spec.get("dataSource"), spec.get("dataSourceRef"));
@@ -83,7 +83,7 @@ pub(crate) fn claim_spec(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn data_source(source: &Node<'_>, errors: &mut ErrorList) {
+fn validate_data_source(source: &Node<'_>, errors: &mut ErrorList) {
     source.required("name", errors);
     source.required("kind", errors);
     if source.is_empty("apiGroup") {

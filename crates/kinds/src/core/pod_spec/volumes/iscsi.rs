@@ -9,10 +9,10 @@ use crate::check::Node;
 
 pub(super) const PORTAL_TOO_LONG: &str = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if iscsi.initiatorName is specified.";
 
-pub(super) fn iscsi(source: &Node<'_>, bad_prefix_detail: &str, errors: &mut ErrorList) {
+pub(super) fn validate_iscsi(source: &Node<'_>, bad_prefix_detail: &str, errors: &mut ErrorList) {
     source.required("targetPortal", errors);
     if source.required("iqn", errors)
-        && let Some(detail) = qualified_name(source.str("iqn"), bad_prefix_detail)
+        && let Some(detail) = node_name_error(source.str("iqn"), bad_prefix_detail)
     {
         source.invalid("iqn", detail, errors);
     }
@@ -21,20 +21,20 @@ pub(super) fn iscsi(source: &Node<'_>, bad_prefix_detail: &str, errors: &mut Err
         errors.push(field::required(&source.path.child("secretRef"), ""));
     }
     if let Some(initiator) = source.get_opt("initiatorName")
-        && let Some(detail) = qualified_name(initiator.text(), bad_prefix_detail)
+        && let Some(detail) = node_name_error(initiator.text(), bad_prefix_detail)
     {
         errors.push(field::invalid(&source.path.child("initiatorname"), initiator.text(), detail));
     }
 }
 
 /// Validates an iSCSI node name.
-fn qualified_name<'a>(name: &str, bad_prefix_detail: &'a str) -> Option<&'a str> {
-    static NAME: LazyLock<Option<Regex>> = LazyLock::new(|| {
+fn node_name_error<'a>(name: &str, bad_prefix_detail: &'a str) -> Option<&'a str> {
+    static NODE_NAME_REGEX: LazyLock<Option<Regex>> = LazyLock::new(|| {
         let iqn = r"iqn\.[0-9]{4}-[0-9]{2}\.[[:alnum:].-]+:[^,;*&$|\s]+";
         Regex::new(&format!("^({iqn}|eui.[[:alnum:]]{{16}}|naa.[[:alnum:]]{{32}})$")).ok()
     });
     if !["iqn", "eui", "naa"].iter().any(|prefix| name.starts_with(prefix)) {
         return Some(bad_prefix_detail);
     }
-    (!NAME.as_ref()?.is_match(name)).then_some("must be valid format")
+    (!NODE_NAME_REGEX.as_ref()?.is_match(name)).then_some("must be valid format")
 }

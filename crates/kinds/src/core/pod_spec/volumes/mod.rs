@@ -14,31 +14,35 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-pub(crate) use claim::{access_modes, claim_spec};
-pub(super) use mounts::{devices, mounts};
-pub(crate) use persistent::persistent_sources;
+pub(crate) use claim::{validate_access_modes, validate_claim_spec};
+pub(super) use mounts::{validate_devices, validate_mounts};
+pub(crate) use persistent::validate_persistent_sources;
 
-use super::paths::local_path;
+use super::paths::validate_local_path;
 use crate::check::Node;
-use claim::ephemeral;
-use iscsi::{PORTAL_TOO_LONG, iscsi};
-use projected::{downward_file, keys_to_paths, projections};
-use storage::common_source;
+use claim::validate_ephemeral;
+use iscsi::{PORTAL_TOO_LONG, validate_iscsi};
+use projected::{validate_downward_api_file, validate_keys_to_paths, validate_projections};
+use storage::validate_common_source;
 use types::{MULTIPLE_TYPES, TYPES};
 
 /// Validates the volumes and returns the valid ones by name.
-pub(super) fn validate<'a>(spec: &Node<'a>, pod: Option<&str>, errors: &mut ErrorList) -> HashMap<&'a str, &'a Value> {
+pub(super) fn validate<'a>(
+    spec: &Node<'a>,
+    pod_name: Option<&str>,
+    errors: &mut ErrorList,
+) -> HashMap<&'a str, &'a Value> {
     let volumes = spec.list("volumes");
-    let pod = pod.filter(|name| !name.is_empty());
-    let ephemeral_claims: Vec<String> = match pod {
-        Some(pod) => {
-            volumes.iter().filter(|v| v.has("ephemeral")).map(|v| format!("{pod}-{}", v.str("name"))).collect()
+    let pod_name = pod_name.filter(|name| !name.is_empty());
+    let ephemeral_claims: Vec<String> = match pod_name {
+        Some(pod_name) => {
+            volumes.iter().filter(|v| v.has("ephemeral")).map(|v| format!("{pod_name}-{}", v.str("name"))).collect()
         }
         None => Vec::new(),
     };
     let mut valid = HashMap::new();
     for volume in &volumes {
-        let mut volume_errors = sources(volume, pod);
+        let mut volume_errors = validate_sources(volume, pod_name);
         let name = volume.str("name");
         volume.required_name("name", names::is_dns1123_label, &mut volume_errors);
         if valid.contains_key(name) {
@@ -58,7 +62,7 @@ pub(super) fn validate<'a>(spec: &Node<'a>, pod: Option<&str>, errors: &mut Erro
 }
 
 /// Validates a Pod volume's sources, of which there must be exactly one.
-fn sources(volume: &Node<'_>, pod: Option<&str>) -> ErrorList {
+fn validate_sources(volume: &Node<'_>, pod_name: Option<&str>) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut found = false;
     if let Some(dir) = volume.get_opt("emptyDir") {
@@ -85,7 +89,7 @@ fn sources(volume: &Node<'_>, pod: Option<&str>) -> ErrorList {
         }
         found = true;
         let source = Node { value: source.value, path: volume.path.child(error_key) };
-        validate_source(key, &source, volume, pod, &mut errors);
+        validate_source(key, &source, volume, pod_name, &mut errors);
     }
     if !found {
         errors.push(field::required(&volume.path, "must specify a volume type"));
@@ -93,25 +97,25 @@ fn sources(volume: &Node<'_>, pod: Option<&str>) -> ErrorList {
     errors
 }
 
-fn validate_source(key: &str, source: &Node<'_>, volume: &Node<'_>, pod: Option<&str>, errors: &mut ErrorList) {
+fn validate_source(key: &str, source: &Node<'_>, volume: &Node<'_>, pod_name: Option<&str>, errors: &mut ErrorList) {
     match key {
         "gitRepo" => {
             source.required("repository", errors);
-            local_path(source.str("directory"), &source.path.child("directory"), errors);
+            validate_local_path(source.str("directory"), &source.path.child("directory"), errors);
         }
         "secret" => {
             source.required("secretName", errors);
-            keys_to_paths(source, errors);
+            validate_keys_to_paths(source, errors);
         }
         "configMap" => {
             source.required("name", errors);
-            keys_to_paths(source, errors);
+            validate_keys_to_paths(source, errors);
         }
         "persistentVolumeClaim" => {
             source.required("claimName", errors);
         }
         "iscsi" => {
-            iscsi(source, "must be valid format starting with iqn, eui, or naa", errors);
+            validate_iscsi(source, "must be valid format starting with iqn, eui, or naa", errors);
             let total = volume.str("name").len() + 1 + source.str("targetPortal").len();
             if source.has("initiatorName") && total > 64 {
                 volume.invalid("name", PORTAL_TOO_LONG, errors);
@@ -120,12 +124,12 @@ fn validate_source(key: &str, source: &Node<'_>, volume: &Node<'_>, pod: Option<
         "downwardAPI" => {
             source.file_mode("defaultMode", errors);
             for file in source.list("items") {
-                downward_file(&file, &source.path, errors);
+                validate_downward_api_file(&file, &source.path, errors);
             }
         }
         "projected" => {
             source.file_mode("defaultMode", errors);
-            projections(source, errors);
+            validate_projections(source, errors);
         }
         "csi" => {
             source.csi_driver("driver", errors);
@@ -133,16 +137,16 @@ fn validate_source(key: &str, source: &Node<'_>, volume: &Node<'_>, pod: Option<
                 && secret.required("name", errors)
             {
                 let name = secret.str("name");
-                let at = source.path.child("name");
-                errors.extend(names::is_dns1123_subdomain(name).into_iter().map(|m| field::invalid(&at, name, m)));
+                let path = source.path.child("name");
+                errors.extend(names::is_dns1123_subdomain(name).into_iter().map(|m| field::invalid(&path, name, m)));
             }
         }
-        "ephemeral" => ephemeral(source, volume, pod, errors),
+        "ephemeral" => validate_ephemeral(source, volume, pod_name, errors),
         "image" => {
             source.required("reference", errors);
             source.one_of("pullPolicy", &["Always", "IfNotPresent", "Never"], errors);
         }
         "local" => {}
-        key => common_source(key, source, errors),
+        key => validate_common_source(key, source, errors),
     }
 }

@@ -7,17 +7,21 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
 use crate::check::Node;
-use crate::core::pod_spec::paths::local_path;
+use crate::core::pod_spec::paths::validate_local_path;
 
 /// The values of one field across the items.
 fn field_values<'a>(items: &[Node<'a>], key: &str) -> HashSet<&'a str> {
     items.iter().map(|item| item.str(key)).collect()
 }
 
-pub(in crate::core::pod_spec) fn mounts(container: &Node<'_>, volumes: &HashMap<&str, &Value>, errors: &mut ErrorList) {
+pub(in crate::core::pod_spec) fn validate_mounts(
+    container: &Node<'_>,
+    volumes: &HashMap<&str, &Value>,
+    errors: &mut ErrorList,
+) {
     let devices = container.list("volumeDevices");
     let devices = ["name", "devicePath"].map(|key| field_values(&devices, key));
-    let list = container.path.child("volumeMounts");
+    let list_path = container.path.child("volumeMounts");
     let mut seen = HashSet::new();
     for mount in container.list("volumeMounts") {
         let (name, path) = (mount.str("name"), mount.str("mountPath"));
@@ -37,51 +41,51 @@ pub(in crate::core::pod_spec) fn mounts(container: &Node<'_>, volumes: &HashMap<
             let detail = "must not already exist as a path in volumeDevices";
             errors.push(field::invalid(&mount.path.child("mountPath"), path, detail));
         }
-        local_path(mount.str("subPath"), &list.child("subPath"), errors);
+        validate_local_path(mount.str("subPath"), &list_path.child("subPath"), errors);
         if !mount.is_empty("subPathExpr") {
             if !mount.is_empty("subPath") {
                 mount.invalid("subPathExpr", "subPathExpr and subPath are mutually exclusive", errors);
             }
-            local_path(mount.str("subPathExpr"), &list.child("subPathExpr"), errors);
+            validate_local_path(mount.str("subPathExpr"), &list_path.child("subPathExpr"), errors);
         }
-        propagation(&mount, container, &list, errors);
+        validate_propagation(&mount, container, &list_path, errors);
     }
 }
 
-fn propagation(mount: &Node<'_>, container: &Node<'_>, list: &Path, errors: &mut ErrorList) {
+fn validate_propagation(mount: &Node<'_>, container: &Node<'_>, list_path: &Path, errors: &mut ErrorList) {
     const MODES: [&str; 3] = ["Bidirectional", "HostToContainer", "None"];
     let mode = mount.get_opt("mountPropagation").map(|m| m.text());
     if let Some(mode) = mode {
-        let at = list.child("mountPropagation");
+        let path = list_path.child("mountPropagation");
         if !MODES.contains(&mode) {
-            errors.push(field::not_supported(&at, &mode, MODES));
+            errors.push(field::not_supported(&path, &mode, MODES));
         }
         if mode == "Bidirectional" && !container.get("securityContext").flag("privileged") {
             errors.push(field::forbidden(
-                &at,
+                &path,
                 "Bidirectional mount propagation is available only to privileged containers",
             ));
         }
     }
-    let at = list.child("recursiveReadOnly");
+    let path = list_path.child("recursiveReadOnly");
     match mount.get_opt("recursiveReadOnly").map(|m| m.text()) {
         None | Some("Disabled") => {}
         Some("Enabled" | "IfPossible") => {
             if !mount.flag("readOnly") {
-                errors.push(field::forbidden(&at, "may only be specified when readOnly is true"));
+                errors.push(field::forbidden(&path, "may only be specified when readOnly is true"));
             }
             if mode.is_some_and(|m| m != "None") {
                 errors.push(field::forbidden(
-                    &at,
+                    &path,
                     "may only be specified when mountPropagation is None or not specified",
                 ));
             }
         }
-        Some(other) => errors.push(field::not_supported(&at, &other, ["Disabled", "Enabled", "IfPossible"])),
+        Some(other) => errors.push(field::not_supported(&path, &other, ["Disabled", "Enabled", "IfPossible"])),
     }
 }
 
-pub(in crate::core::pod_spec) fn devices(
+pub(in crate::core::pod_spec) fn validate_devices(
     container: &Node<'_>,
     volumes: &HashMap<&str, &Value>,
     errors: &mut ErrorList,

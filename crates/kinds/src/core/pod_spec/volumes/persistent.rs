@@ -3,14 +3,14 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use super::iscsi::{PORTAL_TOO_LONG, iscsi};
-use super::storage::common_source;
+use super::iscsi::{PORTAL_TOO_LONG, validate_iscsi};
+use super::storage::validate_common_source;
 use super::types::{MULTIPLE_TYPES, TYPES};
 use crate::check::Node;
-use crate::core::pod_spec::paths::no_backsteps;
+use crate::core::pod_spec::paths::validate_no_backsteps;
 
 /// The order in which sources are checked, which differs from a Pod's.
-const ORDER: [&str; 22] = [
+const SOURCE_ORDER: [&str; 22] = [
     "hostPath",
     "gcePersistentDisk",
     "awsElasticBlockStore",
@@ -36,9 +36,10 @@ const ORDER: [&str; 22] = [
 ];
 
 /// Validates a PersistentVolume's sources, of which there must be exactly one. `name` is the volume's name.
-pub(crate) fn persistent_sources(spec: &Node<'_>, name: &str, has_affinity: bool, errors: &mut ErrorList) {
+pub(crate) fn validate_persistent_sources(spec: &Node<'_>, name: &str, has_affinity: bool, errors: &mut ErrorList) {
     let mut found = false;
-    for &(key, error_key, extra_type_key) in ORDER.iter().filter_map(|key| TYPES.iter().find(|ty| ty.0 == *key)) {
+    for &(key, error_key, extra_type_key) in SOURCE_ORDER.iter().filter_map(|key| TYPES.iter().find(|ty| ty.0 == *key))
+    {
         let Some(source) = spec.get_opt(key) else { continue };
         if found && key != "flexVolume" {
             errors.push(field::forbidden(&spec.path.child(extra_type_key), MULTIPLE_TYPES));
@@ -59,7 +60,7 @@ pub(crate) fn persistent_sources(spec: &Node<'_>, name: &str, has_affinity: bool
 fn validate_source(key: &str, source: &Node<'_>, name: &str, errors: &mut ErrorList) {
     match key {
         "glusterfs" => {
-            common_source(key, source, errors);
+            validate_common_source(key, source, errors);
             if let Some(namespace) = source.get_opt("endpointsNamespace") {
                 if namespace.text().is_empty() {
                     let detail = "if the endpointnamespace is set, it must be a valid namespace name";
@@ -78,26 +79,26 @@ fn validate_source(key: &str, source: &Node<'_>, name: &str, errors: &mut ErrorL
                     PORTAL_TOO_LONG,
                 ));
             }
-            iscsi(source, "must be valid format", errors);
+            validate_iscsi(source, "must be valid format", errors);
             if let Some(secret) = source.get_opt("secretRef") {
                 secret.required("name", errors);
             }
         }
         "cinder" | "storageos" => {
-            common_source(key, source, errors);
+            validate_common_source(key, source, errors);
             if let Some(secret) = source.get_opt("secretRef") {
                 secret.required("namespace", errors);
             }
         }
         "azureFile" => {
-            common_source(key, source, errors);
+            validate_common_source(key, source, errors);
             if source.has("secretNamespace") {
                 source.required("secretNamespace", errors);
             }
         }
         "local" => {
             if source.required("path", errors) {
-                no_backsteps(source.str("path"), &source.path.child("path"), errors);
+                validate_no_backsteps(source.str("path"), &source.path.child("path"), errors);
             }
         }
         "csi" => {
@@ -115,6 +116,6 @@ fn validate_source(key: &str, source: &Node<'_>, name: &str, errors: &mut ErrorL
                 }
             }
         }
-        key => common_source(key, source, errors),
+        key => validate_common_source(key, source, errors),
     }
 }

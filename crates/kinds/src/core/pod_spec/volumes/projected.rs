@@ -5,46 +5,46 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
 use crate::check::Node;
-use crate::core::pod_spec::env::{VOLUME_FIELDS, field_ref, resource_ref};
-use crate::core::pod_spec::paths::non_reserved_path;
+use crate::core::pod_spec::env::{VOLUME_FIELDS, validate_field_ref, validate_resource_ref};
+use crate::core::pod_spec::paths::validate_non_reserved_path;
 use crate::signers;
 
-pub(super) fn keys_to_paths(source: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_keys_to_paths(source: &Node<'_>, errors: &mut ErrorList) {
     source.file_mode("defaultMode", errors);
     for item in source.list("items") {
-        key_to_path(&item, errors);
+        validate_key_to_path(&item, errors);
     }
 }
 
-fn key_to_path(item: &Node<'_>, errors: &mut ErrorList) {
+fn validate_key_to_path(item: &Node<'_>, errors: &mut ErrorList) {
     item.required("key", errors);
     item.required("path", errors);
-    non_reserved_path(item.str("path"), &item.path.child("path"), errors);
+    validate_non_reserved_path(item.str("path"), &item.path.child("path"), errors);
     item.file_mode("mode", errors);
 }
 
-pub(super) fn downward_file(file: &Node<'_>, at: &Path, errors: &mut ErrorList) {
-    let file = Node { value: file.value, path: at.clone() };
+pub(super) fn validate_downward_api_file(file: &Node<'_>, path: &Path, errors: &mut ErrorList) {
+    let file = Node { value: file.value, path: path.clone() };
     file.required("path", errors);
-    non_reserved_path(file.str("path"), &at.child("path"), errors);
+    validate_non_reserved_path(file.str("path"), &path.child("path"), errors);
     if let Some(reference) = file.get_opt("fieldRef") {
-        field_ref(&reference, &VOLUME_FIELDS, errors);
+        validate_field_ref(&reference, &VOLUME_FIELDS, errors);
         if file.has("resourceFieldRef") {
             errors.push(field::invalid(
-                at,
+                path,
                 "resource",
                 "fieldRef and resourceFieldRef can not be specified simultaneously",
             ));
         }
     } else if let Some(reference) = file.get_opt("resourceFieldRef") {
-        resource_ref(&reference, true, errors);
+        validate_resource_ref(&reference, true, errors);
     } else {
-        errors.push(field::required(at, "one of fieldRef and resourceFieldRef is required"));
+        errors.push(field::required(path, "one of fieldRef and resourceFieldRef is required"));
     }
     file.file_mode("mode", errors);
 }
 
-pub(super) fn projections(projected: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_projections(projected: &Node<'_>, errors: &mut ErrorList) {
     let mut paths: Vec<String> = Vec::new();
     let mut check_unique = |path: &str, bad_value: &str, errors: &mut ErrorList| {
         if path.is_empty() {
@@ -63,14 +63,14 @@ pub(super) fn projections(projected: &Node<'_>, errors: &mut ErrorList) {
             count += 1;
             map.required("name", errors);
             for item in map.list("items") {
-                key_to_path(&item, errors);
+                validate_key_to_path(&item, errors);
                 check_unique(item.str("path"), map.str("name"), errors);
             }
         }
         if let Some(downward) = source.get_opt("downwardAPI") {
             count += 1;
             for file in downward.list("items") {
-                downward_file(&file, &downward.path, errors);
+                validate_downward_api_file(&file, &downward.path, errors);
                 check_unique(file.str("path"), file.str("path"), errors);
             }
         }
@@ -86,21 +86,21 @@ pub(super) fn projections(projected: &Node<'_>, errors: &mut ErrorList) {
                 }
                 Some(_) => {}
             }
-            let at = projected.path.child("path");
+            let path = projected.path.child("path");
             if token.is_empty("path") {
-                errors.push(field::required(&at, ""));
+                errors.push(field::required(&path, ""));
             } else {
-                non_reserved_path(token.str("path"), &at, errors);
+                validate_non_reserved_path(token.str("path"), &path, errors);
             }
         }
         if let Some(bundle) = source.get_opt("clusterTrustBundle") {
             count += 1;
-            trust_bundle(&bundle, errors);
+            validate_trust_bundle(&bundle, errors);
             check_unique(bundle.str("path"), bundle.str("path"), errors);
         }
         if let Some(certificate) = source.get_opt("podCertificate") {
             count += 1;
-            pod_certificate(&certificate, errors);
+            validate_pod_certificate(&certificate, errors);
             for key in ["credentialBundlePath", "keyPath", "certificateChainPath"] {
                 check_unique(certificate.str(key), certificate.str(key), errors);
             }
@@ -111,7 +111,7 @@ pub(super) fn projections(projected: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn trust_bundle(bundle: &Node<'_>, errors: &mut ErrorList) {
+fn validate_trust_bundle(bundle: &Node<'_>, errors: &mut ErrorList) {
     match (bundle.get_opt("name"), bundle.get_opt("signerName")) {
         (Some(_), Some(_)) => {
             errors.push(field::invalid(&bundle.path, bundle.value, "only one of name and signerName may be used"))
@@ -138,10 +138,10 @@ fn trust_bundle(bundle: &Node<'_>, errors: &mut ErrorList) {
         (None, None) => errors.push(field::required(&bundle.path, "either name or signerName must be specified")),
     }
     bundle.required("path", errors);
-    non_reserved_path(bundle.str("path"), &bundle.path.child("path"), errors);
+    validate_non_reserved_path(bundle.str("path"), &bundle.path.child("path"), errors);
 }
 
-fn pod_certificate(certificate: &Node<'_>, errors: &mut ErrorList) {
+fn validate_pod_certificate(certificate: &Node<'_>, errors: &mut ErrorList) {
     const KEY_TYPES: [&str; 6] = ["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"];
     signers::validate_name(&certificate.get("signerName"), errors);
     signers::annotations(&certificate.get("userAnnotations"), errors);
@@ -161,7 +161,7 @@ fn pod_certificate(certificate: &Node<'_>, errors: &mut ErrorList) {
     }
     let keys = ["credentialBundlePath", "keyPath", "certificateChainPath"];
     for key in keys.iter().filter(|k| !certificate.is_empty(k)) {
-        non_reserved_path(certificate.str(key), &certificate.path.child(key), errors);
+        validate_non_reserved_path(certificate.str(key), &certificate.path.child(key), errors);
     }
     if keys.iter().all(|key| certificate.is_empty(key)) {
         errors.push(field::required(

@@ -4,17 +4,17 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
 use crate::check::Node;
-use crate::core::pod_spec::paths::no_backsteps;
+use crate::core::pod_spec::paths::validate_no_backsteps;
 
 /// Validates a source common to Pod volumes and PersistentVolumes.
-pub(super) fn common_source(key: &str, source: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_common_source(key: &str, source: &Node<'_>, errors: &mut ErrorList) {
     let mut require_all = |keys: &[&str]| {
         for key in keys {
             source.required(key, errors);
         }
     };
     match key {
-        "hostPath" => host_path(source, errors),
+        "hostPath" => validate_host_path(source, errors),
         "gcePersistentDisk" | "awsElasticBlockStore" => {
             require_all(if key == "gcePersistentDisk" { &["pdName"] } else { &["volumeID"] });
             if let Some(partition) = source.opt_int("partition").filter(|p| !(0..=255).contains(p)) {
@@ -28,7 +28,7 @@ pub(super) fn common_source(key: &str, source: &Node<'_>, errors: &mut ErrorList
             }
         }
         "glusterfs" => require_all(&["endpoints", "path"]),
-        "flocker" => flocker(source, errors),
+        "flocker" => validate_flocker(source, errors),
         "rbd" => require_all(&["monitors", "image"]),
         "cephfs" => require_all(&["monitors"]),
         "cinder" => {
@@ -37,8 +37,8 @@ pub(super) fn common_source(key: &str, source: &Node<'_>, errors: &mut ErrorList
                 secret.required("name", errors);
             }
         }
-        "quobyte" => quobyte(source, errors),
-        "fc" => fibre_channel(source, errors),
+        "quobyte" => validate_quobyte(source, errors),
+        "fc" => validate_fibre_channel(source, errors),
         "flexVolume" => {
             require_all(&["driver"]);
             for (option, node) in source.entries("options") {
@@ -52,7 +52,7 @@ pub(super) fn common_source(key: &str, source: &Node<'_>, errors: &mut ErrorList
         "vsphereVolume" => require_all(&["volumePath"]),
         "photonPersistentDisk" => require_all(&["pdID"]),
         "portworxVolume" => require_all(&["volumeID"]),
-        "azureDisk" => azure_disk(source, errors),
+        "azureDisk" => validate_azure_disk(source, errors),
         "storageos" => {
             source.required_name("volumeName", names::is_dns1123_label, errors);
             if !source.is_empty("volumeNamespace") {
@@ -70,14 +70,14 @@ pub(super) fn common_source(key: &str, source: &Node<'_>, errors: &mut ErrorList
 const HOST_PATH_TYPES: [&str; 8] =
     ["", "BlockDevice", "CharDevice", "Directory", "DirectoryOrCreate", "File", "FileOrCreate", "Socket"];
 
-fn host_path(source: &Node<'_>, errors: &mut ErrorList) {
+fn validate_host_path(source: &Node<'_>, errors: &mut ErrorList) {
     if source.required("path", errors) {
-        no_backsteps(source.str("path"), &source.path.child("path"), errors);
+        validate_no_backsteps(source.str("path"), &source.path.child("path"), errors);
         source.one_of("type", &HOST_PATH_TYPES, errors);
     }
 }
 
-fn flocker(source: &Node<'_>, errors: &mut ErrorList) {
+fn validate_flocker(source: &Node<'_>, errors: &mut ErrorList) {
     match (source.is_empty("datasetName"), source.is_empty("datasetUUID")) {
         (true, true) => errors.push(field::required(&source.path, "one of datasetName and datasetUUID is required")),
         (false, false) => {
@@ -94,7 +94,7 @@ fn flocker(source: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn quobyte(source: &Node<'_>, errors: &mut ErrorList) {
+fn validate_quobyte(source: &Node<'_>, errors: &mut ErrorList) {
     let registry_detail = "must be a host:port pair or multiple pairs separated by commas";
     if source.required_with_detail("registry", registry_detail, errors) {
         if source.str("tenant").len() >= 65 {
@@ -115,7 +115,7 @@ fn quobyte(source: &Node<'_>, errors: &mut ErrorList) {
     source.required("volume", errors);
 }
 
-fn fibre_channel(source: &Node<'_>, errors: &mut ErrorList) {
+fn validate_fibre_channel(source: &Node<'_>, errors: &mut ErrorList) {
     let (targets, wwids) = (!source.is_empty("targetWWNs"), !source.is_empty("wwids"));
     if !targets && !wwids {
         errors.push(field::required(
@@ -135,7 +135,7 @@ fn fibre_channel(source: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn azure_disk(source: &Node<'_>, errors: &mut ErrorList) {
+fn validate_azure_disk(source: &Node<'_>, errors: &mut ErrorList) {
     source.required("diskName", errors);
     source.required("diskURI", errors);
     source.one_of("cachingMode", &["None", "ReadOnly", "ReadWrite"], errors);

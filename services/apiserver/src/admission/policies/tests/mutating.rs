@@ -17,11 +17,11 @@ fn plugin(objects: Vec<Value>) -> MutatingAdmissionPolicy {
     )
 }
 
-fn configuration(expression: &str) -> Value {
+fn apply_configuration(expression: &str) -> Value {
     json!({"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": expression}})
 }
 
-fn patch(expression: &str) -> Value {
+fn json_patch(expression: &str) -> Value {
     json!({"patchType": "JSONPatch", "jsonPatch": {"expression": expression}})
 }
 
@@ -85,7 +85,7 @@ async fn apply_configuration_is_merged() {
             with_field("/metadata/labels", json!({"x": "1", "y": "2"})),
         ),
     ] {
-        assert_eq!(mutated(&object, &[configuration(expression)]).await.unwrap(), expected, "{expression}");
+        assert_eq!(mutated(&object, &[apply_configuration(expression)]).await.unwrap(), expected, "{expression}");
     }
     for (expression, reason) in [
         (
@@ -104,7 +104,7 @@ async fn apply_configuration_is_merged() {
         ("\"I'm a teapot!\"", "must evaluate to Object but got string"),
         ("Object.spec.metadata{}", "must evaluate to Object but got Object.spec.metadata"),
     ] {
-        assert_eq!(error_message(&object, configuration(expression)).await, reason, "{expression}");
+        assert_eq!(error_message(&object, apply_configuration(expression)).await, reason, "{expression}");
     }
 }
 
@@ -113,7 +113,7 @@ async fn apply_configuration_is_merged() {
 async fn json_patch_is_atomic() {
     let object = deployment();
     let replicas = async |expression: &str| {
-        mutated(&object, &[patch(expression)])
+        mutated(&object, &[json_patch(expression)])
             .await
             .map(|object| object["spec"]["replicas"].clone())
             .map_err(|e| e.message)
@@ -131,10 +131,10 @@ async fn json_patch_is_atomic() {
         "the removed field is defaulted"
     );
     let key = r#"[JSONPatch{op: "add", path: "/metadata/labels/" + jsonpatch.escapeKey("k8s.io/x~y"), value: "true"}]"#;
-    let labelled = mutated(&object, &[patch(key)]).await.unwrap();
+    let labelled = mutated(&object, &[json_patch(key)]).await.unwrap();
     assert_eq!(labelled["metadata"]["labels"], json!({"x": "1", "k8s.io/x~y": "true"}));
     let container = |field: &str, type_name: &str| {
-        patch(&format!(
+        json_patch(&format!(
             r#"[JSONPatch{{op: "add", path: "/spec/template/spec/containers/-", value: Object.spec.template.spec.containers{{
                 name: "x", ports: [Object.spec.template.spec.containers.{type_name}{{{field}: 8080}}]}}}}]"#
         ))
@@ -151,7 +151,7 @@ async fn json_patch_is_atomic() {
                     \"Object.spec.template.spec.containers.ports\", which matches field name path from root Object type";
     assert_eq!(error_message(&object, container("containerPort", "portsZ")).await, misnamed);
     let replace =
-        patch(r#"[JSONPatch{op: "replace", path: "/spec/template/spec/containers/-", value: {"name": "x"}}]"#);
+        json_patch(r#"[JSONPatch{op: "replace", path: "/spec/template/spec/containers/-", value: {"name": "x"}}]"#);
     let missing = "JSON Patch: replace operation does not apply: doc is missing key: /spec/template/spec/containers/-: missing value";
     assert_eq!(error_message(&object, replace).await, missing);
 }
@@ -159,7 +159,7 @@ async fn json_patch_is_atomic() {
 #[tokio::test]
 async fn denial_names_every_failing_policy() {
     let failing_policy = |name: &str, failure_policy: &str| {
-        let spec = json!({"mutations": [patch("[JSONPatch{op: object.nope}]")], "failurePolicy": failure_policy});
+        let spec = json!({"mutations": [json_patch("[JSONPatch{op: object.nope}]")], "failurePolicy": failure_policy});
         policy("Mutating", name, spec, json!({}))
     };
     let plugin =
@@ -178,7 +178,7 @@ async fn denial_names_every_failing_policy() {
 #[tokio::test]
 async fn policies_are_reinvoked_if_needed() {
     let add = |name: &str, expression: &str, reinvocation: &str| {
-        let spec = json!({"mutations": [configuration(expression)], "reinvocationPolicy": reinvocation});
+        let spec = json!({"mutations": [apply_configuration(expression)], "reinvocationPolicy": reinvocation});
         policy("Mutating", name, spec, json!({}))
     };
     let expression_a = "Object{data: {'a': has(object.data.b) ? 'after b' : 'before b'}}";
@@ -198,7 +198,7 @@ async fn policies_are_reinvoked_if_needed() {
 #[tokio::test]
 async fn unmet_conditions_skip_mutation() {
     let spec = json!({
-        "mutations": [configuration("Object{data: {'a': 'b'}}")],
+        "mutations": [apply_configuration("Object{data: {'a': 'b'}}")],
         "matchConditions": [{"name": "other", "expression": "object.metadata.name == 'other'"}],
     });
     let plugin = plugin(policy("Mutating", "p", spec, json!({})).to_vec());
@@ -212,7 +212,7 @@ async fn unmet_conditions_skip_mutation() {
 
 #[tokio::test]
 async fn policy_is_reinvoked_after_its_own_change() {
-    let append = configuration("Object{data: {'a': object.data.a + '+'}}");
+    let append = apply_configuration("Object{data: {'a': object.data.a + '+'}}");
     let spec = json!({"mutations": [append], "reinvocationPolicy": "IfNeeded"});
     let plugin = plugin(policy("Mutating", "p", spec, json!({})).to_vec());
     let mut write = Write::by_admin(config_map("x", json!({"a": "1"})));

@@ -12,7 +12,7 @@ use trireme_service::Backoff;
 
 /// After this the Pod gets an event, and the volume manager starts another wait.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// A node may only get its VolumeAttachments, and not watch them.
+/// Polling is necessary because a node may get its VolumeAttachments, but not watch them.
 const INITIAL_POLL_DELAY: Duration = Duration::from_millis(100);
 const MAX_POLL_DELAY: Duration = Duration::from_secs(2);
 

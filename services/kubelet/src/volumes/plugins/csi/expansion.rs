@@ -15,13 +15,13 @@ use trireme_client::storage::annotation;
 const STORAGE: &str = "storage";
 const PENDING_CONDITION: &str = "FileSystemResizePending";
 const ERROR_CONDITION: &str = "NodeResizeError";
-const NOT_REQUIRED: &str = "volume.kubernetes.io/node-expansion-not-required";
+const NOT_REQUIRED_ANNOTATION: &str = "volume.kubernetes.io/node-expansion-not-required";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ExpansionReason {
     /// The claim waits for a node.
     Requested,
-    /// Another node has completed the claim, but each node that has the volume mounted must expand it.
+    /// Another node has finished the claim's expansion, but each node that has the volume mounted must expand it too.
     OnThisNode,
 }
 
@@ -30,7 +30,7 @@ pub(super) fn size(bound: &BoundVolume) -> i64 {
     bytes(bound.spec.capacity.as_ref())
 }
 
-/// The size in the claim's status, which follows once an expansion is complete.
+/// The size in the claim's status, which is updated once an expansion is complete.
 pub(super) fn reported_size(bound: &BoundVolume) -> i64 {
     bytes(bound.claim.status.as_ref().and_then(|status| status.capacity.as_ref()))
 }
@@ -41,7 +41,7 @@ fn bytes(resources: Option<&BTreeMap<String, Quantity>>) -> i64 {
 }
 
 /// Whether [`expansion_reason`] can be `Some` for any size.
-pub(super) fn may_be_due(bound: &BoundVolume) -> bool {
+pub(super) fn may_be_needed(bound: &BoundVolume) -> bool {
     expansion_reason(bound, 0).is_some()
 }
 
@@ -59,7 +59,7 @@ pub(super) fn expansion_reason(bound: &BoundVolume, known_size: i64) -> Option<E
     }
     let is_shared = bound.spec.access_modes.iter().flatten().any(|mode| mode == "ReadWriteMany");
     let is_behind = known_size < size(bound) && size(bound) <= reported_size(bound);
-    (is_shared && is_behind && annotation(&bound.claim.metadata, NOT_REQUIRED).is_none())
+    (is_shared && is_behind && annotation(&bound.claim.metadata, NOT_REQUIRED_ANNOTATION).is_none())
         .then_some(ExpansionReason::OnThisNode)
 }
 

@@ -54,12 +54,12 @@ impl Plugin for CsiPlugin {
             expand: Parameters::new(),
         };
         // The expansion Secret need not exist until the volume is first expanded.
-        if spec.persistent.as_ref().is_some_and(expansion::may_be_due) {
+        if spec.persistent.as_ref().is_some_and(expansion::may_be_needed) {
             secrets.expand = read_secret(spec.source.node_expand_secret_ref.as_ref(), request).await?;
         }
         let mut publish_attributes = spec.publish_attributes(request.pod);
-        if let Some(tokens) = tokens(spec.policy.token_requests.as_deref().unwrap_or_default(), request).await? {
-            let is_secret = spec.policy.service_account_token_in_secrets == Some(true);
+        if let Some(tokens) = tokens(spec.driver_spec.token_requests.as_deref().unwrap_or_default(), request).await? {
+            let is_secret = spec.driver_spec.service_account_token_in_secrets == Some(true);
             if is_secret { &mut secrets.publish } else { &mut publish_attributes }.insert(TOKENS.to_owned(), tokens);
         }
         let (csi, pod, span) = (csi.clone(), request.pod.clone(), tracing::Span::current());

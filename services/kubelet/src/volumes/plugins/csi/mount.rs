@@ -48,8 +48,8 @@ impl Mount {
     async fn run(&self, dir: &Path) -> Result<Mounted> {
         let id = self.spec.id();
         let staged = self.csi.staging.lock(&id)?;
-        let is_staged = self.spec.persistent.is_some() && self.driver.supports(Capability::StageUnstageVolume);
-        let staging_path = if is_staged { path_to_string(&staged.staging_path()) } else { String::new() };
+        let needs_staging = self.spec.persistent.is_some() && self.driver.supports(Capability::StageUnstageVolume);
+        let staging_path = if needs_staging { path_to_string(&staged.staging_path()) } else { String::new() };
 
         let stored = Record::read(dir)?;
         let mut record = stored.clone().unwrap_or_else(|| self.new_record());
@@ -61,11 +61,11 @@ impl Mount {
                 staged.add_user(&record.user_id(dir), self.publish_context.is_some())?;
                 self.prevent_detach().await?;
             }
-            if is_staged {
+            if needs_staging {
                 self.stage(&staging_path).await?;
             }
             self.publish(dir, &staging_path).await?;
-        } else if self.spec.policy.requires_republish == Some(true) {
+        } else if self.spec.driver_spec.requires_republish == Some(true) {
             self.publish(dir, &staging_path).await?;
         }
         if !record.is_published && self.spec.manages_ownership(self.features()) {
@@ -140,9 +140,9 @@ impl Mount {
         self.driver.publish(request).await
     }
 
-    /// Expands the volume if that is due, and returns its size. After a failure the Pod keeps the volume as it is.
+    /// Expands the volume if needed, and returns its size. After a failure the Pod keeps the volume at its old size.
     async fn resize(&self, bound: &BoundVolume, size: i64, dir: &Path, staging_path: &str) -> i64 {
-        let Some(need) = expansion::expansion_reason(bound, size).filter(|_| !self.spec.is_read_only()) else {
+        let Some(reason) = expansion::expansion_reason(bound, size).filter(|_| !self.spec.is_read_only()) else {
             return size;
         };
         let request = pb::NodeExpandVolumeRequest {
@@ -153,7 +153,7 @@ impl Mount {
             volume_capability: Some(self.spec.capability(self.features())),
             secrets: self.secrets.expand.clone(),
         };
-        let outcome = match need {
+        let outcome = match reason {
             ExpansionReason::Requested => self.expand_and_report(bound, request).await,
             ExpansionReason::OnThisNode if !self.driver.supports(Capability::ExpandVolume) => {
                 return expansion::size(bound);

@@ -22,8 +22,8 @@ pub(super) struct Spec {
     /// An inline volume is described as if it were persistent.
     pub(super) source: CSIPersistentVolumeSource,
     pub(super) persistent: Option<BoundVolume>,
-    /// The driver's CSIDriver, or the defaults if it has none.
-    pub(super) policy: CSIDriverSpec,
+    /// The spec of the driver's CSIDriver object, or the defaults if it has none.
+    pub(super) driver_spec: CSIDriverSpec,
     fs_group: Option<u32>,
 }
 
@@ -41,15 +41,15 @@ impl Spec {
             Source::Persistent(bound) => (bound.spec.csi.clone()?, Some(bound.clone())),
             Source::Inline(volume) => (inline_to_persistent(pod, &volume.name, volume.csi.clone()?), None),
         };
-        Some(Self { source, persistent, policy: CSIDriverSpec::default(), fs_group: None })
+        Some(Self { source, persistent, driver_spec: CSIDriverSpec::default(), fs_group: None })
     }
 
     /// Applies the CSIDriver, which must allow this kind of volume. Without one, only persistent volumes are allowed.
     pub(super) fn configure(&mut self, pod: &Pod, driver: Option<&CSIDriver>) -> Result<()> {
-        self.policy = driver.map(|driver| driver.spec.clone()).unwrap_or_default();
+        self.driver_spec = driver.map(|driver| driver.spec.clone()).unwrap_or_default();
         self.fs_group = ownership::fs_group(pod)?;
         let mode = if self.persistent.is_some() { "Persistent" } else { "Ephemeral" };
-        let allowed = self.policy.volume_lifecycle_modes.clone().unwrap_or_else(|| vec!["Persistent".to_owned()]);
+        let allowed = self.driver_spec.volume_lifecycle_modes.clone().unwrap_or_else(|| vec!["Persistent".to_owned()]);
         if allowed.iter().any(|allowed| allowed == mode) {
             return Ok(());
         }
@@ -107,7 +107,7 @@ impl Spec {
         if self.is_block() || self.is_read_only() || features.volume_mount_group {
             return false;
         }
-        match self.policy.fs_group_policy.as_deref() {
+        match self.driver_spec.fs_group_policy.as_deref() {
             Some("None") => false,
             Some("File") => true,
             // ReadWriteOnceWithFSType: anything else may be a large network file system that others use.
@@ -127,7 +127,7 @@ impl Spec {
     /// attributes.
     pub(super) fn publish_attributes(&self, pod: &Pod) -> Parameters {
         let mut attributes = self.attributes();
-        if self.policy.pod_info_on_mount == Some(true) {
+        if self.driver_spec.pod_info_on_mount == Some(true) {
             let identity = [
                 ("pod.name", view::name(pod)),
                 ("pod.namespace", view::namespace(pod)),
@@ -170,7 +170,7 @@ mod tests {
         from_value(json!({"metadata": {}, "spec": spec})).unwrap()
     }
 
-    fn persistent(access_mode: &str, fs_type: &str, policy: Value) -> Spec {
+    fn persistent(access_mode: &str, fs_type: &str, driver_spec: Value) -> Spec {
         let csi = json!({"driver": "d", "volumeHandle": "h", "fsType": fs_type});
         let bound = BoundVolume {
             claimed: ClaimRef { namespace: "n".into(), claim: "c".into(), volume: "pv".into(), gid: None },
@@ -179,7 +179,7 @@ mod tests {
             read_only: false,
         };
         let mut spec = Spec::new(&pod(), Source::Persistent(&bound)).unwrap();
-        spec.configure(&pod(), Some(&driver(policy))).unwrap();
+        spec.configure(&pod(), Some(&driver(driver_spec))).unwrap();
         spec
     }
 
@@ -228,8 +228,8 @@ mod tests {
         assert_eq!(error, r#"volume mode "Ephemeral" not supported by driver d (no CSIDriver object)"#);
         spec.configure(&pod(), Some(&driver(json!({"volumeLifecycleModes": ["Persistent"]})))).unwrap_err();
 
-        let policy = json!({"volumeLifecycleModes": ["Ephemeral"], "podInfoOnMount": true});
-        spec.configure(&pod(), Some(&driver(policy))).unwrap();
+        let driver_spec = json!({"volumeLifecycleModes": ["Ephemeral"], "podInfoOnMount": true});
+        spec.configure(&pod(), Some(&driver(driver_spec))).unwrap();
         let attributes = spec.publish_attributes(&pod());
         assert_eq!(attributes["csi.storage.k8s.io/pod.namespace"], "n");
         assert_eq!(attributes["csi.storage.k8s.io/ephemeral"], "true");

@@ -25,7 +25,7 @@ impl Version {
     }
 
     /// The message for the `Status` that the runtime sent. An empty message is not sent.
-    pub(super) fn exited(self, status: &[u8]) -> String {
+    pub(super) fn exit_message(self, status: &[u8]) -> String {
         let text = String::from_utf8_lossy(status);
         match self {
             Self::V1 => {
@@ -37,7 +37,7 @@ impl Version {
     }
 
     /// The message for a failure of the connection to the runtime.
-    pub(super) fn failed(self, reason: &str) -> String {
+    pub(super) fn failure_message(self, reason: &str) -> String {
         let status = internal_error(reason);
         if self == Self::V1 { message_text(&status) } else { status.to_string() }
     }
@@ -47,20 +47,20 @@ fn message_text(status: &Value) -> String {
     status["message"].as_str().unwrap_or_default().to_owned()
 }
 
-fn translate_or_error(reported: &[u8]) -> Value {
-    if reported.is_empty() {
+fn translate_or_error(status_json: &[u8]) -> Value {
+    if status_json.is_empty() {
         return success();
     }
-    match translate(reported) {
+    match translate(status_json) {
         Ok(status) => status,
         Err(reason) => internal_error(&reason),
     }
 }
 
-fn translate(reported: &[u8]) -> Result<Value, String> {
+fn translate(status_json: &[u8]) -> Result<Value, String> {
     let protocol_error = |reason: &str| format!("error stream protocol error: {reason}");
-    let status: Value = serde_json::from_slice(reported).map_err(|error| {
-        let text = String::from_utf8_lossy(reported);
+    let status: Value = serde_json::from_slice(status_json).map_err(|error| {
+        let text = String::from_utf8_lossy(status_json);
         protocol_error(&format!("{error} in {}", Value::from(text)))
     })?;
     match status["status"].as_str() {
@@ -106,11 +106,11 @@ mod tests {
         let succeeded = r#"{"metadata":{},"status":"Success"}"#;
         let failed = br#"{"status":"Failure","message":"command terminated with non-zero exit code: 3"}"#;
         for version in ["", "channel.k8s.io", "base64.channel.k8s.io"].map(Version::from_protocol) {
-            assert_eq!(version.exited(succeeded.as_bytes()), "");
-            assert_eq!(version.exited(failed), "command terminated with non-zero exit code: 3");
-            assert_eq!(version.failed("EOF"), "Internal error occurred: EOF");
+            assert_eq!(version.exit_message(succeeded.as_bytes()), "");
+            assert_eq!(version.exit_message(failed), "command terminated with non-zero exit code: 3");
+            assert_eq!(version.failure_message("EOF"), "Internal error occurred: EOF");
         }
-        assert_eq!(Version::from_protocol("v4.base64.channel.k8s.io").exited(succeeded.as_bytes()), succeeded);
+        assert_eq!(Version::from_protocol("v4.base64.channel.k8s.io").exit_message(succeeded.as_bytes()), succeeded);
     }
 
     #[test]
@@ -126,8 +126,8 @@ mod tests {
 
     #[test]
     fn failure_to_start_is_a_nested_internal_error() {
-        let runtime = internal_error("error executing command in container: no such file");
-        let translated = translate_or_error(runtime.to_string().as_bytes());
+        let runtime_status = internal_error("error executing command in container: no such file");
+        let translated = translate_or_error(runtime_status.to_string().as_bytes());
         let message =
             "Internal error occurred: Internal error occurred: error executing command in container: no such file";
         assert_eq!((translated["message"].as_str(), translated["code"].as_u64()), (Some(message), Some(500)));
