@@ -1,5 +1,5 @@
 # Stand-ins for the third-party images of docker-compose.yml and the Dockerfile, for machines without a registry: the same
-# programs from Debian packages and Go modules. xtask tags them with the official names.
+# binaries from Debian packages and Go modules. xtask tags them with the official names.
 
 FROM debian:bookworm-slim AS base
 RUN apt-get update -qq \

@@ -1,4 +1,4 @@
-# Real programs for the tests, from Debian's packages.
+# Real binaries for the tests, from Debian's packages.
 
 FROM debian:bookworm-slim AS registry
 RUN apt-get update -qq \

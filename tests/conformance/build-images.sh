@@ -3,7 +3,7 @@
 #
 # Builds stand-ins for the conformance tests' images from Go modules and Debian packages into DIR/img/oci, so that no registry
 # is needed. Finished steps are not repeated. Needs root on x86-64 Debian, with go, gcc, make, bzip2 and debootstrap.
-# `sample` leaves out three Go programs that take long to compile, and that the tests of sample.txt do not use.
+# `sample` leaves out three Go binaries that take long to compile, and that the tests of sample.txt do not use.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 dir=$(mkdir -p "${1:?usage: build-images.sh DIR}" && cd "$1" && pwd)

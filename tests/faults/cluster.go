@@ -67,7 +67,7 @@ func (c *cluster) spare() *member {
 }
 
 // eventually repeats an attempt until it succeeds.
-func eventually(what string, attempt func(context.Context) error) error {
+func eventually(description string, attempt func(context.Context) error) error {
 	deadline := time.Now().Add(recoveryTimeout)
 	for {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
@@ -77,7 +77,7 @@ func eventually(what string, attempt func(context.Context) error) error {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("%s: not within %s: %w", what, recoveryTimeout, err)
+			return fmt.Errorf("%s: not within %s: %w", description, recoveryTimeout, err)
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
@@ -128,8 +128,8 @@ func (c *cluster) pause(limit time.Duration) {
 	time.Sleep(time.Duration(c.random.Int64N(int64(limit))))
 }
 
-// listed returns a member's entry in the membership, or nil.
-func listed(ctx context.Context, via, m *member) (*pb.Member, error) {
+// findMember returns a member's entry in the membership, or nil.
+func findMember(ctx context.Context, via, m *member) (*pb.Member, error) {
 	list, err := via.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 	for _, entry := range list.GetMembers() {
 		if slices.Contains(entry.PeerURLs, m.peerURL()) {
@@ -143,7 +143,7 @@ func listed(ctx context.Context, via, m *member) (*pb.Member, error) {
 func (c *cluster) add(m *member) error {
 	via := c.members()[0]
 	err := eventually("adding "+m.name(), func(ctx context.Context) error {
-		entry, err := listed(ctx, via, m)
+		entry, err := findMember(ctx, via, m)
 		if entry == nil && err == nil {
 			_, err = via.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{m.peerURL()}, IsLearner: true})
 		}
@@ -158,7 +158,7 @@ func (c *cluster) add(m *member) error {
 		return err
 	}
 	return eventually("promoting "+m.name(), func(ctx context.Context) error {
-		entry, err := listed(ctx, via, m)
+		entry, err := findMember(ctx, via, m)
 		if entry.GetIsLearner() {
 			_, err = via.MemberPromote(ctx, &pb.MemberPromoteRequest{ID: entry.ID})
 		}
@@ -170,7 +170,7 @@ func (c *cluster) add(m *member) error {
 func (c *cluster) remove(m *member) error {
 	others := slices.DeleteFunc(c.members(), func(other *member) bool { return other == m })
 	err := eventually("removing "+m.name(), func(ctx context.Context) error {
-		entry, err := listed(ctx, others[0], m)
+		entry, err := findMember(ctx, others[0], m)
 		if entry != nil {
 			_, err = others[0].MemberRemove(ctx, &pb.MemberRemoveRequest{ID: entry.ID})
 		}

@@ -76,7 +76,7 @@ func fullDisk(c *cluster, l *load) error {
 	}
 	err = eventually(m.name()+" to exit on a full disk", func(ctx context.Context) error {
 		if m.running() {
-			return errors.Join(errors.New("it runs"), l.writeLarge(ctx, members[1]))
+			return errors.Join(errors.New("it is still running"), l.writeLarge(ctx, members[1]))
 		}
 		return nil
 	})

@@ -116,7 +116,7 @@ func (l *load) awaitWrites(count int64) error {
 	target := l.acknowledged.Load() + count
 	return eventually("writes to be acknowledged", func(context.Context) error {
 		if l.acknowledged.Load() < target {
-			return errors.New("too few were")
+			return errors.New("too few writes were acknowledged")
 		}
 		return nil
 	})
@@ -137,11 +137,11 @@ func (l *load) compact() error {
 	})
 }
 
-// stop ends the clients, and waits until the watchers have seen a final write.
+// stop stops the clients, and waits until the watchers have seen a final write.
 func (l *load) stop() (*history, error) {
 	l.stopping.Store(true)
 	l.running.Wait()
-	// Writes that timed out may still be on their way.
+	// Writes that timed out may still be in flight.
 	time.Sleep(time.Second)
 	var last int64
 	err := eventually("the final write", func(ctx context.Context) error {

@@ -18,11 +18,11 @@ const (
 func address(host int) string   { return fmt.Sprintf("%s.%d", subnet, host+1) }
 func namespace(host int) string { return fmt.Sprintf("host%d", host) }
 
-func command(input string, words ...string) error {
-	cmd := exec.Command(words[0], words[1:]...)
+func command(input string, args ...string) error {
+	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdin = strings.NewReader(input)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", strings.Join(words, " "), err, out)
+		return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, out)
 	}
 	return nil
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# run.sh ARCHIVE JAEGER: tests the release archive in a fresh VM, beside Docker. Run by `cargo xtask vm`.
+# run.sh ARCHIVE JAEGER: tests the release archive in a fresh VM, alongside Docker. Run by `cargo xtask vm`.
 # kubectl and Jaeger run outside the slow emulator, behind SSH tunnels. VM_KEEP=1 leaves the VM running.
 set -euo pipefail
 archive=$1 jaeger=$2
@@ -49,13 +49,13 @@ for node in node-1 node-2; do
 done
 
 boot=$(vm run cat /proc/sys/kernel/random/boot_id)
-begun=$(vm run cut -d. -f1 /proc/uptime)
+started=$(vm run cut -d. -f1 /proc/uptime)
 vm run systemctl reboot || true
 poll vm run "! grep -q $boot /proc/sys/kernel/random/boot_id" 2>/dev/null
 ended=$(grep -aoP '\d+(?=\.\d+\] reboot: Restarting system)' "$VM_DIR/console.log")
 # A hang ends only when systemd's timeout of 90 s expires.
-echo "the shutdown took $((ended - begun)) s on the VM's clock"
-((ended - begun < 90))
+echo "the shutdown took $((ended - started)) s on the VM's clock"
+((ended - started < 90))
 ok "it reboots without hanging"
 
 tunnel

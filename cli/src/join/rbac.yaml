@@ -1,4 +1,4 @@
-# What `trireme token create` installs. A cluster that no machine joins has none of it.
+# Installed by `trireme token create`. A cluster that no machine joins has none of these objects.
 
 # Anyone may read the CA's certificate. A joining machine verifies it by its hash.
 apiVersion: rbac.authorization.k8s.io/v1

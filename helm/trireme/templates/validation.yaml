@@ -36,7 +36,7 @@
 {{- fail "monitoring.prometheusRule needs monitoring.serviceMonitor, whose labels the rules select" }}
 {{- end }}
 
-{{- /* A member refuses to start with another list of members, so such an upgrade would take the store down. */}}
+{{- /* A member refuses to start with a different member list, so such an upgrade would take the store down. */}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-store" (include "trireme.fullname" .)) }}
 {{- $members := printf "--initial-cluster=%s" (include "trireme.storeMembers" (list $ "NAME=https://HOST:2380")) }}
 {{- if not (has $members (first .spec.template.spec.containers).args) }}

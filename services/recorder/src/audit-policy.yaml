@@ -1,4 +1,4 @@
-# The audit policy for Trireme's recorder: who made which request, without bodies and without the control plane's routine.
+# The audit policy for Trireme's recorder: request metadata, without bodies and without routine control plane requests.
 apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived]

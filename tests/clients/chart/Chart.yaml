@@ -1,4 +1,4 @@
 apiVersion: v2
 name: web
-description: What the test of helm installs, with a kind of its own and hooks.
+description: The chart of the Helm client test, with a CRD and hooks.
 version: 1.0.0

@@ -1,4 +1,4 @@
-# What the Pods serve.
+# The text that the Pods serve.
 text: one
-# Whether the hook before an install or an upgrade lets it pass.
+# Whether the pre-install and pre-upgrade hook succeeds.
 welcome: true

@@ -12,8 +12,8 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// follow checks that an informer sees another client's changes.
-func follow(ctx context.Context, client kubernetes.Interface) {
+// testInformer checks that an informer sees another client's changes.
+func testInformer(ctx context.Context, client kubernetes.Interface) {
 	maps := client.CoreV1().ConfigMaps(namespace)
 	create := func(name string) {
 		_, err := maps.Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
@@ -29,13 +29,13 @@ func follow(ctx context.Context, client kubernetes.Interface) {
 		UpdateFunc: func(_, object any) { events <- "updated to " + object.(*corev1.ConfigMap).Data["k"] },
 		DeleteFunc: func(object any) { events <- "deleted " + object.(*corev1.ConfigMap).Name },
 	})
-	check("follow config maps", err)
-	next := func(wanted string) {
+	check("add an event handler", err)
+	next := func(want string) {
 		select {
 		case event := <-events:
-			expect("event", event, wanted)
+			expect("event", event, want)
 		case <-ctx.Done():
-			fail(wanted, ctx.Err())
+			fail(want, ctx.Err())
 		}
 	}
 	stop, cancel := context.WithCancel(ctx)
@@ -43,7 +43,7 @@ func follow(ctx context.Context, client kubernetes.Interface) {
 	defer cancel()
 	factory.Start(stop.Done())
 	if !cache.WaitForCacheSync(ctx.Done(), informer.Informer().HasSynced) {
-		fail("synced", fmt.Errorf("not in time"))
+		fail("cache sync", fmt.Errorf("timed out"))
 	}
 	next("added before")
 	create("after")
@@ -53,7 +53,7 @@ func follow(ctx context.Context, client kubernetes.Interface) {
 	next("updated to v")
 	check("delete it", maps.Delete(ctx, "after", metav1.DeleteOptions{}))
 	next("deleted after")
-	held, err := informer.Lister().ConfigMaps(namespace).Get("before")
+	cached, err := informer.Lister().ConfigMaps(namespace).Get("before")
 	check("get from the cache", err)
-	expect("its name", held.Name, "before")
+	expect("its name", cached.Name, "before")
 }

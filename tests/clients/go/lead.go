@@ -10,8 +10,8 @@ import (
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 )
 
-// lead elects a leader, releases its lease, and checks that the next one is elected.
-func lead(ctx context.Context, client kubernetes.Interface) {
+// testLeaderElection elects a leader, releases its lease, and checks that the next one is elected.
+func testLeaderElection(ctx context.Context, client kubernetes.Interface) {
 	elected := make(chan string)
 	run := func(ctx context.Context, name string) {
 		leaderelection.RunOrDie(ctx, leaderelection.LeaderElectionConfig{
@@ -30,24 +30,24 @@ func lead(ctx context.Context, client kubernetes.Interface) {
 			},
 		})
 	}
-	next := func(wanted string) {
+	next := func(want string) {
 		select {
 		case leader := <-elected:
-			expect("leader", leader, wanted)
+			expect("leader", leader, want)
 		case <-ctx.Done():
 			fail("no leader", ctx.Err())
 		}
 		lease, err := client.CoordinationV1().Leases(namespace).Get(ctx, "leader", metav1.GetOptions{})
 		check("get the lease", err)
-		expect("holder", *lease.Spec.HolderIdentity, wanted)
+		expect("holder", *lease.Spec.HolderIdentity, want)
 		expect("it was renewed", lease.Spec.RenewTime.IsZero(), false)
 	}
-	first, leave := context.WithCancel(ctx)
+	first, cancelFirst := context.WithCancel(ctx)
 	go run(first, "first")
 	next("first")
-	second, end := context.WithCancel(ctx)
-	defer end()
+	second, cancelSecond := context.WithCancel(ctx)
+	defer cancelSecond()
 	go run(second, "second")
-	leave()
+	cancelFirst()
 	next("second")
 }

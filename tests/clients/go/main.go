@@ -42,7 +42,7 @@ func component(config *rest.Config) {
 	config.ContentType = protobuf
 	config.AcceptContentTypes = protobuf
 	var wire wire
-	config.Wrap(wire.watch)
+	config.Wrap(wire.wrap)
 	client, err := kubernetes.NewForConfig(config)
 	check("client", err)
 	partial, err := metadata.NewForConfig(config)
@@ -51,29 +51,29 @@ func component(config *rest.Config) {
 	_, err = client.CoreV1().Namespaces().Create(ctx,
 		&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}}, metav1.CreateOptions{})
 	check("create a namespace", err)
-	objects(ctx, client)
-	follow(ctx, client)
-	subresourcesAndDiscovery(ctx, client, partial)
-	lead(ctx, client)
-	check("what went over the wire", wire.verdict())
+	testCRUD(ctx, client)
+	testInformer(ctx, client)
+	testSubresourcesAndDiscovery(ctx, client, partial)
+	testLeaderElection(ctx, client)
+	check("content types", wire.verify())
 	fmt.Println("ok")
 }
 
-func check(what string, err error) {
+func check(step string, err error) {
 	if err != nil {
-		fail(what, err)
+		fail(step, err)
 	}
-	fmt.Println(what)
+	fmt.Println(step)
 }
 
 // expect fails unless a result is the expected one.
-func expect[T comparable](what string, got, wanted T) {
-	if got != wanted {
-		fail(what, fmt.Errorf("%v, not %v", got, wanted))
+func expect[T comparable](step string, got, want T) {
+	if got != want {
+		fail(step, fmt.Errorf("got %v, want %v", got, want))
 	}
 }
 
-func fail(what string, err error) {
-	fmt.Fprintf(os.Stderr, "%s: %v\n", what, err)
+func fail(step string, err error) {
+	fmt.Fprintf(os.Stderr, "%s: %v\n", step, err)
 	os.Exit(1)
 }

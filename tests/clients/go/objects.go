@@ -39,25 +39,25 @@ func deployment() *appsv1.Deployment {
 	}
 }
 
-// objects creates, reads, lists, changes and deletes.
-func objects(ctx context.Context, client kubernetes.Interface) {
+// testCRUD creates, reads, lists, updates and deletes objects.
+func testCRUD(ctx context.Context, client kubernetes.Interface) {
 	deployments := client.AppsV1().Deployments(namespace)
-	wanted := deployment()
-	made, err := deployments.Create(ctx, wanted, metav1.CreateOptions{})
+	desired := deployment()
+	created, err := deployments.Create(ctx, desired, metav1.CreateOptions{})
 	check("create a deployment", err)
-	expect("image", made.Spec.Template.Spec.Containers[0].Image, "web:1")
-	expect("surge", made.Spec.Strategy.RollingUpdate.MaxSurge.String(), "50%")
-	expect("unavailable, by default", made.Spec.Strategy.RollingUpdate.MaxUnavailable.String(), "25%")
-	expect("cpu", made.Spec.Template.Spec.Containers[0].Resources.Requests.Cpu().MilliValue(), 100)
-	expect("made in the past", made.CreationTimestamp.IsZero(), false)
-	_, err = deployments.Create(ctx, wanted, metav1.CreateOptions{})
-	expect("a second one is refused", errors.IsAlreadyExists(err), true)
+	expect("image", created.Spec.Template.Spec.Containers[0].Image, "web:1")
+	expect("surge", created.Spec.Strategy.RollingUpdate.MaxSurge.String(), "50%")
+	expect("default maxUnavailable", created.Spec.Strategy.RollingUpdate.MaxUnavailable.String(), "25%")
+	expect("cpu", created.Spec.Template.Spec.Containers[0].Resources.Requests.Cpu().MilliValue(), 100)
+	expect("creationTimestamp is zero", created.CreationTimestamp.IsZero(), false)
+	_, err = deployments.Create(ctx, desired, metav1.CreateOptions{})
+	expect("a duplicate is rejected", errors.IsAlreadyExists(err), true)
 
 	got, err := deployments.Get(ctx, "web", metav1.GetOptions{})
 	check("get it", err)
-	expect("it is what was made", equality.Semantic.DeepEqual(got, made), true)
+	expect("it equals the created object", equality.Semantic.DeepEqual(got, created), true)
 	_, err = deployments.Get(ctx, "nothing", metav1.GetOptions{})
-	expect("what is not there is not found", errors.IsNotFound(err), true)
+	expect("a missing object is not found", errors.IsNotFound(err), true)
 
 	patched, err := deployments.Patch(ctx, "web", types.StrategicMergePatchType,
 		[]byte(`{"spec":{"template":{"spec":{"containers":[{"name":"web","image":"web:2"}]}}}}`), metav1.PatchOptions{})
@@ -66,14 +66,14 @@ func objects(ctx context.Context, client kubernetes.Interface) {
 	expect("the generation", patched.Generation, 2)
 	got.Spec.Paused = true
 	_, err = deployments.Update(ctx, got, metav1.UpdateOptions{})
-	expect("an update of the old one is refused", errors.IsConflict(err), true)
+	expect("a stale update conflicts", errors.IsConflict(err), true)
 	check("update it", retry.RetryOnConflict(retry.DefaultRetry, func() error {
-		newest, err := deployments.Get(ctx, "web", metav1.GetOptions{})
+		latest, err := deployments.Get(ctx, "web", metav1.GetOptions{})
 		if err != nil {
 			return err
 		}
-		newest.Spec.Paused = true
-		_, err = deployments.Update(ctx, newest, metav1.UpdateOptions{})
+		latest.Spec.Paused = true
+		_, err = deployments.Update(ctx, latest, metav1.UpdateOptions{})
 		return err
 	}))
 
@@ -90,17 +90,17 @@ func objects(ctx context.Context, client kubernetes.Interface) {
 	expect("items of the page", len(page.Items), 3)
 	expect("bytes of the third", string(page.Items[2].BinaryData["bytes"]), "\x00\xff\x02")
 	// With a selector, the remaining item count is unknown.
-	expect("items behind it are counted", page.RemainingItemCount != nil, false)
+	expect("remainingItemCount is set", page.RemainingItemCount != nil, false)
 	page, err = maps.List(ctx, metav1.ListOptions{LabelSelector: "of=objects", Limit: 3, Continue: page.Continue})
 	check("list the rest", err)
 	expect("items of the rest", len(page.Items), 2)
 
 	foreground := metav1.DeletePropagationForeground
-	check("delete the deployment with what it owns",
-		deployments.Delete(ctx, "web", metav1.DeleteOptions{PropagationPolicy: &foreground, Preconditions: &metav1.Preconditions{UID: &made.UID}}))
+	check("delete the deployment with its dependents",
+		deployments.Delete(ctx, "web", metav1.DeleteOptions{PropagationPolicy: &foreground, Preconditions: &metav1.Preconditions{UID: &created.UID}}))
 	check("delete the config maps",
 		maps.DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{LabelSelector: "of=objects"}))
-	left, err := maps.List(ctx, metav1.ListOptions{LabelSelector: "of=objects"})
-	check("list what is left", err)
-	expect("nothing", len(left.Items), 0)
+	remaining, err := maps.List(ctx, metav1.ListOptions{LabelSelector: "of=objects"})
+	check("list after the deletion", err)
+	expect("remaining items", len(remaining.Items), 0)
 }

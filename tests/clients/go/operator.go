@@ -24,7 +24,7 @@ const finalizer = "clients.trireme.test/board"
 func operator(config *rest.Config) {
 	ctrl.SetLogger(klog.Background())
 	kinds := runtime.NewScheme()
-	check("the kinds of Kubernetes", scheme.AddToScheme(kinds))
+	check("register the built-in kinds", scheme.AddToScheme(kinds))
 	addGreetings(kinds)
 	lease, renewal, retry := 6*time.Second, 4*time.Second, 500*time.Millisecond
 	manager, err := ctrl.NewManager(config, ctrl.Options{
@@ -42,10 +42,10 @@ func operator(config *rest.Config) {
 		For(&Greeting{}).
 		Owns(&corev1.ConfigMap{}).
 		Complete(greeter{manager.GetClient()}))
-	check("work", manager.Start(ctrl.SetupSignalHandler()))
+	check("run the manager", manager.Start(ctrl.SetupSignalHandler()))
 }
 
-// greeter writes each Greeting on a card of its own, and on the board that all share.
+// greeter writes each Greeting to its own ConfigMap (the card) and to a shared one (the board).
 type greeter struct{ client.Client }
 
 // Reconcile implements reconcile.Reconciler.
@@ -55,16 +55,16 @@ func (g greeter) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Resu
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
 	if !greeting.DeletionTimestamp.IsZero() {
-		return ctrl.Result{}, g.forget(ctx, &greeting)
+		return ctrl.Result{}, g.finalize(ctx, &greeting)
 	}
 	// The update triggers another reconcile.
 	if controllerutil.AddFinalizer(&greeting, finalizer) {
 		return ctrl.Result{}, g.Update(ctx, &greeting)
 	}
-	return ctrl.Result{}, g.say(ctx, &greeting)
+	return ctrl.Result{}, g.publish(ctx, &greeting)
 }
 
-func (g greeter) say(ctx context.Context, greeting *Greeting) error {
+func (g greeter) publish(ctx context.Context, greeting *Greeting) error {
 	card := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: greeting.Namespace, Name: greeting.Name}}
 	_, err := ctrl.CreateOrUpdate(ctx, g.Client, card, func() error {
 		card.Data = map[string]string{"text": greeting.Spec.Text}
@@ -80,7 +80,7 @@ func (g greeter) say(ctx context.Context, greeting *Greeting) error {
 	return g.Status().Update(ctx, greeting)
 }
 
-func (g greeter) forget(ctx context.Context, greeting *Greeting) error {
+func (g greeter) finalize(ctx context.Context, greeting *Greeting) error {
 	if !controllerutil.ContainsFinalizer(greeting, finalizer) {
 		return nil
 	}

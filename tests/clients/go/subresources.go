@@ -11,12 +11,12 @@ import (
 	"k8s.io/client-go/metadata"
 )
 
-// subresourcesAndDiscovery exercises subresources, reviews, metadata-only requests and discovery.
-func subresourcesAndDiscovery(ctx context.Context, client kubernetes.Interface, partial metadata.Interface) {
+// testSubresourcesAndDiscovery exercises subresources, reviews, metadata-only requests and discovery.
+func testSubresourcesAndDiscovery(ctx context.Context, client kubernetes.Interface, partial metadata.Interface) {
 	deployments := client.AppsV1().Deployments(namespace)
-	wanted := deployment()
-	wanted.Name = "scaled"
-	_, err := deployments.Create(ctx, wanted, metav1.CreateOptions{})
+	desired := deployment()
+	desired.Name = "scaled"
+	_, err := deployments.Create(ctx, desired, metav1.CreateOptions{})
 	check("create a deployment", err)
 	scale, err := deployments.GetScale(ctx, "scaled", metav1.GetOptions{})
 	check("get its scale", err)
@@ -34,7 +34,7 @@ func subresourcesAndDiscovery(ctx context.Context, client kubernetes.Interface, 
 	review, err := client.AuthenticationV1().TokenReviews().Create(ctx,
 		&authenticationv1.TokenReview{Spec: authenticationv1.TokenReviewSpec{Token: token.Status.Token}}, metav1.CreateOptions{})
 	check("review it", err)
-	expect("whose it is", review.Status.User.Username, "system:serviceaccount:"+namespace+":robot")
+	expect("username", review.Status.User.Username, "system:serviceaccount:"+namespace+":robot")
 	access, err := client.AuthorizationV1().SubjectAccessReviews().Create(ctx, &authorizationv1.SubjectAccessReview{
 		Spec: authorizationv1.SubjectAccessReviewSpec{
 			User:               review.Status.User.Username,
@@ -53,9 +53,9 @@ func subresourcesAndDiscovery(ctx context.Context, client kubernetes.Interface, 
 
 	resources, err := client.Discovery().ServerResourcesForGroupVersion("apps/v1")
 	check("discover apps/v1", err)
-	for _, known := range resources.APIResources {
-		if known.Name == "deployments" {
-			expect("verbs", len(known.Verbs), 8)
+	for _, resource := range resources.APIResources {
+		if resource.Name == "deployments" {
+			expect("verbs", len(resource.Verbs), 8)
 			return
 		}
 	}

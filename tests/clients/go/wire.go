@@ -13,17 +13,17 @@ const protobuf = "application/vnd.kubernetes.protobuf"
 type wire struct {
 	lock           sync.Mutex
 	sent, received int
-	foreign        []string
+	nonProto       []string
 }
 
-type watched struct {
+type recordingTransport struct {
 	wire *wire
 	next http.RoundTripper
 }
 
-func (w *wire) watch(next http.RoundTripper) http.RoundTripper { return watched{w, next} }
+func (w *wire) wrap(next http.RoundTripper) http.RoundTripper { return recordingTransport{w, next} }
 
-func (w watched) RoundTrip(request *http.Request) (*http.Response, error) {
+func (w recordingTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	sent := request.Header.Get("Content-Type")
 	response, err := w.next.RoundTrip(request)
 	if err != nil {
@@ -37,17 +37,17 @@ func (w watched) RoundTrip(request *http.Request) (*http.Response, error) {
 	if received := response.Header.Get("Content-Type"); strings.HasPrefix(received, protobuf) {
 		w.wire.received++
 	} else {
-		w.wire.foreign = append(w.wire.foreign, fmt.Sprintf("%s %s: %s", request.Method, request.URL.Path, received))
+		w.wire.nonProto = append(w.wire.nonProto, fmt.Sprintf("%s %s: %s", request.Method, request.URL.Path, received))
 	}
 	return response, nil
 }
 
-// verdict is an error unless there was protobuf both ways, and nothing else came back.
-func (w *wire) verdict() error {
+// verify fails unless protobuf was both sent and received, and every response was protobuf.
+func (w *wire) verify() error {
 	w.lock.Lock()
 	defer w.lock.Unlock()
-	if w.sent == 0 || w.received == 0 || len(w.foreign) > 0 {
-		return fmt.Errorf("%d bodies sent and %d received as protobuf, others: %s", w.sent, w.received, strings.Join(w.foreign, ", "))
+	if w.sent == 0 || w.received == 0 || len(w.nonProto) > 0 {
+		return fmt.Errorf("%d bodies sent and %d received as protobuf, others: %s", w.sent, w.received, strings.Join(w.nonProto, ", "))
 	}
 	return nil
 }

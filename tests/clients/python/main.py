@@ -21,22 +21,26 @@ def main(kubeconfig, definition):
     core = client.CoreV1Api()
     core.create_namespace(client.V1Namespace(metadata=client.V1ObjectMeta(name=NAMESPACE)))
     # Pods are rejected until the namespace's default service account exists.
-    seen("the account of Pods", core.list_namespaced_service_account, lambda account: account.metadata.name == "default")
-    objects(core)
-    commands(core)
-    unknown_kinds(core.api_client, definition)
+    wait_for(
+        "the default service account",
+        core.list_namespaced_service_account,
+        lambda account: account.metadata.name == "default",
+    )
+    crud(core)
+    pod_exec(core)
+    custom_resources(core.api_client, definition)
 
 
-def objects(core):
+def crud(core):
     """Creates, reads, patches in two ways, and deletes."""
     settings = client.V1ConfigMap(metadata=client.V1ObjectMeta(name="settings"), data={"colour": "red", "size": "1"})
-    made = core.create_namespaced_config_map(NAMESPACE, settings)
-    assert made.metadata.uid and made.data == settings.data, made
+    created = core.create_namespaced_config_map(NAMESPACE, settings)
+    assert created.metadata.uid and created.data == settings.data, created
     try:
         core.create_namespaced_config_map(NAMESPACE, settings)
-        raise AssertionError("a second one was not refused")
-    except client.ApiException as refused:
-        assert refused.status == 409 and "AlreadyExists" in refused.body, refused
+        raise AssertionError("a duplicate was not rejected")
+    except client.ApiException as error:
+        assert error.status == 409 and "AlreadyExists" in error.body, error
 
     merged = core.patch_namespaced_config_map("settings", NAMESPACE, {"data": {"colour": "blue", "size": None}})
     assert merged.data == {"colour": "blue"}, merged.data
@@ -45,18 +49,18 @@ def objects(core):
     assert patched.data == {"colour": "blue", "size": "2"}, patched.data
 
     core.delete_namespaced_config_map("settings", NAMESPACE)
-    left = core.list_namespaced_config_map(NAMESPACE, field_selector="metadata.name=settings")
-    assert left.items == [], left.items
+    remaining = core.list_namespaced_config_map(NAMESPACE, field_selector="metadata.name=settings")
+    assert remaining.items == [], remaining.items
 
 
-def commands(core):
+def pod_exec(core):
     """Runs commands in a container, and checks their output, input and exit codes."""
     container = client.V1Container(
         name="echo", image="trireme.local/echo:1", env=[client.V1EnvVar(name="GREETING", value="good morning")]
     )
     pod = client.V1Pod(metadata=client.V1ObjectMeta(name="echo"), spec=client.V1PodSpec(containers=[container]))
     core.create_namespaced_pod(NAMESPACE, pod)
-    seen("a ready Pod", core.list_namespaced_pod, is_ready, field_selector="metadata.name=echo")
+    wait_for("a ready Pod", core.list_namespaced_pod, is_ready, field_selector="metadata.name=echo")
 
     def run(*command, **options):
         options |= {"command": list(command), "stdout": True, "stderr": True, "_request_timeout": TIMEOUT}
@@ -77,13 +81,13 @@ def commands(core):
     assert failed.returncode == 1, failed.returncode
 
 
-def unknown_kinds(api, definition):
+def custom_resources(api, definition):
     """Defines a kind and uses it through discovery; two managers that apply the same field conflict."""
     utils.create_from_yaml(api, definition, apply=True)
     kinds = dynamic.DynamicClient(api).resources
     definitions = kinds.get(api_version="apiextensions.k8s.io/v1", kind="CustomResourceDefinition")
     for event in definitions.watch(name="greetings.clients.trireme.test", timeout=TIMEOUT):
-        if holds(event["object"].to_dict(), "Established"):
+        if has_condition(event["object"].to_dict(), "Established"):
             break
     else:
         raise AssertionError("the kind is not established")
@@ -100,20 +104,20 @@ def unknown_kinds(api, definition):
 
     try:
         greetings.create(greeting(""))
-        raise AssertionError("an empty text was not refused")
-    except UnprocessibleEntityError as refused:
-        assert "spec.text in body should be at least 1 chars long" in refused.summary(), refused.summary()
+        raise AssertionError("an empty text was not rejected")
+    except UnprocessibleEntityError as error:
+        assert "spec.text in body should be at least 1 chars long" in error.summary(), error.summary()
 
     greetings.server_side_apply(greeting("good morning"), field_manager="one")
     try:
         greetings.server_side_apply(greeting("good evening"), field_manager="two")
-        raise AssertionError("a field of another was taken")
-    except ConflictError as refused:
-        assert 'conflict with "one"' in refused.summary(), refused.summary()
-    taken = greetings.server_side_apply(greeting("good evening"), field_manager="two", force_conflicts=True)
-    assert taken.spec.text == "good evening", taken
+        raise AssertionError("applying another manager's field did not conflict")
+    except ConflictError as error:
+        assert 'conflict with "one"' in error.summary(), error.summary()
+    forced = greetings.server_side_apply(greeting("good evening"), field_manager="two", force_conflicts=True)
+    assert forced.spec.text == "good evening", forced
 
-    status = {"metadata": {"name": "hello"}, "status": {"observedGeneration": taken.metadata.generation}}
+    status = {"metadata": {"name": "hello"}, "status": {"observedGeneration": forced.metadata.generation}}
     greetings.status.patch(status, namespace=NAMESPACE, content_type="application/merge-patch+json")
     read = greetings.get(name="hello", namespace=NAMESPACE)
     assert read.status.observedGeneration == read.metadata.generation == 2, read
@@ -122,22 +126,22 @@ def unknown_kinds(api, definition):
     assert greetings.get(namespace=NAMESPACE).items == []
 
 
-def seen(what, listed, wanted, **selection):
-    """Watches until an object is as wanted."""
-    for event in watch.Watch().stream(listed, NAMESPACE, timeout_seconds=TIMEOUT, **selection):
-        if event["type"] != "DELETED" and wanted(event["object"]):
+def wait_for(description, list_func, predicate, **selection):
+    """Watches until an object satisfies the predicate."""
+    for event in watch.Watch().stream(list_func, NAMESPACE, timeout_seconds=TIMEOUT, **selection):
+        if event["type"] != "DELETED" and predicate(event["object"]):
             return
-    raise AssertionError(f"{what}: not seen within {TIMEOUT} s")
+    raise AssertionError(f"{description}: not seen within {TIMEOUT} s")
 
 
 def is_ready(pod):
-    return holds(pod.to_dict(), "Ready")
+    return has_condition(pod.to_dict(), "Ready")
 
 
-def holds(thing, condition):
+def has_condition(obj, condition):
     """Whether a condition of an object is True."""
-    conditions = (thing.get("status") or {}).get("conditions") or []
-    return any(known["type"] == condition and known["status"] == "True" for known in conditions)
+    conditions = (obj.get("status") or {}).get("conditions") or []
+    return any(entry["type"] == condition and entry["status"] == "True" for entry in conditions)
 
 
 if __name__ == "__main__":

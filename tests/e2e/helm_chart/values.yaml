@@ -1,4 +1,4 @@
-# As few processes as show the behavior: the test runs two control planes on one machine.
+# The minimum number of processes, since the test runs two control planes on one machine.
 apiserver: { replicas: 1 }
 scheduler: { replicas: 1 }
 controllers:

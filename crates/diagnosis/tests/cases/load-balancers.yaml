@@ -5,7 +5,7 @@ shared:
   metadata: {name: web-x, namespace: default, uid: e, labels: {kubernetes.io/service-name: web}}
   endpoints: [{conditions: {ready: true}}]
 cases:
-- about: no controller has seen it
+- about: no controller has observed it
   why: Service/default/web
   answer: cloud-controller LoadBalancerPending
   says: [run a cloud controller]

@@ -4,7 +4,7 @@ shared:
   metadata: {name: n1, namespace: kube-node-lease, uid: l1}
   spec: {holderIdentity: n1, leaseDurationSeconds: 40, renewTime: "2026-01-01T00:59:55.000000Z"}
 cases:
-- about: a node that is well
+- about: a healthy node
   why: Node/n1
   answer: none Healthy
   objects: [{kind: Node, metadata: {name: n1, uid: n1}, status: {conditions: [{type: Ready, status: "True"}, {type: DiskPressure, status: "False"}]}}]
@@ -19,16 +19,16 @@ cases:
   why: Node/n1
   answer: runtime ContainerRuntimeNotReady
   objects: [{kind: Node, metadata: {name: n1, uid: n1}, status: {conditions: [{type: Ready, status: "False", reason: KubeletNotReady, message: "container runtime is down: connection refused"}]}}]
-- about: the runtime does not answer in time
+- about: the runtime times out
   why: Node/n1
   answer: runtime ContainerRuntimeNotReady
   objects: [{kind: Node, metadata: {name: n1, uid: n1}, status: {conditions: [{type: Ready, status: "False", reason: KubeletNotReady, message: "PLEG is not healthy: pleg was last seen active 4m0s ago; threshold is 3m0s"}]}}]
-- about: its kubelet has started a moment ago, and may do so all the time
+- about: its kubelet has just started, and may be restarting repeatedly
   why: Node/n1
   answer: kubelet KubeletNotReady
   says: ["only just started"]
   objects: [{kind: Node, metadata: {name: n1, uid: n1}, status: {conditions: [{type: Ready, status: "False", reason: KubeletNotReady, message: "[container runtime status check may not have completed yet, PLEG is not healthy: pleg has yet to be successful]"}]}}]
-- about: its kubelet has started a moment ago, and finds no runtime
+- about: its kubelet has just started, and finds no runtime
   why: Node/n1
   answer: runtime ContainerRuntimeNotReady
   objects: [{kind: Node, metadata: {name: n1, uid: n1}, status: {conditions: [{type: Ready, status: "False", reason: KubeletNotReady, message: "[container runtime is down: connection refused, PLEG is not healthy: pleg has yet to be successful]"}]}}]
@@ -44,7 +44,7 @@ cases:
   why: Node/n1
   answer: client NodeUnschedulable
   objects: [{kind: Node, metadata: {name: n1, uid: n1}, spec: {unschedulable: true}, status: {conditions: [{type: Ready, status: "True"}]}}]
-- about: it is to be drained, and a budget keeps one of its Pods
+- about: a PodDisruptionBudget blocks its drain
   why: Node/n1
   answer: client DisruptionBudget
   says: ["PodDisruptionBudget default/web", "Pod default/web-1", "needs 2 healthy, and has 2"]
@@ -52,7 +52,7 @@ cases:
   - &cordoned {kind: Node, metadata: {name: n1, uid: n1}, spec: {unschedulable: true}, status: {conditions: [{type: Ready, status: "True"}]}}
   - &web {kind: Pod, metadata: {name: web-1, namespace: default, uid: w, labels: {app: web}}, spec: {nodeName: n1}, status: {phase: Running, conditions: [{type: Ready, status: "True"}]}}
   - {kind: PodDisruptionBudget, metadata: {name: web, namespace: default, uid: b}, spec: {minAvailable: 2, selector: {matchLabels: {app: web}}}, status: {disruptionsAllowed: 0, currentHealthy: 2, desiredHealthy: 2, expectedPods: 2}}
-- about: it is to be drained, and its budgets keep nothing that a drain would evict
+- about: its PodDisruptionBudgets protect no Pod that a drain would evict
   why: Node/n1
   answer: client NodeUnschedulable
   objects:
@@ -61,7 +61,7 @@ cases:
   - {kind: Pod, metadata: {name: log-1, namespace: default, uid: d, labels: {app: log}, ownerReferences: [{kind: DaemonSet, name: log, uid: x, controller: true}]}, spec: {nodeName: n1}, status: {phase: Running, conditions: [{type: Ready, status: "True"}]}}
   - {kind: PodDisruptionBudget, metadata: {name: web, namespace: default, uid: b}, spec: {selector: {matchLabels: {app: web}}}, status: {disruptionsAllowed: 1, currentHealthy: 2, desiredHealthy: 1, expectedPods: 2}}
   - {kind: PodDisruptionBudget, metadata: {name: log, namespace: default, uid: g}, spec: {selector: {matchLabels: {app: log}}}, status: {disruptionsAllowed: 0, currentHealthy: 1, desiredHealthy: 1, expectedPods: 1}}
-- about: its proxy is silent
+- about: its proxy has stopped renewing its Lease
   why: Node/n1
   answer: proxy ProxySilent
   objects:

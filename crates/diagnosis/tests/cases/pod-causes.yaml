@@ -78,7 +78,7 @@ cases:
   says: [3Mi, sizeLimit]
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Failed, reason: Evicted, message: 'Usage of EmptyDir volume "v" exceeds the limit "3Mi". '}}
-- about: the kubelet finds a host port taken
+- about: the kubelet finds a host port in use
   why: Pod/default/p
   answer: kubelet NodePorts
   says: [Host port 8080/TCP on n1 is used by Pod other/holder]
@@ -87,7 +87,7 @@ cases:
     metadata: {name: p, namespace: default, uid: p}
     spec: {nodeName: n1, containers: [{name: c, ports: [{containerPort: 1, hostPort: 81}, {containerPort: 2, hostPort: 8080}]}]}
     status: {phase: Failed, reason: NodePorts}
-- about: the scheduler finds a host port taken
+- about: the scheduler finds a host port in use
   why: Pod/default/p
   answer: scheduler NodePorts
   says: [Host port 8080/TCP on n1 is used by Pod other/holder]
@@ -96,7 +96,7 @@ cases:
     metadata: {name: p, namespace: default, uid: p}
     spec: {containers: [{name: c, ports: [{containerPort: 1, hostPort: 8080}]}]}
     status: {phase: Pending, conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/1 nodes are available: 1 node(s) didn't have free ports for the requested pod ports."}]}
-- about: another Pod has the node's CPU
+- about: another Pod has reserved the node's CPU
   why: Pod/default/p
   answer: kubelet OutOfcpu
   says: ["is 1500m, by Pod other/holder"]

@@ -1,4 +1,4 @@
-# Pods that have a node.
+# Scheduled Pods.
 shared:
 - kind: Node
   metadata: {name: n1, uid: n1}
@@ -12,9 +12,9 @@ cases:
   answer: none Healthy
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Running, conditions: [{type: Ready, status: "True"}], containerStatuses: [{name: c, ready: true, started: true, restartCount: 0, state: {running: {startedAt: "2026-01-01T00:00:00Z"}}}]}}
-  # What was and is over counts for nothing.
+  # Past failures that have been resolved are ignored.
   - {kind: Event, metadata: {name: e}, involvedObject: {kind: Pod, name: p, uid: p}, reason: FailedMount, message: "MountVolume.SetUp failed for volume \"v\" : configmap \"m\" not found"}
-- about: it has done its work
+- about: it has completed
   why: Pod/default/p
   answer: none Healthy
   objects:
@@ -25,17 +25,17 @@ cases:
   says: [nowhere.example/x:1]
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Pending, conditions: [{type: Ready, status: "False", reason: ContainersNotReady}], containerStatuses: [{name: c, image: "nowhere.example/x:1", ready: false, state: {waiting: {reason: ImagePullBackOff, message: "Back-off pulling image \"nowhere.example/x:1\""}}}]}}
-- about: its image has no valid name
+- about: its image name is invalid
   why: Pod/default/p
   answer: image InvalidImageName
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Pending, containerStatuses: [{name: c, image: "A B", state: {waiting: {reason: InvalidImageName, message: "Failed to apply default image tag"}}}]}}
-- about: the image of an init container is not there and may not be pulled
+- about: the image of an init container is absent, and the pull policy forbids pulling it
   why: Pod/default/p
   answer: image ErrImageNeverPull
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Pending, initContainerStatuses: [{name: i, image: "x:1", state: {waiting: {reason: ErrImageNeverPull}}}], containerStatuses: [{name: c, state: {waiting: {reason: PodInitializing}}}]}}
-- about: a ConfigMap that its environment names is missing
+- about: a ConfigMap that its environment references is missing
   why: Pod/default/p
   answer: volume CreateContainerConfigError
   says: ['configmap \"m\" not found']
@@ -51,7 +51,7 @@ cases:
   answer: workload CreateContainerConfigError
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Pending, containerStatuses: [{name: c, state: {waiting: {reason: CreateContainerConfigError, message: "container has runAsNonRoot and image will run as root (pod: \"p_default(p)\", container: c)"}}}]}}
-- about: the same of a container that is called like what could be missing
+- about: the same, for a container whose name contains "configmap"
   why: Pod/default/p
   answer: workload CreateContainerConfigError
   objects:
@@ -74,7 +74,7 @@ cases:
   objects:
   - *creating
   - {kind: Event, metadata: {name: e}, involvedObject: {kind: Pod, name: p, uid: p}, reason: FailedCreatePodSandBox, lastTimestamp: "2026-01-01T00:59:01Z", message: "Failed to create pod sandbox: rpc error: code = Unknown desc = failed to get sandbox runtime: no runtime for \"kata\" is configured"}
-- about: its node says that the runtime is away
+- about: its node reports that the runtime is unavailable
   why: Pod/default/p
   answer: runtime ContainerRuntimeNotReady
   objects:
@@ -94,7 +94,7 @@ cases:
   - *creating
   - {kind: Event, metadata: {name: m}, involvedObject: {kind: Pod, name: p, uid: p}, reason: FailedMount, lastTimestamp: "2026-01-01T00:58:01Z", message: "MountVolume.SetUp failed for volume \"v\" : secret \"s\" not found"}
   - &pulling {kind: Event, metadata: {name: e}, involvedObject: {kind: Pod, name: p, uid: p}, reason: Pulling, lastTimestamp: "2026-01-01T00:58:05Z", message: "Pulling image \"x:1\""}
-- about: its image was pulled, and the kubelet goes on
+- about: its image was pulled, and the kubelet is still starting it
   why: Pod/default/p
   answer: kubelet ContainerCreating
   objects:
@@ -107,17 +107,17 @@ cases:
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Pending, conditions: [{type: Initialized, status: "True"}, {type: Ready, status: "False", reason: ContainersNotReady, message: "containers with unready status: [b]"}], containerStatuses: [{name: a, ready: true, started: true, restartCount: 0, state: {running: {startedAt: "2026-01-01T00:58:04Z"}}}, {name: b, ready: false, started: false, restartCount: 0, state: {waiting: {reason: ContainerCreating}}}]}}
   - *pulling
-- about: the kubelet says nothing yet
+- about: the kubelet has not reported a status yet
   why: Pod/default/p
   answer: kubelet ContainerCreating
   objects: [*creating]
-- about: its container exits at once
+- about: its container exits immediately
   why: Pod/default/p
   answer: workload CrashLoopBackOff
   says: ["exit code 3", "restarted 4 times", "--previous"]
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Running, conditions: [{type: Ready, status: "False", reason: ContainersNotReady}], containerStatuses: [{name: c, ready: false, started: false, restartCount: 4, state: {waiting: {reason: CrashLoopBackOff, message: "back-off 1m20s restarting failed container=c pod=p_default(p)"}}, lastState: {terminated: {exitCode: 3, reason: Error, finishedAt: "2026-01-01T00:59:00Z"}}}]}}
-- about: it was just started anew, and is said to be ready until it exits
+- about: it has just restarted, and is reported ready until it exits
   why: Pod/default/p
   answer: workload CrashLoopBackOff
   objects:
@@ -127,17 +127,17 @@ cases:
   answer: none Healthy
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Running, conditions: [{type: Ready, status: "True"}], containerStatuses: [{name: c, ready: true, started: true, restartCount: 1, state: {running: {startedAt: "2026-01-01T00:10:00Z"}}, lastState: {terminated: {exitCode: 1, reason: Error}}}]}}
-- about: its machine went away under it and came back
+- about: its machine went down and came back
   why: Pod/default/p
   answer: none Healthy
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Running, conditions: [{type: Ready, status: "True"}], containerStatuses: [{name: c, ready: true, started: true, restartCount: 3, state: {running: {startedAt: "2026-01-01T00:59:50Z"}}, lastState: {terminated: {exitCode: 137, reason: ContainerStatusUnknown, message: "The container could not be located when the pod was terminated"}}}]}}
-- about: it crashed once, just now, and is well again
+- about: it crashed once, just now, and has recovered
   why: Pod/default/p
   answer: none Healthy
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Running, conditions: [{type: Ready, status: "True"}], containerStatuses: [{name: c, ready: true, started: true, restartCount: 1, state: {running: {startedAt: "2026-01-01T00:59:50Z"}}, lastState: {terminated: {exitCode: 1, reason: Error}}}]}}
-- about: it uses more memory than it may
+- about: it exceeds its memory limit
   why: Pod/default/p
   answer: workload OOMKilled
   objects:
@@ -148,7 +148,7 @@ cases:
   says: ["restarted 40 times"]
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p, creationTimestamp: "2025-12-31T11:28:00Z"}, spec: {nodeName: n1}, status: {phase: Running, conditions: [{type: Ready, status: "True"}], containerStatuses: [{name: c, ready: true, started: true, restartCount: 40, state: {running: {startedAt: "2026-01-01T00:48:01Z"}}, lastState: {terminated: {exitCode: 137, reason: OOMKilled, finishedAt: "2026-01-01T00:48:00Z"}}}]}}
-- about: it ran out of memory in its first hours, and has been well for days
+- about: it ran out of memory in its first hours, and has been healthy for days
   why: Pod/default/p
   answer: none Healthy
   says: ["restarted 3 times", "OOMKilled, exit code 137 at 2025-12-20T03:00:00Z"]
@@ -175,7 +175,7 @@ cases:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Running, containerStatuses: [{name: c, ready: true, started: true, restartCount: 1, state: {running: {startedAt: "2026-01-01T00:59:50Z"}}, lastState: {terminated: {exitCode: 137, reason: Error, finishedAt: "2026-01-01T00:59:45Z"}}}]}}
   - {kind: Event, metadata: {name: k}, involvedObject: {kind: Pod, name: p, uid: p}, reason: Killing, lastTimestamp: "2026-01-01T00:59:40Z", message: "Container c failed liveness probe, will be restarted"}
   - {kind: Event, metadata: {name: u}, involvedObject: {kind: Pod, name: p, uid: p}, reason: Unhealthy, lastTimestamp: "2026-01-01T00:59:40Z", message: "Liveness probe failed: Get \"http://10.0.0.1:1/\": dial tcp 10.0.0.1:1: connect: connection refused"}
-- about: a probe has killed it so often that its kubelet tells no more of it
+- about: a probe has killed it so often that its kubelet no longer emits the Events
   why: Pod/default/p
   answer: workload Unhealthy
   objects:
@@ -195,7 +195,7 @@ cases:
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Running, conditions: [{type: Initialized, status: "True"}, {type: Ready, status: "False", reason: ContainersNotReady}], containerStatuses: [{name: c, ready: false, started: true, restartCount: 4, state: {running: {startedAt: "2026-01-01T00:52:00Z"}}, lastState: {terminated: {exitCode: 128, reason: StartError, message: "exec: \"/late\": no such file or directory", finishedAt: "2026-01-01T00:47:00Z"}}}]}}
   - &unready {kind: Event, metadata: {name: u}, involvedObject: {kind: Pod, name: p, uid: p}, reason: Unhealthy, lastTimestamp: "2026-01-01T00:59:40Z", message: "Readiness probe failed: HTTP probe failed with statuscode: 500"}
-- about: its readiness probe fails, because it crashes again and again
+- about: its readiness probe fails because it is crash-looping
   why: Pod/default/p
   answer: workload CrashLoopBackOff
   says: ["kubectl logs p -c c --previous -n default"]
@@ -207,13 +207,13 @@ cases:
   answer: workload RunContainerError
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Running, containerStatuses: [{name: c, state: {waiting: {reason: RunContainerError, message: "failed to create containerd task: failed to create shim task: OCI runtime create failed: runc create failed: unable to start container process: exec: \"/none\": stat /none: no such file or directory: unknown"}}}]}}
-- about: an init container takes its time
+- about: an init container is still running
   why: Pod/default/p
   answer: workload PodInitializing
   says: ["init container i"]
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Pending, conditions: [{type: Initialized, status: "False", reason: ContainersNotInitialized}, {type: Ready, status: "False"}], initContainerStatuses: [{name: i, ready: false, started: true, state: {running: {startedAt: "2026-01-01T00:50:00Z"}}}], containerStatuses: [{name: c, ready: false, state: {waiting: {reason: PodInitializing}}}]}}
-- about: somebody else has to say that it is ready
+- about: it waits for a readiness gate
   why: Pod/default/p
   answer: controllers ReadinessGatesNotReady
   says: [example.com/lb]
@@ -224,7 +224,7 @@ cases:
   answer: node Evicted
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1}, status: {phase: Failed, reason: Evicted, message: "The node was low on resource: memory."}}
-- about: its node is silent, and it has to go at a known time
+- about: its node is unreachable, and its eviction time is known
   why: Pod/default/p
   answer: node NodeStatusUnknown
   says: ["is evicted at 2026-01-01T01:04:00Z", "since 2026-01-01T00:58:20Z"]
@@ -232,7 +232,7 @@ cases:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1, tolerations: [{key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 300}]}, status: {phase: Running, conditions: [{type: Ready, status: "False"}]}}
   - {kind: Lease, metadata: {name: n1, namespace: kube-node-lease}, spec: {leaseDurationSeconds: 40, renewTime: "2026-01-01T00:58:20.000000Z"}}
   - {kind: Node, metadata: {name: n1, uid: n1}, spec: {taints: [{key: node.kubernetes.io/unreachable, effect: NoExecute, timeAdded: "2026-01-01T00:59:00Z"}]}, status: {conditions: [{type: Ready, status: Unknown, reason: NodeStatusUnknown, message: Kubelet stopped posting node status.}]}}
-- about: its node fell silent a moment ago, before anybody has said so
+- about: its node has just stopped sending heartbeats, and is not yet marked unreachable
   why: Pod/default/p
   answer: node NodeStatusUnknown
   objects:

@@ -1,4 +1,4 @@
-# The recorder's APIService. The condition is worded as kube-aggregator words it.
+# The recorder's APIService. The condition's text matches kube-aggregator's.
 cases:
 - about: the recorder is stopped
   why: APIService/v1.history.trireme.dev

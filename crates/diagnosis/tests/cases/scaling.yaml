@@ -1,4 +1,4 @@
-# Autoscalers, in the words of the controller of Kubernetes 1.37, and budgets.
+# Autoscalers, with the messages of Kubernetes 1.37's controller, and PodDisruptionBudgets.
 cases:
 - about: an autoscaler without metrics
   why: HorizontalPodAutoscaler/default/web
@@ -7,7 +7,7 @@ cases:
   objects:
   - &web {kind: Deployment, metadata: {name: web, namespace: default, uid: d, generation: 1}, spec: {replicas: 0}, status: {observedGeneration: 1}}
   - {kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: default, uid: h}, spec: {scaleTargetRef: {kind: Deployment, name: web}}, status: {conditions: [{type: AbleToScale, status: "True", reason: SucceededGetScale}, {type: ScalingActive, status: "False", reason: FailedGetResourceMetric, message: "the HPA was unable to compute the replica count: failed to get cpu utilization: unable to get metrics for resource cpu: unable to fetch metrics from resource metrics API: the server could not find the requested resource (get pods.metrics.k8s.io)"}]}}
-- about: an autoscaler that measures by requests which nobody made
+- about: an autoscaler that targets utilization of Pods without resource requests
   why: HorizontalPodAutoscaler/default/web
   answer: client FailedGetResourceMetric
   objects:
@@ -26,29 +26,29 @@ cases:
   answer: client FailedGetScale
   objects:
   - {kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: default, uid: h}, spec: {scaleTargetRef: {kind: Deployment, name: gone}}, status: {conditions: [{type: AbleToScale, status: "False", reason: FailedGetScale, message: "the HPA controller was unable to get the target's current scale: deployments.apps \"gone\" not found"}]}}
-- about: a target that somebody scaled to nothing
+- about: a target that was scaled to zero
   why: HorizontalPodAutoscaler/default/web
   answer: client ScalingDisabled
   says: ["kubectl scale deployment web --replicas=1 -n default"]
   objects:
   - *web
   - {kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: default, uid: h}, spec: {scaleTargetRef: {kind: Deployment, name: web}}, status: {conditions: [{type: AbleToScale, status: "True"}, {type: ScalingActive, status: "False", reason: ScalingDisabled, message: scaling is disabled since the replica count of the target is zero}]}}
-- about: an autoscaler that would go further than it may is well
+- about: an autoscaler that is limited by maxReplicas is healthy
   why: HorizontalPodAutoscaler/default/web
   answer: none Healthy
   objects:
   - {kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: default, uid: h}, status: {conditions: [{type: AbleToScale, status: "True"}, {type: ScalingActive, status: "True"}, {type: ScalingLimited, status: "True", reason: TooManyReplicas}]}}
-- about: a budget that lets a Pod go
+- about: a budget that allows a disruption
   why: PodDisruptionBudget/default/web
   answer: none Healthy
   objects:
   - {kind: PodDisruptionBudget, metadata: {name: web, namespace: default, uid: b}, spec: {selector: {}}, status: {conditions: [{type: DisruptionAllowed, status: "True", reason: SufficientPods}]}}
-- about: a budget that no controller has looked at
+- about: a budget that no controller has observed
   why: PodDisruptionBudget/default/web
   answer: controllers NotObserved
   objects:
   - {kind: PodDisruptionBudget, metadata: {name: web, namespace: default, uid: b, generation: 1}, spec: {selector: {}}, status: {disruptionsAllowed: 0}}
-- about: a budget that asks for every Pod there is
+- about: a budget that requires every Pod
   why: PodDisruptionBudget/default/web
   answer: client InsufficientPods
   says: ["needs 1 healthy, and has 1"]
@@ -88,7 +88,7 @@ cases:
   objects:
   - {kind: APIService, metadata: {name: v1beta1.metrics.k8s.io, uid: m}, spec: {group: metrics.k8s.io}, status: {conditions: [{type: Available, status: "False", reason: FailedDiscoveryCheck, message: failing or missing response}]}}
   - {kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: default, uid: h}, status: {conditions: [{type: ScalingActive, status: "False", reason: FailedGetResourceMetric}]}}
-- about: an autoscaler with a good status that stopped controllers left behind
+- about: an autoscaler with a stale healthy status, while the controllers are stopped
   why: HorizontalPodAutoscaler/default/web
   answer: controllers ControllersNotRunning
   objects:

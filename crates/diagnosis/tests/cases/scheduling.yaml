@@ -1,4 +1,4 @@
-# Pods that have no node. The scheduler's messages are those of kube-scheduler 1.37.
+# Unscheduled Pods. The scheduler's messages are those of kube-scheduler 1.37.
 shared:
 - kind: Node
   metadata: {name: n1, uid: n1, labels: {disk: hdd}}
@@ -10,14 +10,14 @@ shared:
   metadata: {name: kube-scheduler, namespace: kube-system, uid: l2}
   spec: {holderIdentity: a_1, leaseDurationSeconds: 15, renewTime: "2026-01-01T00:59:58.000000Z"}
 cases:
-- about: nobody has looked at it, and the scheduler of a stock cluster is silent
+- about: no scheduling attempt, and the scheduler of an upstream cluster has stopped renewing its Lease
   why: Pod/default/p
   answer: scheduler SchedulerNotRunning
   says: ["2026-01-01T00:30:00Z"]
   objects:
   - &new {kind: Pod, metadata: {name: p, namespace: default, uid: p, creationTimestamp: "2026-01-01T00:59:00Z"}, spec: {schedulerName: default-scheduler}, status: {phase: Pending}}
   - {kind: Lease, metadata: {name: kube-scheduler, namespace: kube-system}, spec: {holderIdentity: a_1, leaseDurationSeconds: 15, renewTime: "2026-01-01T00:30:00.000000Z"}}
-- about: the same with Trireme's claims, whose holder renews a Lease of its own
+- about: the same with Trireme's shard leases, whose holder renews its own Lease
   why: Pod/default/p
   answer: scheduler SchedulerNotRunning
   says: ["2026-01-01T00:58:00Z"]
@@ -26,7 +26,7 @@ cases:
   - {kind: Lease, metadata: {name: kube-scheduler, namespace: other}}
   - {kind: Lease, metadata: {name: trireme-scheduler-0, namespace: kube-system, uid: c, labels: {trireme.dev/lease: claim}}, spec: {holderIdentity: h_1, leaseDurationSeconds: 10, renewTime: "2026-01-01T00:10:00.000000Z"}}
   - {kind: Lease, metadata: {name: trireme-worker-1, namespace: kube-system, uid: w, labels: {trireme.dev/lease: worker}}, spec: {holderIdentity: h_1, leaseDurationSeconds: 10, renewTime: "2026-01-01T00:58:00.000000Z"}}
-- about: the same after an orderly end, when the holder's own Lease is gone
+- about: the same after a graceful shutdown, which deletes the holder's own Lease
   why: Pod/default/p
   answer: scheduler SchedulerNotRunning
   says: ["not renewed its lease."]
@@ -34,18 +34,18 @@ cases:
   - *new
   - {kind: Lease, metadata: {name: kube-scheduler, namespace: other}}
   - {kind: Lease, metadata: {name: trireme-scheduler-0, namespace: kube-system, uid: c, labels: {trireme.dev/lease: claim}}, spec: {holderIdentity: h_1, leaseDurationSeconds: 10, renewTime: "2026-01-01T00:10:00.000000Z"}}
-- about: nobody has looked at it, and nothing is known of the scheduler
+- about: no scheduling attempt, and the scheduler's state is unknown
   why: Pod/default/p
   answer: scheduler Pending
   unseen: [Lease, Node, Event]
   objects: [*new]
-- about: it wants a scheduler that is not there
+- about: it names a scheduler that does not exist
   why: Pod/default/p
   answer: scheduler SchedulerNotFound
   says: [volcano]
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {schedulerName: volcano}, status: {phase: Pending}}
-- about: no node has the CPU
+- about: no node has enough CPU
   why: Pod/default/p
   answer: scheduler InsufficientCPU
   says: ["1 of 1 nodes: Insufficient cpu", "it requests 64, and the largest node has 2"]
@@ -57,7 +57,7 @@ cases:
       phase: Pending
       conditions:
       - {type: PodScheduled, status: "False", reason: Unschedulable, lastTransitionTime: "2026-01-01T00:10:00Z", message: "0/1 nodes are available: 1 Insufficient cpu. preemption: 0/1 nodes are available: 1 Preemption is not helpful for scheduling."}
-- about: what it asks for beyond its containers is what no node has
+- about: no node fits the resources that it requests in addition to its containers'
   why: Pod/default/p
   answer: scheduler InsufficientCPU
   says: ["it requests 3100m, and the largest node has 2"]
@@ -85,7 +85,7 @@ cases:
   objects:
   - &tainted {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {tolerations: [{key: other, operator: Exists}]}, status: {phase: Pending, conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/1 nodes are available: 1 node(s) had untolerated taint(s). preemption: 0/1 nodes are available: 1 Preemption is not helpful for scheduling."}]}}
   - {kind: Node, metadata: {name: n1, uid: n1}, spec: {taints: [{key: dedicated, value: x, effect: NoSchedule}, {key: other, effect: NoSchedule}]}, status: {conditions: [{type: Ready, status: "True"}]}}
-- about: the taint says that the node is not well, so the node is the cause
+- about: the taint marks the node as unhealthy, so the node is the cause
   why: Pod/default/p
   answer: node NodeStatusUnknown
   objects:
@@ -103,7 +103,7 @@ cases:
   answer: node NoNodes
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, status: {phase: Pending, conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: no nodes available to schedule pods}]}}
-- about: a gate of somebody's own
+- about: a custom scheduling gate
   why: Pod/default/p
   answer: client SchedulingGated
   says: [example.com/ready]
@@ -121,7 +121,7 @@ cases:
   objects:
   - *claims
   - {kind: PersistentVolumeClaim, metadata: {name: data, namespace: default, uid: c}, spec: {storageClassName: fast}, status: {phase: Pending}}
-- about: a volume keeps it off one node, and the other has too little
+- about: a volume excludes one node, and the other has insufficient resources
   why: Pod/default/p
   answer: scheduler InsufficientCPU
   objects:

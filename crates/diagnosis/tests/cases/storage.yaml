@@ -1,6 +1,6 @@
-# Claims that wait, and things that are deleted and stay.
+# Pending claims, and objects that are stuck terminating.
 cases:
-- about: a claim that has its volume
+- about: a bound claim
   why: PersistentVolumeClaim/default/data
   answer: none Healthy
   objects: [{kind: PersistentVolumeClaim, metadata: {name: data, namespace: default, uid: c}, spec: {volumeName: v}, status: {phase: Bound}}]
@@ -21,14 +21,14 @@ cases:
   objects:
   - &data {kind: PersistentVolumeClaim, metadata: {name: data, namespace: default, uid: c}, spec: {storageClassName: local}, status: {phase: Pending}}
   - {kind: StorageClass, metadata: {name: local, uid: l}, provisioner: example.com/disks, volumeBindingMode: WaitForFirstConsumer}
-- about: the provisioner does not make one
+- about: the provisioner does not create a volume
   why: PersistentVolumeClaim/default/data
   answer: volume ExternalProvisioning
   says: [example.com/disks]
   objects:
   - *data
   - {kind: StorageClass, metadata: {name: local, uid: l}, provisioner: example.com/disks, volumeBindingMode: Immediate}
-- about: its class waits for the node of its Pod, which no node takes for a reason of its own
+- about: its class waits for the first consumer, which is unschedulable for an unrelated reason
   why: PersistentVolumeClaim/default/data
   answer: scheduler InsufficientCPU
   says: ["Pod default/p", "when its Pod has a node"]
@@ -37,14 +37,14 @@ cases:
   - &late {kind: StorageClass, metadata: {name: local, uid: l}, provisioner: example.com/disks, volumeBindingMode: WaitForFirstConsumer}
   - {kind: Node, metadata: {name: n1, uid: n1}, status: {allocatable: {cpu: "2"}, conditions: [{type: Ready, status: "True"}]}}
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}, status: {phase: Pending, conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/1 nodes are available: 1 Insufficient cpu."}]}}
-- about: a node is chosen for the volume, and the provisioner does not make it
+- about: a node is selected for the volume, and the provisioner does not create it
   why: PersistentVolumeClaim/default/data
   answer: volume ExternalProvisioning
   objects:
   - {kind: PersistentVolumeClaim, metadata: {name: data, namespace: default, uid: c, annotations: {volume.kubernetes.io/selected-node: n1}}, spec: {storageClassName: local}, status: {phase: Pending}}
   - *late
   - &user {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}, status: {phase: Pending, conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/1 nodes are available: 1 node(s) didn't find available persistent volumes to bind."}]}}
-- about: volumes of its class are made by people, and there is none
+- about: its class is provisioned manually, and there is no volume
   why: PersistentVolumeClaim/default/data
   answer: volume FailedBinding
   says: ["create a PersistentVolume of the class local"]
@@ -59,33 +59,33 @@ cases:
   objects:
   - &kept {kind: PersistentVolumeClaim, metadata: {name: data, namespace: default, uid: c, deletionTimestamp: "2026-01-01T00:50:00Z", finalizers: [kubernetes.io/pvc-protection]}, status: {phase: Bound}}
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1, volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}, status: {phase: Running}}
-- about: a claim whose Pod has ended and is still there
+- about: a claim whose Pod has finished but still exists
   why: PersistentVolumeClaim/default/data
   answer: client InUse
   says: ["delete Pod default/p"]
   objects:
   - *kept
   - &ended {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {nodeName: n1, volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}, status: {phase: Succeeded}}
-- about: a Pod that never had a node keeps no claim
+- about: a Pod that was never scheduled does not block a claim's deletion
   why: PersistentVolumeClaim/default/data
   answer: controllers Finalizer
   objects:
   - *kept
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p}, spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}, status: {phase: Pending}}
-- about: somebody's own finalizer stands before the one that protects it from being lost in use
+- about: a custom finalizer precedes the in-use protection finalizer
   why: PersistentVolumeClaim/default/data
   answer: client InUse
   says: ["example.com/hold", "delete Pod default/p"]
   objects:
   - {kind: PersistentVolumeClaim, metadata: {name: data, namespace: default, uid: c, deletionTimestamp: "2026-01-01T00:50:00Z", finalizers: [example.com/hold, kubernetes.io/pvc-protection]}, status: {phase: Bound}}
   - *ended
-- about: only the finalizer that nobody takes away is to go, and only where it stands
+- about: the suggested patch removes only the stuck finalizer, and tests its index first
   why: PersistentVolumeClaim/default/data
   answer: client Finalizer
   says: ['kubectl patch persistentvolumeclaim data -n default --type=json', '{\"op\":\"test\",\"path\":\"/metadata/finalizers/1\",\"value\":\"example.com/hold\"},{\"op\":\"remove\",\"path\":\"/metadata/finalizers/1\"}']
   objects:
   - {kind: PersistentVolumeClaim, metadata: {name: data, namespace: default, uid: c, deletionTimestamp: "2026-01-01T00:50:00Z", finalizers: [kubernetes.io/pvc-protection, example.com/hold]}, status: {phase: Bound}}
-- about: a finalizer that somebody set by hand
+- about: a finalizer that was set manually
   why: ConfigMap/default/a
   answer: client Finalizer
   says: [example.com/hold, kubectl-create]
@@ -98,7 +98,7 @@ cases:
       deletionTimestamp: "2026-01-01T00:50:00Z"
       finalizers: [example.com/hold]
       managedFields: [{manager: kubectl-create, fieldsV1: {"f:metadata": {"f:finalizers": {".": {}, "v:\"example.com/hold\"": {}}}}}]
-- about: a finalizer that an operator set, which is gone
+- about: a finalizer whose operator no longer exists
   why: ConfigMap/default/a
   answer: controllers Finalizer
   says: [disk-operator]
@@ -111,11 +111,11 @@ cases:
       deletionTimestamp: "2026-01-01T00:50:00Z"
       finalizers: [example.com/hold]
       managedFields: [{manager: disk-operator, fieldsV1: {"f:metadata": {"f:finalizers": {"v:\"example.com/hold\"": {}}}}}]
-- about: the load balancer is not taken away
+- about: the load balancer is not deleted
   why: Service/default/web
   answer: cloud-controller Finalizer
   objects: [{kind: Service, metadata: {name: web, namespace: default, uid: s, deletionTimestamp: "2026-01-01T00:50:00Z", finalizers: [service.kubernetes.io/load-balancer-cleanup]}}]
-- about: a namespace in which something stays
+- about: a namespace with remaining content
   why: Namespace/old
   answer: client SomeFinalizersRemain
   says: ["configmaps. has 1 resource instances"]
@@ -129,23 +129,23 @@ cases:
       - {type: NamespaceDeletionDiscoveryFailure, status: "False", reason: ResourcesDiscovered}
       - {type: NamespaceContentRemaining, status: "True", reason: SomeResourcesRemain, message: "Some resources are remaining: configmaps. has 1 resource instances"}
       - {type: NamespaceFinalizersRemaining, status: "True", reason: SomeFinalizersRemain, message: "Some content in the namespace has finalizers remaining: example.com/hold in 1 resource instances"}
-- about: a namespace that nobody empties
+- about: a namespace that no controller empties
   why: Namespace/old
   answer: controllers NamespaceTerminating
   objects: [{kind: Namespace, metadata: {name: old, uid: o, deletionTimestamp: "2026-01-01T00:50:00Z"}, spec: {finalizers: [kubernetes]}, status: {phase: Terminating}}]
-- about: a Pod whose node cannot say that it ended
+- about: a Pod whose node cannot confirm its termination
   why: Pod/default/p
   answer: node NodeStatusUnknown
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p, deletionTimestamp: "2026-01-01T00:50:00Z"}, spec: {nodeName: n1}, status: {phase: Running}}
   - {kind: Node, metadata: {name: n1, uid: n1}, status: {conditions: [{type: Ready, status: Unknown}]}}
-- about: a Pod that its kubelet does not get stopped
+- about: a Pod that its kubelet fails to stop
   why: Pod/default/p
   answer: kubelet Terminating
   objects:
   - {kind: Pod, metadata: {name: p, namespace: default, uid: p, deletionTimestamp: "2026-01-01T00:50:00Z"}, spec: {nodeName: n1}, status: {phase: Running}}
   - {kind: Node, metadata: {name: n1, uid: n1}, status: {conditions: [{type: Ready, status: "True"}]}}
-- about: it waits for what it owns, which somebody else keeps
+- about: it waits for a dependent whose deletion is blocked
   why: Deployment/default/web
   answer: client Finalizer
   says: ["Pod default/a", example.com/hold, foregroundDeletion]
@@ -161,7 +161,7 @@ cases:
   - {kind: StorageClass, metadata: {name: local-path, uid: sc}, provisioner: local-path.trireme.io}
   - {kind: PersistentVolumeClaim, metadata: {name: raw, namespace: default, uid: c}, spec: {storageClassName: local-path}, status: {phase: Pending}}
   - {kind: Event, metadata: {name: e, namespace: default, uid: e}, reason: ProvisioningFailed, message: block volumes are not supported, involvedObject: {kind: PersistentVolumeClaim, name: raw, uid: c}}
-- about: a retained volume whose claim is gone
+- about: a retained volume whose claim was deleted
   why: PersistentVolume/old
   answer: client VolumeReleased
   objects:

@@ -1,4 +1,4 @@
-# What makes Pods. Statuses, conditions and events as kube-controller-manager 1.37 writes them.
+# Workloads. Statuses, conditions and Events are as kube-controller-manager 1.37 writes them.
 shared:
 - kind: Node
   metadata: {name: n1, uid: n1}
@@ -7,7 +7,7 @@ shared:
   metadata: {name: kube-controller-manager, namespace: kube-system, uid: l2}
   spec: {holderIdentity: a_1, leaseDurationSeconds: 15, renewTime: "2026-01-01T00:59:58.000000Z"}
 cases:
-- about: a Deployment that is well
+- about: a healthy Deployment
   why: Deployment/default/web
   answer: none Healthy
   says: ["2 of 2 Pods are ready"]
@@ -30,24 +30,24 @@ cases:
   objects:
   - {kind: Deployment, metadata: {name: web, namespace: default, uid: d, generation: 2}, spec: {replicas: 3}, status: {observedGeneration: 1, readyReplicas: 2}}
   - *first
-- about: a Pod was deleted, and nobody makes another
+- about: a Pod was deleted, and no controller replaces it
   why: Deployment/default/web
   answer: controllers ControllersNotRunning
   says: ["has yet to create 1 Pod"]
   objects: [*web, *first, *a, *away]
-- about: a quota refuses its Pods
+- about: a quota rejects its Pods
   why: Deployment/default/web
   answer: admission ExceededQuota
   says: ["ResourceQuota quota"]
   objects:
   - {kind: Deployment, metadata: {name: web, namespace: default, uid: d, generation: 1}, spec: {replicas: 3}, status: {observedGeneration: 1, replicas: 2, readyReplicas: 2, conditions: [{type: ReplicaFailure, status: "True", reason: FailedCreate, message: "pods \"web-1-x\" is forbidden: exceeded quota: quota, requested: pods=1, used: pods=2, limited: pods=2"}]}}
-- about: Pod security refuses the Pods of a StatefulSet, which tells it in events only
+- about: Pod security rejects the Pods of a StatefulSet, which reports it only in Events
   why: StatefulSet/default/db
   answer: admission PodSecurity
   objects:
   - {kind: StatefulSet, metadata: {name: db, namespace: default, uid: s, generation: 1}, spec: {replicas: 1}, status: {observedGeneration: 1, replicas: 0}}
   - {kind: Event, metadata: {name: e}, involvedObject: {kind: StatefulSet, name: db, uid: s}, reason: FailedCreate, lastTimestamp: "2026-01-01T00:59:00Z", message: "create Pod db-0 in StatefulSet db failed error: pods \"db-0\" is forbidden: violates PodSecurity \"restricted:latest\": runAsNonRoot != true"}
-- about: its Pod fits no node, which is the scheduler's to say
+- about: its Pod fits no node, so the diagnosis is the scheduler's
   why: Deployment/default/web
   answer: scheduler InsufficientMemory
   says: ["Deployment default/web status", "0 of 1 Pods are ready"]
@@ -55,7 +55,7 @@ cases:
   - {kind: Deployment, metadata: {name: web, namespace: default, uid: d, generation: 1}, spec: {replicas: 1}, status: {observedGeneration: 1, replicas: 1}}
   - {kind: ReplicaSet, metadata: {name: web-1, namespace: default, uid: r1, generation: 1, ownerReferences: [{kind: Deployment, name: web, uid: d, controller: true}]}, spec: {replicas: 1}, status: {observedGeneration: 1, replicas: 1}}
   - {kind: Pod, metadata: {name: a, namespace: default, uid: a, ownerReferences: [{kind: ReplicaSet, name: web-1, uid: r1, controller: true}]}, status: {phase: Pending, conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/1 nodes are available: 1 Insufficient memory. preemption: 0/1 nodes are available: 1 No preemption victims found for incoming pod."}]}}
-- about: a roll-out is stuck, because the new Pods do not become ready
+- about: a rollout is stuck because the new Pods do not become ready
   why: Deployment/default/web
   answer: image ErrImagePull
   says: [ProgressDeadlineExceeded]
@@ -66,7 +66,7 @@ cases:
   - *b
   - {kind: ReplicaSet, metadata: {name: web-2, namespace: default, uid: r2, generation: 1, annotations: {deployment.kubernetes.io/revision: "2"}, ownerReferences: [{kind: Deployment, name: web, uid: d, controller: true}]}, spec: {replicas: 1}, status: {observedGeneration: 1, replicas: 1}}
   - {kind: Pod, metadata: {name: c, namespace: default, uid: c, ownerReferences: [{kind: ReplicaSet, name: web-2, uid: r2, controller: true}]}, spec: {nodeName: n1}, status: {phase: Pending, containerStatuses: [{name: c, image: "x:2", state: {waiting: {reason: ErrImagePull, message: not found}}}]}}
-- about: it is paused in the middle of a change
+- about: it is paused in the middle of a rollout
   why: Deployment/default/web
   answer: client DeploymentPaused
   says: [kubectl rollout resume deployment web -n default]
@@ -75,12 +75,12 @@ cases:
   - *first
   - *a
   - *b
-- about: a DaemonSet that wants a label no node has
+- about: a DaemonSet that selects a label that no node has
   why: DaemonSet/default/agent
   answer: scheduler NodeAffinity
   objects:
   - {kind: DaemonSet, metadata: {name: agent, namespace: default, uid: s, generation: 1}, status: {observedGeneration: 1, desiredNumberScheduled: 0}}
-- about: a Job that failed, for its Pod's exit code
+- about: a Job that failed because of its Pod's exit code
   why: Job/default/once
   answer: workload Error
   says: ["exit code 7", BackoffLimitExceeded]
@@ -98,7 +98,7 @@ cases:
   answer: client Suspended
   objects:
   - {kind: Job, metadata: {name: once, namespace: default, uid: j, generation: 1}, spec: {suspend: true}, status: {conditions: [{type: Suspended, status: "True", reason: JobSuspended}]}}
-- about: a Job that no controller has taken up
+- about: a Job that no controller has reconciled
   why: Job/default/once
   answer: controllers NotObserved
   objects:
@@ -111,18 +111,18 @@ cases:
   calls: [{around: true, status: {status: Failure, code: 403, message: "pods is forbidden: User \"ann\" cannot list resource \"pods\" in API group \"\" in the namespace \"default\""}}]
   objects:
   - {kind: Deployment, metadata: {name: web, namespace: default, uid: d, generation: 1}, spec: {replicas: 2}, status: {observedGeneration: 1, replicas: 2}}
-- about: the same caller, and it is well
+- about: the same caller, and the workload is healthy
   why: Deployment/default/web
   answer: none Healthy
   unseen: [Pod, ReplicaSet, Event, Node, Lease]
   objects: [*web]
-- about: a CronJob that was due, and nobody ran it
+- about: a CronJob that was due, and no controller started its Job
   why: CronJob/default/tick
   answer: controllers NotObserved
   says: ["status.lastScheduleTime"]
   objects:
   - {kind: CronJob, metadata: {name: tick, namespace: default, uid: t, generation: 1, creationTimestamp: "2026-01-01T00:50:00Z"}, spec: {schedule: "*/5 * * * *"}, status: {}}
-- about: a CronJob whose time has not come
+- about: a CronJob that is not due yet
   why: CronJob/default/tick
   answer: none Healthy
   objects:
@@ -132,17 +132,17 @@ cases:
   answer: none Healthy
   objects:
   - {kind: CronJob, metadata: {name: tick, namespace: default, uid: t, generation: 1, creationTimestamp: "2026-01-01T00:50:00Z"}, spec: {schedule: "*/5 * * * *"}, status: {lastScheduleTime: "2026-01-01T00:55:00Z"}}
-- about: an autoscaler that nobody looks at
+- about: an autoscaler that no controller evaluates
   why: HorizontalPodAutoscaler/default/web
   answer: controllers NotObserved
   objects:
   - {kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: default, uid: h, creationTimestamp: "2026-01-01T00:50:00Z"}, spec: {maxReplicas: 3}, status: {desiredReplicas: 0}}
-- about: an autoscaler that is looked at
+- about: an autoscaler that is being evaluated
   why: HorizontalPodAutoscaler/default/web
   answer: none Healthy
   objects:
   - {kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: default, uid: h, creationTimestamp: "2026-01-01T00:50:00Z"}, spec: {maxReplicas: 3}, status: {currentReplicas: 1, desiredReplicas: 1, conditions: [{type: AbleToScale, status: "True", reason: ReadyForNewScale}]}}
-- about: a CronJob that ran once and was then left behind
+- about: a CronJob that ran once and is no longer reconciled
   why: CronJob/default/tick
   answer: controllers NotObserved
   says: ["the run of 2026-01-01T00:35:00Z"]

@@ -20,7 +20,7 @@ services:
     spec: {clusterIP: None, clusterIPs: [None], ports: [{name: https, port: 443, protocol: TCP}]}
   - metadata: {name: portless, namespace: default}
     spec: {clusterIP: None, clusterIPs: [None]}
-  # 2.5: names for something outside
+  # 2.5: ExternalName
   - metadata: {name: foo, namespace: default}
     spec: {type: ExternalName, externalName: www.example.com}
   - metadata: {name: inner, namespace: default}

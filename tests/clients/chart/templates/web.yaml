@@ -18,7 +18,7 @@ spec:
       labels:
         app: {{ .Release.Name }}
       annotations:
-        # New Pods for a new text.
+        # Rolls the Pods when the text changes.
         checksum/text: {{ .Values.text | sha256sum }}
     spec:
       containers:

@@ -7,7 +7,7 @@ steps:
     addressType: IPv4
     ports: [{name: http, port: 8080}]
     endpoints: [{addresses: [10.244.0.2], conditions: {ready: true}}, {addresses: [10.244.0.3], conditions: {ready: true}}]
-# Another time, and one endpoint less.
+# A different timeout, and one endpoint fewer.
 - services:
   - metadata: {name: web, namespace: default}
     spec: {clusterIP: 10.96.0.5, sessionAffinity: ClientIP, ports: [{name: http, port: 80}]}

@@ -1,7 +1,7 @@
 steps:
-# No endpoint yet: refused.
+# No endpoint yet: connections are rejected.
 - services: [&web {metadata: {name: web, namespace: default}, spec: {clusterIP: 10.96.0.5, clusterIPs: [10.96.0.5], ports: [{name: http, port: 80, targetPort: 8080, protocol: TCP}]}}]
-# One is ready, one is not.
+# One endpoint is ready, one is not.
 - services: [*web]
   slices:
   - metadata: {name: web-1, namespace: default, labels: {kubernetes.io/service-name: web}}
@@ -10,7 +10,7 @@ steps:
     endpoints:
     - {addresses: [10.244.0.2], conditions: {ready: true, serving: true, terminating: false}, nodeName: node-1}
     - {addresses: [10.244.1.2], conditions: {ready: false, serving: false, terminating: false}, nodeName: node-2}
-# Both are.
+# Both are ready.
 - services: [*web]
   slices:
   - metadata: {name: web-1, namespace: default, labels: {kubernetes.io/service-name: web}}
@@ -19,7 +19,7 @@ steps:
     endpoints:
     - {addresses: [10.244.0.2], conditions: {ready: true}, nodeName: node-1}
     - {addresses: [10.244.1.2], conditions: {ready: true}, nodeName: node-2}
-# Nothing that matters changed.
+# An irrelevant change.
 - services: [*web]
   slices:
   - metadata: {name: web-1, namespace: default, labels: {kubernetes.io/service-name: web}, annotations: {new: "yes"}}
@@ -32,7 +32,7 @@ steps:
     ports: [{name: http, port: 8080, protocol: TCP}]
     endpoints:
     - {addresses: [10.244.1.2], conditions: {ready: true}, nodeName: node-2}
-# Both are about to go; one still answers.
+# Both are terminating; one is still serving.
 - services: [*web]
   slices:
   - metadata: {name: web-1, namespace: default, labels: {kubernetes.io/service-name: web}}
@@ -41,7 +41,7 @@ steps:
     endpoints:
     - {addresses: [10.244.0.2], conditions: {ready: false, serving: true, terminating: true}, nodeName: node-1}
     - {addresses: [10.244.1.2], conditions: {ready: false, serving: false, terminating: true}, nodeName: node-2}
-# The Service wants this node's endpoints only, and there is none here.
+# The traffic policy is Local, and this node has no endpoint.
 - services: [{metadata: {name: web, namespace: default}, spec: {clusterIP: 10.96.0.5, internalTrafficPolicy: Local, ports: [{name: http, port: 80, protocol: TCP}]}}]
   slices:
   - metadata: {name: web-1, namespace: default, labels: {kubernetes.io/service-name: web}}
@@ -49,5 +49,5 @@ steps:
     ports: [{name: http, port: 8080, protocol: TCP}]
     endpoints:
     - {addresses: [10.244.1.2], conditions: {ready: true}, nodeName: node-2}
-# The Service is gone.
+# The Service is deleted.
 - services: []

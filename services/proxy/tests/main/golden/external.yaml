@@ -10,7 +10,7 @@ steps:
     endpoints:
     - {addresses: [10.244.0.2], conditions: {ready: true}, nodeName: node-1}
     - {addresses: [10.244.1.2], conditions: {ready: true}, nodeName: node-2}
-# The client's address is kept; a load balancer lets only some in.
+# The client's address is preserved; the load balancer restricts source ranges.
 - node: *node
   services:
   - &local
@@ -18,7 +18,7 @@ steps:
     spec: {type: LoadBalancer, externalTrafficPolicy: Local, clusterIP: 10.96.0.5, loadBalancerSourceRanges: [198.51.100.0/24, 203.0.113.0/28], ports: [{port: 80, nodePort: 30080}]}
     status: {loadBalancer: {ingress: [{ip: 203.0.113.9, ipMode: VIP}, {ip: 203.0.113.10, ipMode: Proxy}]}}
   slices: *slices
-# The only endpoint is on another node: dropped, except for traffic from inside.
+# The only endpoint is on another node: dropped, except for in-cluster traffic.
 - node: *node
   services: [*local]
   slices:
@@ -27,6 +27,6 @@ steps:
     ports: [{name: "", port: 8080, protocol: TCP}]
     endpoints:
     - {addresses: [10.244.1.2], conditions: {ready: true}, nodeName: node-2}
-# None anywhere: refused. And the node has a new address.
+# No endpoints at all: rejected. The node also has a new address.
 - node: {metadata: {name: node-1}, status: {addresses: [{type: InternalIP, address: 192.168.7.2}]}}
   services: [*local]
