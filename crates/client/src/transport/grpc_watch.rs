@@ -75,7 +75,7 @@ impl Watches {
         // The client may run outside a service, so it has its own tasks.
         Tasks::new(CancellationToken::new()).supervise("watches", move || {
             let (stub, receiver) = (stub.clone(), receiver.clone());
-            async move { Multiplexer { stub, listeners: HashMap::new() }.run(&mut *receiver.lock().await).await }
+            async move { Multiplexer { stub, listeners: Listeners::default() }.run(&mut *receiver.lock().await).await }
         });
         Self { commands, next_id: std::sync::atomic::AtomicU64::new(1) }
     }
@@ -93,8 +93,12 @@ impl Watches {
 
 struct Multiplexer {
     stub: Stub,
-    listeners: HashMap<u64, Listener>,
+    listeners: Listeners,
 }
+
+/// The receivers of the open watches, by ID.
+#[derive(Default)]
+struct Listeners(HashMap<u64, Listener>);
 
 enum StreamEnd {
     Broken(Error),
@@ -111,14 +115,14 @@ impl Multiplexer {
             }
             let (requests, receiver) = mpsc::channel(REQUEST_CAPACITY);
             // The channel has room for every queued command.
-            let _ = self.handle(first, &requests);
+            let _ = self.listeners.handle(first, &requests);
             match self.stub.open_watches(receiver).await {
                 Ok(events) => {
                     backoff.reset();
                     match self.serve(events, &requests, commands).await {
                         StreamEnd::Broken(error) => {
-                            tracing::info!(%error, watches = self.listeners.len(), "the watch stream failed; reconnecting");
-                            self.fail_all(&error).await;
+                            tracing::info!(%error, watches = self.listeners.0.len(), "the watch stream failed; reconnecting");
+                            self.listeners.fail_all(&error).await;
                         }
                         StreamEnd::ClientDropped => return,
                     }
@@ -126,10 +130,10 @@ impl Multiplexer {
                 Err(error) => {
                     // The watches that were opened meanwhile depend on the same server.
                     while let Ok(command) = commands.try_recv() {
-                        let _ = self.handle(command, &requests);
+                        let _ = self.listeners.handle(command, &requests);
                     }
                     tracing::info!(%error, "failed to open the watch stream");
-                    self.fail_all(&error).await;
+                    self.listeners.fail_all(&error).await;
                     tokio::time::sleep(backoff.next_delay()).await;
                 }
             }
@@ -148,37 +152,39 @@ impl Multiplexer {
             tokio::select! {
                 biased;
                 command = commands.recv() => match command {
-                    Some(command) => if let Err(error) = self.handle(command, requests) {
+                    Some(command) => if let Err(error) = self.listeners.handle(command, requests) {
                         return StreamEnd::Broken(error);
                     },
                     None => return StreamEnd::ClientDropped,
                 },
                 event = events.message() => match event {
-                    Ok(Some(event)) => self.deliver(event).await,
+                    Ok(Some(event)) => self.listeners.deliver(event).await,
                     Ok(None) => return StreamEnd::Broken(Error::disconnected("the server closed it")),
                     Err(status) => return StreamEnd::Broken(status_to_error("the watch stream", &status)),
                 },
-                _ = sweep.tick() => if let Err(error) = self.sweep(requests) {
+                _ = sweep.tick() => if let Err(error) = self.listeners.sweep(requests) {
                     return StreamEnd::Broken(error);
                 },
             }
         }
     }
+}
 
+impl Listeners {
     /// Closes the watches without a listener.
     fn sweep(&mut self, requests: &mpsc::Sender<proto::WatchRequest>) -> Result<(), Error> {
-        let closed: Vec<u64> = self.listeners.iter().filter(|(_, l)| l.is_closed()).map(|(id, _)| *id).collect();
+        let closed: Vec<u64> = self.0.iter().filter(|(_, l)| l.is_closed()).map(|(id, _)| *id).collect();
         closed.into_iter().try_for_each(|id| self.handle(Command::Close { id }, requests))
     }
 
     fn handle(&mut self, command: Command, requests: &mpsc::Sender<proto::WatchRequest>) -> Result<(), Error> {
         let watch_command = match command {
             Command::Open { id, selection, listener } => {
-                self.listeners.insert(id, listener);
+                self.0.insert(id, listener);
                 WatchCommand::Open(Open { id, selection: Some(*selection) })
             }
             Command::Close { id } => {
-                if self.listeners.remove(&id).is_none() {
+                if self.0.remove(&id).is_none() {
                     return Ok(());
                 }
                 WatchCommand::Close(Close { id })
@@ -194,7 +200,7 @@ impl Multiplexer {
 
     async fn deliver(&mut self, event: proto::WatchEvent) {
         let id = event.id;
-        let Some(listener) = self.listeners.get(&id) else { return };
+        let Some(listener) = self.0.get(&id) else { return };
         let object = |event: proto::WatchEvent| RawObject {
             object: event.object,
             revision: event.revision,
@@ -211,20 +217,40 @@ impl Multiplexer {
                 Err(error) => Error::decode("watch error", error),
             }),
             Type::Closed => {
-                self.listeners.remove(&id);
+                self.0.remove(&id);
                 return;
             }
             Type::Unknown => return,
         };
         let is_last = message.is_err();
-        if listener.send(message).await.is_err() || is_last {
-            self.listeners.remove(&id);
+        // A listener that was dropped stays registered, so that its `Close` or the sweep ends the watch on the server.
+        let _ = listener.send(message).await;
+        if is_last {
+            self.0.remove(&id);
         }
     }
 
     async fn fail_all(&mut self, error: &Error) {
-        for (_, listener) in self.listeners.drain() {
+        for (_, listener) in self.0.drain() {
             let _ = listener.send(Err(error.clone())).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_watch_is_closed_although_an_event_arrived_after_its_listener_was_dropped() {
+        let (requests, mut sent) = mpsc::channel(REQUEST_CAPACITY);
+        let mut listeners = Listeners::default();
+        let (listener, _) = mpsc::channel(1);
+        listeners.handle(Command::Open { id: 7, selection: Box::default(), listener }, &requests).unwrap();
+        assert!(matches!(sent.try_recv().unwrap().request, Some(WatchCommand::Open(_))));
+
+        listeners.deliver(proto::WatchEvent { id: 7, r#type: Type::Added.into(), ..Default::default() }).await;
+        listeners.handle(Command::Close { id: 7 }, &requests).unwrap();
+        assert_eq!(sent.try_recv().unwrap().request, Some(WatchCommand::Close(Close { id: 7 })));
     }
 }
