@@ -55,8 +55,7 @@ pub(crate) fn validate_template_labels(
 }
 
 /// Validates a template whose Pods must always restart. `kind` names the workload.
-pub(crate) fn validate_restart_policy_always(spec: &Node<'_>, template: &Node<'_>, kind: &str, errors: &mut ErrorList) {
-    let _ = spec;
+pub(crate) fn validate_restart_policy_always(template: &Node<'_>, kind: &str, errors: &mut ErrorList) {
     let pod = template.get("spec");
     if pod.str("restartPolicy") != "Always" {
         errors.push(field::not_supported(&pod.path.child("restartPolicy"), &pod.str("restartPolicy"), ["Always"]));

@@ -307,6 +307,11 @@ fn flow_schemas_and_priority_levels() {
             "spec.rules[0]: Required value: at least one of resourceRules and nonResourceRules has to be non-empty",
         ),
         (
+            level_errors(json!({"queues": 16, "handSize": 16, "queueLengthLimit": 100})),
+            "spec.limited.limitResponse.queuing.handSize: Invalid value: 16: required entropy bits of deckSize 16 and \
+             handSize 16 should not be greater than 60",
+        ),
+        (
             level_errors(json!({"queues": 512, "handSize": 8, "queueLengthLimit": 100})),
             "spec.limited.limitResponse.queuing.handSize: Invalid value: 8: required entropy bits of deckSize 512 and \
              handSize 8 should not be greater than 60",

@@ -113,7 +113,7 @@ fn validate(set: &Value, errors: &mut ErrorList) {
         errors.push(field::invalid(&selector.path, selector.value, "empty selector is invalid for daemonset"));
     }
     workload::validate_template(&spec, errors);
-    workload::validate_restart_policy_always(&spec, &spec.get("template"), "DaemonSet", errors);
+    workload::validate_restart_policy_always(&spec.get("template"), "DaemonSet", errors);
     spec.nonnegative("minReadySeconds", errors);
     strategy(&spec.get("updateStrategy"), errors);
     spec.nonnegative("revisionHistoryLimit", errors);

@@ -78,7 +78,7 @@ fn validate(deployment: &Value, errors: &mut ErrorList) {
     workload::validate_selector(&spec, "deployment", errors);
     workload::validate_template_labels(&spec, false, Some("invalid label selector"), errors);
     workload::validate_template(&spec, errors);
-    workload::validate_restart_policy_always(&spec, &spec.get("template"), "ReplicaSet", errors);
+    workload::validate_restart_policy_always(&spec.get("template"), "ReplicaSet", errors);
     strategy(&spec.get("strategy"), errors);
     for key in ["minReadySeconds", "revisionHistoryLimit", "progressDeadlineSeconds"] {
         spec.nonnegative(key, errors);

@@ -76,5 +76,5 @@ fn validate(set: &Value, errors: &mut ErrorList) {
     workload::validate_selector(&spec, "deployment", errors);
     workload::validate_template_labels(&spec, false, Some("invalid label selector"), errors);
     workload::validate_template(&spec, errors);
-    workload::validate_restart_policy_always(&spec, &spec.get("template"), "ReplicaSet", errors);
+    workload::validate_restart_policy_always(&spec.get("template"), "ReplicaSet", errors);
 }

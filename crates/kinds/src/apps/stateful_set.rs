@@ -110,7 +110,7 @@ fn validate(set: &Value, errors: &mut ErrorList) {
     workload::validate_selector(&spec, "statefulset", errors);
     workload::validate_template_labels(&spec, false, Some(""), errors);
     validate_template(&spec, errors);
-    workload::validate_restart_policy_always(&spec, &spec.get("template"), "StatefulSet", errors);
+    workload::validate_restart_policy_always(&spec.get("template"), "StatefulSet", errors);
 }
 
 /// Validates the template together with what the set adds to each Pod: a hostname and the volumes of its claims.

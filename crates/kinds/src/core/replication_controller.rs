@@ -85,5 +85,5 @@ fn validate(controller: &Value, errors: &mut ErrorList) {
         errors.push(field::invalid(&labels.path, labels.value, "`selector` does not match template `labels`"));
     }
     errors.extend(pod_spec::validate_template(&template));
-    workload::validate_restart_policy_always(&spec, &template, "ReplicationController", errors);
+    workload::validate_restart_policy_always(&template, "ReplicationController", errors);
 }

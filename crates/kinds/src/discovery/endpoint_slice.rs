@@ -6,6 +6,7 @@ use crate::declarative::immutable;
 use crate::ip;
 use crate::metadata;
 use serde_json::Value;
+use std::collections::HashSet;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
@@ -139,16 +140,14 @@ fn validate_ports(root: &Node<'_>, errors: &mut ErrorList) {
         errors.push(field::too_many(&root.path.child("ports"), ports.len(), MAX_PORTS));
         return;
     }
-    let mut seen = Vec::new();
+    let mut seen = HashSet::new();
     for port in ports {
         let name = port.str("name");
         if !name.is_empty() {
             port.check_name("name", names::is_dns1123_label, errors);
         }
-        if seen.contains(&name) {
+        if !seen.insert(name) {
             errors.push(field::duplicate(&port.path.child("name"), name));
-        } else {
-            seen.push(name);
         }
         if port.has("protocol") {
             port.one_of("protocol", &["SCTP", "TCP", "UDP"], errors);

@@ -120,8 +120,8 @@ fn validate_queuing(queuing: &Node<'_>, errors: &mut ErrorList) {
     } else if queues > MAX_QUEUES {
         queuing.invalid("queues", format!("must not be greater than {MAX_QUEUES}"), errors);
     }
-    // The entropy that shuffle sharding needs to deal a hand of queues, in bits.
-    let bits: f64 = (0..hand_size.clamp(0, queues.max(0))).map(|dealt| ((queues - dealt) as f64).log2()).sum();
+    // Upstream's `RequiredEntropyBits`: an upper bound of the hash bits that dealing a hand of queues takes.
+    let bits = (queues as f64).log2() * hand_size as f64;
     if hand_size <= 0 {
         queuing.invalid("handSize", "must be positive", errors);
     } else if hand_size > queues {
