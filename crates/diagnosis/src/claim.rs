@@ -114,6 +114,11 @@ fn diagnose_pending(facts: &Facts, claim: &Object) -> Diagnosis {
             let message = format!("{claim} is waiting for a volume of the class {name}, which does not exist.");
             ("StorageClassNotFound", message, "kubectl get storageclass: name one of these, or create it".to_owned())
         }
+        Class::NameOnly(name) => {
+            let message =
+                format!("{claim} is waiting for a volume of the class {name}, and none matches ({requested}).");
+            ("FailedBinding", message, format!("create a PersistentVolume of the class {name} with {requested}"))
+        }
         Class::None => {
             let message = format!("{claim} names no class, and no volume without one fits it ({requested}).");
             let next = "create a volume that fits, or use a storage class with a provisioner".to_owned();
@@ -154,6 +159,8 @@ fn diagnose_pending(facts: &Facts, claim: &Object) -> Diagnosis {
 enum Class<'a> {
     Found(&'a Object),
     NotFound(String),
+    /// No StorageClass has this name, but manually created volumes do.
+    NameOnly(String),
     /// The claim has an empty class, or has none and there is no default.
     None,
     /// Classes could not be read.
@@ -172,7 +179,7 @@ fn resolve_class<'a>(facts: &'a Facts, claim: &Object) -> Class<'a> {
         _ if !facts.is_fully_listed("StorageClass") => Class::Unreadable,
         // Static volumes may use a class name for which no StorageClass exists.
         (None, Some(name)) if facts.all("PersistentVolume").any(|v| v.text("/spec/storageClassName") == name) => {
-            Class::None
+            Class::NameOnly(name.to_owned())
         }
         (None, Some(name)) => Class::NotFound(name.to_owned()),
         (None, None) => Class::None,

@@ -11,6 +11,13 @@ cases:
   objects:
   - {kind: PersistentVolumeClaim, metadata: {name: data, namespace: default, uid: c}, spec: {storageClassName: "", resources: {requests: {storage: 5Gi}}}, status: {phase: Pending}}
   - {kind: PersistentVolume, metadata: {name: v, uid: v}, spec: {capacity: {storage: 1Gi}}, status: {phase: Available}}
+- about: its class is only a name on static volumes, and none is large enough
+  why: PersistentVolumeClaim/default/data
+  answer: volume FailedBinding
+  says: ["a volume of the class manual", "create a PersistentVolume of the class manual with 5Gi"]
+  objects:
+  - {kind: PersistentVolumeClaim, metadata: {name: data, namespace: default, uid: c}, spec: {storageClassName: manual, resources: {requests: {storage: 5Gi}}}, status: {phase: Pending}}
+  - {kind: PersistentVolume, metadata: {name: v, uid: v}, spec: {storageClassName: manual, capacity: {storage: 1Gi}}, status: {phase: Available}}
 - about: its class does not exist
   why: PersistentVolumeClaim/default/data
   answer: volume StorageClassNotFound
