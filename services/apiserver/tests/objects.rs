@@ -54,6 +54,20 @@ async fn names_are_generated_and_dry_runs_write_nothing() {
     assert_eq!(cluster.get(&format!("{maps}/dry")).await.status, 404);
 }
 
+// Expected: upstream's `allocHealthCheckNodePort`, which allocates from the same bitmap as the node ports.
+#[tokio::test]
+async fn a_health_check_port_cannot_be_a_node_port_of_the_same_service() {
+    let cluster = Cluster::start().await;
+    let spec = json!({
+        "type": "LoadBalancer", "externalTrafficPolicy": "Local",
+        "healthCheckNodePort": 30500, "ports": [{"port": 80, "nodePort": 30500}],
+    });
+    let service = json!({"metadata": {"name": "s"}, "spec": spec});
+    let rejected = cluster.post("/api/v1/namespaces/default/services", &service).await;
+    let expected = "failed to allocate requested HealthCheck NodePort 30500: provided port is already allocated";
+    assert!(rejected.message().contains(expected), "{}", rejected.text);
+}
+
 #[tokio::test]
 async fn supports_all_three_patch_types() {
     let cluster = Cluster::start().await;

@@ -190,7 +190,7 @@ fn user_of(spec: &Value) -> UserInfo {
         .as_object()
         .into_iter()
         .flatten()
-        .map(|(k, v)| (k.to_ascii_lowercase(), tree::texts(v, &[])))
+        .map(|(key, values)| (key.clone(), tree::texts(values, &[])))
         .collect();
     UserInfo { name: text("user"), uid: text("uid"), groups: tree::texts(spec, &["groups"]), extra }
 }
@@ -261,4 +261,16 @@ fn fail_on_errors(errors: ErrorList) -> Result<(), Status> {
         return Ok(());
     }
     Err(Status::invalid(&GroupVersionKind::new("authorization.k8s.io", "v1", ""), "", errors))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Expected: upstream's `convertToUserInfoExtra`.
+    #[test]
+    fn the_keys_of_extra_keep_their_case() {
+        let user = user_of(&json!({"user": "jane", "extra": {"Scopes": ["a"]}}));
+        assert_eq!(user.extra, BTreeMap::from([("Scopes".to_owned(), vec!["a".to_owned()])]));
+    }
 }
