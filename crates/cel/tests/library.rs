@@ -121,6 +121,7 @@ fn function_errors() {
         ("[dyn(1)].flatten(-1)", "level must be non-negative"),
         ("[dyn('d'), dyn(3)].sort()", "list elements must have the same type"),
         ("[1].filter(x, x > 1).min()", "min called on empty list"),
+        ("('%' + 'f').format(['abc'])", "error during formatting: cannot format this string"),
         ("('%' + 's %s').format(['a'])", "index 1 out of range"),
         (
             "('%' + 'd').format([duration('30m2s')])",

@@ -145,7 +145,11 @@ impl Clause {
     }
 
     fn format(self, value: &Value) -> Result<String, String> {
-        let error = || self.type_error(&value.type_of()).unwrap_or_default();
+        let error = || {
+            let ty = value.type_of();
+            // The type can be acceptable and the value not, such as a string that is no number.
+            self.type_error(&ty).unwrap_or_else(|| format!("error during formatting: cannot format this {}", ty.name()))
+        };
         Ok(match (self, value) {
             (Self::Text, value) => format_value(value).ok_or_else(error)?,
             (Self::Decimal, Value::Int(value)) => value.to_string(),
