@@ -185,7 +185,7 @@ enable_unprivileged_ports = true
 enable_unprivileged_icmp = true
 image_pull_progress_timeout = "5m0s"
 stream_server_address = "127.0.0.1"
-stream_server_port = "{stream}"
+stream_server_port = "{stream_port}"
 
 [plugins."io.containerd.grpc.v1.cri".cni]
 bin_dir = {cni_plugins}

@@ -103,7 +103,7 @@ impl Estimator<'_> {
                 Some((_, node)) => Node { cost: Range::ONE, ..node.clone() },
                 None => Node { path: vec![name.trim_start_matches('.').into()], ..Node::with_cost(Range::ONE) },
             },
-            Kind::Select { operand, field, access: access } => {
+            Kind::Select { operand, field, access } => {
                 let is_free = match access {
                     Access::Has => true,
                     Access::Optional => false,

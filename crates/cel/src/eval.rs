@@ -72,7 +72,7 @@ impl<'a> Evaluator<'a> {
                 self.meter.charge(*cost)?;
                 self.read_local(*slot)
             }
-            Node::Select { operand, field, access: access, cost } => {
+            Node::Select { operand, field, access, cost } => {
                 let operand = self.eval_operand(operand, *cost)?;
                 if *access == Access::Has {
                     self.meter.charge(*cost)?;
@@ -97,7 +97,7 @@ impl<'a> Evaluator<'a> {
                 let [condition, if_true, if_false] = &**parts;
                 if self.eval(condition)?.as_bool()? { self.eval(if_true) } else { self.eval(if_false) }
             }
-            Node::Equals { operands, is_eq: is_eq } => {
+            Node::Equals { operands, is_eq } => {
                 let [a, b] = &**operands;
                 let (a, b) = (propagate_fatal(self.eval(a))?, propagate_fatal(self.eval(b))?);
                 let size = |side: &Result<Value, Error>| side.as_ref().map_or(1, Value::size);
@@ -113,7 +113,7 @@ impl<'a> Evaluator<'a> {
                     _ => Ok(Value::Bool(true)),
                 }
             }
-            Node::OptionalOr { operands, unwraps: unwraps } => {
+            Node::OptionalOr { operands, unwraps } => {
                 let [first, second] = &**operands;
                 match self.eval(first)? {
                     Value::Optional(None) => self.eval(second),
@@ -161,7 +161,7 @@ impl<'a> Evaluator<'a> {
                 self.check_limits(Value::Map(map))
             }
             Node::Fold(fold) => self.fold(fold),
-            Node::Bind { parts, is_lazy: is_lazy } => {
+            Node::Bind { parts, is_lazy } => {
                 let [value, result] = &**parts;
                 let value =
                     if *is_lazy { Local::Lazy(value) } else { Local::Ready(propagate_fatal(self.eval(value))?) };

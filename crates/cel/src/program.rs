@@ -252,7 +252,7 @@ impl Planner {
                 let has_constant_args = entries.iter().all(is_constant_entry);
                 Node::Map { entries, object: None }.constant_fold(has_constant_args)
             }
-            Kind::Struct { fields, object_type: object_type, .. } => {
+            Kind::Struct { fields, object_type, .. } => {
                 let plan_field =
                     |f: &Field| (Node::Constant(Value::String(f.name.clone())), self.plan(&f.value), f.optional);
                 Node::Map { entries: fields.iter().map(plan_field).collect(), object: object_type.clone() }

@@ -127,7 +127,7 @@ async fn serve(
     let (https, middleware) = (tls_settings.server_config(protocols)?, Middleware::new(&config.listeners, drain));
     let rest_listener =
         rest::Listener::open(engine.clone(), proxy, listener, &https, middleware, config.common.worker_threads)?;
-    tracing::info!(https = %rest_listener.address, grpc_listener = %grpc.address, "the API server is listening");
+    tracing::info!(https = %rest_listener.address, resources = %grpc.address, "the API server is listening");
     let shutdown = service.shutdown.clone();
     let grpc_audit_guard = audit_guard.clone();
     tasks.spawn("resources", OnPanic::Shutdown, async move {

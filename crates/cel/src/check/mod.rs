@@ -218,7 +218,7 @@ impl Checker<'_> {
 
     fn check_struct(&mut self, expr: &mut Expr) -> Type {
         let at = expr.at;
-        let Kind::Struct { name, fields, object_type: object_type } = &mut expr.kind else { return Type::Error };
+        let Kind::Struct { name, fields, object_type } = &mut expr.kind else { return Type::Error };
         let unprefixed = name.trim_start_matches('.');
         let Some(object) = self.env.object_type(unprefixed) else {
             if let Some(ty) = named_type(unprefixed) {

@@ -269,7 +269,7 @@ mod tests {
         }
         assert!(recent.0.len() <= CACHE_SIZE);
         assert_eq!(
-            recent.series().iter().filter_map(|event| Some(event.series.as_ref()?.count)).collect::<Vec<_>>(),
+            recent.ongoing().iter().filter_map(|event| Some(event.series.as_ref()?.count)).collect::<Vec<_>>(),
             [5]
         );
     }

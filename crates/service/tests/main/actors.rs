@@ -219,7 +219,7 @@ async fn messages_carry_the_trace_context_and_are_measured() {
 
     let _address = actor::spawn("polling", || Countdown(5), Limits::default());
     let handled = || exported(r#"trireme_actor_handling_duration_seconds_count{actor="polling"} 5"#);
-    poll::holds("polled inputs are timed too", handled).await.unwrap();
+    poll::until_true("polled inputs are timed too", handled).await.unwrap();
 
     let address = actor::spawn_instance("restarted", "one", factory, Limits::default());
     address.inject_panic().await;

@@ -302,7 +302,7 @@ impl State {
             delivered += delivery.delivered;
             if delivery.disconnected > 0 {
                 metrics::counter!("apiserver_terminated_watchers_total").increment(delivery.disconnected as u64);
-                tracing::warn!(watcher_count = delivery.disconnected, "terminated slow watchers");
+                tracing::warn!(watchers = delivery.disconnected, "terminated slow watchers");
             }
         }
         if let Some(span) = span {

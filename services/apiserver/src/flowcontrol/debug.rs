@@ -88,7 +88,7 @@ impl Documents for DebugEndpoints {
     }
 }
 
-fn level_row(LevelStatus { level: level, quiescing }: &LevelStatus) -> Row {
+fn level_row(LevelStatus { level, quiescing }: &LevelStatus) -> Row {
     let (active, waiting, running) = level.inspect(|queues| {
         let active = queues.queues().iter().filter(|queue| !queue.waiting.is_empty()).count();
         (active, queues.waiting(), queues.running())

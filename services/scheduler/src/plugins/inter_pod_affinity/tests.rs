@@ -50,7 +50,7 @@ fn anti_affinity_is_symmetric() {
 
 #[test]
 fn a_pod_in_a_selected_namespace_requeues() {
-    let bound = |name| app("1", name).on("a").set(&["metadata", "namespace"], "other".into()).info();
+    let bound = |name| app("1", name).on_node("a").set(&["metadata", "namespace"], "other".into()).info();
     let requeues = |term, name| {
         let pending = required(app("p", "web"), "podAffinity", term).info();
         InterPodAffinity.helps(&pending, &ClusterEvent::PodBound(bound(name)))
