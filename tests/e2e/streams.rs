@@ -21,7 +21,7 @@ fn spdy_kubectl(cluster: &Cluster, arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs a tool of the echo image in a Pod.
+/// Runs a subcommand of `/echo` in a Pod.
 fn exec(cluster: &Cluster, pod: &str, tool: &str) -> anyhow::Result<Output> {
     kubectl::run(spdy_kubectl(cluster, &["exec", pod, "--", "/echo", tool]), "")
 }
@@ -117,7 +117,7 @@ fn streaming_works_over_spdy() -> anyhow::Result<()> {
     let first = lines.recv_timeout(LONG_TIMEOUT).context("port-forward printed nothing")?;
     let port = first.strip_prefix("Forwarding from 127.0.0.1:").and_then(|rest| rest.split(' ').next());
     let port = port.with_context(|| first.clone())?.parse()?;
-    // Each is a pair of streams on the same connection.
+    // Each request opens a pair of streams on the same connection.
     for path in ["/one", "/two", "/three"] {
         let response = http_get("127.0.0.1", port, path)?;
         ensure!(response.contains(&format!("GET {path}\n")), "{response}");

@@ -34,7 +34,7 @@ pub(crate) fn require(present: bool, message: &str) -> anyhow::Result<()> {
     if present { Ok(()) } else { Err(Unavailable(message.to_owned()).into()) }
 }
 
-/// Installs what a complete cluster needs, including the bus.
+/// Installs what a complete cluster needs, including the NATS server.
 pub(crate) fn run() -> anyhow::Result<()> {
     install(&requirements::for_cluster())
 }
@@ -47,7 +47,8 @@ pub(crate) fn with_clients() -> anyhow::Result<()> {
     [Tool::NEXTEST, Tool::KUBECTL, Tool::HELM].iter().try_for_each(Tool::ensure)
 }
 
-/// Installs a Docker Engine, the Compose plugin and the contents of the stand-in images.
+/// Installs a Docker Engine, the Compose plugin and the binaries for the locally built substitutes of third-party
+/// images.
 pub(crate) fn docker() -> anyhow::Result<()> {
     binaries(requirements::DOCKER)?;
     [tools::COMPOSE, tools::CRICTL, tools::JAEGER].iter().chain(&tools::CONTAINERD).try_for_each(GoBinary::ensure)

@@ -68,7 +68,7 @@ async fn read_config_map(client: &Client, namespace: &str, name: &str, key: &str
     Ok(config_map.data.and_then(|mut data| data.remove(key)).unwrap_or_default())
 }
 
-/// Only inline data: the document is not trusted yet, and must not name a file of this machine.
+/// Only inline data: the document is not trusted yet, and must not reference a local file.
 fn inline_ca(document: &str) -> Option<String> {
     let cluster = kubeconfig::File::parse(document.as_bytes()).ok()?.clusters.pop()?.cluster;
     String::from_utf8(kubeconfig::load_data_or_file(&cluster.certificate_authority_data, "", "/".as_ref()).ok()??).ok()

@@ -5,27 +5,7 @@ use serde_json::Value;
 use trireme_machinery::labels::Selector;
 use trireme_machinery::quantity::Quantity;
 
-static NULL: Value = Value::Null;
-
-/// The value at a dotted path, `null` if there is none.
-pub(crate) fn at<'a>(obj: &'a Value, path: &str) -> &'a Value {
-    path.split('.').try_fold(obj, |value, key| value.get(key)).unwrap_or(&NULL)
-}
-
-/// The string at a path, empty if there is none.
-pub(crate) fn str<'a>(obj: &'a Value, path: &str) -> &'a str {
-    at(obj, path).as_str().unwrap_or_default()
-}
-
-/// The items at a path.
-pub(crate) fn list<'a>(obj: &'a Value, path: &str) -> &'a [Value] {
-    at(obj, path).as_array().map_or(&[], Vec::as_slice)
-}
-
-/// The number at a path, 0 if there is none.
-pub(crate) fn int(obj: &Value, path: &str) -> i64 {
-    at(obj, path).as_i64().unwrap_or_default()
-}
+use crate::json::{at, int, list, str};
 
 /// A cell with the string at a path.
 pub(crate) fn text(obj: &Value, path: &str) -> Value {

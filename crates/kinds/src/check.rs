@@ -86,7 +86,7 @@ impl<'a> Node<'a> {
     }
 
     /// Whether the field `key` is `true`.
-    pub(crate) fn flag(&self, key: &str) -> bool {
+    pub(crate) fn is_true(&self, key: &str) -> bool {
         self.value.get(key) == Some(&Value::Bool(true))
     }
 

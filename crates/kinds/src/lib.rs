@@ -27,6 +27,7 @@ mod fn_hooks;
 mod hooks;
 mod internal;
 mod ip;
+mod json;
 mod kind;
 pub mod metadata;
 mod registry;

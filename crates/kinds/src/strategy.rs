@@ -40,7 +40,7 @@ impl Strategy {
     }
 
     /// A strategy that validates the new object against the old.
-    pub(crate) fn checked(check: CheckUpdate) -> Self {
+    pub(crate) fn with_validation(check: CheckUpdate) -> Self {
         Self::new(move |new, old, _| {
             let mut errors = ErrorList::new();
             check(new, old, &mut errors);
@@ -50,7 +50,7 @@ impl Strategy {
 
     /// A strategy for which upstream validates only the metadata.
     pub(crate) fn unchecked() -> Self {
-        Self::checked(|_, _, _| {})
+        Self::with_validation(|_, _, _| {})
     }
 
     /// Resets the field to its old value, so the client does not take ownership of it.

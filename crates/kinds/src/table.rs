@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::cells;
+use crate::{cells, json};
 
 /// Computes the cell of one column.
 pub type CellFn = fn(&Value, Timestamp) -> Value;
@@ -58,7 +58,7 @@ pub(crate) const AGE: TableColumn =
 /// When the object was created.
 const CREATED_AT: TableColumn =
     column("Created At", "date", Description::Field(METADATA, "creationTimestamp"), |o, _| {
-        cells::at(o, "metadata.creationTimestamp").clone()
+        json::at(o, "metadata.creationTimestamp").clone()
     });
 
 /// The columns of kinds that have none of their own.

@@ -154,7 +154,7 @@ impl Identity {
         }
     }
 
-    /// The store's operator, for backups and etcdctl.
+    /// The store's administrator, for backups and etcdctl.
     #[must_use]
     pub fn operator() -> Self {
         Self::client("operator", CaName::Store, "operator", Some("operators"))
@@ -215,7 +215,7 @@ impl Identity {
         Self::client("cloud-controller", CaName::Cluster, "system:cloud-controller-manager", None)
     }
 
-    /// `trireme:recorder`.
+    /// `trireme:recorder`, the service that stores the history of objects.
     #[must_use]
     pub fn recorder() -> Self {
         Self::client("recorder", CaName::Cluster, "trireme:recorder", None)

@@ -1,7 +1,8 @@
 //! Deployments in one namespace.
 //!
-//! No kubelet confirms that a Pod has stopped, so the Pods have a grace period of zero. Both API servers then mark a
-//! deleted Pod and remove it at once, which are the two writes that a kubelet's confirmation would take.
+//! No kubelet confirms that a Pod has stopped, so the Pods have a grace period of zero. Trireme and kube-apiserver then
+//! set a deleted Pod's `deletionTimestamp` and remove it at once, which are the two writes that a kubelet's
+//! confirmation would take.
 
 use std::{io::BufRead as _, time::Duration};
 

@@ -101,7 +101,7 @@ async fn every_version_serves_every_stored_object() {
 
     // They are converted when they are next written, even without changes.
     let path = format!("{}/one", collection_path("v1"));
-    assert!(cluster.rewrite(&path).await && !cluster.rewrite(&path).await);
+    assert!(cluster.noop_update_writes(&path).await && !cluster.noop_update_writes(&path).await);
     let stored = cluster.stored("/registry/stable.example.com/endpoints/a/one").await;
     assert_eq!(v2_fields(&serde_json::from_slice(&stored).unwrap()), expected);
 

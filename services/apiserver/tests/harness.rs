@@ -382,7 +382,7 @@ impl Cluster {
 
     /// Writes an object back unchanged, as `kubectl get -o json | kubectl replace -f -` does. Returns whether a write
     /// occurred.
-    pub(crate) async fn rewrite(&self, path: &str) -> bool {
+    pub(crate) async fn noop_update_writes(&self, path: &str) -> bool {
         let fetched = self.get(path).await;
         let put = self.put(path, &fetched.json()).await;
         assert_eq!((fetched.status, put.status), (200, 200), "{}\n{}", fetched.text, put.text);

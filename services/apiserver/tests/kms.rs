@@ -145,8 +145,10 @@ async fn kms_plugin_encrypts_secrets() {
     // A new seed does not cause a rewrite, but a new key does, even one that appears at runtime (the server polls every
     // 20 seconds).
     let second = "/api/v1/namespaces/a/secrets/second";
-    assert!(!cluster.rewrite(second).await);
+    assert!(!cluster.noop_update_writes(second).await);
     plugin.key.store(2, Ordering::SeqCst);
-    poll::until_some("the new key", 2 * TIMEOUT, async || cluster.rewrite(second).await.then_some(())).await.unwrap();
+    poll::until_some("the new key", 2 * TIMEOUT, async || cluster.noop_update_writes(second).await.then_some(()))
+        .await
+        .unwrap();
     assert_eq!(stored_key_id(&cluster, "second").await, "2");
 }

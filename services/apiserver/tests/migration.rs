@@ -1,4 +1,5 @@
-//! An update that changes nothing moves an object to the current key, storage version and defaults, once.
+//! An update that changes nothing rewrites an object with the current encryption key, storage version and defaults,
+//! once.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -38,8 +39,8 @@ async fn rotates_secret_encryption_keys() {
         (json!({"aesgcm": {"keys": [key(4)]}}), "k8s:enc:aesgcm:v1:key4:"),
     ] {
         restart(&mut cluster, &[&provider, &previous]).await;
-        assert!(!cluster.rewrite(&format!("{SECRET}?dryRun=All")).await);
-        assert!(cluster.rewrite(SECRET).await && !cluster.rewrite(SECRET).await, "{prefix}");
+        assert!(!cluster.noop_update_writes(&format!("{SECRET}?dryRun=All")).await);
+        assert!(cluster.noop_update_writes(SECRET).await && !cluster.noop_update_writes(SECRET).await, "{prefix}");
         assert!(cluster.stored("/registry/secrets/a/s").await.starts_with(prefix.as_bytes()), "{prefix}");
         previous = provider;
     }
@@ -93,7 +94,7 @@ async fn custom_resources_move_to_new_defaults_and_a_new_storage_version() {
     wait_until_served(&cluster).await;
     cluster.post(CRONTABS, &json!({"metadata": {"name": "x"}, "spec": {"image": "i"}})).await;
     let object = format!("{CRONTABS}/x");
-    assert!(!cluster.rewrite(&object).await);
+    assert!(!cluster.noop_update_writes(&object).await);
 
     let version = |name: &str, storage: bool| {
         let schema = &crd(&json!({"type": "integer", "default": 1}))["spec"]["versions"][0]["schema"];
@@ -102,8 +103,8 @@ async fn custom_resources_move_to_new_defaults_and_a_new_storage_version() {
     let set_versions =
         async |versions: Value| cluster.merge(CRD, &json!({"spec": {"versions": versions}})).await.status;
     let migrate = async || -> Value {
-        cluster.wait_for("a write", async || cluster.rewrite(&object).await.then_some(())).await;
-        assert!(!cluster.rewrite(&object).await);
+        cluster.wait_for("a write", async || cluster.noop_update_writes(&object).await.then_some(())).await;
+        assert!(!cluster.noop_update_writes(&object).await);
         serde_json::from_slice(&cluster.stored("/registry/stable.example.com/crontabs/a/x").await).unwrap()
     };
     assert_eq!(set_versions(json!([version("v1", true)])).await, 200);

@@ -1,4 +1,5 @@
-//! Lets the cached Pods of one controller share their containers and tolerations, which are a quarter of their size.
+//! Lets the cached Pods of one controller share their containers and tolerations, which are a quarter of a cached Pod's
+//! size.
 
 use std::sync::Arc;
 
@@ -11,11 +12,11 @@ use crate::slim::{Container, Pod};
 /// The maximum number of controllers, so that deleted ones do not accumulate.
 const CAPACITY: usize = 8192;
 
-/// The parts of each controller's latest Pod, by the controller's UID.
-pub(crate) struct Interner(LookupCache<Parts, String>);
+/// The fields of each controller's latest Pod, by the controller's UID.
+pub(crate) struct Interner(LookupCache<SharedFields, String>);
 
 #[derive(Clone, PartialEq)]
-struct Parts {
+struct SharedFields {
     containers: Arc<[Container]>,
     tolerations: Option<Arc<[Toleration]>>,
 }
@@ -27,13 +28,13 @@ impl Default for Interner {
 }
 
 impl Interner {
-    /// Replaces parts of the Pod with equal ones of an earlier Pod.
+    /// Replaces fields of the Pod with equal ones of an earlier Pod.
     pub(crate) fn intern(&self, pod: &mut Pod) {
         let (Some(controller), Some(spec)) = (owner::controller_of(&pod.metadata), &mut pod.spec) else { return };
-        let parts = Parts { containers: spec.containers.clone(), tolerations: spec.tolerations.clone() };
-        match self.0.get(&controller.uid).filter(|shared| *shared == parts) {
-            Some(shared) => Parts { containers: spec.containers, tolerations: spec.tolerations } = shared,
-            None => self.0.put_without_ttl(controller.uid.clone(), parts),
+        let fields = SharedFields { containers: spec.containers.clone(), tolerations: spec.tolerations.clone() };
+        match self.0.get(&controller.uid).filter(|shared| *shared == fields) {
+            Some(shared) => SharedFields { containers: spec.containers, tolerations: spec.tolerations } = shared,
+            None => self.0.put_without_ttl(controller.uid.clone(), fields),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The scheduler's view of the cluster: nodes, their Pods, and the Pods that it has just placed.
 //!
-//! A placed Pod is *assumed*: it counts against its node's resources at once, before the binding appears in the watch.
-//! The watch event confirms it, and a failed binding removes it.
+//! A scheduled Pod is *assumed*: it counts against its node's resources at once, before the binding appears in the
+//! watch. The watch event confirms it, and a failed binding removes it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

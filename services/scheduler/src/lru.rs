@@ -1,7 +1,7 @@
 //! A small least-recently-used list.
 //!
-//! Unlike [`trireme_service::cache::LookupCache`], it needs no `Hash` for its keys, which are parts of a Pod's spec, and
-//! its values are updated in place.
+//! Unlike [`trireme_service::cache::LookupCache`], it needs no `Hash` for its keys, which are parts of a Pod's spec,
+//! and its values are updated in place.
 
 /// At most `CAPACITY` entries, searched linearly from the most recently used.
 #[derive(Debug)]

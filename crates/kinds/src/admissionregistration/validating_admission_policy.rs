@@ -9,13 +9,13 @@ use trireme_machinery::meta;
 use trireme_machinery::names;
 
 use super::validate::expression;
-use crate::cells;
 use crate::check::Node;
 use crate::conditions;
 use crate::definition::Definition;
 use crate::rules::NameRule;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, literal};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -25,7 +25,7 @@ pub(crate) fn definition() -> Definition {
         .cluster_scoped()
         .category("api-extensions")
         .generation()
-        .status(Strategy::checked(validate_status).resets(&["metadata"]))
+        .status(Strategy::with_validation(validate_status).resets(&["metadata"]))
         .conditional_update()
         .table(TABLE)
         .check(validate)
@@ -51,9 +51,9 @@ static TABLE: &[TableColumn] = &[
 
 /// The kind of a policy's parameters.
 pub(crate) fn param_kind(policy: &Value) -> String {
-    match cells::at(policy, "spec.paramKind") {
+    match json::at(policy, "spec.paramKind") {
         Value::Null => "<unset>".to_owned(),
-        kind => format!("{}/{}", cells::str(kind, "apiVersion"), cells::str(kind, "kind")),
+        kind => format!("{}/{}", json::str(kind, "apiVersion"), json::str(kind, "kind")),
     }
 }
 

@@ -6,10 +6,10 @@ use crate::check::Node;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::rules::NameRule;
 use crate::table::{AGE, NAME, TableColumn, column, literal};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -49,8 +49,8 @@ static TABLE: &[TableColumn] = &[
 
 /// The parameters that a binding names.
 pub(crate) fn param_ref(binding: &Value) -> String {
-    let reference = cells::at(binding, "spec.paramRef");
-    match (cells::str(reference, "name"), cells::str(reference, "namespace")) {
+    let reference = json::at(binding, "spec.paramRef");
+    match (json::str(reference, "name"), json::str(reference, "namespace")) {
         ("", _) => "<unset>".to_owned(),
         (name, "") => format!("*/{name}"),
         (name, namespace) => format!("{namespace}/{name}"),

@@ -25,7 +25,7 @@ pub(crate) fn definition() -> Definition {
         .category("api-extensions")
         .stored_at("apiextensions.k8s.io/customresourcedefinitions")
         .generation()
-        .status(Strategy::checked(validate::update_status))
+        .status(Strategy::with_validation(validate::update_status))
         .conditional_update()
         .hooks(CustomResourceDefinition)
 }
@@ -71,7 +71,7 @@ impl Hooks for CustomResourceDefinition {
 /// Adds the storage version to the stored versions.
 fn record_stored_version(definition: &mut Value) {
     let versions = Node::field(definition, "spec").list("versions");
-    let Some(storage) = versions.iter().find(|version| version.flag("storage")).map(|version| version.str("name"))
+    let Some(storage) = versions.iter().find(|version| version.is_true("storage")).map(|version| version.str("name"))
     else {
         return;
     };

@@ -91,7 +91,7 @@ fn spec(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) 
     }
     self::validate_names(&crd_names, errors);
     conversion(&spec.get("conversion"), errors);
-    if spec.flag("preserveUnknownFields") {
+    if spec.is_true("preserveUnknownFields") {
         let detail =
             "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
         spec.invalid("preserveUnknownFields", detail, errors);
@@ -131,7 +131,7 @@ fn validate_versions(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mu
     {
         reject("must contain unique version names");
     }
-    if versions.iter().filter(|version| version.flag("storage")).count() != 1 {
+    if versions.iter().filter(|version| version.is_true("storage")).count() != 1 {
         reject("must have exactly one version marked as storage version");
     }
     for part in hoisted_parts(spec, &versions, "schema", "validation") {
@@ -184,9 +184,9 @@ fn go_format(spec: &Node<'_>, versions: &[Node<'_>]) -> String {
         };
         go_json_object([
             ("Name", go::json(&version.str("name").into())),
-            ("Served", version.flag("served").to_string()),
-            ("Storage", version.flag("storage").to_string()),
-            ("Deprecated", version.flag("deprecated").to_string()),
+            ("Served", version.is_true("served").to_string()),
+            ("Storage", version.is_true("storage").to_string()),
+            ("Deprecated", version.is_true("deprecated").to_string()),
             ("DeprecationWarning", json(version, "deprecationWarning")),
             ("Schema", per_version("schema", "")),
             ("Subresources", per_version("subresources", "")),
@@ -201,7 +201,7 @@ fn validate_deprecation(version: &Node<'_>, errors: &mut ErrorList) {
     let Some(warning) = version.get_opt("deprecationWarning") else { return };
     let text = warning.text();
     let mut reject = |detail: String| errors.push(field::invalid(&warning.path, text, detail));
-    if !version.flag("deprecated") {
+    if !version.is_true("deprecated") {
         return reject("can only be set for deprecated versions".to_owned());
     }
     if text.len() > 256 {
@@ -430,7 +430,7 @@ fn validate_status(definition: &Value, errors: &mut ErrorList) {
     }
     let versions = Node::field(definition, "spec").list("versions");
     let has = |list: &[Node<'_>], name: &str| list.iter().any(|stored| stored.text() == name);
-    for version in versions.iter().filter(|version| version.flag("storage") && !has(&stored, version.str("name"))) {
+    for version in versions.iter().filter(|version| version.is_true("storage") && !has(&stored, version.str("name"))) {
         errors.push(field::invalid(&at, value, format!("must have the storage version {}", version.str("name"))));
     }
     for version in stored.iter().filter(|stored| !versions.iter().any(|version| version.str("name") == stored.text())) {

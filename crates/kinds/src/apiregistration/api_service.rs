@@ -1,10 +1,10 @@
 //! APIService (v1 of apiregistration.k8s.io).
 
 use crate::admissionregistration::validate::service_port;
-use crate::cells;
 use crate::check::Node;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::json;
 use crate::rules::NameRule;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, literal};
@@ -22,7 +22,7 @@ pub(crate) fn definition() -> Definition {
         .cluster_scoped()
         .category("api-extensions")
         .stored_at("apiregistration.k8s.io/apiservices")
-        .status(Strategy::checked(validate_status).resets(&["metadata"]))
+        .status(Strategy::with_validation(validate_status).resets(&["metadata"]))
         .conditional_update()
         .hooks(ApiService)
 }
@@ -38,16 +38,16 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn service(api_service: &Value) -> Value {
-    match cells::at(api_service, "spec.service") {
+    match json::at(api_service, "spec.service") {
         Value::Null => "Local".into(),
-        service => format!("{}/{}", cells::str(service, "namespace"), cells::str(service, "name")).into(),
+        service => format!("{}/{}", json::str(service, "namespace"), json::str(service, "name")).into(),
     }
 }
 
 fn availability(api_service: &Value) -> Value {
-    let conditions = cells::list(api_service, "status.conditions");
+    let conditions = json::list(api_service, "status.conditions");
     let Some(condition) = conditions.iter().find(|c| c["type"] == "Available") else { return "Unknown".into() };
-    match (cells::str(condition, "status"), cells::str(condition, "reason")) {
+    match (json::str(condition, "status"), json::str(condition, "reason")) {
         (status @ "True", _) | (status, "") => status.into(),
         (status, reason) => format!("{status} ({reason})").into(),
     }
@@ -69,7 +69,7 @@ impl Hooks for ApiService {
 
     fn prepare_create(&self, service: &mut Value, ctx: &Context<'_>) {
         // A locally served APIService is available from the start.
-        if cells::at(service, "spec.service").is_null() {
+        if json::at(service, "spec.service").is_null() {
             service["status"]["conditions"] = json!([{
                 "type": "Available",
                 "status": "True",
@@ -115,7 +115,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
             let detail = "local APIServices may not have a caBundle";
             errors.push(field::invalid(&spec.path.child("caBundle"), &format!("{size} bytes"), detail));
         }
-        if spec.flag("insecureSkipTLSVerify") {
+        if spec.is_true("insecureSkipTLSVerify") {
             let detail = "local APIServices may not have insecureSkipTLSVerify";
             spec.invalid("insecureSkipTLSVerify", detail, errors);
         }
@@ -124,7 +124,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     service.required("namespace", errors);
     service.required("name", errors);
     service_port(&service, errors);
-    if spec.flag("insecureSkipTLSVerify") && !spec.is_empty("caBundle") {
+    if spec.is_true("insecureSkipTLSVerify") && !spec.is_empty("caBundle") {
         spec.invalid("insecureSkipTLSVerify", "may not be true if caBundle is present", errors);
     }
 }

@@ -19,7 +19,7 @@ pub(crate) fn definition() -> Definition {
         .short_names(&["ds"])
         .category("all")
         .generation()
-        .status(Strategy::checked(validate_status))
+        .status(Strategy::with_validation(validate_status))
         .hooks(DaemonSet)
 }
 

@@ -1,6 +1,5 @@
 //! Deployment (v1 of apps).
 
-use crate::cells;
 use crate::check::{Node, immutable};
 use crate::core::pod_warnings;
 use crate::definition::Definition;
@@ -8,6 +7,7 @@ use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, literal, wide};
 use crate::workload;
+use crate::{cells, json};
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 
@@ -18,7 +18,7 @@ pub(crate) fn definition() -> Definition {
         .category("all")
         .generation()
         .scale()
-        .status(Strategy::checked(validate_status).resets(&["metadata", "labels"]))
+        .status(Strategy::with_validation(validate_status).resets(&["metadata", "labels"]))
         .hooks(Deployment)
 }
 
@@ -58,7 +58,7 @@ impl Hooks for Deployment {
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Ready", "string", literal("Number of the pod with ready state"), |o, _| {
-        format!("{}/{}", cells::int(o, "status.readyReplicas"), cells::int(o, "spec.replicas")).into()
+        format!("{}/{}", json::int(o, "status.readyReplicas"), json::int(o, "spec.replicas")).into()
     }),
     column("Up-to-date", "string", field("apps.v1.DeploymentStatus", "updatedReplicas"), |o, _| {
         cells::number(o, "status.updatedReplicas")
@@ -79,7 +79,7 @@ fn validate(deployment: &Value, errors: &mut ErrorList) {
     workload::validate_template_labels(&spec, false, Some("invalid label selector"), errors);
     workload::validate_template(&spec, errors);
     workload::validate_restart_policy_always(&spec.get("template"), "ReplicaSet", errors);
-    strategy(&spec.get("strategy"), errors);
+    validate_strategy(&spec.get("strategy"), errors);
     for key in ["minReadySeconds", "revisionHistoryLimit", "progressDeadlineSeconds"] {
         spec.nonnegative(key, errors);
     }
@@ -88,7 +88,7 @@ fn validate(deployment: &Value, errors: &mut ErrorList) {
     }
 }
 
-fn strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
+fn validate_strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
     match strategy.str("type") {
         "Recreate" => {
             strategy.forbidden("rollingUpdate", "may not be specified when strategy `type` is 'Recreate'", errors)

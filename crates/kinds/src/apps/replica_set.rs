@@ -18,7 +18,7 @@ pub(crate) fn definition() -> Definition {
         .category("all")
         .generation()
         .scale()
-        .status(Strategy::checked(workload::validate_replicas_status))
+        .status(Strategy::with_validation(workload::validate_replicas_status))
         .hooks(ReplicaSet)
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::cells;
 use crate::check::{NOT_NEGATIVE, Node, immutable};
 use crate::core::storage_warnings;
 use crate::core::{pod_spec, pod_warnings};
@@ -12,6 +11,7 @@ use crate::rules::NameRule;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, images, literal};
 use crate::workload;
+use crate::{cells, json};
 use serde_json::{Value, json};
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
@@ -24,7 +24,7 @@ pub(crate) fn definition() -> Definition {
         .name_rule(NameRule::Label)
         .generation()
         .scale()
-        .status(Strategy::checked(validate_status))
+        .status(Strategy::with_validation(validate_status))
         .hooks(StatefulSet)
 }
 
@@ -43,7 +43,7 @@ impl Hooks for StatefulSet {
             let path = if old.is_some() { claim.path.child("Spec") } else { claim.path };
             warnings.extend(storage_warnings::for_claim_spec(&Node { value: &claim.value["spec"], path }));
         }
-        if cells::int(set, "spec.revisionHistoryLimit") < 0 {
+        if json::int(set, "spec.revisionHistoryLimit") < 0 {
             let detail = "a negative value retains all historical revisions; a value >= 0 is recommended";
             warnings.push(format!("spec.revisionHistoryLimit: {detail}"));
         }
@@ -80,7 +80,7 @@ impl Hooks for StatefulSet {
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Ready", "string", literal("Number of the pod with ready state"), |o, _| {
-        format!("{}/{}", cells::int(o, "status.readyReplicas"), cells::int(o, "spec.replicas")).into()
+        format!("{}/{}", json::int(o, "status.readyReplicas"), json::int(o, "spec.replicas")).into()
     }),
     AGE,
     containers(|o, _| cells::names(o, "spec.template.spec.containers")),
@@ -126,7 +126,7 @@ fn validate_template(spec: &Node<'_>, errors: &mut ErrorList) {
             let mut volumes: Vec<Value> =
                 claims.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}})).collect();
             let declared = pod.get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
-            volumes.extend(declared.into_iter().filter(|v| !claims.contains(cells::str(v, "name"))));
+            volumes.extend(declared.into_iter().filter(|v| !claims.contains(json::str(v, "name"))));
             pod.insert("volumes".to_owned(), volumes.into());
         }
     }

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::cells;
+use crate::json;
 
 const CONDITIONS: &str = "autoscaling.alpha.kubernetes.io/conditions";
 pub(super) const METRICS: &str = "autoscaling.alpha.kubernetes.io/metrics";
@@ -211,7 +211,7 @@ fn source_to_v2(source: &str, old: &Value, is_status: bool) -> Value {
 fn source_to_v1(source: &str, old: &Value, is_status: bool) -> Value {
     let mut out = json!({});
     for (flat, nested) in identity_fields(source) {
-        let value = cells::at(old, &nested.join("."));
+        let value = json::at(old, &nested.join("."));
         if !value.is_null() {
             out[*flat] = value.clone();
         }

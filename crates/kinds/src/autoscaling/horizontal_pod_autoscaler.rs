@@ -6,11 +6,11 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -18,7 +18,7 @@ pub(crate) fn definition() -> Definition {
         .short_names(&["hpa"])
         .category("all")
         .generation()
-        .status(Strategy::checked(validate_status))
+        .status(Strategy::with_validation(validate_status))
         .hooks(HorizontalPodAutoscaler)
 }
 
@@ -39,7 +39,7 @@ impl Hooks for HorizontalPodAutoscaler {
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         let target = |obj: &Value| {
-            let target = cells::at(obj, "spec.scaleTargetRef");
+            let target = json::at(obj, "spec.scaleTargetRef");
             (target["apiVersion"].clone(), target["kind"].clone())
         };
         let is_unchanged = target(new) == target(old);
@@ -52,7 +52,7 @@ impl Hooks for HorizontalPodAutoscaler {
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Reference", "string", field("autoscaling.v2.HorizontalPodAutoscalerSpec", "scaleTargetRef"), |o, _| {
-        format!("{}/{}", cells::str(o, "spec.scaleTargetRef.kind"), cells::str(o, "spec.scaleTargetRef.name")).into()
+        format!("{}/{}", json::str(o, "spec.scaleTargetRef.kind"), json::str(o, "spec.scaleTargetRef.name")).into()
     }),
     column("Targets", "string", field("autoscaling.v2.HorizontalPodAutoscalerSpec", "metrics"), |o, _| {
         targets(o).into()
@@ -69,13 +69,13 @@ static TABLE: &[TableColumn] = &[
 
 /// The MinPods cell: `spec.minReplicas`, or `<unset>`.
 pub(crate) fn min_pods(autoscaler: &Value) -> Value {
-    cells::at(autoscaler, "spec.minReplicas").as_i64().map_or_else(|| "<unset>".to_owned(), |n| n.to_string()).into()
+    json::at(autoscaler, "spec.minReplicas").as_i64().map_or_else(|| "<unset>".to_owned(), |n| n.to_string()).into()
 }
 
 /// The current and target values of each metric.
 pub(crate) fn targets(autoscaler: &Value) -> String {
-    let statuses = cells::list(autoscaler, "status.currentMetrics");
-    let targets: Vec<String> = cells::list(autoscaler, "spec.metrics")
+    let statuses = json::list(autoscaler, "status.currentMetrics");
+    let targets: Vec<String> = json::list(autoscaler, "spec.metrics")
         .iter()
         .enumerate()
         .map(|(i, spec)| format_target(spec, statuses.get(i).unwrap_or(&Value::Null)))
@@ -88,7 +88,7 @@ pub(crate) fn targets(autoscaler: &Value) -> String {
 }
 
 fn format_target(spec: &Value, status: &Value) -> String {
-    let (source, is_resource) = match cells::str(spec, "type") {
+    let (source, is_resource) = match json::str(spec, "type") {
         "External" => ("external", false),
         "Pods" => ("pods", false),
         "Object" => ("object", false),
@@ -103,7 +103,7 @@ fn format_target(spec: &Value, status: &Value) -> String {
     let desired = &spec["target"];
     let by_average = !desired["averageValue"].is_null();
     if is_resource {
-        let name = cells::str(spec, "name");
+        let name = json::str(spec, "name");
         if by_average {
             return format!("{name}: {}/{}", amount(&current["averageValue"]), amount(&desired["averageValue"]));
         }

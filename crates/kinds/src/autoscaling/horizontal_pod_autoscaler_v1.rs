@@ -18,7 +18,7 @@ pub(crate) fn definition() -> Definition {
         .category("all")
         .stored_as("autoscaling/v2")
         .generation()
-        .status(Strategy::checked(validate_status))
+        .status(Strategy::with_validation(validate_status))
         .hooks(HorizontalPodAutoscalerV1)
 }
 

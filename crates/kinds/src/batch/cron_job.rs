@@ -8,11 +8,11 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta;
 use trireme_machinery::path::Path;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wide};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -75,7 +75,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn suspended(job: &Value) -> Value {
-    match cells::at(job, "spec.suspend").as_bool() {
+    match json::at(job, "spec.suspend").as_bool() {
         Some(true) => "True".into(),
         Some(false) => "False".into(),
         None => "<unset>".into(),
@@ -83,7 +83,7 @@ fn suspended(job: &Value) -> Value {
 }
 
 fn last_schedule(job: &Value, now: Timestamp) -> Value {
-    match cells::at(job, "status.lastScheduleTime") {
+    match json::at(job, "status.lastScheduleTime") {
         Value::Null => "<none>".into(),
         time => cells::since(time, now).into(),
     }
@@ -100,7 +100,7 @@ fn validate_all(job: &Value, old: Option<&Value>, errors: &mut ErrorList) {
     }
     let spec = Node::field(job, "spec");
     if spec.required("schedule", errors) {
-        schedule::validate(&spec, old.is_some_and(|old| cells::str(old, "spec.schedule").contains("TZ")), errors);
+        schedule::validate(&spec, old.is_some_and(|old| json::str(old, "spec.schedule").contains("TZ")), errors);
     }
     if let Some(zone) = spec.get_opt("timeZone")
         && old.is_none_or(|old| old["spec"]["timeZone"] != *zone.value)
@@ -116,7 +116,7 @@ fn validate_all(job: &Value, old: Option<&Value>, errors: &mut ErrorList) {
     if template.has("selector") {
         template.invalid("selector", "`selector` will be auto-generated", errors);
     }
-    if template.flag("manualSelector") {
+    if template.is_true("manualSelector") {
         errors.push(field::not_supported(&template.path.child("manualSelector"), &true, ["nil", "false"]));
     }
 }

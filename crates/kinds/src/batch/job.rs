@@ -13,11 +13,11 @@ use trireme_machinery::names;
 use trireme_machinery::path::Path;
 use trireme_machinery::tree;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, literal, wide};
+use crate::{cells, json};
 
 const ORPHAN_WARNING: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to \
                          remove them or set propagationPolicy=Orphan to suppress this warning";
@@ -27,7 +27,7 @@ pub(crate) fn definition() -> Definition {
     Definition::new("batch", "v1", "Job", "jobs")
         .category("all")
         .generation()
-        .status(Strategy::checked(super::status::validate))
+        .status(Strategy::with_validation(super::status::validate))
         .orphans_by_default()
         .propagation_warning(ORPHAN_WARNING)
         .hooks(Job)
@@ -50,19 +50,19 @@ impl Hooks for Job {
     }
 
     fn selectable_field(&self, job: &Value, _: &str) -> String {
-        cells::int(job, "status.succeeded").to_string()
+        json::int(job, "status.succeeded").to_string()
     }
 
     fn prepare_create(&self, job: &mut Value, _: &Context<'_>) {
-        if cells::at(job, "spec.manualSelector") != &Value::Bool(true) {
+        if json::at(job, "spec.manualSelector") != &Value::Bool(true) {
             generate_selector(job);
         }
     }
 
     fn settle_stored(&self, job: &mut Value) {
         // A Job without labels gets its Pod template's labels when it is read back.
-        let labels = cells::at(job, "spec.template.metadata.labels").clone();
-        if cells::at(job, "metadata.labels").as_object().is_none_or(Map::is_empty) && !labels.is_null() {
+        let labels = json::at(job, "spec.template.metadata.labels").clone();
+        if json::at(job, "metadata.labels").as_object().is_none_or(Map::is_empty) && !labels.is_null() {
             job["metadata"]["labels"] = labels;
         }
     }
@@ -114,8 +114,8 @@ fn status(job: &Value) -> &'static str {
 }
 
 fn completions(job: &Value) -> String {
-    let (succeeded, parallelism) = (cells::int(job, "status.succeeded"), cells::int(job, "spec.parallelism"));
-    match cells::at(job, "spec.completions").as_i64() {
+    let (succeeded, parallelism) = (json::int(job, "status.succeeded"), json::int(job, "spec.parallelism"));
+    match json::at(job, "spec.completions").as_i64() {
         Some(desired) => format!("{succeeded}/{desired}"),
         None if parallelism > 1 => format!("{succeeded}/1 of {parallelism}"),
         None => format!("{succeeded}/1"),
@@ -123,7 +123,7 @@ fn completions(job: &Value) -> String {
 }
 
 fn duration(job: &Value, now: Timestamp) -> String {
-    let time = |path: &str| cells::str(job, path).parse::<Timestamp>().ok();
+    let time = |path: &str| json::str(job, path).parse::<Timestamp>().ok();
     match (time("status.startTime"), time("status.completionTime")) {
         (None, _) => String::new(),
         (Some(start), end) => cells::human_duration(end.unwrap_or(now).as_second() - start.as_second()),
@@ -146,7 +146,7 @@ const CONTROLLER_UID: &str = "batch.kubernetes.io/controller-uid";
 
 fn validate_generated_selector(job: &Value, errors: &mut ErrorList) {
     let spec = Node::field(job, "spec");
-    if spec.flag("manualSelector") || !spec.has("selector") {
+    if spec.is_true("manualSelector") || !spec.has("selector") {
         return;
     }
     let (name, uid) = (meta::name(job), meta::uid(job));

@@ -162,7 +162,7 @@ impl Update<'_> {
         }
         let is_resuming = self.was_true("Suspended")
             && conditions::find(self.new, "Suspended").is_some_and(|condition| condition["status"] == "False");
-        if old_status.has(START) && self.field_changed(START) && !spec.flag("suspend") && !is_resuming {
+        if old_status.has(START) && self.field_changed(START) && !spec.is_true("suspend") && !is_resuming {
             status.invalid(START, "field is immutable for unsuspended job once set", errors);
         }
     }
@@ -180,7 +180,7 @@ impl Update<'_> {
                 status.invalid(key, format!("{key}>0 is invalid for finished job"), errors);
             }
         }
-        let never_starts = spec.flag("suspend") && spec.opt_int("completions") == Some(0);
+        let never_starts = spec.is_true("suspend") && spec.opt_int("completions") == Some(0);
         if needs_validation("startTime") && !never_starts {
             status.required_with_detail("startTime", "startTime is required for finished job", errors);
         }

@@ -4,8 +4,8 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::{conditions, tree};
 
-use crate::cells;
 use crate::check::{Node, immutable, immutable_struct};
+use crate::json;
 use crate::strategy::reset;
 
 /// Follows upstream's `ValidateJobSpecUpdate`.
@@ -44,7 +44,7 @@ fn validate_completions(new: &Node<'_>, old: &Node<'_>, errors: &mut ErrorList) 
 /// Whether a Job is suspended and has no running Pods.
 fn is_suspended_and_idle(job: &Value) -> bool {
     let has_stopped = job["status"]["startTime"].is_null() || conditions::is_true(job, "Suspended");
-    job["spec"]["suspend"] == true && has_stopped && cells::int(job, "status.active") == 0
+    job["spec"]["suspend"] == true && has_stopped && json::int(job, "status.active") == 0
 }
 
 /// A job queue may change the Pods' scheduling, resources and metadata, but nothing else.

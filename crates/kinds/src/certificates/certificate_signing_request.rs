@@ -13,7 +13,7 @@ use crate::definition::{Definition, UPDATE_VERBS};
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
 use crate::table::{AGE, NAME, TableColumn, column, field, literal};
-use crate::{cells, signers};
+use crate::{cells, json, signers};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -79,7 +79,7 @@ static TABLE: &[TableColumn] = &[
         "string",
         field("certificates.v1.CertificateSigningRequestSpec", "expirationSeconds"),
         |o, _| {
-            cells::at(o, "spec.expirationSeconds")
+            json::at(o, "spec.expirationSeconds")
                 .as_i64()
                 .map_or_else(|| "<none>".to_owned(), cells::human_duration)
                 .into()
@@ -99,7 +99,7 @@ const SIGNER_DESCRIPTION: &str = "Requested signer for the request. It is a qual
                       select on this field using `spec.signerName`.";
 
 fn condition(request: &Value) -> String {
-    let has_condition = |ty: &str| cells::list(request, "status.conditions").iter().any(|c| c["type"] == ty);
+    let has_condition = |ty: &str| json::list(request, "status.conditions").iter().any(|c| c["type"] == ty);
     let mut text = if has_condition("Denied") {
         "Denied"
     } else if has_condition("Approved") {
@@ -111,7 +111,7 @@ fn condition(request: &Value) -> String {
     if has_condition("Failed") {
         text.push_str(",Failed");
     }
-    if !cells::str(request, "status.certificate").is_empty() {
+    if !json::str(request, "status.certificate").is_empty() {
         text.push_str(",Issued");
     }
     text

@@ -4,12 +4,12 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
 use super::{pod_certificate_spec, pod_certificate_status};
-use crate::cells;
 use crate::check::{Node, immutable};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{NAME, TableColumn, column, field, literal, wide};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -72,7 +72,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn state(request: &Value) -> &str {
-    let types = cells::list(request, "status.conditions").iter().rev().filter_map(|c| c["type"].as_str());
+    let types = json::list(request, "status.conditions").iter().rev().filter_map(|c| c["type"].as_str());
     types.into_iter().find(|ty| matches!(*ty, "Issued" | "Denied" | "Failed")).unwrap_or("Pending")
 }
 

@@ -18,7 +18,7 @@ const APPROVAL_CONDITIONS: [&str; 2] = ["Approved", "Denied"];
 
 /// The strategy for approvers (upstream's `csrApprovalStrategy`).
 pub(super) fn approval_strategy() -> Strategy {
-    Strategy::checked(validate_approval)
+    Strategy::with_validation(validate_approval)
         .resets(&["spec"])
         .resets(&["status", "certificate"])
         .with_prepare(populate_timestamps)
@@ -26,7 +26,7 @@ pub(super) fn approval_strategy() -> Strategy {
 
 /// The strategy for signers (upstream's `csrStatusStrategy`).
 pub(super) fn status_strategy() -> Strategy {
-    Strategy::checked(validate_status).never_owns(CONDITIONS).with_prepare(|new, old, ctx| {
+    Strategy::with_validation(validate_status).never_owns(CONDITIONS).with_prepare(|new, old, ctx| {
         preserve_approval(new, old);
         populate_timestamps(new, old, ctx);
     })

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::table::{NAME, TableColumn, column, literal};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -26,7 +26,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn health(component: &Value, key: &str) -> Value {
-    let condition = cells::list(component, "conditions").iter().find(|c| c["type"] == "Healthy");
+    let condition = json::list(component, "conditions").iter().find(|c| c["type"] == "Healthy");
     match (key, condition) {
         ("status", None) => "Unknown".into(),
         ("status", Some(c)) if c["status"] == "True" => "Healthy".into(),

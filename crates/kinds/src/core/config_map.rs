@@ -5,9 +5,9 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::json;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
 /// The definition of this kind.
@@ -46,7 +46,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn key_count(config_map: &Value, field: &str) -> usize {
-    cells::at(config_map, field).as_object().map_or(0, serde_json::Map::len)
+    json::at(config_map, field).as_object().map_or(0, serde_json::Map::len)
 }
 
 fn validate(config_map: &Value, errors: &mut ErrorList) {

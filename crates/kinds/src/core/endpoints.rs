@@ -6,9 +6,9 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, field};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -32,20 +32,20 @@ static TABLE: &[TableColumn] = &[
 
 fn format_endpoints(endpoints: &Value) -> String {
     let mut entries = Vec::new();
-    for subset in cells::list(endpoints, "subsets") {
-        let addresses = cells::list(subset, "addresses");
-        let ports = cells::list(subset, "ports");
+    for subset in json::list(endpoints, "subsets") {
+        let addresses = json::list(subset, "addresses");
+        let ports = json::list(subset, "ports");
         if ports.is_empty() {
-            entries.extend(addresses.iter().map(|a| cells::str(a, "ip").to_owned()));
+            entries.extend(addresses.iter().map(|a| json::str(a, "ip").to_owned()));
         }
         for port in ports {
-            entries.extend(addresses.iter().map(|a| match cells::str(a, "ip") {
-                ip if ip.contains(':') => format!("[{ip}]:{}", cells::int(port, "port")),
-                ip => format!("{ip}:{}", cells::int(port, "port")),
+            entries.extend(addresses.iter().map(|a| match json::str(a, "ip") {
+                ip if ip.contains(':') => format!("[{ip}]:{}", json::int(port, "port")),
+                ip => format!("{ip}:{}", json::int(port, "port")),
             }));
         }
     }
-    cells::truncated_list(&entries, 3, if cells::list(endpoints, "subsets").is_empty() { "<none>" } else { "" })
+    cells::truncated_list(&entries, 3, if json::list(endpoints, "subsets").is_empty() { "<none>" } else { "" })
 }
 
 fn validate(endpoints: &Value, errors: &mut ErrorList) {

@@ -4,11 +4,11 @@ use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
 use crate::table::{TableColumn, column, field, wide};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -47,11 +47,11 @@ impl Hooks for Event {
 
     fn selectable_field(&self, event: &Value, name: &str) -> String {
         match name {
-            "source" => match cells::str(event, "source.component") {
-                "" => cells::str(event, "reportingComponent").to_owned(),
+            "source" => match json::str(event, "source.component") {
+                "" => json::str(event, "reportingComponent").to_owned(),
                 component => component.to_owned(),
             },
-            name => cells::str(event, name).to_owned(),
+            name => json::str(event, name).to_owned(),
         }
     }
 
@@ -70,7 +70,7 @@ pub(crate) static TABLE: &[TableColumn] = &[
         cells::text(o, "involvedObject.fieldPath")
     }),
     wide("Source", "string", field("core.v1.Event", "source"), |o, _| source(o, "source").into()),
-    column("Message", "string", field("core.v1.Event", "message"), |o, _| cells::str(o, "message").trim().into()),
+    column("Message", "string", field("core.v1.Event", "message"), |o, _| json::str(o, "message").trim().into()),
     wide("First Seen", "string", field("core.v1.Event", "firstTimestamp"), |o, now| {
         first_seen(o, now, "firstTimestamp").into()
     }),
@@ -83,15 +83,15 @@ pub(crate) static TABLE: &[TableColumn] = &[
 
 /// When an event was first seen; `legacy_field` is the field that old recorders fill.
 pub(crate) fn first_seen(event: &Value, now: Timestamp, legacy_field: &str) -> String {
-    match cells::at(event, legacy_field) {
-        Value::Null => cells::since(cells::at(event, "eventTime"), now),
+    match json::at(event, legacy_field) {
+        Value::Null => cells::since(json::at(event, "eventTime"), now),
         time => cells::since(time, now),
     }
 }
 
 fn last_seen(event: &Value, now: Timestamp) -> String {
-    match (cells::at(event, "series.lastObservedTime"), cells::at(event, "lastTimestamp")) {
-        (Value::Null, _) if !cells::at(event, "series").is_null() => "<unknown>".to_owned(),
+    match (json::at(event, "series.lastObservedTime"), json::at(event, "lastTimestamp")) {
+        (Value::Null, _) if !json::at(event, "series").is_null() => "<unknown>".to_owned(),
         (Value::Null, Value::Null) => first_seen(event, now, "firstTimestamp"),
         (Value::Null, time) | (time, _) => cells::since(time, now),
     }
@@ -99,24 +99,24 @@ fn last_seen(event: &Value, now: Timestamp) -> String {
 
 /// How often an event happened.
 pub(crate) fn count(event: &Value, legacy_field: &str) -> i64 {
-    match cells::at(event, "series.count").as_i64() {
+    match json::at(event, "series.count").as_i64() {
         Some(count) => count,
-        None => cells::int(event, legacy_field).max(1),
+        None => json::int(event, legacy_field).max(1),
     }
 }
 
 /// The object that an event is about, as `pod/web`.
 pub(crate) fn object(event: &Value, field: &str) -> String {
     let (kind, name) =
-        (cells::str(event, &format!("{field}.kind")).to_lowercase(), cells::str(event, &format!("{field}.name")));
+        (json::str(event, &format!("{field}.kind")).to_lowercase(), json::str(event, &format!("{field}.name")));
     if name.is_empty() { kind } else { format!("{kind}/{name}") }
 }
 
 /// The component that reported an event.
 pub(crate) fn source(event: &Value, legacy_field: &str) -> String {
     let first_non_empty = |a: &str, b: &str| {
-        let a = cells::str(event, a);
-        if a.is_empty() { cells::str(event, b).to_owned() } else { a.to_owned() }
+        let a = json::str(event, a);
+        if a.is_empty() { json::str(event, b).to_owned() } else { a.to_owned() }
     };
     let component = first_non_empty(
         &format!("{legacy_field}.component"),

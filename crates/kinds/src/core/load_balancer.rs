@@ -5,7 +5,7 @@ use trireme_machinery::field::ErrorList;
 use trireme_machinery::names;
 
 use crate::check::Node;
-use crate::{cells, ip};
+use crate::{ip, json};
 
 /// Follows upstream's `ValidateLoadBalancerStatus`.
 pub(super) fn validate_service(new: &Value, old: &Value, errors: &mut ErrorList) {
@@ -38,7 +38,7 @@ pub(crate) fn validate_ingress(new: &Value, old: &Value, errors: &mut ErrorList)
 fn validate_ip(ingress: &Node<'_>, old: &Value, errors: &mut ErrorList) {
     let address = ingress.str("ip");
     if !address.is_empty()
-        && cells::list(old, "status.loadBalancer.ingress").iter().all(|previous| previous["ip"] != address)
+        && json::list(old, "status.loadBalancer.ingress").iter().all(|previous| previous["ip"] != address)
     {
         errors.extend(ip::validate_address(&ingress.path.child("ip"), address));
     }

@@ -1,6 +1,5 @@
 //! Namespace (v1).
 
-use crate::cells;
 use crate::check::Node;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
@@ -8,6 +7,7 @@ use crate::metadata;
 use crate::rules::NameRule;
 use crate::strategy::{Strategy, reset};
 use crate::table::{AGE, NAME, TableColumn, column, literal};
+use crate::{cells, json};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use trireme_machinery::field::{self, ErrorList};
@@ -21,8 +21,8 @@ pub(crate) fn definition() -> Definition {
         .cluster_scoped()
         .short_names(&["ns"])
         .only_verbs(&["create", "delete", "get", "list", "patch", "update", "watch"])
-        .update_subresource("finalize", &["update"], Strategy::checked(validate_finalize).resets(&["status"]))
-        .status(Strategy::checked(validate_status))
+        .update_subresource("finalize", &["update"], Strategy::with_validation(validate_finalize).resets(&["status"]))
+        .status(Strategy::with_validation(validate_status))
         .name_rule(NameRule::Label)
         .hooks(Namespace)
 }
@@ -46,7 +46,7 @@ impl Hooks for Namespace {
             meta::set_label(namespace, "kubernetes.io/metadata.name", &name);
         }
         namespace["status"] = json!({"phase": "Active"});
-        let mut finalizers = cells::list(namespace, "spec.finalizers").to_vec();
+        let mut finalizers = json::list(namespace, "spec.finalizers").to_vec();
         if !finalizers.iter().any(|f| f == "kubernetes") {
             finalizers.push("kubernetes".into());
         }
@@ -62,7 +62,7 @@ impl Hooks for Namespace {
     }
 
     fn is_held(&self, namespace: &Value) -> bool {
-        !cells::list(namespace, "spec.finalizers").is_empty()
+        !json::list(namespace, "spec.finalizers").is_empty()
     }
 
     fn validate(&self, namespace: &Value, _: &Context<'_>) -> ErrorList {
@@ -91,7 +91,7 @@ fn validate_finalize(new: &Value, _: &Value, errors: &mut ErrorList) {
 /// The phase must reflect exactly whether the namespace is being deleted.
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
     let (expected, state) = if meta::is_deleting(new) { ("Terminating", "not empty") } else { ("Active", "empty") };
-    let phase = cells::str(new, "status.phase");
+    let phase = json::str(new, "status.phase");
     if phase != expected {
         let detail = format!("may only be '{expected}' if `deletionTimestamp` is {state}");
         errors.push(field::invalid(&Path::new("status").child("Phase"), phase, detail));

@@ -12,11 +12,11 @@ use trireme_machinery::path::Path;
 use serde_json::{Map, Value, json};
 use trireme_machinery::meta;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field, literal, wide};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -25,7 +25,7 @@ pub(crate) fn definition() -> Definition {
         .short_names(&["no"])
         .stored_at("minions")
         .group_subresource("proxy", "NodeProxyOptions", &["create", "delete", "get", "patch", "update"])
-        .status(Strategy::checked(node_status::validate_update).with_prepare(node_status::prepare))
+        .status(Strategy::with_validation(node_status::validate_update).with_prepare(node_status::prepare))
         .created_with_status()
         .hooks(NodeHooks)
 }
@@ -58,7 +58,7 @@ impl Hooks for NodeHooks {
     }
 
     fn selectable_field(&self, node: &Value, name: &str) -> String {
-        (cells::at(node, name) == &Value::Bool(true)).to_string()
+        (json::at(node, name) == &Value::Bool(true)).to_string()
     }
 
     fn warnings(&self, node: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
@@ -130,13 +130,13 @@ const ROLE_PREFIX: &str = "node-role.kubernetes.io/";
 const ROLE_LABEL: &str = "kubernetes.io/role";
 
 fn status(node: &Value) -> String {
-    let ready = cells::list(node, "status.conditions").iter().rfind(|c| c["type"] == "Ready");
+    let ready = json::list(node, "status.conditions").iter().rfind(|c| c["type"] == "Ready");
     let ready = match ready.map(|c| c["status"] == "True") {
         Some(true) => "Ready",
         Some(false) => "NotReady",
         None => "Unknown",
     };
-    let cordoned = cells::at(node, "spec.unschedulable") == &Value::Bool(true);
+    let cordoned = json::at(node, "spec.unschedulable") == &Value::Bool(true);
     format!("{ready}{}", if cordoned { ",SchedulingDisabled" } else { "" })
 }
 
@@ -154,12 +154,12 @@ fn roles(node: &Value) -> String {
 }
 
 fn address(node: &Value, ty: &str) -> String {
-    let found = cells::list(node, "status.addresses").iter().find(|a| a["type"] == ty);
-    found.map_or("<none>", |a| cells::str(a, "address")).to_owned()
+    let found = json::list(node, "status.addresses").iter().find(|a| a["type"] == ty);
+    found.map_or("<none>", |a| json::str(a, "address")).to_owned()
 }
 
 fn kernel(node: &Value) -> String {
-    let info = |key: &str| cells::str(node, &format!("status.nodeInfo.{key}"));
+    let info = |key: &str| json::str(node, &format!("status.nodeInfo.{key}"));
     let version = if info("kernelVersion").is_empty() { "<unknown>" } else { info("kernelVersion") };
     match info("architecture") {
         "" => version.to_owned(),
@@ -171,7 +171,7 @@ fn validate(node: &Value, errors: &mut ErrorList) {
     let spec = Node::field(node, "spec");
     validate_taints(&spec, errors);
     node_status::validate(node, errors);
-    if let Some(swap) = cells::at(node, "status.nodeInfo.swap.capacity").as_i64().filter(|swap| *swap <= 0) {
+    if let Some(swap) = json::at(node, "status.nodeInfo.swap.capacity").as_i64().filter(|swap| *swap <= 0) {
         errors.push(field::invalid(&Path::new("metadata").child("nodeSwapStatus").child("capacity"), &swap, POSITIVE));
     }
     let ranges = spec.list("podCIDRs");

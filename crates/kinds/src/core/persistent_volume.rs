@@ -9,11 +9,11 @@ use trireme_machinery::meta;
 use trireme_machinery::names;
 use trireme_machinery::tree;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field, literal, wide};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -96,7 +96,7 @@ impl Hooks for PersistentVolume {
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Capacity", "string", field("core.v1.PersistentVolumeSpec", "capacity"), |o, _| {
-        cells::quantity(&cells::at(o, "spec.capacity")["storage"]).into()
+        cells::quantity(&json::at(o, "spec.capacity")["storage"]).into()
     }),
     column("Access Modes", "string", field("core.v1.PersistentVolumeSpec", "accessModes"), |o, _| {
         cells::access_modes(o, "spec.accessModes")
@@ -125,15 +125,15 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn claim(volume: &Value) -> String {
-    match cells::at(volume, "spec.claimRef") {
+    match json::at(volume, "spec.claimRef") {
         Value::Null => String::new(),
-        claim => format!("{}/{}", cells::str(claim, "namespace"), cells::str(claim, "name")),
+        claim => format!("{}/{}", json::str(claim, "namespace"), json::str(claim, "name")),
     }
 }
 
 fn storage_class(volume: &Value) -> String {
     let legacy = meta::annotation(volume, "volume.beta.kubernetes.io/storage-class");
-    legacy.unwrap_or_else(|| cells::str(volume, "spec.storageClassName")).to_owned()
+    legacy.unwrap_or_else(|| json::str(volume, "spec.storageClassName")).to_owned()
 }
 
 /// The fields of a volume's spec that are not sources.

@@ -6,18 +6,18 @@ use serde_json::{Value, json};
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::meta;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field, literal, wide};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "PersistentVolumeClaim", "persistentvolumeclaims")
         .returns_deleted()
         .short_names(&["pvc"])
-        .status(Strategy::checked(claim_update::validate_status))
+        .status(Strategy::with_validation(claim_update::validate_status))
         .hooks(PersistentVolumeClaim)
 }
 
@@ -64,11 +64,11 @@ fn drop_unsupported_data_sources(claim: &mut Value, old: Option<&Value>) {
     let was_set = |key: &str| old.is_some_and(|old| !old["spec"][key].is_null());
     let Some(spec) = claim["spec"].as_object_mut() else { return };
     let is_kind = |source: &Value, kind: &str, group: &str| {
-        cells::str(source, "kind") == kind && cells::str(source, "apiGroup") == group
+        json::str(source, "kind") == kind && json::str(source, "apiGroup") == group
     };
     let source = spec.get("dataSource").cloned().unwrap_or_default();
     let reference = spec.get("dataSourceRef").cloned().unwrap_or_default();
-    if !cells::str(&reference, "namespace").is_empty() && !was_set("dataSourceRef") {
+    if !json::str(&reference, "namespace").is_empty() && !was_set("dataSourceRef") {
         spec.remove("dataSourceRef");
     }
     if was_set("dataSource") || was_set("dataSourceRef") || spec.contains_key("dataSourceRef") {
@@ -104,16 +104,16 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn is_bound(claim: &Value) -> bool {
-    !cells::str(claim, "spec.volumeName").is_empty()
+    !json::str(claim, "spec.volumeName").is_empty()
 }
 
 fn capacity(claim: &Value) -> String {
-    if is_bound(claim) { cells::quantity(&cells::at(claim, "status.capacity")["storage"]) } else { String::new() }
+    if is_bound(claim) { cells::quantity(&json::at(claim, "status.capacity")["storage"]) } else { String::new() }
 }
 
 fn storage_class(claim: &Value) -> String {
     let legacy = meta::annotation(claim, "volume.beta.kubernetes.io/storage-class");
-    legacy.unwrap_or_else(|| cells::str(claim, "spec.storageClassName")).to_owned()
+    legacy.unwrap_or_else(|| json::str(claim, "spec.storageClassName")).to_owned()
 }
 
 /// Keeps `dataSource` and `dataSourceRef` in sync where both can express the source.

@@ -6,10 +6,10 @@ use trireme_machinery::gvk::GroupVersionKind;
 
 use super::pod_create;
 use super::{pod_spec, pod_table, pod_update, pod_warnings, qos};
-use crate::cells;
 use crate::check::Node;
 use crate::definition::{Definition, UPDATE_VERBS};
 use crate::hooks::{Context, Hooks};
+use crate::json;
 use crate::strategy::{Strategy, reset};
 use crate::table::TableColumn;
 
@@ -81,8 +81,8 @@ impl Hooks for Pod {
 
     fn selectable_field(&self, pod: &Value, name: &str) -> String {
         match name {
-            "spec.hostNetwork" => (cells::at(pod, name) == &Value::Bool(true)).to_string(),
-            name => cells::str(pod, name).to_owned(),
+            "spec.hostNetwork" => (json::at(pod, name) == &Value::Bool(true)).to_string(),
+            name => json::str(pod, name).to_owned(),
         }
     }
 
@@ -94,7 +94,7 @@ impl Hooks for Pod {
         pod_create::complete(pod);
         let class = qos::class(pod);
         let mut status = json!({"phase": "Pending", "qosClass": class});
-        if !cells::list(pod, "spec.schedulingGates").is_empty() {
+        if !json::list(pod, "spec.schedulingGates").is_empty() {
             let message = "Scheduling is blocked due to non-empty scheduling gates";
             status["conditions"] = json!([{
                 "type": "PodScheduled", "status": "False", "reason": "SchedulingGated", "message": message,
@@ -130,9 +130,9 @@ impl Hooks for Pod {
 
     fn graceful_delete(&self, pod: &Value, requested: Option<i64>) -> Option<i64> {
         let period =
-            requested.or_else(|| cells::at(pod, "spec.terminationGracePeriodSeconds").as_i64()).unwrap_or_default();
-        let is_terminal = matches!(cells::str(pod, "status.phase"), "Failed" | "Succeeded");
-        if cells::str(pod, "spec.nodeName").is_empty() || is_terminal {
+            requested.or_else(|| json::at(pod, "spec.terminationGracePeriodSeconds").as_i64()).unwrap_or_default();
+        let is_terminal = matches!(json::str(pod, "status.phase"), "Failed" | "Succeeded");
+        if json::str(pod, "spec.nodeName").is_empty() || is_terminal {
             return Some(0);
         }
         Some(if period < 0 { 1 } else { period })
@@ -157,7 +157,7 @@ fn prepare_status(new: &mut Value, old: &Value, _: &Context<'_>) {
 /// Preserves the observed generations if the new status omits them.
 fn preserve_observed_generations(new: &mut Value, old: &Value) {
     let preserve = |new: &mut Value, old: Option<&Value>| {
-        if cells::int(new, "observedGeneration") == 0
+        if json::int(new, "observedGeneration") == 0
             && let (Some(map), Some(old)) = (new.as_object_mut(), old)
             && let Some(generation) = old.get("observedGeneration")
         {
@@ -165,7 +165,7 @@ fn preserve_observed_generations(new: &mut Value, old: &Value) {
         }
     };
     preserve(&mut new["status"], old.get("status"));
-    let mut old_conditions: Vec<&Value> = cells::list(old, "status.conditions").iter().collect();
+    let mut old_conditions: Vec<&Value> = json::list(old, "status.conditions").iter().collect();
     for condition in new["status"].get_mut("conditions").and_then(Value::as_array_mut).into_iter().flatten() {
         if let Some(at) = old_conditions.iter().position(|old| old["type"] == condition["type"]) {
             preserve(condition, Some(old_conditions.remove(at)));

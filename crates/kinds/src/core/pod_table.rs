@@ -4,8 +4,8 @@ use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::{conditions, meta};
 
-use crate::cells;
 use crate::table::{AGE, NAME, TableColumn, column, field, literal, wide};
+use crate::{cells, json};
 
 /// The table's columns.
 pub(super) static TABLE: &[TableColumn] = &[
@@ -26,7 +26,7 @@ pub(super) static TABLE: &[TableColumn] = &[
     ),
     AGE,
     wide("IP", "string", field("core.v1.PodStatus", "podIP"), |o, _| {
-        cells::list(o, "status.podIPs").first().map_or_else(|| "<none>".into(), |ip| cells::text_or(ip, "ip", "<none>"))
+        json::list(o, "status.podIPs").first().map_or_else(|| "<none>".into(), |ip| cells::text_or(ip, "ip", "<none>"))
     }),
     wide("Node", "string", field("core.v1.PodSpec", "nodeName"), |o, _| cells::text_or(o, "spec.nodeName", "<none>")),
     wide("Nominated Node", "string", field("core.v1.PodStatus", "nominatedNodeName"), |o, _| {
@@ -36,11 +36,11 @@ pub(super) static TABLE: &[TableColumn] = &[
 ];
 
 fn readiness_gates(pod: &Value) -> String {
-    let gates = cells::list(pod, "spec.readinessGates");
+    let gates = json::list(pod, "spec.readinessGates");
     if gates.is_empty() {
         return "<none>".to_owned();
     }
-    let passed = gates.iter().filter(|g| conditions::is_true(pod, cells::str(g, "conditionType"))).count();
+    let passed = gates.iter().filter(|g| conditions::is_true(pod, json::str(g, "conditionType"))).count();
     format!("{passed}/{}", gates.len())
 }
 
@@ -67,11 +67,11 @@ struct Restarts {
 }
 
 fn summary(pod: &Value, now: Timestamp) -> Summary {
-    let phase = cells::str(pod, "status.phase");
-    let is_gated = cells::list(pod, "status.conditions")
+    let phase = json::str(pod, "status.phase");
+    let is_gated = json::list(pod, "status.conditions")
         .iter()
         .any(|c| c["type"] == "PodScheduled" && c["reason"] == "SchedulingGated");
-    let reason = match cells::str(pod, "status.reason") {
+    let reason = match json::str(pod, "status.reason") {
         _ if is_gated => "SchedulingGated",
         "" => phase,
         reason => reason,
@@ -84,7 +84,7 @@ fn summary(pod: &Value, now: Timestamp) -> Summary {
     }
     let Tally { mut reason, ready, restarts } = tally;
     if meta::is_deleting(pod) {
-        if cells::str(pod, "status.reason") == "NodeLost" {
+        if json::str(pod, "status.reason") == "NodeLost" {
             reason = "Unknown".to_owned();
         } else if !matches!(phase, "Failed" | "Succeeded") {
             reason = "Terminating".to_owned();
@@ -96,15 +96,15 @@ fn summary(pod: &Value, now: Timestamp) -> Summary {
         }
         _ => restarts.count.to_string(),
     };
-    let sidecars = cells::list(pod, "spec.initContainers").iter().filter(|c| c["restartPolicy"] == "Always");
-    let total = cells::list(pod, "spec.containers").len() + sidecars.count();
+    let sidecars = json::list(pod, "spec.initContainers").iter().filter(|c| c["restartPolicy"] == "Always");
+    let total = json::list(pod, "spec.containers").len() + sidecars.count();
     Summary { ready: format!("{ready}/{total}"), reason, restarts }
 }
 
 /// Why a container terminated.
 fn termination_reason(terminated: &Value) -> String {
-    match (cells::str(terminated, "reason"), cells::int(terminated, "signal")) {
-        ("", 0) => format!("ExitCode:{}", cells::int(terminated, "exitCode")),
+    match (json::str(terminated, "reason"), json::int(terminated, "signal")) {
+        ("", 0) => format!("ExitCode:{}", json::int(terminated, "exitCode")),
         ("", signal) => format!("Signal:{signal}"),
         (reason, _) => reason.to_owned(),
     }
@@ -116,18 +116,18 @@ impl Tally {
     /// Counts the init containers up to the first that blocks the rest. Returns whether none blocks, and the sidecars'
     /// restarts.
     fn count_init_containers(&mut self, pod: &Value) -> (bool, Restarts) {
-        let inits = cells::list(pod, "spec.initContainers");
+        let inits = json::list(pod, "spec.initContainers");
         let mut sidecars = Restarts::default();
-        for (i, container) in cells::list(pod, "status.initContainerStatuses").iter().enumerate() {
-            let name = cells::str(container, "name");
+        for (i, container) in json::list(pod, "status.initContainerStatuses").iter().enumerate() {
+            let name = json::str(container, "name");
             let is_sidecar = inits.iter().any(|c| c["name"] == name && c["restartPolicy"] == "Always");
             self.restarts.add(container);
             if is_sidecar {
                 sidecars.add(container);
             }
             let (terminated, waiting) =
-                (&container["state"]["terminated"], cells::str(container, "state.waiting.reason"));
-            if !terminated.is_null() && cells::int(terminated, "exitCode") == 0 {
+                (&container["state"]["terminated"], json::str(container, "state.waiting.reason"));
+            if !terminated.is_null() && json::int(terminated, "exitCode") == 0 {
                 continue;
             }
             if is_sidecar && container["started"] == true {
@@ -150,15 +150,15 @@ impl Tally {
     fn count_containers(&mut self, pod: &Value) {
         let mut running = false;
         let mut error = None;
-        for container in cells::list(pod, "status.containerStatuses").iter().rev() {
+        for container in json::list(pod, "status.containerStatuses").iter().rev() {
             self.restarts.add(container);
             let (terminated, waiting) =
-                (&container["state"]["terminated"], cells::str(container, "state.waiting.reason"));
+                (&container["state"]["terminated"], json::str(container, "state.waiting.reason"));
             if !waiting.is_empty() {
                 self.reason = waiting.to_owned();
             } else if !terminated.is_null() {
                 self.reason = termination_reason(terminated);
-                if cells::int(terminated, "exitCode") != 0 {
+                if json::int(terminated, "exitCode") != 0 {
                     error = Some(self.reason.clone());
                 }
             } else if container["ready"] == true && !container["state"]["running"].is_null() {
@@ -183,8 +183,8 @@ impl Tally {
 
 impl Restarts {
     fn add(&mut self, container: &Value) {
-        self.count += cells::int(container, "restartCount");
-        let finished_at = cells::str(container, "lastState.terminated.finishedAt").parse::<Timestamp>().ok();
+        self.count += json::int(container, "restartCount");
+        let finished_at = json::str(container, "lastState.terminated.finishedAt").parse::<Timestamp>().ok();
         self.last = self.last.max(finished_at);
     }
 }

@@ -3,15 +3,15 @@
 use serde_json::Value;
 use trireme_machinery::quantity::Quantity;
 
-use crate::cells;
+use crate::json;
 
 /// `Guaranteed`, `Burstable` or `BestEffort`.
 pub(crate) fn class(pod: &Value) -> &'static str {
-    let pod_resources = cells::at(pod, "spec.resources");
+    let pod_resources = json::at(pod, "spec.resources");
     if ["requests", "limits"].iter().any(|kind| pod_resources[kind].as_object().is_some_and(|r| !r.is_empty())) {
         return requirements_class(pod_resources);
     }
-    let containers = ["spec.initContainers", "spec.containers"].into_iter().flat_map(|list| cells::list(pod, list));
+    let containers = ["spec.initContainers", "spec.containers"].into_iter().flat_map(|list| json::list(pod, list));
     let mut classes = containers.map(|c| requirements_class(&c["resources"]));
     let Some(first) = classes.next() else { return "BestEffort" };
     if first == "Burstable" || classes.any(|class| class != first) { "Burstable" } else { first }

@@ -21,7 +21,7 @@ pub(crate) fn definition() -> Definition {
         .name_rule(NameRule::DeclaredSubdomain)
         .generation()
         .scale()
-        .status(Strategy::checked(workload::validate_replicas_status))
+        .status(Strategy::with_validation(workload::validate_replicas_status))
         .orphans_by_default()
         .hooks(ReplicationController)
 }

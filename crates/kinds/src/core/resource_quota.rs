@@ -6,10 +6,10 @@ use crate::internal;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, literal};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -17,7 +17,7 @@ pub(crate) fn definition() -> Definition {
         .tracks_usage()
         .returns_deleted()
         .short_names(&["quota"])
-        .status(Strategy::checked(validate_status))
+        .status(Strategy::with_validation(validate_status))
         .table(TABLE)
         .check(validate)
         .check_update(validate_update)
@@ -46,8 +46,8 @@ static TABLE: &[TableColumn] = &[
 
 /// Used and hard amounts of the requests, or of the limits.
 fn format_usage(quota: &Value, limits: bool) -> String {
-    let hard = cells::at(quota, "status.hard").as_object();
-    let used = cells::at(quota, "status.used");
+    let hard = json::at(quota, "status.hard").as_object();
+    let used = json::at(quota, "status.used");
     let amounts: Vec<String> = hard
         .into_iter()
         .flatten()

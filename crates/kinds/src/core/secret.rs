@@ -1,10 +1,10 @@
 //! Secret (v1).
 
-use crate::cells;
 use crate::check::{Node, immutable};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::table::{AGE, NAME, TableColumn, column, field};
+use crate::{cells, json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
@@ -40,7 +40,7 @@ impl Hooks for Secret {
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, _: &Context<'_>) {
-        if cells::str(new, "type").is_empty() {
+        if json::str(new, "type").is_empty() {
             new["type"] = old["type"].clone();
         }
     }

@@ -5,13 +5,13 @@ use trireme_machinery::field::ErrorList;
 
 use serde_json::{Value, json};
 
-use crate::cells;
 use crate::defaults::{Object, ensure, items, object, set_if_absent, set_if_empty, text};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field, wide};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -21,7 +21,10 @@ pub(crate) fn definition() -> Definition {
         .category("all")
         .stored_at("services/specs")
         .group_subresource("proxy", "ServiceProxyOptions", &["create", "delete", "get", "patch", "update"])
-        .status(Strategy::checked(super::load_balancer::validate_service).with_warnings(super::load_balancer::warnings))
+        .status(
+            Strategy::with_validation(super::load_balancer::validate_service)
+                .with_warnings(super::load_balancer::warnings),
+        )
         .create_on_update()
         .name_rule(NameRule::Label)
         .hooks(Service)
@@ -50,7 +53,7 @@ impl Hooks for Service {
 
     fn settle_stored(&self, service: &mut Value) {
         // Fields that an ExternalName Service does not use are hidden, even if they were set.
-        if cells::str(service, "spec.type") == "ExternalName"
+        if json::str(service, "spec.type") == "ExternalName"
             && let Some(spec) = service["spec"].as_object_mut()
         {
             spec.remove("internalTrafficPolicy");
@@ -75,7 +78,7 @@ static TABLE: &[TableColumn] = &[
     NAME,
     column("Type", "string", field("core.v1.ServiceSpec", "type"), |o, _| cells::text(o, "spec.type")),
     column("Cluster-IP", "string", field("core.v1.ServiceSpec", "clusterIP"), |o, _| {
-        cells::list(o, "spec.clusterIPs").first().cloned().unwrap_or_else(|| "<none>".into())
+        json::list(o, "spec.clusterIPs").first().cloned().unwrap_or_else(|| "<none>".into())
     }),
     column("External-IP", "string", field("core.v1.ServiceSpec", "externalIPs"), |o, _| external_ip(o).into()),
     column("Port(s)", "string", field("core.v1.ServiceSpec", "ports"), |o, _| ports(o).into()),
@@ -84,12 +87,12 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn external_ip(service: &Value) -> String {
-    let external: Vec<&str> = cells::list(service, "spec.externalIPs").iter().filter_map(Value::as_str).collect();
-    match cells::str(service, "spec.type") {
+    let external: Vec<&str> = json::list(service, "spec.externalIPs").iter().filter_map(Value::as_str).collect();
+    match json::str(service, "spec.type") {
         "ClusterIP" | "NodePort" if external.is_empty() => "<none>".to_owned(),
         "ClusterIP" | "NodePort" => external.join(","),
         "LoadBalancer" => {
-            let balancer: BTreeSet<&str> = cells::list(service, "status.loadBalancer.ingress")
+            let balancer: BTreeSet<&str> = json::list(service, "status.loadBalancer.ingress")
                 .iter()
                 .filter_map(|i| i["ip"].as_str().or(i["hostname"].as_str()))
                 .filter(|address| !address.is_empty())
@@ -97,17 +100,17 @@ fn external_ip(service: &Value) -> String {
             let addresses: Vec<&str> = balancer.into_iter().chain(external).collect();
             if addresses.is_empty() { "<pending>".to_owned() } else { addresses.join(",") }
         }
-        "ExternalName" => cells::str(service, "spec.externalName").to_owned(),
+        "ExternalName" => json::str(service, "spec.externalName").to_owned(),
         _ => "<unknown>".to_owned(),
     }
 }
 
 fn ports(service: &Value) -> String {
-    let ports: Vec<String> = cells::list(service, "spec.ports")
+    let ports: Vec<String> = json::list(service, "spec.ports")
         .iter()
         .map(|port| {
-            let (number, protocol) = (cells::int(port, "port"), cells::str(port, "protocol"));
-            match cells::int(port, "nodePort") {
+            let (number, protocol) = (json::int(port, "port"), json::str(port, "protocol"));
+            match json::int(port, "nodePort") {
                 node_port if node_port > 0 => format!("{number}:{node_port}/{protocol}"),
                 _ => format!("{number}/{protocol}"),
             }

@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use crate::cells;
+use crate::json;
 
 /// Removes fields that no longer apply, unless the update also changed them.
 pub(super) fn drop_type_dependent_fields(new: &mut Value, old: &Value) {
-    let ty = |service: &Value| cells::str(service, "spec.type").to_owned();
+    let ty = |service: &Value| json::str(service, "spec.type").to_owned();
     let (new_type, old_type) = (ty(new), ty(old));
     let has_cluster_ip = |ty: &str| ty != "ExternalName";
     if has_cluster_ip(&old_type) && !has_cluster_ip(&new_type) {
@@ -25,7 +25,7 @@ pub(super) fn drop_type_dependent_fields(new: &mut Value, old: &Value) {
         }
     }
     let needs_health_check_port =
-        |ty: &str, s: &Value| ty == "LoadBalancer" && cells::str(s, "spec.externalTrafficPolicy") == "Local";
+        |ty: &str, s: &Value| ty == "LoadBalancer" && json::str(s, "spec.externalTrafficPolicy") == "Local";
     if needs_health_check_port(&old_type, old) && !needs_health_check_port(&new_type, new) {
         let unchanged = is_unchanged(new, old, "healthCheckNodePort");
         drop_if(new, unchanged, &["healthCheckNodePort"]);
@@ -53,7 +53,7 @@ fn has_node_ports(ty: &str) -> bool {
 
 fn is_externally_accessible(ty: &str, service: &Value) -> bool {
     matches!(ty, "NodePort" | "LoadBalancer")
-        || (ty == "ClusterIP" && !cells::list(service, "spec.externalIPs").is_empty())
+        || (ty == "ClusterIP" && !json::list(service, "spec.externalIPs").is_empty())
 }
 
 fn is_unchanged(new: &Value, old: &Value, key: &str) -> bool {
@@ -62,7 +62,7 @@ fn is_unchanged(new: &Value, old: &Value, key: &str) -> bool {
 
 fn same_node_ports(new: &Value, old: &Value) -> bool {
     let ports = |service: &Value| {
-        cells::list(service, "spec.ports").iter().map(|p| cells::int(p, "nodePort")).collect::<Vec<_>>()
+        json::list(service, "spec.ports").iter().map(|p| json::int(p, "nodePort")).collect::<Vec<_>>()
     };
     let old_ports = ports(old);
     ports(new).iter().all(|port| *port == 0 || old_ports.contains(port))

@@ -66,16 +66,19 @@ pub fn define(definition: &Value) -> Option<Defined> {
     }
     let spec = Node::field(definition, "spec");
     let versions = spec.list("versions");
-    let stored = Arc::new(build_kind(definition, versions.iter().find(|version| version.flag("storage"))?)?);
+    let stored = Arc::new(build_kind(definition, versions.iter().find(|version| version.is_true("storage"))?)?);
     let builtin = Registry::builtin();
     if builtin.iter().any(|kind| kind.storage == stored.storage) {
         return None;
     }
     let (mut served, mut all) = (Vec::new(), Vec::new());
     for version in versions {
-        let kind =
-            if version.flag("storage") { Some(stored.clone()) } else { build_kind(definition, &version).map(Arc::new) };
-        served.extend(kind.clone().filter(|_| version.flag("served")));
+        let kind = if version.is_true("storage") {
+            Some(stored.clone())
+        } else {
+            build_kind(definition, &version).map(Arc::new)
+        };
+        served.extend(kind.clone().filter(|_| version.is_true("served")));
         all.extend(kind);
     }
     served.retain(|kind| {
@@ -89,7 +92,7 @@ pub fn define(definition: &Value) -> Option<Defined> {
 fn build_kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
     let (spec, names) = (Node::field(definition, "spec"), Node::field(definition, "status").get("acceptedNames"));
     let (group, name) = (spec.str("group"), version.str("name"));
-    let storage_version_name = spec.list("versions").iter().find(|version| version.flag("storage"))?.str("name");
+    let storage_version_name = spec.list("versions").iter().find(|version| version.is_true("storage"))?.str("name");
     let schema = version.get("schema").get("openAPIV3Schema").value;
     let props: Props = serde_json::from_value(schema.clone()).ok()?;
     let type_name = type_name(group, name, names.str("kind"));
@@ -119,7 +122,7 @@ fn build_kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
         categories: strings("categories"),
         namespaced: spec.str("scope") == "Namespaced",
         verbs: to_strings(&VERBS),
-        deprecation: version.flag("deprecated").then(|| deprecation_warning(&spec, version)),
+        deprecation: version.is_true("deprecated").then(|| deprecation_warning(&spec, version)),
         subresources: scale_subresource
             .into_iter()
             .chain(has_status.then(|| subresource("status", status_gvk)))
@@ -148,7 +151,8 @@ fn deprecation_warning(spec: &Node<'_>, version: &Node<'_>) -> String {
         return warning.text().to_owned();
     }
     let (group, name, kind) = (spec.str("group"), version.str("name"), spec.get("names").str("kind"));
-    let usable = spec.list("versions").into_iter().filter(|other| other.flag("served") && !other.flag("deprecated"));
+    let usable =
+        spec.list("versions").into_iter().filter(|other| other.is_true("served") && !other.is_true("deprecated"));
     let newest = usable.map(|other| other.str("name")).min_by(|a, b| compare_versions(a, b));
     match newest.filter(|newest| compare_versions(newest, name).is_lt()) {
         Some(newest) => format!("{group}/{name} {kind} is deprecated; use {group}/{newest} {kind}"),

@@ -11,10 +11,10 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::table::{AGE, NAME, TableColumn, column, field};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -88,7 +88,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn ports(slice: &Value) -> String {
-    let ports: Vec<String> = cells::list(slice, "ports")
+    let ports: Vec<String> = json::list(slice, "ports")
         .iter()
         .map(|port| match (port["port"].as_i64(), port["name"].as_str()) {
             (Some(number), _) => number.to_string(),
@@ -100,9 +100,9 @@ fn ports(slice: &Value) -> String {
 }
 
 fn addresses(slice: &Value) -> String {
-    let addresses: Vec<String> = cells::list(slice, "endpoints")
+    let addresses: Vec<String> = json::list(slice, "endpoints")
         .iter()
-        .flat_map(|e| cells::list(e, "addresses"))
+        .flat_map(|e| json::list(e, "addresses"))
         .filter_map(Value::as_str)
         .map(str::to_owned)
         .collect();

@@ -7,9 +7,9 @@ use trireme_machinery::go;
 use trireme_machinery::meta;
 use trireme_machinery::names;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, field, literal};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -40,8 +40,8 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn dangling_status(schema: &Value) -> &str {
-    let condition = cells::list(schema, "status.conditions").iter().find(|c| c["type"] == "Dangling");
-    condition.map_or("?", |c| cells::str(c, "status"))
+    let condition = json::list(schema, "status.conditions").iter().find(|c| c["type"] == "Dangling");
+    condition.map_or("?", |c| json::str(c, "status"))
 }
 
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
@@ -140,7 +140,7 @@ fn validate_resource_rule(rule: &Node<'_>, errors: &mut ErrorList) {
     if rule.required_with_detail("resources", "resource rules must supply at least one resource", errors) {
         check_wildcard(rule, "resources", "resources", errors);
     }
-    if rule.is_empty("namespaces") && !rule.flag("clusterScope") {
+    if rule.is_empty("namespaces") && !rule.is_true("clusterScope") {
         let detail = "resource rules that are not cluster scoped must supply at least one namespace";
         rule.required_with_detail("namespaces", detail, errors);
     } else if !check_wildcard(rule, "namespaces", "namespaces", errors) {

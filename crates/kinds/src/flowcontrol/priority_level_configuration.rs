@@ -5,9 +5,9 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, field};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -44,14 +44,14 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn shares_cell(level: &Value) -> Value {
-    match cells::at(level, "spec.limited.nominalConcurrencyShares") {
+    match json::at(level, "spec.limited.nominalConcurrencyShares") {
         Value::Null => "<none>".into(),
         shares => shares.clone(),
     }
 }
 
 fn queuing_cell(level: &Value, key: &str) -> Value {
-    match &cells::at(level, "spec.limited.limitResponse.queuing")[key] {
+    match &json::at(level, "spec.limited.limitResponse.queuing")[key] {
         Value::Null => "<none>".into(),
         number => number.clone(),
     }

@@ -10,7 +10,7 @@ use crate::strategy::Strategy;
 
 /// Only conditions can be written, and their types must be unique.
 pub(super) fn strategy() -> Strategy {
-    Strategy::checked(validate).resets(&["metadata"])
+    Strategy::with_validation(validate).resets(&["metadata"])
 }
 
 fn validate(new: &Value, _: &Value, errors: &mut ErrorList) {

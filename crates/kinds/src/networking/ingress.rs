@@ -11,11 +11,11 @@ use trireme_machinery::path::Path;
 
 use serde_json::Value;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, literal};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -23,7 +23,7 @@ pub(crate) fn definition() -> Definition {
         .short_names(&["ing"])
         .stored_at("ingress")
         .generation()
-        .status(Strategy::checked(load_balancer::validate_ingress).with_warnings(load_balancer::warnings))
+        .status(Strategy::with_validation(load_balancer::validate_ingress).with_warnings(load_balancer::warnings))
         .hooks(Ingress)
 }
 
@@ -85,13 +85,13 @@ static TABLE: &[TableColumn] = &[
         |o, _| address(o).into(),
     ),
     column("Ports", "string", literal("Ports of TLS configurations that open"), |o, _| {
-        if cells::list(o, "spec.tls").is_empty() { "80".into() } else { "80, 443".into() }
+        if json::list(o, "spec.tls").is_empty() { "80".into() } else { "80, 443".into() }
     }),
     AGE,
 ];
 
 fn hosts(ingress: &Value) -> String {
-    let rules = cells::list(ingress, "spec.rules");
+    let rules = json::list(ingress, "spec.rules");
     let hosts: Vec<&str> = rules.iter().filter_map(|r| r["host"].as_str()).filter(|h| !h.is_empty()).take(3).collect();
     if hosts.is_empty() {
         "*".to_owned()
@@ -103,7 +103,7 @@ fn hosts(ingress: &Value) -> String {
 }
 
 fn address(ingress: &Value) -> String {
-    let addresses: BTreeSet<&str> = cells::list(ingress, "status.loadBalancer.ingress")
+    let addresses: BTreeSet<&str> = json::list(ingress, "status.loadBalancer.ingress")
         .iter()
         .filter_map(|i| i["ip"].as_str().or(i["hostname"].as_str()))
         .filter(|address| !address.is_empty())

@@ -7,9 +7,9 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta;
 use trireme_machinery::names;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::table::{AGE, TableColumn, column, field, literal};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -42,12 +42,12 @@ const NAME_WITH_DEFAULT: TableColumn =
     .with_format("name");
 
 fn parameters(class: &Value) -> String {
-    let parameters = cells::at(class, "spec.parameters");
+    let parameters = json::at(class, "spec.parameters");
     if parameters.is_null() {
         return "<none>".to_owned();
     }
     let group = parameters["apiGroup"].as_str().map(|g| format!(".{g}")).unwrap_or_default();
-    format!("{}{group}/{}", cells::str(parameters, "kind"), cells::str(parameters, "name"))
+    format!("{}{group}/{}", json::str(parameters, "kind"), json::str(parameters, "name"))
 }
 
 const MAX_CONTROLLER_LEN: usize = 250;

@@ -7,9 +7,9 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::json;
 use crate::rules::NameRule;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
@@ -53,10 +53,10 @@ static TABLE: &[TableColumn] =
     &[NAME, column("ParentRef", "string", field("networking.v1.IPAddressSpec", "parentRef"), |o, _| parent(o).into())];
 
 fn parent(address: &Value) -> String {
-    match cells::at(address, "spec.parentRef") {
+    match json::at(address, "spec.parentRef") {
         Value::Null => "<none>".to_owned(),
         parent => {
-            let parts = ["group", "resource", "namespace", "name"].map(|key| cells::str(parent, key));
+            let parts = ["group", "resource", "namespace", "name"].map(|key| json::str(parent, key));
             let resource = if parts[0].is_empty() { parts[1].to_owned() } else { format!("{}.{}", parts[1], parts[0]) };
             if parts[2].is_empty() {
                 format!("{resource}/{}", parts[3])

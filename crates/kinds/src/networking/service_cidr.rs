@@ -5,8 +5,8 @@ use crate::ip;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 
-use crate::cells;
 use crate::definition::Definition;
+use crate::json;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 
@@ -24,7 +24,7 @@ pub(crate) fn definition() -> Definition {
 static TABLE: &[TableColumn] = &[
     NAME,
     column("CIDRs", "string", field("networking.v1.ServiceCIDRSpec", "cidrs"), |o, _| {
-        cells::list(o, "spec.cidrs").iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",").into()
+        json::list(o, "spec.cidrs").iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",").into()
     }),
     AGE,
 ];

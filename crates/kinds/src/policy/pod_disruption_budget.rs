@@ -5,13 +5,13 @@ use crate::workload;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 
-use crate::cells;
 use crate::conditions;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, literal};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -21,7 +21,7 @@ pub(crate) fn definition() -> Definition {
         .name_rule(NameRule::PathSegment)
         .short_names(&["pdb"])
         .generation()
-        .status(Strategy::checked(validate_status))
+        .status(Strategy::with_validation(validate_status))
         .conditional_update()
         .hooks(PodDisruptionBudget)
 }
@@ -61,7 +61,7 @@ static TABLE: &[TableColumn] = &[
 
 /// A number or a percentage, or `N/A` if unset.
 fn amount_cell(budget: &Value, path: &str) -> Value {
-    match cells::at(budget, path) {
+    match json::at(budget, path) {
         Value::Null => "N/A".into(),
         Value::String(text) => text.as_str().into(),
         number => number.to_string().into(),

@@ -8,7 +8,7 @@ use trireme_machinery::resources::Resources;
 
 use super::pods::{self, DEVICE_CLASS_PREFIX};
 use super::{EvaluatorContext, count_quantity};
-use crate::cells;
+use crate::json;
 
 /// The suffix after the class name in a device limit.
 const CLASS_DEVICES_SUFFIX: &str = ".deviceclass.resource.k8s.io/devices";
@@ -45,14 +45,14 @@ pub(super) fn usage(claim: &Value, ctx: &dyn EvaluatorContext) -> Resources {
 /// The maximum number of devices of each class that the claim can get.
 fn devices_per_class(claim: &Value) -> BTreeMap<&str, usize> {
     let mut devices = BTreeMap::new();
-    for request in cells::list(claim, "spec.devices.requests") {
+    for request in json::list(claim, "spec.devices.requests") {
         // Only one alternative is allocated, so count the maximum per class.
         let mut max_per_class: BTreeMap<&str, usize> = BTreeMap::new();
         let exactly = Some(&request["exactly"]).filter(|exactly| exactly.is_object());
-        for alternative in cells::list(request, "firstAvailable").iter().chain(exactly) {
-            let count = max_per_class.entry(cells::str(alternative, "deviceClassName")).or_default();
-            *count = (*count).max(match cells::str(alternative, "allocationMode") {
-                "ExactCount" => usize::try_from(cells::int(alternative, "count")).unwrap_or(0),
+        for alternative in json::list(request, "firstAvailable").iter().chain(exactly) {
+            let count = max_per_class.entry(json::str(alternative, "deviceClassName")).or_default();
+            *count = (*count).max(match json::str(alternative, "allocationMode") {
+                "ExactCount" => usize::try_from(json::int(alternative, "count")).unwrap_or(0),
                 "All" => MAX_DEVICES,
                 _ => 0,
             });
@@ -71,7 +71,7 @@ fn owner_pod(claim: &Value, ctx: &dyn EvaluatorContext) -> Option<Value> {
         return None;
     }
     let pod = ctx.pod(meta::namespace(claim), owner.name)?;
-    let claim_name = cells::str(&pod, "status.extendedResourceClaimStatus.resourceClaimName");
+    let claim_name = json::str(&pod, "status.extendedResourceClaimStatus.resourceClaimName");
     let is_owner = meta::uid(&pod) == owner.uid && (claim_name.is_empty() || claim_name == meta::name(claim));
     (is_owner && pods::is_charged(&pod, ctx.now())).then_some(pod)
 }

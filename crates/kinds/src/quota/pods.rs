@@ -8,8 +8,8 @@ use trireme_machinery::meta;
 use trireme_machinery::resources::{self, Resources};
 
 use super::scopes::Scope;
-use crate::cells;
 use crate::core::qos;
+use crate::json;
 
 /// Resources with quotas on both requests and limits. An unprefixed name means requests.
 const COMPUTE_RESOURCES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
@@ -35,7 +35,7 @@ fn is_extended(resource: &str) -> bool {
 
 /// Whether the Pod counts toward usage: it has not terminated, and is not stuck past its deletion grace period.
 pub(super) fn is_charged(pod: &Value, now: Timestamp) -> bool {
-    if matches!(cells::str(pod, "status.phase"), "Succeeded" | "Failed") {
+    if matches!(json::str(pod, "status.phase"), "Succeeded" | "Failed") {
         return false;
     }
     let (Some(deleted_at), Some(grace)) = (meta::deletion_timestamp(pod), meta::deletion_grace_period_seconds(pod))
@@ -74,14 +74,14 @@ pub(super) fn missing_resources(limits: &[&str], spec: &Value) -> Option<String>
     }
     let required: Vec<&str> = limits.iter().copied().filter(|limit| REQUIRED_LIMITS.contains(limit)).collect();
     let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for container in cells::list(spec, "containers").iter().chain(cells::list(spec, "initContainers")) {
+    for container in json::list(spec, "containers").iter().chain(json::list(spec, "initContainers")) {
         let container_resources = &container["resources"];
         let specified = compute_usage(
             &resources::read(&container_resources["requests"]),
             &resources::read(&container_resources["limits"]),
         );
         for limit in required.iter().filter(|limit| !specified.contains_key(**limit)) {
-            missing.entry(limit).or_default().insert(cells::str(container, "name"));
+            missing.entry(limit).or_default().insert(json::str(container, "name"));
         }
     }
     let describe = |(limit, names): (&str, BTreeSet<&str>)| {
@@ -92,7 +92,7 @@ pub(super) fn missing_resources(limits: &[&str], spec: &Value) -> Option<String>
 
 /// Whether a Pod has an active deadline. Quota scopes can select Pods with or without one.
 pub fn is_terminating(pod: &Value) -> bool {
-    cells::at(pod, "spec.activeDeadlineSeconds").as_i64().is_some_and(|seconds| seconds >= 0)
+    json::at(pod, "spec.activeDeadlineSeconds").as_i64().is_some_and(|seconds| seconds >= 0)
 }
 
 /// Whether the Pod matches the scope.
@@ -103,7 +103,7 @@ pub(super) fn matches_scope(scope: &Scope<'_>, pod: &Value) -> bool {
         "BestEffort" => is_best_effort(pod),
         "NotBestEffort" => !is_best_effort(pod),
         "PriorityClass" => {
-            let class = Some(cells::str(pod, "spec.priorityClassName")).filter(|class| !class.is_empty());
+            let class = Some(json::str(pod, "spec.priorityClassName")).filter(|class| !class.is_empty());
             scope.selects(class.as_slice())
         }
         "CrossNamespacePodAffinity" => crosses_namespaces(pod),
@@ -113,18 +113,18 @@ pub(super) fn matches_scope(scope: &Scope<'_>, pod: &Value) -> bool {
 
 /// Whether a Pod is BestEffort, by its status, or by its spec if the status has no class yet.
 pub fn is_best_effort(pod: &Value) -> bool {
-    let class = cells::str(pod, "status.qosClass");
+    let class = json::str(pod, "status.qosClass");
     (if class.is_empty() { qos::class(pod) } else { class }) == "BestEffort"
 }
 
 /// Whether the Pod has affinity or anti-affinity to Pods in other namespaces.
 fn crosses_namespaces(pod: &Value) -> bool {
-    let affinity = cells::at(pod, "spec.affinity");
+    let affinity = json::at(pod, "spec.affinity");
     ["podAffinity", "podAntiAffinity"].iter().any(|key| {
-        let required = cells::list(&affinity[key], "requiredDuringSchedulingIgnoredDuringExecution").iter();
-        let preferred = cells::list(&affinity[key], "preferredDuringSchedulingIgnoredDuringExecution").iter();
+        let required = json::list(&affinity[key], "requiredDuringSchedulingIgnoredDuringExecution").iter();
+        let preferred = json::list(&affinity[key], "preferredDuringSchedulingIgnoredDuringExecution").iter();
         required
             .chain(preferred.map(|weighted| &weighted["podAffinityTerm"]))
-            .any(|term| !cells::list(term, "namespaces").is_empty() || !term["namespaceSelector"].is_null())
+            .any(|term| !json::list(term, "namespaces").is_empty() || !term["namespaceSelector"].is_null())
     })
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde_json::Value;
 
-use crate::cells;
+use crate::json;
 
 /// A scope or a scope selector expression.
 pub(super) struct Scope<'a> {
@@ -15,12 +15,12 @@ pub(super) struct Scope<'a> {
 
 /// All scopes of a quota's spec.
 pub(super) fn all(spec: &Value) -> impl Iterator<Item = Scope<'_>> {
-    let listed = cells::list(spec, "scopes").iter().filter_map(Value::as_str);
+    let listed = json::list(spec, "scopes").iter().filter_map(Value::as_str);
     let listed = listed.map(|name| Scope { name, operator: "Exists", values: Vec::new() });
-    listed.chain(cells::list(spec, "scopeSelector.matchExpressions").iter().map(|expression| Scope {
-        name: cells::str(expression, "scopeName"),
-        operator: cells::str(expression, "operator"),
-        values: cells::list(expression, "values").iter().filter_map(Value::as_str).collect(),
+    listed.chain(json::list(spec, "scopeSelector.matchExpressions").iter().map(|expression| Scope {
+        name: json::str(expression, "scopeName"),
+        operator: json::str(expression, "operator"),
+        values: json::list(expression, "values").iter().filter_map(Value::as_str).collect(),
     }))
 }
 

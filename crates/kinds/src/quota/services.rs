@@ -4,7 +4,7 @@ use serde_json::Value;
 use trireme_machinery::resources::Resources;
 
 use super::count_quantity;
-use crate::cells;
+use crate::json;
 
 const LOAD_BALANCERS: &str = "services.loadbalancers";
 const NODE_PORTS: &str = "services.nodeports";
@@ -16,10 +16,10 @@ pub(super) fn applies_to(limit: &str) -> bool {
 
 /// The usage of a Service with this spec, apart from the object count. Ports that have yet to be allocated count too.
 pub(super) fn usage(spec: &Value) -> Resources {
-    let (service_type, ports) = (cells::str(spec, "type"), cells::list(spec, "ports"));
+    let (service_type, ports) = (json::str(spec, "type"), json::list(spec, "ports"));
     let node_ports = match service_type {
         "LoadBalancer" if spec["allocateLoadBalancerNodePorts"] == false => {
-            ports.iter().filter(|port| cells::int(port, "nodePort") != 0).count()
+            ports.iter().filter(|port| json::int(port, "nodePort") != 0).count()
         }
         "LoadBalancer" | "NodePort" => ports.len(),
         _ => 0,

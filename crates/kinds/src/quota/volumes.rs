@@ -7,7 +7,7 @@ use trireme_machinery::resources::Resources;
 
 use super::scopes::Scope;
 use super::{amount, count_quantity};
-use crate::cells;
+use crate::json;
 
 const CLAIMS: &str = "persistentvolumeclaims";
 const STORAGE: &str = "requests.storage";
@@ -22,7 +22,7 @@ pub(super) fn applies_to(limit: &str) -> bool {
 /// A claim's usage, apart from the object count.
 pub(super) fn usage(claim: &Value) -> Resources {
     let annotated = meta::annotation(claim, "volume.beta.kubernetes.io/storage-class");
-    let class = annotated.unwrap_or_else(|| cells::str(claim, "spec.storageClassName"));
+    let class = annotated.unwrap_or_else(|| json::str(claim, "spec.storageClassName"));
     let class_limit = |resource: &str| Some(format!("{class}{CLASS_INFIX}{resource}")).filter(|_| !class.is_empty());
     let mut usage: Resources = class_limit(CLAIMS).map(|limit| (limit, count_quantity(1))).into_iter().collect();
     if let Some(storage) = storage(claim) {
@@ -34,8 +34,8 @@ pub(super) fn usage(claim: &Value) -> Resources {
 
 /// The larger of the claim's requested and allocated storage. Quotas count whole bytes.
 fn storage(claim: &Value) -> Option<Quantity> {
-    let requested = amount(cells::at(claim, "spec.resources.requests"), "storage")?;
-    let allocated = amount(cells::at(claim, "status.allocatedResources"), "storage");
+    let requested = amount(json::at(claim, "spec.resources.requests"), "storage")?;
+    let allocated = amount(json::at(claim, "status.allocatedResources"), "storage");
     let larger = allocated.filter(|allocated| *allocated > requested).unwrap_or(requested);
     Some(if larger.is_whole() { larger } else { Quantity::from_value(larger.value(), larger.format()) })
 }
@@ -47,6 +47,6 @@ pub(super) fn matches_scope(scope: &Scope<'_>, claim: &Value) -> bool {
         "status.currentVolumeAttributesClassName",
         "status.modifyVolumeStatus.targetVolumeAttributesClassName",
     ];
-    let names: Vec<&str> = classes.iter().map(|path| cells::str(claim, path)).filter(|name| !name.is_empty()).collect();
+    let names: Vec<&str> = classes.iter().map(|path| json::str(claim, path)).filter(|name| !name.is_empty()).collect();
     scope.name == "VolumeAttributesClass" && scope.selects(&names)
 }

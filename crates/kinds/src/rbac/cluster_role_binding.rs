@@ -1,10 +1,10 @@
 //! ClusterRoleBinding (v1 of rbac.authorization.k8s.io).
 
 use super::role_binding::subjects;
-use crate::cells;
 use crate::check::Node;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::json;
 use crate::rules::NameRule;
 use crate::table::{AGE, NAME, TableColumn, column, literal, wide};
 use serde_json::Value;
@@ -44,7 +44,7 @@ impl Hooks for ClusterRoleBinding {
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Role", "string", literal(ROLE_DESCRIPTION), |o, _| {
-        format!("{}/{}", cells::str(o, "roleRef.kind"), cells::str(o, "roleRef.name")).into()
+        format!("{}/{}", json::str(o, "roleRef.kind"), json::str(o, "roleRef.name")).into()
     }),
     AGE,
     wide("Users", "string", literal("Users in the clusterRoleBinding"), |o, _| subjects(o, "User").into()),

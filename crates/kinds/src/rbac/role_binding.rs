@@ -4,9 +4,9 @@ use crate::check::Node;
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
+use crate::json;
 use crate::rules::NameRule;
 use crate::table::{AGE, NAME, TableColumn, column, literal, wide};
 
@@ -43,7 +43,7 @@ impl Hooks for RoleBinding {
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Role", "string", literal(ROLE_DESCRIPTION), |o, _| {
-        format!("{}/{}", cells::str(o, "roleRef.kind"), cells::str(o, "roleRef.name")).into()
+        format!("{}/{}", json::str(o, "roleRef.kind"), json::str(o, "roleRef.name")).into()
     }),
     AGE,
     wide("Users", "string", literal("Users in the roleBinding"), |o, _| subjects(o, "User").into()),
@@ -55,12 +55,12 @@ static TABLE: &[TableColumn] = &[
 
 /// The subjects of one kind.
 pub(crate) fn subjects(binding: &Value, kind: &str) -> String {
-    let names: Vec<String> = cells::list(binding, "subjects")
+    let names: Vec<String> = json::list(binding, "subjects")
         .iter()
         .filter(|s| s["kind"] == kind)
-        .map(|s| match cells::str(s, "namespace") {
-            namespace if kind == "ServiceAccount" => format!("{namespace}/{}", cells::str(s, "name")),
-            _ => cells::str(s, "name").to_owned(),
+        .map(|s| match json::str(s, "namespace") {
+            namespace if kind == "ServiceAccount" => format!("{namespace}/{}", json::str(s, "name")),
+            _ => json::str(s, "name").to_owned(),
         })
         .collect();
     names.join(", ")

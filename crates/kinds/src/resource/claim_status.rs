@@ -25,7 +25,7 @@ const MAX_ADDRESSES: usize = 16;
 
 /// The strategy of the `status` subresource.
 pub(super) fn strategy() -> Strategy {
-    Strategy::checked(validate).resets(&["metadata"]).with_prepare(drop_deallocated)
+    Strategy::with_validation(validate).resets(&["metadata"]).with_prepare(drop_deallocated)
 }
 
 /// `driver/pool/device`, plus the share ID if there is one.

@@ -5,19 +5,19 @@ use trireme_machinery::field::ErrorList;
 use trireme_machinery::{names, time, tree};
 
 use super::common;
-use crate::cells;
 use crate::check::Node;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "DeviceTaintRule", "devicetaintrules")
         .cluster_scoped()
         .generation()
-        .status(Strategy::checked(validate_status).resets(&["metadata"]))
+        .status(Strategy::with_validation(validate_status).resets(&["metadata"]))
         .hooks(DeviceTaintRule)
 }
 
@@ -66,7 +66,7 @@ static TABLE: &[TableColumn] = &[
     column("Value", "string", field("resource.v1.DeviceTaint", "value"), |o, _| cells::text(o, "spec.taint.value")),
     column("Effect", "string", field("resource.v1.DeviceTaint", "effect"), |o, _| cells::text(o, "spec.taint.effect")),
     column("TimeAdded", "string", field("resource.v1.DeviceTaint", "timeAdded"), |o, now| {
-        cells::since(cells::at(o, "spec.taint.timeAdded"), now).into()
+        cells::since(json::at(o, "spec.taint.timeAdded"), now).into()
     }),
     AGE,
 ];

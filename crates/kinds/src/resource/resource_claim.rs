@@ -4,10 +4,10 @@ use serde_json::Value;
 use trireme_machinery::meta;
 
 use super::claim;
-use crate::cells;
 use crate::check::Node;
 use crate::declarative::immutable;
 use crate::definition::Definition;
+use crate::json;
 use crate::table::{AGE, NAME, TableColumn, column, literal};
 
 /// The definition of this kind.
@@ -37,13 +37,13 @@ fn state(claim: &Value) -> String {
     if meta::is_deleting(claim) {
         states.push("deleted");
     }
-    if cells::at(claim, "status.allocation").is_null() {
+    if json::at(claim, "status.allocation").is_null() {
         if !meta::is_deleting(claim) {
             states.push("pending");
         }
     } else {
         states.push("allocated");
-        if !cells::list(claim, "status.reservedFor").is_empty() {
+        if !json::list(claim, "status.reservedFor").is_empty() {
             states.push("reserved");
         }
     }

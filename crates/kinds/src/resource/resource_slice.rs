@@ -4,11 +4,11 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
 use super::slice;
-use crate::cells;
 use crate::check::Node;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::table::{AGE, NAME, TableColumn, column, field};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -44,7 +44,7 @@ impl Hooks for ResourceSlice {
     }
 
     fn warnings(&self, slice: &Value, _: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        let driver = cells::str(slice, "spec.driver");
+        let driver = json::str(slice, "spec.driver");
         let warning =
             || format!("spec.driver: driver names should be lowercase; {driver:?} contains uppercase characters");
         Vec::from_iter(driver.contains(char::is_uppercase).then(warning))

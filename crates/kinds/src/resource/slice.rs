@@ -46,7 +46,7 @@ pub(super) fn validate(spec: &Node<'_>, old: Option<&Node<'_>>, errors: &mut Err
     let max = if devices.iter().any(is_complex) { MAX_COMPLEX_DEVICES } else { MAX_DEVICES };
     if check_max_items(spec, "devices", max, errors) {
         for item in &devices {
-            validate_device(item, spec.flag("perDeviceNodeSelection"), errors);
+            validate_device(item, spec.is_true("perDeviceNodeSelection"), errors);
         }
         check_unique(&devices, |device| device.str("name").to_owned(), errors);
     }
@@ -84,7 +84,7 @@ fn validate_slice_node_selection(spec: &Node<'_>, errors: &mut ErrorList) {
         validate_single_term_selector(&selector, errors);
     }
     for (key, quoted) in [("allNodes", "`allNodes`"), ("perDeviceNodeSelection", "`perDeviceNodeSelection`")] {
-        if spec.flag(key) {
+        if spec.is_true(key) {
             set_fields.push(quoted);
         } else if spec.has(key) {
             spec.invalid(key, "must be either unset or set to true", errors);
@@ -125,7 +125,7 @@ fn validate_device(device: &Node<'_>, per_device: bool, errors: &mut ErrorList) 
     }
     for (name, capacity) in &capacities {
         validate_qualified_name(name, &device.path.child("capacity"), errors);
-        if !device.flag("allowMultipleAllocations") {
+        if !device.is_true("allowMultipleAllocations") {
             capacity.forbidden("requestPolicy", "allowMultipleAllocations must be true", errors);
         } else {
             super::request_policy::validate(capacity, errors);

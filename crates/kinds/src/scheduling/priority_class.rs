@@ -76,7 +76,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
             Some((_, expected)) if *expected != value => {
                 Some(format!("value of {name} PriorityClass must be {expected}"))
             }
-            Some(_) if root.flag("globalDefault") => {
+            Some(_) if root.is_true("globalDefault") => {
                 Some(format!("globalDefault of {name} PriorityClass must be false"))
             }
             Some(_) => None,

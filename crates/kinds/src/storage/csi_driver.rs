@@ -7,10 +7,10 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta;
 
-use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::table::{AGE, NAME, TableColumn, column, field};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -89,14 +89,14 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn token_requests(driver: &Value) -> String {
-    match cells::at(driver, "spec.tokenRequests").as_array() {
-        Some(requests) => requests.iter().map(|r| cells::str(r, "audience")).collect::<Vec<_>>().join(","),
+    match json::at(driver, "spec.tokenRequests").as_array() {
+        Some(requests) => requests.iter().map(|r| json::str(r, "audience")).collect::<Vec<_>>().join(","),
         None => "<unset>".to_owned(),
     }
 }
 
 fn modes(driver: &Value) -> String {
-    let modes: Vec<&str> = cells::list(driver, "spec.volumeLifecycleModes").iter().filter_map(Value::as_str).collect();
+    let modes: Vec<&str> = json::list(driver, "spec.volumeLifecycleModes").iter().filter_map(Value::as_str).collect();
     if modes.is_empty() { "<none>".to_owned() } else { modes.join(",") }
 }
 

@@ -16,7 +16,7 @@ pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "VolumeAttachment", "volumeattachments")
         .returns_deleted()
         .cluster_scoped()
-        .status(Strategy::checked(validate_status).resets(&["metadata"]))
+        .status(Strategy::with_validation(validate_status).resets(&["metadata"]))
         .conditional_update()
         .table(TABLE)
         .check(validate)

@@ -5,17 +5,17 @@ use trireme_machinery::conditions;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::cells;
 use crate::check::{IMMUTABLE, Node, immutable_struct};
 use crate::definition::Definition;
 use crate::strategy::Strategy;
 use crate::table::{TableColumn, column, field, literal};
+use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("storagemigration.k8s.io", "v1", "StorageVersionMigration", "storageversionmigrations")
         .cluster_scoped()
-        .status(Strategy::checked(validate_status).resets(&["metadata"]))
+        .status(Strategy::with_validation(validate_status).resets(&["metadata"]))
         .conditional_update()
         .table(TABLE)
         .check(validate)
@@ -33,7 +33,7 @@ static TABLE: &[TableColumn] = &[
 
 fn resource(migration: &Value) -> String {
     let (group, resource) =
-        (cells::str(migration, "spec.resource.group"), cells::str(migration, "spec.resource.resource"));
+        (json::str(migration, "spec.resource.group"), json::str(migration, "spec.resource.resource"));
     if group.is_empty() { resource.to_owned() } else { format!("{resource}.{group}") }
 }
 

@@ -40,7 +40,7 @@ impl Limits {
         if is_fresh || !found.is_empty() {
             return Ok(found);
         }
-        if self.objects.catch_up().await? {
+        if self.objects.wait_for_cache_sync().await? {
             self.synced_at.lock().replace(now);
             return Ok(cached());
         }

@@ -176,7 +176,7 @@ impl Objects for FakeStore {
         Ok(self.store.list(kind, Some(namespace)))
     }
 
-    async fn catch_up(&self) -> Result<bool, Status> {
+    async fn wait_for_cache_sync(&self) -> Result<bool, Status> {
         self.catch_up_calls.fetch_add(1, Ordering::Relaxed);
         Ok(Arc::ptr_eq(&self.store, &self.cache))
     }

@@ -307,7 +307,7 @@ impl Cache {
 
     /// Announces an object that is about to be written: the value sent to the store, and the object without its
     /// revision and cause. Unannounced and large objects are decoded when their event arrives.
-    pub(crate) fn announce_write(&self, value: Bytes, object: Arc<Stored>) {
+    pub(crate) fn register_pending_write(&self, value: Bytes, object: Arc<Stored>) {
         if value.len() <= MAX_VALUE_BYTES {
             let _ = self.announce_tx.try_send(PendingWrite { value, object });
         }

@@ -101,7 +101,7 @@ mod tests {
     async fn cached_after(value: &Bytes, events: &[&Bytes]) -> Vec<Option<Arc<Stored>>> {
         let (cache, feed) = synced_cache(5).await;
         let PendingWrite { value, object } = pending_write(value);
-        cache.announce_write(value, object);
+        cache.register_pending_write(value, object);
         let mut found = Vec::new();
         for (revision, value) in (6..).zip(events) {
             let value = Bytes::clone(value);

@@ -47,7 +47,7 @@ pub(crate) trait Objects: Send + Sync {
     async fn list(&self, kind: &Arc<Kind>, namespace: &str) -> Result<Vec<Arc<Stored>>, Status>;
 
     /// Waits until the cache has everything currently in the store. Returns false if it lags.
-    async fn catch_up(&self) -> Result<bool, Status>;
+    async fn wait_for_cache_sync(&self) -> Result<bool, Status>;
 
     /// Creates an object.
     async fn create(

@@ -1,7 +1,7 @@
 //! Registers an APIService for each group and version that this server handles itself.
 //!
-//! Those of built-in groups are created at startup and then left to the administrator. Those of custom resources follow
-//! their definitions. An APIService without the management label is left alone.
+//! APIServices for built-in groups are created at startup and then left to the administrator. Those for custom
+//! resources follow their CRDs. An APIService without the management label is left alone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,7 @@ impl ApiServices {
 
     /// Deletes the APIServices whose API no longer exists.
     async fn prune(&self, existing: &[Arc<Stored>], desired: &[Value], is_first_run: bool) -> Result<(), Status> {
-        let context = Context::internal(self.check_name());
+        let context = Context::internal(self.health_check_name());
         let is_managed = |stored: &Stored| match stored.label(AUTOMANAGED_LABEL) {
             Some(MANAGE_CONTINUOUSLY) => true,
             Some(MANAGE_ON_START) => is_first_run,
@@ -61,7 +61,7 @@ impl ApiServices {
 
 #[async_trait]
 impl BootstrapController for ApiServices {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         "poststarthook/kube-apiserver-autoregistration"
     }
 
@@ -87,7 +87,7 @@ impl BootstrapController for ApiServices {
             .iter()
             .filter(|desired| is_first_run || meta::label(desired, AUTOMANAGED_LABEL) == Some(MANAGE_CONTINUOUSLY));
         let to_ensure = to_ensure.map(|desired| (self.kind.clone(), desired.clone())).collect();
-        ensure_all(&self.objects, self.check_name(), to_ensure, reconcile).await?;
+        ensure_all(&self.objects, self.health_check_name(), to_ensure, reconcile).await?;
         self.prune(&existing, &desired, is_first_run).await?;
         self.last_synced.store(Some(Arc::new((kinds, snapshot_id))));
         Ok(())

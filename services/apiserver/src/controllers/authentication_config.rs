@@ -60,7 +60,7 @@ fn config_map_data(config: &Config) -> Result<Map<String, Value>, Error> {
 
 #[async_trait]
 impl BootstrapController for AuthenticationConfig {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         "poststarthook/start-cluster-authentication-info-controller"
     }
 
@@ -82,6 +82,6 @@ impl BootstrapController for AuthenticationConfig {
                 value["data"][key] = text.clone();
             }
         };
-        ensure(self.objects.as_ref(), self.check_name(), &self.kind, &object, reconcile).await
+        ensure(self.objects.as_ref(), self.health_check_name(), &self.kind, &object, reconcile).await
     }
 }

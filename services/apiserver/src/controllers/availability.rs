@@ -133,7 +133,7 @@ impl Availability {
     }
 
     async fn set_condition(&self, name: &str, verdict: &Verdict) -> Result<(), Status> {
-        let context = Context::internal(self.check_name());
+        let context = Context::internal(self.health_check_name());
         let now = time::format(context.now);
         let Some(stored) = self.objects.reader().get(&self.kind, "", name) else { return Ok(()) };
         let value = stored.value();
@@ -157,7 +157,7 @@ impl Availability {
 
 #[async_trait]
 impl BootstrapController for Availability {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         "poststarthook/apiservice-status-remote-available-controller"
     }
 

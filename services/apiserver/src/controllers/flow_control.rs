@@ -38,7 +38,7 @@ impl FlowControl {
 
 #[async_trait]
 impl BootstrapController for FlowControl {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         "poststarthook/priority-and-fairness-config-producer"
     }
 
@@ -48,9 +48,9 @@ impl BootstrapController for FlowControl {
 
     async fn run(&self) -> Result<(), Status> {
         let levels = bootstrap::levels().into_iter().map(|object| (self.levels.clone(), object));
-        ensure_all(&self.objects, self.check_name(), levels.collect(), reconcile).await?;
+        ensure_all(&self.objects, self.health_check_name(), levels.collect(), reconcile).await?;
         let schemas = bootstrap::schemas().into_iter().map(|object| (self.schemas.clone(), object));
-        ensure_all(&self.objects, self.check_name(), schemas.collect(), reconcile).await
+        ensure_all(&self.objects, self.health_check_name(), schemas.collect(), reconcile).await
     }
 }
 

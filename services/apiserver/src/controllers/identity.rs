@@ -80,7 +80,7 @@ impl Identity {
     }
 
     async fn renew(&self) -> Result<(), Status> {
-        let context = Context::internal(self.check_name());
+        let context = Context::internal(self.health_check_name());
         let now = time::format_micro(context.now);
         // A server that is shutting down should get no new clients.
         let address = self.address.as_ref().filter(|_| !self.shutdown_requested.is_cancelled());
@@ -126,7 +126,7 @@ impl LeaseCollector {
             if *lease.name == *self.name || !is_expired(&value, now, duration) {
                 continue;
             }
-            let context = Context::internal(self.check_name());
+            let context = Context::internal(self.health_check_name());
             if remove(self.objects.as_ref(), &context, &self.kind, &lease, true).await? {
                 tracing::info!(lease = &*lease.name, "removed the identity Lease of a dead replica");
             }
@@ -163,7 +163,7 @@ pub(super) fn live_replicas(reader: &dyn Reader, kind: &Kind, now: Timestamp) ->
 
 #[async_trait]
 impl BootstrapController for Identity {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         "poststarthook/start-kube-apiserver-identity-lease-controller"
     }
 
@@ -178,7 +178,7 @@ impl BootstrapController for Identity {
 
 #[async_trait]
 impl BootstrapController for LeaseCollector {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         "poststarthook/start-kube-apiserver-identity-lease-garbage-collector"
     }
 

@@ -89,7 +89,7 @@ impl KubernetesService {
                 value["spec"]["ports"] = desired_ports.clone();
             }
         };
-        ensure(self.objects.as_ref(), self.check_name(), &self.services, &object, reconcile).await
+        ensure(self.objects.as_ref(), self.health_check_name(), &self.services, &object, reconcile).await
     }
 
     async fn ensure_endpoints(&self, addresses: &BTreeSet<IpAddr>) -> Result<(), Status> {
@@ -110,7 +110,7 @@ impl KubernetesService {
             meta::set_label(value, "endpointslice.kubernetes.io/skip-mirror", "true");
             value["subsets"] = subsets.clone();
         };
-        ensure(self.objects.as_ref(), self.check_name(), &self.endpoints, &object, reconcile).await
+        ensure(self.objects.as_ref(), self.health_check_name(), &self.endpoints, &object, reconcile).await
     }
 
     async fn ensure_slice(&self, addresses: &BTreeSet<IpAddr>) -> Result<(), Status> {
@@ -134,13 +134,13 @@ impl KubernetesService {
             value["endpoints"] = json!(endpoints);
             value["ports"] = ports.clone();
         };
-        ensure(self.objects.as_ref(), self.check_name(), &self.slices, &object, reconcile).await
+        ensure(self.objects.as_ref(), self.health_check_name(), &self.slices, &object, reconcile).await
     }
 }
 
 #[async_trait]
 impl BootstrapController for KubernetesService {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         "poststarthook/bootstrap-controller"
     }
 

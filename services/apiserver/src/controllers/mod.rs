@@ -46,7 +46,7 @@ const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(200);
 #[async_trait]
 pub(crate) trait BootstrapController: Send + Sync {
     /// The name of its health check, which matches upstream's post-start hook.
-    fn check_name(&self) -> &'static str;
+    fn health_check_name(&self) -> &'static str;
 
     /// The interval between runs.
     fn interval(&self) -> Duration;
@@ -106,10 +106,10 @@ where
 {
     let spawn_all = |controllers: Vec<Arc<dyn BootstrapController>>| {
         for controller in controllers {
-            let flag = health.flag(controller.check_name(), Scope::Live);
+            let flag = health.flag(controller.health_check_name(), Scope::Live);
             let (cache, shutdown_requested, on_success) =
                 (deps.cache.clone(), deps.shutdown_requested.clone(), on_success.clone());
-            tasks.supervise(format!("bootstrap controller {}", controller.check_name()), move || {
+            tasks.supervise(format!("bootstrap controller {}", controller.health_check_name()), move || {
                 run_periodically(
                     controller.clone(),
                     cache.clone(),
@@ -167,7 +167,7 @@ async fn run_periodically(
         }
         match result {
             Ok(()) => {
-                on_success(controller.check_name());
+                on_success(controller.health_check_name());
                 backoff.reset();
                 let trigger = async {
                     tokio::select! {
@@ -178,7 +178,7 @@ async fn run_periodically(
                 _ = tokio::time::timeout(controller.interval(), trigger).await;
             }
             Err(status) => {
-                tracing::warn!(controller = controller.check_name(), error = %status, "bootstrap controller failed");
+                tracing::warn!(controller = controller.health_check_name(), error = %status, "bootstrap controller failed");
                 tokio::time::sleep(backoff.next_delay()).await;
             }
         }

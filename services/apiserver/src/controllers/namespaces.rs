@@ -30,7 +30,7 @@ impl Namespaces {
 
 #[async_trait]
 impl BootstrapController for Namespaces {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         "poststarthook/start-system-namespaces-controller"
     }
 
@@ -43,6 +43,6 @@ impl BootstrapController for Namespaces {
             let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
             (self.kind.clone(), object)
         });
-        ensure_all(&self.objects, self.check_name(), desired.collect(), |_, _| {}).await
+        ensure_all(&self.objects, self.health_check_name(), desired.collect(), |_, _| {}).await
     }
 }

@@ -41,7 +41,7 @@ impl PriorityClasses {
 
 #[async_trait]
 impl BootstrapController for PriorityClasses {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         "poststarthook/scheduling/bootstrap-system-priority-classes"
     }
 
@@ -60,6 +60,6 @@ impl BootstrapController for PriorityClasses {
             });
             (self.kind.clone(), object)
         });
-        ensure_all(&self.objects, self.check_name(), desired.collect(), |_, _| {}).await
+        ensure_all(&self.objects, self.health_check_name(), desired.collect(), |_, _| {}).await
     }
 }

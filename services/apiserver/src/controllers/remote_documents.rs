@@ -218,7 +218,7 @@ impl Poller {
 
 #[async_trait]
 impl BootstrapController for RemoteDocuments {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         "poststarthook/apiservice-discovery-controller"
     }
 

@@ -51,7 +51,7 @@ impl Repair {
         records: &BTreeMap<&str, &Arc<Stored>>,
     ) -> Result<(), Status> {
         let resource = &*kind.singular;
-        let context = Context::internal(self.check_name());
+        let context = Context::internal(self.health_check_name());
         for (name, record) in expected.iter().filter(|(name, _)| !records.contains_key(name.as_str())) {
             match self.objects.create(&context, kind, "", record.clone()).await {
                 Ok(_) => tracing::warn!(resource, name, "created a missing allocation record for a Service"),
@@ -75,7 +75,7 @@ impl Repair {
 
 #[async_trait]
 impl BootstrapController for Repair {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         "poststarthook/start-service-ip-repair-controllers"
     }
 

@@ -57,14 +57,14 @@ impl Roles {
         if is_unmanaged(&value) || value["roleRef"] == desired["roleRef"] {
             return Ok(());
         }
-        let context = Context::internal(self.check_name());
+        let context = Context::internal(self.health_check_name());
         remove(self.objects.as_ref(), &context, kind, &stored, false).await.map(|_| ())
     }
 }
 
 #[async_trait]
 impl BootstrapController for Roles {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         CHECK_NAME
     }
 
@@ -78,7 +78,7 @@ impl BootstrapController for Roles {
             let kind = if meta::namespace(&object).is_empty() { &self.cluster_roles } else { &self.roles };
             (kind.clone(), object)
         });
-        ensure_all(&self.objects, self.check_name(), roles.collect(), reconcile_role).await?;
+        ensure_all(&self.objects, self.health_check_name(), roles.collect(), reconcile_role).await?;
         let bindings: Vec<(Arc<Kind>, Value)> = policy::bindings()
             .iter()
             .filter(|binding| self.has_recorder || binding.name != policy::HISTORY_READERS)
@@ -91,7 +91,7 @@ impl BootstrapController for Roles {
         for (kind, object) in &bindings {
             self.delete_wrong_binding(kind, object).await?;
         }
-        ensure_all(&self.objects, self.check_name(), bindings, reconcile_binding).await
+        ensure_all(&self.objects, self.health_check_name(), bindings, reconcile_binding).await
     }
 }
 

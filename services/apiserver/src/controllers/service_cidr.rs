@@ -37,7 +37,7 @@ impl ServiceCidr {
 
 #[async_trait]
 impl BootstrapController for ServiceCidr {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         "poststarthook/start-kubernetes-service-cidr-controller"
     }
 
@@ -52,8 +52,8 @@ impl BootstrapController for ServiceCidr {
             "metadata": {"name": NAME},
             "spec": {"cidrs": self.ranges},
         });
-        ensure(self.objects.as_ref(), self.check_name(), &self.kind, &object, |_| {}).await?;
-        let context = Context::internal(self.check_name());
+        ensure(self.objects.as_ref(), self.health_check_name(), &self.kind, &object, |_| {}).await?;
+        let context = Context::internal(self.health_check_name());
         let mut change = |value: &mut Value| {
             if !conditions::is_true(value, "Ready") {
                 let message = "Kubernetes default Service CIDR is ready";

@@ -9,7 +9,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{Error, go, tree};
 
 use super::options::{FieldValidation, WriteOptions, media_type};
-use super::{limits, revision_data, text};
+use super::{controller_revision, limits, text};
 use crate::contract::{Context, Request};
 
 /// The accepted content types of an object body.
@@ -54,7 +54,7 @@ pub(crate) fn decode_object(
         FieldValidation::Strict | FieldValidation::Ignore => {}
     }
     apply_defaults(context, kind, &mut value, empty_fields);
-    if let Some(data) = revision_data::extract(kind, &request.body) {
+    if let Some(data) = controller_revision::extract(kind, &request.body) {
         context.record_raw_data(data);
     }
     context.record_object(&value);

@@ -53,7 +53,12 @@ impl Engine {
     }
 
     /// Adds the request's user to a transaction. Leases are heartbeats, which the feed leaves out.
-    pub(super) fn add_author(&self, transaction: &mut Transaction, context: &Context, cause: Option<Cause>) {
+    pub(super) fn record_user_for_change_feed(
+        &self,
+        transaction: &mut Transaction,
+        context: &Context,
+        cause: Option<Cause>,
+    ) {
         if self.change_feed && !transaction.changes.iter().all(|change| self.is_lease(&change.key)) {
             let traceparent = cause.and_then(|cause| cause.cause).map(|span| span.to_string());
             transaction.changes.push(author::change(context, traceparent));

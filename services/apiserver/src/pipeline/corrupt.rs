@@ -40,7 +40,7 @@ impl Engine {
             let cause = self.cause(context, None, None);
             let change = Change { key: key.clone(), expected: Some(found.mod_revision), value: None, lease: 0, cause };
             let mut transaction = Transaction::new(change);
-            self.add_author(&mut transaction, context, cause);
+            self.record_user_for_change_feed(&mut transaction, context, cause);
             let Outcome::Written(revision) = self.transact(context, &transaction).await? else {
                 return Err(conflict("the object has been modified"));
             };

@@ -53,7 +53,7 @@ impl Objects for Engine {
         Ok(self.list_objects(&context, &target_of(kind, namespace, ""), &ListOptions::default()).await?.items)
     }
 
-    async fn catch_up(&self) -> Result<bool, Status> {
+    async fn wait_for_cache_sync(&self) -> Result<bool, Status> {
         self.is_caught_up(&Context::internal("apiserver")).await
     }
 

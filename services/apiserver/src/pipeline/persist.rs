@@ -18,7 +18,7 @@ use super::engine::Engine;
 use super::fence::{epoch_changed, object_name, shard_lease_lost};
 use crate::contract::{Context, LinkedWrite, Stored};
 use crate::error::Error;
-use crate::input::{decode, revision_data};
+use crate::input::{controller_revision, decode};
 use crate::storage::txn::Change;
 use crate::storage::{Outcome, Transaction, causes, codec};
 
@@ -66,7 +66,7 @@ impl Engine {
         let value = encoded.json.as_ref().map(encrypt).transpose()?;
         let transaction = self.build_transaction(context, &write, value.clone(), encoded.cause).await?;
         if let Some((value, object)) = value.zip(encoded.pending_object.clone()) {
-            self.cache.announce_write(value, object);
+            self.cache.register_pending_write(value, object);
         }
         match self.transact(context, &transaction).await? {
             Outcome::Written(revision) => {
@@ -88,8 +88,8 @@ impl Engine {
         let cause = self.cause(context, write.old, write.new);
         let codec = self.codec(write.kind)?;
         let raw_data =
-            revision_data::text_to_store(context, write.kind, write.old.map(|(stored, _)| stored), write.new);
-        let raw_data = raw_data.as_deref().map(|text| (revision_data::DATA, text));
+            controller_revision::raw_data_to_store(context, write.kind, write.old.map(|(stored, _)| stored), write.new);
+        let raw_data = raw_data.as_deref().map(|text| (controller_revision::DATA, text));
         let (json, pending_object) = write.new.map(|new| codec.write(write.key, new, raw_data)).unzip();
         // Managed fields, defaults and webhooks may have increased the nesting depth.
         if json.as_ref().is_some_and(|json| !deep::is_within_depth_limit(json)) {
@@ -113,7 +113,7 @@ impl Engine {
         for linked_write in write.linked_writes {
             transaction.changes.push(self.linked_change(context, linked_write, cause.as_ref())?);
         }
-        self.add_author(&mut transaction, context, cause);
+        self.record_user_for_change_feed(&mut transaction, context, cause);
         if let Some(fence) = &context.fence {
             self.check_shard(context, fence, write).await?;
             transaction.fence_key = self.shard_lease_key(fence);

@@ -18,8 +18,8 @@ use super::write_op::{AttemptResult, BaseVersion, OldObject, WriteOp};
 use crate::admission::Operation;
 use crate::contract::{Context, LinkedWrite, Stored};
 use crate::error::timed_out;
+use crate::input::controller_revision;
 use crate::input::options::{WriteOptions, parse_unsigned};
-use crate::input::revision_data;
 
 const OPTIMISTIC_LOCK_MESSAGE: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
@@ -327,7 +327,7 @@ pub(super) fn validation_errors(
         "binding" => Vec::new(),
         _ => kind.validate_subresource(subresource, new, old, hooks),
     });
-    errors.extend(revision_data::check_unchanged(context, kind, new, stored));
+    errors.extend(controller_revision::check_unchanged(context, kind, new, stored));
     errors
 }
 

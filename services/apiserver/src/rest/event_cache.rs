@@ -1,7 +1,8 @@
 //! Caches recently encoded watch events.
 //!
 //! An event may go to thousands of watchers, and encoding it as protobuf reads the whole object. Each thread therefore
-//! encodes it once per format. A few entries per thread suffice, and unlike a shared cache they need no synchronization.
+//! encodes it once per format. A few entries per thread suffice, and unlike a shared cache they need no
+//! synchronization.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

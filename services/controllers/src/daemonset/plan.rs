@@ -449,7 +449,8 @@ mod tests {
         assert_eq!(run(&surging, &nodes, &both).1, names(&["a"]));
     }
 
-    // Expected: upstream's `rollingUpdate`, which deletes such a Pod only while more than the desired number are available.
+    // Expected: upstream's `rollingUpdate`, which deletes such a Pod only while more than the desired number are
+    // available.
     #[test]
     fn a_surge_skips_a_node_that_became_tainted() {
         let surging = set(json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}));

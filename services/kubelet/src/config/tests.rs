@@ -92,7 +92,7 @@ fn hard_thresholds_replace_the_defaults_unless_they_are_merged() {
 }
 
 #[test]
-fn a_shared_disk_changes_only_the_defaults() {
+fn the_shared_disk_flag_changes_only_the_default_thresholds() {
     let high = |text: &str, flags: &[&str]| resolve_with_file(text, flags).unwrap().image_gc.high_percent;
     assert_eq!([high("", &[]), high("", &["--shared-disk=false"]), high("", &["--shared-disk=true"])], [85, 85, 100]);
     assert_eq!(high("imageGCHighThresholdPercent: 95", &["--shared-disk"]), 95);

@@ -10,7 +10,7 @@ use trireme_machinery::placement::NodeTerm;
 use super::{LabelMap, NodeInfo, PodInfo, no_labels};
 use crate::snapshot::{Namespaces, Snapshot};
 
-/// The weight of a placed Pod's required affinity term for the Pods that it selects (`hardPodAffinityWeight`).
+/// The weight of a scheduled Pod's required affinity term for the Pods that it selects (`hardPodAffinityWeight`).
 const REQUIRED_WEIGHT: i64 = 1;
 
 /// The nodes that a Pod requires or prefers.
@@ -54,7 +54,7 @@ pub struct PodTerm {
     namespace_selector: Selector,
 }
 
-/// What a placed Pod's term does to its topology domain, for the Pods that the term selects.
+/// What a scheduled Pod's term does to its topology domain, for the Pods that the term selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// The selected Pods cannot run in the domain.
@@ -63,9 +63,9 @@ pub(crate) enum Effect {
     Score(i64),
 }
 
-/// A term of a placed Pod.
+/// A term of a scheduled Pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DeclaredTerm {
+pub(crate) struct ExistingPodTerm {
     pub(crate) effect: Effect,
     pub(crate) term: PodTerm,
 }
@@ -195,9 +195,9 @@ impl PodAffinity {
     }
 }
 
-// === impl DeclaredTerm ===
+// === impl ExistingPodTerm ===
 
-impl DeclaredTerm {
+impl ExistingPodTerm {
     pub(crate) fn equals(&self, effect: Effect, term: &PodTerm) -> bool {
         self.effect == effect && self.term == *term
     }

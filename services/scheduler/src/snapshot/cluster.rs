@@ -7,7 +7,7 @@ use super::Namespaces;
 use super::counts::{Counters, DomainCounts, PodQuery};
 use super::pod_index::{PlacedPod, PodIndex};
 use super::term_index::TermIndex;
-use super::topology::Partition;
+use super::topology::TopologyGrouping;
 use crate::model::{NodeInfo, PodInfo};
 
 #[derive(Debug, Clone, Default)]
@@ -35,8 +35,13 @@ impl Cluster {
         self.images.get(image).copied().unwrap_or_default()
     }
 
-    pub(super) fn count(&self, query: PodQuery, partition: Partition, namespaces: &Namespaces) -> Arc<DomainCounts> {
-        self.counters.get_or_count(query, partition, &self.nodes, namespaces, |query| self.candidates(query))
+    pub(super) fn count(
+        &self,
+        query: PodQuery,
+        grouping: TopologyGrouping,
+        namespaces: &Namespaces,
+    ) -> Arc<DomainCounts> {
+        self.counters.get_or_count(query, grouping, &self.nodes, namespaces, |query| self.candidates(query))
     }
 
     /// A superset of the Pods that match the query.

@@ -10,9 +10,9 @@ use trireme_machinery::labels::Selector;
 
 use super::Namespaces;
 use super::pod_index::PlacedPod;
-use super::topology::{Partition, Topology};
+use super::topology::{Topology, TopologyGrouping};
 use crate::lru::Lru;
-use crate::model::affinity::{DeclaredTerm, PodTerm};
+use crate::model::affinity::{ExistingPodTerm, PodTerm};
 use crate::model::{NodeInfo, PodInfo};
 
 /// The number of counts that are kept up to date. Each costs one selector match per added or removed Pod.
@@ -28,7 +28,7 @@ pub(crate) enum PodQuery {
     /// The Pods that all of these terms select.
     Selected(Vec<PodTerm>),
     /// The Pods that declare this term, once per declaration.
-    Declaring(DeclaredTerm),
+    Declaring(ExistingPodTerm),
 }
 
 /// The number of Pods that match a query in each domain, on eligible nodes.
@@ -47,8 +47,8 @@ pub(super) struct Counters(Mutex<CountCache>);
 
 #[derive(Debug, Default)]
 struct CountCache {
-    counts: Lru<(PodQuery, Partition), Arc<DomainCounts>, MAX_COUNTS>,
-    topologies: Lru<Partition, Arc<Topology>, MAX_TOPOLOGIES>,
+    counts: Lru<(PodQuery, TopologyGrouping), Arc<DomainCounts>, MAX_COUNTS>,
+    topologies: Lru<TopologyGrouping, Arc<Topology>, MAX_TOPOLOGIES>,
 }
 
 // === impl PodQuery ===
@@ -129,22 +129,22 @@ impl Counters {
     pub(super) fn get_or_count<'a>(
         &self,
         query: PodQuery,
-        partition: Partition,
+        grouping: TopologyGrouping,
         nodes: &[Arc<NodeInfo>],
         namespaces: &Namespaces,
         candidates: impl FnOnce(&PodQuery) -> Vec<PlacedPod<'a>>,
     ) -> Arc<DomainCounts> {
         let CountCache { counts, topologies } = &mut *self.lock();
-        let count = |(query, partition): &(PodQuery, Partition)| {
-            let build_topology = |partition: &Partition| Arc::new(Topology::new(partition, nodes));
-            let topology = topologies.get_or_insert_with(partition.clone(), build_topology).clone();
+        let count = |(query, grouping): &(PodQuery, TopologyGrouping)| {
+            let build_topology = |grouping: &TopologyGrouping| Arc::new(Topology::new(grouping, nodes));
+            let topology = topologies.get_or_insert_with(grouping.clone(), build_topology).clone();
             let mut counts = DomainCounts { query: query.clone(), pods: vec![0; topology.domains], topology, total: 0 };
             for placed @ (slot, _) in candidates(query) {
                 counts.add(slot, counts.contribution(placed, namespaces));
             }
             Arc::new(counts)
         };
-        counts.get_or_insert_with((query, partition), count).clone()
+        counts.get_or_insert_with((query, grouping), count).clone()
     }
 
     /// Accounts for a Pod that was added (`sign` is 1) or removed (-1).

@@ -14,12 +14,12 @@ use std::sync::Arc;
 
 use trireme_client::ObjectKey;
 
-use crate::model::affinity::DeclaredTerm;
+use crate::model::affinity::ExistingPodTerm;
 use crate::model::{LabelMap, NodeInfo, PodInfo, Storage, no_labels};
 use cluster::Cluster;
 
 pub(crate) use counts::{DomainCounts, PodQuery};
-pub(crate) use topology::Partition;
+pub(crate) use topology::TopologyGrouping;
 
 /// The labels of each namespace.
 pub(crate) type Namespaces = BTreeMap<String, LabelMap>;
@@ -82,21 +82,21 @@ impl Snapshot {
 
     /// The number of matching Pods in each topology domain. The first call counts them; from then on the counts are
     /// updated as Pods are added and removed.
-    pub(crate) fn count(&self, query: PodQuery, partition: Partition) -> Arc<DomainCounts> {
-        self.cluster.count(query, partition, &self.namespaces)
+    pub(crate) fn count(&self, query: PodQuery, grouping: TopologyGrouping) -> Arc<DomainCounts> {
+        self.cluster.count(query, grouping, &self.namespaces)
     }
 
-    /// The distinct affinity terms of placed Pods that select this Pod.
-    pub(crate) fn terms_selecting<'a>(&'a self, pod: &'a PodInfo) -> impl Iterator<Item = &'a DeclaredTerm> {
+    /// The distinct affinity terms of scheduled Pods that select this Pod.
+    pub(crate) fn terms_selecting<'a>(&'a self, pod: &'a PodInfo) -> impl Iterator<Item = &'a ExistingPodTerm> {
         self.cluster.terms.candidates(pod).filter(move |declared| declared.term.matches(pod, self))
     }
 
-    /// The number of placed Pods that use the claim.
+    /// The number of scheduled Pods that use the claim.
     pub(crate) fn claim_users(&self, claim: &ObjectKey) -> usize {
         self.cluster.pods.using_claim(claim).count()
     }
 
-    /// The lowest priority of a placed Pod.
+    /// The lowest priority of a scheduled Pod.
     pub(crate) fn lowest_priority(&self) -> Option<i32> {
         self.cluster.pods.lowest_priority()
     }

@@ -1,4 +1,4 @@
-//! An inverted index of the placed Pods: by namespace, by label and by claim.
+//! An inverted index of the scheduled Pods: by namespace, by label and by claim.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,15 +1,15 @@
-//! The distinct affinity terms of the placed Pods, indexed by the Pods that they can select.
+//! The distinct affinity terms of the scheduled Pods, indexed by the Pods that they can select.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use super::pod_index::{PlacedPod, PodSet, digest};
-use crate::model::affinity::{DeclaredTerm, PodTerm};
+use crate::model::affinity::{ExistingPodTerm, PodTerm};
 use crate::model::{PodInfo, exact_labels};
 
 /// Each term with the Pods that declare it, by the digest of its [`Anchor`].
 #[derive(Debug, Clone, Default)]
-pub(super) struct TermIndex(BTreeMap<u64, Vec<(DeclaredTerm, PodSet)>>);
+pub(super) struct TermIndex(BTreeMap<u64, Vec<(ExistingPodTerm, PodSet)>>);
 
 /// A namespace and a label that every Pod selected by a term has, as far as the term requires them.
 #[derive(Hash)]
@@ -27,7 +27,7 @@ impl TermIndex {
         for (effect, term) in pod.pod_affinity.terms() {
             let terms = self.0.entry(anchor(term)).or_default();
             let at = terms.iter().position(|(existing, _)| existing.equals(effect, term)).unwrap_or_else(|| {
-                terms.push((DeclaredTerm { effect, term: term.clone() }, PodSet::default()));
+                terms.push((ExistingPodTerm { effect, term: term.clone() }, PodSet::default()));
                 terms.len() - 1
             });
             terms[at].1.insert(placed);
@@ -48,14 +48,14 @@ impl TermIndex {
     }
 
     /// A superset of the terms that select the Pod.
-    pub(super) fn candidates<'a>(&'a self, pod: &'a PodInfo) -> impl Iterator<Item = &'a DeclaredTerm> {
+    pub(super) fn candidates<'a>(&'a self, pod: &'a PodInfo) -> impl Iterator<Item = &'a ExistingPodTerm> {
         let labels = pod.labels().iter().map(|(key, value)| Some((key.as_str(), value.as_str()))).chain([None]);
         let anchors =
             labels.flat_map(|label| [Some(pod.namespace()), None].map(|namespace| Anchor { namespace, label }));
         anchors.filter_map(|anchor| self.0.get(&digest(anchor))).flatten().map(|(declared, _)| declared)
     }
 
-    pub(super) fn pods_declaring(&self, declared: &DeclaredTerm) -> Vec<PlacedPod<'_>> {
+    pub(super) fn pods_declaring(&self, declared: &ExistingPodTerm) -> Vec<PlacedPod<'_>> {
         let terms = self.0.get(&anchor(&declared.term)).into_iter().flatten();
         terms.filter(|(existing, _)| existing == declared).flat_map(|(_, pods)| pods.iter()).collect()
     }

@@ -10,7 +10,7 @@ use crate::model::{NodeInfo, taints};
 
 /// How nodes are grouped into domains, and which of them are *eligible*: only their Pods are counted.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Partition {
+pub(crate) struct TopologyGrouping {
     /// Nodes with the same value of this label form a domain. A missing label counts as the empty value.
     pub(crate) topology_key: String,
     /// If set, each node is its own domain instead.
@@ -23,7 +23,7 @@ pub(crate) struct Partition {
     pub(crate) tolerations: Option<Vec<Toleration>>,
 }
 
-/// A [`Partition`] applied to the current nodes.
+/// A [`TopologyGrouping`] applied to the current nodes.
 #[derive(Debug)]
 pub(super) struct Topology {
     /// Each node's membership, indexed by its slot.
@@ -43,9 +43,9 @@ pub(super) struct Member {
     pub(super) eligible: bool,
 }
 
-// === impl Partition ===
+// === impl TopologyGrouping ===
 
-impl Partition {
+impl TopologyGrouping {
     /// Groups the nodes that have this label by its value.
     pub(crate) fn by_label(key: &str) -> Self {
         Self { topology_key: key.to_owned(), required_keys: vec![key.to_owned()], ..Self::default() }
@@ -64,15 +64,15 @@ impl Partition {
 // === impl Topology ===
 
 impl Topology {
-    pub(super) fn new(partition: &Partition, nodes: &[Arc<NodeInfo>]) -> Self {
+    pub(super) fn new(grouping: &TopologyGrouping, nodes: &[Arc<NodeInfo>]) -> Self {
         let mut domain_ids: HashMap<&str, u32> = HashMap::new();
         let mut members = Vec::with_capacity(nodes.len());
         for node in nodes {
-            let value = node.label(&partition.topology_key).map(String::as_str);
-            let name = if partition.per_node { node.name() } else { value.unwrap_or_default() };
+            let value = node.label(&grouping.topology_key).map(String::as_str);
+            let name = if grouping.per_node { node.name() } else { value.unwrap_or_default() };
             let next = domain_ids.len() as u32;
             let domain = *domain_ids.entry(name).or_insert(next);
-            members.push(Member { domain, labelled: value.is_some(), eligible: partition.is_eligible(node) });
+            members.push(Member { domain, labelled: value.is_some(), eligible: grouping.is_eligible(node) });
         }
         let mut eligible_domains: Vec<u32> =
             members.iter().filter(|member| member.eligible).map(|member| member.domain).collect();

@@ -102,7 +102,7 @@ fn validate_spec(spec: &Node<'_>, pod_name: Option<&str>) -> ErrorList {
         grace_period: spec.opt_int("terminationGracePeriodSeconds"),
         restart_policy: spec.str("restartPolicy"),
         os: spec.get_opt("os").map(|os| os.str("name")),
-        host_users: !spec.has("hostUsers") || spec.flag("hostUsers"),
+        host_users: !spec.has("hostUsers") || spec.is_true("hostUsers"),
     };
     containers::validate(spec, &context, e);
     resources::validate_pod(spec, &claims, e);
@@ -111,7 +111,7 @@ fn validate_spec(spec: &Node<'_>, pod_name: Option<&str>) -> ErrorList {
     spec.required_one_of("dnsPolicy", &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"], e);
     e.extend(metadata::labels(spec.get("nodeSelector").value, &spec.path.child("nodeSelector")));
     security::validate_pod(spec, e);
-    if spec.flag("shareProcessNamespace") && spec.flag("hostPID") {
+    if spec.is_true("shareProcessNamespace") && spec.is_true("hostPID") {
         spec.invalid("shareProcessNamespace", "ShareProcessNamespace and HostPID cannot both be enabled", e);
     }
     affinity::validate(&spec.get("affinity"), e);
@@ -211,7 +211,7 @@ fn validate_resource_claims(spec: &Node<'_>, errors: &mut ErrorList) {
 }
 
 fn validate_host_network(spec: &Node<'_>, is_pod: bool, errors: &mut ErrorList) {
-    if !spec.flag("hostNetwork") {
+    if !spec.is_true("hostNetwork") {
         return;
     }
     for container in spec.list("containers") {
@@ -286,11 +286,11 @@ fn validate_scheduling_gates(spec: &Node<'_>, errors: &mut ErrorList) {
 }
 
 fn validate_host_users(spec: &Node<'_>, errors: &mut ErrorList) {
-    if !spec.has("hostUsers") || spec.flag("hostUsers") {
+    if !spec.has("hostUsers") || spec.is_true("hostUsers") {
         return;
     }
     for (key, error_key) in [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")] {
-        if spec.flag(key) {
+        if spec.is_true(key) {
             errors.push(field::forbidden(&spec.path.child(error_key), "when `hostUsers` is false"));
         }
     }
@@ -304,7 +304,7 @@ fn validate_host_users(spec: &Node<'_>, errors: &mut ErrorList) {
 fn validate_hostname_override(spec: &Node<'_>, errors: &mut ErrorList) {
     let Some(name) = spec.get_opt("hostnameOverride") else { return };
     for key in ["setHostnameAsFQDN", "hostNetwork"] {
-        if spec.flag(key) {
+        if spec.is_true(key) {
             errors.push(field::forbidden(&name.path, format!("may not be specified when {key} is true")));
         }
     }

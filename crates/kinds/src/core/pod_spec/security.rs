@@ -38,7 +38,7 @@ pub(super) fn validate_container(container: &Node<'_>, host_users: bool, errors:
     }
     validate_seccomp(&context, errors);
     if *context.get("allowPrivilegeEscalation").value == false {
-        if context.flag("privileged") {
+        if context.is_true("privileged") {
             let detail = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
             errors.push(field::invalid(&context.path, context.value, detail));
         }
@@ -78,14 +78,14 @@ fn validate_sysctls(spec: &Node<'_>, context: &Node<'_>, errors: &mut ErrorList)
                 errors.push(field::duplicate(&sysctl.path.child("name"), name));
             }
             seen.insert(name);
-            if let Some(flag) = host_namespace(name).filter(|flag| spec.flag(flag)) {
+            if let Some(flag) = host_namespace(name).filter(|flag| spec.is_true(flag)) {
                 sysctl.invalid("name", format!("may not be specified when '{flag}' is true"), errors);
             }
         }
     }
 }
 
-/// The Pod's host namespace field with which this sysctl would affect the host.
+/// The Pod's host namespace field that conflicts with this sysctl.
 fn host_namespace(sysctl: &str) -> Option<&'static str> {
     const IPC: [&str; 10] =
         ["sem", "shm", "shmall", "shmmax", "shmmni", "shm_rmid_forced", "msg", "msgmax", "msgmnb", "msgmni"];
@@ -247,7 +247,7 @@ pub(super) fn validate_host_process(spec: &Node<'_>, errors: &mut ErrorList) {
         let detail = "If pod contains any hostProcess containers then all containers must be HostProcess containers";
         errors.push(field::invalid(&spec.path, "", detail));
     }
-    if !spec.flag("hostNetwork") {
+    if !spec.is_true("hostNetwork") {
         let detail = "hostNetwork must be true if pod contains any hostProcess containers";
         errors.push(field::invalid(&spec.path.child("hostNetwork"), &false, detail));
     }
@@ -295,7 +295,7 @@ pub(super) fn validate_windows(spec: &Node<'_>, errors: &mut ErrorList) {
         spec.forbidden(key, detail, errors);
     }
     for key in ["hostPID", "hostIPC"] {
-        if spec.flag(key) {
+        if spec.is_true(key) {
             errors.push(field::forbidden(&spec.path.child(key), detail));
         }
     }

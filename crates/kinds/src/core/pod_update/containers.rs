@@ -5,11 +5,11 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
 use super::{MIRROR, copy_field, is_equivalent, validate_annotation_updates};
-use crate::cells;
 use crate::check::Node;
 use crate::core::{pod_create, pod_spec, qos};
 use crate::hooks::Context;
 use crate::internal::unified_diff;
+use crate::json;
 use crate::strategy::{reset, reset_metadata};
 
 const ONLY_RESOURCES_MUTABLE: &str = "only cpu and memory resources are mutable";
@@ -60,7 +60,7 @@ pub(crate) fn validate_ephemeral_containers(new: &Value, old: &Value) -> ErrorLi
 pub(crate) fn prepare_resize(new: &mut Value, old: &Value, _: &Context<'_>) {
     let mut spec = old["spec"].clone();
     for list in ["containers", "initContainers"] {
-        let requested = cells::list(&new["spec"], list);
+        let requested = json::list(&new["spec"], list);
         let Some(containers) = spec.get_mut(list).and_then(Value::as_array_mut) else {
             if requested.is_empty() {
                 continue;
@@ -90,20 +90,20 @@ pub(crate) fn validate_resize(new: &Value, old: &Value) -> ErrorList {
     if !old["metadata"]["annotations"][MIRROR].is_null() {
         return vec![field::forbidden(&Path::new(""), "static pods cannot be resized")];
     }
-    if cells::str(old, "spec.os.name") == "windows" {
+    if json::str(old, "spec.os.name") == "windows" {
         return vec![field::forbidden(&Path::new(""), "windows pods cannot be resized")];
     }
     let mut errors = pod_spec::validate_metadata_and_spec(new);
     let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
-    let class = match cells::str(old, "status.qosClass") {
+    let class = match json::str(old, "status.qosClass") {
         "" => qos::class(old),
         class => class,
     };
     if class != qos::class(new) {
         let detail = "Pod QOS Class may not change as a result of resizing";
-        errors.push(field::invalid(&spec.path, &cells::str(new, "status.qosClass"), detail));
+        errors.push(field::invalid(&spec.path, &json::str(new, "status.qosClass"), detail));
     }
-    let supported = cells::list(old, "status.containerStatuses")
+    let supported = json::list(old, "status.containerStatuses")
         .iter()
         .find(|c| !c["state"]["running"].is_null())
         .is_none_or(|c| !c["resources"].is_null());

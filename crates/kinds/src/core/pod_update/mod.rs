@@ -12,9 +12,9 @@ use trireme_machinery::meta::MIRROR;
 use trireme_machinery::path::Path;
 
 use super::pod_spec::{self, APP_ARMOR_PREFIX};
-use crate::cells;
 use crate::check::{Node, semantic_eq};
 use crate::internal::unified_diff;
+use crate::json;
 
 pub(crate) use containers::{
     prepare_ephemeral_containers, prepare_resize, validate_ephemeral_containers, validate_resize,
@@ -65,7 +65,7 @@ pub(crate) fn validate_update(new: &Value, old: &Value) -> ErrorList {
     let mut rest = spec.value.as_object().cloned().unwrap_or_default();
     for list in ["containers", "initContainers"] {
         let containers = rest.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
-        for (container, old_container) in containers.zip(cells::list(old_spec.value, list)) {
+        for (container, old_container) in containers.zip(json::list(old_spec.value, list)) {
             copy_field(container, old_container, "image");
         }
     }
@@ -119,7 +119,7 @@ fn validate_gated_placement(
     } else {
         for (term, old) in new_terms.iter().zip(&old_terms) {
             let only_adds = ["matchExpressions", "matchFields"].iter().all(|list| {
-                let (new, old) = (cells::list(term.value, list), cells::list(old.value, list));
+                let (new, old) = (json::list(term.value, list), json::list(old.value, list));
                 new.starts_with(old)
             }) && !(old.is_empty("matchExpressions")
                 && old.is_empty("matchFields")

@@ -5,10 +5,10 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
 use super::{resource_status, validate_annotation_updates};
-use crate::cells;
 use crate::check::{IMMUTABLE, Node};
 use crate::core::pod_spec;
 use crate::ip;
+use crate::json;
 
 /// Validates a status update.
 pub(crate) fn validate_status(new: &Value, old: &Value) -> ErrorList {
@@ -29,7 +29,7 @@ pub(crate) fn validate_status(new: &Value, old: &Value) -> ErrorList {
     let nominated = status.str("nominatedNodeName");
     if nominated != old_status.str("nominatedNodeName") && !nominated.is_empty() {
         status.check_name("nominatedNodeName", names::is_dns1123_subdomain, &mut errors);
-        if !cells::str(old, "spec.nodeName").is_empty() {
+        if !json::str(old, "spec.nodeName").is_empty() {
             errors.push(field::forbidden(
                 &status.path.child("nominatedNodeName"),
                 "may not be set on pods that are already bound to a node",
@@ -52,7 +52,7 @@ pub(crate) fn validate_status(new: &Value, old: &Value) -> ErrorList {
     }
     validate_ips(&status, "podIP", "podIPs", true, &mut errors);
     validate_ips(&status, "hostIP", "hostIPs", false, &mut errors);
-    let old_ips = ["status.podIPs", "status.hostIPs"].into_iter().flat_map(|list| cells::list(old, list));
+    let old_ips = ["status.podIPs", "status.hostIPs"].into_iter().flat_map(|list| json::list(old, list));
     ip::allow_existing_legacy_forms(old_ips.filter_map(|address| address["ip"].as_str()), &mut errors);
     resource_status::validate(&status, &spec, &mut errors);
     errors

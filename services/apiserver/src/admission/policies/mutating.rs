@@ -72,8 +72,8 @@ impl MutatingAdmissionPolicy {
                         activation = activation.with_object(&changed);
                         (object, mutated) = (changed, true);
                     }
-                    Err(MutationError::Denied(reason)) => deny(reason),
-                    Err(MutationError::Rejected(status)) => return Err(status),
+                    Err(MutationError::PolicyFailure(reason)) => deny(reason),
+                    Err(MutationError::Fatal(status)) => return Err(status),
                 }
             }
             if mutated {

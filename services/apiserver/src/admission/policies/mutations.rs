@@ -41,14 +41,14 @@ enum PatchType {
 #[derive(Debug)]
 pub(super) enum MutationError {
     /// Rejects the write unless the policy's failure policy is Ignore.
-    Denied(String),
+    PolicyFailure(String),
     /// Returned to the client as it is.
-    Rejected(Status),
+    Fatal(Status),
 }
 
 impl From<String> for MutationError {
     fn from(reason: String) -> Self {
-        Self::Denied(reason)
+        Self::PolicyFailure(reason)
     }
 }
 
@@ -108,7 +108,7 @@ fn apply_configuration(kind: &Kind, object: &Json, value: &Value) -> Result<Json
     let merged = overlay(&kind.schema, kind.ty, object, &config);
     let merged = merged.map_err(|mismatch| format!("error applying patch: {mismatch}"))?;
     let decoded = decode::decode(kind, merged, Strictness::Ignore);
-    decoded.map(|(object, _)| object).map_err(|status| MutationError::Denied(status.message))
+    decoded.map(|(object, _)| object).map_err(|status| MutationError::PolicyFailure(status.message))
 }
 
 /// Applies `[JSONPatch{…}]` to the object. A failed `test` operation leaves the object unchanged.
@@ -123,8 +123,8 @@ fn apply_json_patch(kind: &Kind, object: &Json, value: &Value) -> Result<Json, M
     };
     match decode::decode(kind, patched, Strictness::Report) {
         Ok((object, strict_errors)) if strict_errors.is_empty() => Ok(object),
-        Ok((_, strict_errors)) => Err(MutationError::Rejected(Status::internal(codec::strict_error(&strict_errors)))),
-        Err(status) => Err(MutationError::Rejected(Status::internal(status.message))),
+        Ok((_, strict_errors)) => Err(MutationError::Fatal(Status::internal(codec::strict_error(&strict_errors)))),
+        Err(status) => Err(MutationError::Fatal(Status::internal(status.message))),
     }
 }
 

@@ -82,7 +82,7 @@ impl Definitions {
 
 #[async_trait]
 impl BootstrapController for Definitions {
-    fn check_name(&self) -> &'static str {
+    fn health_check_name(&self) -> &'static str {
         CHECK_NAME
     }
 

@@ -13,7 +13,7 @@ use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Handler, Message, Wra
 use k8s_openapi::api::core::v1::Node;
 use trireme_service::actor::{self, Address, Limits};
 
-use self::presence::{Presence, State};
+use self::presence::{InstanceTracker, State};
 use super::table::Table;
 use crate::config::LocalArgs;
 use crate::inventory;
@@ -23,13 +23,13 @@ use crate::provider::{Instance, InstanceMetadata, Instances};
 /// The prefix of provider IDs, which is followed by the node's name.
 const PROVIDER_ID_PREFIX: &str = "trireme://local/";
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
-const STORE_INTERVAL: Duration = Duration::from_secs(10);
+const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Inventory {
     directory: PathBuf,
     zone: String,
     table: Table,
-    presence: Presence,
+    presence: InstanceTracker,
 }
 
 #[derive(Message)]
@@ -49,7 +49,7 @@ impl Inventory {
             directory: directory.clone(),
             zone: zone.clone(),
             table: table.clone(),
-            presence: Presence::new(delay),
+            presence: InstanceTracker::new(delay),
         };
         Ok(actor::spawn("inventory", create, Limits::default()))
     }
@@ -70,7 +70,7 @@ impl Inventory {
                 Ok(names) => names.iter().for_each(|name| this.presence.track(name, Instant::now())),
                 Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to store the instances; retrying"),
             }
-            context.run_later(STORE_INTERVAL, Self::store);
+            context.run_later(SYNC_INTERVAL, Self::store);
         }));
     }
 }

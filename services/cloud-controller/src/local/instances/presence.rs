@@ -14,13 +14,13 @@ pub(super) enum State {
 
 /// Tracks which instances are missing, and since when. The time is not persisted: it counts only while this process
 /// runs, so stopping the whole cluster removes nothing.
-pub(super) struct Presence {
+pub(super) struct InstanceTracker {
     removal_delay: Duration,
     running: BTreeMap<String, Entry>,
     missing_since: BTreeMap<String, Instant>,
 }
 
-impl Presence {
+impl InstanceTracker {
     pub(super) fn new(removal_delay: Duration) -> Self {
         Self { removal_delay, running: BTreeMap::new(), missing_since: BTreeMap::new() }
     }
@@ -68,7 +68,7 @@ mod tests {
     /// The state of instance b after each observation. An observation is a time in seconds and the instances listed
     /// then.
     fn states_of_b(observations: &[(u64, &str)]) -> Vec<Option<State>> {
-        let (mut presence, start) = (Presence::new(Duration::from_secs(30)), Instant::now());
+        let (mut presence, start) = (InstanceTracker::new(Duration::from_secs(30)), Instant::now());
         let observe = |(second, names): &(u64, &str)| {
             let now = start + Duration::from_secs(*second);
             presence.observe(names.chars().map(|name| (name.to_string(), ENTRY)).collect(), now);
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn an_instance_that_went_missing_unobserved_gets_the_full_delay() {
-        let (mut presence, start) = (Presence::new(Duration::from_secs(30)), Instant::now());
+        let (mut presence, start) = (InstanceTracker::new(Duration::from_secs(30)), Instant::now());
         presence.observe([("a".to_owned(), ENTRY)].into(), start);
         presence.track("b", start + Duration::from_secs(100));
         presence.track("b", start + Duration::from_secs(120));

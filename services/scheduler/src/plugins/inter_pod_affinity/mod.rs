@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use crate::framework::{Filter, Prepared, SchedulingInput, Score, Scorer};
 use crate::hints::ClusterEvent;
-use crate::model::affinity::{DeclaredTerm, PodTerm};
+use crate::model::affinity::{ExistingPodTerm, PodTerm};
 use crate::model::{NodeInfo, PodInfo};
-use crate::snapshot::{DomainCounts, Partition, PodQuery, Snapshot};
+use crate::snapshot::{DomainCounts, PodQuery, Snapshot, TopologyGrouping};
 
 /// Places a Pod by inter-Pod affinity and anti-affinity.
 pub(crate) struct InterPodAffinity;
@@ -66,12 +66,12 @@ impl Score for InterPodAffinity {
 
 /// The Pods that all of the terms select, by the value of the topology key.
 fn count_selected(snapshot: &Snapshot, terms: &[PodTerm], topology_key: &str) -> Arc<DomainCounts> {
-    snapshot.count(PodQuery::Selected(terms.to_vec()), Partition::by_label(topology_key))
+    snapshot.count(PodQuery::Selected(terms.to_vec()), TopologyGrouping::by_label(topology_key))
 }
 
 /// The Pods that declare the term, by its topology domains.
-fn count_declaring(snapshot: &Snapshot, declared: &DeclaredTerm) -> Arc<DomainCounts> {
-    snapshot.count(PodQuery::Declaring(declared.clone()), Partition::by_label(&declared.term.topology_key))
+fn count_declaring(snapshot: &Snapshot, declared: &ExistingPodTerm) -> Arc<DomainCounts> {
+    snapshot.count(PodQuery::Declaring(declared.clone()), TopologyGrouping::by_label(&declared.term.topology_key))
 }
 
 #[cfg(test)]

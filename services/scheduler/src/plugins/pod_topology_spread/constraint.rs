@@ -5,7 +5,7 @@ use trireme_machinery::labels::{Operator, Requirement, Selector};
 
 use crate::model::affinity::NodeSelection;
 use crate::model::{HOSTNAME, NodeInfo, PodInfo, selector};
-use crate::snapshot::{Partition, PodQuery};
+use crate::snapshot::{PodQuery, TopologyGrouping};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 
@@ -93,8 +93,8 @@ impl Constraint {
     }
 
     /// Its domains. A node is eligible if it has the topology keys of `required` and meets the inclusion policies.
-    pub(super) fn partition(&self, pod: &PodInfo, required: &[Self]) -> Partition {
-        Partition {
+    pub(super) fn partition(&self, pod: &PodInfo, required: &[Self]) -> TopologyGrouping {
+        TopologyGrouping {
             topology_key: self.topology_key.clone(),
             per_node: false,
             required_keys: required.iter().map(|constraint| constraint.topology_key.clone()).collect(),

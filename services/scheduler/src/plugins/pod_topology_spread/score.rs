@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::constraint::Constraint;
 use crate::framework::{MAX_SCORE, SchedulingInput, Scorer};
 use crate::model::NodeInfo;
-use crate::snapshot::{DomainCounts, Partition};
+use crate::snapshot::{DomainCounts, TopologyGrouping};
 
 /// The raw score of a node that is left out.
 const IGNORED: i64 = i64::MIN;
@@ -32,12 +32,16 @@ impl SpreadScores {
     ) -> Self {
         let required = if require_all_keys { constraints } else { &[] };
         let count = |constraint: &Constraint| {
-            let partition = if constraint.is_by_node() {
-                Partition { topology_key: constraint.topology_key.clone(), per_node: true, ..Partition::default() }
+            let grouping = if constraint.is_by_node() {
+                TopologyGrouping {
+                    topology_key: constraint.topology_key.clone(),
+                    per_node: true,
+                    ..TopologyGrouping::default()
+                }
             } else {
                 constraint.partition(input.pod, required)
             };
-            input.snapshot.count(constraint.query(input.pod), partition)
+            input.snapshot.count(constraint.query(input.pod), grouping)
         };
         let counts: Vec<Arc<DomainCounts>> = constraints.iter().map(count).collect();
         let is_scored =

@@ -17,7 +17,7 @@ pub(super) fn validate_iscsi(source: &Node<'_>, bad_prefix_detail: &str, errors:
         source.invalid("iqn", detail, errors);
     }
     source.in_range("lun", 0, 255, errors);
-    if (source.flag("chapAuthDiscovery") || source.flag("chapAuthSession")) && !source.has("secretRef") {
+    if (source.is_true("chapAuthDiscovery") || source.is_true("chapAuthSession")) && !source.has("secretRef") {
         errors.push(field::required(&source.path.child("secretRef"), ""));
     }
     if let Some(initiator) = source.get_opt("initiatorName")

@@ -60,7 +60,7 @@ fn validate_propagation(mount: &Node<'_>, container: &Node<'_>, list_path: &Path
         if !MODES.contains(&mode) {
             errors.push(field::not_supported(&path, &mode, MODES));
         }
-        if mode == "Bidirectional" && !container.get("securityContext").flag("privileged") {
+        if mode == "Bidirectional" && !container.get("securityContext").is_true("privileged") {
             errors.push(field::forbidden(
                 &path,
                 "Bidirectional mount propagation is available only to privileged containers",
@@ -71,7 +71,7 @@ fn validate_propagation(mount: &Node<'_>, container: &Node<'_>, list_path: &Path
     match mount.get_opt("recursiveReadOnly").map(|m| m.text()) {
         None | Some("Disabled") => {}
         Some("Enabled" | "IfPossible") => {
-            if !mount.flag("readOnly") {
+            if !mount.is_true("readOnly") {
                 errors.push(field::forbidden(&path, "may only be specified when readOnly is true"));
             }
             if mode.is_some_and(|m| m != "None") {

@@ -37,7 +37,7 @@ pub(crate) fn extract(kind: &Kind, json: &[u8]) -> Option<String> {
 }
 
 /// Returns the text to store when `old` becomes `new`, if it differs from this server's own serialization.
-pub(crate) fn text_to_store(
+pub(crate) fn raw_data_to_store(
     context: &Context,
     kind: &Kind,
     old: Option<&Stored>,
