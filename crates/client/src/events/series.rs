@@ -133,13 +133,7 @@ impl RecentSeries {
     fn observe(&mut self, event: Event, now: Timestamp) -> Option<Event> {
         let key = series_key(&event);
         let Some(existing) = self.0.get_mut(&key) else {
-            if self.0.len() >= CACHE_SIZE {
-                // A series has a count that is not written yet, so only single events can be forgotten.
-                self.0.retain(|_, event| event.series.is_some());
-            }
-            if self.0.len() < CACHE_SIZE {
-                self.0.insert(key, event.clone());
-            }
+            self.0.insert(key, event.clone());
             return Some(event);
         };
         let count = existing.series.as_ref().map(|series| series.count);
@@ -150,17 +144,32 @@ impl RecentSeries {
 
     /// Drops finished entries, and returns the series among them whose final count must be written.
     fn take_finished(&mut self, now: Timestamp) -> Vec<Event> {
-        let is_finished = |event: &mut Event| {
-            let last = event.series.as_ref().map(|series| &series.last_observed_time).or(event.event_time.as_ref());
-            last.is_none_or(|last| now.duration_since(last.0) > FINISH_TIMEOUT)
-        };
-        let finished = self.0.extract_if(|_, event| is_finished(event)).map(|(_, event)| event);
-        finished.filter(|event| event.series.is_some()).collect()
+        self.remove(|last_seen| last_seen.is_none_or(|at| now.duration_since(at) > FINISH_TIMEOUT))
+    }
+
+    /// If the cache is full, drops its older half and returns the series among them, like [`Self::take_finished`].
+    fn make_room(&mut self) -> Vec<Event> {
+        if self.0.len() < CACHE_SIZE {
+            return Vec::new();
+        }
+        let mut times: Vec<_> = self.0.values().map(last_seen).collect();
+        let (_, &mut median, _) = times.select_nth_unstable(CACHE_SIZE / 2);
+        self.remove(|last_seen| last_seen <= median)
+    }
+
+    fn remove(&mut self, is_old: impl Fn(Option<Timestamp>) -> bool) -> Vec<Event> {
+        let removed = self.0.extract_if(|_, event| is_old(last_seen(event))).map(|(_, event)| event);
+        removed.filter(|event| event.series.is_some()).collect()
     }
 
     fn ongoing(&self) -> Vec<Event> {
         self.0.values().filter(|event| event.series.is_some()).cloned().collect()
     }
+}
+
+fn last_seen(event: &Event) -> Option<Timestamp> {
+    let last = event.series.as_ref().map(|series| &series.last_observed_time).or(event.event_time.as_ref());
+    last.map(|time| time.0)
 }
 
 /// A key that is equal for events which differ only in time and message.
@@ -193,6 +202,7 @@ impl Writer {
                     event.metadata.annotations = Some(annotations(&self.client, parent)).filter(|map| !map.is_empty());
                     let event = if may_repeat { recent.observe(event, self.clock.now()) } else { Some(event) };
                     writes.extend(event.map(|event| self.write(event).instrument(event_span(parent))));
+                    due.extend(recent.make_room());
                 }
                 Some(()) = writes.next() => {}
                 _ = finish.tick() => due.extend(recent.take_finished(self.clock.now())),
@@ -259,19 +269,19 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_keeps_the_counts_of_series() {
+    fn a_full_cache_evicts_the_oldest_series_with_their_counts() {
         let mut recent = RecentSeries::default();
-        for _ in 0..5 {
-            recent.observe(event("x", "repeated"), at(0));
+        for (second, pod) in (0..CACHE_SIZE as i64).map(|n| (n, n.to_string())) {
+            assert!(recent.make_room().is_empty());
+            for _ in 0..5 {
+                recent.observe(event("x", &pod), at(second));
+            }
         }
-        for pod in 0..=CACHE_SIZE {
-            assert!(recent.observe(event("x", &pod.to_string()), at(0)).is_some());
-        }
-        assert!(recent.0.len() <= CACHE_SIZE);
-        assert_eq!(
-            recent.ongoing().iter().filter_map(|event| Some(event.series.as_ref()?.count)).collect::<Vec<_>>(),
-            [5]
-        );
+        let evicted = recent.make_room();
+        assert_eq!((evicted.len(), recent.0.len()), (CACHE_SIZE / 2 + 1, CACHE_SIZE / 2 - 1));
+        assert!(evicted.iter().all(|event| event.series.as_ref().is_some_and(|series| series.count == 5)));
+        let newest = (CACHE_SIZE - 1).to_string();
+        assert!(recent.observe(event("x", &newest), at(5000)).is_none(), "it is still only counted");
     }
 
     #[test]
