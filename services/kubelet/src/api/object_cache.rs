@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use trireme_client::{Client, Informer, ObjectKey, Tasks, TypedResource};
+use trireme_service::CancellationToken;
 use trireme_service::actor::{self, Address, Limits};
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -22,10 +23,12 @@ pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct ObjectCache<K: TypedResource> {
     manager: Address<InformerManager<K>>,
     kind: &'static str,
+    shutdown: CancellationToken,
 }
 
 impl<K: TypedResource> ObjectCache<K> {
     pub(super) fn start(client: &Client, tasks: &Tasks, kind: &'static str) -> Self {
+        let shutdown = tasks.token().clone();
         let (client, tasks, runtime) = (client.clone(), tasks.clone(), Handle::current());
         let create = move || InformerManager {
             client: client.clone(),
@@ -33,10 +36,16 @@ impl<K: TypedResource> ObjectCache<K> {
             runtime: runtime.clone(),
             informers: HashMap::new(),
         };
-        Self { manager: actor::spawn_instance("object cache", kind, create, Limits::default()), kind }
+        Self { manager: actor::spawn_instance("object cache", kind, create, Limits::default()), kind, shutdown }
     }
 
     pub(super) async fn get(&self, namespace: &str, name: &str) -> Result<Arc<K>> {
+        // Informers stop at shutdown, and a new one would never sync.
+        let found = self.shutdown.run_until_cancelled(self.look_up(namespace, name)).await;
+        found.unwrap_or_else(|| Err(Error::Api(format!("{} cache: the kubelet is shutting down", self.kind))))
+    }
+
+    async fn look_up(&self, namespace: &str, name: &str) -> Result<Arc<K>> {
         let informer = self.manager.send(GetInformer(ObjectKey::new(namespace, name), PhantomData)).await;
         let informer = informer.map_err(|error| Error::Api(format!("{} cache: {error}", self.kind)))?;
         tokio::time::timeout(SYNC_TIMEOUT, informer.synced()).await.map_err(|_| {
@@ -99,7 +108,7 @@ mod tests {
     use trireme_testkit::MockApi;
 
     #[tokio::test]
-    async fn objects_are_served_after_a_panic() {
+    async fn objects_are_served_after_a_panic_and_until_shutdown() {
         let api = MockApi::start().await.unwrap();
         let put = |handler: &str| {
             let class = json!({
@@ -115,5 +124,8 @@ mod tests {
         cache.manager.inject_panic().await;
         put("runsc");
         assert_eq!(cache.get("", "a").await.unwrap().handler, "runsc");
+
+        cache.shutdown.cancel();
+        assert!(cache.get("", "b").await.unwrap_err().to_string().contains("shutting down"));
     }
 }

@@ -156,8 +156,15 @@ impl Cri {
     /// The runtime's cgroup driver, if it reports one (containerd 2, CRI-O 1.28).
     pub async fn cgroup_driver(&self) -> Option<pb::CgroupDriver> {
         let call = async { self.services.runtime().runtime_config(pb::RuntimeConfigRequest {}).await };
-        let response = tokio::time::timeout(CALL_TIMEOUT, call).await.ok()?.ok()?.into_inner();
-        Some(response.linux?.cgroup_driver())
+        let timed_out = |_| Err(Status::deadline_exceeded("no response"));
+        match tokio::time::timeout(CALL_TIMEOUT, call).await.unwrap_or_else(timed_out) {
+            Ok(response) => Some(response.into_inner().linux?.cgroup_driver()),
+            Err(status) if status.code() == tonic::Code::Unimplemented => None,
+            Err(status) => {
+                tracing::warn!(error = %status, "failed to get the runtime's cgroup driver; using the configured one");
+                None
+            }
+        }
     }
 
     /// Starts a sandbox and returns its ID.
