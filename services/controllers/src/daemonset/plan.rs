@@ -246,7 +246,8 @@ fn rolling_update(observed: &Observed<'_>, plan: &mut Plan) {
         let (new, old): (Vec<_>, Vec<_>) =
             node_pods.iter().filter(|p| !p.is_deleting()).partition(|p| is_updated(set, p, observed.hash));
         let is_eligible = eligibility.get(name) == Some(&true);
-        serving_nodes += usize::from(old.first().or(new.first()).is_some_and(|pod| available(pod)));
+        let has_excess_pods = new.len() > 1 || old.len() > 1;
+        serving_nodes += usize::from(!has_excess_pods && old.first().or(new.first()).is_some_and(|pod| available(pod)));
         match (new.as_slice(), old.as_slice()) {
             ([], [old]) if !available(old) => {
                 unavailable_count += 1;

@@ -40,7 +40,7 @@ impl Filter for InterPodAffinity {
             }
             ClusterEvent::PodChanged { old, new } => {
                 (!matches_all(&affinity.required, old) && matches_all(&affinity.required, new))
-                    || (matches_any(&affinity.required_anti, old) && !matches_any(&affinity.required_anti, new))
+                    || affinity.required_anti.iter().any(|term| term.may_select(old) && !term.may_select(new))
             }
             ClusterEvent::PodItself { old, new } => old.labels() != new.labels(),
             ClusterEvent::Node { old: None, new } => {
