@@ -1,7 +1,7 @@
 //! Compares the data of ControllerRevisions.
 //!
-//! Upstream compares the submitted bytes, so it rejects an update that only reformats them. Here only whitespace is
-//! compared, since Go may sort and escape differently.
+//! Upstream compares the submitted bytes, so it rejects an update that only reformats them. Trireme detects
+//! reformatting only by whitespace, because key order and escaping may differ from Go's.
 
 use serde::Deserialize;
 use serde_json::Value;
