@@ -123,8 +123,8 @@ func (c *cluster) shuffled() []*member {
 	return members
 }
 
-// pause lets a fault last for a random time of up to limit.
-func (c *cluster) pause(limit time.Duration) {
+// sleepUpTo lets a fault last for a random time of up to limit.
+func (c *cluster) sleepUpTo(limit time.Duration) {
 	time.Sleep(time.Duration(c.random.Int64N(int64(limit))))
 }
 

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// outage is the longest time for which a fault lasts. About half of the faults outlast an election.
-const outage = 3 * time.Second
+// maxFaultDuration is the longest time for which a fault lasts. About half of the faults outlast an election.
+const maxFaultDuration = 3 * time.Second
 
 // A fault breaks a healthy cluster, and then removes the cause.
 type fault struct {
@@ -35,7 +35,7 @@ func kill(c *cluster, count int) (err error) {
 	for _, m := range victims {
 		m.signal(syscall.SIGKILL)
 	}
-	c.pause(outage)
+	c.sleepUpTo(maxFaultDuration)
 	for _, m := range victims {
 		<-m.exited
 		err = errors.Join(err, m.start())
@@ -46,14 +46,14 @@ func kill(c *cluster, count int) (err error) {
 func freeze(c *cluster, _ *load) error {
 	m := c.shuffled()[0]
 	m.signal(syscall.SIGSTOP)
-	c.pause(outage)
+	c.sleepUpTo(maxFaultDuration)
 	m.signal(syscall.SIGCONT)
 	return nil
 }
 
 func isolate(c *cluster, _ *load) error {
 	err := c.partition(c.shuffled()[:1])
-	c.pause(outage)
+	c.sleepUpTo(maxFaultDuration)
 	return errors.Join(err, c.heal())
 }
 
@@ -61,7 +61,7 @@ func isolate(c *cluster, _ *load) error {
 func cutLink(c *cluster, _ *load) error {
 	members := c.shuffled()
 	err := cut(members[0], members[1])
-	c.pause(outage)
+	c.sleepUpTo(maxFaultDuration)
 	return errors.Join(err, c.heal())
 }
 
@@ -102,7 +102,7 @@ func interruptTransfer(c *cluster, l *load) error {
 	if err := m.start(); err != nil {
 		return err
 	}
-	c.pause(1500 * time.Millisecond)
+	c.sleepUpTo(1500 * time.Millisecond)
 	m.stop(syscall.SIGKILL)
 	return m.start()
 }
