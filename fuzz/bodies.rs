@@ -16,7 +16,7 @@ use trireme_cel::{Env, Meter, Type, from_json, limit, to_json};
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::codec::{self, Format, protobuf};
 use trireme_machinery::gvk::split_api_version;
-use trireme_machinery::ownership::{ApplyError, Author, OneVersion, Set, Version};
+use trireme_machinery::ownership::{ApplyError, FieldWriter, OneVersion, Set, Version};
 use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::Status;
 use trireme_machinery::{fields, labels, meta, shard};
@@ -132,12 +132,12 @@ pub(crate) fn strategic_patch(data: &[u8]) {
     patch(data, "application/strategic-merge-patch+json");
 }
 
-fn author(manager: &str) -> Author<'_> {
+fn author(manager: &str) -> FieldWriter<'_> {
     static VERSION: LazyLock<Version> = LazyLock::new(|| {
         let (schema, ty) = (pods().schema.clone(), pods().ty);
         Version { api_version: "v1".to_owned(), schema, ty, evolves: true, ignored: Set::default() }
     });
-    Author { version: &VERSION, manager, subresource: "", now: Timestamp::UNIX_EPOCH }
+    FieldWriter { version: &VERSION, manager, subresource: "", now: Timestamp::UNIX_EPOCH }
 }
 
 fn apply_config(live: &Value, config: &Value, force: bool) -> Result<Value, ApplyError> {

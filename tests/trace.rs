@@ -22,7 +22,7 @@ const EXPECTED_SPANS: [(&str, &str, usize); 6] = [
 ///
 /// # Errors
 /// No Deployment was created.
-pub fn apply_trace(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
+pub fn find_apply_trace(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
     let root = spans
         .iter()
         .find(|s| {
@@ -40,8 +40,8 @@ pub fn apply_trace(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
 ///
 /// # Errors
 /// A span is missing or unexpected.
-pub fn complete_trace(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
-    let trace = apply_trace(spans)?;
+pub fn require_complete_trace(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
+    let trace = find_apply_trace(spans)?;
     let services: BTreeSet<&str> = trace.iter().map(|s| s.service.as_str()).collect();
     for service in SERVICES {
         if !services.contains(service) {
@@ -92,15 +92,15 @@ pub fn check_spans(spans: &[Span], expected: &[(&str, &str, usize)]) -> anyhow::
 // === Deprecated aliases ===
 
 #[doc(hidden)]
-#[deprecated(note = "renamed to `apply_trace`")]
+#[deprecated(note = "renamed to `find_apply_trace`")]
 pub fn of_apply(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
-    apply_trace(spans)
+    find_apply_trace(spans)
 }
 
 #[doc(hidden)]
-#[deprecated(note = "renamed to `complete_trace`")]
+#[deprecated(note = "renamed to `require_complete_trace`")]
 pub fn whole(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
-    complete_trace(spans)
+    require_complete_trace(spans)
 }
 
 #[doc(hidden)]

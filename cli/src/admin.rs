@@ -1,4 +1,4 @@
-//! A minimal client for the instance's API server, authenticated as the administrator.
+//! A minimal client for the cluster's API server, authenticated as the administrator.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -8,23 +8,23 @@ use http::{Request, header};
 use serde_json::Value;
 use trireme_pki::{CaName, Pki};
 
-use crate::{request, state::State};
+use crate::{request, state::StateDir};
 
 /// Longer than an admission webhook may take.
 const TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The client.
-pub(crate) struct Admin {
+pub(crate) struct AdminClient {
     port: u16,
     ca: PathBuf,
     token: String,
 }
 
-impl Admin {
+impl AdminClient {
     /// Reads the port and the credentials from the state directory.
-    pub(crate) fn open(state: &State) -> anyhow::Result<Self> {
+    pub(crate) fn open(state: &StateDir) -> anyhow::Result<Self> {
         let port = *state.ports()?.get("apiserver").context("ports.json lacks the API server's port")?;
-        let pki = Pki::open(&state.pki())?;
+        let pki = Pki::open(&state.pki_dir())?;
         Ok(Self { port, ca: pki.ca_file(CaName::Cluster), token: pki.admin_token()? })
     }
 

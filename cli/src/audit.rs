@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use trireme_machinery::time::format_micro;
 use trireme_recorder::model::{AuditLog, AuditRecord};
 
-use crate::access::Access;
+use crate::access::ConnectionFlags;
 use crate::history::{client, print, time};
 use crate::terminal;
 use crate::why::{self, Output};
@@ -60,7 +60,7 @@ pub(crate) struct Options {
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
-    access: Access,
+    access: ConnectionFlags,
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
-//! Kills the processes in the cgroups of an instance's nodes, and removes the cgroups.
+//! Kills the processes in the cgroups of a cluster's nodes, and removes the cgroups.
 //!
-//! Containers outlive containerd and its shims. Once those have exited, only the cgroup tree shows which instance owns
+//! Containers outlive containerd and its shims. Once those have exited, only the cgroup tree shows which cluster owns
 //! a process. cgroup v1 has one tree per controller, and v2 a single tree.
 
 use std::{
@@ -20,7 +20,7 @@ const MOUNT: &str = "/sys/fs/cgroup";
 /// How long processes may take to exit after SIGKILL; the kernel frees their memory first.
 const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The cgroups of an instance's nodes, in every hierarchy.
+/// The cgroups of a cluster's nodes, in every hierarchy.
 fn roots(id: &str) -> Vec<PathBuf> {
     let mount = Path::new(MOUNT);
     let hierarchies = fs::read_dir(mount).into_iter().flatten().flatten().map(|entry| entry.path());
@@ -60,7 +60,7 @@ pub(crate) struct KillSummary {
     pub(crate) namespaces: BTreeSet<u64>,
 }
 
-/// Stops the processes left in the cgroups of an instance's nodes: SIGTERM, then SIGKILL after `grace`.
+/// Stops the processes left in the cgroups of a cluster's nodes: SIGTERM, then SIGKILL after `grace`.
 ///
 /// # Errors
 /// Some processes could not be stopped.
@@ -166,7 +166,7 @@ mod tests {
 
     /// Needs root, like everything that involves nodes.
     #[test]
-    fn only_processes_in_the_instances_cgroups_are_killed() {
+    fn only_processes_in_the_clusters_cgroups_are_killed() {
         let id = format!("t{:x}", std::process::id());
         let (cgroup, other) = (format!("trireme-{id}-n1/kubepods/pod1/c"), format!("trireme-x{id}-n1"));
         let (mut container, mut foreign) = (spawn_in_cgroup(&cgroup), spawn_in_cgroup(&other));

@@ -1,4 +1,4 @@
-//! File locks for one instance, and for the resources that all instances on a machine share.
+//! File locks for one cluster, and for the resources that all clusters on a machine share.
 
 use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::MetadataExt as _;

@@ -15,8 +15,8 @@
 //! trireme plugins  installs the last four as kubectl plugins
 //! ```
 //!
-//! All files of an instance are in its state directory (`state.rs`). The names of host-wide kernel objects (bridges,
-//! network namespaces, tables, cgroups) include the instance's id.
+//! All files of a cluster are in its state directory (`state.rs`). The names of host-wide kernel objects (bridges,
+//! network namespaces, tables, cgroups) include the cluster's id.
 #![allow(clippy::print_stderr, reason = "a command-line tool prints; standard output goes through `terminal::line`")]
 
 mod access;

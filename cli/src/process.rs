@@ -1,4 +1,4 @@
-//! An instance's processes: started detached, identified by PID and start time, and stopped in order.
+//! A cluster's processes: started detached, identified by PID and start time, and stopped in order.
 
 use std::{
     collections::BTreeSet,
@@ -21,12 +21,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     binaries,
-    state::{self, State},
+    state::{self, StateDir},
 };
 
 /// How long a process may take to exit after SIGTERM.
 const STOP_GRACE: Duration = Duration::from_secs(20);
-/// The environment variable that marks every process of an instance with its state directory.
+/// The environment variable that marks every process of a cluster with its state directory.
 const STATE_DIR_ENV: &str = "TRIREME_STATE_DIR";
 /// Variables that refer to the caller's session. containerd and runc create temporary files in `XDG_RUNTIME_DIR`, which
 /// is deleted at logout.
@@ -40,7 +40,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The specification of a process to start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Process {
-    /// Unique in the instance: names the log and the pid file.
+    /// Unique in the cluster: names the log and the pid file.
     pub(crate) name: String,
     /// The binary.
     pub(crate) binary: PathBuf,
@@ -113,19 +113,19 @@ impl FileId {
 }
 
 impl Process {
-    /// Marks the process as the instance's, so that [`stop_orphans`] finds it without a pid file.
-    pub(crate) fn with_state_dir(mut self, state: &State) -> Self {
+    /// Marks the process as the cluster's, so that [`stop_orphans`] finds it without a pid file.
+    pub(crate) fn with_state_dir(mut self, state: &StateDir) -> Self {
         self.environment.push((STATE_DIR_ENV.to_owned(), state.root().display().to_string()));
         self
     }
 
     /// Starts the process unless it is running. Returns whether it was started.
-    pub(crate) fn start(&self, state: &State) -> anyhow::Result<bool> {
+    pub(crate) fn start(&self, state: &StateDir) -> anyhow::Result<bool> {
         if pid(state, &self.name)?.is_some() {
             return Ok(false);
         }
-        let log = state.log(&self.name);
-        for directory in [log.parent(), Some(state.pids().as_path())].into_iter().flatten() {
+        let log = state.log_file(&self.name);
+        for directory in [log.parent(), Some(state.pid_dir().as_path())].into_iter().flatten() {
             fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
         }
         let out = fs::File::options()
@@ -181,7 +181,7 @@ impl Process {
     }
 
     /// Returns how the running process differs from this specification; `None` if it matches or is not running.
-    pub(crate) fn drift(&self, state: &State) -> Option<&'static str> {
+    pub(crate) fn drift(&self, state: &StateDir) -> Option<&'static str> {
         let PidFile { program, arguments, file, .. } = live_pid_file(state, &self.name)?;
         let rebuilt = program != self.binary || FileId::of(&self.binary).is_some_and(|current| file != Some(current));
         match (file.is_some() && arguments != self.arguments, rebuilt) {
@@ -193,8 +193,8 @@ impl Process {
     }
 
     /// The end of its log, for a message about its failure.
-    pub(crate) fn log_tail(&self, state: &State) -> String {
-        let log = state.log(&self.name);
+    pub(crate) fn log_tail(&self, state: &StateDir) -> String {
+        let log = state.log_file(&self.name);
         let text = fs::read_to_string(&log).unwrap_or_default();
         // For invalid flags, the error comes first and is followed by the usage.
         let lines: Vec<&str> = text.lines().rev().filter(|line| !line.trim().is_empty()).take(6).collect();
@@ -202,33 +202,33 @@ impl Process {
     }
 }
 
-/// The pid of a process of the instance, if it is running.
-pub(crate) fn pid(state: &State, name: &str) -> anyhow::Result<Option<i32>> {
+/// The pid of a process of the cluster, if it is running.
+pub(crate) fn pid(state: &StateDir, name: &str) -> anyhow::Result<Option<i32>> {
     Ok(live_pid_file(state, name).map(|record| record.pid))
 }
 
 /// The readiness check that was recorded when a process was started.
-pub(crate) fn readiness(state: &State, name: &str) -> Option<ReadinessCheck> {
+pub(crate) fn readiness(state: &StateDir, name: &str) -> Option<ReadinessCheck> {
     read_pid_file(state, name)?.ready
 }
 
-fn read_pid_file(state: &State, name: &str) -> Option<PidFile> {
+fn read_pid_file(state: &StateDir, name: &str) -> Option<PidFile> {
     // If a power failure left the file unreadable, the process is still found by its `STATE_DIR_ENV` variable.
     state::read_json(&pid_file_path(state, name)).ok().flatten()
 }
 
-fn live_pid_file(state: &State, name: &str) -> Option<PidFile> {
+fn live_pid_file(state: &StateDir, name: &str) -> Option<PidFile> {
     read_pid_file(state, name)
         .filter(|record| start_time(record.pid) == Some(record.start) && !is_foreign(state, name, record.pid))
 }
 
 /// Whether a pid file was copied from another state directory that still owns the process.
-fn is_foreign(state: &State, name: &str, pid: i32) -> bool {
+fn is_foreign(state: &StateDir, name: &str, pid: i32) -> bool {
     if signal::kill(Pid::from_raw(pid), None) == Err(nix::errno::Errno::EPERM) {
         return true;
     }
     let owner_at = |root: &Path| {
-        State::existing(root).filter(|owner| read_pid_file(owner, name).is_some_and(|record| record.pid == pid))
+        StateDir::existing(root).filter(|owner| read_pid_file(owner, name).is_some_and(|record| record.pid == pid))
     };
     // The path of the open log file follows a rename; the environment variable does not.
     let log = fs::read_link(format!("/proc/{pid}/fd/1")).unwrap_or_default();
@@ -245,13 +245,13 @@ fn state_dir_of(pid: i32) -> Option<PathBuf> {
 }
 
 /// The paths that the state directory had when its running processes were started, if it has moved since.
-pub(crate) fn former_roots(state: &State) -> anyhow::Result<BTreeSet<PathBuf>> {
+pub(crate) fn former_roots(state: &StateDir) -> anyhow::Result<BTreeSet<PathBuf>> {
     let roots = names(state)?.into_iter().filter_map(|name| state_dir_of(live_pid_file(state, &name)?.pid));
     Ok(roots.filter(|root| root != state.root()).collect())
 }
 
 /// The pid and start time of every process that was started from `root`, with or without a pid file.
-pub(crate) fn started_from(root: &Path) -> anyhow::Result<Vec<(i32, u64)>> {
+pub(crate) fn find_by_state_dir(root: &Path) -> anyhow::Result<Vec<(i32, u64)>> {
     let self_pid = i32::try_from(std::process::id())?;
     let pids = fs::read_dir("/proc").context("/proc")?.flatten().filter_map(|e| e.file_name().to_str()?.parse().ok());
     let matching = pids.filter(|pid| *pid != self_pid && state_dir_of(*pid).as_deref() == Some(root));
@@ -259,13 +259,13 @@ pub(crate) fn started_from(root: &Path) -> anyhow::Result<Vec<(i32, u64)>> {
 }
 
 /// The service of a process: its name without the number.
-pub(crate) fn service(process_name: &str) -> &str {
+pub(crate) fn service_name(process_name: &str) -> &str {
     process_name.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches('-')
 }
 
 /// The names of every process that was started and not stopped.
-pub(crate) fn names(state: &State) -> anyhow::Result<Vec<String>> {
-    let directory = state.pids();
+pub(crate) fn names(state: &StateDir) -> anyhow::Result<Vec<String>> {
+    let directory = state.pid_dir();
     if !directory.exists() {
         return Ok(Vec::new());
     }
@@ -282,19 +282,19 @@ pub(crate) fn names(state: &State) -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
-/// The number of the instance's processes that are running.
-pub(crate) fn running_count(state: &State) -> anyhow::Result<usize> {
+/// The number of the cluster's processes that are running.
+pub(crate) fn running_count(state: &StateDir) -> anyhow::Result<usize> {
     Ok(names(state)?.iter().filter(|name| live_pid_file(state, name).is_some()).count())
 }
 
-/// Whether any process of the instance is running.
-pub(crate) fn any_running(state: &State) -> anyhow::Result<bool> {
+/// Whether any process of the cluster is running.
+pub(crate) fn any_running(state: &StateDir) -> anyhow::Result<bool> {
     Ok(running_count(state)? > 0)
 }
 
 /// Stops the named processes concurrently, with SIGTERM and then SIGKILL after the grace period. Removes their pid
 /// files.
-pub(crate) fn stop(state: &State, names: &[String]) -> anyhow::Result<()> {
+pub(crate) fn stop(state: &StateDir, names: &[String]) -> anyhow::Result<()> {
     let mut running = Vec::new();
     for name in names {
         if let Some(pid) = pid(state, name)? {
@@ -321,10 +321,10 @@ pub(crate) fn stop(state: &State, names: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stops the instance's processes that have no pid file, because `up` was killed before writing it. Returns their
+/// Stops the cluster's processes that have no pid file, because `up` was killed before writing it. Returns their
 /// count.
-pub(crate) fn stop_orphans(state: &State) -> anyhow::Result<usize> {
-    let orphans = started_from(state.root())?;
+pub(crate) fn stop_orphans(state: &StateDir) -> anyhow::Result<usize> {
+    let orphans = find_by_state_dir(state.root())?;
     let is_alive = |(pid, start): &&(i32, u64)| start_time(*pid) == Some(*start);
     for (pid, _) in &orphans {
         // A shim without its containerd has nothing to clean up, and ignores SIGTERM.
@@ -354,8 +354,8 @@ pub(crate) fn terminate(pid: i32) -> anyhow::Result<()> {
     send_signal(pid, Signal::SIGTERM)
 }
 
-/// Sends SIGHUP to a process of the instance, if it is running.
-pub(crate) fn reload(state: &State, name: &str) -> anyhow::Result<()> {
+/// Sends SIGHUP to a process of the cluster, if it is running.
+pub(crate) fn reload(state: &StateDir, name: &str) -> anyhow::Result<()> {
     pid(state, name)?.map_or(Ok(()), |pid| send_signal(pid, Signal::SIGHUP))
 }
 
@@ -371,8 +371,8 @@ fn send_signal(pid: i32, signal: Signal) -> anyhow::Result<()> {
     }
 }
 
-fn pid_file_path(state: &State, name: &str) -> PathBuf {
-    state.pids().join(format!("{name}.json"))
+fn pid_file_path(state: &StateDir, name: &str) -> PathBuf {
+    state.pid_dir().join(format!("{name}.json"))
 }
 
 /// A process's start time in clock ticks since boot; `None` if it does not exist or is a zombie.
@@ -405,7 +405,7 @@ mod tests {
     #[test]
     fn a_process_is_started_once_and_stopped() {
         let directory = tempfile::tempdir().unwrap();
-        let state = State::open(directory.path()).unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
         let sleeper = sleeper("/bin/sleep", "600");
         assert!(sleeper.start(&state).unwrap());
         assert!(!sleeper.start(&state).unwrap());
@@ -418,7 +418,7 @@ mod tests {
     #[test]
     fn changed_flags_and_rebuilt_binaries_are_detected() {
         let directory = tempfile::tempdir().unwrap();
-        let state = State::open(&directory.path().join("state")).unwrap();
+        let state = StateDir::open(&directory.path().join("state")).unwrap();
         let binary = directory.path().join("program").display().to_string();
         fs::copy("/bin/sleep", &binary).unwrap();
         let started = sleeper(&binary, "600");
@@ -438,7 +438,7 @@ mod tests {
     #[test]
     fn a_process_without_a_pid_file_is_found_and_stopped() {
         let (directory, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (state, other) = (State::open(directory.path()).unwrap(), State::open(other.path()).unwrap());
+        let (state, other) = (StateDir::open(directory.path()).unwrap(), StateDir::open(other.path()).unwrap());
         sleeper("/bin/sleep", "600").start(&state).unwrap();
         sleeper("/bin/sleep", "600").start(&other).unwrap();
         let orphan_pid = pid(&state, "sleeper").unwrap().unwrap();
@@ -452,9 +452,9 @@ mod tests {
     #[test]
     fn processes_belong_to_a_moved_directory_but_not_to_a_copy() {
         let directory = tempfile::tempdir().unwrap();
-        let [original, copy, moved] = ["a", "b", "c"].map(|name| State::open(&directory.path().join(name)).unwrap());
+        let [original, copy, moved] = ["a", "b", "c"].map(|name| StateDir::open(&directory.path().join(name)).unwrap());
         sleeper("/bin/sleep", "600").start(&original).unwrap();
-        fs::create_dir(copy.pids()).unwrap();
+        fs::create_dir(copy.pid_dir()).unwrap();
         fs::copy(pid_file_path(&original, "sleeper"), pid_file_path(&copy, "sleeper")).unwrap();
         let counts = || [&original, &copy, &moved].map(|state| running_count(state).unwrap());
         assert_eq!(counts(), [1, 0, 0]);
@@ -470,8 +470,8 @@ mod tests {
     #[test]
     fn a_reused_pid_is_not_mistaken_for_the_process() {
         let directory = tempfile::tempdir().unwrap();
-        let state = State::open(directory.path()).unwrap();
-        fs::create_dir_all(state.pids()).unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
+        fs::create_dir_all(state.pid_dir()).unwrap();
         let record = PidFile {
             pid: i32::try_from(std::process::id()).unwrap(),
             start: 1,

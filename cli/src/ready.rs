@@ -10,7 +10,7 @@ use crate::{
     cri,
     process::{self, POLL_INTERVAL, Process, ReadinessCheck},
     request,
-    state::State,
+    state::StateDir,
 };
 
 /// The timeout of one check.
@@ -20,7 +20,7 @@ pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) async fn wait(
     process: &Process,
     started: &[&Process],
-    state: &State,
+    state: &StateDir,
     timeout: Duration,
 ) -> anyhow::Result<()> {
     let result = poll_until(&process.name, started, state, timeout, async || check(&process.ready).await).await;
@@ -34,7 +34,7 @@ pub(crate) async fn wait(
 pub(crate) async fn poll_until(
     name: &str,
     started: &[&Process],
-    state: &State,
+    state: &StateDir,
     timeout: Duration,
     check: impl AsyncFn() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
@@ -49,7 +49,7 @@ pub(crate) async fn poll_until(
 }
 
 /// Checks that none of the processes has exited.
-pub(crate) fn ensure_running(started: &[&Process], state: &State) -> anyhow::Result<()> {
+pub(crate) fn ensure_running(started: &[&Process], state: &StateDir) -> anyhow::Result<()> {
     for process in started {
         ensure!(process::pid(state, &process.name)?.is_some(), "{} exited; {}", process.name, process.log_tail(state));
     }
@@ -83,7 +83,7 @@ mod tests {
     #[tokio::test]
     async fn waiting_stops_when_a_process_exits() {
         let directory = tempfile::tempdir().unwrap();
-        let state = State::open(directory.path()).unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
         let sleeper = Process {
             name: "kubelet-1".into(),
             binary: "/bin/sleep".into(),
@@ -98,7 +98,7 @@ mod tests {
         process::kill(process::pid(&state, "kubelet-1").unwrap().unwrap()).unwrap();
         let result =
             poll_until("node-1", &[&sleeper], &state, Duration::from_secs(20), async || bail!("not yet")).await;
-        let (error, log) = (result.unwrap_err().to_string(), state.log("kubelet-1").display().to_string());
+        let (error, log) = (result.unwrap_err().to_string(), state.log_file("kubelet-1").display().to_string());
         assert!(error.starts_with("kubelet-1 exited") && error.contains(&log), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! Single HTTP requests to the instance's own processes. Proxy variables and the user's kubeconfig do not apply.
+//! Single HTTP requests to the cluster's own processes. Proxy variables and the user's kubeconfig do not apply.
 
 use std::{net::Ipv4Addr, path::Path, sync::Arc};
 

@@ -20,7 +20,7 @@ use crate::{
         keys,
     },
     lock, process, shell,
-    state::{STATE_DIR, State},
+    state::{STATE_DIR, StateDir},
     terminal, up,
 };
 
@@ -75,7 +75,7 @@ fn restore_state_directory(options: &Options) -> anyhow::Result<()> {
     let dir = options.state_dir.as_path();
     ensure_empty(&[dir])?;
     let flag = format!("--state-dir {}", shell::quoted(dir));
-    let is_stopped = process::started_from(State::deleted(dir)?.root())?.is_empty();
+    let is_stopped = process::find_by_state_dir(StateDir::deleted(dir)?.root())?.is_empty();
     ensure!(
         is_stopped,
         "the cluster that was in {} is still running; stop it with `trireme down {flag}`",
@@ -83,11 +83,11 @@ fn restore_state_directory(options: &Options) -> anyhow::Result<()> {
     );
     let backup = Backup::read(options)?;
 
-    let state = State::open(dir)?;
+    let state = StateDir::open(dir)?;
     let _lock = lock::acquire(state.root())?;
-    let members: Vec<_> = (1..=options.store_members).map(|n| state.data(&format!("store-{n}"))).collect();
+    let members: Vec<_> = (1..=options.store_members).map(|n| state.data_dir(&format!("store-{n}"))).collect();
     populate(&[dir], || {
-        backup.write(&state.pki(), &members)?;
+        backup.write(&state.pki_dir(), &members)?;
         up::record_restored(&state, options.store_members)
     })?;
     let nodes = backup.manifest.nodes.filter(|nodes| *nodes != 1).map(|nodes| format!(" --nodes {nodes}"));

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use anyhow::bail;
 
-use crate::process::{Process, service};
+use crate::process::{Process, service_name};
 
 /// A flag set for a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Setting {
 pub(crate) fn apply(settings: &[Setting], processes: &mut [Process]) -> anyhow::Result<()> {
     for setting in settings {
         let mut matched = false;
-        for process in processes.iter_mut().filter(|p| service(&p.name) == setting.service) {
+        for process in processes.iter_mut().filter(|p| service_name(&p.name) == setting.service) {
             setting.apply(&mut process.arguments);
             matched = true;
         }

@@ -2,7 +2,7 @@
 //! leases.
 
 /// Groups the processes into stages, in stop order.
-pub(crate) fn stages(names: &[String]) -> [Vec<String>; 3] {
+pub(crate) fn shutdown_stages(names: &[String]) -> [Vec<String>; 3] {
     let mut stages = [const { Vec::new() }; 3];
     for name in names {
         let stage = match name.as_str() {
@@ -23,7 +23,7 @@ mod tests {
     #[test]
     fn a_service_stops_after_its_clients() {
         let names = ["apiserver", "controllers", "nats", "store-1", "kubelet-1"].map(str::to_owned);
-        let [first, second, last] = stages(&names);
+        let [first, second, last] = shutdown_stages(&names);
         assert_eq!((first, second), (vec!["controllers".to_owned(), "kubelet-1".into()], vec!["apiserver".to_owned()]));
         assert_eq!(last, ["nats", "store-1"]);
     }

@@ -1,4 +1,4 @@
-//! The state directory of an instance: where its files are, and what its names and ports are.
+//! The state directory of a cluster: where its files are, and what its names and ports are.
 //!
 //! ```text
 //! kubeconfig          the administrator's credentials
@@ -32,18 +32,18 @@ use sha2::{Digest as _, Sha256};
 
 /// The default state directory.
 pub(crate) const STATE_DIR: &str = ".trireme";
-/// Runtime files of all instances on this host.
+/// Runtime files of all clusters on this host.
 pub(crate) const RUN_DIR: &str = "/run/trireme";
 
 /// The state directory.
 #[derive(Debug, Clone)]
-pub(crate) struct State {
+pub(crate) struct StateDir {
     root: PathBuf,
 }
 
-/// An instance's persistent settings.
+/// A cluster's persistent settings.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq, Eq)]
-pub(crate) struct Instance {
+pub(crate) struct LocalCluster {
     /// The version of this file's format.
     pub(crate) version: u32,
     /// Six hexadecimal digits, included in every host-wide kernel name.
@@ -64,7 +64,7 @@ fn default_true() -> bool {
     true
 }
 
-impl Instance {
+impl LocalCluster {
     /// The bridge that joins the nodes.
     pub(crate) fn bridge(&self) -> String {
         format!("trb-{}", self.id)
@@ -96,7 +96,7 @@ impl Instance {
     }
 }
 
-impl State {
+impl StateDir {
     /// Opens the state directory at `root`, creating it if needed.
     pub(crate) fn open(root: &Path) -> anyhow::Result<Self> {
         let create = || -> io::Result<()> {
@@ -113,7 +113,7 @@ impl State {
         root.canonicalize().ok().filter(|r| r.is_dir()).map(|root| Self { root })
     }
 
-    /// The deleted state directory at `root`, whose path still determines the instance's ID.
+    /// The deleted state directory at `root`, whose path still determines the cluster's ID.
     pub(crate) fn deleted(root: &Path) -> anyhow::Result<Self> {
         let root = std::path::absolute(root).with_context(|| root.display().to_string())?;
         // Canonicalize the closest ancestor that still exists.
@@ -137,35 +137,35 @@ impl State {
     }
 
     /// The file with the address at which other machines reach this host. It exists once a join token has been created.
-    pub(crate) fn join_address(&self) -> PathBuf {
+    pub(crate) fn join_address_file(&self) -> PathBuf {
         self.root.join("join-address")
     }
 
-    pub(crate) fn pki(&self) -> PathBuf {
+    pub(crate) fn pki_dir(&self) -> PathBuf {
         self.root.join("pki")
     }
 
-    pub(crate) fn data(&self, service: &str) -> PathBuf {
+    pub(crate) fn data_dir(&self, service: &str) -> PathBuf {
         self.root.join("data").join(service)
     }
 
-    pub(crate) fn instances(&self) -> PathBuf {
+    pub(crate) fn inventory_dir(&self) -> PathBuf {
         self.root.join("instances")
     }
 
-    pub(crate) fn logs(&self) -> PathBuf {
+    pub(crate) fn log_dir(&self) -> PathBuf {
         self.root.join("logs")
     }
 
-    pub(crate) fn log(&self, process: &str) -> PathBuf {
-        self.logs().join(format!("{process}.log"))
+    pub(crate) fn log_file(&self, process: &str) -> PathBuf {
+        self.log_dir().join(format!("{process}.log"))
     }
 
-    pub(crate) fn pids(&self) -> PathBuf {
+    pub(crate) fn pid_dir(&self) -> PathBuf {
         self.root.join("pids")
     }
 
-    pub(crate) fn node(&self, n: u8) -> PathBuf {
+    pub(crate) fn node_dir(&self, n: u8) -> PathBuf {
         self.root.join("nodes").join(n.to_string())
     }
 
@@ -174,19 +174,19 @@ impl State {
         PathBuf::from(RUN_DIR).join(self.id())
     }
 
-    /// The instance's ID, derived from its path. It names host resources only; stored data must not depend on it.
+    /// The cluster's ID, derived from its path. It names host resources only; stored data must not depend on it.
     pub(crate) fn id(&self) -> String {
         let digest = Sha256::digest(self.root.as_os_str().as_encoded_bytes());
         digest.iter().take(3).map(|b| format!("{b:02x}")).collect()
     }
 
-    /// The instance's settings, if it was ever started.
-    pub(crate) fn instance(&self) -> anyhow::Result<Option<Instance>> {
+    /// The cluster's settings, if it was ever started.
+    pub(crate) fn cluster(&self) -> anyhow::Result<Option<LocalCluster>> {
         read_json(&self.root.join("instance.json"))
     }
 
-    pub(crate) fn write_instance(&self, instance: &Instance) -> anyhow::Result<()> {
-        write_json(&self.root.join("instance.json"), instance)
+    pub(crate) fn write_cluster(&self, cluster: &LocalCluster) -> anyhow::Result<()> {
+        write_json(&self.root.join("instance.json"), cluster)
     }
 
     /// The assigned ports by name.
@@ -235,9 +235,9 @@ mod tests {
     #[test]
     fn an_older_state_format_is_read() {
         let text = r#"{"version":1,"id":"0a1b2c","network":[10,200,7],"store_members":1,"nodes":{"1":true}}"#;
-        let instance: Instance = serde_json::from_str(text).unwrap();
-        assert!(instance.was_up);
-        assert_eq!(instance.nodes, [(1, true)].into());
+        let cluster: LocalCluster = serde_json::from_str(text).unwrap();
+        assert!(cluster.was_up);
+        assert_eq!(cluster.nodes, [(1, true)].into());
     }
 
     #[test]
@@ -245,7 +245,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path().join("state");
         fs::create_dir(&root).unwrap();
-        State::open(&root).unwrap();
+        StateDir::open(&root).unwrap();
         assert_eq!(fs::metadata(&root).unwrap().permissions().mode() & 0o777, 0o700);
     }
 
@@ -255,9 +255,9 @@ mod tests {
         let link = directory.path().join("link");
         fs::create_dir(directory.path().join("real")).unwrap();
         std::os::unix::fs::symlink("real", &link).unwrap();
-        let id = State::open(&link.join("a/state")).unwrap().id();
+        let id = StateDir::open(&link.join("a/state")).unwrap().id();
         fs::remove_dir_all(directory.path().join("real/a")).unwrap();
-        assert!(State::existing(&link.join("a/state")).is_none());
-        assert_eq!(State::deleted(&link.join("a/state")).unwrap().id(), id);
+        assert!(StateDir::existing(&link.join("a/state")).is_none());
+        assert_eq!(StateDir::deleted(&link.join("a/state")).unwrap().id(), id);
     }
 }

@@ -1,4 +1,4 @@
-//! `trireme status`: the processes, controller workers, nodes and endpoints of an instance, and whether they are
+//! `trireme status`: the processes, controller workers, nodes and endpoints of a cluster, and whether they are
 //! healthy.
 
 use std::{path::PathBuf, process::ExitCode};
@@ -6,12 +6,12 @@ use std::{path::PathBuf, process::ExitCode};
 use anyhow::Context as _;
 use serde::Serialize;
 use serde_json::Value;
-use trireme_client::leases::{self, Share};
+use trireme_client::leases::{self, WorkerLoad};
 
 use crate::{
-    admin::{self, Admin},
+    admin::{self, AdminClient},
     process, ready,
-    state::{STATE_DIR, State},
+    state::{STATE_DIR, StateDir},
     terminal,
 };
 
@@ -62,7 +62,7 @@ struct Report {
     server: Option<String>,
     kubeconfig: Option<PathBuf>,
     processes: Vec<ProcessStatus>,
-    workers: Vec<Share>,
+    workers: Vec<WorkerLoad>,
     nodes: Vec<NodeStatus>,
     problems: Vec<String>,
 }
@@ -85,7 +85,7 @@ struct NodeStatus {
 
 /// Prints the report. Takes no lock, so it also works while `up` is running.
 pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let state = State::existing(&options.state_dir).map_or_else(|| State::deleted(&options.state_dir), Ok)?;
+    let state = StateDir::existing(&options.state_dir).map_or_else(|| StateDir::deleted(&options.state_dir), Ok)?;
     let report = tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(inspect(&state))?;
     terminal::line(match options.output {
         Format::Text => terminal::sanitize(&render(&report)),
@@ -98,13 +98,13 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
     }))
 }
 
-async fn inspect(state: &State) -> anyhow::Result<Report> {
+async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
     let mut report = Report { state_dir: state.root().to_owned(), ..Report::default() };
-    let Some(instance) = state.instance()? else { return Ok(report) };
+    let Some(cluster) = state.cluster()? else { return Ok(report) };
     if !process::any_running(state)? {
         return Ok(Report { status: ClusterStatus::Stopped, ..report });
     }
-    if instance.id != state.id() {
+    if cluster.id != state.id() {
         report.problems.push("the state directory was moved while running; run `trireme up` again".to_owned());
     }
     let checks = process::names(state)?.into_iter().map(|name| inspect_process(state, name));
@@ -115,7 +115,7 @@ async fn inspect(state: &State) -> anyhow::Result<Report> {
     if process::pid(state, "apiserver")?.is_some() {
         report.server = state.ports()?.get("apiserver").map(|port| format!("https://127.0.0.1:{port}"));
         report.kubeconfig = Some(state.kubeconfig());
-        let admin = Admin::open(state)?;
+        let admin = AdminClient::open(state)?;
         let (nodes, workers) = tokio::join!(get(&admin, "/api/v1/nodes"), worker_shares(&admin));
         match workers {
             Ok(workers) => report.workers = workers,
@@ -132,18 +132,18 @@ async fn inspect(state: &State) -> anyhow::Result<Report> {
     Ok(report)
 }
 
-async fn get(admin: &Admin, path: &str) -> anyhow::Result<Value> {
+async fn get(admin: &AdminClient, path: &str) -> anyhow::Result<Value> {
     tokio::time::timeout(ready::CHECK_TIMEOUT * 2, admin.get(path)).await.context("no response").flatten()
 }
 
-async fn worker_shares(admin: &Admin) -> anyhow::Result<Vec<Share>> {
+async fn worker_shares(admin: &AdminClient) -> anyhow::Result<Vec<WorkerLoad>> {
     let mut list = get(admin, "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases").await?;
     let items: Vec<_> = serde_json::from_value(list["items"].take())?;
-    Ok(leases::shares(WORKER_GROUP, &items))
+    Ok(leases::worker_loads(WORKER_GROUP, &items))
 }
 
-async fn inspect_process(state: &State, name: String) -> anyhow::Result<(ProcessStatus, Option<String>)> {
-    let (pid, check, log) = (process::pid(state, &name)?, process::readiness(state, &name), state.log(&name));
+async fn inspect_process(state: &StateDir, name: String) -> anyhow::Result<(ProcessStatus, Option<String>)> {
+    let (pid, check, log) = (process::pid(state, &name)?, process::readiness(state, &name), state.log_file(&name));
     let (status, problem) = match (pid, &check) {
         (None, _) => (Health::Exited, Some(format!("exited; see {}", log.display()))),
         (_, None) => (Health::Running, None),
@@ -165,7 +165,7 @@ fn add_nodes(report: &mut Report, list: &Value) {
         report.problems.extend(problem.map(|problem| format!("{name}: {problem}")));
         report.nodes.push(NodeStatus { name, status, address: address.map(str::to_owned) });
     }
-    let kubelets = report.processes.iter().filter(|process| process::service(&process.name) == "kubelet").count();
+    let kubelets = report.processes.iter().filter(|process| process::service_name(&process.name) == "kubelet").count();
     if report.nodes.len() < kubelets {
         report.problems.push(format!("only {} of {kubelets} nodes are registered", report.nodes.len()));
     }
@@ -192,7 +192,7 @@ fn render(report: &Report) -> String {
     section(format!("{:<16} {:<9} {:<8} ENDPOINT", "PROCESS", "STATUS", "PID"), processes.collect());
     let width = report.workers.iter().map(|worker| worker.identity.len()).max().unwrap_or_default();
     let total = report.workers.iter().map(|worker| worker.keys).sum::<u64>();
-    let workers = report.workers.iter().map(|Share { identity, shards, parts, keys, .. }| {
+    let workers = report.workers.iter().map(|WorkerLoad { identity, shards, parts, keys, .. }| {
         let share =
             (keys * 100 + total / 2).checked_div(total).map_or_else(|| "-".to_owned(), |share| format!("{share}%"));
         format!("{identity:<width$} {shards:<7} {parts:<6} {keys:<8} {share}")

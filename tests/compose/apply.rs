@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use trireme_testkit::poll;
-use trireme_tests::trace::complete_trace;
+use trireme_tests::trace::require_complete_trace;
 
 use crate::{jaeger, stack::Stack};
 
@@ -25,7 +25,7 @@ fn one_apply_is_one_trace_in_jaeger() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     stack.apply_web("traced")?;
     let trace = poll::until("a complete trace", Duration::from_secs(60), || {
-        complete_trace(&jaeger::latest_deployment_trace()?)
+        require_complete_trace(&jaeger::latest_deployment_trace()?)
     })?;
     assert!(trace.len() > 50, "only {} spans", trace.len());
     stack.kubectl("delete namespace traced --wait=false")?.ok().map(drop)

@@ -20,14 +20,14 @@ fn a_backup_is_restored_into_new_volumes() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     stack.apply_web("backup")?;
     let secret = r#"{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "stringData": {"k": "v"}}"#;
-    stack.kubectl_with("apply --namespace backup -f -", secret)?.ok()?;
+    stack.kubectl_with_stdin("apply --namespace backup -f -", secret)?.ok()?;
     let before = stack.items("secrets --namespace backup")?;
     let file = tempfile::NamedTempFile::new()?;
     ensure!(compose_run("backup").stdout(File::create(&file)?).status()?.success(), "the backup failed");
 
     stack.compose(&["down", "--volumes", "--timeout=0"])?;
     ensure!(compose_run("restore").stdin(File::open(&file)?).status()?.success(), "the restore failed");
-    stack.scale(1)?;
+    stack.scale_workers(1)?;
 
     // The kubeconfig is the one from before the restore.
     assert_eq!(stack.items("secrets --namespace backup")?, before);

@@ -11,7 +11,7 @@ fn approved_csrs_are_signed_and_only_workers_have_the_key() -> anyhow::Result<()
     // A retried test has a new key, and a request's spec is immutable.
     stack.kubectl("delete csr jane --ignore-not-found")?.ok()?;
     let jane = User::new("jane", "team-a")?;
-    stack.kubectl_with("apply -f -", &jane.request("jane", "client auth").to_string())?.ok()?;
+    stack.kubectl_with_stdin("apply -f -", &jane.request("jane", "client auth").to_string())?.ok()?;
     stack.kubectl("certificate approve jane")?.ok()?;
     let directory = tempfile::tempdir()?;
     let identity = poll::until("a certificate", TIMEOUT, || {

@@ -27,7 +27,8 @@ const NODE_1_CIDR: &str = "10.87.255.1/32";
 #[test]
 fn localhost_reaches_a_pod_through_a_load_balancer_and_through_traefik() -> anyhow::Result<()> {
     let stack = Stack::up()?;
-    let kubectl = |args: &str, input: &str| stack.kubectl_with(&format!("--namespace=balanced {args}"), input)?.ok();
+    let kubectl =
+        |args: &str, input: &str| stack.kubectl_with_stdin(&format!("--namespace=balanced {args}"), input)?.ok();
     kubectl("apply -f -", "apiVersion: v1\nkind: Namespace\nmetadata: {name: balanced}")?;
     // The example ends with its Service's spec, so these fields are appended to it.
     kubectl("apply -f -", &format!("{WEB}  type: LoadBalancer\n  externalTrafficPolicy: Local\n"))?;
@@ -46,7 +47,9 @@ fn localhost_reaches_a_pod_through_a_load_balancer_and_through_traefik() -> anyh
     })?;
 
     load_traefik_image(&stack)?;
-    stack.kubectl_with("apply -f -", &TRAEFIK.replace("containers:", "nodeName: node-1\n      containers:"))?.ok()?;
+    stack
+        .kubectl_with_stdin("apply -f -", &TRAEFIK.replace("containers:", "nodeName: node-1\n      containers:"))?
+        .ok()?;
     kubectl("apply -f -", INGRESS)?;
     wait_for_response("https://localhost:8443/", &["pod: web-", "X-Forwarded-Proto: https"])?;
     poll::until("why to name the conflict over port 80", TIMEOUT, || {
@@ -67,7 +70,7 @@ fn localhost_reaches_a_pod_through_a_load_balancer_and_through_traefik() -> anyh
     })?;
     wait_for_response(&format!("http://{address}/"), &[&format!("X-Forwarded-For: {HOST_IP}\n")])?;
 
-    stack.kubectl_with("delete --wait=false -f -", TRAEFIK)?.ok()?;
+    stack.kubectl_with_stdin("delete --wait=false -f -", TRAEFIK)?.ok()?;
     kubectl("delete namespace balanced --wait=false", "").map(drop)
 }
 
@@ -95,7 +98,7 @@ fn scaling_down_deletes_the_node_and_moves_its_pods() -> anyhow::Result<()> {
     stack.wait_for_rollout("shrunk")?;
 
     stack.kubectl("delete namespace shrunk --wait=false")?.ok()?;
-    stack.scale(1)?;
+    stack.scale_workers(1)?;
     poll::until("the node to join again", TIMEOUT, || {
         let nodes = stack.items("nodes")?;
         let specs = nodes.iter().map(|node| &node["spec"]);

@@ -28,7 +28,7 @@ fn check_storage_and_metrics(stack: &Stack) -> anyhow::Result<()> {
 fn down_and_up_keeps_everything() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     stack.apply_web("life")?;
-    stack.kubectl_with("apply --namespace life -f -", include_str!("../fixtures/claim.yaml"))?.ok()?;
+    stack.kubectl_with_stdin("apply --namespace life -f -", include_str!("../fixtures/claim.yaml"))?.ok()?;
     check_storage_and_metrics(&stack)?;
     let snapshot = |stack: &Stack| {
         let resources = ["nodes", "pods --namespace life", "services --all-namespaces", "deployments --all-namespaces"];

@@ -11,7 +11,7 @@ use crate::stack::{NODES, Stack, docker};
 #[test]
 fn workers_and_nodes_scale() -> anyhow::Result<()> {
     let stack = Stack::up()?;
-    stack.scale(4)?;
+    stack.scale_workers(4)?;
     wait_for_balance(&stack, 4)?;
     stack.kubectl("wait --for=condition=Ready node --all --timeout=60s")?.ok()?;
     assert_eq!(stack.items("nodes")?.len(), NODES);
@@ -29,7 +29,7 @@ fn workers_and_nodes_scale() -> anyhow::Result<()> {
         assert!(output.contains(&format!("pod: {name}\n")), "{output}");
     }
 
-    stack.scale(1)?;
+    stack.scale_workers(1)?;
     wait_for_balance(&stack, 1)?;
     stack.kubectl("scale deployment/web --namespace scaled --replicas=1")?.ok()?;
     stack.wait_for_rollout("scaled")?;

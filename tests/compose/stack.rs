@@ -37,7 +37,7 @@ impl Stack {
     /// Runs `docker compose up` and waits until every service is healthy. Running containers are reused.
     pub(crate) fn up() -> anyhow::Result<Self> {
         let stack = Self::new()?;
-        stack.scale(1)?;
+        stack.scale_workers(1)?;
         // The same command as in the README.
         stack.compose(&["cp", "pki:/pki/admin.kubeconfig", &stack.kubeconfig().display().to_string()])?;
         Ok(stack)
@@ -45,7 +45,7 @@ impl Stack {
 
     /// Brings the stack up with this many controller workers. All tests use the same number of nodes, because a removed
     /// Node lingers for a while.
-    pub(crate) fn scale(&self, workers: usize) -> anyhow::Result<()> {
+    pub(crate) fn scale_workers(&self, workers: usize) -> anyhow::Result<()> {
         let up = ["up", "--detach", "--wait", "--wait-timeout=180", "--pull=never", "--no-build"];
         let scale = ["--scale", &format!("node={NODES}"), "--scale", &format!("controllers={workers}")];
         self.compose(&[&up[..], &scale].concat()).map(drop)
@@ -64,11 +64,11 @@ impl Stack {
 
     /// Runs kubectl as the administrator. The arguments are separated by spaces.
     pub(crate) fn kubectl(&self, arguments: &str) -> anyhow::Result<Output> {
-        self.kubectl_with(arguments, "")
+        self.kubectl_with_stdin(arguments, "")
     }
 
     /// Runs kubectl with this standard input.
-    pub(crate) fn kubectl_with(&self, arguments: &str, input: &str) -> anyhow::Result<Output> {
+    pub(crate) fn kubectl_with_stdin(&self, arguments: &str, input: &str) -> anyhow::Result<Output> {
         let args: Vec<&str> = arguments.split_whitespace().collect();
         kubectl::run(kubectl::command(&self.kubeconfig(), self.directory.path(), &args), input)
     }
@@ -77,8 +77,8 @@ impl Stack {
     /// serve.
     pub(crate) fn apply_web(&self, namespace: &str) -> anyhow::Result<()> {
         let manifest = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
-        self.kubectl_with("apply -f -", &manifest.to_string())?.ok()?;
-        self.kubectl_with(&format!("apply --namespace {namespace} -f -"), WEB)?.ok()?;
+        self.kubectl_with_stdin("apply -f -", &manifest.to_string())?.ok()?;
+        self.kubectl_with_stdin(&format!("apply --namespace {namespace} -f -"), WEB)?.ok()?;
         self.wait_for_rollout(namespace)
     }
 

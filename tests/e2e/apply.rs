@@ -7,7 +7,7 @@ use serde_json::Value;
 use trireme_testkit::{Cluster, Options, poll};
 
 use crate::containers;
-use crate::support::{LONG_TIMEOUT, WEB, http_get, is_ready, items, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, http_get, is_ready, items, wait_for_ready_pods};
 
 #[test]
 fn a_deployment_runs_and_its_service_reaches_both_pods() -> anyhow::Result<()> {
@@ -16,7 +16,7 @@ fn a_deployment_runs_and_its_service_reaches_both_pods() -> anyhow::Result<()> {
     assert!(nodes.iter().all(is_ready) && nodes.len() == 1, "{nodes:?}");
 
     assert_eq!(cluster.apply(WEB)?, "deployment.apps/web created\nservice/web created\n");
-    let pods = ready_pods(&cluster, "app=web", 2)?;
+    let pods = wait_for_ready_pods(&cluster, "app=web", 2)?;
 
     let service = cluster.kubectl("get service web -o json")?.json()?;
     let address = service["spec"]["clusterIP"].as_str().context("clusterIP")?;
@@ -45,7 +45,7 @@ fn down_and_up_keeps_everything() -> anyhow::Result<()> {
     cluster.apply(WEB)?;
     let uids =
         |pods: Vec<Value>| -> BTreeSet<String> { pods.iter().map(|p| p["metadata"]["uid"].to_string()).collect() };
-    let pods = uids(ready_pods(&cluster, "app=web", 2)?);
+    let pods = uids(wait_for_ready_pods(&cluster, "app=web", 2)?);
     let before = cluster.kubectl("get deployment web -o json")?.json()?;
     cluster.stop()?;
     assert!(cluster.processes()?.is_empty());
@@ -55,7 +55,7 @@ fn down_and_up_keeps_everything() -> anyhow::Result<()> {
     let after = cluster.kubectl("get deployment web -o json")?.json()?;
     assert_eq!(before["metadata"]["uid"], after["metadata"]["uid"]);
     assert_eq!(before["spec"], after["spec"]);
-    assert_eq!(uids(ready_pods(&cluster, "app=web", 2)?), pods);
+    assert_eq!(uids(wait_for_ready_pods(&cluster, "app=web", 2)?), pods);
     // A second `up` starts nothing and changes nothing.
     let pid = cluster.pid("apiserver")?;
     cluster.start()?;

@@ -7,7 +7,7 @@ use serde_json::Value;
 use trireme_testkit::{Cluster, Options, kubectl, poll};
 use trireme_tests::history::History;
 
-use crate::support::{KillOnDrop, LONG_TIMEOUT, WEB, ready_pods};
+use crate::support::{KillOnDrop, LONG_TIMEOUT, WEB, wait_for_ready_pods};
 
 /// See `fixtures/backup-format-1.md`.
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/backup-format-1.backup");
@@ -49,7 +49,7 @@ fn a_backup_under_load_is_restored_elsewhere() -> anyhow::Result<()> {
     let original = Cluster::up(Options::default())?;
     original.apply(WEB)?;
     original.kubectl("create secret generic s --from-literal k=v")?.ok()?;
-    ready_pods(&original, "app=web", 2)?;
+    wait_for_ready_pods(&original, "app=web", 2)?;
 
     let load = History::start(&original.kubeconfig(), 2)?;
     load.wait_for_writes()?;

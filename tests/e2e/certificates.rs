@@ -5,7 +5,7 @@ use serde_json::json;
 use trireme_testkit::{Cluster, Options, poll};
 use trireme_tests::certificates::User;
 
-use crate::support::{LONG_TIMEOUT, condition};
+use crate::support::{LONG_TIMEOUT, condition_status};
 
 #[test]
 fn an_approved_csr_yields_a_working_client_certificate() -> anyhow::Result<()> {
@@ -28,7 +28,7 @@ fn an_approved_csr_yields_a_working_client_certificate() -> anyhow::Result<()> {
     request_certificate("server", "server auth")?;
     poll::until("the CSR to fail", LONG_TIMEOUT, || {
         let request = cluster.kubectl("get csr server -o json")?.json()?;
-        if condition(&request, "Failed") != "True" {
+        if condition_status(&request, "Failed") != "True" {
             bail!("{}", request["status"]);
         }
         Ok(())

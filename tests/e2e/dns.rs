@@ -8,7 +8,7 @@ use serde_json::Value;
 use trireme_testkit::{Cluster, Options, poll};
 
 use crate::containers;
-use crate::support::{LONG_TIMEOUT, WEB, items, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, items, wait_for_ready_pods};
 
 /// The SRV record type.
 const SRV: u16 = 33;
@@ -32,7 +32,7 @@ fn pods_resolve_names_during_an_api_server_outage() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(&format!("--set dns.upstream={upstream}")))?;
     cluster.apply(WEB)?;
     cluster.apply(HEADLESS)?;
-    let pods = ready_pods(&cluster, "app=web", 2)?;
+    let pods = wait_for_ready_pods(&cluster, "app=web", 2)?;
     let service = cluster.kubectl("get service web -o json")?.json()?;
     let address = text(&service["spec"]["clusterIP"]).to_owned();
     let mut pod_ips: Vec<Ipv4Addr> =

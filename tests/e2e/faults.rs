@@ -3,13 +3,13 @@
 use trireme_testkit::{Cluster, Options};
 use trireme_tests::history::History;
 
-use crate::support::{WEB, ready_pods};
+use crate::support::{WEB, wait_for_ready_pods};
 
 #[test]
 fn killing_services_loses_and_duplicates_no_writes() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;
     cluster.apply(WEB)?;
-    ready_pods(&cluster, "app=web", 2)?;
+    wait_for_ready_pods(&cluster, "app=web", 2)?;
     let history = History::start(&cluster.kubeconfig(), 4)?;
     let processes = cluster.processes()?;
     for process in &processes {
@@ -26,7 +26,7 @@ fn killing_services_loses_and_duplicates_no_writes() -> anyhow::Result<()> {
     let acknowledged = history.verify()?;
     assert!(acknowledged > 100, "only {acknowledged} writes were acknowledged");
     cluster.kubectl("scale deployment web --replicas=3")?.ok()?;
-    ready_pods(&cluster, "app=web", 3).map(|_| ())
+    wait_for_ready_pods(&cluster, "app=web", 3).map(|_| ())
 }
 
 /// The bus is unavailable for a while. Its messages are only hints, so nothing is lost.

@@ -31,12 +31,12 @@ const NAMESPACES: [&str; 4] = ["north", "east", "south", "west"];
 fn a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback() -> anyhow::Result<()> {
     let host = Cluster::up(Options::new("--no-metrics-server --no-recorder"))?;
     let release = Release::install(&host)?;
-    let hosted = |args: &str| poll::until(args, LONG_TIMEOUT, || release.hosted(args)?.ok());
+    let hosted = |args: &str| poll::until(args, LONG_TIMEOUT, || release.hosted_kubectl(args)?.ok());
 
-    release.hosted("create secret generic before --from-literal=key=value")?.ok()?;
+    release.hosted_kubectl("create secret generic before --from-literal=key=value")?.ok()?;
     for namespace in NAMESPACES {
-        release.hosted(&format!("create namespace {namespace}"))?.ok()?;
-        release.hosted(&format!("create deployment web --namespace={namespace} --image=web"))?.ok()?;
+        release.hosted_kubectl(&format!("create namespace {namespace}"))?.ok()?;
+        release.hosted_kubectl(&format!("create deployment web --namespace={namespace} --image=web"))?.ok()?;
     }
     let first_pods = wait_for_pods(&release, 1)?;
     let keys = release.secret("pki")?;
@@ -63,8 +63,8 @@ fn a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback() -> anyhow::R
     check_traces(&release)?;
     monitoring::check_metric_names(&release)?;
     monitoring::check_metrics_are_private(&release)?;
-    release.host("create job renewal --from=cronjob/demo-trireme-pki-renewal")?;
-    release.host("wait job/renewal --for=condition=Complete --timeout=120s")?;
+    release.host_kubectl("create job renewal --from=cronjob/demo-trireme-pki-renewal")?;
+    release.host_kubectl("wait job/renewal --for=condition=Complete --timeout=120s")?;
 
     let error = release.helm("upgrade", &[CHART, "--set=store.replicas=5"]).err().context("the store was resized")?;
     ensure!(error.to_string().contains("the store's members are fixed"), "{error}");
@@ -80,11 +80,11 @@ fn machines_join_a_hosted_cluster() -> anyhow::Result<()> {
     let exposed = "--set=apiserver.service.type=NodePort,apiserver.service.nodePort=30443";
     release.helm("upgrade", &[CHART, VALUES, "--wait", exposed])?;
     let kubeconfig = release.kubeconfig_for(&format!("{}:30443", machines::HOST_IP))?;
-    let join_command = poll::until("a token", LONG_TIMEOUT, || machines::token(&kubeconfig, "create"))?;
+    let join_command = poll::until("a token", LONG_TIMEOUT, || machines::run_token_command(&kubeconfig, "create"))?;
 
-    let mut joined = [router.machine("east", 81)?, router.machine("west", 82)?];
+    let mut joined = [router.add_machine("east", 81)?, router.add_machine("west", 82)?];
     joined.iter_mut().try_for_each(|machine| machine.join(&join_command))?;
-    let kubectl = |args: &str| release.hosted(args);
+    let kubectl = |args: &str| release.hosted_kubectl(args);
     ["east", "west"].iter().try_for_each(|node| machines::deploy_echo_on(&kubectl, node))?;
     machines::check_connectivity(&kubectl, &["east", "west"])
 }
@@ -94,14 +94,14 @@ fn machines_join_a_hosted_cluster() -> anyhow::Result<()> {
 fn check_recorded_once(release: &Release<'_>, config_map: &str) -> anyhow::Result<()> {
     let args = format!("get --raw=/apis/history.trireme.dev/v1/namespaces/default/histories/configmaps:{config_map}");
     poll::until(&format!("the history of {config_map}"), LONG_TIMEOUT * 2, || {
-        let history = release.hosted(&args)?.json()?;
+        let history = release.hosted_kubectl(&args)?.json()?;
         ensure!(history["changes"].as_array().is_some_and(|changes| changes.len() == 1), "{history}");
         Ok(())
     })
 }
 
 fn check_traces(release: &Release<'_>) -> anyhow::Result<()> {
-    let jaeger = release.host("get service demo-trireme-jaeger --output=jsonpath={.spec.clusterIP}")?;
+    let jaeger = release.host_kubectl("get service demo-trireme-jaeger --output=jsonpath={.spec.clusterIP}")?;
     poll::until("spans in Jaeger", LONG_TIMEOUT, || {
         let services = support::http_get(&jaeger, 16686, "/api/services")?;
         ensure!(services.contains("apiserver") && services.contains("store"), "{services}");
@@ -113,7 +113,7 @@ fn check_traces(release: &Release<'_>) -> anyhow::Result<()> {
 fn scale(release: &Release<'_>, replicas: usize) -> anyhow::Result<BTreeSet<String>> {
     for namespace in NAMESPACES {
         let args = format!("scale deployment web --namespace={namespace} --replicas={replicas}");
-        poll::until(&args, LONG_TIMEOUT, || release.hosted(&args)?.ok())?;
+        poll::until(&args, LONG_TIMEOUT, || release.hosted_kubectl(&args)?.ok())?;
     }
     wait_for_pods(release, replicas)
 }
@@ -121,7 +121,8 @@ fn scale(release: &Release<'_>, replicas: usize) -> anyhow::Result<BTreeSet<Stri
 /// Waits until there are exactly `replicas` Pods per namespace, and returns their UIDs.
 fn wait_for_pods(release: &Release<'_>, replicas: usize) -> anyhow::Result<BTreeSet<String>> {
     poll::until("the controllers to create Pods", LONG_TIMEOUT * 2, || {
-        let uids = release.hosted("get pods --all-namespaces --output=jsonpath={.items[*].metadata.uid}")?.ok()?;
+        let uids =
+            release.hosted_kubectl("get pods --all-namespaces --output=jsonpath={.items[*].metadata.uid}")?.ok()?;
         let uids: BTreeSet<String> = uids.split_whitespace().map(str::to_owned).collect();
         ensure!(uids.len() == replicas * NAMESPACES.len(), "there are {} Pods", uids.len());
         Ok(uids)
@@ -136,7 +137,7 @@ fn while_writing(release: &Release<'_>, work: impl FnOnce() -> anyhow::Result<()
             let names = (0..).map(|number| format!("write-{number}"));
             let written = names.take_while(|_| !done.load(Ordering::Relaxed)).filter(|name| {
                 thread::sleep(Duration::from_secs(1));
-                release.hosted(&format!("create configmap {name}")).is_ok_and(|output| output.code == 0)
+                release.hosted_kubectl(&format!("create configmap {name}")).is_ok_and(|output| output.code == 0)
             });
             written.collect()
         });

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use trireme_testkit::{Cluster, Options, Output, kubectl, poll, trireme_binary};
 
-use crate::support::{LONG_TIMEOUT, WEB, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, wait_for_ready_pods};
 
 const JAEGER_URL: &str = "http://jaeger.example:16686";
 /// Each has a length that is a multiple of three, so its base64 has no padding.
@@ -49,7 +49,7 @@ fn changes_are_recorded_with_their_users() -> anyhow::Result<()> {
 
 fn a_broken_deployment_is_traced_to_its_change(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.apply(WEB)?;
-    ready_pods(cluster, "app=web", 2)?;
+    wait_for_ready_pods(cluster, "app=web", 2)?;
     let container = json!({"name": "echo", "image": "trireme.local/none:1", "imagePullPolicy": "Never"});
     let patch = json!({"spec": {"template": {"spec": {"containers": [container]}}}}).to_string();
     let patched = cluster.kubectl_with(&["patch", "deploy/web", "--as=ann", "-o=json", "-p", &patch], "")?.json()?;

@@ -7,7 +7,7 @@ use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
 use trireme_testkit::{Cluster, Collector, Options, netns::Namespace, poll, trireme_binary};
 
-use crate::support::{LONG_TIMEOUT, WEB, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, wait_for_ready_pods};
 
 /// Moves this thread, and everything it starts, onto a host with no other instance and no route out.
 pub(crate) fn isolate() -> anyhow::Result<()> {
@@ -88,7 +88,7 @@ fn both_nodes_work_with_docker_and_a_loopback_resolver() -> anyhow::Result<()> {
         cluster.apply(&pod("echo", node, "trireme.local/echo:1"))?;
         cluster.apply(&pod("pull", node, "registry.test/absent:1"))?;
     }
-    ready_pods(&cluster, "app=echo", 2)?;
+    wait_for_ready_pods(&cluster, "app=echo", 2)?;
     for node in ["node-1", "node-2"] {
         let exec = |tool: &str| cluster.kubectl(&format!("exec echo-{node} -- /echo {tool}"))?.ok();
         assert_eq!(exec("resolve www.test")?, "192.0.2.2\n");

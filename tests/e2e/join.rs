@@ -12,7 +12,7 @@ use crate::{
 };
 
 fn token(cluster: &Cluster, arguments: &str) -> anyhow::Result<String> {
-    machines::token(&cluster.kubeconfig(), &format!("create --address={HOST_IP} {arguments}"))
+    machines::run_token_command(&cluster.kubeconfig(), &format!("create --address={HOST_IP} {arguments}"))
 }
 
 #[test]
@@ -20,13 +20,13 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
     let router = Router::new()?;
     let cluster = Cluster::up(Options::new("--no-recorder --no-metrics-server"))?;
     let kubectl = |line: &str| cluster.kubectl(line);
-    let mut machine = router.machine("east", 81)?;
+    let mut machine = router.add_machine("east", 81)?;
     let (join_command, expiring) = (token(&cluster, "")?, token(&cluster, "--ttl=1s")?);
     let secret = join_command.split(' ').nth(4).and_then(|token| token.get(7..)).context("no token was printed")?;
 
     let wrong_hash = format!("{}{}", &join_command[..join_command.len() - 64], "0".repeat(64));
     poll::until("the token to expire", LONG_TIMEOUT, || {
-        let tokens = machines::token(&cluster.kubeconfig(), "list")?;
+        let tokens = machines::run_token_command(&cluster.kubeconfig(), "list")?;
         ensure!(tokens.contains("expired") && !tokens.contains(secret), "{tokens}");
         Ok(())
     })?;
@@ -54,7 +54,7 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
     let links = machine.namespace.ip(&["-brief", "link"])?;
     ensure!(links.lines().count() == 2, "{links}");
     ensure!(
-        !fs::read_to_string(machine.state().join("node.json"))?.contains(secret) && !machine.log().contains(secret)
+        !fs::read_to_string(machine.state_dir().join("node.json"))?.contains(secret) && !machine.log().contains(secret)
     );
     Ok(())
 }
@@ -86,13 +86,16 @@ fn joined_machines_survive_certificate_rotation() -> anyhow::Result<()> {
     let signing = format!("--set controllers.cluster-signing-duration={}s", LIFETIME.as_secs());
     let cluster = Cluster::up(Options::new(&format!("--nodes 2 --no-recorder {signing}")))?;
     let kubectl = |line: &str| cluster.kubectl(line);
-    let mut machines = [router.machine("east", 81)?, router.machine("west", 82)?];
+    let mut machines = [router.add_machine("east", 81)?, router.add_machine("west", 82)?];
     let join_command = token(&cluster, "")?;
     machines.iter_mut().try_for_each(|machine| machine.join(&join_command))?;
     let nodes = ["east", "west", "node-1", "node-2"];
     nodes.iter().try_for_each(|node| deploy_echo_on(&kubectl, node))?;
     check_connectivity(&kubectl, &nodes)?;
-    machines::token(&cluster.kubeconfig(), &format!("delete {}", join_command.split(' ').nth(4).unwrap_or_default()))?;
+    machines::run_token_command(
+        &cluster.kubeconfig(),
+        &format!("delete {}", join_command.split(' ').nth(4).unwrap_or_default()),
+    )?;
 
     let mut seen = BTreeSet::new();
     poll::until("three renewals of all ten certificates", LIFETIME * 4, || {
@@ -126,5 +129,5 @@ fn joined_machines_survive_certificate_rotation() -> anyhow::Result<()> {
 fn certificates(machine: &Machine) -> anyhow::Result<Vec<Vec<u8>>> {
     let kubelet = ["client", "server"].map(|usage| format!("nodes/1/kubelet/pki/kubelet-{usage}-current.pem"));
     let agents = ["network", "proxy", "local-path"].map(|agent| format!("pki/{agent}.pem"));
-    kubelet.iter().chain(&agents).map(|file| Ok(fs::read(machine.state().join(file))?)).collect()
+    kubelet.iter().chain(&agents).map(|file| Ok(fs::read(machine.state_dir().join(file))?)).collect()
 }

@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use trireme_testkit::{Cluster, Options, poll, trireme_binary};
 
-use crate::support::{LONG_TIMEOUT, WEB, condition, http_get, items, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, condition_status, http_get, items, wait_for_ready_pods};
 
 /// An unresponsive node is NotReady after 8 s, and an instance that has been missing for 1 s is removed.
 const FLAGS: &str = "--nodes 2 --no-recorder --no-metrics-server \
@@ -38,7 +38,7 @@ fn load_balancers_route_traffic_and_only_removed_nodes_are_deleted() -> anyhow::
     cluster.apply(&udp_service(&host, server.local_addr()?.port()))?;
     let udp = wait_for_address(cluster, "udp")?;
     assert_eq!([&web, &udp], [&format!("{network}.129"), &format!("{network}.130")]);
-    ready_pods(cluster, "app=web", 1)?;
+    wait_for_ready_pods(cluster, "app=web", 1)?;
     wait_for_route(&web, &[&node_2])?;
     wait_for_route(&udp, &[&node_1, &node_2])?;
     poll::until("a response", LONG_TIMEOUT, || http_get(&web, 80, "/"))?;
@@ -100,7 +100,7 @@ fn only_a_removed_node_is_deleted(cluster: &Cluster, node_2: &str) -> anyhow::Re
     let check_only_node_1 = || {
         let nodes = items(cluster, "get nodes -o json")?;
         let states: Vec<_> =
-            nodes.iter().map(|node| (text(&node["metadata"]["name"]), condition(node, "Ready"))).collect();
+            nodes.iter().map(|node| (text(&node["metadata"]["name"]), condition_status(node, "Ready"))).collect();
         ensure!(states == [("node-1", "Unknown")], "{states:?}");
         ensure!(pod_routes()?.is_empty(), "node-2 still has a route");
         Ok(())
@@ -123,7 +123,7 @@ fn wait_for_node_init(cluster: &Cluster, name: &str) -> anyhow::Result<String> {
         ensure!(node["spec"]["providerID"] == format!("trireme://local/{name}"), "{}", node["spec"]);
         ensure!(node["spec"]["taints"].is_null(), "{}", node["spec"]);
         ensure!(node["metadata"]["labels"]["topology.kubernetes.io/zone"] == "local-a", "no zone");
-        ensure!(condition(&node, "NetworkUnavailable") == "False", "no route");
+        ensure!(condition_status(&node, "NetworkUnavailable") == "False", "no route");
         Ok(text(&node["status"]["addresses"][0]["address"]).to_owned())
     })
 }

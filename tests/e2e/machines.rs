@@ -39,7 +39,7 @@ impl Router {
     }
 
     /// Connects a machine at `192.168.SUBNET.1`. The subnet is from 81 to 95.
-    pub(crate) fn machine(&self, name: &str, subnet: u8) -> anyhow::Result<Machine> {
+    pub(crate) fn add_machine(&self, name: &str, subnet: u8) -> anyhow::Result<Machine> {
         let namespace = rp_filtered_namespace(name)?;
         for line in [
             format!("link add eth0 mtu {MTU} type veth peer name port{subnet} mtu {MTU} netns {}", self.0.name()),
@@ -88,7 +88,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn state(&self) -> PathBuf {
+    pub(crate) fn state_dir(&self) -> PathBuf {
         self.directory.path().join("node")
     }
 
@@ -96,7 +96,7 @@ impl Machine {
     fn command(&self, line: &str) -> anyhow::Result<Command> {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.namespace.path())).arg(trireme_binary()?);
-        command.args(line.split_whitespace().skip(1)).arg("--state-dir").arg(self.state());
+        command.args(line.split_whitespace().skip(1)).arg("--state-dir").arg(self.state_dir());
         Ok(command)
     }
 
@@ -140,7 +140,7 @@ impl Drop for Machine {
 }
 
 /// Runs `trireme token ARGUMENTS`.
-pub(crate) fn token(kubeconfig: &std::path::Path, arguments: &str) -> anyhow::Result<String> {
+pub(crate) fn run_token_command(kubeconfig: &std::path::Path, arguments: &str) -> anyhow::Result<String> {
     let mut command = Command::new(trireme_binary()?);
     command.arg("token").args(arguments.split_whitespace()).env("KUBECONFIG", kubeconfig);
     Ok(kubectl::run(command, "")?.ok()?.trim().to_owned())

@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use trireme_testkit::{Cluster, Options, kubectl, poll};
 
-use crate::support::{LONG_TIMEOUT, WEB, items, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, items, wait_for_ready_pods};
 
 #[test]
 fn usage_is_served_to_authorized_users() -> anyhow::Result<()> {
@@ -13,7 +13,7 @@ fn usage_is_served_to_authorized_users() -> anyhow::Result<()> {
     let resources = cluster.kubectl("api-resources --api-group metrics.k8s.io -o name")?;
     assert_eq!((&*resources.stdout, &*resources.stderr), ("nodes.metrics.k8s.io\npods.metrics.k8s.io\n", ""));
     cluster.apply(WEB)?;
-    let pods = ready_pods(&cluster, "app=web", 2)?;
+    let pods = wait_for_ready_pods(&cluster, "app=web", 2)?;
     let name = pods[0]["metadata"]["name"].as_str().context("name")?;
 
     wait_for_top(&cluster, "nodes", r"^(node-[12] +\d+m +\d+% +[1-9]\d*Mi +\d+% *\n){2}$")?;

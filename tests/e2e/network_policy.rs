@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use trireme_testkit::{Cluster, Collector, Options, poll, trireme_binary};
 
-use crate::support::{KillOnDrop, LONG_TIMEOUT, ready_pods};
+use crate::support::{KillOnDrop, LONG_TIMEOUT, wait_for_ready_pods};
 
 /// Allows only Pods with the label `access=web` to connect to `app=web`, and allows `app=web` to connect only to DNS.
 const POLICY: &str = include_str!("../../examples/network-policy/web.yaml");
@@ -29,7 +29,7 @@ fn a_policy_is_enforced_traced_and_explained() -> anyhow::Result<()> {
     }
     cluster.kubectl("expose pod web --port=80 --target-port=8080")?.ok()?;
     // The readiness probes pass although the policy admits no client.
-    ready_pods(&cluster, "app", 3)?;
+    wait_for_ready_pods(&cluster, "app", 3)?;
 
     let diagnosis = poll::until("why blames the policy", LONG_TIMEOUT, || why(&cluster, "BlockedByNetworkPolicy"))?;
     ensure!(diagnosis.contains("NetworkPolicy default/web"), "{diagnosis}");

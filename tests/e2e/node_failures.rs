@@ -9,14 +9,14 @@ use trireme_testkit::{Cluster, Options, poll};
 
 use crate::{
     containers,
-    support::{LONG_TIMEOUT, WEB, condition, items, ready_pods},
+    support::{LONG_TIMEOUT, WEB, condition_status, items, wait_for_ready_pods},
 };
 
 #[test]
 fn a_killed_container_is_restarted_and_counted_and_a_deleted_pod_replaced() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;
     cluster.apply(WEB)?;
-    let pods = ready_pods(&cluster, "app=web", 2)?;
+    let pods = wait_for_ready_pods(&cluster, "app=web", 2)?;
     let name = pods[0]["metadata"]["name"].as_str().context("name")?;
     for restart in 1..=2 {
         let pod = cluster.kubectl(&format!("get pod {name} -o json"))?.json()?;
@@ -34,7 +34,7 @@ fn a_killed_container_is_restarted_and_counted_and_a_deleted_pod_replaced() -> a
         })?;
     }
     cluster.kubectl(&format!("delete pod {name}"))?.ok()?;
-    let current = ready_pods(&cluster, "app=web", 2)?;
+    let current = wait_for_ready_pods(&cluster, "app=web", 2)?;
     assert!(current.iter().all(|p| p["metadata"]["name"] != name), "{name} still exists");
     Ok(())
 }
@@ -50,7 +50,7 @@ fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
         1,
     );
     cluster.apply(&manifest)?;
-    let pods = ready_pods(&cluster, "app=web", 2)?;
+    let pods = wait_for_ready_pods(&cluster, "app=web", 2)?;
     // Upstream's tests reach a kubelet this way. The first node shares the host's network, where that port may be in
     // use.
     let kubelet_pods = cluster.kubectl("get --raw /api/v1/nodes/node-2:10250/proxy/pods")?.json()?;
@@ -62,8 +62,8 @@ fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
 
     poll::until("NotReady with taints", LONG_TIMEOUT, || {
         let node = cluster.kubectl(&format!("get node {node} -o json"))?.json()?;
-        if condition(&node, "Ready") != "Unknown" {
-            bail!("Ready is {}", condition(&node, "Ready"));
+        if condition_status(&node, "Ready") != "Unknown" {
+            bail!("Ready is {}", condition_status(&node, "Ready"));
         }
         let taints: Vec<String> = node["spec"]["taints"]
             .as_array()
@@ -78,8 +78,10 @@ fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
     })?;
     poll::until("both replicas on the other node", LONG_TIMEOUT, || {
         let pods = items(&cluster, "get pods -l app=web -o json")?;
-        let ready =
-            pods.iter().filter(|p| p["spec"]["nodeName"] != node.as_str() && condition(p, "Ready") == "True").count();
+        let ready = pods
+            .iter()
+            .filter(|p| p["spec"]["nodeName"] != node.as_str() && condition_status(p, "Ready") == "True")
+            .count();
         if ready != 2 {
             bail!("{ready} are ready on the other node");
         }
@@ -88,8 +90,8 @@ fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
     cluster.start()?;
     poll::until("the node is Ready and has stopped the evicted Pods", LONG_TIMEOUT, || {
         let object = cluster.kubectl(&format!("get node {node} -o json"))?.json()?;
-        if condition(&object, "Ready") != "True" || object["spec"]["taints"].is_array() {
-            bail!("Ready is {}, taints {}", condition(&object, "Ready"), object["spec"]["taints"]);
+        if condition_status(&object, "Ready") != "True" || object["spec"]["taints"].is_array() {
+            bail!("Ready is {}, taints {}", condition_status(&object, "Ready"), object["spec"]["taints"]);
         }
         for pod in &evicted {
             if containers::is_running(&cluster, node_index.parse()?, &containers::id(pod)?)? {
@@ -109,7 +111,7 @@ fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
 fn a_node_keeps_working_without_the_control_plane() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;
     cluster.apply(WEB)?;
-    let pods = ready_pods(&cluster, "app=web", 2)?;
+    let pods = wait_for_ready_pods(&cluster, "app=web", 2)?;
     let service = cluster.kubectl("get service web -o json")?.json()?;
     let address = text(&service["spec"]["clusterIP"]).to_owned();
     for process in ["controllers", "scheduler", "apiserver", "store-1", "nats"] {
@@ -139,7 +141,7 @@ fn a_node_keeps_working_without_the_control_plane() -> anyhow::Result<()> {
         Ok(())
     })?;
     cluster.start()?;
-    ready_pods(&cluster, "app=web", 2).map(|_| ())
+    wait_for_ready_pods(&cluster, "app=web", 2).map(|_| ())
 }
 
 fn text(value: &Value) -> &str {

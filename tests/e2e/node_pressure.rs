@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::{LONG_TIMEOUT, condition};
+use crate::support::{LONG_TIMEOUT, condition_status};
 
 const BASE_CONFIG: &str = "kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\n";
 const DISK_PRESSURE_CONFIG: &str = "
@@ -52,7 +52,7 @@ fn disk_pressure_collects_garbage_then_evicts_by_priority_and_rejects_new_pods()
     let expected = "The node was low on resource: ephemeral-storage. Threshold quantity: 1Ei, available: ";
     assert!(message.starts_with(expected), "{message}");
     assert_eq!(
-        (ordinary["status"]["phase"].as_str(), condition(&ordinary, "DisruptionTarget")),
+        (ordinary["status"]["phase"].as_str(), condition_status(&ordinary, "DisruptionTarget")),
         (Some("Failed"), "True")
     );
     assert_eq!(get("pod/late")?["status"]["message"], "Pod was rejected: The node had condition: [DiskPressure]. ");

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use serde_json::Value;
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::{LONG_TIMEOUT, condition, is_ready};
+use crate::support::{LONG_TIMEOUT, condition_status, is_ready};
 
 const PODS: &str = "
 kind: List
@@ -79,7 +79,7 @@ fn optional_pod_features_work_or_are_rejected() -> anyhow::Result<()> {
         is_ready(pod) && pod["status"]["containerStatuses"][0]["restartCount"] == 1
     })?;
     assert_eq!(restarted["status"]["initContainerStatuses"][0]["restartCount"], 1);
-    assert_eq!(condition(&restarted, "AllContainersRestarting"), "False");
+    assert_eq!(condition_status(&restarted, "AllContainersRestarting"), "False");
 
     let too_old = "image volumes need containerd 2.1";
     if let Some(files) = output_or_rejection(&cluster, "image-volume", "ls /mounted", too_old)? {

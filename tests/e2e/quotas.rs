@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use trireme_testkit::{Cluster, Options, poll};
 
 use crate::custom_resources::{CRD, OBJECT};
-use crate::support::{LONG_TIMEOUT, condition};
+use crate::support::{LONG_TIMEOUT, condition_status};
 
 const CRON_TABS: &str = "count/crontabs.stable.example.com";
 const QUOTA: &str = "
@@ -48,7 +48,7 @@ fn a_quota_tracks_usage_and_limits_controllers() -> anyhow::Result<()> {
     let wait_for_replica_failure = |expected: &str| {
         poll::until("the status reported by the controller", LONG_TIMEOUT, || {
             let web = cluster.kubectl("get rc web -o json")?.json()?;
-            if web["status"]["replicas"] != 2 || condition(&web, "ReplicaFailure") != expected {
+            if web["status"]["replicas"] != 2 || condition_status(&web, "ReplicaFailure") != expected {
                 bail!("{}", web["status"]);
             }
             Ok(())

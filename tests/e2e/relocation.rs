@@ -7,7 +7,7 @@ use trireme_testkit::{Cluster, Options, poll};
 
 use crate::{
     host::{isolate, sh, status},
-    support::{LONG_TIMEOUT, WEB, ready_pods},
+    support::{LONG_TIMEOUT, WEB, wait_for_ready_pods},
 };
 
 fn copy(from: &Cluster, to: &Cluster) -> anyhow::Result<()> {
@@ -39,7 +39,7 @@ fn a_running_cluster_can_be_copied_and_moved() -> anyhow::Result<()> {
     let [original, copied, moved] = [(); 3].map(|()| Cluster::new(Options::default()).unwrap());
     original.start()?;
     original.apply(WEB)?;
-    let pods = ready_pods(&original, "app=web", 2)?;
+    let pods = wait_for_ready_pods(&original, "app=web", 2)?;
     let host_state = || sh("ip -br link | cut -d' ' -f1; ls /run/netns; nft list tables | grep -v ' nat$' || true");
     let before = (stable_status(&original)?, host_state()?);
 
@@ -52,7 +52,7 @@ fn a_running_cluster_can_be_copied_and_moved() -> anyhow::Result<()> {
     copied.stop()?;
     wait_until_serving(&original)?;
     assert_eq!((stable_status(&original)?, host_state()?), before);
-    assert_eq!(ready_pods(&original, "app=web", 2)?, pods);
+    assert_eq!(wait_for_ready_pods(&original, "app=web", 2)?, pods);
 
     fs::rename(original.state(), moved.state())?;
     assert_eq!(status(&moved.state())?.1["status"], "Degraded");

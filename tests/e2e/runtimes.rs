@@ -3,7 +3,7 @@
 use anyhow::bail;
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::{LONG_TIMEOUT, ready_pods};
+use crate::support::{LONG_TIMEOUT, wait_for_ready_pods};
 
 const CLASSES: &str = "
 apiVersion: node.k8s.io/v1
@@ -37,7 +37,7 @@ fn a_runtime_class_is_run_by_its_handler() -> anyhow::Result<()> {
     for class in ["second", "missing"] {
         poll::until("the default ServiceAccount", LONG_TIMEOUT, || cluster.apply(&pod(class)))?;
     }
-    ready_pods(&cluster, "class=second", 1)?;
+    wait_for_ready_pods(&cluster, "class=second", 1)?;
     // The runtime receives the handler's name, not the class's.
     poll::until("the rejection", LONG_TIMEOUT, || {
         let events = cluster.kubectl("get events --field-selector involvedObject.name=missing")?.ok()?;

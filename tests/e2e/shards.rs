@@ -22,7 +22,7 @@ use kube::{
 };
 use serde_json::json;
 use trireme_client::{Fence, context};
-use trireme_machinery::shard::PARTS;
+use trireme_machinery::shard::PARTS_PER_SHARD;
 use trireme_testkit::{Cluster, Options, poll};
 
 use crate::support::{LONG_TIMEOUT, client};
@@ -60,7 +60,7 @@ fn invariants_hold_under_worker_faults() -> anyhow::Result<()> {
             4 => workers.terminate()?,
             _ => workers.kill()?,
         }
-        workers.advance(Duration::from_secs(4))?;
+        workers.sleep_and_resume(Duration::from_secs(4))?;
     }
     workers.resume_all()?;
     // Both API servers reject any write that the paused workers still had pending.
@@ -78,8 +78,8 @@ fn invariants_hold_under_worker_faults() -> anyhow::Result<()> {
     let history = runtime.block_on(recording.finish())?;
     let summary = invariants::verify(&history, &workers.uptimes(), LEASE_DURATION)?;
     ensure!(summary.fenced > 500, "{summary:?}");
-    ensure!(summary.in_parts > 100, "{summary:?}");
-    ensure!(summary.moves > 100, "{summary:?}");
+    ensure!(summary.fenced_in_split_shards > 100, "{summary:?}");
+    ensure!(summary.lease_moves > 100, "{summary:?}");
     ensure!(patched.load(Ordering::Relaxed) > 50, "too few rollouts");
     Ok(())
 }
@@ -88,7 +88,10 @@ fn check_parts_assigned(cluster: &Cluster) -> anyhow::Result<()> {
     let (_, status) = crate::host::status(&cluster.state())?;
     let workers = status["workers"].as_array().into_iter().flatten();
     let parts: Vec<u64> = workers.filter_map(|worker| worker["parts"].as_u64()).collect();
-    ensure!(parts.len() > 1 && !parts.contains(&0) && parts.iter().sum::<u64>() == u64::from(PARTS), "{status}");
+    ensure!(
+        parts.len() > 1 && !parts.contains(&0) && parts.iter().sum::<u64>() == u64::from(PARTS_PER_SHARD),
+        "{status}"
+    );
     Ok(())
 }
 

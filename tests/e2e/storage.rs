@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{bail, ensure};
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::{LONG_TIMEOUT, items, ready_pods};
+use crate::support::{LONG_TIMEOUT, items, wait_for_ready_pods};
 
 /// The volume and the claim have different classes, since a bound volume would be protected too.
 const STORAGE: &str = "
@@ -53,7 +53,7 @@ spec: {accessModes: [ReadWriteOnce], storageClassName: immediate, resources: {re
 fn a_claim_without_a_class_has_a_directory_until_it_is_deleted() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;
     poll::until("the default ServiceAccount", LONG_TIMEOUT, || cluster.apply(READER))?;
-    ready_pods(&cluster, "app=reader", 1)?;
+    wait_for_ready_pods(&cluster, "app=reader", 1)?;
     let volume = cluster.kubectl("get pvc data -o jsonpath={.spec.volumeName}")?.ok()?;
     let directory = cluster.state().join("nodes/1/local-path").join(&volume);
     fs::write(directory.join("rows"), "42\n")?;
@@ -65,7 +65,7 @@ fn a_claim_without_a_class_has_a_directory_until_it_is_deleted() -> anyhow::Resu
     cluster.stop()?;
     cluster.start()?;
     cluster.apply(READER)?;
-    ready_pods(&cluster, "app=reader", 1)?;
+    wait_for_ready_pods(&cluster, "app=reader", 1)?;
     assert_eq!(read()?, "42\n");
     let classes = cluster.kubectl("get storageclasses")?.ok()?;
     assert!(classes.contains("local-path") && !classes.contains("(default)"), "the edit was undone: {classes}");

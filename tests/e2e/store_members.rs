@@ -8,7 +8,7 @@ use trireme_tests::history::History;
 
 use crate::{
     containers,
-    support::{LONG_TIMEOUT, WEB, http_get, ready_pods},
+    support::{LONG_TIMEOUT, WEB, http_get, wait_for_ready_pods},
 };
 
 #[test]
@@ -40,7 +40,7 @@ fn a_dead_leader_is_replaced_within_three_seconds_and_loses_nothing() -> anyhow:
 fn without_a_quorum_writes_fail_and_pods_keep_running() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--store-members 3"))?;
     cluster.apply(WEB)?;
-    let pods = ready_pods(&cluster, "app=web", 2)?;
+    let pods = wait_for_ready_pods(&cluster, "app=web", 2)?;
     cluster.kill("store-2")?;
     cluster.kill("store-3")?;
     let manifest = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"late"}}"#;

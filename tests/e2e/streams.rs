@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use trireme_testkit::{Cluster, Options, Output, kubectl, poll};
 
-use crate::support::{LONG_TIMEOUT, WEB, http_get, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, http_get, wait_for_ready_pods};
 
 /// More than the intermediate buffers hold.
 const LARGE_INPUT_BYTES: usize = 20_000_000;
@@ -76,7 +76,7 @@ impl Drop for Background {
 fn streaming_works_over_spdy() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;
     cluster.apply(WEB)?;
-    let pods = ready_pods(&cluster, "app=web", 2)?;
+    let pods = wait_for_ready_pods(&cluster, "app=web", 2)?;
     let name = pods[0]["metadata"]["name"].as_str().context("name")?;
     let address = pods[0]["status"]["podIP"].as_str().context("podIP")?;
 

@@ -17,7 +17,7 @@ pub(crate) const WEB: &str = include_str!("../../examples/web.yaml");
 pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until `count` Pods with the label are Ready, and returns them.
-pub(crate) fn ready_pods(cluster: &Cluster, label: &str, count: usize) -> anyhow::Result<Vec<Value>> {
+pub(crate) fn wait_for_ready_pods(cluster: &Cluster, label: &str, count: usize) -> anyhow::Result<Vec<Value>> {
     poll::until(&format!("{count} ready Pods with label {label}"), LONG_TIMEOUT, || {
         let pods = items(cluster, &format!("get pods -l {label} -o json"))?;
         let ready: Vec<Value> =
@@ -37,11 +37,11 @@ pub(crate) fn items(cluster: &Cluster, arguments: &str) -> anyhow::Result<Vec<Va
 
 /// Whether an object's condition Ready is True.
 pub(crate) fn is_ready(object: &Value) -> bool {
-    condition(object, "Ready") == "True"
+    condition_status(object, "Ready") == "True"
 }
 
 /// The status of a condition, or an empty string if it is absent.
-pub(crate) fn condition<'a>(object: &'a Value, kind: &str) -> &'a str {
+pub(crate) fn condition_status<'a>(object: &'a Value, kind: &str) -> &'a str {
     object["status"]["conditions"]
         .as_array()
         .and_then(|conditions| conditions.iter().find(|c| c["type"] == kind))

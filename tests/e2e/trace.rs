@@ -2,9 +2,9 @@
 
 use anyhow::{Context as _, bail};
 use trireme_testkit::{Cluster, Collector, Options, poll};
-use trireme_tests::trace::complete_trace;
+use trireme_tests::trace::require_complete_trace;
 
-use crate::support::{LONG_TIMEOUT, WEB, http_get, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, http_get, wait_for_ready_pods};
 
 /// The hops whose propagation can be disabled, and the error that the check then reports.
 const HOPS: [(&str, &str); 6] = [
@@ -18,7 +18,7 @@ const HOPS: [(&str, &str); 6] = [
 
 #[test]
 fn an_apply_is_one_trace() -> anyhow::Result<()> {
-    let trace = complete_trace(&trace_apply(&[])?.spans())?;
+    let trace = require_complete_trace(&trace_apply(&[])?.spans())?;
     assert!(trace.len() > 50, "only {} spans", trace.len());
     Ok(())
 }
@@ -27,7 +27,7 @@ fn an_apply_is_one_trace() -> anyhow::Result<()> {
 #[test]
 fn a_hop_that_drops_the_cause_is_detected() -> anyhow::Result<()> {
     for (hop, expected) in HOPS {
-        let Err(error) = complete_trace(&trace_apply(&[("TRIREME_TRACE_CUT", hop)])?.spans()) else {
+        let Err(error) = require_complete_trace(&trace_apply(&[("TRIREME_TRACE_CUT", hop)])?.spans()) else {
             bail!("with {hop} cut the trace is still complete");
         };
         println!("with {hop} cut: {error:#}");
@@ -50,7 +50,7 @@ fn trace_apply(environment: &[(&str, &str)]) -> anyhow::Result<Collector> {
 /// Applies the example, waits for all its effects, and stops the instance.
 pub(crate) fn apply_and_stop(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.apply(WEB)?;
-    ready_pods(cluster, "app=web", 2)?;
+    wait_for_ready_pods(cluster, "app=web", 2)?;
     let service = cluster.kubectl("get service web -o json")?.json()?;
     let address = service["spec"]["clusterIP"].as_str().context("clusterIP")?;
     poll::until("the Service responds", LONG_TIMEOUT, || http_get(address, 80, "/"))?;

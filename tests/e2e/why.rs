@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use trireme_testkit::{Cluster, Options, poll, trireme_binary};
 
-use crate::support::{LONG_TIMEOUT, WEB, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, wait_for_ready_pods};
 
 const BROKEN: &str = include_str!("why/broken.yaml");
 
@@ -54,7 +54,7 @@ fn identifies_the_component_at_fault() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--store-members 3"))?;
     let mut checker = Checker { cluster: &cluster, failures: String::new() };
     cluster.apply(WEB)?;
-    ready_pods(&cluster, "app=web", 2)?;
+    wait_for_ready_pods(&cluster, "app=web", 2)?;
     // The Deployment's status lags behind its Pods, and until it catches up the diagnosis names the controllers.
     cluster.kubectl("rollout status deployment/web --timeout=60s")?.ok()?;
     // Services retain only their most recent spans.

@@ -144,7 +144,7 @@ fn killed_workers_count_each_completion_once_and_never_duplicate_an_ordinal() ->
     let job = poll::until("the Job to complete and the set to roll", LONG_TIMEOUT, || {
         runtime.block_on(node.sync(&pods)).unwrap();
         let job = cluster.kubectl("get job job -o json")?.json()?;
-        ensure!(support::condition(&job, "Complete") == "True" && node.stopped >= 3, "{}", job["status"]);
+        ensure!(support::condition_status(&job, "Complete") == "True" && node.stopped >= 3, "{}", job["status"]);
         Ok(job)
     })?;
     assert_eq!(

@@ -30,7 +30,7 @@ impl Cluster {
             bail!("nothing is built: run `cargo xtask build --dev` first");
         }
         let mut up = command(&cluster.binary);
-        up.args(["up", "--no-examples", "--state-dir"]).arg(cluster.state()).args(arguments);
+        up.args(["up", "--no-examples", "--state-dir"]).arg(cluster.state_dir()).args(arguments);
         run(up.stdout(Stdio::null()))?;
         Ok(cluster)
     }
@@ -41,20 +41,20 @@ impl Cluster {
     }
 
     /// The cluster's state directory.
-    pub(crate) fn state(&self) -> PathBuf {
+    pub(crate) fn state_dir(&self) -> PathBuf {
         self.directory.path().join("state")
     }
 
     /// The administrator's kubeconfig.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
-        self.state().join("kubeconfig")
+        self.state_dir().join("kubeconfig")
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
         let mut down = command(&self.binary);
-        if let Err(error) = run(down.args(["down", "--state-dir"]).arg(self.state()).stdout(Stdio::null())) {
+        if let Err(error) = run(down.args(["down", "--state-dir"]).arg(self.state_dir()).stdout(Stdio::null())) {
             eprintln!("xtask: {error:#}");
         }
     }

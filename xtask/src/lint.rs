@@ -12,7 +12,7 @@ const PYTHON_SOURCES: [&str; 2] = ["tests/golden", "tests/conformance"];
 
 /// rustfmt, unused dependencies, clippy and licenses.
 pub(crate) fn rust() -> anyhow::Result<()> {
-    run::all([
+    run::combine_errors([
         run(cargo().args(["fmt", "--all", "--check"])),
         dependencies::check(),
         run(cargo().args(["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"])),
@@ -27,7 +27,7 @@ pub(crate) fn python() -> anyhow::Result<()> {
     };
     let mut mypy = run::python("mypy");
     mypy.args(["--strict", "--cache-dir"]).arg(paths::target().join("mypy")).args(PYTHON_SOURCES);
-    run::all([ruff(&["format", "--check"]), ruff(&["check"]), run(&mut mypy)])
+    run::combine_errors([ruff(&["format", "--check"]), ruff(&["check"]), run(&mut mypy)])
 }
 
 /// actionlint.

@@ -131,7 +131,7 @@ fn main() -> ExitCode {
 fn run(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Up { arguments } => return up::run(&arguments),
-        Command::Setup => setup::with_clients(),
+        Command::Setup => setup::install_e2e_prerequisites(),
         Command::Build { dev } => build::services(if dev { build::Profile::Dev } else { build::Profile::Release }),
         Command::Images { compose: true } => docker::build_user_images(),
         Command::Images { compose: false } => {

@@ -58,7 +58,7 @@ pub(crate) fn python(module: &str) -> Command {
 }
 
 /// Collects the results and fails with all of their errors, if there are any.
-pub(crate) fn all(results: impl IntoIterator<Item = anyhow::Result<()>>) -> anyhow::Result<()> {
+pub(crate) fn combine_errors(results: impl IntoIterator<Item = anyhow::Result<()>>) -> anyhow::Result<()> {
     let errors: Vec<String> = results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
     if errors.is_empty() { Ok(()) } else { bail!("{}", errors.join("\n")) }
 }

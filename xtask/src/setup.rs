@@ -40,9 +40,9 @@ pub(crate) fn run() -> anyhow::Result<()> {
 }
 
 /// Installs what a cluster and the end-to-end tests need.
-pub(crate) fn with_clients() -> anyhow::Result<()> {
+pub(crate) fn install_e2e_prerequisites() -> anyhow::Result<()> {
     run()?;
-    binaries(requirements::TESTS)?;
+    binaries(requirements::TEST_BINARIES)?;
     python()?;
     [Tool::NEXTEST, Tool::KUBECTL, Tool::HELM].iter().try_for_each(Tool::ensure)
 }
@@ -50,7 +50,7 @@ pub(crate) fn with_clients() -> anyhow::Result<()> {
 /// Installs a Docker Engine, the Compose plugin and the binaries for the locally built substitutes of third-party
 /// images.
 pub(crate) fn docker() -> anyhow::Result<()> {
-    binaries(requirements::DOCKER)?;
+    binaries(requirements::DOCKER_BINARIES)?;
     [tools::COMPOSE, tools::CRICTL, tools::JAEGER].iter().chain(&tools::CONTAINERD).try_for_each(GoBinary::ensure)
 }
 

@@ -21,7 +21,7 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
     if !arguments.is_empty() {
         return execute(command("tests/vm/machine.sh").args(arguments).env("VM_DIR", directory));
     }
-    setup::with_clients()?;
+    setup::install_e2e_prerequisites()?;
     tools::JAEGER.ensure()?;
     execute(command("tests/vm/run.sh").arg(dist::archive()?).arg(tools::JAEGER.path()).env("VM_DIR", directory))
 }

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::credentials::Credentials;
 use super::kubeconfig::{Kubeconfig, Section};
-use super::options::Access;
+use super::options::ConnectionFlags;
 use super::proxy::Proxy;
 
 /// The directory where a Pod's service account credentials are mounted.
@@ -26,7 +26,7 @@ struct Selection {
 }
 
 /// Loads the kubeconfig, applies the flags and obtains credentials.
-pub(super) fn resolve(flags: &Access) -> anyhow::Result<(kube::Config, Option<Proxy>)> {
+pub(super) fn resolve(flags: &ConnectionFlags) -> anyhow::Result<(kube::Config, Option<Proxy>)> {
     let Selection { cluster, user, namespace } = select(&Kubeconfig::load(flags.kubeconfig.as_deref())?, flags)?;
     let server = flags.server.as_ref().map(Uri::to_string).or(cluster.text("server")?);
     let mut config = kube::Config::new(server_url(&server.context("the cluster has no server")?)?);
@@ -35,7 +35,8 @@ pub(super) fn resolve(flags: &Access) -> anyhow::Result<(kube::Config, Option<Pr
     }
     let is_tls = config.cluster_url.scheme_str() == Some("https");
     if is_tls {
-        config.root_cert = cluster.data("certificate-authority")?.as_deref().map(parse_certificates).transpose()?;
+        config.root_cert =
+            cluster.file_or_data("certificate-authority")?.as_deref().map(parse_certificates).transpose()?;
         config.accept_invalid_certs = cluster.get("insecure-skip-tls-verify")?.unwrap_or_default();
         let conflict = config.accept_invalid_certs && config.root_cert.is_some();
         ensure!(!conflict, "insecure-skip-tls-verify cannot be combined with a certificate-authority");
@@ -65,7 +66,7 @@ fn env_var(name: &str) -> Option<String> {
     non_empty(std::env::var(name).ok().as_deref())
 }
 
-fn select(file: &Kubeconfig, flags: &Access) -> anyhow::Result<Selection> {
+fn select(file: &Kubeconfig, flags: &ConnectionFlags) -> anyhow::Result<Selection> {
     let required = |kind: &str, entries: &HashMap<String, Section>, name: &str| {
         entries.get(name).cloned().with_context(|| format!("{kind} {name:?} does not exist"))
     };
@@ -120,7 +121,7 @@ fn parse_certificates(pem: &[u8]) -> anyhow::Result<Vec<Vec<u8>>> {
     Ok(certificates)
 }
 
-fn set_impersonation(auth: &mut AuthInfo, user: &Section, flags: &Access) -> anyhow::Result<()> {
+fn set_impersonation(auth: &mut AuthInfo, user: &Section, flags: &ConnectionFlags) -> anyhow::Result<()> {
     let groups = [flags.impersonate_groups.clone(), user.get("as-groups")?.unwrap_or_default()];
     auth.impersonate = non_empty(flags.impersonate.as_deref()).or(user.text("as")?);
     auth.impersonate_groups = groups.into_iter().find(|groups| !groups.is_empty());

@@ -25,9 +25,9 @@ impl Credentials {
     /// Static credentials take precedence over an exec plugin.
     pub(super) fn load(user: &Section, cluster: &Section) -> anyhow::Result<Self> {
         let basic = user.text("username")?.zip(Some(user.text("password")?.unwrap_or_default()));
-        let (token, certificate) = (load_token(user)?, user.data("client-certificate")?);
+        let (token, certificate) = (load_token(user)?, user.file_or_data("client-certificate")?);
         ensure!(token.is_none() || basic.is_none(), "the user has both a token and a username");
-        let key = if certificate.is_some() { user.data("client-key")? } else { None };
+        let key = if certificate.is_some() { user.file_or_data("client-key")? } else { None };
         match user.section("exec")? {
             Some(plugin) if token.is_none() && basic.is_none() && certificate.is_none() => {
                 exec_plugin::run(&plugin, cluster).context("exec credential plugin")
@@ -57,7 +57,7 @@ impl Credentials {
 
 /// A readable `tokenFile` wins over `load_token`, and both win over an auth provider.
 fn load_token(user: &Section) -> anyhow::Result<Option<String>> {
-    let from_file = user.file("tokenFile").and_then(|file| {
+    let from_file = user.read_file("tokenFile").and_then(|file| {
         let token = file.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
         ensure!(token.as_deref() != Some(""), "the file named by tokenFile is empty");
         Ok(token)

@@ -57,7 +57,7 @@ fn cluster_info(cluster: &Section) -> anyhow::Result<Value> {
             info[key] = value;
         }
     }
-    if let Some(pem) = cluster.data("certificate-authority")? {
+    if let Some(pem) = cluster.file_or_data("certificate-authority")? {
         info["certificate-authority-data"] = STANDARD.encode(pem).into();
     }
     if let Some((_, entry)) = cluster.named_entries("extensions")?.iter().find(|(name, _)| name == EXTENSION) {

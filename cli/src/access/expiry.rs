@@ -8,7 +8,7 @@ use serde_json::Value;
 use x509_parser::pem::Pem;
 
 /// The credential that has expired, and when.
-pub(super) fn expired(user: &AuthInfo, now: Timestamp) -> Option<(String, Timestamp)> {
+pub(super) fn expired_credential(user: &AuthInfo, now: Timestamp) -> Option<(String, Timestamp)> {
     let expiries = [("client certificate", certificate_expiry(user)), ("token", token_expiry(user))];
     expiries.into_iter().find_map(|(credential, at)| Some((credential.to_owned(), at.filter(|at| *at < now)?)))
 }
@@ -39,7 +39,10 @@ mod tests {
         let user: AuthInfo = serde_json::from_value(serde_json::json!({"token": format!("e30.{payload}.x")})).unwrap();
         let expires_at = Timestamp::from_second(1_767_225_600).unwrap();
         let second = jiff::SignedDuration::from_secs(1);
-        assert_eq!(expired(&user, expires_at.checked_add(second).unwrap()), Some(("token".to_owned(), expires_at)));
-        assert_eq!(expired(&user, expires_at.checked_sub(second).unwrap()), None);
+        assert_eq!(
+            expired_credential(&user, expires_at.checked_add(second).unwrap()),
+            Some(("token".to_owned(), expires_at))
+        );
+        assert_eq!(expired_credential(&user, expires_at.checked_sub(second).unwrap()), None);
     }
 }

@@ -61,13 +61,13 @@ impl Section {
     }
 
     /// Reads the file that a field names. The error omits the path, which may be a secret pasted into the wrong field.
-    pub(super) fn file(&self, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
+    pub(super) fn read_file(&self, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
         self.path(key)?.map(std::fs::read).transpose().with_context(|| format!("cannot read the file named by {key}"))
     }
 
     /// Reads the file in `key` or decodes the base64 in `key-data`.
-    pub(super) fn data(&self, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
-        let Some(encoded) = self.text(&format!("{key}-data"))? else { return self.file(key) };
+    pub(super) fn file_or_data(&self, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
+        let Some(encoded) = self.text(&format!("{key}-data"))? else { return self.read_file(key) };
         ensure!(self.text(key)?.is_none(), "{key} and {key}-data are both specified");
         let decoded = STANDARD.decode(encoded.replace(['\r', '\n'], ""));
         decoded.map(Some).map_err(|_| anyhow!("{key}-data is not valid base64"))

@@ -23,7 +23,7 @@ use serde_json::Value;
 use trireme_diagnosis::Outcome;
 use trireme_machinery::status::{Reason, Status};
 
-pub(crate) use self::options::Access;
+pub(crate) use self::options::ConnectionFlags;
 pub(crate) use self::resources::{Resource, Resources, escape};
 
 /// The request timeout.
@@ -37,7 +37,7 @@ pub(crate) struct Api {
     /// The default namespace.
     pub(crate) namespace: String,
     /// The expired credential, if any.
-    pub(crate) expired: Option<(String, Timestamp)>,
+    pub(crate) expired_credential: Option<(String, Timestamp)>,
 }
 
 /// A successful response.
@@ -57,7 +57,7 @@ impl Api {
     ///
     /// # Errors
     /// The kubeconfig is unusable.
-    pub(crate) async fn open(options: &Access) -> Result<Self, Outcome> {
+    pub(crate) async fn open(options: &ConnectionFlags) -> Result<Self, Outcome> {
         // This fails harmlessly if a provider is already installed.
         let _already_installed = rustls::crypto::ring::default_provider().install_default();
         let flags = options.clone();
@@ -67,9 +67,9 @@ impl Api {
         let (config, proxy) = resolved.map_err(|e| Outcome::Unusable(format!("{e:#}")))?;
         let client =
             transport::client(&config, proxy).map_err(|e| Outcome::Unusable(connect_error::error_chain(&e)))?;
-        let expired = expiry::expired(&config.auth_info, Timestamp::now());
+        let expired = expiry::expired_credential(&config.auth_info, Timestamp::now());
         let namespace = config.default_namespace;
-        Ok(Self { client, server: config.cluster_url, namespace, expired })
+        Ok(Self { client, server: config.cluster_url, namespace, expired_credential: expired })
     }
 
     /// `GET path`, as JSON.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 /// Selects the cluster and the credentials.
 #[derive(clap::Args, Debug, Clone, Default)]
-pub(crate) struct Access {
+pub(crate) struct ConnectionFlags {
     /// Path to the kubeconfig file; defaults to `$KUBECONFIG`, then `~/.kube/config`.
     #[arg(long, value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,

@@ -22,7 +22,7 @@ use jiff::Timestamp;
 pub(crate) use self::passphrase::{Passphrase, PassphraseOptions};
 use self::{format::Manifest, source::Source};
 use crate::{
-    state::{STATE_DIR, State},
+    state::{STATE_DIR, StateDir},
     terminal,
 };
 
@@ -108,15 +108,15 @@ impl Cluster {
             return Ok(Self { endpoints: options.endpoints.clone(), pki, nodes: None, has_external_keys: false });
         }
         let not_found = || format!("there is no cluster in {}; use --state-dir", options.state_dir.display());
-        let state = State::existing(&options.state_dir).with_context(not_found)?;
-        let instance = state.instance()?.with_context(not_found)?;
+        let state = StateDir::existing(&options.state_dir).with_context(not_found)?;
+        let cluster = state.cluster()?.with_context(not_found)?;
         let ports = state.ports()?;
-        let client_ports = (1..=instance.store_members).filter_map(|n| ports.get(&crate::up::store_port(n, "")));
+        let client_ports = (1..=cluster.store_members).filter_map(|n| ports.get(&crate::up::store_port_name(n, "")));
         let settings = fs::read_to_string(state.root().join("options")).unwrap_or_default();
         Ok(Self {
             endpoints: client_ports.map(|port| format!("https://127.0.0.1:{port}")).collect(),
-            pki: state.pki(),
-            nodes: Some(instance.nodes.len()),
+            pki: state.pki_dir(),
+            nodes: Some(cluster.nodes.len()),
             has_external_keys: settings.contains("apiserver.encryption-provider-config"),
         })
     }

@@ -1,4 +1,4 @@
-//! `trireme down`: stops an instance's processes and containers, and removes its network and mounts.
+//! `trireme down`: stops a cluster's processes and containers, and removes its network and mounts.
 //!
 //! It tolerates dead processes and a missing state directory. After an error it continues, and reports all errors at
 //! the end.
@@ -20,8 +20,8 @@ use crate::{
     binaries, cgroup, cri,
     errors::Errors,
     host, lock, multicall, process,
-    stages::stages,
-    state::{Instance, RUN_DIR, STATE_DIR, State},
+    stages::shutdown_stages,
+    state::{LocalCluster, RUN_DIR, STATE_DIR, StateDir},
     terminal, up,
 };
 
@@ -40,9 +40,9 @@ pub(crate) struct Options {
     node: Option<String>,
 }
 
-/// Stops the instance. Its data stays for the next `up`.
+/// Stops the cluster. Its data stays for the next `up`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let existing = State::existing(&options.state_dir);
+    let existing = StateDir::existing(&options.state_dir);
     if let Some(state) = existing.as_ref().filter(|state| crate::join::is_joined_node(state.root())) {
         let hint = "this node is running; stop it with `systemctl stop trireme-node`, or by stopping `trireme agent`";
         let _lock = lock::try_acquire(state.root())?.context(hint)?;
@@ -55,7 +55,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
     let note = if existing.is_some() { "" } else { " (no such directory)" };
     // The processes of a deleted directory may still be running.
-    let state = existing.map_or_else(|| State::deleted(&options.state_dir), Ok)?;
+    let state = existing.map_or_else(|| StateDir::deleted(&options.state_dir), Ok)?;
     let root = terminal::sanitize(&state.root().display().to_string());
     terminal::line(match stop(&state)? {
         0 => format!("No cluster is running in {root}{note}."),
@@ -64,15 +64,15 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     })
 }
 
-/// Stops the instance, whose lock the caller holds. Returns the number of processes stopped.
-pub(crate) fn stop(state: &State) -> anyhow::Result<usize> {
+/// Stops the cluster, whose lock the caller holds. Returns the number of processes stopped.
+pub(crate) fn stop(state: &StateDir) -> anyhow::Result<usize> {
     let mut errors = Errors::default();
     let mut count = process::running_count(state)?;
-    let former_locations: Vec<State> = process::former_roots(state)?.into_iter().map(State::moved_from).collect();
+    let former_locations: Vec<StateDir> = process::former_roots(state)?.into_iter().map(StateDir::moved_from).collect();
     // Containers outlive containerd: stop them while it still runs, but after the kubelet, which would restart them.
     let (runtimes, others): (Vec<_>, Vec<_>) =
         process::names(state)?.into_iter().partition(|n| n.starts_with("containerd-"));
-    for stage in stages(&others) {
+    for stage in shutdown_stages(&others) {
         errors.record(process::stop(state, &stage));
     }
     // After a move containerd cannot find its files; the containers are stopped through their cgroups instead.
@@ -80,14 +80,14 @@ pub(crate) fn stop(state: &State) -> anyhow::Result<usize> {
         stop_pods(state, &runtimes, &mut errors);
     }
     errors.record(process::stop(state, &runtimes));
-    let instance = errors.record(state.instance()).flatten();
+    let cluster = errors.record(state.cluster()).flatten();
     let had_nodes =
-        instance.as_ref().map_or_else(|| binaries::find("nft").is_some(), |instance| !instance.nodes.is_empty());
+        cluster.as_ref().map_or_else(|| binaries::find("nft").is_some(), |cluster| !cluster.nodes.is_empty());
     for location in former_locations.iter().chain([state]) {
         count += errors.record(process::stop_orphans(location)).unwrap_or_default();
         if host::is_root() {
             if had_nodes {
-                count += clean_up_nodes(state, location, instance.as_ref(), &mut errors);
+                count += clean_up_nodes(state, location, cluster.as_ref(), &mut errors);
             }
             errors.record(host::systemd::unregister(location));
             remove_shared_files(location);
@@ -97,7 +97,7 @@ pub(crate) fn stop(state: &State) -> anyhow::Result<usize> {
 }
 
 /// Removes the containers, mounts and network of a joined node whose agent has stopped its processes.
-pub(crate) fn stop_joined_node(state: &State) -> anyhow::Result<()> {
+pub(crate) fn stop_joined_node(state: &StateDir) -> anyhow::Result<()> {
     let mut errors = Errors::default();
     errors.record(process::stop_orphans(state));
     clean_up_agents(state, &state.id(), &mut errors);
@@ -107,10 +107,10 @@ pub(crate) fn stop_joined_node(state: &State) -> anyhow::Result<()> {
     errors.into_result()
 }
 
-/// Releases the host network and, after the last instance, removes the files that all instances share.
-fn remove_shared_files(state: &State) {
+/// Releases the host network and, after the last cluster, removes the files that all clusters share.
+fn remove_shared_files(state: &StateDir) {
     let run_dir = Path::new(RUN_DIR);
-    // Best effort: if the lock is held, another instance is starting and needs them.
+    // Best effort: if the lock is held, another cluster is starting and needs them.
     let Ok(Some(_lock)) = lock::try_acquire(run_dir) else { return };
     up::release_host_network(state);
     if fs::read_dir(run_dir).is_ok_and(|entries| entries.count() == 1) {
@@ -122,7 +122,7 @@ fn remove_shared_files(state: &State) {
 }
 
 /// Stops the Pods of the running container runtimes concurrently.
-fn stop_pods(state: &State, runtimes: &[String], errors: &mut Errors) {
+fn stop_pods(state: &StateDir, runtimes: &[String], errors: &mut Errors) {
     let running =
         runtimes.iter().filter(|runtime| matches!(errors.record(process::pid(state, runtime)), Some(Some(_))));
     let running: Vec<&String> = running.collect();
@@ -141,17 +141,17 @@ fn stop_pods(state: &State, runtimes: &[String], errors: &mut Errors) {
 
 /// Removes what the nodes left on the host while the state directory was at `location`. Returns the number of container
 /// processes that were still running.
-fn clean_up_nodes(state: &State, location: &State, instance: Option<&Instance>, errors: &mut Errors) -> usize {
+fn clean_up_nodes(state: &StateDir, location: &StateDir, cluster: Option<&LocalCluster>, errors: &mut Errors) -> usize {
     // Never the ID in instance.json: in a copy, that is the original's.
     let id = location.id();
     let stopped = errors.record(cgroup::kill(&id, cri::MAX_GRACE_PERIOD)).unwrap_or_default();
-    let uses_host_network = instance.is_some_and(|instance| instance.id == id && instance.nodes.get(&1) == Some(&true));
+    let uses_host_network = cluster.is_some_and(|cluster| cluster.id == id && cluster.nodes.get(&1) == Some(&true));
     if uses_host_network || host::has_link(&format!("trireme-{id}")) {
         clean_up_agents(state, &id, errors);
     }
     errors.record(unmount_below(&[state.root().join("nodes"), location.root().join("nodes"), location.run_dir()]));
     host::remove(&id, errors);
-    host::remove_pod_namespaces(&stopped.namespaces, errors);
+    host::remove_pod_netns(&stopped.namespaces, errors);
     cgroup::remove_tree(&id);
     match fs::remove_dir_all(location.run_dir()) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -164,7 +164,7 @@ fn clean_up_nodes(state: &State, location: &State, instance: Option<&Instance>, 
 
 /// Runs the cleanup of the host-network node's proxy and network agent, since only they know everything that they
 /// created. The other nodes' state disappears with their namespaces.
-fn clean_up_agents(state: &State, id: &str, errors: &mut Errors) {
+fn clean_up_agents(state: &StateDir, id: &str, errors: &mut Errors) {
     for (service, arguments) in up::cleanup_commands(state, id) {
         errors.record(multicall::run(service, &arguments));
     }

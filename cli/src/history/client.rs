@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 use trireme_diagnosis::Outcome;
 use trireme_recorder::model::{AUDIT_LOG, AUDIT_LOGS, AuditLog, GROUP, HISTORIES, History, VERSION};
 
-use crate::access::{Access, Api, Resources, escape};
+use crate::access::{Api, ConnectionFlags, Resources, escape};
 
 /// Identifies an object by name, across deletions and re-creations.
 pub(crate) struct Target<'a> {
@@ -16,14 +16,14 @@ pub(crate) struct Target<'a> {
 }
 
 /// Connects to a cluster that has a recorder.
-pub(crate) async fn connect(access: &Access) -> anyhow::Result<(Api, Resources)> {
+pub(crate) async fn connect(access: &ConnectionFlags) -> anyhow::Result<(Api, Resources)> {
     let api = Api::open(access).await.map_err(|failure| anyhow!("{failure}"))?;
     let resources = Resources::read(&api).await.map_err(|failure| anyhow!("{failure}"))?;
-    ensure!(is_installed(&resources), "this cluster has no recorder: the API {GROUP} is not registered");
+    ensure!(has_recorder(&resources), "this cluster has no recorder: the API {GROUP} is not registered");
     Ok((api, resources))
 }
 
-pub(crate) fn is_installed(resources: &Resources) -> bool {
+pub(crate) fn has_recorder(resources: &Resources) -> bool {
     resources.by_kind(&format!("{GROUP}/{VERSION}"), "History").is_some()
 }
 

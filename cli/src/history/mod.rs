@@ -12,7 +12,7 @@ use trireme_recorder::model::{Action, History};
 
 use self::client::Target;
 pub(crate) use self::print::summary;
-use crate::access::{Access, Api, Resources};
+use crate::access::{Api, ConnectionFlags, Resources};
 use crate::terminal;
 use crate::why::{self, Output};
 
@@ -38,7 +38,7 @@ pub(crate) struct Options {
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
-    access: Access,
+    access: ConnectionFlags,
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
-//! An instance's kernel objects: a bridge, and a network namespace for each node.
+//! A cluster's kernel objects: a bridge, and a network namespace for each node.
 //!
-//! They are created idempotently with `ip` and `nft`, and their names contain the instance's ID.
+//! They are created idempotently with `ip` and `nft`, and their names contain the cluster's ID.
 
 pub(crate) mod firewall;
 pub(crate) mod systemd;
@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, io, path::Path, process::Stdio};
 
 use anyhow::{Context as _, anyhow, bail};
 
-use crate::{binaries, errors::Errors, state::Instance};
+use crate::{binaries, errors::Errors, state::LocalCluster};
 
 const ETHERNET_MTU: u32 = 1500;
 
@@ -62,28 +62,28 @@ fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// A fixed address for the bridge. Otherwise udev or a new port changes it, and nodes keep sending to the old one.
-fn mac_address(instance: &Instance) -> String {
-    let [a, b, c] = instance.network;
+fn mac_address(cluster: &LocalCluster) -> String {
+    let [a, b, c] = cluster.network;
     format!("02:74:{a:02x}:{b:02x}:{c:02x}:01")
 }
 
 /// Creates the bridge with the host's address, enables forwarding, and masquerades the nodes' outbound traffic. Traffic
 /// within this host keeps its source address, which services use to identify callers.
-pub(crate) fn ensure_bridge(instance: &Instance) -> anyhow::Result<()> {
-    let bridge = instance.bridge();
+pub(crate) fn ensure_bridge(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let bridge = cluster.bridge();
     if !has_link(&bridge) {
-        run("ip", &["link", "add", &bridge, "address", &mac_address(instance), "type", "bridge"])?;
+        run("ip", &["link", "add", &bridge, "address", &mac_address(cluster), "type", "bridge"])?;
         // Only for a new bridge: running Pods keep their MTU.
         run("ip", &["link", "set", &bridge, "mtu", &uplink_mtu().to_string()])?;
     }
-    run("ip", &["addr", "replace", &format!("{}/24", instance.host_address()), "dev", &bridge])?;
+    run("ip", &["addr", "replace", &format!("{}/24", cluster.host_address()), "dev", &bridge])?;
     run("ip", &["link", "set", &bridge, "up"])?;
     firewall::allow_forwarding(&bridge)?;
     std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("failed to enable IPv4 forwarding")?;
-    let table = nat_table_name(instance);
-    let [a, b, c] = instance.network;
+    let table = nat_table_name(cluster);
+    let [a, b, c] = cluster.network;
     // The last is the bridge of node 1's Pods, when that node uses the host network.
-    let within_host = format!("\"{bridge}\", \"lo\", \"trireme-{}\"", instance.id);
+    let within_host = format!("\"{bridge}\", \"lo\", \"trireme-{}\"", cluster.id);
     let rules = format!(
         "table ip {table} {{}}\nflush table ip {table}\ntable ip {table} {{\n\
          chain out {{ type nat hook postrouting priority 100; ip saddr {a}.{b}.{c}.0/24 oifname != {{ {within_host} }} masquerade; }}\n}}\n"
@@ -92,14 +92,14 @@ pub(crate) fn ensure_bridge(instance: &Instance) -> anyhow::Result<()> {
 }
 
 /// Whether there is a network namespace of this name.
-pub(crate) fn has_namespace(name: &str) -> bool {
+pub(crate) fn has_netns(name: &str) -> bool {
     Path::new("/run/netns").join(name).exists()
 }
 
 /// The network namespace of node `n`, joined to the bridge.
-pub(crate) fn ensure_namespace(instance: &Instance, n: u8) -> anyhow::Result<()> {
-    let namespace = instance.namespace(n);
-    if !has_namespace(&namespace) {
+pub(crate) fn ensure_netns(cluster: &LocalCluster, n: u8) -> anyhow::Result<()> {
+    let namespace = cluster.namespace(n);
+    if !has_netns(&namespace) {
         run("ip", &["netns", "add", &namespace])?;
     }
     let ip_in_netns = |arguments: &[&str]| {
@@ -108,32 +108,32 @@ pub(crate) fn ensure_namespace(instance: &Instance, n: u8) -> anyhow::Result<()>
         run("ip", &args)
     };
     ip_in_netns(&["link", "set", "lo", "up"])?;
-    let veth = veth_name(instance, n);
+    let veth = veth_name(cluster, n);
     if !has_link(&veth) {
-        let mtu = link_mtu(&instance.bridge()).unwrap_or(ETHERNET_MTU).to_string();
+        let mtu = link_mtu(&cluster.bridge()).unwrap_or(ETHERNET_MTU).to_string();
         let peer = ["peer", "name", "eth0", "mtu", &mtu, "netns", &namespace];
         run("ip", &[["link", "add", &veth, "mtu", &mtu, "type", "veth"], peer].concat())?;
     }
-    run("ip", &["link", "set", &veth, "master", &instance.bridge(), "up"])?;
+    run("ip", &["link", "set", &veth, "master", &cluster.bridge(), "up"])?;
     // A connection from this node to a node port of node 1 may be translated to a Pod on this node. With br_netfilter
     // it is then bridged, not routed, and must be able to leave through the port that it came from.
     run("ip", &["link", "set", "dev", &veth, "type", "bridge_slave", "hairpin", "on"])?;
-    ip_in_netns(&["addr", "replace", &format!("{}/24", instance.node_address(n)), "dev", "eth0"])?;
+    ip_in_netns(&["addr", "replace", &format!("{}/24", cluster.node_address(n)), "dev", "eth0"])?;
     ip_in_netns(&["link", "set", "eth0", "up"])?;
-    ip_in_netns(&["route", "replace", "default", "via", &instance.host_address().to_string()])?;
+    ip_in_netns(&["route", "replace", "default", "via", &cluster.host_address().to_string()])?;
     Ok(())
 }
 
-/// Disconnects node `n` from the bridge. Its namespace stays for [`ensure_namespace`], because the relay listens in it.
-pub(crate) fn disconnect(instance: &Instance, n: u8) -> anyhow::Result<()> {
-    let veth = veth_name(instance, n);
+/// Disconnects node `n` from the bridge. Its namespace stays for [`ensure_netns`], because the relay listens in it.
+pub(crate) fn disconnect_node(cluster: &LocalCluster, n: u8) -> anyhow::Result<()> {
+    let veth = veth_name(cluster, n);
     if has_link(&veth) {
         run("ip", &["link", "set", &veth, "down"])?;
     }
     Ok(())
 }
 
-/// Removes every namespace, link and table on this host whose name contains an instance's ID, including those of its
+/// Removes every namespace, link and table on this host whose name contains a cluster's ID, including those of its
 /// network agent and proxy. Every removal is attempted, and a missing object is not an error.
 pub(crate) fn remove(id: &str, errors: &mut Errors) {
     let prefix = format!("trireme-{id}-n");
@@ -160,7 +160,7 @@ pub(crate) fn remove(id: &str, errors: &mut Errors) {
 
 /// Removes the network namespaces with these inodes, in which Pod processes ran. Only those that CNI created are
 /// removed.
-pub(crate) fn remove_pod_namespaces(inodes: &BTreeSet<u64>, errors: &mut Errors) {
+pub(crate) fn remove_pod_netns(inodes: &BTreeSet<u64>, errors: &mut Errors) {
     use std::os::unix::fs::MetadataExt as _;
     for name in namespaces().iter().filter(|name| name.starts_with("cni-")) {
         let inode = std::fs::metadata(Path::new("/run/netns").join(name)).map(|meta| meta.ino());
@@ -184,12 +184,12 @@ fn links() -> Vec<String> {
 
 /// The name of the NAT table. It differs from the network agent's `trireme-<id>` in the same family, which the agent
 /// replaces as a whole.
-fn nat_table_name(instance: &Instance) -> String {
-    format!("trn-{}", instance.id)
+fn nat_table_name(cluster: &LocalCluster) -> String {
+    format!("trn-{}", cluster.id)
 }
 
-fn veth_name(instance: &Instance, n: u8) -> String {
-    format!("trv-{}-{n}", instance.id)
+fn veth_name(cluster: &LocalCluster, n: u8) -> String {
+    format!("trv-{}-{n}", cluster.id)
 }
 
 /// Applies the rules in one nft transaction.
@@ -218,7 +218,7 @@ mod tests {
 
     /// Needs root, like everything that involves nodes.
     #[test]
-    fn only_objects_with_the_instance_id_are_removed() {
+    fn only_objects_with_the_cluster_id_are_removed() {
         let id = format!("{:06x}", std::process::id());
         let other = format!("x{id}");
         for link in [format!("trb-{id}"), format!("tri-{other}")] {

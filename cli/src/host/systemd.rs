@@ -1,4 +1,4 @@
-//! Transient systemd units of an instance.
+//! Transient systemd units of a cluster.
 //!
 //! `up` moves itself into a scope, which the processes it starts inherit, so they outlive the login session. Containers
 //! run in cgroups that systemd does not manage, and would hold up a shutdown until its final timeout. A service that is
@@ -18,14 +18,14 @@ use super::run;
 use crate::{
     process::POLL_INTERVAL,
     shell,
-    state::{RUN_DIR, State},
+    state::{RUN_DIR, StateDir},
 };
 
 /// How long systemd may take to move this process into its scope.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Registers the instance with systemd. Does nothing without systemd or without root.
-pub(crate) fn register(state: &State) -> anyhow::Result<()> {
+/// Registers the cluster with systemd. Does nothing without systemd or without root.
+pub(crate) fn register(state: &StateDir) -> anyhow::Result<()> {
     if !Path::new("/run/systemd/system").is_dir() || !super::is_root() {
         return Ok(());
     }
@@ -51,7 +51,7 @@ pub(crate) fn register(state: &State) -> anyhow::Result<()> {
 }
 
 /// Removes the service. Scopes disappear with their last process.
-pub(crate) fn unregister(state: &State) -> anyhow::Result<()> {
+pub(crate) fn unregister(state: &StateDir) -> anyhow::Result<()> {
     let (service, script) = (service_name(state), stop_script_path(state));
     // The script deletes itself before it runs `down`, and `down` empties it before it stops the service, so neither
     // waits for the other.
@@ -69,7 +69,7 @@ fn is_active(unit: &str) -> bool {
     run("systemctl", &["is-active", "--quiet", unit]).is_ok()
 }
 
-fn service_name(state: &State) -> String {
+fn service_name(state: &StateDir) -> String {
     format!("trireme-{}.service", state.id())
 }
 
@@ -80,11 +80,11 @@ fn unquoted_ancestor(path: &Path) -> &str {
     path.ancestors().filter_map(Path::to_str).find(needs_no_quoting).unwrap_or("/")
 }
 
-fn stop_script_path(state: &State) -> PathBuf {
+fn stop_script_path(state: &StateDir) -> PathBuf {
     state.run_dir().with_extension("stop")
 }
 
-fn write_stop_script(state: &State, text: &str) -> io::Result<()> {
+fn write_stop_script(state: &StateDir, text: &str) -> io::Result<()> {
     fs::create_dir_all(RUN_DIR)?;
     let mut file =
         fs::File::options().create(true).write(true).truncate(true).mode(0o600).open(stop_script_path(state))?;
@@ -92,13 +92,13 @@ fn write_stop_script(state: &State, text: &str) -> io::Result<()> {
 }
 
 /// The service's `ExecStop`. If the binary has been removed, it still kills the containers (cgroup v2).
-fn stop_script(state: &State, binary: &Path) -> String {
+fn stop_script(state: &StateDir, binary: &Path) -> String {
     let [binary, root] = [binary, state.root()].map(shell::quoted);
     let kill = format!("echo 1 | tee /sys/fs/cgroup/trireme[-_]{}[-_]n*/cgroup.kill", state.id());
     format!("rm \"$0\"\n{binary} down --state-dir {root} || {kill}\n")
 }
 
-fn enter_scope(state: &State) -> anyhow::Result<()> {
+fn enter_scope(state: &StateDir) -> anyhow::Result<()> {
     let scope = format!("trireme-{}-{}.scope", state.id(), jiff::Timestamp::now().as_millisecond());
     start_transient_unit(
         &scope,
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn special_characters_are_quoted_for_the_shell_and_withheld_from_systemd() {
-        let state = State::deleted(Path::new("/absent/it's ${HOME}")).unwrap();
+        let state = StateDir::deleted(Path::new("/absent/it's ${HOME}")).unwrap();
         let script = stop_script(&state, Path::new("/my bin/trireme"));
         assert!(script.contains(r"'/my bin/trireme' down --state-dir '/absent/it'\''s ${HOME}' ||"), "{script}");
         assert_eq!(unquoted_ancestor(state.root()), "/absent");

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 
 use super::{LoadedImages, builtin, docker, pool};
-use crate::{state::State, terminal};
+use crate::{state::StateDir, terminal};
 
 /// The subcommands of `trireme image`.
 #[derive(clap::Subcommand)]
@@ -78,7 +78,7 @@ fn load(image: &str, target: &Target) -> anyhow::Result<()> {
 /// The cluster that receives the images.
 enum Target {
     /// A `trireme up` cluster, with the number and containerd socket of each running node.
-    Local(State, Vec<(u8, PathBuf)>),
+    Local(StateDir, Vec<(u8, PathBuf)>),
     /// Nodes that share this directory.
     Pool(PathBuf),
     /// A Compose cluster, reached through this node container.
@@ -103,9 +103,9 @@ impl Target {
 
     fn local(directory: &Path) -> anyhow::Result<Self> {
         let no_nodes = || format!("no node is running in {}", directory.display());
-        let state = State::existing(directory).with_context(no_nodes)?;
-        let instance = state.instance()?.with_context(no_nodes)?;
-        let sockets = instance.nodes.keys().map(|n| (*n, state.run_dir().join(format!("containerd-{n}.sock"))));
+        let state = StateDir::existing(directory).with_context(no_nodes)?;
+        let cluster = state.cluster()?.with_context(no_nodes)?;
+        let sockets = cluster.nodes.keys().map(|n| (*n, state.run_dir().join(format!("containerd-{n}.sock"))));
         let running: Vec<_> = sockets.filter(|(_, socket)| UnixStream::connect(socket).is_ok()).collect();
         ensure!(!running.is_empty(), no_nodes());
         Ok(Self::Local(state, running))
@@ -117,8 +117,9 @@ impl Target {
             Self::Pool(directory) => LoadedImages::new(directory).add(archive, || pool::distribute(directory))?,
             Self::Local(state, nodes) => {
                 let loaded = LoadedImages::new(state.root());
-                let sync =
-                    |(n, socket): &(u8, PathBuf)| loaded.sync(&state.node(*n), socket).map(|()| format!("node-{n}"));
+                let sync = |(n, socket): &(u8, PathBuf)| {
+                    loaded.sync(&state.node_dir(*n), socket).map(|()| format!("node-{n}"))
+                };
                 loaded.add(archive, || nodes.iter().map(sync).collect())?
             }
         };

@@ -18,7 +18,7 @@ use crate::{
     process::{self, HIGH_PRIORITY, POLL_INTERVAL, Process},
     setting::{self, Setting},
     shell,
-    state::State,
+    state::StateDir,
     up,
 };
 
@@ -74,7 +74,7 @@ impl Flags {
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     up::check_node_prerequisites()?;
-    serve(&State::existing(&options.state_dir).with_context(|| not_joined_message(&options.state_dir))?)
+    serve(&StateDir::existing(&options.state_dir).with_context(|| not_joined_message(&options.state_dir))?)
 }
 
 fn not_joined_message(directory: &Path) -> String {
@@ -82,12 +82,12 @@ fn not_joined_message(directory: &Path) -> String {
 }
 
 /// The command that runs this node.
-pub(super) fn command(state: &State) -> String {
+pub(super) fn command(state: &StateDir) -> String {
     format!("trireme agent --state-dir {}", shell::quoted(state.root()))
 }
 
 /// Rejects options with which the node could not start.
-pub(super) fn check(state: &State, settings: &NodeSettings) -> anyhow::Result<()> {
+pub(super) fn validate_options(state: &StateDir, settings: &NodeSettings) -> anyhow::Result<()> {
     let flags = Flags::from_settings(settings)?;
     images::archives(flags.images.as_deref())?;
     let config = node_config(state, settings, &flags)?;
@@ -95,7 +95,7 @@ pub(super) fn check(state: &State, settings: &NodeSettings) -> anyhow::Result<()
 }
 
 /// Runs the node until SIGTERM or SIGINT. Then stops its Pods and reverts its changes to the host.
-pub(super) fn serve(state: &State) -> anyhow::Result<()> {
+pub(super) fn serve(state: &StateDir) -> anyhow::Result<()> {
     let mut settings = NodeSettings::read(state)?.with_context(|| not_joined_message(state.root()))?;
     let fixed = settings.address_is_fixed.then_some(settings.address);
     settings.address = super::address::node_ip(fixed, &settings.server.parse()?)?;
@@ -106,7 +106,7 @@ pub(super) fn serve(state: &State) -> anyhow::Result<()> {
     let archives = images::archives(flags.images.as_deref())?;
     let config = node_config(state, &settings, &flags)?;
     // An agent that was killed has left its processes behind, with their ports.
-    if !process::started_from(state.root())?.is_empty() {
+    if !process::find_by_state_dir(state.root())?.is_empty() {
         down::stop_joined_node(state)?;
     }
     let services = services(&config, state, &settings, &flags)?.into_iter().map(|p| p.with_state_dir(state)).collect();
@@ -140,27 +140,27 @@ fn agent_identities(settings: &NodeSettings) -> Vec<Identity> {
     identities.filter(|identity| settings.cluster.node_dns || *identity != Identity::dns()).collect()
 }
 
-fn certificate(state: &State, identity: Identity) -> Certificate {
-    Certificate { file: state.pki().join(format!("{}.pem", identity.file)), identity }
+fn certificate(state: &StateDir, identity: Identity) -> Certificate {
+    Certificate { file: state.pki_dir().join(format!("{}.pem", identity.file)), identity }
 }
 
 /// The flags that connect a service to the API server.
-fn client_flags(state: &State, settings: &NodeSettings, certificate: &Certificate) -> anyhow::Result<Vec<String>> {
+fn client_flags(state: &StateDir, settings: &NodeSettings, certificate: &Certificate) -> anyhow::Result<Vec<String>> {
     let mut flags = vec![format!("--kubeconfig={}", settings.write_kubeconfig(state, certificate)?.display())];
     flags.extend(settings.cluster.resources_endpoint.iter().map(|url| format!("--resources-endpoint={url}")));
     Ok(flags)
 }
 
-fn node_config(state: &State, settings: &NodeSettings, flags: &Flags) -> anyhow::Result<NodeConfig> {
+fn node_config(state: &StateDir, settings: &NodeSettings, flags: &Flags) -> anyhow::Result<NodeConfig> {
     let flags_for = |identity| client_flags(state, settings, &certificate(state, identity));
     Ok(NodeConfig {
         name: settings.name.clone(),
         address: settings.address,
-        directory: state.node(1),
+        directory: state.node_dir(1),
         kubelet_dir: settings.kubelet_dir.clone(),
         socket: state.run_dir().join("containerd-1.sock"),
         binaries: multicall::link(state.root())?,
-        instance: state.id(),
+        cluster_id: state.id(),
         cgroup: format!("/trireme-{}-n1", state.id()),
         health_address: Ipv4Addr::LOCALHOST,
         ports: Ports::DEFAULT,
@@ -171,7 +171,7 @@ fn node_config(state: &State, settings: &NodeSettings, flags: &Flags) -> anyhow:
         proxy_client_flags: flags_for(Identity::proxy())?,
         network_client_flags: flags_for(Identity::network())?,
         local_path_client_flags: flags_for(Identity::local_path())?,
-        serving: None,
+        serving_cert: None,
         client_ca: settings.write_ca(state)?,
     })
 }
@@ -179,7 +179,7 @@ fn node_config(state: &State, settings: &NodeSettings, flags: &Flags) -> anyhow:
 /// Every process but containerd.
 fn services(
     config: &NodeConfig,
-    state: &State,
+    state: &StateDir,
     settings: &NodeSettings,
     flags: &Flags,
 ) -> anyhow::Result<Vec<Process>> {

@@ -32,7 +32,7 @@ use self::{
     settings::{NodeSettings, STATE_DIR},
     token::Token,
 };
-use crate::{admin, lock, process::POLL_INTERVAL, state::State, terminal, up};
+use crate::{admin, lock, process::POLL_INTERVAL, state::StateDir, terminal, up};
 
 /// How long the controllers may take to approve and sign the node's certificate.
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -75,10 +75,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     up::check_node_prerequisites()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let cluster = runtime.block_on(discovery::discover(&options.server, &token, &options.ca_hash))?;
-    let state = State::open(&options.state_dir)?;
+    let state = StateDir::open(&options.state_dir)?;
     let as_service = !options.foreground && service::is_available();
     let settings = node_settings(options, &state, &cluster)?;
-    agent::check(&state, &settings)?;
+    agent::validate_options(&state, &settings)?;
     let is_new = NodeSettings::read(&state)?.is_none_or(|previous| previous.name != settings.name);
     ensure!(
         !is_new || runtime.block_on(cluster.client.api::<Node>().get_opt(&settings.name))?.is_none(),
@@ -109,7 +109,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 }
 
 /// Gets the node's certificate, and stores the settings.
-async fn register(state: &State, settings: &NodeSettings, client: &Client) -> anyhow::Result<()> {
+async fn register(state: &StateDir, settings: &NodeSettings, client: &Client) -> anyhow::Result<()> {
     let _lock = lock::try_acquire(state.root())?.context("this node is running; stop it before joining again")?;
     let issued = settings.node_certificate().obtain(client, SIGNING_TIMEOUT).await;
     issued.context("failed to get the node's certificate; check that the controllers are running")?;
@@ -117,9 +117,9 @@ async fn register(state: &State, settings: &NodeSettings, client: &Client) -> an
     settings.write(state)
 }
 
-fn node_settings(options: &Options, state: &State, cluster: &Cluster) -> anyhow::Result<NodeSettings> {
+fn node_settings(options: &Options, state: &StateDir, cluster: &Cluster) -> anyhow::Result<NodeSettings> {
     let root = state.root().display();
-    ensure!(state.instance()?.is_none(), "{root} holds a cluster of `trireme up`; use another --state-dir");
+    ensure!(state.cluster()?.is_none(), "{root} holds a cluster of `trireme up`; use another --state-dir");
     let previous = NodeSettings::read(state)?;
     if let Some(previous) = &previous {
         let is_same_cluster = CaHash::of(previous.ca.as_bytes())? == options.ca_hash;
@@ -132,7 +132,7 @@ fn node_settings(options: &Options, state: &State, cluster: &Cluster) -> anyhow:
     }
     ensure!(!matches!(name.split('.').next(), Some("localhost" | "kubernetes")), "{name} is reserved; use --node-name");
     let address = address::node_ip(options.node_ip, &options.server)?;
-    let kubelet_dir = options.kubelet_dir.clone().or(previous_dir).unwrap_or_else(|| state.node(1).join("kubelet"));
+    let kubelet_dir = options.kubelet_dir.clone().or(previous_dir).unwrap_or_else(|| state.node_dir(1).join("kubelet"));
     Ok(NodeSettings {
         version: settings::VERSION,
         name,

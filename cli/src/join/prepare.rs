@@ -17,7 +17,7 @@ use super::{
 use crate::{
     access::{Api, RequestBody},
     manifests,
-    state::{self, State},
+    state::{self, StateDir},
 };
 
 const RBAC: &[u8] = include_bytes!("rbac.yaml");
@@ -34,7 +34,7 @@ pub(super) struct Overrides {
 pub(super) async fn prepare_cluster(
     api: &Api,
     server: &Uri,
-    local: Option<&State>,
+    local: Option<&StateDir>,
     mut overrides: Overrides,
 ) -> anyhow::Result<String> {
     let root_ca = get(api, "/api/v1/namespaces/kube-public/configmaps/kube-root-ca.crt").await?;
@@ -65,10 +65,10 @@ pub(super) async fn prepare_cluster(
 }
 
 /// The nodes, the DNS and the API endpoint of `trireme up` are on a private bridge, which others reach through node-1.
-async fn mark_gateway(api: &Api, state: &State, address: Ipv4Addr) -> anyhow::Result<()> {
-    let instance = state.instance()?.context("the state directory holds no cluster")?;
+async fn mark_gateway(api: &Api, state: &StateDir, address: Ipv4Addr) -> anyhow::Result<()> {
+    let cluster = state.cluster()?.context("the state directory holds no cluster")?;
     ensure!(
-        instance.nodes.get(&1) == Some(&true),
+        cluster.nodes.get(&1) == Some(&true),
         "other machines can join only a cluster whose node-1 uses the host's network: the first one on a host, with at least \
          one node"
     );
@@ -76,7 +76,7 @@ async fn mark_gateway(api: &Api, state: &State, address: Ipv4Addr) -> anyhow::Re
         !address.is_loopback(),
         "the API server's name resolves to {address} here; specify its IP address with --address"
     );
-    state::write_atomically(&state.join_address(), format!("{address}\n").as_bytes())?;
+    state::write_atomically(&state.join_address_file(), format!("{address}\n").as_bytes())?;
     let patch = json!({"metadata": {"labels": {GATEWAY_LABEL: address}}});
     let body = RequestBody { content_type: "application/merge-patch+json", body: patch.to_string().into_bytes() };
     let response = api.call(Method::PATCH, "/api/v1/nodes/node-1", "application/json", Some(body)).await;

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 
 use crate::{
     host,
-    state::{self, State},
+    state::{self, StateDir},
 };
 
 pub(super) const UNIT: &str = "trireme-node.service";
@@ -20,7 +20,7 @@ pub(super) fn is_available() -> bool {
 }
 
 /// Stops the service of an earlier join, and returns whether there is one.
-pub(super) fn stop(state: &State) -> anyhow::Result<bool> {
+pub(super) fn stop(state: &StateDir) -> anyhow::Result<bool> {
     let Ok(installed) = std::fs::read_to_string(UNIT_FILE) else { return Ok(false) };
     let is_same = installed.contains(&format!("--state-dir {}\n", quoted(state.root())));
     ensure!(is_same, "{UNIT_FILE} runs a node from another state directory; disable and delete it first");
@@ -28,7 +28,7 @@ pub(super) fn stop(state: &State) -> anyhow::Result<bool> {
 }
 
 /// Installs, enables and starts the service.
-pub(super) fn start(state: &State) -> anyhow::Result<()> {
+pub(super) fn start(state: &StateDir) -> anyhow::Result<()> {
     let binary = std::env::current_exe().context("failed to locate the trireme binary")?;
     state::write_atomically(UNIT_FILE.as_ref(), unit(&binary, state.root()).as_bytes())?;
     host::run("systemctl", &["daemon-reload"])?;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use trireme_certificates::Certificate;
 use trireme_pki::Identity;
 
-use crate::state::{self, State};
+use crate::state::{self, StateDir};
 
 /// The ConfigMap in `kube-system` with the [`ClusterSettings`], and their key.
 pub(super) const CONFIG_MAP: &str = "trireme-nodes";
@@ -53,14 +53,14 @@ pub(super) struct NodeSettings {
 }
 
 impl NodeSettings {
-    pub(super) fn read(state: &State) -> anyhow::Result<Option<Self>> {
+    pub(super) fn read(state: &StateDir) -> anyhow::Result<Option<Self>> {
         let settings: Option<Self> = state::read_json(&settings_file(state))?;
         let is_newer = settings.as_ref().is_some_and(|settings| settings.version > VERSION);
         anyhow::ensure!(!is_newer, "{} was written by a newer version of Trireme", settings_file(state).display());
         Ok(settings)
     }
 
-    pub(super) fn write(&self, state: &State) -> anyhow::Result<()> {
+    pub(super) fn write(&self, state: &StateDir) -> anyhow::Result<()> {
         state::write_json(&settings_file(state), self)
     }
 
@@ -76,7 +76,7 @@ impl NodeSettings {
     }
 
     /// Writes a kubeconfig that refers to the certificate's file, and returns its path.
-    pub(super) fn write_kubeconfig(&self, state: &State, certificate: &Certificate) -> anyhow::Result<PathBuf> {
+    pub(super) fn write_kubeconfig(&self, state: &StateDir, certificate: &Certificate) -> anyhow::Result<PathBuf> {
         let user = serde_json::json!({"client-certificate": certificate.file, "client-key": certificate.file});
         let cluster = serde_json::json!({
             "server": self.server,
@@ -89,27 +89,27 @@ impl NodeSettings {
             "users": [{"name": "trireme", "user": user}],
             "contexts": [{"name": "trireme", "context": {"cluster": "trireme", "user": "trireme"}}],
         });
-        let path = state.pki().join(format!("{}.kubeconfig", certificate.identity.file));
+        let path = state.pki_dir().join(format!("{}.kubeconfig", certificate.identity.file));
         state::write_json(&path, &kubeconfig).map(|()| path)
     }
 
-    pub(super) fn write_ca(&self, state: &State) -> anyhow::Result<PathBuf> {
-        let path = state.pki().join("ca.crt");
-        std::fs::create_dir_all(state.pki()).with_context(|| state.pki().display().to_string())?;
+    pub(super) fn write_ca(&self, state: &StateDir) -> anyhow::Result<PathBuf> {
+        let path = state.pki_dir().join("ca.crt");
+        std::fs::create_dir_all(state.pki_dir()).with_context(|| state.pki_dir().display().to_string())?;
         state::write_atomically(&path, self.ca.as_bytes()).map(|()| path)
     }
 }
 
-fn settings_file(state: &State) -> PathBuf {
+fn settings_file(state: &StateDir) -> PathBuf {
     state.root().join("node.json")
 }
 
 /// The kubelet's root directory, which may be outside the state directory.
-pub(crate) fn kubelet_dir(state: &State) -> anyhow::Result<Option<PathBuf>> {
+pub(crate) fn kubelet_dir(state: &StateDir) -> anyhow::Result<Option<PathBuf>> {
     Ok(NodeSettings::read(state)?.map(|settings| settings.kubelet_dir))
 }
 
 /// Whether the directory belongs to a joined node.
 pub(crate) fn is_joined_node(directory: &Path) -> bool {
-    State::existing(directory).is_some_and(|state| settings_file(&state).exists())
+    StateDir::existing(directory).is_some_and(|state| settings_file(&state).exists())
 }

@@ -21,8 +21,8 @@ use super::{
     token::{self, Token},
 };
 use crate::{
-    access::{Access, Api},
-    state::{STATE_DIR, State},
+    access::{Api, ConnectionFlags},
+    state::{STATE_DIR, StateDir},
     terminal,
 };
 
@@ -98,8 +98,9 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<()> {
 
 impl Target {
     /// A client, and the state directory if the cluster is on this host.
-    async fn open(&self) -> anyhow::Result<(Api, Option<State>)> {
-        let cluster_state = |directory: &Path| State::existing(directory).filter(|state| state.kubeconfig().exists());
+    async fn open(&self) -> anyhow::Result<(Api, Option<StateDir>)> {
+        let cluster_state =
+            |directory: &Path| StateDir::existing(directory).filter(|state| state.kubeconfig().exists());
         let local = match &self.state_dir {
             Some(directory) => Some(
                 cluster_state(directory).with_context(|| format!("there is no cluster in {}", directory.display()))?,
@@ -107,14 +108,14 @@ impl Target {
             None if self.kubeconfig.is_some() || self.context.is_some() => None,
             None => cluster_state(STATE_DIR.as_ref()),
         };
-        let kubeconfig = local.as_ref().map(State::kubeconfig).or_else(|| self.kubeconfig.clone());
+        let kubeconfig = local.as_ref().map(StateDir::kubeconfig).or_else(|| self.kubeconfig.clone());
         // The kubeconfig of `trireme up` is in its state directory.
         let local = local.or_else(|| {
             let first =
                 kubeconfig.clone().or_else(|| std::env::split_paths(&std::env::var_os("KUBECONFIG")?).next())?;
-            cluster_state(first.canonicalize().ok()?.parent()?).filter(|state| matches!(state.instance(), Ok(Some(_))))
+            cluster_state(first.canonicalize().ok()?.parent()?).filter(|state| matches!(state.cluster(), Ok(Some(_))))
         });
-        let access = Access { kubeconfig, context: self.context.clone(), ..Access::default() };
+        let access = ConnectionFlags { kubeconfig, context: self.context.clone(), ..ConnectionFlags::default() };
         Ok((Api::open(&access).await.map_err(|outcome| anyhow!("{outcome}"))?, local))
     }
 }
@@ -122,7 +123,7 @@ impl Target {
 async fn create(options: &Create) -> anyhow::Result<()> {
     let (api, local) = options.target.open().await?;
     // Nodes that have joined follow the gateway's address, so it changes only on request.
-    let previous = local.as_ref().and_then(|state| std::fs::read_to_string(state.join_address()).ok());
+    let previous = local.as_ref().and_then(|state| std::fs::read_to_string(state.join_address_file()).ok());
     let server = advertised_url(
         options.address.as_deref().or(previous.as_deref().map(str::trim)),
         &api.server,

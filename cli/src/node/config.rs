@@ -28,19 +28,19 @@ fn cni_plugins() -> PathBuf {
 }
 
 /// The flags that identify what the network agent owns, on a node whose directories are below `directory`.
-pub(crate) fn network_flags(directory: &Path, instance: &str) -> Vec<String> {
+pub(crate) fn network_flags(directory: &Path, cluster_id: &str) -> Vec<String> {
     vec![
         format!("--cni-conf-dir={}", directory.join("cni").display()),
         format!("--cni-bin-dir={}", cni_plugins().display()),
         format!("--ipam-dir={}", directory.join("ipam").display()),
-        format!("--instance={instance}"),
+        format!("--instance={cluster_id}"),
         CLUSTER_CIDR_FLAG.to_owned(),
     ]
 }
 
 /// The flags that identify what the proxy owns.
-pub(crate) fn proxy_flags(instance: &str) -> Vec<String> {
-    vec![CLUSTER_CIDR_FLAG.to_owned(), format!("--table-suffix={instance}")]
+pub(crate) fn proxy_flags(cluster_id: &str) -> Vec<String> {
+    vec![CLUSTER_CIDR_FLAG.to_owned(), format!("--table-suffix={cluster_id}")]
 }
 
 /// The settings of a node's processes.
@@ -55,8 +55,8 @@ pub(crate) struct NodeConfig {
     pub(crate) socket: PathBuf,
     /// The directory of Trireme's binaries.
     pub(crate) binaries: PathBuf,
-    /// The instance's ID, in the names of shared kernel objects; empty for a node in its own container.
-    pub(crate) instance: String,
+    /// The cluster's ID, in the names of shared kernel objects; empty for a node in its own container.
+    pub(crate) cluster_id: String,
     /// The parent of the Pods' cgroups.
     pub(crate) cgroup: String,
     /// The address of the health and metrics endpoints.
@@ -77,7 +77,7 @@ pub(crate) struct NodeConfig {
     /// The volume provisioner's API server connection flags.
     pub(crate) local_path_client_flags: Vec<String>,
     /// The kubelet's serving certificate. Without one, it requests and renews its certificates itself.
-    pub(crate) serving: Option<Pair>,
+    pub(crate) serving_cert: Option<Pair>,
     /// The CA of the kubelet's clients.
     pub(crate) client_ca: PathBuf,
 }
@@ -162,7 +162,7 @@ impl NodeConfig {
             format!("--hostname-override={}", self.name),
             format!("--health-bind-address={}:{port}", self.health_address),
         ]);
-        arguments.extend(network_flags(&self.directory, &self.instance));
+        arguments.extend(network_flags(&self.directory, &self.cluster_id));
         self.service("network", port, arguments)
     }
 
@@ -190,7 +190,7 @@ impl NodeConfig {
             "--cluster-domain=cluster.local".to_owned(),
             format!("--health-bind-address={}:{port}", self.health_address),
         ]);
-        arguments.extend(match &self.serving {
+        arguments.extend(match &self.serving_cert {
             Some(Pair { cert, key }) => {
                 [format!("--tls-cert-file={}", cert.display()), format!("--tls-private-key-file={}", key.display())]
             }
@@ -223,7 +223,7 @@ impl NodeConfig {
             format!("--hostname-override={}", self.name),
             format!("--health-bind-address={}:{port}", self.health_address),
         ]);
-        arguments.extend(proxy_flags(&self.instance));
+        arguments.extend(proxy_flags(&self.cluster_id));
         self.service("proxy", port, arguments)
     }
 }

@@ -25,7 +25,7 @@ use self::supervisor::Supervised;
 pub(crate) use self::{
     config::{NodeConfig, Ports, network_flags, proxy_flags},
     containerd::Containerd,
-    pool::Pool,
+    pool::NodePool,
 };
 use crate::{
     cri, images, multicall,
@@ -47,7 +47,7 @@ const RESOLV_CONF: &str = "nameserver 10.96.0.10\n";
 pub(crate) struct Options {
     /// Address range of the node pool. The node takes the first free address, which determines its name and directory.
     #[arg(long)]
-    pool: Pool,
+    pool: NodePool,
     /// Directory that all nodes of the pool share; each has a subdirectory.
     #[arg(long, default_value = "/var/lib/trireme")]
     dir: PathBuf,
@@ -155,7 +155,7 @@ fn node_config(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Resu
         directory,
         socket: SOCKET.into(),
         binaries: multicall::link(&options.dir.join(name))?,
-        instance: String::new(),
+        cluster_id: String::new(),
         cgroup: "/trireme".to_owned(),
         health_address: Ipv4Addr::UNSPECIFIED,
         ports: Ports::DEFAULT,
@@ -171,7 +171,7 @@ fn node_config(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Resu
             "proxy"
         }),
         local_path_client_flags: client_flags("local-path"),
-        serving: Some(Pair { cert: file(format!("{serving}.crt")), key: file(format!("{serving}.key")) }),
+        serving_cert: Some(Pair { cert: file(format!("{serving}.crt")), key: file(format!("{serving}.key")) }),
         client_ca: file("ca.crt".to_owned()),
     })
 }

@@ -12,12 +12,12 @@ const PREFIXES: std::ops::RangeInclusive<u8> = 24..=30;
 
 /// A range of addresses: the first is that of `node-1`, and so on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Pool {
+pub(crate) struct NodePool {
     network: Ipv4Addr,
     prefix: u8,
 }
 
-impl FromStr for Pool {
+impl FromStr for NodePool {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -30,7 +30,7 @@ impl FromStr for Pool {
     }
 }
 
-impl Pool {
+impl NodePool {
     /// The name and address of every node in the pool.
     pub(crate) fn nodes(self) -> impl Iterator<Item = (String, Ipv4Addr)> {
         // The last address of a range is not used.
@@ -58,20 +58,20 @@ mod tests {
 
     #[test]
     fn node_address_follows_from_its_number() {
-        let pool: Pool = "10.87.255.0/27".parse().unwrap();
+        let pool: NodePool = "10.87.255.0/27".parse().unwrap();
         let nodes: Vec<_> = pool.nodes().collect();
         assert_eq!(nodes.len(), 30);
         assert_eq!(nodes[0], ("node-1".to_owned(), Ipv4Addr::new(10, 87, 255, 1)));
         assert_eq!(nodes[29], ("node-30".to_owned(), Ipv4Addr::new(10, 87, 255, 30)));
         for text in ["10.87.255.0", "10.87.255.0/31", "10.87.0.0/16", "10.87.255.1/27", "x/24", ""] {
-            assert!(text.parse::<Pool>().is_err(), "{text}");
+            assert!(text.parse::<NodePool>().is_err(), "{text}");
         }
     }
 
     #[test]
     fn a_new_node_takes_the_first_free_name() {
         let directory = tempfile::tempdir().unwrap();
-        let pool: Pool = "10.0.0.0/30".parse().unwrap();
+        let pool: NodePool = "10.0.0.0/30".parse().unwrap();
         let take = || pool.acquire(directory.path());
         let (first, second) = (take().unwrap(), take().unwrap());
         assert_eq!((first.0.as_str(), second.0.as_str()), ("node-1", "node-2"));

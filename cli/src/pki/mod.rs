@@ -13,7 +13,7 @@ use self::{
     secrets::{SecretOptions, Secrets},
     shares::Share,
 };
-use crate::{bus, node::Pool, terminal};
+use crate::{bus, node::NodePool, terminal};
 
 /// The command line.
 #[derive(clap::Args)]
@@ -38,7 +38,7 @@ pub(crate) struct Options {
     nodes: Vec<String>,
     /// Address range of the nodes that `trireme node` starts; each address gets an identity.
     #[arg(long)]
-    node_pool: Option<Pool>,
+    node_pool: Option<NodePool>,
     /// Names and addresses of the NATS server. Also writes its configuration (`nats.conf`).
     #[arg(long, value_delimiter = ',')]
     bus_addresses: Vec<String>,
@@ -97,7 +97,7 @@ fn generate(options: &Options) -> anyhow::Result<()> {
         let (name, addresses) = split_address(member);
         pki.issue(&Identity::store_member(name, &addresses))?;
     }
-    let pool = options.node_pool.into_iter().flat_map(Pool::nodes);
+    let pool = options.node_pool.into_iter().flat_map(NodePool::nodes);
     let nodes =
         options.nodes.iter().map(|node| split_address(node)).map(|(name, addresses)| (name.to_owned(), addresses));
     for (name, addresses) in nodes.chain(pool.map(|(name, address)| (name, vec![address.to_string()]))) {

@@ -19,7 +19,7 @@ use trireme_diagnosis::Outcome;
 
 use super::shares::Share;
 use crate::{
-    access::{Access, Api, RequestBody, escape},
+    access::{Api, ConnectionFlags, RequestBody, escape},
     terminal,
 };
 
@@ -61,7 +61,7 @@ impl Secrets {
         shares: Vec<Share>,
         dir: &Path,
     ) -> anyhow::Result<Self> {
-        let api = Api::open(&Access::default()).await.map_err(|outcome| anyhow!("{outcome}"))?;
+        let api = Api::open(&ConnectionFlags::default()).await.map_err(|outcome| anyhow!("{outcome}"))?;
         let (name, labels) = (name.to_owned(), options.secret_labels.clone());
         let mut secrets = Self { api, name, labels, shares, dir: dir.to_owned(), source: None };
         secrets.source = secrets.get(&secrets.name).await?;

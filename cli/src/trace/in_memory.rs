@@ -1,4 +1,4 @@
-//! Fetches recent spans from the services themselves: the API server's through the API, and a local instance's from
+//! Fetches recent spans from the services themselves: the API server's through the API, and a local cluster's from
 //! `/debug/spans`.
 
 use std::fs::File;
@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::Span;
 use crate::access::Api;
-use crate::state::{Instance, State};
+use crate::state::{LocalCluster, StateDir};
 
 /// The request timeout.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,7 +30,7 @@ struct DebugEndpoint {
 /// Returns the spans of a trace that the services still hold, and a note if they could not be found.
 pub(super) async fn trace(api: &Api, state_dir: &Path, id: &str) -> anyhow::Result<(Vec<Span>, Option<String>)> {
     let path = format!("/debug/spans?trace={id}");
-    let endpoints = match State::existing(state_dir) {
+    let endpoints = match StateDir::existing(state_dir) {
         Some(state) => endpoints(&state)?,
         None => Vec::new(),
     };
@@ -72,17 +72,17 @@ impl DebugEndpoint {
     }
 }
 
-/// The debug endpoints of an instance's services.
-fn endpoints(state: &State) -> anyhow::Result<Vec<DebugEndpoint>> {
-    let Some(instance) = state.instance()? else { return Ok(Vec::new()) };
-    Ok(state.ports()?.iter().filter_map(|(name, port)| debug_endpoint(&instance, name, *port)).collect())
+/// The debug endpoints of a cluster's services.
+fn endpoints(state: &StateDir) -> anyhow::Result<Vec<DebugEndpoint>> {
+    let Some(cluster) = state.cluster()? else { return Ok(Vec::new()) };
+    Ok(state.ports()?.iter().filter_map(|(name, port)| debug_endpoint(&cluster, name, *port)).collect())
 }
 
-fn debug_endpoint(instance: &Instance, name: &str, port: u16) -> Option<DebugEndpoint> {
+fn debug_endpoint(cluster: &LocalCluster, name: &str, port: u16) -> Option<DebugEndpoint> {
     let (service, node) = parse_port_name(name)?;
-    let host = node.map_or(Ipv4Addr::LOCALHOST, |node| instance.node_address(node));
-    let isolated_node = node.filter(|node| instance.nodes.get(node) == Some(&false));
-    let namespace = isolated_node.map(|node| instance.namespace(node));
+    let host = node.map_or(Ipv4Addr::LOCALHOST, |node| cluster.node_address(node));
+    let isolated_node = node.filter(|node| cluster.nodes.get(node) == Some(&false));
+    let namespace = isolated_node.map(|node| cluster.namespace(node));
     Some(DebugEndpoint { service: service.to_owned(), address: (host, port).into(), namespace })
 }
 

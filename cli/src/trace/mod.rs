@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde_json::json;
 use trireme_diagnosis::Diagnosis;
 
-use crate::access::{Access, Api, Resource, Resources};
+use crate::access::{Api, ConnectionFlags, Resource, Resources};
 use crate::terminal;
 use crate::why::{self, Output};
 
@@ -43,7 +43,7 @@ pub(crate) struct Options {
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
-    access: Access,
+    access: ConnectionFlags,
 }
 
 /// A span from any source. Times are microseconds since the epoch.

@@ -6,10 +6,10 @@ use serde_json::Value;
 
 use super::{READY_TIMEOUT, screen::Screen};
 use crate::{
-    admin::{self, Admin},
+    admin::{self, AdminClient},
     process::{self, Process},
     ready,
-    state::State,
+    state::StateDir,
 };
 
 pub(super) const METRICS_SERVER: Server = Server { name: "metrics-server", group: "metrics.k8s.io" };
@@ -29,9 +29,9 @@ impl Server {
     /// when it was killed.
     pub(super) async fn wait_or_clean_up(
         &self,
-        api: &Admin,
+        api: &AdminClient,
         started: &[&Process],
-        state: &State,
+        state: &StateDir,
         screen: &Screen,
     ) -> anyhow::Result<()> {
         if started.iter().any(|process| process.name == self.name) {
@@ -49,7 +49,7 @@ impl Server {
     }
 
     /// Discovery lags behind the Available condition, so this checks both.
-    async fn check_available(&self, api: &Admin) -> anyhow::Result<()> {
+    async fn check_available(&self, api: &AdminClient) -> anyhow::Result<()> {
         let discovery = api.discovery().await?;
         let group = items(&discovery["items"]).find(|group| group["metadata"]["name"] == self.group);
         let versions = &group.unwrap_or(&Value::Null)["versions"];
@@ -63,7 +63,7 @@ impl Server {
     }
 
     /// The APIServices that point to this server. There are none if the user has installed another.
-    async fn api_services(&self, api: &Admin) -> anyhow::Result<Vec<Value>> {
+    async fn api_services(&self, api: &AdminClient) -> anyhow::Result<Vec<Value>> {
         let list = api.get(API_SERVICES).await?;
         let name = format!("trireme-{}", self.name);
         let is_built_in = |service: &Value| service["namespace"] == "kube-system" && service["name"] == name;

@@ -14,16 +14,16 @@ pub(super) const NAME: &str = "cloud-controller";
 impl Plan<'_> {
     /// Also registers the nodes as instances.
     pub(crate) fn cloud_controller(&self) -> anyhow::Result<Process> {
-        for n in self.instance.nodes.keys() {
+        for n in self.cluster.nodes.keys() {
             Node::new(self, *n).register()?;
         }
         let health = self.ports.get(NAME)?;
-        let [a, b, c] = self.instance.network;
+        let [a, b, c] = self.cluster.network;
         let mut arguments = self.client_flags(&Identity::cloud_controller(), Ipv4Addr::LOCALHOST)?;
         arguments.extend(database::flags(self.state, NAME)?);
         arguments.extend([
             "--cloud-provider=local".to_owned(),
-            format!("--instances-dir={}", self.state.instances().display()),
+            format!("--instances-dir={}", self.state.inventory_dir().display()),
             format!("--load-balancer-pool={a}.{b}.{c}.128/25"),
             format!("--health-bind-address=127.0.0.1:{health}"),
         ]);

@@ -10,7 +10,7 @@ use super::{
     ports::Ports,
     services::{Plan, port_names},
 };
-use crate::state::{Instance, State};
+use crate::state::{LocalCluster, StateDir};
 
 const COMPOSE_FILE: &str = include_str!("../../../docker-compose.yml");
 /// Flags that differ in a container: addresses, paths and memory limits.
@@ -65,8 +65,8 @@ fn compose_flags(heading: &str) -> BTreeSet<String> {
 #[test]
 fn services_have_the_same_flags_under_compose() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
-    let state = State::open(directory.path())?;
-    let instance = Instance {
+    let state = StateDir::open(directory.path())?;
+    let cluster = LocalCluster {
         version: 1,
         id: state.id(),
         network: [10, 200, 1],
@@ -75,21 +75,21 @@ fn services_have_the_same_flags_under_compose() -> anyhow::Result<()> {
         was_up: false,
     };
     let options = options(&[]);
-    let ports = Ports::choose(&state, &port_names(3, 1, std::iter::once(1)), &instance.nodes, &options)?;
-    let pki = Pki::open(&state.pki())?;
+    let ports = Ports::choose(&state, &port_names(3, 1, std::iter::once(1)), &cluster.nodes, &options)?;
+    let pki = Pki::open(&state.pki_dir())?;
     let plan = Plan {
         state: &state,
-        instance: &instance,
+        cluster: &cluster,
         ports: &ports,
         pki: &pki,
-        store: &super::StoreIdentity::open(&state, &instance)?,
+        store: &super::StoreIdentity::open(&state, &cluster)?,
         binaries: PathBuf::new(),
         otlp: None,
         containerd: &options.containerd,
         has_nats: true,
         has_recorder: true,
     };
-    let pki_dir = state.pki().display().to_string();
+    let pki_dir = state.pki_dir().display().to_string();
     for (heading, process) in [
         ("x-store:", plan.store(1)?),
         ("  apiserver:", plan.apiserver()?),

@@ -9,19 +9,19 @@ use std::{fs, io, os::unix::fs::PermissionsExt as _, path::PathBuf};
 use anyhow::{Context as _, ensure};
 use trireme_database::Location;
 
-use crate::state::{self, State};
+use crate::state::{self, StateDir};
 
 /// The value of `--database-url` that returns to the default.
 const SQLITE: &str = "sqlite";
 
 /// A validated `--database-url`.
 #[derive(Debug)]
-pub(super) enum Choice {
+pub(super) enum Backend {
     Sqlite,
     Postgres(Location),
 }
 
-impl Choice {
+impl Backend {
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
         if text == SQLITE {
             return Ok(Self::Sqlite);
@@ -31,7 +31,7 @@ impl Choice {
     }
 
     /// Saves the choice. The password goes into a file of its own, which keeps it out of the services' command lines.
-    pub(super) fn save(&self, state: &State) -> anyhow::Result<()> {
+    pub(super) fn save(&self, state: &StateDir) -> anyhow::Result<()> {
         let files = Files::new(state);
         let directory = &files.directory;
         match self {
@@ -53,7 +53,7 @@ impl Choice {
 
 /// Requires `--database-url` again after a move or copy. Two clusters would corrupt each other's rows, and a copied
 /// state directory cannot be distinguished from a moved one.
-pub(super) fn confirm_after_relocation(state: &State, choice: Option<&Choice>) -> anyhow::Result<()> {
+pub(super) fn confirm_after_relocation(state: &StateDir, choice: Option<&Backend>) -> anyhow::Result<()> {
     ensure!(
         choice.is_some() || !Files::new(state).url.exists(),
         "the state directory was moved or copied, and it uses a PostgreSQL database, which two clusters must not share; \
@@ -63,12 +63,12 @@ pub(super) fn confirm_after_relocation(state: &State, choice: Option<&Choice>) -
 }
 
 /// The flags that give a service its database.
-pub(super) fn flags(state: &State, service: &str) -> anyhow::Result<Vec<String>> {
+pub(super) fn flags(state: &StateDir, service: &str) -> anyhow::Result<Vec<String>> {
     let Files { url, password, .. } = Files::new(state);
     let url = match fs::read_to_string(&url) {
         Ok(url) => url,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let file = state.data(service).join(format!("{service}.db"));
+            let file = state.data_dir(service).join(format!("{service}.db"));
             return Ok(vec![format!("--database-url={}", Location::sqlite(&file)?)]);
         }
         Err(error) => return Err(error).with_context(|| url.display().to_string()),
@@ -85,7 +85,7 @@ struct Files {
 }
 
 impl Files {
-    fn new(state: &State) -> Self {
+    fn new(state: &StateDir) -> Self {
         let directory = state.root().join("postgres");
         Self { url: directory.join("url"), password: directory.join("password"), directory }
     }
@@ -98,9 +98,9 @@ mod tests {
     #[test]
     fn the_choice_is_saved_and_the_password_stays_out_of_the_flags() {
         let directory = tempfile::tempdir().unwrap();
-        let state = State::open(directory.path()).unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
         let choose = |url: &str| {
-            Choice::parse(url).unwrap().save(&state).unwrap();
+            Backend::parse(url).unwrap().save(&state).unwrap();
             flags(&state, "recorder").unwrap()
         };
         let default = flags(&state, "recorder").unwrap();
@@ -113,9 +113,9 @@ mod tests {
 
         assert_eq!(choose("postgres://me@db/history"), ["--database-url=postgres://me@db/history"]);
         confirm_after_relocation(&state, None).unwrap_err();
-        confirm_after_relocation(&state, Some(&Choice::Sqlite)).unwrap();
+        confirm_after_relocation(&state, Some(&Backend::Sqlite)).unwrap();
         assert_eq!(choose("sqlite"), default);
         confirm_after_relocation(&state, None).unwrap();
-        assert!(Choice::parse("mysql://db").is_err());
+        assert!(Backend::parse("mysql://db").is_err());
     }
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::options::{Component, Options};
 use crate::{
-    admin::{self, Admin},
+    admin::{self, AdminClient},
     manifests,
     process::POLL_INTERVAL,
 };
@@ -52,7 +52,7 @@ fn display_name(object: &Value) -> String {
 }
 
 /// Applies the objects in order. Returns the name and API path of each Deployment.
-pub(super) async fn apply(api: &Admin, objects: &[Value]) -> anyhow::Result<Vec<(String, String)>> {
+pub(super) async fn apply(api: &AdminClient, objects: &[Value]) -> anyhow::Result<Vec<(String, String)>> {
     let mut deployments = Vec::new();
     for object in objects {
         let path = apply_one(api, object).await.with_context(|| format!("failed to apply {}", display_name(object)))?;
@@ -64,14 +64,14 @@ pub(super) async fn apply(api: &Admin, objects: &[Value]) -> anyhow::Result<Vec<
 }
 
 /// Checks that the Deployment at `path` is available.
-pub(super) async fn check_available(api: &Admin, path: &str) -> anyhow::Result<()> {
+pub(super) async fn check_available(api: &AdminClient, path: &str) -> anyhow::Result<()> {
     let deployment = api.get(path).await?;
     let is_current = deployment["status"]["observedGeneration"] == deployment["metadata"]["generation"];
     ensure!(is_current, "the Deployment controller has not observed it");
     admin::check_condition(&deployment, "Available")
 }
 
-async fn apply_one(api: &Admin, object: &Value) -> anyhow::Result<String> {
+async fn apply_one(api: &AdminClient, object: &Value) -> anyhow::Result<String> {
     let deadline = Instant::now() + APPLY_RETRY_TIMEOUT;
     loop {
         let error = match resolve_path(api, object).await {
@@ -89,7 +89,7 @@ async fn apply_one(api: &Admin, object: &Value) -> anyhow::Result<String> {
 }
 
 /// The object's API path and, for a namespaced kind, its namespace.
-async fn resolve_path<'a>(api: &Admin, object: &'a Value) -> anyhow::Result<(String, Option<&'a str>)> {
+async fn resolve_path<'a>(api: &AdminClient, object: &'a Value) -> anyhow::Result<(String, Option<&'a str>)> {
     let escape = |segment: &str| utf8_percent_encode(segment, PATH_SEGMENT).to_string();
     let base = match text(&object["apiVersion"]).split_once('/') {
         Some((group, version)) => format!("/apis/{}/{}", escape(group), escape(version)),

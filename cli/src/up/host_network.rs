@@ -1,4 +1,4 @@
-//! Only one instance at a time may have a node in the host's network namespace.
+//! Only one cluster at a time may have a node in the host's network namespace.
 
 use std::{fs, path::Path};
 
@@ -6,22 +6,22 @@ use anyhow::Context as _;
 
 use crate::{
     process,
-    state::{Instance, State},
+    state::{LocalCluster, StateDir},
 };
 
 /// The file that records which state directory holds the host network.
 pub(crate) const OWNER_FILE: &str = "/run/trireme/host-network";
 
-/// Acquires the host network for a node of this instance if it is free, and returns whether it did. `owner_file`
+/// Acquires the host network for a node of this cluster if it is free, and returns whether it did. `owner_file`
 /// records its owner.
 ///
 /// # Errors
 /// The file cannot be written.
-pub(crate) fn acquire_host_network(state: &State, owner_file: &Path) -> anyhow::Result<bool> {
+pub(crate) fn acquire_host_network(state: &StateDir, owner_file: &Path) -> anyhow::Result<bool> {
     if let Ok(owner) = fs::read_to_string(owner_file)
         && Path::new(&owner) != state.root()
         // Match by environment variable, not by pid file: the state directory may have been moved.
-        && !process::started_from(Path::new(&owner))?.is_empty()
+        && !process::find_by_state_dir(Path::new(&owner))?.is_empty()
     {
         return Ok(false);
     }
@@ -33,8 +33,8 @@ pub(crate) fn acquire_host_network(state: &State, owner_file: &Path) -> anyhow::
     Ok(true)
 }
 
-/// Releases the host network if this instance holds it.
-pub(crate) fn release_host_network(state: &State) {
+/// Releases the host network if this cluster holds it.
+pub(crate) fn release_host_network(state: &StateDir) {
     if fs::read_to_string(OWNER_FILE).is_ok_and(|owner| Path::new(&owner) == state.root()) {
         // A stale file is harmless.
         let _ignored = fs::remove_file(OWNER_FILE);
@@ -42,14 +42,14 @@ pub(crate) fn release_host_network(state: &State) {
 }
 
 /// Describes where node 1 runs, and whether Services are reachable from this host.
-pub(crate) fn summary(instance: &Instance) -> String {
-    match instance.nodes.get(&1) {
+pub(crate) fn summary(cluster: &LocalCluster) -> String {
+    match cluster.nodes.get(&1) {
         None => "The cluster has no nodes, so Pods stay Pending.".to_owned(),
         Some(true) => "node-1 uses the host network, so Services are reachable from here.".to_owned(),
         Some(false) => format!(
             "Another cluster uses the host network, so Services are not reachable from here. Use:\n  \
              ip netns exec {} curl ADDRESS",
-            instance.namespace(1)
+            cluster.namespace(1)
         ),
     }
 }
@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn the_summary_reports_whether_services_are_reachable() {
         let text = |nodes: &[(u8, bool)]| {
-            summary(&Instance {
+            summary(&LocalCluster {
                 version: 1,
                 id: "0a1b2c".to_owned(),
                 network: [10, 200, 7],

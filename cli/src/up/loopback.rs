@@ -24,11 +24,11 @@ const URL_VARIABLES: [&str; 6] = [
     "https_proxy",
 ];
 
-/// The relay process, if the instance needs one.
+/// The relay process, if the cluster needs one.
 pub(super) fn relay(plan: &Plan<'_>, options: &Options) -> anyhow::Result<Option<Process>> {
-    let instance = plan.instance;
+    let cluster = plan.cluster;
     let namespaced: Vec<u8> =
-        instance.nodes.iter().filter(|(_, host_network)| !**host_network).map(|(n, _)| *n).collect();
+        cluster.nodes.iter().filter(|(_, host_network)| !**host_network).map(|(n, _)| *n).collect();
     let mut arguments: Vec<String> =
         loopback_resolvers(&host_resolv_conf()).iter().map(|resolver| format!("--resolver={resolver}")).collect();
     if !namespaced.is_empty() {
@@ -37,13 +37,13 @@ pub(super) fn relay(plan: &Plan<'_>, options: &Options) -> anyhow::Result<Option
             dependency_urls(options).iter().flat_map(|url| loopback_addresses(url, &hosts)).collect();
         arguments.extend(services.iter().map(|address| format!("--tcp={address}")));
     }
-    if arguments.is_empty() || instance.nodes.is_empty() {
+    if arguments.is_empty() || cluster.nodes.is_empty() {
         return Ok(None);
     }
     let port = plan.ports.get(RELAY)?;
     arguments.insert(0, RELAY.to_owned());
-    arguments.extend(namespaced.iter().map(|n| format!("--namespace={}", instance.namespace(*n))));
-    arguments.extend([format!("--bridge-address={}", instance.host_address()), format!("--health-port={port}")]);
+    arguments.extend(namespaced.iter().map(|n| format!("--namespace={}", cluster.namespace(*n))));
+    arguments.extend([format!("--bridge-address={}", cluster.host_address()), format!("--health-port={port}")]);
     Ok(Some(Process {
         name: RELAY.to_owned(),
         binary: env::current_exe().context("failed to locate the trireme binary")?,
@@ -57,7 +57,7 @@ pub(super) fn relay(plan: &Plan<'_>, options: &Options) -> anyhow::Result<Option
 
 /// Writes the kubelets' resolv.conf, unless Pods can use the host's.
 pub(super) fn write_resolv_conf(plan: &Plan<'_>) -> anyhow::Result<Option<PathBuf>> {
-    let Some(text) = pod_resolv_conf(&host_resolv_conf(), plan.instance.host_address()) else { return Ok(None) };
+    let Some(text) = pod_resolv_conf(&host_resolv_conf(), plan.cluster.host_address()) else { return Ok(None) };
     let file = plan.state.root().join("resolv.conf");
     crate::state::write_atomically(&file, text.as_bytes())?;
     Ok(Some(file))

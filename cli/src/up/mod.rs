@@ -46,15 +46,15 @@ pub(crate) use self::{
     node::cleanup_commands,
     options::{Options, parse_otlp_endpoint, parse_store_members},
     preflight::{check_flags, check_node_prerequisites, host_warnings},
-    services::store_port,
+    services::store_port_name,
 };
 use crate::{
-    admin::{self, Admin},
+    admin::{self, AdminClient},
     binaries, host, images, lock, multicall,
-    process::{self, Process, service},
+    process::{self, Process, service_name},
     ready, setting,
-    stages::stages,
-    state::{Instance, RUN_DIR, State},
+    stages::shutdown_stages,
+    state::{LocalCluster, RUN_DIR, StateDir},
 };
 
 /// The timeout for a service to become ready.
@@ -62,9 +62,9 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an example Deployment may take to become available, including its image pulls.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The version of `instance.json`.
-const INSTANCE_VERSION: u32 = 1;
+const CLUSTER_FILE_VERSION: u32 = 1;
 
-/// Brings an instance up.
+/// Brings a cluster up.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     bring_up(options).map_err(|error| match still_running_hint(&options.state_dir) {
         Some(hint) => anyhow!("{error:#}\n{hint}"),
@@ -81,9 +81,9 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         );
     }
     let components = options.components();
-    let database = options.database_url.as_deref().map(database::Choice::parse).transpose()?;
-    let existing = State::existing(&options.state_dir);
-    let stored = existing.as_ref().map(State::instance).transpose()?.flatten();
+    let database = options.database_url.as_deref().map(database::Backend::parse).transpose()?;
+    let existing = StateDir::existing(&options.state_dir);
+    let stored = existing.as_ref().map(StateDir::cluster).transpose()?.flatten();
     let nodes = stored.as_ref().map_or(0, |stored| stored.nodes.len()).max(options.nodes.into());
     let has_node_components = nodes > 0 && preflight::any_on_node(&components);
     preflight::check(&components, nodes)?;
@@ -94,7 +94,7 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     };
     let is_full_cluster = options.only.is_empty() && nodes > 0;
     let examples = examples::load(options, is_full_cluster && !stored.is_some_and(|stored| stored.was_up))?;
-    let state = State::open(&options.state_dir)?;
+    let state = StateDir::open(&options.state_dir)?;
     let _lock = lock::acquire(state.root())?;
     let screen = Screen::new();
     screen.progress(&format!("Starting the cluster in {}", state.root().display()));
@@ -104,19 +104,19 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     relocate::adopt(&state, database.as_ref(), &screen)?;
     // Subnets and the host network are allocated under a host-wide lock, which is held until the allocation is visible.
     let host_lock = has_node_components.then(|| lock::acquire(Path::new(RUN_DIR))).transpose()?;
-    let mut instance = update_instance(&state, options, has_node_components, Path::new(host_network::OWNER_FILE))?;
-    let names = services::port_names(instance.store_members, options.controllers, instance.nodes.keys().copied());
-    let ports = Ports::choose(&state, &names, &instance.nodes, options)?;
-    let pki = Pki::open(&state.pki())?;
+    let mut cluster = update_cluster(&state, options, has_node_components, Path::new(host_network::OWNER_FILE))?;
+    let names = services::port_names(cluster.store_members, options.controllers, cluster.nodes.keys().copied());
+    let ports = Ports::choose(&state, &names, &cluster.nodes, options)?;
+    let pki = Pki::open(&state.pki_dir())?;
     if let Some(database) = database {
         database.save(&state)?;
     }
     let plan = Plan {
         state: &state,
-        instance: &instance,
+        cluster: &cluster,
         ports: &ports,
         pki: &pki,
-        store: &StoreIdentity::open(&state, &instance)?,
+        store: &StoreIdentity::open(&state, &cluster)?,
         binaries: multicall::link(state.root())?,
         otlp: options.otlp.as_deref(),
         containerd: &options.containerd,
@@ -126,14 +126,14 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         has_recorder: components.contains(&Component::Recorder)
             || !options.no_recorder && process::pid(&state, RECORDER.name)?.is_some(),
     };
-    pki.issue(&services::apiserver_identity(&instance))?;
-    crate::pki::issue_control_plane(&pki, &[instance.host_address().to_string()])?;
+    pki.issue(&services::apiserver_identity(&cluster))?;
+    crate::pki::issue_control_plane(&pki, &[cluster.host_address().to_string()])?;
     let server = plan.server_url(std::net::Ipv4Addr::LOCALHOST)?;
     crate::pki::admin_kubeconfig(&pki, &server)?.write(&state.kubeconfig())?;
     let processes = plan_processes(&plan, &components, options)?;
     preflight::check_flags(&processes, &plan.binaries, &options.set)?;
     previous_options::save(&state, options)?;
-    prepare_host(&state, &instance, &screen)?;
+    prepare_host(&state, &cluster, &screen)?;
 
     let process_refs: Vec<&Process> = processes.iter().collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -150,7 +150,7 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         if !processes.iter().any(|process| process.name == loopback::RELAY) {
             process::stop(&state, &[loopback::RELAY.to_owned()])?;
         }
-        for n in instance.nodes.keys() {
+        for n in cluster.nodes.keys() {
             relocate::reset_node(&plan, *n, &runtime).with_context(|| format!("failed to reset node-{n}"))?;
         }
     }
@@ -159,16 +159,17 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         drop(host_lock);
         wait_until_ready(&state, &processes, &screen).await?;
         if components.contains(&Component::Containerd) {
-            for n in instance.nodes.keys() {
+            for n in cluster.nodes.keys() {
                 let node = Node::new(&plan, *n);
-                let sync_loaded = |()| images::LoadedImages::new(state.root()).sync(&state.node(*n), &node.socket());
+                let sync_loaded =
+                    |()| images::LoadedImages::new(state.root()).sync(&state.node_dir(*n), &node.socket());
                 let imported = images::import(&node.socket(), &archives).and_then(sync_loaded);
                 screen.step(&format!("images of {}", node.name()), imported)?;
             }
         }
-        let api = Admin::open(&state)?;
+        let api = AdminClient::open(&state)?;
         if components.contains(&Component::Kubelet) && components.contains(&Component::Apiserver) {
-            for n in instance.nodes.keys() {
+            for n in cluster.nodes.keys() {
                 let name = Node::new(&plan, *n).name();
                 let check = async || admin::check_condition(&api.get(&format!("/api/v1/nodes/{name}")).await?, "Ready");
                 screen.step_async(&name, ready::poll_until(&name, &process_refs, &state, READY_TIMEOUT, check)).await?;
@@ -187,30 +188,30 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         anyhow::Ok(())
     })?;
     ready::ensure_running(&process_refs, &state)?;
-    let network_summary = if options.only.is_empty() { host_network::summary(&instance) } else { String::new() };
+    let network_summary = if options.only.is_empty() { host_network::summary(&cluster) } else { String::new() };
     screen.summary(&state, &processes, &server, &network_summary, started.elapsed())?;
-    if is_full_cluster && !instance.was_up {
-        instance.was_up = true;
-        state.write_instance(&instance)?;
+    if is_full_cluster && !cluster.was_up {
+        cluster.was_up = true;
+        state.write_cluster(&cluster)?;
     }
     Ok(())
 }
 
 /// Creates the systemd units and the nodes' network.
-fn prepare_host(state: &State, instance: &Instance, screen: &Screen) -> anyhow::Result<()> {
+fn prepare_host(state: &StateDir, cluster: &LocalCluster, screen: &Screen) -> anyhow::Result<()> {
     if let Err(error) = host::systemd::register(state) {
         screen.progress(&format!(
             "warning: failed to register with systemd; run `trireme down` before rebooting: {error:#}"
         ));
     }
-    if instance.nodes.is_empty() {
+    if cluster.nodes.is_empty() {
         return Ok(());
     }
-    host::ensure_bridge(instance)?;
-    for (n, _) in instance.nodes.iter().filter(|(_, host_network)| !**host_network) {
-        host::ensure_namespace(instance, *n)?;
+    host::ensure_bridge(cluster)?;
+    for (n, _) in cluster.nodes.iter().filter(|(_, host_network)| !**host_network) {
+        host::ensure_netns(cluster, *n)?;
     }
-    for warning in preflight::warnings(instance) {
+    for warning in preflight::warnings(cluster) {
         screen.progress(&format!("warning: {warning}"));
     }
     Ok(())
@@ -218,20 +219,23 @@ fn prepare_host(state: &State, instance: &Instance, screen: &Screen) -> anyhow::
 
 /// Describes what a failed `up` left running, and how to stop it.
 fn still_running_hint(directory: &Path) -> Option<String> {
-    let state = State::existing(directory)?;
+    let state = StateDir::existing(directory)?;
     let count = process::running_count(&state).ok().filter(|count| *count > 0)?;
     let (subject, pronoun) = if count == 1 { ("process is", "it") } else { ("processes are", "them") };
-    Some(format!("{count} {subject} still running; stop {pronoun} with `trireme down{}`", options::state_flag(&state)))
+    Some(format!(
+        "{count} {subject} still running; stop {pronoun} with `trireme down{}`",
+        options::state_dir_flag(&state)
+    ))
 }
 
-/// The stored instance, updated from the command line. `owner_file` names the cluster that uses the host's network.
-fn update_instance(
-    state: &State,
+/// The stored cluster, updated from the command line. `owner_file` names the cluster that uses the host's network.
+fn update_cluster(
+    state: &StateDir,
     options: &Options,
     has_node_components: bool,
     owner_file: &Path,
-) -> anyhow::Result<Instance> {
-    let stored = state.instance()?.map(|stored| Instance { id: state.id(), ..stored });
+) -> anyhow::Result<LocalCluster> {
+    let stored = state.cluster()?.map(|stored| LocalCluster { id: state.id(), ..stored });
     let store_members = match (&stored, options.store_members) {
         (Some(stored), Some(requested)) if stored.store_members != requested => {
             bail!("this instance has {} store members: use another --state-dir for {requested}", stored.store_members)
@@ -244,12 +248,12 @@ fn update_instance(
         // Containers may be using the node's own network namespace until `down` removes it.
         let stays_isolated = stored
             .as_ref()
-            .is_some_and(|stored| stored.nodes.get(&1) == Some(&false) && host::has_namespace(&stored.namespace(1)));
+            .is_some_and(|stored| stored.nodes.get(&1) == Some(&false) && host::has_netns(&stored.namespace(1)));
         let host_network = !stays_isolated && host_network::acquire_host_network(state, owner_file)?;
         for n in 1..=options.nodes {
             nodes.entry(n).or_insert(n == 1 && host_network);
         }
-        // Another instance may have taken the host network while this one was down, or released it since.
+        // Another cluster may have taken the host network while this one was down, or released it since.
         if nodes.get(&1) == Some(&false) || !process::any_running(state)? {
             nodes.entry(1).and_modify(|node| *node = host_network);
         }
@@ -258,19 +262,26 @@ fn update_instance(
     let id = state.id();
     let network = match stored {
         Some(stored) if nodes.is_empty() || host::has_link(&stored.bridge()) => stored.network,
-        // A copy, or any other interface, may have taken it while this instance was down.
+        // A copy, or any other interface, may have taken it while this cluster was down.
         stored => find_free_network(&id, stored.map(|stored| stored.network))?,
     };
-    let instance = Instance { version: INSTANCE_VERSION, id, network, store_members, nodes, was_up };
-    state.write_instance(&instance)?;
-    Ok(instance)
+    let cluster = LocalCluster { version: CLUSTER_FILE_VERSION, id, network, store_members, nodes, was_up };
+    state.write_cluster(&cluster)?;
+    Ok(cluster)
 }
 
-/// Records a restored instance. It counts as having been up, so that no examples are applied to it.
-pub(crate) fn record_restored(state: &State, store_members: u8) -> anyhow::Result<()> {
+/// Records a restored cluster. It counts as having been up, so that no examples are applied to it.
+pub(crate) fn record_restored(state: &StateDir, store_members: u8) -> anyhow::Result<()> {
     let (id, nodes) = (state.id(), BTreeMap::new());
     let network = find_free_network(&id, None)?;
-    state.write_instance(&Instance { version: INSTANCE_VERSION, id, network, store_members, nodes, was_up: true })
+    state.write_cluster(&LocalCluster {
+        version: CLUSTER_FILE_VERSION,
+        id,
+        network,
+        store_members,
+        nodes,
+        was_up: true,
+    })
 }
 
 /// A /24 of 10.200.0.0/13 that no interface uses: `preferred`, else the next one from a start that the ID selects.
@@ -294,7 +305,7 @@ fn plan_processes(
         processes.push(plan.nats()?);
     }
     if has(Component::Store) {
-        for n in 1..=plan.instance.store_members {
+        for n in 1..=plan.cluster.store_members {
             processes.push(plan.store(n)?);
         }
     }
@@ -310,7 +321,7 @@ fn plan_processes(
     // A kubelet that waits for a cloud-controller would keep its taint forever without one.
     let has_cloud_controller =
         has(Component::CloudController) || process::pid(plan.state, cloud_controller::NAME)?.is_some();
-    for n in plan.instance.nodes.keys() {
+    for n in plan.cluster.nodes.keys() {
         let node = Node::new(plan, *n);
         if has(Component::Containerd) {
             processes.push(node.containerd()?);
@@ -337,13 +348,13 @@ fn plan_processes(
         processes.push(plan.scheduler()?);
     }
     // Only Pods query it, and there are none without nodes.
-    if has(Component::Dns) && !plan.instance.nodes.is_empty() {
+    if has(Component::Dns) && !plan.cluster.nodes.is_empty() {
         processes.push(plan.dns()?);
     }
-    if has(Component::MetricsServer) && !plan.instance.nodes.is_empty() {
+    if has(Component::MetricsServer) && !plan.cluster.nodes.is_empty() {
         processes.push(plan.metrics_server()?);
     }
-    if has(Component::CloudController) && !plan.instance.nodes.is_empty() {
+    if has(Component::CloudController) && !plan.cluster.nodes.is_empty() {
         processes.push(plan.cloud_controller()?);
     }
     if has(Component::Recorder) {
@@ -356,25 +367,25 @@ fn plan_processes(
 /// The controller workers from an earlier `up` that exceed the desired number.
 fn surplus_workers(running: Vec<String>, desired: &[Process]) -> Vec<String> {
     let is_desired = |name: &String| desired.iter().any(|process| process.name == *name);
-    running.into_iter().filter(|name| service(name) == "controllers" && !is_desired(name)).collect()
+    running.into_iter().filter(|name| service_name(name) == "controllers" && !is_desired(name)).collect()
 }
 
 /// Starts the stopped processes, and restarts those whose flags or binary changed. Only kubelets are delayed, because
 /// they exit if their runtime is unavailable.
-async fn start_processes(state: &State, processes: &[Process], screen: &Screen) -> anyhow::Result<()> {
+async fn start_processes(state: &StateDir, processes: &[Process], screen: &Screen) -> anyhow::Result<()> {
     let changed: Vec<_> = processes.iter().filter_map(|p| Some((&p.name, p.drift(state)?))).collect();
-    for stage in stages(&changed.iter().map(|(name, _)| (*name).clone()).collect::<Vec<_>>()) {
+    for stage in shutdown_stages(&changed.iter().map(|(name, _)| (*name).clone()).collect::<Vec<_>>()) {
         process::stop(state, &stage)?;
     }
     let (kubelets, others): (Vec<&Process>, Vec<&Process>) =
-        processes.iter().partition(|p| service(&p.name) == "kubelet");
+        processes.iter().partition(|p| service_name(&p.name) == "kubelet");
     for process in &others {
         // Trireme's services reload a renewed certificate by themselves; NATS needs a signal.
         if !process.start(state)? && process.name == "nats" {
             process::reload(state, "nats")?;
         }
     }
-    for runtime in others.iter().filter(|p| service(&p.name) == "containerd") {
+    for runtime in others.iter().filter(|p| service_name(&p.name) == "containerd") {
         ready::wait(runtime, &others, state, READY_TIMEOUT).await?;
     }
     for kubelet in kubelets {
@@ -387,7 +398,7 @@ async fn start_processes(state: &State, processes: &[Process], screen: &Screen) 
 }
 
 /// Waits until all processes are ready.
-async fn wait_until_ready(state: &State, processes: &[Process], screen: &Screen) -> anyhow::Result<()> {
+async fn wait_until_ready(state: &StateDir, processes: &[Process], screen: &Screen) -> anyhow::Result<()> {
     let process_refs: Vec<&Process> = processes.iter().collect();
     for process in processes {
         screen.step_async(&process.name, ready::wait(process, &process_refs, state, READY_TIMEOUT)).await?;
@@ -420,7 +431,7 @@ mod tests {
         assert_eq!(surplus_workers(running.into(), &desired), ["controllers-3"]);
     }
 
-    fn stop_all(state: &State) {
+    fn stop_all(state: &StateDir) {
         process::stop(state, &process::names(state).unwrap()).unwrap();
     }
 
@@ -429,7 +440,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path().join("my state");
         assert_eq!(still_running_hint(&root), None);
-        let state = State::open(&root).unwrap();
+        let state = StateDir::open(&root).unwrap();
         assert_eq!(still_running_hint(&root), None);
         for (name, expected) in [("a", "1 process is still running; "), ("b", "2 processes are still running; ")] {
             sleeper(name).start(&state).unwrap();
@@ -443,15 +454,15 @@ mod tests {
         assert_eq!(still_running_hint(&root), None);
     }
 
-    /// Only one instance at a time holds it, and only one that has nodes.
+    /// Only one cluster at a time holds it, and only one that has nodes.
     #[test]
     fn the_host_network_is_taken_only_when_needed() {
         let directory = tempfile::tempdir().unwrap();
         let owner_file = directory.path().join("host-network");
-        let [a, b] = ["a", "b"].map(|name| State::open(&directory.path().join(name)).unwrap());
-        let up = |state: &State, nodes: &str| {
+        let [a, b] = ["a", "b"].map(|name| StateDir::open(&directory.path().join(name)).unwrap());
+        let up = |state: &StateDir, nodes: &str| {
             let options = options(&[&format!("--nodes={nodes}")]);
-            update_instance(state, &options, nodes != "0", &owner_file).unwrap().nodes
+            update_cluster(state, &options, nodes != "0", &owner_file).unwrap().nodes
         };
         assert_eq!(up(&a, "0"), [].into());
         assert!(!owner_file.exists());
@@ -461,7 +472,7 @@ mod tests {
         assert_eq!(up(&a, "1"), [(1, true), (2, false)].into());
         stop_all(&a);
         std::fs::remove_dir_all(b.root()).unwrap();
-        let b = State::open(b.root()).unwrap();
+        let b = StateDir::open(b.root()).unwrap();
         assert_eq!(up(&b, "1"), [(1, true)].into(), "a is down");
         sleeper("kubelet-1").start(&b).unwrap();
         assert_eq!(up(&a, "1"), [(1, false), (2, false)].into(), "b took it while a was down");

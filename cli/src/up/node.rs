@@ -10,16 +10,16 @@ use super::services::Plan;
 use crate::{
     node::{NodeConfig, Ports, network_flags, proxy_flags},
     process::{HIGH_PRIORITY, Process},
-    state::State,
+    state::StateDir,
 };
 
 /// The commands that remove the network and the rules of node 1's network agent and proxy.
-pub(crate) fn cleanup_commands(state: &State, id: &str) -> [(&'static str, Vec<String>); 2] {
+pub(crate) fn cleanup_commands(state: &StateDir, id: &str) -> [(&'static str, Vec<String>); 2] {
     let cleanup = |arguments: Vec<String>| arguments.into_iter().chain(["--cleanup".to_owned()]).collect();
-    [("trireme-network", cleanup(network_flags(&state.node(1), id))), ("trireme-proxy", cleanup(proxy_flags(id)))]
+    [("trireme-network", cleanup(network_flags(&state.node_dir(1), id))), ("trireme-proxy", cleanup(proxy_flags(id)))]
 }
 
-/// A node of an instance.
+/// A node of a cluster.
 pub(crate) struct Node<'a> {
     plan: &'a Plan<'a>,
     n: u8,
@@ -36,7 +36,7 @@ impl<'a> Node<'a> {
     }
 
     fn address(&self) -> Ipv4Addr {
-        self.plan.instance.node_address(self.n)
+        self.plan.cluster.node_address(self.n)
     }
 
     /// The socket that containerd serves CRI on.
@@ -46,8 +46,8 @@ impl<'a> Node<'a> {
 
     /// Names a process after the node, and runs it in the node's network namespace.
     fn on_node(&self, mut process: Process) -> Process {
-        let host_network = self.plan.instance.nodes.get(&self.n).copied().unwrap_or_default();
-        process.namespace = (!host_network).then(|| self.plan.instance.namespace(self.n));
+        let host_network = self.plan.cluster.nodes.get(&self.n).copied().unwrap_or_default();
+        process.namespace = (!host_network).then(|| self.plan.cluster.namespace(self.n));
         process.name = format!("{}-{}", process.name, self.n);
         process
     }
@@ -57,14 +57,14 @@ impl<'a> Node<'a> {
     }
 
     fn config(&self) -> anyhow::Result<NodeConfig> {
-        let Plan { state, instance, pki, .. } = self.plan;
+        let Plan { state, cluster: instance, pki, .. } = self.plan;
         let (name, address, host) = (self.name(), self.address(), instance.host_address());
         Ok(NodeConfig {
-            directory: state.node(self.n),
-            kubelet_dir: state.node(self.n).join("kubelet"),
+            directory: state.node_dir(self.n),
+            kubelet_dir: state.node_dir(self.n).join("kubelet"),
             socket: self.socket(),
             binaries: self.plan.binaries.clone(),
-            instance: instance.id.clone(),
+            cluster_id: instance.id.clone(),
             cgroup: instance.cgroup(self.n),
             health_address: address,
             ports: Ports {
@@ -82,7 +82,7 @@ impl<'a> Node<'a> {
             proxy_client_flags: self.plan.client_flags(&Identity::proxy(), host)?,
             network_client_flags: self.plan.client_flags(&Identity::network(), host)?,
             local_path_client_flags: self.plan.client_flags(&Identity::local_path(), host)?,
-            serving: Some(pki.issue(&Identity::kubelet_server(&name, &[address.to_string()]))?),
+            serving_cert: Some(pki.issue(&Identity::kubelet_server(&name, &[address.to_string()]))?),
             client_ca: pki.ca_file(CaName::Cluster),
             name,
             address,
@@ -101,7 +101,7 @@ impl<'a> Node<'a> {
     /// Adds the node to the cloud-controller's inventory, where it stays until `down --node` removes it.
     pub(crate) fn register(&self) -> anyhow::Result<()> {
         let entry = inventory::Entry { address: self.address(), proxy_health_port: self.port("proxy")? };
-        inventory::register(&self.plan.state.instances(), &self.name(), entry)
+        inventory::register(&self.plan.state.inventory_dir(), &self.name(), entry)
     }
 
     pub(crate) fn kubelet(&self, has_cloud_controller: bool) -> anyhow::Result<Process> {

@@ -6,12 +6,12 @@ use crate::{
     node::Containerd,
     setting::Setting,
     shell,
-    state::{STATE_DIR, State},
+    state::{STATE_DIR, StateDir},
 };
 
-/// The argument that selects this instance in a suggested command; empty for the default.
-pub(super) fn state_flag(state: &State) -> String {
-    match State::existing(STATE_DIR.as_ref()) {
+/// The argument that selects this cluster in a suggested command; empty for the default.
+pub(super) fn state_dir_flag(state: &StateDir) -> String {
+    match StateDir::existing(STATE_DIR.as_ref()) {
         Some(default) if default.root() == state.root() => String::new(),
         _ => format!(" --state-dir {}", shell::quoted(state.root())),
     }

@@ -12,7 +12,7 @@ use super::options::{Component, Options};
 use crate::{
     process::{self, POLL_INTERVAL},
     ready, request,
-    state::State,
+    state::StateDir,
 };
 
 /// Kubernetes' default API server port.
@@ -22,7 +22,7 @@ const KUBELET_PORT: u16 = 10250;
 /// How long a killed process's port may remain in use.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The ports of an instance, by name.
+/// The ports of a cluster, by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Ports(BTreeMap<String, u16>);
 
@@ -34,7 +34,7 @@ impl Ports {
     /// # Errors
     /// The requested API server port is in use by another process.
     pub(crate) fn choose(
-        state: &State,
+        state: &StateDir,
         names: &[String],
         nodes: &BTreeMap<u8, bool>,
         options: &Options,
@@ -89,7 +89,7 @@ impl Ports {
                          a store with several members cannot change its peer ports"
                     );
                 }
-                if let Some(port) = previous.filter(|_| name == "resources" && state.join_address().exists()) {
+                if let Some(port) = previous.filter(|_| name == "resources" && state.join_address_file().exists()) {
                     bail!("the API server's gRPC port {port} is in use, and joined nodes depend on it; free it");
                 }
                 let mut port = find_free_port()?;
@@ -109,8 +109,8 @@ impl Ports {
     }
 }
 
-/// Forgets the ports of a moved or copied instance, except the API server's if they are free.
-pub(super) fn release(state: &State) -> anyhow::Result<()> {
+/// Forgets the ports of a moved or copied cluster, except the API server's if they are free.
+pub(super) fn release(state: &StateDir) -> anyhow::Result<()> {
     let previous = state.ports()?;
     let mut ports = previous.clone();
     ports.retain(|name, port| {
@@ -124,9 +124,9 @@ fn is_fixed_peer_port(name: &str, ports: &BTreeMap<String, u16>) -> bool {
     name.ends_with("-peer") && ports.contains_key("store-2-peer")
 }
 
-/// Whether the server on `port` has this instance's CA, as a copy that was started first does.
-fn serves_a_copy(state: &State, port: u16) -> anyhow::Result<bool> {
-    let ca = state.pki().join("ca.crt");
+/// Whether the server on `port` has this cluster's CA, as a copy that was started first does.
+fn serves_a_copy(state: &StateDir, port: u16) -> anyhow::Result<bool> {
+    let ca = state.pki_dir().join("ca.crt");
     let connect = async { tokio::time::timeout(ready::CHECK_TIMEOUT, request::connect_tls(port, &ca)).await };
     Ok(matches!(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(connect), Ok(Ok(_))))
 }
@@ -171,7 +171,7 @@ fn find_free_port() -> anyhow::Result<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     const FIRST_PORT: u16 = 20_000;
     const PORT_COUNT: u16 = 9_000;
-    // Concurrent runs have adjacent pids, so space their starting points by more than an instance's number of ports.
+    // Concurrent runs have adjacent pids, so space their starting points by more than a cluster's number of ports.
     const PID_STRIDE: u32 = 97;
     let start = u16::try_from(std::process::id().wrapping_mul(PID_STRIDE) % u32::from(PORT_COUNT))?;
     for _ in 0..PORT_COUNT {
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn a_port_taken_by_another_process_is_reassigned() {
         let directory = tempfile::tempdir().unwrap();
-        let state = State::open(&directory.path().join("state")).unwrap();
+        let state = StateDir::open(&directory.path().join("state")).unwrap();
         let names = ["scheduler", "store-peer", "dns-health"].map(str::to_owned);
         let choose = || Ports::choose(&state, &names, &BTreeMap::new(), &options(&[])).unwrap();
         let before = choose();
@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn a_multi_member_store_fails_if_a_peer_port_is_taken() {
         let directory = tempfile::tempdir().unwrap();
-        let state = State::open(directory.path()).unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
         let names = ["store-peer", "store-2-peer", "store-3-peer"].map(str::to_owned);
         let choose = || Ports::choose(&state, &names, &BTreeMap::new(), &options(&[]));
         let port = choose().unwrap().get("store-3-peer").unwrap();
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn kubelets_use_the_default_port_unless_it_is_taken() {
         let directory = tempfile::tempdir().unwrap();
-        let state = State::open(&directory.path().join("state")).unwrap();
+        let state = StateDir::open(&directory.path().join("state")).unwrap();
         let names = ["kubelet-1", "kubelet-2", "kubelet-3", "kubelet-health-2"].map(str::to_owned);
         let choose = || {
             let ports = Ports::choose(&state, &names, &[(1, true), (2, false), (3, false)].into(), &options(&[]));

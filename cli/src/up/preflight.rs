@@ -10,7 +10,7 @@ use crate::{
     node::features,
     process::{self, Process},
     setting::Setting,
-    state::{Instance, State},
+    state::{LocalCluster, StateDir},
 };
 
 /// The binaries that each component runs on a node. The bus is not required, since API servers fall back to the store's
@@ -82,11 +82,10 @@ fn missing_prerequisites(
 }
 
 /// Host settings under which nodes start but do not fully work. Loads `br_netfilter` to find out whether it exists.
-pub(super) fn warnings(instance: &Instance) -> Vec<String> {
+pub(super) fn warnings(cluster: &LocalCluster) -> Vec<String> {
     let mut bridges = Vec::new();
-    bridges
-        .extend(instance.nodes.values().any(|host_network| *host_network).then(|| format!("trireme-{}", instance.id)));
-    bridges.extend(instance.nodes.values().any(|host_network| !host_network).then(|| instance.bridge()));
+    bridges.extend(cluster.nodes.values().any(|host_network| *host_network).then(|| format!("trireme-{}", cluster.id)));
+    bridges.extend(cluster.nodes.values().any(|host_network| !host_network).then(|| cluster.bridge()));
     host_warnings(&bridges)
 }
 
@@ -109,7 +108,7 @@ pub(crate) fn host_warnings(bridges: &[String]) -> Vec<String> {
 pub(crate) fn check_store(
     components: &BTreeSet<Component>,
     options: &Options,
-    state: Option<&State>,
+    state: Option<&StateDir>,
 ) -> anyhow::Result<()> {
     let has_external_store =
         options.set.iter().any(|setting| setting.service == "apiserver" && setting.flag == "etcd-servers");
@@ -136,7 +135,7 @@ pub(crate) fn check_flags(processes: &[Process], binaries: &Path, settings: &[Se
         if !process.binary.is_file() {
             bail!("{} is not built: run `cargo xtask build`", process.binary.display());
         }
-        if !settings.iter().any(|setting| setting.service == process::service(name)) {
+        if !settings.iter().any(|setting| setting.service == process::service_name(name)) {
             continue;
         }
         let output =
@@ -172,7 +171,7 @@ mod tests {
     #[test]
     fn an_api_server_without_a_store_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
-        let state = State::open(directory.path()).unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
         let check = |args: &[&str]| {
             let options = options(args);
             check_store(&options.components(), &options, Some(&state)).map_err(|error| error.to_string())

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs, io};
 use anyhow::{Context as _, bail};
 
 use super::options::Options;
-use crate::state::{self, State};
+use crate::state::{self, StateDir};
 
 /// One option on each line. Values are left out, since they may be secret.
 const OPTIONS_FILE: &str = "options";
@@ -13,7 +13,7 @@ const OPTIONS_FILE: &str = "options";
 const RETENTION_OPTIONS: [&str; 2] = ["--set recorder.retention", "--set recorder.retention-size"];
 
 /// Returns a warning if options were omitted, and fails if that would lose data.
-pub(super) fn check(state: &State, options: &Options) -> anyhow::Result<Option<String>> {
+pub(super) fn check(state: &StateDir, options: &Options) -> anyhow::Result<Option<String>> {
     if !options.only.is_empty() {
         return Ok(None);
     }
@@ -28,7 +28,7 @@ pub(super) fn check(state: &State, options: &Options) -> anyhow::Result<Option<S
 }
 
 /// Records the options of a run that starts the whole cluster.
-pub(super) fn save(state: &State, options: &Options) -> anyhow::Result<()> {
+pub(super) fn save(state: &StateDir, options: &Options) -> anyhow::Result<()> {
     if !options.only.is_empty() {
         return Ok(());
     }
@@ -39,7 +39,7 @@ pub(super) fn save(state: &State, options: &Options) -> anyhow::Result<()> {
     state::write_atomically(&state.root().join(OPTIONS_FILE), Vec::from_iter(specified).join("\n").as_bytes())
 }
 
-fn read(state: &State) -> anyhow::Result<BTreeSet<String>> {
+fn read(state: &StateDir) -> anyhow::Result<BTreeSet<String>> {
     let file = state.root().join(OPTIONS_FILE);
     match fs::read_to_string(&file) {
         Ok(text) => Ok(text.lines().map(str::to_owned).collect()),
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn omitted_options_warn_and_omitted_retention_fails() {
         let directory = tempfile::tempdir().unwrap();
-        let state = State::open(directory.path()).unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
         let up = |args: &[&str]| {
             let warning = check(&state, &options(args))?;
             save(&state, &options(args)).map(|()| warning.unwrap_or_default())

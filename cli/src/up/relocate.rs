@@ -1,6 +1,6 @@
 //! Adopts a state directory that was moved or copied.
 //!
-//! The instance's ID follows its path, so a copy never shares kernel names with its original. Everything else that
+//! The cluster's ID follows its path, so a copy never shares kernel names with its original. Everything else that
 //! still refers to the former location is discarded here; API objects, certificates, images and volumes stay.
 
 use std::{fs, path::Path};
@@ -18,7 +18,7 @@ use crate::{
     cri, down,
     process::{self, Process},
     ready, shell,
-    state::State,
+    state::StateDir,
 };
 
 /// Host directories that link container records to running containers.
@@ -27,8 +27,8 @@ const HOST_RUNTIME_DIRS: [&str; 3] = ["/run/netns", "/run/containerd", "/var/lib
 const NO_NETWORK: &str = r#"{"cniVersion": "0.3.1", "name": "none", "plugins": [{"type": "loopback"}]}"#;
 
 /// Prepares the directory for use at its current path. Must run before `instance.json` gets the new ID.
-pub(super) fn adopt(state: &State, database: Option<&database::Choice>, screen: &Screen) -> anyhow::Result<()> {
-    let stored = state.instance()?;
+pub(super) fn adopt(state: &StateDir, database: Option<&database::Backend>, screen: &Screen) -> anyhow::Result<()> {
+    let stored = state.cluster()?;
     if let Some(stored) = &stored
         && !state.ports()?.is_empty()
     {
@@ -38,7 +38,7 @@ pub(super) fn adopt(state: &State, database: Option<&database::Choice>, screen: 
         return Ok(());
     }
     ensure!(
-        process::started_from(state.root())?.is_empty(),
+        process::find_by_state_dir(state.root())?.is_empty(),
         "a cluster whose state directory was moved or deleted from this path is still running; \
          stop it with `trireme down --state-dir {}`",
         shell::quoted(state.root())
@@ -56,11 +56,11 @@ pub(super) fn adopt(state: &State, database: Option<&database::Choice>, screen: 
 /// the original's running Pods, whose networks the kubelet would otherwise tear down.
 pub(super) fn reset_node(plan: &Plan<'_>, n: u8, runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
     let state = plan.state;
-    let cni = state.node(n).join("cni");
+    let cni = state.node_dir(n).join("cni");
     let names = fs::read_dir(&cni).into_iter().flatten().flatten().filter_map(|e| e.file_name().into_string().ok());
     let ids = names.filter_map(|name| Some(name.strip_prefix("10-trireme-")?.strip_suffix(".conflist")?.to_owned()));
     let former_ids: Vec<String> =
-        ids.filter(|id| *id != plan.instance.id && u32::from_str_radix(id, 16).is_ok()).collect();
+        ids.filter(|id| *id != plan.cluster.id && u32::from_str_radix(id, 16).is_ok()).collect();
     if former_ids.is_empty() {
         return Ok(());
     }
@@ -80,7 +80,7 @@ pub(super) fn reset_node(plan: &Plan<'_>, n: u8, runtime: &tokio::runtime::Runti
     fs::remove_file(&placeholder)?;
     result?;
     for id in former_ids {
-        let addresses = state.node(n).join(format!("ipam/trireme-{id}"));
+        let addresses = state.node_dir(n).join(format!("ipam/trireme-{id}"));
         if addresses.exists() {
             fs::remove_dir_all(addresses)?;
         }
@@ -90,7 +90,7 @@ pub(super) fn reset_node(plan: &Plan<'_>, n: u8, runtime: &tokio::runtime::Runti
 }
 
 /// Starts containerd in a mount namespace in which the host looks freshly booted.
-fn start_isolated(containerd: &Process, state: &State) -> anyhow::Result<()> {
+fn start_isolated(containerd: &Process, state: &StateDir) -> anyhow::Result<()> {
     let start = || {
         let none: Option<&str> = None;
         // This affects only the calling thread and the processes it starts.

@@ -10,12 +10,12 @@ use std::{
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::options::state_flag;
+use super::options::state_dir_flag;
 use crate::{
     binaries,
     process::{self, Process, ReadinessCheck},
     shell,
-    state::State,
+    state::StateDir,
     terminal,
 };
 
@@ -76,7 +76,7 @@ impl Screen {
     /// Prints the processes and the commands to try next.
     pub(crate) fn summary(
         &self,
-        state: &State,
+        state: &StateDir,
         processes: &[Process],
         server: &str,
         network_summary: &str,
@@ -88,7 +88,7 @@ impl Screen {
             let pid = process::pid(state, &process.name)?.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
             lines.push(format!("{:<16} {pid:>8}  {}", process.name, process.ready));
         }
-        lines.push(format!("\nReady in {:.1} s. Logs are in {}.", elapsed.as_secs_f64(), state.logs().display()));
+        lines.push(format!("\nReady in {:.1} s. Logs are in {}.", elapsed.as_secs_f64(), state.log_dir().display()));
         if process::pid(state, "apiserver")?.is_some() {
             lines.push(format!("The API server is at {server}."));
         }
@@ -96,7 +96,7 @@ impl Screen {
         let binary = std::env::current_exe().context("failed to locate the trireme binary")?;
         let on_path = binaries::find("trireme").and_then(|found| found.canonicalize().ok()).as_ref() == Some(&binary);
         let trireme = if on_path { "trireme".to_owned() } else { shell::quoted(&binary) };
-        let flag = state_flag(state);
+        let flag = state_dir_flag(state);
         lines.extend([
             "\nNext steps:".to_owned(),
             format!("  export KUBECONFIG={}", shell::quoted(&state.kubeconfig())),

@@ -10,13 +10,13 @@ use crate::{
     bus,
     node::Containerd,
     process::{HIGH_PRIORITY, Process, ReadinessCheck},
-    state::{Instance, State},
+    state::{LocalCluster, StateDir},
 };
 
 /// The inputs to the processes' arguments.
 pub(crate) struct Plan<'a> {
-    pub(crate) state: &'a State,
-    pub(crate) instance: &'a Instance,
+    pub(crate) state: &'a StateDir,
+    pub(crate) cluster: &'a LocalCluster,
     pub(crate) ports: &'a Ports,
     pub(crate) pki: &'a Pki,
     pub(super) store: &'a StoreIdentity,
@@ -43,7 +43,7 @@ const RECORDER_FLAGS: [&str; 5] = [
 ];
 
 /// The name of a store port: `store`, `store-2`, … (clients), `store-peer`, …, `store-health`, ….
-pub(crate) fn store_port(n: u8, role: &str) -> String {
+pub(crate) fn store_port_name(n: u8, role: &str) -> String {
     match (n, role) {
         (1, "") => "store".to_owned(),
         (1, role) => format!("store-{role}"),
@@ -66,7 +66,7 @@ pub(crate) fn port_names(store_members: u8, workers: u8, nodes: impl Iterator<It
     }
     names.extend((1..=workers).map(worker_name));
     for n in 1..=store_members {
-        names.extend(["", "peer", "health"].map(|role| store_port(n, role)));
+        names.extend(["", "peer", "health"].map(|role| store_port_name(n, role)));
     }
     for n in nodes {
         let ports = ["kubelet", "kubelet-health", "proxy", "network", "local-path", "containerd-stream"];
@@ -98,7 +98,7 @@ impl Plan<'_> {
 
     /// Without nodes no Pods compete for the CPU, and `up` may lack the privilege to raise a priority.
     fn control_plane_niceness(&self) -> i8 {
-        if self.instance.nodes.is_empty() { 0 } else { HIGH_PRIORITY }
+        if self.cluster.nodes.is_empty() { 0 } else { HIGH_PRIORITY }
     }
 
     /// The flags that every service takes.
@@ -118,9 +118,9 @@ impl Plan<'_> {
 
     pub(crate) fn nats(&self) -> anyhow::Result<Process> {
         let port = self.ports.get("nats")?;
-        let members: Vec<String> = (1..=self.instance.store_members).map(|n| format!("store-{n}")).collect();
+        let members: Vec<String> = (1..=self.cluster.store_members).map(|n| format!("store-{n}")).collect();
         let text = bus::configuration(self.pki, &format!("127.0.0.1:{port}"), &members, &[])?;
-        let file = self.state.pki().join("nats.conf");
+        let file = self.state.pki_dir().join("nats.conf");
         fs::write(&file, text).with_context(|| file.display().to_string())?;
         Ok(Process {
             name: "nats".to_owned(),
@@ -148,8 +148,8 @@ impl Plan<'_> {
 
     pub(crate) fn store(&self, n: u8) -> anyhow::Result<Process> {
         let url = |port: u16| format!("https://127.0.0.1:{port}");
-        let (client, peer) = (self.ports.get(&store_port(n, ""))?, self.ports.get(&store_port(n, "peer"))?);
-        let health = self.ports.get(&store_port(n, "health"))?;
+        let (client, peer) = (self.ports.get(&store_port_name(n, ""))?, self.ports.get(&store_port_name(n, "peer"))?);
+        let health = self.ports.get(&store_port_name(n, "health"))?;
         let pair = self.pki.issue(&Identity::store_member(&format!("store-{n}"), &[]))?;
         let Pair { cert, key } = &pair;
         let ca = self.pki.ca_file(CaName::Store);
@@ -159,7 +159,7 @@ impl Plan<'_> {
         let advertised = peer_urls.get(usize::from(n) - 1).context("store.json lacks a member")?;
         let mut arguments = vec![
             format!("--name=store-{n}"),
-            format!("--data-dir={}", self.state.data(&format!("store-{n}")).display()),
+            format!("--data-dir={}", self.state.data_dir(&format!("store-{n}")).display()),
             format!("--listen-client-urls={}", url(client)),
             format!("--advertise-client-urls={}", url(client)),
             format!("--listen-peer-urls={}", url(peer)),
@@ -182,13 +182,13 @@ impl Plan<'_> {
     pub(crate) fn apiserver(&self) -> anyhow::Result<Process> {
         let port = self.ports.get("apiserver")?;
         let issue = |identity: &Identity| self.pki.issue(identity);
-        let serving = issue(&apiserver_identity(self.instance))?;
+        let serving = issue(&apiserver_identity(self.cluster))?;
         let store = issue(&Identity::apiserver_store_client())?;
         let kubelet = issue(&Identity::apiserver_kubelet_client())?;
         let front_proxy = issue(&Identity::front_proxy_client())?;
         let cluster_ca = self.pki.ca_file(CaName::Cluster);
-        let stores = (1..=self.instance.store_members)
-            .map(|n| Ok(format!("https://127.0.0.1:{}", self.ports.get(&store_port(n, ""))?)))
+        let stores = (1..=self.cluster.store_members)
+            .map(|n| Ok(format!("https://127.0.0.1:{}", self.ports.get(&store_port_name(n, ""))?)))
             .collect::<anyhow::Result<Vec<_>>>()?;
         let mut arguments = vec![
             format!("--etcd-servers={}", stores.join(",")),
@@ -198,7 +198,7 @@ impl Plan<'_> {
             "--bind-address=0.0.0.0".to_owned(),
             format!("--secure-port={port}"),
             format!("--resources-port={}", self.ports.get("resources")?),
-            format!("--advertise-address={}", self.instance.host_address()),
+            format!("--advertise-address={}", self.cluster.host_address()),
             format!("--tls-cert-file={}", serving.cert.display()),
             format!("--tls-private-key-file={}", serving.key.display()),
             format!("--client-ca-file={}", cluster_ca.display()),
@@ -226,7 +226,7 @@ impl Plan<'_> {
         arguments.extend(self.bus_flags(&store)?);
         if self.has_recorder {
             let recorder = self.ports.get("recorder")?;
-            arguments.extend(crate::pki::audit::configure(self.pki, &self.state.pki(), "127.0.0.1", recorder)?);
+            arguments.extend(crate::pki::audit::configure(self.pki, &self.state.pki_dir(), "127.0.0.1", recorder)?);
             arguments.extend(RECORDER_FLAGS.map(str::to_owned));
         }
         Ok(self.process("apiserver", "apiserver", arguments, ReadinessCheck::Https(port, cluster_ca)))
@@ -264,7 +264,7 @@ impl Plan<'_> {
         arguments.extend([
             // Not the hostname, which may change.
             "--hostname-override=host".to_owned(),
-            format!("--bind-address={}", self.instance.host_address()),
+            format!("--bind-address={}", self.cluster.host_address()),
             format!("--port={}", self.ports.get("dns")?),
             "--cluster-dns=10.96.0.10".to_owned(),
             "--cluster-domain=cluster.local".to_owned(),
@@ -281,7 +281,7 @@ impl Plan<'_> {
         let cluster_ca = self.pki.ca_file(CaName::Cluster);
         let mut arguments = self.client_flags(&identity, LOOPBACK)?;
         arguments.extend([
-            format!("--bind-address={}", self.instance.host_address()),
+            format!("--bind-address={}", self.cluster.host_address()),
             format!("--secure-port={}", self.ports.get("metrics-server")?),
             format!("--tls-cert-file={}", serving.cert.display()),
             format!("--tls-private-key-file={}", serving.key.display()),
@@ -320,7 +320,8 @@ impl Plan<'_> {
 
     /// The flags that connect a component to the API server at `host`: its kubeconfig and the gRPC endpoint.
     pub(crate) fn client_flags(&self, identity: &Identity, host: Ipv4Addr) -> anyhow::Result<Vec<String>> {
-        let kubeconfig = crate::pki::issue_component(self.pki, &self.state.pki(), &self.server_url(host)?, identity)?;
+        let kubeconfig =
+            crate::pki::issue_component(self.pki, &self.state.pki_dir(), &self.server_url(host)?, identity)?;
         Ok(vec![
             format!("--kubeconfig={}", kubeconfig.display()),
             format!("--resources-endpoint={}", self.grpc_url(host)?),
@@ -329,6 +330,6 @@ impl Plan<'_> {
 }
 
 /// The API server's identity, with every address at which this host and the nodes reach it.
-pub(crate) fn apiserver_identity(instance: &Instance) -> Identity {
-    Identity::apiserver(&[instance.host_address().to_string()], "10.96.0.1", "cluster.local")
+pub(crate) fn apiserver_identity(cluster: &LocalCluster) -> Identity {
+    Identity::apiserver(&[cluster.host_address().to_string()], "10.96.0.1", "cluster.local")
 }

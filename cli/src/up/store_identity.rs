@@ -1,12 +1,12 @@
 //! The flags that the store derives its cluster and member IDs from. They are recorded once, in `store.json`, because
-//! the instance's ID and ports change when its state directory is moved or copied.
+//! the cluster's ID and ports change when its state directory is moved or copied.
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::services::store_port;
-use crate::state::{self, Instance, State};
+use super::services::store_port_name;
+use crate::state::{self, LocalCluster, StateDir};
 
 /// The store's bootstrap flags.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,19 +24,20 @@ struct Member {
 }
 
 impl StoreIdentity {
-    /// Reads the recorded identity, or records the one that follows from the instance's ports and data.
-    pub(super) fn open(state: &State, instance: &Instance) -> anyhow::Result<Self> {
+    /// Reads the recorded identity, or records the one that follows from the cluster's ports and data.
+    pub(super) fn open(state: &StateDir, cluster: &LocalCluster) -> anyhow::Result<Self> {
         let file = state.root().join("store.json");
         if let Some(recorded) = state::read_json(&file)? {
             return Ok(recorded);
         }
         let ports = state.ports()?;
-        let url = |n| ports.get(&store_port(n, "peer")).map(|port| format!("https://127.0.0.1:{port}"));
-        let peer_urls: Option<Vec<_>> = (1..=instance.store_members).map(url).collect();
+        let url = |n| ports.get(&store_port_name(n, "peer")).map(|port| format!("https://127.0.0.1:{port}"));
+        let peer_urls: Option<Vec<_>> = (1..=cluster.store_members).map(url).collect();
         let peer_urls = peer_urls.context("ports.json lacks a peer port of the store")?;
-        let mut token = format!("trireme-{}", instance.id);
+        let mut token = format!("trireme-{}", cluster.id);
         // A damaged file is left for the store to report.
-        let member = |n| state::read_json::<Member>(&state.data(&format!("store-{n}")).join("member")).ok().flatten();
+        let member =
+            |n| state::read_json::<Member>(&state.data_dir(&format!("store-{n}")).join("member")).ok().flatten();
         if let Some((url, id)) = peer_urls.iter().zip(1..).find_map(|(url, n)| Some((url, member(n)?.member_id)))
             && member_id(url, &token) != id
         {

@@ -20,7 +20,7 @@ pub(super) async fn cite_preceding_change(
     facts: &Facts,
     diagnosis: Diagnosis,
 ) -> Diagnosis {
-    if !client::is_installed(resources) || diagnosis.component == Component::Recorder {
+    if !client::has_recorder(resources) || diagnosis.component == Component::Recorder {
         return diagnosis;
     }
     let objects = related_objects(facts, &diagnosis);

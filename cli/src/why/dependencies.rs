@@ -17,7 +17,7 @@ pub(super) fn defines_kind(manifests: &[Value], api_version: &str, kind: &str) -
 }
 
 /// Whether the rejection is about a missing object that one of the manifests creates: `namespaces "shop" not found`.
-pub(super) fn creates_missing(manifests: &[Value], rejection: &str) -> bool {
+pub(super) fn creates_missing_object(manifests: &[Value], rejection: &str) -> bool {
     manifests.iter().any(|object| {
         let kind = object["kind"].as_str().unwrap_or_default().to_lowercase();
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
@@ -48,7 +48,7 @@ mod tests {
             (r#"pods "web-" is forbidden: no PriorityClass with name low was found"#, false),
             (r#"secrets "shop" not found"#, false),
         ] {
-            assert_eq!(creates_missing(&created, rejection), is_created, "{rejection}");
+            assert_eq!(creates_missing_object(&created, rejection), is_created, "{rejection}");
         }
     }
 

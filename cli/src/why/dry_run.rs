@@ -113,7 +113,7 @@ async fn explain_at(api: &Api, resources: &Resources, subject: Subject, objects:
     let (request, result) = create_or_patch(api, resource, &subject, manifest).await;
     let desired = match result {
         Ok(desired) => desired,
-        Err(Outcome::Refused(status)) if dependencies::creates_missing(earlier_objects, &status.message) => {
+        Err(Outcome::Refused(status)) if dependencies::creates_missing_object(earlier_objects, &status.message) => {
             return validate_in_default_namespace(api, resource, subject, manifest).await;
         }
         Err(outcome) => return diagnose_failed(api, subject, request, outcome).await,
@@ -246,7 +246,7 @@ async fn check_pod_template(api: &Api, subject: &Subject, manifest: &Value, obje
     // whole file is applied.
     if status.code != 403
         || status.message.contains(" cannot create resource ")
-        || dependencies::creates_missing(objects, &status.message)
+        || dependencies::creates_missing_object(objects, &status.message)
     {
         return None;
     }
@@ -261,7 +261,7 @@ fn display_name(subject: &Subject) -> String {
 
 async fn diagnose_failed(api: &Api, subject: Subject, request: String, outcome: Outcome) -> Diagnosis {
     let mut facts = Facts::new(Timestamp::now(), subject);
-    facts.expired = api.expired.clone();
+    facts.expired = api.expired_credential.clone();
     facts.failing = gather::failing_checks(api).await;
     facts.calls.push(Call { request, purpose: Purpose::Try, outcome });
     diagnose(&facts)

@@ -27,7 +27,7 @@ struct RelatedList {
 pub(super) async fn facts(api: &Api, resource: &Resource, namespace: &str, name: &str) -> Facts {
     let subject = Subject { kind: resource.kind.clone(), namespace: namespace.to_owned(), name: name.to_owned() };
     let mut facts = Facts::new(Timestamp::now(), subject);
-    facts.expired = api.expired.clone();
+    facts.expired = api.expired_credential.clone();
     let path = resource.path(namespace, name);
     let uncached = format!("{path}?timeout=4s");
     let (result, failing) = tokio::join!(api.get(&uncached), failing_checks(api));

@@ -17,7 +17,7 @@ use jiff::Timestamp;
 use trireme_diagnosis::{Call, Component, Diagnosis, Facts, Outcome, Purpose, Subject, diagnose};
 use trireme_machinery::names;
 
-use crate::access::{Access, Api, Resources};
+use crate::access::{Api, ConnectionFlags, Resources};
 use crate::{manifests, terminal};
 
 /// The command line.
@@ -36,7 +36,7 @@ pub(crate) struct Options {
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
-    access: Access,
+    access: ConnectionFlags,
 }
 
 /// Output format.
@@ -127,7 +127,7 @@ pub(crate) fn check_path_segment(field: &str, segment: &str) -> anyhow::Result<(
 async fn diagnose_unreachable(outcome: Outcome, request: &str, api: Option<&Api>) -> Diagnosis {
     let mut facts = Facts::new(Timestamp::now(), Subject { kind: "the request".to_owned(), ..Subject::default() });
     if let Some(api) = api {
-        facts.expired = api.expired.clone();
+        facts.expired = api.expired_credential.clone();
         facts.failing = gather::failing_checks(api).await;
     }
     facts.calls.push(Call { request: request.to_owned(), purpose: Purpose::Subject, outcome });
@@ -164,7 +164,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         for (token, reason) in [(None, "Unreachable"), (Some("a\nb"), "KubeconfigInvalid")] {
             let token = token.map(str::to_owned);
-            let access = Access { kubeconfig: Some(file.clone()), token, ..Access::default() };
+            let access = ConnectionFlags { kubeconfig: Some(file.clone()), token, ..ConnectionFlags::default() };
             let options = Options {
                 object: vec!["pod/a".into()],
                 filename: Vec::new(),

@@ -36,7 +36,7 @@ impl FrontProxy {
     /// # Errors
     /// 401 for any other client.
     pub fn verify(&self, request: &Request<'_>) -> Result<(), Status> {
-        let proxy = self.client_ca.verify_client(request.chain).map_err(|_| unauthorized())?;
+        let proxy = self.client_ca.verify_client(request.peer_certificates).map_err(|_| unauthorized())?;
         let is_allowed = self.allowed_names.is_empty() || self.allowed_names.contains(&proxy.common_name);
         if is_allowed { Ok(()) } else { Err(unauthorized()) }
     }

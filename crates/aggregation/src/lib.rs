@@ -23,4 +23,4 @@ pub use authorization::{Access, ResourceAccess, authorize};
 pub use front_proxy::FrontProxy;
 pub use group::{ApiGroup, Path};
 pub use register::Registrar;
-pub use server::{Handler, Listener, Request, Response, method_not_allowed, parameter};
+pub use server::{Handler, Listener, Request, Response, method_not_allowed, query_param};

@@ -48,7 +48,7 @@ pub struct Request<'a> {
     /// The method, URI and headers.
     pub head: Parts,
     /// The client's certificates, not verified.
-    pub chain: &'a [CertificateDer<'static>],
+    pub peer_certificates: &'a [CertificateDer<'static>],
     body: hyper::body::Incoming,
 }
 
@@ -144,7 +144,7 @@ impl Listener {
 
 /// The first value of a query parameter.
 #[must_use]
-pub fn parameter(request: &Parts, name: &str) -> Option<String> {
+pub fn query_param(request: &Parts, name: &str) -> Option<String> {
     let mut parameters = url::form_urlencoded::parse(request.uri.query()?.as_bytes());
     parameters.find(|(key, _)| key == name).map(|(_, value)| value.into_owned())
 }
@@ -161,7 +161,7 @@ async fn serve_connection<H: Handler>(connection: Connection, handler: Arc<H>) {
     let service = service_fn(move |request: http::Request<hyper::body::Incoming>| async move {
         let (head, body) = request.into_parts();
         let span = server_span(H::SPAN, &head);
-        Ok::<_, Infallible>(respond(handler, Request { head, chain, body }).instrument(span).await)
+        Ok::<_, Infallible>(respond(handler, Request { head, peer_certificates: chain, body }).instrument(span).await)
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);

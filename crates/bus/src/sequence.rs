@@ -66,7 +66,7 @@ pub enum Missing {
         /// The last missing revision.
         to: i64,
     },
-    /// The head timeout expired. Follow the store's watch while [`Sequence::silent`] is true.
+    /// The head timeout expired. Follow the store's watch while [`Sequence::is_head_overdue`] is true.
     Silent,
 }
 
@@ -168,7 +168,7 @@ impl Sequence {
             self.oldest_target = Some((to, now));
             return Some(Missing::Gap { from: self.delivered + 1, to });
         }
-        if self.silent(now) && !self.timeout_reported {
+        if self.is_head_overdue(now) && !self.timeout_reported {
             self.timeout_reported = true;
             return Some(Missing::Silent);
         }
@@ -186,7 +186,7 @@ impl Sequence {
 
     /// Whether no head has arrived for [`HEAD_TIMEOUT`].
     #[must_use]
-    pub fn silent(&self, now: Instant) -> bool {
+    pub fn is_head_overdue(&self, now: Instant) -> bool {
         now.duration_since(self.last_head) >= HEAD_TIMEOUT
     }
 
@@ -236,6 +236,14 @@ pub const BEHIND: Duration = MAX_LAG;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `HEAD_TIMEOUT`")]
 pub const SILENCE: Duration = HEAD_TIMEOUT;
+
+impl Sequence {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `is_head_overdue`")]
+    pub fn silent(&self, now: Instant) -> bool {
+        self.is_head_overdue(now)
+    }
+}
 
 #[cfg(test)]
 mod tests {
@@ -338,7 +346,7 @@ mod tests {
         assert_eq!(seq.due(now + 2 * HEAD_TIMEOUT), None);
         assert_eq!(seq.deadline(), None);
         seq.head(&head(1, 11), now + 3 * HEAD_TIMEOUT);
-        assert!(!seq.silent(now + 3 * HEAD_TIMEOUT));
+        assert!(!seq.is_head_overdue(now + 3 * HEAD_TIMEOUT));
         assert_eq!(seq.due(now + 4 * HEAD_TIMEOUT), Some(Missing::Silent));
     }
 

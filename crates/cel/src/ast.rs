@@ -41,7 +41,7 @@ pub(crate) struct Expr {
     /// recurse.
     pub(crate) height: u16,
     /// The number of nodes in the subtree, including this one.
-    pub(crate) count: u32,
+    pub(crate) node_count: u32,
 }
 
 #[derive(Debug, Clone)]
@@ -112,10 +112,10 @@ pub(crate) struct Field {
 #[derive(Debug, Clone)]
 pub(crate) struct Fold {
     pub(crate) range: Expr,
-    /// The name of the element or, if `second` is set, of the index or key.
+    /// The name of the element or, if `second_variable` is set, of the index or key.
     pub(crate) variable: Arc<str>,
     /// Names the element or value in two-variable macros.
-    pub(crate) second: Option<Arc<str>>,
+    pub(crate) second_variable: Option<Arc<str>>,
     pub(crate) accumulator: Arc<str>,
     pub(crate) init: Expr,
     pub(crate) condition: Expr,
@@ -125,13 +125,13 @@ pub(crate) struct Fold {
 
 impl Expr {
     pub(crate) fn new(at: u32, kind: Kind) -> Self {
-        let mut expr = Self { at, kind, ty: Type::Dyn, height: 1, count: 1 };
+        let mut expr = Self { at, kind, ty: Type::Dyn, height: 1, node_count: 1 };
         let (mut height, mut count) = (0, 1_u32);
         expr.for_each_child(&mut |child| {
             height = child.height.max(height);
-            count = count.saturating_add(child.count);
+            count = count.saturating_add(child.node_count);
         });
-        (expr.height, expr.count) = (height.saturating_add(1), count);
+        (expr.height, expr.node_count) = (height.saturating_add(1), count);
         expr
     }
 

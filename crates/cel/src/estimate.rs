@@ -251,7 +251,7 @@ impl Estimator<'_> {
         };
         let keys = element(range.entry_sizes.map(|(key, _)| key), if is_list { "@indices" } else { "@keys" });
         let values = element(range.entry_sizes.map(|(_, value)| value), if is_list { "@items" } else { "@values" });
-        match &fold.second {
+        match &fold.second_variable {
             Some(second) => {
                 self.locals.push((fold.variable.to_string(), keys));
                 self.locals.push((second.to_string(), values));

@@ -122,7 +122,9 @@ impl<'a> Evaluator<'a> {
                     _ => Err(Error::no_such_overload()),
                 }
             }
-            Node::Call { function, matching, args, has_pattern } => self.call(function, matching, args, *has_pattern),
+            Node::Call { function, overloads: matching, args, has_pattern } => {
+                self.call(function, matching, args, *has_pattern)
+            }
             Node::List(items) => {
                 let items = self.eval_items(items);
                 let items = self.charge_unless_fatal(LIST_COST, items)?;
@@ -314,7 +316,7 @@ impl<'a> Evaluator<'a> {
         nodes: &'a [Node],
         has_pattern: bool,
     ) -> Result<Value, Error> {
-        let stops_early = has_pattern || function.stops_early(matching.len(), nodes.len());
+        let stops_early = has_pattern || function.stops_on_arg_error(matching.len(), nodes.len());
         let (mut args, mut sizes, mut first_error) =
             (Vec::with_capacity(nodes.len()), Vec::with_capacity(nodes.len()), None);
         for node in nodes {
@@ -347,7 +349,7 @@ impl<'a> Evaluator<'a> {
         };
         self.meter.charge(cost)?;
         let overload = overload?;
-        let result = match (overload.search, args.as_slice()) {
+        let result = match (overload.regex_search, args.as_slice()) {
             (Some(search), [_, Value::String(text), ..]) => {
                 // As upstream, compiling adds no cost to the search, so only the deadline bounds it.
                 self.meter.check_interrupt()?;

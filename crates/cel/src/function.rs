@@ -51,7 +51,7 @@ pub(crate) struct Function {
 #[derive(Clone)]
 pub(crate) struct Overload {
     /// Whether it is called as `target.function(…)`.
-    pub(crate) member: bool,
+    pub(crate) is_member: bool,
     /// The parameter types, target first. A [`Type::Param`] matches any type, and the same type wherever it is
     /// repeated.
     pub(crate) params: Vec<Type>,
@@ -60,7 +60,7 @@ pub(crate) struct Overload {
     /// The implementation.
     pub(crate) body: Body,
     /// The implementation to use instead if it searches for a regular expression.
-    pub(crate) search: Option<Search>,
+    pub(crate) regex_search: Option<Search>,
     /// The cost of a call.
     pub(crate) cost: CostFn,
     /// The maximum result size from the argument sizes; `None` if it is unknown or the result has no size.
@@ -90,9 +90,9 @@ impl Function {
 
     /// Makes the last added overload search for the regular expression in its second argument.
     #[must_use]
-    pub(crate) fn with_search(mut self, search: Search) -> Self {
+    pub(crate) fn with_regex_search(mut self, search: Search) -> Self {
         if let Some(last) = self.overloads.last_mut() {
-            last.search = Some(search);
+            last.regex_search = Some(search);
         }
         self
     }
@@ -132,14 +132,23 @@ impl Function {
 
     /// Whether a call stops at the first failing argument, without evaluating the rest. cel-go does so except for
     /// operators, and for functions of up to two arguments that the checker resolved to one overload.
-    pub(crate) fn stops_early(&self, overload_count: usize, arg_count: usize) -> bool {
+    pub(crate) fn stops_on_arg_error(&self, overload_count: usize, arg_count: usize) -> bool {
         arg_count > 2 || self.name == "format" || (overload_count > 1 && !self.name.starts_with(['_', '@', '!', '-']))
     }
 
     fn add_overload(mut self, member: bool, params: &[Type], result: Type, body: Body) -> Self {
         let params = params.to_vec();
         let cost: CostFn = |_| 1;
-        let overload = Overload { member, params, result, body, search: None, cost, result_size: None, estimate: None };
+        let overload = Overload {
+            is_member: member,
+            params,
+            result,
+            body,
+            regex_search: None,
+            cost,
+            result_size: None,
+            estimate: None,
+        };
         self.overloads.push(overload);
         self
     }
@@ -148,7 +157,7 @@ impl Function {
 impl fmt::Debug for Overload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Overload")
-            .field("member", &self.member)
+            .field("member", &self.is_member)
             .field("params", &self.params)
             .field("result", &self.result)
             .finish_non_exhaustive()

@@ -108,7 +108,7 @@ pub(crate) enum Node {
     },
     Call {
         function: Arc<Function>,
-        matching: Vec<usize>,
+        overloads: Vec<usize>,
         args: Vec<Node>,
         /// Whether it searches for a literal regular expression.
         has_pattern: bool,
@@ -322,9 +322,9 @@ impl Planner {
         }
         let has_constant_args = CONVERSIONS.contains(&function.name) && matches!(args.as_slice(), [Node::Constant(_)]);
         let is_literal = matches!(args.get(1), Some(Node::Constant(Value::String(_))));
-        let takes_regex = function.overloads.iter().any(|overload| overload.search.is_some());
+        let takes_regex = function.overloads.iter().any(|overload| overload.regex_search.is_some());
         let has_pattern = takes_regex && is_literal;
-        Node::Call { function: function.clone(), matching: matching.clone(), args, has_pattern }
+        Node::Call { function: function.clone(), overloads: matching.clone(), args, has_pattern }
             .constant_fold(has_constant_args)
     }
 
@@ -344,14 +344,14 @@ impl Planner {
         self.locals.push(fold.accumulator.clone());
         let outer_len = self.locals.len();
         self.locals.push(fold.variable.clone());
-        self.locals.extend(fold.second.clone());
+        self.locals.extend(fold.second_variable.clone());
         let (condition, step) = (self.plan(&fold.condition), self.plan(&fold.step));
         self.locals.truncate(outer_len);
         let result = self.plan(&fold.result);
         self.locals.pop();
         Node::Fold(Box::new(FoldNode {
             range,
-            has_two_variables: fold.second.is_some(),
+            has_two_variables: fold.second_variable.is_some(),
             init,
             condition,
             step,

@@ -100,7 +100,7 @@ impl Client {
 
     /// Whether the server supports fences, and so rejects writes under a shard lease that has moved.
     #[must_use]
-    pub fn fences(&self) -> bool {
+    pub fn supports_fencing(&self) -> bool {
         self.inner.grpc.as_ref().is_some_and(Transport::supports_fences)
     }
 
@@ -144,7 +144,7 @@ impl Client {
     pub async fn request(&self, mut request: Request) -> Result<Response, Error> {
         request.fence = request.fence.or_else(context::current_fence);
         self.throttle().await;
-        if request.writes() {
+        if request.is_write() {
             context::check_lease()?;
         }
         let (span, trace) = start_span(&request);
@@ -157,7 +157,7 @@ impl Client {
                 for warning in self.warnings_to_log(response) {
                     tracing::warn!(verb = request.verb, resource = request.resource.plural, "{warning}");
                 }
-                if request.writes() {
+                if request.is_write() {
                     record_write(&request, response);
                 }
             }
@@ -211,7 +211,7 @@ fn start_span(request: &Request) -> (tracing::Span, Option<TraceParent>) {
     let parent = match trireme_telemetry::current() {
         _ if context::is_untraced() => return (tracing::Span::none(), None),
         Some(_) => Parent::Current,
-        None if context::is_quiet() && request.writes() => Parent::Root,
+        None if context::is_span_skipped() && request.is_write() => Parent::Root,
         None => return (tracing::Span::none(), None),
     };
     let verb = match request.verb {
@@ -266,6 +266,16 @@ fn record_write(request: &Request, response: &Response) {
         key: ObjectKey::new(&request.namespace, name),
         effect,
     });
+}
+
+// === Deprecated aliases ===
+
+impl Client {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `supports_fencing`")]
+    pub fn fences(&self) -> bool {
+        self.supports_fencing()
+    }
 }
 
 #[cfg(test)]

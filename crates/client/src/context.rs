@@ -92,7 +92,7 @@ pub(crate) fn is_untraced() -> bool {
     SCOPE.try_with(|scope| scope.untraced).unwrap_or(false)
 }
 
-pub(crate) fn is_quiet() -> bool {
+pub(crate) fn is_span_skipped() -> bool {
     SCOPE.try_with(|scope| scope.quiet).unwrap_or(false)
 }
 

@@ -9,7 +9,7 @@ pub const LOCAL_PATH_DRIVER: &str = "local-path.trireme.io";
 
 /// The name of a volume in a Node's `volumesAttached` and `volumesInUse`.
 #[must_use]
-pub fn unique_name(driver: &str, handle: &str) -> String {
+pub fn unique_volume_name(driver: &str, handle: &str) -> String {
     format!("kubernetes.io/csi/{driver}^{handle}")
 }
 
@@ -25,7 +25,7 @@ pub fn requires_attachment(driver: Option<&CSIDriver>) -> bool {
     driver.and_then(|driver| driver.spec.attach_required).unwrap_or(true)
 }
 
-/// Whether the attach/detach controller allows a node to mount the volume with this [`unique_name`].
+/// Whether the attach/detach controller allows a node to mount the volume with this [`unique_volume_name`].
 #[must_use]
 pub fn is_attached(node: &Node, volume: &str) -> bool {
     node.status
@@ -34,7 +34,7 @@ pub fn is_attached(node: &Node, volume: &str) -> bool {
         .any(|attached| attached.name == volume)
 }
 
-/// Whether a node has mounted the volume with this [`unique_name`], or is about to.
+/// Whether a node has mounted the volume with this [`unique_volume_name`], or is about to.
 #[must_use]
 pub fn is_in_use(node: &Node, volume: &str) -> bool {
     node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten()).any(|name| name == volume)

@@ -49,7 +49,7 @@ impl ServiceAccounts {
     pub fn client(&self, namespace: &str, name: &str) -> Client {
         let api = self.requester.namespaced(namespace);
         let account = Account { api, namespace: namespace.to_owned(), name: name.to_owned() };
-        self.anonymous.with_bearer(Bearer::requested(account))
+        self.anonymous.with_bearer(Bearer::from_issuer(account))
     }
 }
 

@@ -16,7 +16,7 @@ pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 /// The node that the scheduler chose for a claim's volume to be provisioned on.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// Predates `storageClassName`, and overrides it.
-pub const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
+pub const BETA_STORAGE_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
 /// The value of an annotation.
 #[must_use]
@@ -33,14 +33,14 @@ pub fn annotate(meta: &mut ObjectMeta, key: &str, value: &str) {
 #[must_use]
 pub fn claim_class(claim: &PersistentVolumeClaim) -> &str {
     let field = || claim.spec.as_ref()?.storage_class_name.as_deref();
-    annotation(&claim.metadata, BETA_CLASS).or_else(field).unwrap_or_default()
+    annotation(&claim.metadata, BETA_STORAGE_CLASS).or_else(field).unwrap_or_default()
 }
 
 /// The name of a volume's StorageClass; empty if it has none.
 #[must_use]
 pub fn volume_class(volume: &PersistentVolume) -> &str {
     let field = || volume.spec.as_ref()?.storage_class_name.as_deref();
-    annotation(&volume.metadata, BETA_CLASS).or_else(field).unwrap_or_default()
+    annotation(&volume.metadata, BETA_STORAGE_CLASS).or_else(field).unwrap_or_default()
 }
 
 /// The volume that a claim names.
@@ -57,7 +57,7 @@ pub fn delays_binding(class: &StorageClass) -> bool {
 
 /// The size that a claim requests.
 #[must_use]
-pub fn requested(claim: &PersistentVolumeClaim) -> Quantity {
+pub fn requested_size(claim: &PersistentVolumeClaim) -> Quantity {
     let size = || claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage");
     size().and_then(|size| Quantity::parse(&size.0).ok()).unwrap_or_default()
 }
@@ -90,7 +90,7 @@ pub fn same_volume_mode(volume: &PersistentVolume, claim: &PersistentVolumeClaim
 /// Why the volume cannot serve the claim, with upstream's message. A volume that refers to the claim may be of any
 /// class.
 #[must_use]
-pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<String> {
+pub fn mismatch_reason(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<String> {
     let (volume_spec, claim_spec) = (volume.spec.as_ref(), claim.spec.as_ref());
     let volume_attributes = volume_spec.and_then(|spec| spec.volume_attributes_class_name.as_deref());
     let claim_attributes = claim_spec.and_then(|spec| spec.volume_attributes_class_name.as_deref());
@@ -98,7 +98,7 @@ pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Opt
     let claim_modes = claim_spec.and_then(|spec| spec.access_modes.as_deref()).unwrap_or_default();
     let reason = if volume.is_deleting() {
         return Some(format!("the volume is marked for deletion {:?}", volume.key().name));
-    } else if capacity(volume) < requested(claim) {
+    } else if capacity(volume) < requested_size(claim) {
         "requested PV is too small"
     } else if volume_class(volume) != claim_class(claim) && !refers_to(volume, claim) {
         "storageClassName does not match"
@@ -116,8 +116,8 @@ pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Opt
 
 /// Whether the volume is pre-bound to the claim and satisfies it. Such a volume takes precedence over any other.
 #[must_use]
-pub fn is_reserved_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
-    refers_to(volume, claim) && mismatch(volume, claim).is_none()
+pub fn is_prebound_to(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    refers_to(volume, claim) && mismatch_reason(volume, claim).is_none()
 }
 
 /// Whether the volume is unclaimed, can serve the claim and matches its selector.
@@ -129,7 +129,7 @@ pub fn is_available_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim
     };
     volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_none())
         && volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Available"))
-        && mismatch(volume, claim).is_none()
+        && mismatch_reason(volume, claim).is_none()
         && claim.spec.as_ref().and_then(|spec| spec.selector.as_ref()).is_none_or(is_selected)
 }
 

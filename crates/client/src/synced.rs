@@ -97,7 +97,7 @@ impl Settings {
 /// A revision up to which the informer has seen everything written before this call. Only Trireme's API server can
 /// confirm that; with another, it is the revision of the last event.
 pub async fn synced_revision<K: Cacheable>(client: &Client, informer: &Informer<K>) -> i64 {
-    if client.fences() { informer.refresh().await } else { informer.revision() }
+    if client.supports_fencing() { informer.refresh().await } else { informer.revision() }
 }
 
 /// A handle to the task that renews the Lease.

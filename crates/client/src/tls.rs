@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
-use trireme_service::tls::{Reloading, any_server, provider};
+use trireme_service::tls::{Reloading, accept_any_server, provider};
 
 use crate::config::{Config, read};
 use crate::error::Error;
@@ -30,7 +30,7 @@ pub(crate) fn client_config(config: &Config) -> Result<ClientConfig, Error> {
         .with_safe_default_protocol_versions()
         .map_err(|e| config_error("TLS", e))?;
     let builder = if config.insecure_skip_tls_verify {
-        builder.dangerous().with_custom_certificate_verifier(any_server())
+        builder.dangerous().with_custom_certificate_verifier(accept_any_server())
     } else {
         let mut roots = RootCertStore::empty();
         if let Some(pem) = &config.certificate_authority {

@@ -52,7 +52,7 @@ impl Bearer {
         Self { source, cached: Mutex::new(None) }
     }
 
-    pub(crate) fn requested(issuer: impl Issuer + 'static) -> Self {
+    pub(crate) fn from_issuer(issuer: impl Issuer + 'static) -> Self {
         Self { source: Source::Requested(Box::new(issuer)), cached: Mutex::new(None) }
     }
 

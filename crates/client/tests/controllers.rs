@@ -72,7 +72,7 @@ async fn creates_no_duplicate_children(fixture: Fixture) {
     let sizes = ["AAAA", "AAAAAAAA", "AAAA", "AAAAAAAAAAAA"];
     for (step, size) in sizes.into_iter().enumerate() {
         // A lagging informer must not cause duplicate writes.
-        fixture.fake.hold("configmaps");
+        fixture.fake.pause_events("configmaps");
         let expected = 3 * (step + size.len() - 1);
         for _ in 0..2 {
             for parent in ["p", "q", "r"] {
@@ -83,7 +83,7 @@ async fn creates_no_duplicate_children(fixture: Fixture) {
         // Its events are queued last, so once its children exist the others have been handled.
         fixture.fake.put("secrets", "default", &format!("z{step}"), "AAAA");
         poll::until_true("the last parent's children", || created() == expected + 3).await.unwrap();
-        fixture.fake.release();
+        fixture.fake.resume_events();
         parents.refresh().await;
         children.refresh().await;
     }
@@ -204,7 +204,7 @@ async fn an_unsynced_informer_does_not_block_after_the_timeout(fixture: Fixture)
     fixture.fake.put("secrets", "default", "late", "AAAA");
     let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
     maps.synced().await;
-    fixture.fake.hold_lists(true);
+    fixture.fake.block_lists(true);
     let secrets = Informer::<Secret>::builder(&fixture.client).start(&fixture.tasks);
     let flaky = Arc::new(FlakyReconciler { reconciles: Mutex::default(), behavior: Behavior::Succeeds });
     let controller = Controller::new("flaky")
@@ -214,6 +214,6 @@ async fn an_unsynced_informer_does_not_block_after_the_timeout(fixture: Fixture)
     fixture.tasks.spawn("controller", controller.run(2, flaky.clone()));
     poll::until_true("a reconcile from the synced informer", || flaky.reconciles("a") > 0).await.unwrap();
     assert_eq!(flaky.reconciles("late"), 0);
-    fixture.fake.hold_lists(false);
+    fixture.fake.block_lists(false);
     poll::until_true("a reconcile from the late informer", || flaky.reconciles("late") > 0).await.unwrap();
 }

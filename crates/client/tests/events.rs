@@ -65,7 +65,7 @@ async fn a_failing_event_does_not_block_later_ones(fixture: Fixture) {
     let recorder = EventRecorder::new(&fixture.client, "kubelet", "", &clock, &fixture.tasks);
     let series =
         SeriesRecorder::new(&fixture.client, "default-scheduler", "default-scheduler-h", &clock, &fixture.tasks);
-    fixture.fake.fail("bad.");
+    fixture.fake.fail_writes("bad.");
     for name in ["bad", "web"] {
         recorder.event(&pod(name), EventType::Normal, "Told", "text");
         series.event(&pod(name), None, EventType::Normal, ("Scheduled", "Binding"), "note");

@@ -58,7 +58,7 @@ pub(crate) struct FakeServer {
     /// Changing this disconnects all watches.
     pub(crate) disconnect: watch::Sender<u64>,
     /// The resource whose watch events are held back.
-    pub(crate) held: watch::Sender<Option<&'static str>>,
+    pub(crate) paused_resource: watch::Sender<Option<&'static str>>,
     /// Blocks list responses while true.
     pub(crate) lists_blocked: watch::Sender<bool>,
     /// Blocks the opening of REST watches while true.
@@ -73,7 +73,7 @@ impl Default for FakeServer {
             state: Arc::default(),
             changed: watch::Sender::new(0),
             disconnect: watch::Sender::new(0),
-            held: watch::Sender::new(None),
+            paused_resource: watch::Sender::new(None),
             lists_blocked: watch::Sender::new(false),
             watches_blocked: watch::Sender::new(false),
             get_delay: watch::Sender::new(Duration::ZERO),
@@ -105,17 +105,17 @@ impl FakeServer {
     }
 
     /// Holds the watch events of a resource back.
-    pub(crate) fn hold(&self, resource: &'static str) {
-        self.held.send_replace(Some(resource));
+    pub(crate) fn pause_events(&self, resource: &'static str) {
+        self.paused_resource.send_replace(Some(resource));
     }
 
     /// Releases the held events.
-    pub(crate) fn release(&self) {
-        self.held.send_replace(None);
+    pub(crate) fn resume_events(&self) {
+        self.paused_resource.send_replace(None);
     }
 
     /// While `hold` is set, lists are computed but their responses are blocked.
-    pub(crate) fn hold_lists(&self, hold: bool) {
+    pub(crate) fn block_lists(&self, hold: bool) {
         self.lists_blocked.send_replace(hold);
     }
 
@@ -180,7 +180,7 @@ impl FakeServer {
     }
 
     /// Fails all writes of objects whose name has this prefix.
-    pub(crate) fn fail(&self, prefix: &'static str) {
+    pub(crate) fn fail_writes(&self, prefix: &'static str) {
         self.state.lock().unwrap().failing_prefix = Some(prefix);
     }
 

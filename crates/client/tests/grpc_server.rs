@@ -117,7 +117,7 @@ type EventSender = mpsc::Sender<Result<proto::WatchEvent, Status>>;
 
 async fn serve_watches(fake: FakeServer, mut requests: Streaming<proto::WatchRequest>, out: EventSender) {
     let (mut changed, mut disconnect, mut held) =
-        (fake.changed.subscribe(), fake.disconnect.subscribe(), fake.held.subscribe());
+        (fake.changed.subscribe(), fake.disconnect.subscribe(), fake.paused_resource.subscribe());
     let mut watches: HashMap<u64, (String, i64, ShardFilter)> = HashMap::new();
     let mut awaiting_progress: Vec<u64> = Vec::new();
     loop {

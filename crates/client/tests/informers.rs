@@ -106,12 +106,12 @@ async fn lists_again_after_a_gap(fixture: Fixture) {
     let mut events = informer.subscribe();
     informer.synced().await;
     let mut seen = BTreeMap::new();
-    fixture.fake.hold("configmaps");
+    fixture.fake.pause_events("configmaps");
     fixture.fake.remove("configmaps", "default", "a");
     fixture.fake.put("configmaps", "default", "b", "2");
     fixture.fake.put("configmaps", "default", "d", "1");
     fixture.fake.compact();
-    fixture.fake.release();
+    fixture.fake.resume_events();
     fixture.fake.disconnect();
     poll::until_true("the difference", || {
         let store = informer.store();
@@ -134,8 +134,8 @@ async fn a_restart_yields_the_differences(fixture: Fixture) {
     let mut seen = BTreeMap::new();
     assert_eq!(replay(&mut events, &mut seen), 3);
 
-    fixture.fake.hold("configmaps");
-    fixture.fake.hold_lists(true);
+    fixture.fake.pause_events("configmaps");
+    fixture.fake.block_lists(true);
     fixture.fake.remove("configmaps", "default", "deleted");
     fixture.fake.put("configmaps", "default", "changed", "2");
     fixture.fake.put("configmaps", "default", "added", "2");
@@ -145,8 +145,8 @@ async fn a_restart_yields_the_differences(fixture: Fixture) {
     assert!(informer.has_synced());
     assert!(informer.store().find("default", "unchanged").is_some(), "readers keep the last snapshot");
 
-    fixture.fake.hold_lists(false);
-    fixture.fake.release();
+    fixture.fake.block_lists(false);
+    fixture.fake.resume_events();
     // A watch that was just being opened may not have been held back.
     if !reached_early {
         timeout(TIMEOUT, waiting).await.unwrap();
@@ -219,7 +219,7 @@ async fn refreshes_up_to_now(fixture: Fixture) {
         assert_eq!(text(&informer.store().find("default", "a").unwrap()), round.to_string());
     }
     if fixture.transport == Transport::Grpc {
-        fixture.fake.hold("configmaps");
+        fixture.fake.pause_events("configmaps");
         fixture.fake.put("configmaps", "default", "a", "late");
         let progress_requests = fixture.fake.progress_requests();
         let mut waiting = pin!(informer.refresh());
@@ -230,7 +230,7 @@ async fn refreshes_up_to_now(fixture: Fixture) {
         assert!(futures::poll!(&mut waiting).is_pending(), "the held event has not been seen");
         // The stream breaks, so the progress request is repeated.
         fixture.fake.disconnect();
-        fixture.fake.release();
+        fixture.fake.resume_events();
         timeout(TIMEOUT, waiting).await.unwrap();
         assert_eq!(text(&informer.store().find("default", "a").unwrap()), "late");
     }

@@ -105,7 +105,7 @@ fn watch(fake: FakeServer, resource: String, query: &HashMap<String, String>) ->
     let (sender, receiver) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(1);
     tokio::spawn(async move {
         let (mut changed, mut disconnect, mut held) =
-            (fake.changed.subscribe(), fake.disconnect.subscribe(), fake.held.subscribe());
+            (fake.changed.subscribe(), fake.disconnect.subscribe(), fake.paused_resource.subscribe());
         loop {
             let _ = held.wait_for(|held| *held != Some(resource.as_str())).await;
             changed.mark_unchanged();

@@ -15,7 +15,7 @@ use trireme_client::{
     Action, Change, Controller, Error, Informer, Object, ObjectKey, PostParams, ReconcileError, Reconciler, ShardLease,
     Store,
 };
-use trireme_machinery::shard::{PARTS, SPLIT};
+use trireme_machinery::shard::{PARTS_PER_SHARD, SPLIT_ANNOTATION};
 use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::{Fixture, Transport, over_both_transports};
@@ -81,7 +81,7 @@ async fn caches_only_held_shards(fixture: Fixture) {
         fixture.fake.put("configmaps", &namespace_in(shard, 0), "a", "1");
     }
     let mut fake_lease = FakeLease::new(&[]);
-    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&fake_lease.lease).start(&fixture.tasks);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).sharded_by(&fake_lease.lease).start(&fixture.tasks);
     let store = informer.store();
     // An informer without shards releases its waiters at once.
     timeout(TIMEOUT, informer.refresh()).await.unwrap();
@@ -113,7 +113,7 @@ async fn a_lost_shard_is_dropped_while_a_watch_opens(fixture: Fixture) {
         fixture.fake.put("configmaps", &namespace_in(shard, 0), "a", "1");
     }
     let mut fake_lease = FakeLease::new(&[(0, 1), (1, 1)]);
-    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&fake_lease.lease).start(&fixture.tasks);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).sharded_by(&fake_lease.lease).start(&fixture.tasks);
     let store = informer.store();
     poll::until_true("both shards, watched", || store.len() == 2 && fixture.fake.watch_opens() == 1).await.unwrap();
     fixture.fake.watches_blocked.send_replace(true);
@@ -132,11 +132,11 @@ async fn listing_a_new_shard_does_not_block_the_others(fixture: Fixture) {
         fixture.fake.put("configmaps", &new, name, "1");
     }
     let mut fake_lease = FakeLease::new(&[(0, 1)]);
-    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&fake_lease.lease).start(&fixture.tasks);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).sharded_by(&fake_lease.lease).start(&fixture.tasks);
     let (store, mut events) = (informer.store(), informer.subscribe());
     informer.synced().await;
     let lists = fixture.fake.lists();
-    fixture.fake.hold_lists(true);
+    fixture.fake.block_lists(true);
     fake_lease.set(1, Some(fixture.fake.revision()));
     poll::until_true("the list", || fixture.fake.lists() > lists).await.unwrap();
     // The list response is in flight while these writes happen.
@@ -146,7 +146,7 @@ async fn listing_a_new_shard_does_not_block_the_others(fixture: Fixture) {
     fixture.fake.put("configmaps", &old, "a", "1");
     poll::until_true("an event of the other shard", || store.find(&old, "a").is_some()).await.unwrap();
     assert_eq!(store.len(), 1);
-    fixture.fake.hold_lists(false);
+    fixture.fake.block_lists(false);
     poll::until_true("the new shard's objects", || store.find(&new, "late").is_some()).await.unwrap();
     timeout(TIMEOUT, informer.refresh()).await.unwrap();
     assert!(store.find(&new, "goes").is_none() && store.len() == 5);
@@ -163,11 +163,11 @@ async fn listing_a_new_shard_does_not_block_the_others(fixture: Fixture) {
 async fn acquires_a_shard_while_the_watch_lags_or_expires(fixture: Fixture) {
     let (old, new) = (namespace_in(0, 0), namespace_in(1, 0));
     let mut fake_lease = FakeLease::new(&[(0, 1)]);
-    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&fake_lease.lease).start(&fixture.tasks);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).sharded_by(&fake_lease.lease).start(&fixture.tasks);
     let (store, mut events) = (informer.store(), informer.subscribe());
     informer.synced().await;
     // The watch is blocked. An object in the new shard is created, changed and deleted before the list.
-    fixture.fake.hold("configmaps");
+    fixture.fake.pause_events("configmaps");
     for text in ["1", "2"] {
         fixture.fake.put("configmaps", &new, "ghost", text);
     }
@@ -180,7 +180,7 @@ async fn acquires_a_shard_while_the_watch_lags_or_expires(fixture: Fixture) {
     if fixture.transport == Transport::Grpc {
         assert!(futures::poll!(&mut catch_up).is_pending(), "the old shard's watch is behind");
     }
-    fixture.fake.release();
+    fixture.fake.resume_events();
     timeout(TIMEOUT, catch_up).await.unwrap();
     assert!(store.find(&old, "a").is_some() && store.len() == 2);
     while let Ok(event) = events.try_recv() {
@@ -191,7 +191,7 @@ async fn acquires_a_shard_while_the_watch_lags_or_expires(fixture: Fixture) {
         );
     }
     // The watch's revision is compacted while one shard is acquired and another is reacquired.
-    fixture.fake.hold("configmaps");
+    fixture.fake.pause_events("configmaps");
     fixture.fake.remove("configmaps", &old, "a");
     fixture.fake.put("configmaps", &namespace_in(2, 0), "a", "1");
     fixture.fake.compact();
@@ -199,14 +199,14 @@ async fn acquires_a_shard_while_the_watch_lags_or_expires(fixture: Fixture) {
     fake_lease.set(1, None);
     fake_lease.set(1, Some(fixture.fake.revision()));
     fixture.fake.disconnect();
-    fixture.fake.release();
+    fixture.fake.resume_events();
     let expected: BTreeSet<_> = [1, 2].map(|shard| format!("{}/a", namespace_in(shard, 0))).into();
     poll::until_true("the store matches the server", || names(&store) == expected).await.unwrap();
 }
 
 async fn sees_each_version_once_while_shards_move(fixture: Fixture) {
     let mut fake_lease = FakeLease::new(&[]);
-    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&fake_lease.lease).start(&fixture.tasks);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).sharded_by(&fake_lease.lease).start(&fixture.tasks);
     let mut events = informer.subscribe();
     let mut replayed: BTreeMap<ObjectKey, i64> = BTreeMap::new();
     for round in 0..400u32 {
@@ -295,7 +295,7 @@ impl Reconciler for RecordingReconciler {
 }
 
 fn start(fixture: &Fixture, lease: &ShardLease, workers: usize) -> Arc<RecordingReconciler> {
-    let maps = Informer::<ConfigMap>::builder(&fixture.client).within(lease).start(&fixture.tasks);
+    let maps = Informer::<ConfigMap>::builder(&fixture.client).sharded_by(lease).start(&fixture.tasks);
     let reconciler = RecordingReconciler::new(fixture, &maps);
     let controller = Controller::new("copies").watch(&maps, |map| vec![map.key()]).lease(lease);
     fixture.tasks.spawn("copies", controller.run(workers, reconciler.clone()));
@@ -309,14 +309,14 @@ async fn reconciles_only_held_and_synced_shards(fixture: Fixture) {
     let mut fake_lease = FakeLease::new(&[(0, 1)]);
     let reconciler = start(&fixture, &fake_lease.lease, 2);
     poll::until_true("the shard that is held", || reconciler.reconciles(&a) == 1).await.unwrap();
-    fixture.fake.hold_lists(true);
+    fixture.fake.block_lists(true);
     let lists = fixture.fake.lists();
     fake_lease.set(1, Some(fixture.fake.revision()));
     poll::until_true("the second shard's list", || fixture.fake.lists() > lists).await.unwrap();
     fixture.fake.put("configmaps", &a, "m", "2");
     poll::until_true("the first shard is still reconciled", || reconciler.reconciles(&a) == 2).await.unwrap();
     assert_eq!(reconciler.reconciles(&b), 0, "no reconcile before the shard is listed");
-    fixture.fake.hold_lists(false);
+    fixture.fake.block_lists(false);
     poll::until_true("the second shard is reconciled", || reconciler.reconciles(&b) == 1).await.unwrap();
     // After reacquiring a shard, all of its keys are reconciled, and no others.
     fake_lease.set(1, Some(fixture.fake.revision() + 1));
@@ -381,7 +381,7 @@ async fn an_acquired_shard_does_not_wait_for_the_backlog(fixture: Fixture) {
     (0..20).for_each(|n| fixture.fake.put("configmaps", &old, &format!("backlog-{n}"), "1"));
     fixture.fake.put("configmaps", &new, "m", "1");
     let mut fake_lease = FakeLease::new(&[(0, 1)]);
-    let maps = Informer::<ConfigMap>::builder(&fixture.client).within(&fake_lease.lease).start(&fixture.tasks);
+    let maps = Informer::<ConfigMap>::builder(&fixture.client).sharded_by(&fake_lease.lease).start(&fixture.tasks);
     let reconciler = RecordingReconciler::new(&fixture, &maps);
     let name = if fixture.transport == Transport::Rest { "backlog-rest" } else { "backlog-grpc" };
     let controller = Controller::new(name).lease(&fake_lease.lease).watch(&maps, |map| vec![map.key()]);
@@ -411,9 +411,10 @@ async fn workers_share_a_large_namespace_until_it_shrinks(fixture: Fixture) {
     let leases = [(); 2].map(|()| ShardLease::start(&fixture.client, settings(), &fixture.tasks));
     let workers = leases.each_ref().map(|lease| start(&fixture, lease, 4));
     let by_namespace = leases.each_ref().map(|lease| {
-        let maps = Informer::<ConfigMap>::builder(&fixture.client).within(lease).start(&fixture.tasks);
+        let maps = Informer::<ConfigMap>::builder(&fixture.client).sharded_by(lease).start(&fixture.tasks);
         let reconciler = RecordingReconciler::new(&fixture, &maps);
-        let controller = Controller::new("undivided").watch(&maps, |map| vec![map.key()]).lease(lease).by_namespace();
+        let controller =
+            Controller::new("undivided").watch(&maps, |map| vec![map.key()]).lease(lease).shard_by_namespace();
         fixture.tasks.spawn("undivided", controller.run(4, reconciler.clone()));
         reconciler
     });
@@ -431,12 +432,12 @@ async fn workers_share_a_large_namespace_until_it_shrinks(fixture: Fixture) {
         let keys = (0..KEYS).map(|n| ObjectKey::new(&namespace, format!("m-{n}")));
         keys.filter(|key| lease.enter_key(key).is_some()).collect::<BTreeSet<_>>()
     };
-    let resize = |keys: u64| leases.iter().for_each(|lease| lease.set_sizes(BTreeMap::from([(2, keys)])));
+    let resize = |keys: u64| leases.iter().for_each(|lease| lease.set_shard_sizes(BTreeMap::from([(2, keys)])));
 
     resize(KEYS as u64);
     let is_even = |lease: &ShardLease| {
         let holders = lease.splits().into_iter().flat_map(|split| split.holders).flatten();
-        holders.filter(|holder| **holder == *lease.identity()).count() == PARTS as usize / 2
+        holders.filter(|holder| **holder == *lease.identity()).count() == PARTS_PER_SHARD as usize / 2
     };
     poll::until_true("each worker has half of the parts", || leases.iter().all(is_even)).await.unwrap();
     write_all("split");
@@ -464,5 +465,5 @@ async fn workers_share_a_large_namespace_until_it_shrinks(fixture: Fixture) {
     .await
     .unwrap();
     let (stored, _) = fixture.fake.list("leases", "");
-    assert!(stored.iter().all(|(lease, _)| lease["metadata"]["annotations"][SPLIT].is_null()), "{stored:?}");
+    assert!(stored.iter().all(|(lease, _)| lease["metadata"]["annotations"][SPLIT_ANNOTATION].is_null()), "{stored:?}");
 }

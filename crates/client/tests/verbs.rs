@@ -86,7 +86,7 @@ async fn a_lost_response_creates_no_duplicate(fixture: Fixture) {
 
 async fn a_persistently_failing_create_returns_its_error(fixture: Fixture) {
     let maps = fixture.client.namespaced::<ConfigMap>("default");
-    fixture.fake.fail("chosen-");
+    fixture.fake.fail_writes("chosen-");
     let created = timeout(TIMEOUT, maps.create_with_retry(&config_map("chosen-x7k2p"))).await.unwrap();
     assert_eq!(created.unwrap_err().code(), Some(500));
 }

@@ -102,7 +102,7 @@ fn covers(budget: &Object, pod: &Object) -> bool {
 
 /// Whether the Pod may be evicted regardless of budgets, which protect only running Pods.
 fn is_always_evictable(pod: &Object) -> bool {
-    pod.deleted().is_some() || matches!(pod.text("/status/phase"), "Succeeded" | "Failed" | "Pending")
+    pod.deletion_timestamp().is_some() || matches!(pod.text("/status/phase"), "Succeeded" | "Failed" | "Pending")
 }
 
 fn protects(budget: &Object, pod: &Object) -> bool {

@@ -179,7 +179,7 @@ pub(crate) fn diagnose_not_found(facts: &Facts) -> Option<Diagnosis> {
 }
 
 /// The object does not exist, and a dry run of creating it succeeded.
-pub(crate) fn accepted(facts: &Facts) -> Diagnosis {
+pub(crate) fn diagnose_accepted_dry_run(facts: &Facts) -> Diagnosis {
     let sentence = format!("The API server would accept {}; it has not been applied yet.", facts.subject_name());
     Diagnosis::new(Component::None, "Accepted", sentence).next("kubectl apply -f FILE")
 }

@@ -81,7 +81,7 @@ pub(crate) fn diagnose_pod_claims(facts: &Facts, pod: &Object) -> Option<Diagnos
 }
 
 /// A fault of one of the Pod's claims that no scheduling attempt can overcome.
-pub(crate) fn blocks_scheduling(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose_scheduling_blocker(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     let claims = claim_names(pod).filter_map(|name| facts.find("PersistentVolumeClaim", pod.namespace(), &name));
     claims.into_iter().find_map(|claim| match claim.text("/status/phase") {
         "Bound" => diagnose(facts, claim),
@@ -92,7 +92,7 @@ pub(crate) fn blocks_scheduling(facts: &Facts, pod: &Object) -> Option<Diagnosis
 /// The node that the volume is to be created on is down, or the provisioner has reported a failure.
 fn diagnose_provisioning(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
     let selected = facts.find("Node", "", claim.annotation(SELECTED_NODE));
-    if let Some(cause) = selected.and_then(|node| crate::node::heartbeat_lost(facts, node)) {
+    if let Some(cause) = selected.and_then(|node| crate::node::diagnose_lost_heartbeat(facts, node)) {
         return Some(cause.field(claim, SELECTED_NODE, claim.annotation(SELECTED_NODE)));
     }
     let Class::Found(class) = resolve_class(facts, claim) else { return None };
@@ -151,7 +151,7 @@ fn diagnose_pending(facts: &Facts, claim: &Object) -> Diagnosis {
     let diagnosis = Diagnosis::new(Component::Volume, reason, format!("{sentence}{}", capacity_note(facts, claim)));
     let diagnosis = match facts.latest_event(claim, &PENDING_REASONS) {
         Some(event) => diagnosis.event(event),
-        None => diagnosis.since(claim.created()).field(claim, "status.phase", "Pending"),
+        None => diagnosis.since(claim.creation_timestamp()).field(claim, "status.phase", "Pending"),
     };
     if next.is_empty() { diagnosis } else { diagnosis.next(next) }
 }

@@ -21,7 +21,7 @@ pub(crate) fn diagnose(facts: &Facts, cronjob: &Object) -> Option<Diagnosis> {
     }
     let text = cronjob.text("/spec/schedule");
     let schedule = Schedule::parse(text).ok()?;
-    let last = cronjob.time("/status/lastScheduleTime").or(cronjob.created())?;
+    let last = cronjob.time("/status/lastScheduleTime").or(cronjob.creation_timestamp())?;
     let times = zones(facts, cronjob, &schedule).into_iter().map(|zone| schedule.next(last, &zone));
     let Some(due) = times.max()? else {
         let sentence = format!("The schedule of {cronjob} matches no date.");

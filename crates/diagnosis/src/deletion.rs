@@ -32,7 +32,7 @@ const BUILT_IN_FINALIZERS: [(&str, Component, &str); 9] = [
 
 /// What blocks the deletion of an object.
 pub(crate) fn diagnose(facts: &Facts, object: &Object) -> Option<Diagnosis> {
-    let deleted = object.deleted()?;
+    let deleted = object.deletion_timestamp()?;
     if object.kind() == "Namespace" {
         return Some(namespace::diagnose(facts, object));
     }
@@ -128,7 +128,8 @@ fn diagnose_in_use(facts: &Facts, object: &Object, finalizer: &str) -> Option<Di
 /// Whether the Pod protects its claim: from scheduling until deletion, even after it has terminated. An ephemeral
 /// volume's claim is protected only until the node has shut the Pod down.
 fn protects(pod: &Object, claim: &Object) -> bool {
-    let is_shut_down = pod.deleted().is_some() && pod.number("/metadata/deletionGracePeriodSeconds") == Some(0);
+    let is_shut_down =
+        pod.deletion_timestamp().is_some() && pod.number("/metadata/deletionGracePeriodSeconds") == Some(0);
     let is_released = claim.is_controlled_by(pod) && is_shut_down;
     !pod.text("/spec/nodeName").is_empty() && !is_released
 }
@@ -164,9 +165,9 @@ pub(crate) fn owner_component(name: &str) -> Component {
 
 /// A terminating Pod: within its grace period, or overdue because its node has not confirmed the termination.
 fn diagnose_terminating(facts: &Facts, pod: &Object) -> Diagnosis {
-    let due = pod.deleted();
+    let due = pod.deletion_timestamp();
     let node = facts.find("Node", "", pod.text("/spec/nodeName"));
-    let node_fault = node.and_then(|node| node::heartbeat_lost(facts, node));
+    let node_fault = node.and_then(|node| node::diagnose_lost_heartbeat(facts, node));
     if let Some(node_fault) = node_fault {
         let sentence = format!(
             "{pod} is being deleted, and stays until its node confirms that it has terminated. {}",

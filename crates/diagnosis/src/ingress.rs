@@ -93,5 +93,5 @@ fn diagnose_missing_class(facts: &Facts, ingress: &Object) -> Option<Diagnosis> 
         }
         _ => return None,
     };
-    Some(diagnosis.since(ingress.created()).field(ingress, "status.loadBalancer", "{}"))
+    Some(diagnosis.since(ingress.creation_timestamp()).field(ingress, "status.loadBalancer", "{}"))
 }

@@ -59,7 +59,9 @@ impl Leader {
     /// A sentence suffix that reports since when there has been no leader, or an empty string.
     pub(crate) fn outage_note(self, facts: &Facts) -> String {
         match self.state(facts) {
-            LeaderState::Expired(at) => format!("; its leader has not renewed its lease{}", crate::text::since(at)),
+            LeaderState::Expired(at) => {
+                format!("; its leader has not renewed its lease{}", crate::text::since_suffix(at))
+            }
             LeaderState::Alive | LeaderState::Unknown => String::new(),
         }
     }
@@ -100,11 +102,11 @@ fn is_live(facts: &Facts, lease: &Object) -> bool {
 }
 
 /// The Leases of components that report which revision they have applied.
-pub(crate) fn followers<'a>(facts: &'a Facts, role: &'a str) -> impl Iterator<Item = &'a Object> {
+pub(crate) fn sync_leases<'a>(facts: &'a Facts, role: &'a str) -> impl Iterator<Item = &'a Object> {
     leases(facts).filter(move |lease| lease.label(ROLE_LABEL) == role)
 }
 
-/// How a follower lags.
+/// How a proxy or DNS server lags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lag {
     /// It has not renewed its Lease since then.
@@ -115,7 +117,7 @@ pub(crate) enum Lag {
 
 /// A change made this many seconds or less before a renewal may still be in progress.
 const IN_PROGRESS_SLACK_SECS: i64 = 5;
-/// A healthy follower reports a change within this time.
+/// A healthy proxy or DNS server reports a change within this time.
 const REPORT_TIMEOUT_SECS: i64 = 20;
 
 /// Returns how a follower lags, or `None` if it has applied the current revisions of these objects.

@@ -60,7 +60,7 @@ pub fn diagnose(facts: &Facts) -> Diagnosis {
         calls::diagnose(facts).or_else(|| store::diagnose(facts)).or_else(|| calls::diagnose_not_found(facts));
     let diagnosis = request_fault
         .or_else(|| facts.subject().map(|object| diagnose_object(facts, object)))
-        .unwrap_or_else(|| calls::accepted(facts));
+        .unwrap_or_else(|| calls::diagnose_accepted_dry_run(facts));
     facts
         .failing
         .iter()

@@ -16,7 +16,7 @@ const CONDITIONS: [&str; 5] = [
 ];
 
 pub(crate) fn diagnose(facts: &Facts, namespace: &Object) -> Diagnosis {
-    let deleted = namespace.deleted();
+    let deleted = namespace.deletion_timestamp();
     let mut active = CONDITIONS.iter().filter_map(|kind| namespace.condition(kind)).filter(|c| c.status == "True");
     if deletion::controllers_unavailable(facts) || namespace.list("/status/conditions").is_empty() {
         let outage_note = Leader::Controllers.outage_note(facts);

@@ -37,11 +37,11 @@ pub(crate) fn diagnose(facts: &Facts, node: &Object) -> Option<Diagnosis> {
 
 /// Finds a fault that prevents the node from running its Pods or reporting their status.
 pub(crate) fn fault(facts: &Facts, node: &Object) -> Option<Diagnosis> {
-    heartbeat_lost(facts, node).or_else(|| diagnose_not_ready(node)).or_else(|| diagnose_pressure(node))
+    diagnose_lost_heartbeat(facts, node).or_else(|| diagnose_not_ready(node)).or_else(|| diagnose_pressure(node))
 }
 
 /// The node has no heartbeat.
-pub(crate) fn heartbeat_lost(facts: &Facts, node: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose_lost_heartbeat(facts: &Facts, node: &Object) -> Option<Diagnosis> {
     let ready = node.condition("Ready");
     let lease = facts.find("Lease", LEASE_NAMESPACE, node.name());
     let renewed = lease.and_then(|lease| lease.time("/spec/renewTime"));
@@ -53,7 +53,7 @@ pub(crate) fn heartbeat_lost(facts: &Facts, node: &Object) -> Option<Diagnosis> 
         return None;
     }
     let since = renewed.or_else(|| ready.and_then(|ready| ready.since));
-    let sentence = format!("The kubelet of {node} has not renewed its lease{}.", crate::text::since(since));
+    let sentence = format!("The kubelet of {node} has not renewed its lease{}.", crate::text::since_suffix(since));
     let mut diagnosis = Diagnosis::new(Component::Node, "NodeStatusUnknown", sentence).since(since);
     if let (Some(lease), Some(at)) = (lease, renewed) {
         diagnosis = diagnosis.field(lease, "spec.renewTime", time::format(at));
@@ -117,7 +117,8 @@ pub(crate) fn parse_toleration(value: &Value) -> Toleration<'_> {
 fn diagnose_not_ready(node: &Object) -> Option<Diagnosis> {
     let Some(ready) = node.condition("Ready") else {
         let sentence = format!("No kubelet has reported for {node} yet.");
-        let diagnosis = Diagnosis::new(Component::Node, "NodeStatusNeverUpdated", sentence).since(node.created());
+        let diagnosis =
+            Diagnosis::new(Component::Node, "NodeStatusNeverUpdated", sentence).since(node.creation_timestamp());
         return Some(diagnosis.next("check that a kubelet with this node name is running"));
     };
     if ready.status == "True" {
@@ -165,7 +166,7 @@ fn diagnose_pressure(node: &Object) -> Option<Diagnosis> {
 /// The node's proxy has stopped renewing its Lease.
 fn diagnose_proxy(facts: &Facts, node: &Object) -> Option<Diagnosis> {
     let lease =
-        leaders::followers(facts, "proxy").find(|lease| lease.name().ends_with(&format!("-{}", node.name())))?;
+        leaders::sync_leases(facts, "proxy").find(|lease| lease.name().ends_with(&format!("-{}", node.name())))?;
     let Some(Lag::Expired(since)) = leaders::lag(facts, lease, &[]) else { return None };
     let sentence = format!(
         "The service proxy of {node} has not renewed its lease: Service endpoints on that node are no longer updated."

@@ -48,11 +48,11 @@ impl Object {
         self.text("/metadata/resourceVersion").parse().ok()
     }
 
-    pub(crate) fn created(&self) -> Option<Timestamp> {
+    pub(crate) fn creation_timestamp(&self) -> Option<Timestamp> {
         self.time("/metadata/creationTimestamp")
     }
 
-    pub(crate) fn deleted(&self) -> Option<Timestamp> {
+    pub(crate) fn deletion_timestamp(&self) -> Option<Timestamp> {
         self.time("/metadata/deletionTimestamp")
     }
 
@@ -109,7 +109,7 @@ impl Object {
     /// The time of the last write, according to its managed fields.
     pub(crate) fn last_written(&self) -> Option<Timestamp> {
         let managers = self.list("/metadata/managedFields").iter();
-        managers.filter_map(|m| time::parse(m["time"].as_str()?).ok()).max().or_else(|| self.created())
+        managers.filter_map(|m| time::parse(m["time"].as_str()?).ok()).max().or_else(|| self.creation_timestamp())
     }
 
     // --- Events, in either API version
@@ -153,7 +153,7 @@ impl Object {
     /// When the event was last recorded.
     pub(crate) fn event_last_seen(&self) -> Option<Timestamp> {
         let paths = ["/series/lastObservedTime", "/deprecatedLastTimestamp", "/lastTimestamp", "/eventTime"];
-        paths.iter().filter_map(|path| self.time(path)).max().or_else(|| self.created())
+        paths.iter().filter_map(|path| self.time(path)).max().or_else(|| self.creation_timestamp())
     }
 }
 

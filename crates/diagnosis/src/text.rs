@@ -9,7 +9,7 @@ pub(crate) fn pluralize(n: usize, noun: &str) -> String {
 }
 
 /// ` since 2026-01-01T00:00:00Z`, or nothing.
-pub(crate) fn since(at: Option<Timestamp>) -> String {
+pub(crate) fn since_suffix(at: Option<Timestamp>) -> String {
     at.map(|at| format!(" since {}", time::format(at))).unwrap_or_default()
 }
 

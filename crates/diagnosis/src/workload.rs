@@ -154,7 +154,7 @@ fn blocked_dependent(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     // The newest first: that is the one that a rollout waits for.
     let revision =
         |child: &&Object| child.annotation("deployment.kubernetes.io/revision").parse::<i64>().unwrap_or_default();
-    owned.sort_by_key(|child| std::cmp::Reverse((revision(child), child.created())));
+    owned.sort_by_key(|child| std::cmp::Reverse((revision(child), child.creation_timestamp())));
     owned.truncate(if workload.kind() == "CronJob" { 1 } else { owned.len() });
     owned.into_iter().filter(|child| desired_pods(child) > 0).find_map(|child| diagnose(facts, child))
 }
@@ -179,7 +179,7 @@ fn owned_pods<'a>(facts: &'a Facts, workload: &Object) -> Vec<&'a Object> {
 
 /// The most common diagnosis of these Pods. Terminating ones are skipped, since they are being replaced.
 pub(crate) fn diagnose_pods(facts: &Facts, pods: &[&Object]) -> Option<Diagnosis> {
-    let remaining: Vec<&&Object> = pods.iter().filter(|pod| pod.deleted().is_none()).collect();
+    let remaining: Vec<&&Object> = pods.iter().filter(|pod| pod.deletion_timestamp().is_none()).collect();
     let mut found: BTreeMap<(Component, String), Vec<Diagnosis>> = BTreeMap::new();
     for diagnosis in remaining.iter().filter_map(|pod| pod::diagnose(facts, pod)) {
         found.entry((diagnosis.component, diagnosis.reason.clone())).or_default().push(diagnosis);
@@ -273,7 +273,7 @@ fn incomplete(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
             desired_pods(workload) > 0 && facts.lacks("ReplicaSet", |child| child.is_controlled_by(workload));
         return is_missing.then(|| diagnose_controller(facts, workload, "has not created a ReplicaSet for it"));
     }
-    let existing = owned_pods(facts, workload).into_iter().filter(|pod| pod.deleted().is_none()).count();
+    let existing = owned_pods(facts, workload).into_iter().filter(|pod| pod.deletion_timestamp().is_none()).count();
     let missing = usize::try_from(desired_pods(workload)).unwrap_or_default().saturating_sub(existing);
     // Jobs near completion and ordered StatefulSets create fewer Pods at a time.
     let creates_all_pods =

@@ -1,7 +1,7 @@
 //! Tracks the frame boundaries of an HTTP/2 connection.
 //!
-//! Actix never sends GOAWAY, so [`retire`] inserts one between two frames. It also has no setting for the size of a
-//! request's headers, and would buffer 16 MiB of them, so [`HeaderLimit`] watches the input.
+//! Actix never sends GOAWAY, so [`send_goaway`] inserts one between two frames. It also has no setting for the size of
+//! a request's headers, and would buffer 16 MiB of them, so [`HeaderLimit`] watches the input.
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
@@ -32,7 +32,7 @@ pub(crate) struct GoawayHandle(Rc<Cell<bool>>);
 /// Sends a GOAWAY, so that an HTTP/2 client uses a new connection for its next requests, if the server's
 /// [settings](crate::Settings::retires) allow it. Requests in flight continue. Does nothing for HTTP/1.1, which has
 /// `Connection: close` for this.
-pub fn retire(http: &HttpRequest) {
+pub fn send_goaway(http: &HttpRequest) {
     if let Some(goaway_handle) = http.conn_data::<GoawayHandle>() {
         goaway_handle.0.set(true);
     }
@@ -193,6 +193,14 @@ impl Position {
         }
         consumed
     }
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `send_goaway`")]
+pub fn retire(http: &HttpRequest) {
+    send_goaway(http)
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ pub(crate) struct SpdyFlag(Rc<Cell<bool>>);
 
 /// A connection whose first request head is inspected.
 #[derive(Debug)]
-pub(crate) struct Inspected<S> {
+pub(crate) struct InspectedStream<S> {
     stream: S,
     spdy: SpdyFlag,
     /// Bytes that were read but not passed on yet.
@@ -48,9 +48,9 @@ impl SpdyFlag {
     }
 }
 
-// === impl Inspected ===
+// === impl InspectedStream ===
 
-impl<S> Inspected<S> {
+impl<S> InspectedStream<S> {
     /// Inspects the first head if `inspecting`, for HTTP/1.1. `frames` tracks the output.
     pub(crate) fn new(stream: S, inspecting: bool, frames: Option<FrameWriter>) -> Self {
         let header_limit = (!inspecting).then(HeaderLimit::new);
@@ -85,7 +85,7 @@ impl<S> Inspected<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Inspected<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for InspectedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         if let Some(limit) = &mut this.header_limit {
@@ -113,7 +113,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Inspected<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Inspected<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for InspectedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let this = &mut *self;
         match &mut this.frames {
@@ -187,7 +187,7 @@ mod tests {
     /// Feeds these parts to a connection one by one. Returns what is read, and whether it requested SPDY.
     async fn read_inspected(parts: &[&str]) -> (String, bool) {
         let (mut client, server) = duplex(1 << 20);
-        let mut inspected = Inspected::new(server, true, None);
+        let mut inspected = InspectedStream::new(server, true, None);
         let (mut output, mut chunk) = (Vec::new(), [0; 7]);
         for part in parts {
             client.write_all(part.as_bytes()).await.unwrap();
@@ -243,7 +243,7 @@ mod tests {
     #[tokio::test]
     async fn head_without_carriage_returns_is_not_delayed() {
         let (mut client, server) = duplex(64);
-        let mut inspected = Inspected::new(server, true, None);
+        let mut inspected = InspectedStream::new(server, true, None);
         client.write_all(b"GET / HTTP/1.0\n\n").await.unwrap();
         let mut read = [0; 16];
         // The client waits for its response, and does not close.

@@ -5,7 +5,7 @@
 //! inspected (`inspect`), and a SPDY upgrade is presented to actix as a WebSocket one. [`Upgrade::requested`] returns
 //! the original protocol, and [`relay`] relays the stream to a backend without parsing it.
 //!
-//! [`retire`] sends a GOAWAY that makes an HTTP/2 client reconnect, which actix cannot do either (`frames`).
+//! [`send_goaway`] sends a GOAWAY that makes an HTTP/2 client reconnect, which actix cannot do either (`frames`).
 
 mod frames;
 mod inspect;
@@ -13,7 +13,7 @@ mod linger;
 mod server;
 mod upgrade;
 
-pub use frames::retire;
+pub use frames::send_goaway;
 pub use server::{Settings, serve};
 pub use upgrade::{BandwidthLimit, Error, PROTOCOL_VERSION, Upgrade, join, relay};
 
@@ -21,3 +21,6 @@ pub use upgrade::{BandwidthLimit, Error, PROTOCOL_VERSION, Upgrade, join, relay}
 
 #[allow(deprecated)]
 pub use {upgrade::Pace, upgrade::follow};
+
+#[allow(deprecated)]
+pub use frames::retire;

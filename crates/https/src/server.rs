@@ -17,11 +17,11 @@ use actix_web::rt::net::TcpStream;
 use rustls::ServerConfig;
 
 use crate::frames::FrameWriter;
-use crate::inspect::Inspected;
+use crate::inspect::InspectedStream;
 use crate::linger::Linger;
 
 /// A connection after its TLS handshake.
-type AcceptedStream = Inspected<Linger<TlsStream<TcpStream>>>;
+type AcceptedStream = InspectedStream<Linger<TlsStream<TcpStream>>>;
 
 /// The maximum concurrent handshakes per thread, equal to actix's connection limit. With actix's lower default, idle
 /// clients soon use up all slots and block new connections.
@@ -42,7 +42,7 @@ pub struct Settings {
     pub head: Duration,
     /// The graceful shutdown timeout, in seconds.
     pub shutdown: u64,
-    /// Whether HTTP/2 clients can be sent a GOAWAY with [`retire`](crate::retire).
+    /// Whether HTTP/2 clients can be sent a GOAWAY with [`send_goaway`](crate::send_goaway).
     pub retires: bool,
 }
 
@@ -114,5 +114,5 @@ fn wrap_connection(io: TlsStream<TcpStream>, allows_goaway: bool) -> (AcceptedSt
     let _ = tcp.set_nodelay(true);
     let peer = tcp.peer_addr().ok();
     let protocol = if http2 { Protocol::Http2 } else { Protocol::Http1 };
-    (Inspected::new(Linger::new(io), !http2, (http2 && allows_goaway).then(FrameWriter::new)), protocol, peer)
+    (InspectedStream::new(Linger::new(io), !http2, (http2 && allows_goaway).then(FrameWriter::new)), protocol, peer)
 }

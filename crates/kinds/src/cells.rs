@@ -101,7 +101,7 @@ fn container_field(obj: &Value, path: &str, key: &str) -> Value {
 }
 
 /// A cell with the names of containers.
-pub(crate) fn names(obj: &Value, path: &str) -> Value {
+pub(crate) fn container_names(obj: &Value, path: &str) -> Value {
     container_field(obj, path, "name")
 }
 

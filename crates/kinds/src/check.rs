@@ -13,14 +13,14 @@ static NULL: Value = Value::Null;
 
 /// A value and its field path.
 #[derive(Debug, Clone)]
-pub(crate) struct Node<'a> {
+pub(crate) struct JsonField<'a> {
     /// The value, `null` if there is none.
     pub(crate) value: &'a Value,
     /// The field path.
     pub(crate) path: Path,
 }
 
-impl<'a> Node<'a> {
+impl<'a> JsonField<'a> {
     /// The field `name` of an object.
     pub(crate) fn field(obj: &'a Value, name: &str) -> Self {
         Self { value: obj.get(name).unwrap_or(&NULL), path: Path::new(name) }
@@ -32,14 +32,14 @@ impl<'a> Node<'a> {
     }
 
     /// The field `key`, whether set or not.
-    pub(crate) fn get(&self, key: &str) -> Node<'a> {
-        Node { value: self.value.get(key).unwrap_or(&NULL), path: self.path.child(key) }
+    pub(crate) fn get(&self, key: &str) -> JsonField<'a> {
+        JsonField { value: self.value.get(key).unwrap_or(&NULL), path: self.path.child(key) }
     }
 
     /// The field `key`, if it is set.
-    pub(crate) fn get_opt(&self, key: &str) -> Option<Node<'a>> {
+    pub(crate) fn get_opt(&self, key: &str) -> Option<JsonField<'a>> {
         let value = self.value.get(key).filter(|value| !value.is_null())?;
-        Some(Node { value, path: self.path.child(key) })
+        Some(JsonField { value, path: self.path.child(key) })
     }
 
     /// Whether the field is set.
@@ -48,21 +48,21 @@ impl<'a> Node<'a> {
     }
 
     /// The items of the list `key`.
-    pub(crate) fn list(&self, key: &str) -> Vec<Node<'a>> {
+    pub(crate) fn list(&self, key: &str) -> Vec<JsonField<'a>> {
         self.get_opt(key).map(|list| list.items()).unwrap_or_default()
     }
 
     /// The items of this list.
-    pub(crate) fn items(&self) -> Vec<Node<'a>> {
+    pub(crate) fn items(&self) -> Vec<JsonField<'a>> {
         let items = self.value.as_array().map_or(&[] as &[Value], Vec::as_slice);
-        items.iter().enumerate().map(|(i, value)| Node { value, path: self.path.index(i) }).collect()
+        items.iter().enumerate().map(|(i, value)| JsonField { value, path: self.path.index(i) }).collect()
     }
 
     /// The entries of the map `key`, sorted by key. Each has the path `key[entry]`.
-    pub(crate) fn entries(&self, key: &str) -> Vec<(&'a str, Node<'a>)> {
+    pub(crate) fn entries(&self, key: &str) -> Vec<(&'a str, JsonField<'a>)> {
         let Some(node) = self.get_opt(key) else { return Vec::new() };
         let map = node.value.as_object();
-        map.into_iter().flatten().map(|(k, value)| (k.as_str(), Node { value, path: node.path.key(k) })).collect()
+        map.into_iter().flatten().map(|(k, value)| (k.as_str(), JsonField { value, path: node.path.key(k) })).collect()
     }
 
     /// The string in the field `key`, empty if there is none.
@@ -135,7 +135,7 @@ impl<'a> Node<'a> {
     }
 
     /// The field must be one of these, even if it is empty.
-    pub(crate) fn always_one_of(&self, key: &str, supported: &[&str], errors: &mut ErrorList) {
+    pub(crate) fn one_of_even_if_empty(&self, key: &str, supported: &[&str], errors: &mut ErrorList) {
         let text = self.str(key);
         if !supported.contains(&text) {
             errors.push(field::not_supported(&self.path.child(key), &text, supported));
@@ -143,13 +143,13 @@ impl<'a> Node<'a> {
     }
 
     /// The field's string must satisfy a naming rule.
-    pub(crate) fn check_name(&self, key: &str, rule: fn(&str) -> Vec<String>, errors: &mut ErrorList) {
+    pub(crate) fn validate_name(&self, key: &str, rule: fn(&str) -> Vec<String>, errors: &mut ErrorList) {
         let node = self.get(key);
-        node.check_as_name(rule, errors);
+        node.validate_value(rule, errors);
     }
 
     /// This string must satisfy a naming rule.
-    pub(crate) fn check_as_name(&self, rule: fn(&str) -> Vec<String>, errors: &mut ErrorList) {
+    pub(crate) fn validate_value(&self, rule: fn(&str) -> Vec<String>, errors: &mut ErrorList) {
         let text = self.text();
         errors.extend(rule(text).into_iter().map(|m| field::invalid(&self.path, text, m)));
     }
@@ -157,45 +157,45 @@ impl<'a> Node<'a> {
     /// The field must be non-empty and satisfy a naming rule.
     pub(crate) fn required_name(&self, key: &str, rule: fn(&str) -> Vec<String>, errors: &mut ErrorList) {
         if self.required(key, errors) {
-            self.check_name(key, rule, errors);
+            self.validate_name(key, rule, errors);
         }
     }
 
     /// The field must be a valid CSI driver name.
-    pub(crate) fn csi_driver(&self, key: &str, errors: &mut ErrorList) {
+    pub(crate) fn validate_csi_driver(&self, key: &str, errors: &mut ErrorList) {
         validate_csi_driver_name(self.str(key), &self.path.child(key), errors);
     }
 
     /// The string must not be longer than `max` bytes.
-    pub(crate) fn max_bytes(&self, key: &str, max: usize, errors: &mut ErrorList) {
+    pub(crate) fn validate_max_bytes(&self, key: &str, max: usize, errors: &mut ErrorList) {
         if self.str(key).len() > max {
             errors.push(field::too_long(&self.path.child(key), max));
         }
     }
 
     /// The number must not be negative.
-    pub(crate) fn nonnegative(&self, key: &str, errors: &mut ErrorList) {
+    pub(crate) fn validate_nonnegative(&self, key: &str, errors: &mut ErrorList) {
         if let Some(number) = self.opt_int(key).filter(|n| *n < 0) {
             errors.push(field::invalid(&self.path.child(key), &number, NOT_NEGATIVE));
         }
     }
 
     /// The number, if set, must be within these bounds.
-    pub(crate) fn in_range(&self, key: &str, low: i64, high: i64, errors: &mut ErrorList) {
+    pub(crate) fn validate_range(&self, key: &str, low: i64, high: i64, errors: &mut ErrorList) {
         if let Some(number) = self.opt_int(key).filter(|n| !(low..=high).contains(n)) {
             errors.push(field::invalid(&self.path.child(key), &number, names::range_error(low, high)));
         }
     }
 
     /// The number must be a valid port.
-    pub(crate) fn port_number(&self, key: &str, errors: &mut ErrorList) {
+    pub(crate) fn validate_port(&self, key: &str, errors: &mut ErrorList) {
         let number = self.int(key);
         let messages = names::is_port_number(number).into_iter();
         errors.extend(messages.map(|detail| field::invalid(&self.path.child(key), &number, detail)));
     }
 
     /// The number, if set, must be a file mode.
-    pub(crate) fn file_mode(&self, key: &str, errors: &mut ErrorList) {
+    pub(crate) fn validate_file_mode(&self, key: &str, errors: &mut ErrorList) {
         if let Some(mode) = self.opt_int(key).filter(|m| !(0..=0o777).contains(m)) {
             errors.push(field::invalid(
                 &self.path.child(key),
@@ -219,7 +219,7 @@ impl<'a> Node<'a> {
     }
 
     /// The label selector, if set, must be valid.
-    pub(crate) fn selector(&self, key: &str, errors: &mut ErrorList) {
+    pub(crate) fn validate_selector(&self, key: &str, errors: &mut ErrorList) {
         let node = self.get(key);
         errors.extend(validate_selector(node.value, Options::default(), &node.path));
     }
@@ -250,15 +250,21 @@ pub(crate) const POSITIVE: &str = "must be greater than zero";
 pub(crate) const IMMUTABLE: &str = "field is immutable";
 
 /// The field must be unchanged.
-pub(crate) fn immutable(new: &Node<'_>, old: &Node<'_>, key: &str, errors: &mut ErrorList) {
+pub(crate) fn validate_immutable(new: &JsonField<'_>, old: &JsonField<'_>, key: &str, errors: &mut ErrorList) {
     let (new_field, old_field) = (new.get(key), old.get(key));
     if new_field.value != old_field.value {
         errors.push(field::invalid(&new_field.path, new_field.value, IMMUTABLE));
     }
 }
 
-/// Like [`immutable`], for a field of type `ty`, which is printed like upstream's internal structs.
-pub(crate) fn immutable_struct(new: &Node<'_>, old: &Node<'_>, key: &str, ty: &str, errors: &mut ErrorList) {
+/// Like [`validate_immutable`], for a field of type `ty`, which is printed like upstream's internal structs.
+pub(crate) fn validate_immutable_struct(
+    new: &JsonField<'_>,
+    old: &JsonField<'_>,
+    key: &str,
+    ty: &str,
+    errors: &mut ErrorList,
+) {
     let (new_field, old_field) = (new.get(key), old.get(key));
     if !semantic_eq(new_field.value, old_field.value) {
         errors.push(

@@ -5,20 +5,20 @@ use std::collections::HashSet;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::check::Node;
+use crate::check::JsonField;
 
 const MAX_REASON_BYTES: usize = 1024;
 const MAX_MESSAGE_BYTES: usize = 32 * 1024;
 
 /// Checks the `conditions` of a status.
-pub(crate) fn validate(status: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate(status: &JsonField<'_>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for condition in status.list("conditions") {
         if !seen.insert(condition.str("type")) {
             errors.push(field::duplicate(&condition.path, condition.str("type")));
         }
         if condition.required_with_detail("type", "is required", errors) {
-            condition.check_name("type", names::is_qualified_name, errors);
+            condition.validate_name("type", names::is_qualified_name, errors);
         }
         condition.required_one_of("status", &["False", "True", "Unknown"], errors);
         if condition.int("observedGeneration") < 0 {
@@ -26,8 +26,8 @@ pub(crate) fn validate(status: &Node<'_>, errors: &mut ErrorList) {
         }
         condition.required_non_null("lastTransitionTime", errors);
         condition.required_name("reason", is_reason, errors);
-        condition.max_bytes("reason", MAX_REASON_BYTES, errors);
-        condition.max_bytes("message", MAX_MESSAGE_BYTES, errors);
+        condition.validate_max_bytes("reason", MAX_REASON_BYTES, errors);
+        condition.validate_max_bytes("message", MAX_MESSAGE_BYTES, errors);
     }
 }
 

@@ -4,19 +4,19 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::check::{IMMUTABLE, Node, semantic_eq};
+use crate::check::{IMMUTABLE, JsonField, semantic_eq};
 
 const MAX_DRIVER_LEN: usize = 63;
 
 /// The field must be unchanged. Its value is not shown.
-pub(crate) fn immutable(new: &Node<'_>, old: &Node<'_>, key: &str, errors: &mut ErrorList) {
+pub(crate) fn validate_immutable(new: &JsonField<'_>, old: &JsonField<'_>, key: &str, errors: &mut ErrorList) {
     if !semantic_eq(&new.value[key], &old.value[key]) {
         errors.push(field::invalid(&new.path.child(key), &(), IMMUTABLE));
     }
 }
 
 /// The field must be a driver name: a short, case-insensitive subdomain.
-pub(crate) fn validate_driver_name(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
+pub(crate) fn validate_driver_name(parent: &JsonField<'_>, key: &str, errors: &mut ErrorList) {
     if !parent.required(key, errors) {
         return;
     }
@@ -33,7 +33,7 @@ pub(crate) fn validate_driver_name(parent: &Node<'_>, key: &str, errors: &mut Er
 }
 
 /// Exactly one of the `members` must be set.
-pub(crate) fn validate_union(parent: &Node<'_>, members: &[&str], errors: &mut ErrorList) {
+pub(crate) fn validate_union(parent: &JsonField<'_>, members: &[&str], errors: &mut ErrorList) {
     let present: Vec<&str> = members.iter().copied().filter(|member| parent.has(member)).collect();
     let (bad_value, quantifier) = match present.len() {
         0 => (String::new(), "one"),
@@ -48,7 +48,7 @@ pub(crate) fn validate_union(parent: &Node<'_>, members: &[&str], errors: &mut E
 }
 
 /// Validates an extended resource name such as `example.com/gpu`.
-pub(crate) fn is_extended_resource(name: &str) -> Vec<String> {
+pub(crate) fn validate_extended_resource_name(name: &str) -> Vec<String> {
     let rules = [
         (!name.contains('/'), "a name must be a domain-prefixed path, such as 'example.com/my-prop'"),
         (name.contains("kubernetes.io/"), r#"must not have "kubernetes.io/" domain"#),

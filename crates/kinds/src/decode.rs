@@ -1,7 +1,7 @@
 //! Decoding a request's body into an object of a kind.
 
 use serde_json::Value;
-use trireme_machinery::schema::decode::{DecodeError, Strictness, normalise, restore};
+use trireme_machinery::schema::decode::{DecodeError, Strictness, decode_merged, normalise};
 use trireme_machinery::status::Status;
 
 use crate::Kind;
@@ -21,10 +21,10 @@ impl Kind {
 
     /// Like [`Self::decode`], for the result of a strategic merge patch or an apply.
     #[allow(clippy::result_large_err, reason = "Status is the error of every API call")]
-    pub fn restore(&self, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
+    pub fn decode_merged(&self, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
         let restored = match &self.custom {
             Some(custom) => custom.decode(&self.schema, value, strictness, Nulls::Keep),
-            None => restore(&self.schema, self.ty, value, strictness),
+            None => decode_merged(&self.schema, self.ty, value, strictness),
         };
         self.with_type_meta(restored)
     }
@@ -64,5 +64,13 @@ impl Kind {
     #[deprecated(note = "renamed to `strict_decoding_error`")]
     pub fn strict_refusal(&self, errors: &[String]) -> Status {
         self.strict_decoding_error(errors)
+    }
+}
+
+impl Kind {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `decode_merged`")]
+    pub fn restore(&self, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
+        self.decode_merged(value, strictness)
     }
 }

@@ -26,18 +26,18 @@ pub(crate) fn text<'a>(obj: &'a Object, key: &str) -> &'a str {
 }
 
 /// The object in a field, if present.
-pub(crate) fn object<'a>(obj: &'a mut Object, key: &str) -> Option<&'a mut Object> {
+pub(crate) fn object_mut<'a>(obj: &'a mut Object, key: &str) -> Option<&'a mut Object> {
     obj.get_mut(key).and_then(Value::as_object_mut)
 }
 
 /// The object in a field, created if absent.
-pub(crate) fn ensure<'a>(obj: &'a mut Object, key: &str) -> Option<&'a mut Object> {
+pub(crate) fn ensure_object<'a>(obj: &'a mut Object, key: &str) -> Option<&'a mut Object> {
     set_if_absent(obj, key, Object::new());
-    object(obj, key)
+    object_mut(obj, key)
 }
 
 /// The objects in a list; none if the list is absent.
-pub(crate) fn items<'a>(obj: &'a mut Object, key: &str) -> impl Iterator<Item = &'a mut Object> {
+pub(crate) fn items_mut<'a>(obj: &'a mut Object, key: &str) -> impl Iterator<Item = &'a mut Object> {
     obj.get_mut(key).and_then(Value::as_array_mut).into_iter().flatten().filter_map(Value::as_object_mut)
 }
 

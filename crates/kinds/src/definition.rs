@@ -8,7 +8,7 @@ use trireme_machinery::schema::Schema;
 
 use crate::disabled::Disabled;
 use crate::empties::EmptyFields;
-use crate::fn_hooks::{Check, CheckUpdate, FnHooks, Warn};
+use crate::fn_hooks::{FnHooks, ValidateFn, ValidateUpdateFn, WarningsFn};
 use crate::hooks::{Hooks, NoHooks};
 use crate::rules::{NameRule, Propagation, Rules};
 use crate::strategy::Strategy;
@@ -85,7 +85,7 @@ impl Definition {
     }
 
     /// `metadata.generation` counts changes of its spec.
-    pub(crate) fn generation(mut self) -> Self {
+    pub(crate) fn tracks_generation(mut self) -> Self {
         self.kind.rules.generation = true;
         self
     }
@@ -111,13 +111,13 @@ impl Definition {
     }
 
     /// New objects may include a status.
-    pub(crate) fn created_with_status(mut self) -> Self {
+    pub(crate) fn allow_status_on_create(mut self) -> Self {
         self.kind.rules.empties_status = false;
         self
     }
 
     /// An update must name the resourceVersion it is based on.
-    pub(crate) fn conditional_update(mut self) -> Self {
+    pub(crate) fn requires_resource_version(mut self) -> Self {
         self.kind.rules.unconditional_update = false;
         self
     }
@@ -159,7 +159,7 @@ impl Definition {
     }
 
     /// A delete returns the object instead of a Status.
-    pub(crate) fn returns_deleted(mut self) -> Self {
+    pub(crate) fn returns_deleted_object(mut self) -> Self {
         self.kind.rules.returns_deleted = true;
         self
     }
@@ -211,13 +211,13 @@ impl Definition {
     }
 
     /// Stores objects under a prefix other than the plural name.
-    pub(crate) fn stored_at(mut self, prefix: &str) -> Self {
+    pub(crate) fn storage_prefix(mut self, prefix: &str) -> Self {
         self.kind.storage = prefix.to_owned();
         self
     }
 
     /// Stores objects in another version.
-    pub(crate) fn stored_as(mut self, api_version: &str) -> Self {
+    pub(crate) fn storage_version(mut self, api_version: &str) -> Self {
         self.kind.storage_version = api_version.to_owned();
         self
     }
@@ -228,22 +228,22 @@ impl Definition {
     }
 
     /// Sets the validator.
-    pub(crate) fn check(self, check: Check) -> Self {
-        self.with_fn_hooks(|hooks| hooks.check = Some(check))
+    pub(crate) fn validator(self, check: ValidateFn) -> Self {
+        self.with_fn_hooks(|hooks| hooks.validate = Some(check))
     }
 
     /// Sets the validator for updates, if it differs from that for creates.
-    pub(crate) fn check_update(self, check: CheckUpdate) -> Self {
-        self.with_fn_hooks(|hooks| hooks.check_update = Some(check))
+    pub(crate) fn update_validator(self, check: ValidateUpdateFn) -> Self {
+        self.with_fn_hooks(|hooks| hooks.validate_update = Some(check))
     }
 
     /// Sets the warnings for writes.
-    pub(crate) fn warn(self, warn: Warn) -> Self {
+    pub(crate) fn warn(self, warn: WarningsFn) -> Self {
         self.with_fn_hooks(|hooks| hooks.warn = Some(warn))
     }
 
     /// Sets the warnings for creates.
-    pub(crate) fn warn_on_create(self, warn: Warn) -> Self {
+    pub(crate) fn warn_on_create(self, warn: WarningsFn) -> Self {
         self.with_fn_hooks(|hooks| hooks.warn_on_create = Some(warn))
     }
 

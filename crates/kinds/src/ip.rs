@@ -11,7 +11,7 @@ use trireme_machinery::cidr;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
-use crate::check::Node;
+use crate::check::JsonField;
 
 const LEADING_ZEROS: &str = "must not have leading 0s";
 const MAPPED: &str = "must not be an IPv4-mapped IPv6 address";
@@ -99,7 +99,7 @@ pub(crate) fn allow_existing_legacy_forms<'a>(existing: impl IntoIterator<Item =
 }
 
 /// Warns about an address that is not in canonical form.
-pub(crate) fn address_warning(node: &Node<'_>) -> Option<String> {
+pub(crate) fn address_warning(node: &JsonField<'_>) -> Option<String> {
     let (path, text) = (&node.path, node.text());
     let canonical = parse(text).map(|ip| ip.to_string()).filter(|canonical| canonical != text)?;
     Some(if validate_address(path, text).is_empty() {
@@ -110,7 +110,7 @@ pub(crate) fn address_warning(node: &Node<'_>) -> Option<String> {
 }
 
 /// Warns about a CIDR that is not in canonical form.
-pub(crate) fn cidr_warnings(node: &Node<'_>) -> Vec<String> {
+pub(crate) fn cidr_warnings(node: &JsonField<'_>) -> Vec<String> {
     let (path, text, mut warnings) = (&node.path, node.text(), Vec::new());
     let Some((ip, bits)) = parse_cidr(text) else { return warnings };
     let network = cidr::network(ip, bits);

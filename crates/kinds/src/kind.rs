@@ -11,7 +11,7 @@ use trireme_machinery::gvk::{GroupResource, GroupVersionKind, GroupVersionResour
 use trireme_machinery::meta;
 use trireme_machinery::schema::{Schema, Shape, TypeId, default, zero};
 
-use crate::custom::Custom;
+use crate::custom::CrdVersion;
 use crate::hooks::{Context, Hooks};
 use crate::internal;
 use crate::metadata;
@@ -62,7 +62,7 @@ pub struct Kind {
     /// The update strategies of its subresources, by name.
     pub strategies: BTreeMap<&'static str, Strategy>,
     /// The settings from its CustomResourceDefinition; `None` for a built-in kind.
-    pub custom: Option<Arc<Custom>>,
+    pub custom: Option<Arc<CrdVersion>>,
 }
 
 /// A subresource, such as `status` or `scale`.
@@ -141,7 +141,7 @@ impl Kind {
 
     /// Sets all defaults of a decoded object and normalizes what they added.
     pub fn default(&self, obj: &mut Value) {
-        if self.custom.as_ref().is_none_or(|custom| custom.can_default(obj)) {
+        if self.custom.as_ref().is_none_or(|custom| custom.defaults_fit_limit(obj)) {
             default::apply(&self.schema, self.ty, obj);
         }
         if self.custom.is_some() {
@@ -242,7 +242,7 @@ impl Kind {
         match subresource {
             "" if self.rules.keeps_spec => &[&["spec"], &["status"]],
             "" if self.rules.keeps_status => &[&["status"]],
-            name => self.strategies.get(name).map(Strategy::unowned).unwrap_or_default(),
+            name => self.strategies.get(name).map(Strategy::unowned_fields).unwrap_or_default(),
         }
     }
 

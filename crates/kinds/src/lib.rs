@@ -65,7 +65,7 @@ mod storage;
 mod storagemigration;
 
 pub use admissionregistration::{expressions as admission, typing};
-pub use apiextensions::CLEANUP;
+pub use apiextensions::CLEANUP_FINALIZER;
 pub use empties::Empties;
 pub use hooks::{Context, Hooks, NoHooks, Requester};
 pub use kind::{Kind, ScalePaths, Subresource};
@@ -98,3 +98,6 @@ pub enum Error {
 
 #[allow(deprecated)]
 pub use table::About;
+
+#[allow(deprecated)]
+pub use apiextensions::CLEANUP;

@@ -9,7 +9,7 @@ use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
 use crate::Kind;
-use crate::check::Node;
+use crate::check::JsonField;
 
 /// The maximum total size of an object's annotations.
 pub(crate) const MAX_ANNOTATIONS_BYTES: usize = 256 * 1024;
@@ -70,7 +70,7 @@ pub(crate) fn validate_with(
 }
 
 /// Validates a template's metadata, which may only have labels and annotations.
-pub(crate) fn validate_template(metadata: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_template(metadata: &JsonField<'_>, errors: &mut ErrorList) {
     errors.extend(annotations(metadata.get("annotations").value, &metadata.path.child("annotations")));
     errors.extend(labels(metadata.get("labels").value, &metadata.path.child("labels")));
     for key in metadata.value.as_object().into_iter().flatten().map(|(key, _)| key.as_str()) {
@@ -272,7 +272,7 @@ fn validate_managed_fields(entries: &Value, path: &Path) -> ErrorList {
         if !matches!(text("fieldsType"), "" | "FieldsV1") {
             errors.push(field::invalid(&item_path.child("fieldsType"), text("fieldsType"), "must be `FieldsV1`"));
         }
-        errors.extend(field_manager(text("manager"), &item_path.child("manager")));
+        errors.extend(validate_field_manager(text("manager"), &item_path.child("manager")));
         if text("subresource").len() > MAX_SUBRESOURCE_NAME_LEN {
             errors.push(field::too_long(&item_path.child("subresource"), MAX_SUBRESOURCE_NAME_LEN));
         }
@@ -281,7 +281,7 @@ fn validate_managed_fields(entries: &Value, path: &Path) -> ErrorList {
 }
 
 /// Validates a field manager name.
-pub fn field_manager(name: &str, path: &Path) -> ErrorList {
+pub fn validate_field_manager(name: &str, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     if name.len() > MAX_FIELD_MANAGER_LEN {
         errors.push(field::too_long(path, MAX_FIELD_MANAGER_LEN));
@@ -299,4 +299,12 @@ fn strings(list: &Value) -> Vec<&str> {
 /// The entries of a string map, sorted by key.
 fn pairs(map: &Value) -> BTreeMap<&str, &str> {
     map.as_object().into_iter().flatten().map(|(k, v)| (k.as_str(), v.as_str().unwrap_or_default())).collect()
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `validate_field_manager`")]
+pub fn field_manager(name: &str, path: &Path) -> ErrorList {
+    validate_field_manager(name, path)
 }

@@ -3,14 +3,14 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::metadata::MAX_ANNOTATIONS_BYTES;
 use crate::rules::NameRule;
 
 const MAX_DOMAIN_LEN: usize = 253;
 
 /// Validates a signer name: `example.com/signer-name`.
-pub(crate) fn validate_name(signer: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_name(signer: &JsonField<'_>, errors: &mut ErrorList) {
     let name = signer.text();
     if name.is_empty() {
         errors.push(field::required(&signer.path, ""));
@@ -34,7 +34,7 @@ pub(crate) fn validate_name(signer: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Reports the first invalid label.
-fn validate_labels(segment: &str, rule: fn(&str) -> Vec<String>, signer: &Node<'_>, errors: &mut ErrorList) {
+fn validate_labels(segment: &str, rule: fn(&str) -> Vec<String>, signer: &JsonField<'_>, errors: &mut ErrorList) {
     let first_invalid =
         segment.split('.').map(|label| (label, rule(label))).find(|(_, first_invalid)| !first_invalid.is_empty());
     for (label, detail) in
@@ -52,7 +52,7 @@ pub(crate) fn max_lifetime(signer: &str) -> i64 {
 }
 
 /// Validates the annotations that a Pod's author passes to a signer. Keys must have a domain.
-pub(crate) fn annotations(annotations: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_annotations(annotations: &JsonField<'_>, errors: &mut ErrorList) {
     let mut size = 0;
     for (key, value) in annotations.value.as_object().into_iter().flatten() {
         size += key.len() + value.as_str().unwrap_or_default().len();

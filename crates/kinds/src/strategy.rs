@@ -7,7 +7,7 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::tree;
 
-use crate::fn_hooks::{CheckUpdate, Warn};
+use crate::fn_hooks::{ValidateUpdateFn, WarningsFn};
 use crate::hooks::Context;
 
 /// The path from an object to one of its fields.
@@ -24,7 +24,7 @@ pub struct Strategy {
     unowned: Vec<FieldPath>,
     prepare: Prepare,
     validate: Arc<Validate>,
-    warn: Warn,
+    warn: WarningsFn,
 }
 
 impl Strategy {
@@ -40,7 +40,7 @@ impl Strategy {
     }
 
     /// A strategy that validates the new object against the old.
-    pub(crate) fn with_validation(check: CheckUpdate) -> Self {
+    pub(crate) fn with_validation(check: ValidateUpdateFn) -> Self {
         Self::new(move |new, old, _| {
             let mut errors = ErrorList::new();
             check(new, old, &mut errors);
@@ -49,7 +49,7 @@ impl Strategy {
     }
 
     /// A strategy for which upstream validates only the metadata.
-    pub(crate) fn unchecked() -> Self {
+    pub(crate) fn metadata_validation_only() -> Self {
         Self::with_validation(|_, _, _| {})
     }
 
@@ -72,7 +72,7 @@ impl Strategy {
     }
 
     /// Sets the warnings.
-    pub(crate) fn with_warnings(mut self, warn: Warn) -> Self {
+    pub(crate) fn with_warnings(mut self, warn: WarningsFn) -> Self {
         self.warn = warn;
         self
     }
@@ -83,7 +83,7 @@ impl Strategy {
     }
 
     /// The fields that a client does not take ownership of.
-    pub(crate) fn unowned(&self) -> &[FieldPath] {
+    pub(crate) fn unowned_fields(&self) -> &[FieldPath] {
         &self.unowned
     }
 

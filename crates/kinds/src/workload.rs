@@ -5,11 +5,11 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::labels::Selector;
 use trireme_machinery::names;
 
-use crate::check::{NOT_NEGATIVE, Node};
+use crate::check::{JsonField, NOT_NEGATIVE};
 use crate::core::pod_spec;
 
 /// Validates that a workload's selector is set and non-empty. `kind` is used in the error for an empty one.
-pub(crate) fn validate_selector(spec: &Node<'_>, kind: &str, errors: &mut ErrorList) {
+pub(crate) fn validate_selector(spec: &JsonField<'_>, kind: &str, errors: &mut ErrorList) {
     if !spec.has("selector") {
         errors.push(field::required(&spec.path.child("selector"), ""));
         return;
@@ -18,9 +18,9 @@ pub(crate) fn validate_selector(spec: &Node<'_>, kind: &str, errors: &mut ErrorL
 }
 
 /// Validates that a workload's selector, if it is set, is well-formed and non-empty.
-pub(crate) fn validate_non_empty_selector(spec: &Node<'_>, kind: &str, errors: &mut ErrorList) {
+pub(crate) fn validate_non_empty_selector(spec: &JsonField<'_>, kind: &str, errors: &mut ErrorList) {
     let Some(selector) = spec.get_opt("selector") else { return };
-    spec.selector("selector", errors);
+    spec.validate_selector("selector", errors);
     if selector.is_empty("matchLabels") && selector.is_empty("matchExpressions") {
         errors.push(field::invalid(&selector.path, selector.value, format!("empty selector is invalid for {kind}")));
     }
@@ -29,7 +29,7 @@ pub(crate) fn validate_non_empty_selector(spec: &Node<'_>, kind: &str, errors: &
 /// The template's labels must match the selector; with `check_empty`, an empty selector is checked too.
 /// `invalid_detail` is the message for an invalid selector.
 pub(crate) fn validate_template_labels(
-    spec: &Node<'_>,
+    spec: &JsonField<'_>,
     check_empty: bool,
     invalid_detail: Option<&str>,
     errors: &mut ErrorList,
@@ -55,7 +55,7 @@ pub(crate) fn validate_template_labels(
 }
 
 /// Validates a template whose Pods must always restart. `kind` names the workload.
-pub(crate) fn validate_restart_policy_always(template: &Node<'_>, kind: &str, errors: &mut ErrorList) {
+pub(crate) fn validate_restart_policy_always(template: &JsonField<'_>, kind: &str, errors: &mut ErrorList) {
     let pod = template.get("spec");
     if pod.str("restartPolicy") != "Always" {
         errors.push(field::not_supported(&pod.path.child("restartPolicy"), &pod.str("restartPolicy"), ["Always"]));
@@ -64,12 +64,12 @@ pub(crate) fn validate_restart_policy_always(template: &Node<'_>, kind: &str, er
 }
 
 /// Validates a workload's template.
-pub(crate) fn validate_template(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_template(spec: &JsonField<'_>, errors: &mut ErrorList) {
     errors.extend(pod_spec::validate_template(&spec.get("template")));
 }
 
 /// The value must be a non-negative number or a percentage.
-pub(crate) fn validate_int_or_percent(node: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_int_or_percent(node: &JsonField<'_>, errors: &mut ErrorList) {
     match node.value {
         Value::String(text) => {
             errors.extend(names::is_percent(text).into_iter().map(|m| field::invalid(&node.path, node.value, m)))
@@ -83,19 +83,19 @@ pub(crate) fn validate_int_or_percent(node: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// A percentage must not exceed 100.
-pub(crate) fn validate_at_most_100_percent(node: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_at_most_100_percent(node: &JsonField<'_>, errors: &mut ErrorList) {
     if percent(node).is_some_and(|p| p > 100) {
         errors.push(field::invalid(&node.path, node.value, "must not be greater than 100%"));
     }
 }
 
-fn percent(node: &Node<'_>) -> Option<i64> {
+fn percent(node: &JsonField<'_>) -> Option<i64> {
     let text = node.value.as_str().filter(|t| names::is_percent(t).is_empty())?;
     text.trim_end_matches('%').parse().ok()
 }
 
 /// The numeric value of an integer or a percentage.
-pub(crate) fn int_or_percent_value(node: &Node<'_>) -> i64 {
+pub(crate) fn int_or_percent_value(node: &JsonField<'_>) -> i64 {
     percent(node).or_else(|| node.value.as_i64()).or_else(|| node.value.as_str()?.parse().ok()).unwrap_or_default()
 }
 
@@ -111,9 +111,9 @@ pub(crate) fn validate_replicas_status(new: &Value, _: &Value, errors: &mut Erro
 
 /// Validates the counts of a status: none is negative or above `replicas`, and available does not exceed ready.
 pub(crate) fn validate_status_counts(obj: &Value, counts: &[&str], ready_label: &str, errors: &mut ErrorList) {
-    let status = Node::field(obj, "status");
+    let status = JsonField::field(obj, "status");
     for key in counts.iter().chain(&["replicas", "observedGeneration", "collisionCount", "terminatingReplicas"]) {
-        status.nonnegative(key, errors);
+        status.validate_nonnegative(key, errors);
     }
     let exceeds = |key: &str, other: &str| status.int(key) > status.int(other);
     for key in counts.iter().filter(|k| **k != "unavailableReplicas" && exceeds(k, "replicas")) {
@@ -130,7 +130,7 @@ pub(crate) fn validate_collision_count(new: &Value, old: &Value, errors: &mut Er
     if let Some(previous) = count(old)
         && count(new).is_none_or(|current| current < previous)
     {
-        let path = Node::field(new, "status").path.child("collisionCount");
+        let path = JsonField::field(new, "status").path.child("collisionCount");
         errors.push(field::invalid(&path, &count(new).unwrap_or_default(), "cannot be decremented"));
     }
 }

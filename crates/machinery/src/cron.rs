@@ -76,7 +76,7 @@ impl Schedule {
     }
 
     /// The last scheduled time in `(after, until]`. Its cost does not grow with the number of times in between.
-    pub fn latest(&self, after: Timestamp, until: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
+    pub fn most_recent_time(&self, after: Timestamp, until: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let next_due = |second| self.next(Timestamp::from_second(second).ok()?, zone).filter(|time| *time <= until);
         let (mut low, mut high) = (after.as_second(), until.as_second());
         next_due(low)?;
@@ -225,8 +225,11 @@ mod tests {
             ("@every 4h", "2026-01-04T00:07", Some("2026-01-04T08:07")),
             ("@daily", "2026-01-04T00:00", None),
         ] {
-            let found =
-                Schedule::parse(schedule).unwrap().latest(time(after), time("2026-01-04T10:00"), &TimeZone::UTC);
+            let found = Schedule::parse(schedule).unwrap().most_recent_time(
+                time(after),
+                time("2026-01-04T10:00"),
+                &TimeZone::UTC,
+            );
             assert_eq!(found, latest.map(time), "{schedule}");
         }
     }

@@ -4,7 +4,8 @@
 //! together; a Namespace by its name; and any other cluster-scoped object by its UID. Clients select shards with a
 //! [`Selector`].
 //!
-//! A large shard is *split* into [`PARTS`] parts by the names of its keys, and each part has a lease of its own.
+//! A large shard is *split* into [`PARTS_PER_SHARD`] parts by the names of its keys, and each part has a lease of its
+//! own.
 
 mod selector;
 
@@ -24,16 +25,16 @@ pub const SELECTOR: &str = "trireme.dev/selector";
 
 /// The annotation on the leases of a split shard and of its parts. The shard's own lease then covers only the keys that
 /// are in no part.
-pub const SPLIT: &str = "trireme.dev/split";
+pub const SPLIT_ANNOTATION: &str = "trireme.dev/split";
 
 /// The annotation with the number of the part that a lease covers.
-pub const PART: &str = "trireme.dev/part";
+pub const PART_ANNOTATION: &str = "trireme.dev/part";
 
 /// The number of parts of a split shard. It divides evenly among most small numbers of workers.
-pub const PARTS: u32 = 48;
+pub const PARTS_PER_SHARD: u32 = 48;
 
 /// One more than the greatest hash.
-const END: u128 = 1 << 64;
+const HASH_SPACE_END: u128 = 1 << 64;
 
 /// The shard hash: 64-bit FNV-1a with a final mix, since short names alone would leave most of its range unused.
 #[must_use]
@@ -44,7 +45,7 @@ pub fn hash(key: &str) -> u64 {
 /// The part that a reconciled key belongs to if its shard is split. `None` for a key without a namespace.
 #[must_use]
 pub fn part(namespace: &str, name: &str) -> Option<u32> {
-    (!namespace.is_empty()).then(|| (hash(name) % u64::from(PARTS)) as u32)
+    (!namespace.is_empty()).then(|| (hash(name) % u64::from(PARTS_PER_SHARD)) as u32)
 }
 
 /// FNV-1a of 64 bits.
@@ -103,7 +104,7 @@ pub struct Range {
 
 impl Range {
     /// All keys.
-    pub const EVERYTHING: Self = Self { first: 0, end: END };
+    pub const EVERYTHING: Self = Self { first: 0, end: HASH_SPACE_END };
     /// No key.
     pub const NOTHING: Self = Self { first: 0, end: 0 };
 
@@ -113,7 +114,7 @@ impl Range {
         if shard >= shards {
             return None;
         }
-        let boundary = |shard: u32| u128::from(shard) * END / u128::from(shards);
+        let boundary = |shard: u32| u128::from(shard) * HASH_SPACE_END / u128::from(shards);
         Some(Self { first: u64::try_from(boundary(shard)).ok()?, end: boundary(shard + 1) })
     }
 
@@ -217,13 +218,13 @@ mod tests {
         assert!(counts.iter().all(|counts| (50..200).contains(counts)), "{counts:?}");
         assert_eq!(Range::for_shard(64, 64), None);
         assert_eq!(Range::for_shard(0, 1), Some(Range::EVERYTHING));
-        assert_eq!(Range::for_shard(2, 3).unwrap().end, END);
+        assert_eq!(Range::for_shard(2, 3).unwrap().end, HASH_SPACE_END);
     }
 
     #[test]
     fn names_spread_over_all_parts() {
-        let mut counts = [0; PARTS as usize];
-        (0..100 * PARTS).for_each(|n| counts[part("default", &format!("web-{n}")).unwrap() as usize] += 1);
+        let mut counts = [0; PARTS_PER_SHARD as usize];
+        (0..100 * PARTS_PER_SHARD).for_each(|n| counts[part("default", &format!("web-{n}")).unwrap() as usize] += 1);
         assert!(counts.iter().all(|counts| (60..140).contains(counts)), "{counts:?}");
         assert_eq!(part("", "default"), None);
     }

@@ -80,7 +80,7 @@ impl Health {
     }
 
     /// Adds a check that fails until its [`Flag`] is set.
-    pub fn flag(&self, name: impl Into<String>, scope: Scope) -> Flag {
+    pub fn add_manual_check(&self, name: impl Into<String>, scope: Scope) -> Flag {
         let flag = Flag { state: Arc::new(RwLock::new(Err("not yet".to_owned()))) };
         let state = Arc::clone(&flag.state);
         self.add(name, scope, move || {
@@ -212,6 +212,14 @@ impl Health {
     }
 }
 
+impl Health {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `add_manual_check`")]
+    pub fn flag(&self, name: impl Into<String>, scope: Scope) -> Flag {
+        self.add_manual_check(name, scope)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -225,8 +233,8 @@ mod tests {
     async fn output_matches_upstream() {
         let shutdown = CancellationToken::new();
         let health = Health::new(shutdown.clone());
-        let etcd = health.flag("etcd", Scope::Live);
-        let informers = health.flag("informer-sync", Scope::Ready);
+        let etcd = health.add_manual_check("etcd", Scope::Live);
+        let informers = health.add_manual_check("informer-sync", Scope::Ready);
         etcd.pass();
 
         assert_eq!(get(&health, "/livez", "").await, (200, "ok".to_owned()));

@@ -8,7 +8,7 @@ use tower::{Layer, Service};
 use tracing::Instrument as _;
 
 use crate::attributes::{ERROR_TYPE, RPC_METHOD, RPC_SERVICE, RPC_STATUS, RPC_SYSTEM};
-use crate::http::{extract, set};
+use crate::http::{extract, set_traceparent};
 use crate::{Hop, Kind, Parent, SpanExt as _, current, span};
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -126,13 +126,13 @@ where
         // An unsampled trace is propagated, but needs no span.
         if !caller.sampled() {
             if let Some(parent) = self.layer.hop.propagate(Some(caller)) {
-                set(request.headers_mut(), parent);
+                set_traceparent(request.headers_mut(), parent);
             }
             return Box::pin(self.inner.call(request));
         }
         let span = rpc_span(request.uri().path(), Kind::Client, Parent::Current);
         if let Some(parent) = self.layer.hop.propagate(span.trace_parent()) {
-            set(request.headers_mut(), parent);
+            set_traceparent(request.headers_mut(), parent);
         }
         let result = self.inner.call(request).instrument(span.clone());
         Box::pin(async move {

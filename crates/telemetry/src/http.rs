@@ -30,12 +30,12 @@ pub fn extract_actix(headers: &actix_web::http::header::HeaderMap) -> Option<Tra
 /// Injects the current span's context into an outgoing request's headers, unless there is none or `hop` is cut.
 pub fn inject(hop: Hop, headers: &mut ::http::HeaderMap) {
     if let Some(parent) = hop.propagate(current()) {
-        set(headers, parent);
+        set_traceparent(headers, parent);
     }
 }
 
 /// Sets `parent` as the caller's span.
-pub fn set(headers: &mut ::http::HeaderMap, parent: TraceParent) {
+pub fn set_traceparent(headers: &mut ::http::HeaderMap, parent: TraceParent) {
     // Hexadecimal digits and dashes are always a valid header.
     if let Ok(value) = ::http::HeaderValue::try_from(parent.to_string()) {
         headers.insert(TRACEPARENT, value);
@@ -124,4 +124,12 @@ where
             result
         })
     }
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `set_traceparent`")]
+pub fn set(headers: &mut ::http::HeaderMap, parent: TraceParent) {
+    set_traceparent(headers, parent)
 }

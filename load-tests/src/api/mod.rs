@@ -87,7 +87,8 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let pki = Pki::open(dir.path())?;
     let mut comparison =
-        Comparison::start(&Binaries::both(&options.etcd, &options.kube_apiserver)?, &pki, machine).await?;
+        Comparison::start(&Binaries::trireme_and_upstream(&options.etcd, &options.kube_apiserver)?, &pki, machine)
+            .await?;
     tokio::time::sleep(IDLE_TIME).await;
     comparison.record_memory("idle", resident)?;
     for side in &comparison.sides {

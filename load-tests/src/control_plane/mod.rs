@@ -172,7 +172,7 @@ impl FromStr for Size {
     fn from_str(text: &str) -> anyhow::Result<Self> {
         let (pods, nodes) = text.split_once('/').context("expected PODS/NODES")?;
         let (pods, nodes): (usize, usize) = (pods.parse()?, nodes.parse()?);
-        let replicas = workload::REPLICAS;
+        let replicas = workload::REPLICAS_PER_DEPLOYMENT;
         ensure!(pods > 0 && pods.is_multiple_of(replicas), "the number of Pods must be a multiple of {replicas}");
         ensure!(pods < nodes * nodes::MAX_PODS, "a node holds at most {} Pods", nodes::MAX_PODS);
         Ok(Self { pods, nodes })

@@ -19,7 +19,7 @@ use crate::harness::client::Client;
 /// The namespace of the measured Deployments.
 pub(super) const NAMESPACE: &str = "load";
 /// The number of replicas per Deployment.
-pub(super) const REPLICAS: usize = 50;
+pub(super) const REPLICAS_PER_DEPLOYMENT: usize = 50;
 
 const NAMESPACES: &str = "/api/v1/namespaces";
 /// The number of Deployments that are created concurrently.
@@ -37,14 +37,17 @@ pub(super) async fn create_namespace(client: &Client, name: &str) -> anyhow::Res
 
 /// Runs one Deployment in the default namespace, so that no measurement includes a component's startup.
 pub(super) async fn warm_up(client: &Client) -> anyhow::Result<()> {
-    tokio::time::timeout(poll::TIMEOUT, deploy(client, "default", REPLICAS)).await.context("no Pods were bound")?
+    tokio::time::timeout(poll::TIMEOUT, deploy(client, "default", REPLICAS_PER_DEPLOYMENT))
+        .await
+        .context("no Pods were bound")?
 }
 
 /// Creates Deployments with this many Pods in total, and waits until all are bound.
 pub(super) async fn deploy(client: &Client, namespace: &str, pods: usize) -> anyhow::Result<()> {
     let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
     let create = |number| client.send(Method::POST, &path, deployment(number).to_string().into());
-    let created = stream::iter(0..pods / REPLICAS).map(create).buffer_unordered(CONCURRENCY).try_collect::<()>();
+    let created =
+        stream::iter(0..pods / REPLICAS_PER_DEPLOYMENT).map(create).buffer_unordered(CONCURRENCY).try_collect::<()>();
     tokio::try_join!(created, wait_until_bound(client, namespace, pods)).map(drop)
 }
 
@@ -91,7 +94,7 @@ fn deployment(number: usize) -> Value {
     json!({
         "metadata": {"name": name},
         "spec": {
-            "replicas": REPLICAS,
+            "replicas": REPLICAS_PER_DEPLOYMENT,
             "selector": {"matchLabels": {"app": name}},
             "template": {
                 "metadata": {"labels": {"app": name}},

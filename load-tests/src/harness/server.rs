@@ -59,7 +59,7 @@ pub(crate) struct Process {
 
 impl Binaries {
     /// Trireme's binaries, then those of Kubernetes.
-    pub(crate) fn both(etcd: &Path, kube_apiserver: &Path) -> anyhow::Result<[Self; 2]> {
+    pub(crate) fn trireme_and_upstream(etcd: &Path, kube_apiserver: &Path) -> anyhow::Result<[Self; 2]> {
         let trireme = trireme_testkit::trireme_binary()?;
         let trireme_binaries = Self {
             store: trireme.with_file_name("trireme-store"),

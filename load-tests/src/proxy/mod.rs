@@ -22,7 +22,7 @@ use crate::{
     },
     memory::Memory,
 };
-use node::{Endpoints, Transactions};
+use node::{Endpoints, NftMonitor};
 use process::{KUBE_PROXY_FLAGS, Proxy};
 use services::{CHANGES, PORT, Service};
 
@@ -62,7 +62,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
 async fn compare(options: &Options) -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let pki = Pki::open(dir.path())?;
-    let [trireme, _] = Binaries::both(Path::new(""), Path::new(""))?;
+    let [trireme, _] = Binaries::trireme_and_upstream(Path::new(""), Path::new(""))?;
     let server = Server::start(&trireme, &pki).await?;
     let kubeconfig = dir.path().join("kubeconfig");
     server.write_kubeconfig(&kubeconfig, &pki, &Identity::user("proxy", Some("system:masters")))?;
@@ -98,7 +98,7 @@ impl Bench {
         let before = proxy.settled_cpu_seconds().await?;
         let mut latencies = Vec::new();
         for service in (0..self.changes).map(|number| Service(number * (size / self.changes))) {
-            let (transactions, started) = (Transactions::subscribe()?, Instant::now());
+            let (transactions, started) = (NftMonitor::subscribe()?, Instant::now());
             let committed = async { transactions.wait_for_commit().await.map(|()| started.elapsed()) };
             let ((), latency) = tokio::try_join!(service.set_endpoints(&self.clients[0], endpoints), committed)?;
             latencies.push(latency.as_secs_f64() * 1e3);

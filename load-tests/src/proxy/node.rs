@@ -54,9 +54,9 @@ impl Endpoints {
 }
 
 /// A subscription to the kernel's notifications of nftables transactions.
-pub(super) struct Transactions(UdpSocket);
+pub(super) struct NftMonitor(UdpSocket);
 
-impl Transactions {
+impl NftMonitor {
     pub(super) fn subscribe() -> anyhow::Result<Self> {
         let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
         let socket = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkNetFilter)?;

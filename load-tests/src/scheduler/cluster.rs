@@ -107,7 +107,7 @@ impl Cluster {
         let pods: List<Pod> = serde_json::from_str(&self.client.get(PODS).await?)?;
         let placement = |pod: &Pod| {
             let (pod, node) = (pod.metadata.name.as_ref()?, pod.spec.as_ref()?.node_name.as_ref()?);
-            Some(Placement { pod: workload::number(pod)?, node: workload::number(node)? })
+            Some(Placement { pod: workload::number_from_name(pod)?, node: workload::number_from_name(node)? })
         };
         Ok(pods.items.iter().filter_map(placement).collect())
     }

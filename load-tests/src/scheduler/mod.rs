@@ -81,6 +81,6 @@ async fn run(options: &Options, side: Side, workload: Workload, nodes: usize) ->
     }
     let seconds = cpu::process_seconds(&[scheduler.pid()])? - before;
     let peak_mib = Memory::peak(scheduler.pid())?;
-    verify::placements(workload, nodes, total, &cluster.placements().await?)?;
+    verify::validate_placements(workload, nodes, total, &cluster.placements().await?)?;
     Ok(Usage { pods_per_cpu_second: options.pods as f64 / seconds, peak_mib })
 }

@@ -13,7 +13,12 @@ pub(super) struct Placement {
     pub(super) node: usize,
 }
 
-pub(super) fn placements(workload: Workload, nodes: usize, pods: usize, bound: &[Placement]) -> anyhow::Result<()> {
+pub(super) fn validate_placements(
+    workload: Workload,
+    nodes: usize,
+    pods: usize,
+    bound: &[Placement],
+) -> anyhow::Result<()> {
     ensure!(bound.len() == pods, "{} of {pods} Pods are bound", bound.len());
     let (mut per_node, mut per_zone, mut groups_on_nodes) = (vec![0; nodes], [0; ZONES], HashSet::new());
     for &Placement { pod, node } in bound {
@@ -40,12 +45,12 @@ mod tests {
     /// Verifies Pods 0, 1, … on these of ten nodes.
     fn is_valid(workload: Workload, nodes: &[usize]) -> bool {
         let bound: Vec<_> = nodes.iter().enumerate().map(|(pod, node)| Placement { pod, node: *node }).collect();
-        placements(workload, 10, nodes.len(), &bound).is_ok()
+        validate_placements(workload, 10, nodes.len(), &bound).is_ok()
     }
 
     #[test]
     fn violations_are_detected() {
-        assert!(placements(Workload::Basic, 10, 1, &[]).is_err());
+        assert!(validate_placements(Workload::Basic, 10, 1, &[]).is_err());
         assert!(is_valid(Workload::Basic, &[0; 40]) && !is_valid(Workload::Basic, &[0; 41]));
         assert!(is_valid(Workload::Spread, &[0; 5]) && !is_valid(Workload::Spread, &[0, 3, 6, 9, 0, 3]));
         assert!(is_valid(Workload::AntiAffinity, &[0, 1, 2, 3, 0]) && !is_valid(Workload::AntiAffinity, &[0, 1, 0]));

@@ -74,6 +74,6 @@ pub(super) fn zone(node: usize) -> usize {
 }
 
 /// The number in the name of a Pod or node.
-pub(super) fn number(name: &str) -> Option<usize> {
+pub(super) fn number_from_name(name: &str) -> Option<usize> {
     name.rsplit_once('-')?.1.parse().ok()
 }

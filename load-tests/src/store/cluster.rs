@@ -87,7 +87,7 @@ impl Cluster {
     }
 
     /// The resident memory of the largest member, in MiB.
-    pub(super) fn memory(&self) -> anyhow::Result<f64> {
+    pub(super) fn max_resident_mib(&self) -> anyhow::Result<f64> {
         self.pids().into_iter().try_fold(0.0, |max, pid| Ok(Memory::of(pid)?.resident.max(max)))
     }
 

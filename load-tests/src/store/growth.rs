@@ -9,7 +9,7 @@ use trireme_pki::Pki;
 
 use super::{
     cluster::Cluster,
-    tool::{Load, Request, Tool},
+    tool::{BenchmarkTool, Load, Request},
 };
 use crate::cpu;
 
@@ -19,7 +19,7 @@ const CLIENTS: usize = 100;
 const PASSES: usize = 2;
 
 /// Prints a table row for one member with this much data.
-pub(super) async fn measure(binary: &Path, mib: usize, tool: &Tool, pki: &Pki) -> anyhow::Result<()> {
+pub(super) async fn measure(binary: &Path, mib: usize, tool: &BenchmarkTool, pki: &Pki) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(binary, 1, pki).await?;
     let keys = (mib << 20) / VALUE_BYTES;
     let pass = Load { request: Request::PutSequential { value_bytes: VALUE_BYTES }, clients: CLIENTS, total: keys };
@@ -31,7 +31,7 @@ pub(super) async fn measure(binary: &Path, mib: usize, tool: &Tool, pki: &Pki) -
     let writes = (PASSES * keys) as f64;
     let cpu = (cpu::process_seconds(&cluster.pids())? - cpu) * 1e6 / writes;
     let amplification = (cluster.written_bytes()? - written) / writes / VALUE_BYTES as f64;
-    let memory = cluster.memory()?;
+    let memory = cluster.max_resident_mib()?;
     let restart = cluster.restart().await?.as_secs_f64();
     println!("| {mib} | {amplification:.2} | {cpu:.0} | {memory:.0} | {restart:.2} |");
     Ok(())

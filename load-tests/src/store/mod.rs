@@ -18,7 +18,7 @@ use crate::{
     },
 };
 use cluster::Cluster;
-use tool::{Load, Request, Tool};
+use tool::{BenchmarkTool, Load, Request};
 
 const PUT: Request = Request::Put { value_bytes: 256 };
 const LOADS: [(&str, Load); 4] = [
@@ -53,7 +53,7 @@ pub(crate) struct Options {
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let pki = Pki::open(dir.path())?;
-    let tool = Tool::new(&options.etcd_benchmark, &pki)?;
+    let tool = BenchmarkTool::new(&options.etcd_benchmark, &pki)?;
     let store = trireme_testkit::trireme_binary()?.with_file_name("trireme-store");
     let mut machine = Machine::sample().await?;
     for members in options.members.iter().filter(|_| options.rounds > 0) {
@@ -74,7 +74,12 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
 }
 
 /// Runs every load on both clusters. The first is Trireme's.
-async fn compare(clusters: &[Cluster; 2], rounds: usize, tool: &Tool, machine: &mut Machine) -> anyhow::Result<Table> {
+async fn compare(
+    clusters: &[Cluster; 2],
+    rounds: usize,
+    tool: &BenchmarkTool,
+    machine: &mut Machine,
+) -> anyhow::Result<Table> {
     let mut table = Table::default();
     let pids: Vec<i32> = clusters.iter().flat_map(Cluster::pids).collect();
     for round in 0..rounds {
@@ -92,7 +97,7 @@ async fn compare(clusters: &[Cluster; 2], rounds: usize, tool: &Tool, machine: &
             }
         }
         for (side, cluster) in clusters.iter().enumerate() {
-            table.record("memory of the largest member, MiB", side, cluster.memory()?);
+            table.record("memory of the largest member, MiB", side, cluster.max_resident_mib()?);
         }
     }
     Ok(table)

@@ -15,7 +15,7 @@ const KEY_SPACE: usize = 1 << 30;
 const LOG_TAIL_BYTES: usize = 1000;
 
 /// The tool, with a client certificate.
-pub(super) struct Tool {
+pub(super) struct BenchmarkTool {
     binary: PathBuf,
     tls_flags: [String; 3],
 }
@@ -37,7 +37,7 @@ pub(super) enum Request {
     Read,
 }
 
-impl Tool {
+impl BenchmarkTool {
     pub(super) fn new(binary: &Path, pki: &Pki) -> anyhow::Result<Self> {
         let Pair { cert, key } = pki.issue(&Identity::apiserver_store_client())?;
         let files = [("cert", cert), ("key", key), ("cacert", pki.ca_file(CaName::Store))];

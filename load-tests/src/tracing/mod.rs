@@ -43,7 +43,7 @@ pub(crate) async fn measure(rounds: usize) -> anyhow::Result<()> {
         }
     }
     print_table(&trials);
-    println!("\nspans received by the collector: {}", sink.spans());
+    println!("\nspans received by the collector: {}", sink.span_count());
     Ok(())
 }
 

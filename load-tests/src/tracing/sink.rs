@@ -31,7 +31,7 @@ impl Sink {
         format!("http://{}", self.address)
     }
 
-    pub(crate) fn spans(&self) -> usize {
+    pub(crate) fn span_count(&self) -> usize {
         self.spans.load(Ordering::Relaxed)
     }
 }

@@ -49,13 +49,13 @@ impl DelayRelay {
         Ok(Self { port: listen_port, open, _stop: stop })
     }
 
-    /// Blocks all traffic until [`Self::release`].
-    pub(super) fn hold(&self) {
+    /// Blocks all traffic until [`Self::resume`].
+    pub(super) fn pause(&self) {
         self.open.send_replace(false);
     }
 
     /// Releases the held traffic.
-    pub(super) fn release(&self) {
+    pub(super) fn resume(&self) {
         self.open.send_replace(true);
     }
 }
@@ -142,11 +142,11 @@ mod tests {
         tokio::try_join!(write.write_all(&request), async { read.read_exact(&mut response).await.map(|_| ()) })?;
         assert!(sent.elapsed() >= Duration::from_millis(20));
         assert!(response == request);
-        delay.hold();
+        delay.pause();
         write.write_all(b"x").await?;
         let blocked = tokio::time::timeout(Duration::from_millis(100), read.read_exact(&mut response[..1])).await;
         assert!(blocked.is_err());
-        delay.release();
+        delay.resume();
         read.read_exact(&mut response[..1]).await?;
         assert_eq!(response[0], b'x');
         Ok(())

@@ -10,7 +10,7 @@ use kube::{Api, Client, api::ListParams};
 use trireme_machinery::shard::Range;
 use trireme_testkit::poll;
 
-use super::{DelayRelay, Options, TIMEOUT, WorkerPool, create_while_held, pool, start_cluster};
+use super::{DelayRelay, Options, TIMEOUT, WorkerPool, create_while_paused, pool, start_cluster};
 
 /// The number of Deployments, half of which are each worker's backlog.
 const DEPLOYMENTS: usize = 500;
@@ -23,9 +23,9 @@ pub(super) async fn measure(options: &Options) -> anyhow::Result<Duration> {
     let (cluster, client, template) = start_cluster(DEPLOYMENTS).await?;
     let delay = DelayRelay::start(cluster.port("resources")?, Duration::from_millis(options.delay))?;
     let mut pool = WorkerPool::start(&template, &client, delay.port, 2).await?;
-    create_while_held(&client, &delay, DEPLOYMENTS, DEPLOYMENTS).await?;
-    let before = pool::holders(&client).await?;
-    delay.release();
+    create_while_paused(&client, &delay, DEPLOYMENTS, DEPLOYMENTS).await?;
+    let before = pool::shard_holders(&client).await?;
+    delay.resume();
     poll::until_some("the first ReplicaSets", TIMEOUT, || async {
         reconciled_namespaces(&client).await.ok().filter(|set| set.len() >= 20)
     })
@@ -35,7 +35,7 @@ pub(super) async fn measure(options: &Options) -> anyhow::Result<Duration> {
     let started = Instant::now();
     let done = reconciled_namespaces(&client).await?;
     let continued = || async {
-        let (current, after) = (reconciled_namespaces(&client).await.ok()?, pool::holders(&client).await.ok()?);
+        let (current, after) = (reconciled_namespaces(&client).await.ok()?, pool::shard_holders(&client).await.ok()?);
         let shards = u32::try_from(before.len()).ok()?;
         let moved = before.iter().filter(|(shard, holder)| after.get(*shard) != Some(*holder));
         let moved: Vec<Range> = moved.filter_map(|(shard, _)| Range::for_shard(*shard, shards)).collect();

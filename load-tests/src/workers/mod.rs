@@ -119,7 +119,7 @@ async fn start_cluster(namespaces: usize) -> anyhow::Result<(Cluster, Client, Wo
         (created >= count::<Namespace>(&client).await.ok()?).then_some(())
     })
     .await?;
-    let template = WorkerTemplate::take_over(&cluster)?;
+    let template = WorkerTemplate::stop_default_worker(&cluster)?;
     Ok((cluster, client, template))
 }
 
@@ -128,14 +128,17 @@ async fn throughput(options: &Options, workers: usize, namespaces: usize) -> any
     let (cluster, client, template) = start_cluster(namespaces).await?;
     let delay = DelayRelay::start(cluster.port("resources")?, Duration::from_millis(options.delay))?;
     let pool = WorkerPool::start(&template, &client, delay.port, workers).await?;
-    create_while_held(&client, &delay, options.deployments, namespaces).await?;
-    let before = pool::holders(&client).await?;
+    create_while_paused(&client, &delay, options.deployments, namespaces).await?;
+    let before = pool::shard_holders(&client).await?;
     let started = Instant::now();
-    delay.release();
+    delay.resume();
     wait_for_count::<Pod>(&client, options.deployments).await?;
     let rate = options.deployments as f64 / started.elapsed().as_secs_f64();
-    let moved =
-        pool::holders(&client).await?.iter().filter(|(shard, holder)| before.get(*shard) != Some(*holder)).count();
+    let moved = pool::shard_holders(&client)
+        .await?
+        .iter()
+        .filter(|(shard, holder)| before.get(*shard) != Some(*holder))
+        .count();
     if moved > 0 {
         eprintln!("{workers} workers: {moved} of {} shards moved during the measurement", before.len());
     }
@@ -144,14 +147,14 @@ async fn throughput(options: &Options, workers: usize, namespaces: usize) -> any
 }
 
 /// Creates Deployments while the workers' traffic is held, so that they receive all at once when it is released.
-async fn create_while_held(
+async fn create_while_paused(
     client: &Client,
     delay: &DelayRelay,
     deployments: usize,
     namespaces: usize,
 ) -> anyhow::Result<()> {
     let kind = ApiResource::erase::<Deployment>(&());
-    delay.hold();
+    delay.pause();
     let held_since = Instant::now();
     create(client, &kind, (0..deployments).map(|n| deployment(n, &namespace(n % namespaces), &kind))).await?;
     ensure!(

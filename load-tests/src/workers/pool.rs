@@ -31,7 +31,7 @@ pub(super) struct WorkerTemplate(Vec<String>);
 
 impl WorkerTemplate {
     /// Stops the worker that `trireme up` started, and saves its command line.
-    pub(super) fn take_over(cluster: &Cluster) -> anyhow::Result<Self> {
+    pub(super) fn stop_default_worker(cluster: &Cluster) -> anyhow::Result<Self> {
         let pid = cluster.pid("controllers")?;
         let cmdline = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
         let args = cmdline.split_terminator('\0').map(str::to_owned).collect();
@@ -79,7 +79,7 @@ impl WorkerPool {
         let last = std::cell::RefCell::new((Instant::now(), BTreeMap::new()));
         let balanced = || async {
             tokio::time::sleep(super::POLL_INTERVAL).await;
-            let holders = holders(client).await.ok()?;
+            let holders = shard_holders(client).await.ok()?;
             let mut last = last.borrow_mut();
             if last.1 != holders {
                 *last = (Instant::now(), holders);
@@ -116,7 +116,7 @@ impl Drop for WorkerPool {
 }
 
 /// The holder of each shard.
-pub(super) async fn holders(client: &Client) -> anyhow::Result<BTreeMap<u32, String>> {
+pub(super) async fn shard_holders(client: &Client) -> anyhow::Result<BTreeMap<u32, String>> {
     let leases: Api<Lease> = Api::namespaced(client.clone(), "kube-system");
     let leases = leases.list(&ListParams::default().labels(SHARD_LEASES)).await?;
     let holder = |lease: Lease| {

@@ -19,11 +19,11 @@ pub(crate) fn address(config: &Config) -> Result<IpAddr, Error> {
     let address = found.ok_or_else(|| {
         let reason = "found no routable address on this machine: set --advertise-address, \
                    or disable publishing the kubernetes Service's endpoint with --endpoint-reconciler-type=none";
-        Error::Flag(reason.to_owned())
+        Error::InvalidFlag(reason.to_owned())
     })?;
     match endpoint_error(address) {
         None => Ok(address),
-        Some(reason) => Err(Error::Flag(format!(
+        Some(reason) => Err(Error::InvalidFlag(format!(
             "--advertise-address: {address} can't be an endpoint of the kubernetes Service: {reason} \
              (--endpoint-reconciler-type=none disables publishing the endpoint)"
         ))),

@@ -44,9 +44,9 @@ pub(crate) fn install_components(
     let address = advertise::external_address(config, advertise);
     let aggregation = Aggregation::new(reader.clone(), registry, config)?;
     let mut documents: Vec<Arc<dyn Documents>> = vec![
-        Arc::new(discovery::DiscoveryCache::new(engine.cache.clone(), aggregation.remotes(), &address)),
+        Arc::new(discovery::DiscoveryCache::new(engine.cache.clone(), aggregation.remote_documents(), &address)),
         Arc::new(tokens::OpenId::new(config, &address)),
-        Arc::new(openapi::OpenApi::new(engine.reader.clone(), aggregation.remotes())?),
+        Arc::new(openapi::OpenApi::new(engine.reader.clone(), aggregation.remote_documents())?),
     ];
     if let Limits::PriorityAndFairness(control) = &engine.limits {
         documents.push(Arc::new(DebugEndpoints(control.clone())));
@@ -77,7 +77,7 @@ pub(crate) fn install_components(
         objects,
         registry: registry.clone(),
         config: config.clone(),
-        advertise,
+        advertise_address: advertise,
         port: config.secure_port,
         cache: engine.cache.clone(),
         aggregation,

@@ -22,8 +22,8 @@ pub(crate) use authorization::AuthorizationArgs;
 pub(crate) use listeners::ListenerArgs;
 pub(crate) use tokens::TokenArgs;
 
-use accepted::AcceptedArgs;
-use enabled::EnabledArgs;
+use accepted::IgnoredArgs;
+use enabled::ApiEnablementArgs;
 
 use crate::error::Error;
 
@@ -94,7 +94,7 @@ pub struct Config {
     pub(crate) listeners: ListenerArgs,
     /// Feature gates and enabled APIs.
     #[command(flatten)]
-    pub(crate) enabled: EnabledArgs,
+    pub(crate) enabled: ApiEnablementArgs,
 
     /// A CSV file of bearer tokens: token,user,uid,"group,group".
     #[arg(long)]
@@ -243,7 +243,7 @@ pub struct Config {
     /// Upstream flags that are accepted and ignored.
     #[command(flatten)]
     #[allow(dead_code, reason = "the flags are accepted and ignored")]
-    pub(crate) accepted: AcceptedArgs,
+    pub(crate) accepted: IgnoredArgs,
     /// Flags that every service has.
     #[command(flatten)]
     pub(crate) common: CommonArgs,
@@ -270,17 +270,17 @@ impl Config {
     pub(crate) fn validate(&self) -> Result<(), Error> {
         if self.enable_priority_and_fairness && self.total_inflight_limit() == 0 {
             let flags = "--max-requests-inflight and --max-mutating-requests-inflight";
-            return Err(Error::Flag(format!("{flags} must add up to a positive number")));
+            return Err(Error::InvalidFlag(format!("{flags} must add up to a positive number")));
         }
-        self.enabled.validate(self.enable_priority_and_fairness).map_err(Error::Flag)?;
+        self.enabled.validate(self.enable_priority_and_fairness).map_err(Error::InvalidFlag)?;
         let max_expiration = self.service_account_max_token_expiration;
         if !max_expiration.is_zero() && !(Duration::from_secs(3600)..=MAX_TOKEN_LIFETIME).contains(&max_expiration) {
             let reason = "the service-account-max-token-expiration must be between 1 hour and 2^32 seconds";
-            return Err(Error::Flag(reason.to_owned()));
+            return Err(Error::InvalidFlag(reason.to_owned()));
         }
         match &self.service_account_jwks_uri {
             Some(uri) if !uri.is_empty() && !uri.starts_with("https://") => {
-                Err(Error::Flag(format!("service-account-jwks-uri requires https scheme, parsed as: {uri}")))
+                Err(Error::InvalidFlag(format!("service-account-jwks-uri requires https scheme, parsed as: {uri}")))
             }
             _ => Ok(()),
         }

@@ -11,9 +11,11 @@ use crate::error::Error;
 
 /// Reads a YAML or JSON file.
 pub(crate) fn read(path: &Path) -> Result<Value, Error> {
-    let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
+    let text = std::fs::read(path).map_err(|source| Error::ReadConfig { path: path.to_owned(), source })?;
     let parsed = codec::parse(Format::Yaml, &text);
-    parsed.map(|parsed| parsed.value).map_err(|error| Error::File { path: path.to_owned(), reason: error.to_string() })
+    parsed
+        .map(|parsed| parsed.value)
+        .map_err(|error| Error::InvalidConfig { path: path.to_owned(), reason: error.to_string() })
 }
 
 /// Parses a document of this kind in one of these versions, rejecting duplicate and unknown fields.

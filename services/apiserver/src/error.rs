@@ -53,7 +53,7 @@ pub(crate) enum Error {
     NoSpace,
     /// A stored value cannot be read, or a value to be stored cannot be encrypted.
     #[error("stored value of {key}: {source}")]
-    Value {
+    StoredValue {
         /// The key.
         key: String,
         /// The underlying error.
@@ -69,7 +69,7 @@ pub(crate) enum Error {
     },
     /// A configuration file cannot be read.
     #[error("{path}: {source}", path = path.display())]
-    Read {
+    ReadConfig {
         /// The file.
         path: PathBuf,
         /// The underlying error.
@@ -77,7 +77,7 @@ pub(crate) enum Error {
     },
     /// A configuration file is invalid.
     #[error("{path}: {reason}", path = path.display())]
-    File {
+    InvalidConfig {
         /// The file.
         path: PathBuf,
         /// The reason.
@@ -85,7 +85,7 @@ pub(crate) enum Error {
     },
     /// A flag is invalid.
     #[error("{0}")]
-    Flag(String),
+    InvalidFlag(String),
     /// The registry lacks a kind that the server itself needs.
     #[error("no kind is registered for {0}")]
     MissingKind(String),

@@ -68,7 +68,7 @@ impl TlsSettings {
     pub(crate) fn new(config: &Config) -> Result<Self, Error> {
         let (Some(cert), Some(key)) = (&config.tls_cert_file, &config.tls_private_key_file) else {
             let reason = "--tls-cert-file and --tls-private-key-file are required (`trireme pki` generates them)";
-            return Err(Error::Flag(reason.to_owned()));
+            return Err(Error::InvalidFlag(reason.to_owned()));
         };
         let listeners = &config.listeners;
         let mut versions = vec![&version::TLS13];
@@ -89,10 +89,10 @@ impl TlsSettings {
     pub(crate) fn server_config(&self, alpn: &[&str]) -> Result<Arc<ServerConfig>, Error> {
         let builder = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
-            .map_err(|reason| Error::Flag(format!("--tls-cipher-suites, --tls-curve-preferences: {reason}")))?;
+            .map_err(|reason| Error::InvalidFlag(format!("--tls-cipher-suites, --tls-curve-preferences: {reason}")))?;
         let mut config = builder
             // The client certificate is verified later, during authentication.
-            .with_client_cert_verifier(tls::any_client())
+            .with_client_cert_verifier(tls::accept_any_client())
             .with_cert_resolver(self.certificates.clone());
         config.alpn_protocols = alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
         Ok(Arc::new(config))
@@ -104,7 +104,7 @@ fn provider(listeners: &ListenerArgs) -> Result<CryptoProvider, Error> {
     let mut provider = (*tls::provider()).clone();
     let ciphers = &listeners.tls_cipher_suites;
     if let Some(unknown) = ciphers.iter().find(|name| !CIPHERS.contains(&name.as_str())) {
-        return Err(Error::Flag(format!("Cipher suite {unknown} not supported or doesn't exist")));
+        return Err(Error::InvalidFlag(format!("Cipher suite {unknown} not supported or doesn't exist")));
     }
     if !ciphers.is_empty() {
         provider.cipher_suites.retain(|suite| {
@@ -144,7 +144,7 @@ fn sni_certificates(listeners: &ListenerArgs) -> Result<HashMap<String, Arc<dyn 
 
 /// The names in a certificate.
 fn certificate_names(path: &Path) -> Result<Vec<String>, Error> {
-    let invalid = |reason: String| Error::File { path: path.to_owned(), reason };
+    let invalid = |reason: String| Error::InvalidConfig { path: path.to_owned(), reason };
     let certificate = CertificateDer::from_pem_file(path).map_err(|reason| invalid(reason.to_string()))?;
     let (_, parsed) =
         x509_parser::parse_x509_certificate(&certificate).map_err(|reason| invalid(reason.to_string()))?;
@@ -225,7 +225,7 @@ mod tests {
             .with_protocol_versions(&[client_version])
             .unwrap()
             .dangerous()
-            .with_custom_certificate_verifier(tls::any_server())
+            .with_custom_certificate_verifier(tls::accept_any_server())
             .with_no_client_auth();
         let (client_io, server_io) = tokio::io::duplex(1 << 16);
         let accepting = TlsAcceptor::from(server.server_config(&["h2"]).unwrap()).accept(server_io);

@@ -64,12 +64,12 @@ async fn serve(
     let tasks = &service.tasks;
     for kms in encryption.plugins() {
         // Check once before any read or write. A plugin that starts later is detected later.
-        kms.check().await;
+        kms.refresh_status().await;
         let kms = kms.clone();
         tasks.supervise(format!("KMS plugin {}", kms.name()), move || kms.clone().poll());
     }
 
-    let disabled = config.enabled.disabled_kinds(kinds).map_err(Error::Flag)?;
+    let disabled = config.enabled.disabled_kinds(kinds).map_err(Error::InvalidFlag)?;
     let builtin_kinds = BuiltinKinds { all: kinds, disabled, internal: reservation_kind(kinds).into_iter().collect() };
     let (cache, feeds) = Cache::start(builtin_kinds, root.clone(), encryption.clone());
     let (read_index, read_index_task) = ReadIndex::new(client.clone());
@@ -167,7 +167,7 @@ async fn follow_store(
         while let Some(feed) = feeds.recv().await {
             let (client, root) = (client.clone(), root.clone());
             match bus.clone() {
-                Some(bus) => Follower { client, bus, root, feed, expected: expected.clone() }.run().await,
+                Some(bus) => Follower { client, bus, root, feed, required_revision: expected.clone() }.run().await,
                 None => follow::run(client, root, feed).await,
             }
         }

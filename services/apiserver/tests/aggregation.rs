@@ -124,7 +124,7 @@ async fn wait_for_discovery(cluster: &Cluster, freshness: &str) -> Value {
 #[tokio::test]
 async fn aggregated_server_serves_its_group() {
     let mut cluster = Cluster::new();
-    let pki = Pki::open(&cluster.pki("")).unwrap();
+    let pki = Pki::open(&cluster.pki_path("")).unwrap();
     let proxy_client = pki.issue(&Identity::front_proxy_client()).unwrap();
     let front_proxy_ca = pki.ca_file(CaName::FrontProxy);
     cluster.start_store();
@@ -132,7 +132,7 @@ async fn aggregated_server_serves_its_group() {
         &format!("--proxy-client-cert-file={}", proxy_client.cert.display()),
         &format!("--proxy-client-key-file={}", proxy_client.key.display()),
     ]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     let (port, ca, server) = serve(cluster.dir.path(), CaBundle::from_file(front_proxy_ca).unwrap());
     cluster.namespace("a").await;
     let created = cluster
@@ -221,7 +221,7 @@ async fn aggregated_server_serves_its_group() {
 
     tokio::time::timeout(Duration::from_secs(10), server.stop(false)).await.unwrap();
     // A change triggers an immediate check.
-    cluster.merge(API_SERVICE, &json!({"spec": {"versionPriority": 400}})).await;
+    cluster.merge_patch(API_SERVICE, &json!({"spec": {"versionPriority": 400}})).await;
     wait_for_condition(&cluster, "FailedDiscoveryCheck").await;
     assert_eq!(wait_for_discovery(&cluster, "Stale").await["resources"][0]["resource"], "flunders");
     cluster.delete(API_SERVICE).await;

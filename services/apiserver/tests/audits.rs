@@ -76,7 +76,7 @@ async fn webhook_receives_the_event_before_the_response() {
     cluster.start_store();
     let file = format!("--audit-webhook-config-file={}", kubeconfig.display());
     cluster.start_api(&[&file, "--audit-webhook-mode=blocking"]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     assert_eq!(cluster.send("GET", "/version", &[("audit-id", "it")], "").await.status, 200);
     let lists = hook.reviews("/events");
     let items = lists.iter().flat_map(|list| list["items"].as_array().unwrap());

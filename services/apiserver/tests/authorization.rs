@@ -32,7 +32,7 @@ async fn webhook_joins_the_configured_chain() {
     std::fs::write(&configuration, config_file(&json!([node, authorizer, rbac]))).unwrap();
     cluster.start_store();
     cluster.start_api(&[&format!("--authorization-config={}", configuration.display())]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     let maps = cluster.namespace("a").await;
 
     let request = async |user: &str, method: &str, path: &str| {
@@ -83,7 +83,7 @@ async fn slow_authorizer_does_not_outlast_the_deadline() {
     std::fs::write(&configuration, config_file(&json!([authorizer, always_allow]))).unwrap();
     cluster.start_store();
     cluster.start_api(&[&format!("--authorization-config={}", configuration.display())]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     let request =
         async |user: &str| cluster.send("GET", "/version?timeout=1s", &[("impersonate-user", user)], "").await;
     assert_eq!(request("bob").await.status, 200);

@@ -283,7 +283,7 @@ async fn oversized_headers_get_431_and_far_larger_ones_close_the_connection() {
     let send = async |kilobytes: usize| {
         let request = http::Request::get("https://localhost/api");
         let request = (0..kilobytes).fold(request, |request, _| request.header("impersonate-group", "g".repeat(1000)));
-        cluster.http2().await.send_request(request.body(Default::default()).unwrap()).await
+        cluster.connect_http2().await.send_request(request.body(Default::default()).unwrap()).await
     };
     assert_eq!(send(500).await.unwrap().status(), 431);
     assert!(send(2000).await.is_err());

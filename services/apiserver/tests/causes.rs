@@ -10,7 +10,7 @@ const TRACEPARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-
 
 pub(crate) async fn stored_cause(cluster: &Cluster, key: &str) -> Cause {
     let request = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
-    cluster.store().await.range(request).await.unwrap().into_inner().kvs.remove(0).cause.unwrap_or_default()
+    cluster.store_client().await.range(request).await.unwrap().into_inner().kvs.remove(0).cause.unwrap_or_default()
 }
 
 pub(crate) fn trace_id(traceparent: &str) -> &str {
@@ -33,13 +33,13 @@ async fn status_update_preserves_the_intent() {
     assert_eq!((trace_id(&first.cause), trace_id(&first.intent)), (trace_id(TRACEPARENT), trace_id(TRACEPARENT)));
 
     let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}});
-    let changed = cluster.merge(&format!("{services}/s/status"), &status).await;
+    let changed = cluster.merge_patch(&format!("{services}/s/status"), &status).await;
     assert_eq!(changed.status, 200, "{}", changed.text);
     let second = stored_cause(&cluster, "/registry/services/specs/a/s").await;
     assert_ne!(trace_id(&second.cause), trace_id(TRACEPARENT));
     assert_eq!(second.intent, first.intent);
 
-    cluster.merge(&format!("{services}/s"), &json!({"metadata": {"labels": {"a": "b"}}})).await;
+    cluster.merge_patch(&format!("{services}/s"), &json!({"metadata": {"labels": {"a": "b"}}})).await;
     let third = stored_cause(&cluster, "/registry/services/specs/a/s").await;
     assert_ne!(third.intent, first.intent);
 }

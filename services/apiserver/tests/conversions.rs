@@ -87,7 +87,7 @@ async fn every_version_serves_every_stored_object() {
 
     // Existing objects keep their stored version when the storage version changes.
     let versions = &crd(&hook, "v2")["spec"]["versions"];
-    let changed = cluster.merge(&format!("{CRDS}/{CRD_NAME}"), &json!({"spec": {"versions": versions}})).await;
+    let changed = cluster.merge_patch(&format!("{CRDS}/{CRD_NAME}"), &json!({"spec": {"versions": versions}})).await;
     assert_eq!(changed.status, 200, "{}", changed.text);
     let created =
         cluster.post(&collection_path("v1"), &json!({"metadata": {"name": "two"}, "hostPort": "localhost:8080"})).await;
@@ -102,10 +102,10 @@ async fn every_version_serves_every_stored_object() {
     // They are converted when they are next written, even without changes.
     let path = format!("{}/one", collection_path("v1"));
     assert!(cluster.noop_update_writes(&path).await && !cluster.noop_update_writes(&path).await);
-    let stored = cluster.stored("/registry/stable.example.com/endpoints/a/one").await;
+    let stored = cluster.stored_value("/registry/stable.example.com/endpoints/a/one").await;
     assert_eq!(v2_fields(&serde_json::from_slice(&stored).unwrap()), expected);
 
-    let patched = cluster.merge(&format!("{}/one", collection_path("v2")), &json!({"port": "9090"})).await;
+    let patched = cluster.merge_patch(&format!("{}/one", collection_path("v2")), &json!({"port": "9090"})).await;
     assert_eq!((patched.status, &patched.json()["port"]), (200, &json!("9090")));
     assert_eq!(cluster.get(&format!("{}/one", collection_path("v1"))).await.json()["hostPort"], "localhost:9090");
 }
@@ -147,7 +147,7 @@ async fn managed_fields_convert_through_the_webhook() {
     apply_ok(&cluster, &v2, "new", &endpoint("v2", "port", "1")).await;
     let omitted = apply_ok(&cluster, &v2, "new", &endpoint("v2", "host", "h")).await;
     assert_eq!(omitted["port"], "1");
-    let updated = cluster.merge(&format!("{v2}?fieldManager=third"), &json!({"port": "3"})).await;
+    let updated = cluster.merge_patch(&format!("{v2}?fieldManager=third"), &json!({"port": "3"})).await;
     assert_eq!(managers(&updated.json()), ["new", "third"]);
 }
 
@@ -187,7 +187,7 @@ async fn selects_by_fields_known_only_after_conversion() {
     let deleted = cluster.delete(&host_and_port).await;
     assert_eq!(deleted.status, 200, "{}", deleted.text);
     assert_eq!(v1_watch.next_change().await, change("DELETED", "a"));
-    let patched = cluster.merge(&format!("{}/b", collection_path("v2")), &json!({"host": "host2"})).await;
+    let patched = cluster.merge_patch(&format!("{}/b", collection_path("v2")), &json!({"host": "host2"})).await;
     assert_eq!(patched.status, 200, "{}", patched.text);
     assert_eq!(names(&host).await, Vec::<String>::new());
     for (kind, name) in [("ADDED", "a"), ("ADDED", "b"), ("DELETED", "a"), ("DELETED", "b")] {

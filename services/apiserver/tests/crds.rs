@@ -59,7 +59,7 @@ async fn wait_until_deleted(cluster: &Cluster, path: &str) {
 
 async fn put_in_store(cluster: &Cluster, key: &str, value: String) {
     let request = PutRequest { key: key.to_owned().into(), value: value.into(), ..PutRequest::default() };
-    cluster.store().await.put(request).await.unwrap();
+    cluster.store_client().await.put(request).await.unwrap();
 }
 
 #[tokio::test]
@@ -87,14 +87,14 @@ async fn crd_defines_a_kind_and_its_objects_survive_a_restart() {
     // A starting server sees objects before it knows their definition.
     cluster.kill_api();
     cluster.start_api(&[]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     wait_until_served(&cluster).await;
     let object = format!("{CRONTABS}/my-new-cron-object");
     assert_eq!(cluster.get(&object).await.json()["spec"], retained);
 
     // A changed definition applies to existing objects.
     let patch = crd(&json!({"type": "integer", "default": 1}));
-    let changed = cluster.merge(CRD, &json!({"spec": {"versions": patch["spec"]["versions"]}})).await;
+    let changed = cluster.merge_patch(CRD, &json!({"spec": {"versions": patch["spec"]["versions"]}})).await;
     assert_eq!(changed.status, 200, "{}", changed.text);
     let replicas =
         || async { Some(cluster.get(&object).await.json()).filter(|object| object["spec"]["replicas"] == 1) };
@@ -107,7 +107,7 @@ async fn crd_defines_a_kind_and_its_objects_survive_a_restart() {
     fields.as_object_mut().unwrap().remove("image");
     let wide = crd(&json!({"type": "integer"}));
     for (crd, spec) in [(&narrow, &json!({"cronSpec": "* * * * */5", "replicas": 2})), (&wide, &retained)] {
-        let changed = cluster.merge(CRD, &json!({"spec": {"versions": crd["spec"]["versions"]}})).await;
+        let changed = cluster.merge_patch(CRD, &json!({"spec": {"versions": crd["spec"]["versions"]}})).await;
         assert_eq!(changed.status, 200, "{}", changed.text);
         let poll = || async { (cluster.get(&object).await.json()["spec"] == *spec).then_some(()) };
         cluster.wait_for(&format!("{spec}"), poll).await;
@@ -149,7 +149,7 @@ async fn crd_deletion_waits_for_object_finalizers() {
     let group = cluster.get("/apis/stable.example.com/v1").await.json();
     assert_eq!(group["resources"][0]["verbs"], json!(["delete", "deletecollection", "get", "list", "watch"]));
     assert_eq!(cluster.get(CRD).await.status, 200);
-    assert_eq!(cluster.merge(&object, &json!({"metadata": {"finalizers": null}})).await.status, 200);
+    assert_eq!(cluster.merge_patch(&object, &json!({"metadata": {"finalizers": null}})).await.status, 200);
     wait_until_deleted(&cluster, CRD).await;
     for change in ["ADDED", "MODIFIED", "DELETED"] {
         assert_eq!(watch.next_change().await.0, change);
@@ -165,7 +165,7 @@ async fn objects_outlive_a_crd_whose_finalizer_is_removed() {
     wait_until_served(&cluster).await;
     cluster.post(CRONTABS, &json!({"metadata": {"name": "x", "finalizers": ["example.com/mine"]}})).await;
     cluster.delete(CRD).await;
-    cluster.merge(CRD, &json!({"metadata": {"finalizers": null}})).await;
+    cluster.merge_patch(CRD, &json!({"metadata": {"finalizers": null}})).await;
     wait_until_deleted(&cluster, CRONTABS).await;
     cluster.post(CRDS, &crd(&json!({"type": "integer"}))).await;
     wait_until_served(&cluster).await;
@@ -184,14 +184,14 @@ async fn unreadable_object_blocks_only_its_own_crd() {
     wait_for_condition(&cluster, CRD, "Terminating", "InstanceDeletionFailed").await;
     cluster.kill_api();
     cluster.start_api(&[]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
 
     let widgets = create_crd(&cluster, "widgets", "stable.example.com", "Widget").await;
     wait_for_condition(&cluster, &widgets, "Established", "InitialNamesAccepted").await;
     cluster.delete(&widgets).await;
     wait_until_deleted(&cluster, &widgets).await;
     let repair = DeleteRangeRequest { key: KEY.into(), ..DeleteRangeRequest::default() };
-    cluster.store().await.delete_range(repair).await.unwrap();
+    cluster.store_client().await.delete_range(repair).await.unwrap();
     wait_until_deleted(&cluster, CRD).await;
 }
 
@@ -266,11 +266,11 @@ async fn rejects_invalid_status_schemas_and_names() {
     assert_eq!(absent.message(), r#"crontabs.stable.example.com "x" not found"#);
 
     crd["spec"]["versions"][0]["subresources"] = json!({"status": {}});
-    let rejected = cluster.merge(CRD, &crd).await.message();
+    let rejected = cluster.merge_patch(CRD, &crd).await.message();
     assert!(rejected.ends_with("allowed at the root of the schema if the status subresource is enabled"), "{rejected}");
 
     let misnamed = json!({"status": {"acceptedNames": {"plural": "a/b"}}});
-    let rejected = cluster.merge(&format!("{CRD}/status"), &misnamed).await.message();
+    let rejected = cluster.merge_patch(&format!("{CRD}/status"), &misnamed).await.message();
     assert!(rejected.contains(r#"status.acceptedNames.plural: Invalid value: "a/b""#), "{rejected}");
 }
 
@@ -303,14 +303,14 @@ async fn new_default_does_not_inflate_a_stored_object() {
     for body in [object("large", 1000), object("small", 1)] {
         assert_eq!(cluster.post(CRONTABS, &body).await.status, 201);
     }
-    cluster.merge(CRD, &crd_with_field(json!({"type": "string", "default": "x".repeat(100_000)}))).await;
+    cluster.merge_patch(CRD, &crd_with_field(json!({"type": "string", "default": "x".repeat(100_000)}))).await;
     let length = async |name: &str| cluster.get(&format!("{CRONTABS}/{name}")).await.text.len();
     cluster.wait_for("the default", async || (length("small").await > 100_000).then_some(())).await;
     assert!(length("large").await < 10_000);
     assert_eq!(cluster.post(CRONTABS, &object("other", 1000)).await.status, 422);
     let large = format!("{CRONTABS}/large");
     assert_eq!(cluster.delete(&format!("{large}?propagationPolicy=Foreground")).await.status, 200);
-    cluster.merge(&large, &json!({"metadata": {"finalizers": null}})).await;
+    cluster.merge_patch(&large, &json!({"metadata": {"finalizers": null}})).await;
     assert_eq!(cluster.get(&large).await.status, 404);
 }
 

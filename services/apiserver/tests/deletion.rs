@@ -10,16 +10,16 @@ async fn finalizer_blocks_deletion_until_removed() {
     let maps = cluster.namespace("a").await;
     let path = format!("{maps}/x");
     cluster.post(&maps, &json!({"metadata": {"name": "x", "finalizers": ["example.com/f"]}})).await;
-    let patched = cluster.merge(&path, &json!({"metadata": {"deletionTimestamp": "2020-01-01T00:00:00Z"}})).await;
+    let patched = cluster.merge_patch(&path, &json!({"metadata": {"deletionTimestamp": "2020-01-01T00:00:00Z"}})).await;
     assert!(patched.message().ends_with("field is immutable"), "{}", patched.text);
     let terminating = cluster.delete(&path).await;
     assert_eq!(terminating.status, 200);
     assert!(terminating.json()["metadata"]["deletionTimestamp"].is_string(), "{}", terminating.text);
     assert_eq!(cluster.get(&path).await.status, 200);
     let added_finalizer =
-        cluster.merge(&path, &json!({"metadata": {"finalizers": ["example.com/f", "example.com/g"]}})).await;
+        cluster.merge_patch(&path, &json!({"metadata": {"finalizers": ["example.com/f", "example.com/g"]}})).await;
     assert_eq!(added_finalizer.status, 422, "{}", added_finalizer.text);
-    assert_eq!(cluster.merge(&path, &json!({"metadata": {"finalizers": null}})).await.status, 200);
+    assert_eq!(cluster.merge_patch(&path, &json!({"metadata": {"finalizers": null}})).await.status, 200);
     assert_eq!(cluster.get(&path).await.status, 404);
 }
 

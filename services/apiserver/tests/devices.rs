@@ -37,7 +37,7 @@ async fn admin_access_requires_a_labeled_namespace() {
         &reason,
     );
     let labels = json!({"resource.kubernetes.io/admin-access": "true"});
-    cluster.merge("/api/v1/namespaces/a", &json!({"metadata": {"labels": labels}})).await;
+    cluster.merge_patch("/api/v1/namespaces/a", &json!({"metadata": {"labels": labels}})).await;
     assert_eq!(cluster.post(CLAIMS, &claim(true)).await.status, 201);
 }
 

@@ -130,7 +130,7 @@ async fn late_requests_get_retry_after_during_shutdown() {
 #[tokio::test]
 async fn goaway_chance_makes_clients_reconnect() {
     let cluster = Cluster::start_with(&["--goaway-chance=0.02"]).await;
-    let mut sender = cluster.http2().await;
+    let mut sender = cluster.connect_http2().await;
     let mut responses = 0;
     // The chance is one in fifty, so one of this many requests practically always triggers it.
     while responses < 5000 && sender.ready().await.is_ok() {
@@ -141,5 +141,5 @@ async fn goaway_chance_makes_clients_reconnect() {
         responses += 1;
     }
     assert!(responses < 5000, "the connection was never closed");
-    assert_eq!(cluster.open_http2("/version").await.status(), 200);
+    assert_eq!(cluster.get_http2("/version").await.status(), 200);
 }

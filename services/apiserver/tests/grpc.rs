@@ -60,7 +60,7 @@ async fn only_large_writes_are_offloaded() {
     let cluster = Cluster::start().await;
     let path = cluster.namespace("a").await;
     let offloaded = async || {
-        let metrics = String::from_utf8(cluster.bytes("/metrics", &[]).await.to_vec()).unwrap();
+        let metrics = String::from_utf8(cluster.get_bytes("/metrics", &[]).await.to_vec()).unwrap();
         metrics.lines().find_map(|line| line.strip_prefix("apiserver_offloaded_writes_total ")?.parse::<u32>().ok())
     };
     let object = |name: &str, size: usize| json!({"metadata": {"name": name}, "data": {"k": "x".repeat(size)}});
@@ -78,7 +78,7 @@ async fn only_large_writes_are_offloaded() {
     assert_eq!(created.into_inner().code, 201);
     // The size of a patch's target comes from the cache, so watch until the cache has the object.
     cluster.watch(&format!("{path}?watch=1&fieldSelector=metadata.name%3Dlarge")).await.next().await.unwrap();
-    let patched = cluster.merge(&format!("{path}/large"), &json!({"data": {"l": "1"}})).await;
+    let patched = cluster.merge_patch(&format!("{path}/large"), &json!({"data": {"l": "1"}})).await;
     assert_eq!(patched.json()["data"]["l"], "1");
     assert_eq!(cluster.post(&path, &object("large", 500_000)).await.reason(), "AlreadyExists");
     assert_eq!(offloaded().await, Some(3));
@@ -177,7 +177,7 @@ async fn rejects_a_writer_that_lost_its_shard_lease() {
     // Epoch 0 requires that the shard lease does not exist, which is the case here.
     grpc.r#do(write("two", "claim-1", 0)).await.unwrap();
     // Another worker acquires the shard lease.
-    cluster.merge(&format!("{leases}/claim-0"), &json!({"spec": {"holderIdentity": "w2"}})).await;
+    cluster.merge_patch(&format!("{leases}/claim-0"), &json!({"spec": {"holderIdentity": "w2"}})).await;
     let rejected = grpc.r#do(write("three", "claim-0", epoch)).await.unwrap_err();
     assert_eq!(rejected.code(), Code::Aborted);
     let status: Value = serde_json::from_slice(rejected.details()).unwrap();
@@ -254,15 +254,15 @@ async fn each_key_of_a_split_shard_has_one_lease() {
     let own_part = shard::part("a", "x").unwrap();
     let cases = [
         ("own-part", Some(own_part), "a/x", true),
-        ("other-part", Some((own_part + 1) % shard::PARTS), "a/x", false),
+        ("other-part", Some((own_part + 1) % shard::PARTS_PER_SHARD), "a/x", false),
         ("part-for-namespace", Some(own_part), "a", false),
         ("shard", None, "a/x", false),
         ("shard-for-namespace", None, "a", true),
     ];
     for (name, part, key, is_accepted) in cases {
-        let mut annotations = json!({shard::SELECTOR: Range::EVERYTHING.to_string(), shard::SPLIT: "1"});
+        let mut annotations = json!({shard::SELECTOR: Range::EVERYTHING.to_string(), shard::SPLIT_ANNOTATION: "1"});
         if let Some(part) = part {
-            annotations[shard::PART] = json!(part.to_string());
+            annotations[shard::PART_ANNOTATION] = json!(part.to_string());
         }
         let lease = json!({"metadata": {"name": name, "annotations": annotations}});
         let lease = cluster.post("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases", &lease).await;

@@ -91,7 +91,7 @@ async fn patch_does_not_create() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let patch = json!({"spec": {"holderIdentity": "me"}});
-    let missing = cluster.merge(LEASE, &patch).await;
+    let missing = cluster.merge_patch(LEASE, &patch).await;
     assert_eq!((missing.status, missing.reason().as_str()), (404, "NotFound"), "{}", missing.text);
     assert_eq!(missing.message(), "leases.coordination.k8s.io \"l\" not found");
 }
@@ -106,7 +106,7 @@ async fn create_running_pod(cluster: &Cluster, ip: &str) -> Value {
     assert_eq!(created.status, 201, "{}", created.text);
     let ready = json!([{"type": "Ready", "status": "True"}]);
     let status = json!({"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}], "conditions": ready});
-    let running = cluster.merge("/api/v1/namespaces/a/pods/p/status", &json!({"status": status})).await;
+    let running = cluster.merge_patch("/api/v1/namespaces/a/pods/p/status", &json!({"status": status})).await;
     assert_eq!(running.status, 200, "{}", running.text);
     running.json()
 }
@@ -164,7 +164,7 @@ async fn only_a_successful_eviction_consumes_budget() {
         "desiredHealthy": 1,
         "expectedPods": 6,
     });
-    let allowed = cluster.merge(&format!("{budgets}/b/status"), &json!({"status": status})).await;
+    let allowed = cluster.merge_patch(&format!("{budgets}/b/status"), &json!({"status": status})).await;
     assert_eq!(allowed.status, 200, "{}", allowed.text);
     let evict = async |preconditions: Value| {
         let eviction = json!({
@@ -262,7 +262,7 @@ async fn privileged_containers_can_be_disallowed() {
 #[tokio::test]
 async fn front_proxy_uses_the_configured_headers() {
     let mut cluster = Cluster::new();
-    let pki = Pki::open(&cluster.pki("")).unwrap();
+    let pki = Pki::open(&cluster.pki_path("")).unwrap();
     pki.issue(&Identity::front_proxy_client()).unwrap();
     let ca_file = pki.ca_file(CaName::FrontProxy);
     cluster.start_store();
@@ -271,7 +271,7 @@ async fn front_proxy_uses_the_configured_headers() {
         "--requestheader-allowed-names=front-proxy-client",
         "--requestheader-username-headers=Remote-User",
     ]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     let mut grpc = cluster.grpc_client("front-proxy-client").await;
     let message = Request {
         verb: "get".to_owned(),

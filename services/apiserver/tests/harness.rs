@@ -65,7 +65,7 @@ impl Cluster {
         let mut cluster = Self::new();
         cluster.start_store();
         cluster.start_api(flags);
-        cluster.ready().await;
+        cluster.wait_until_ready().await;
         cluster
     }
 
@@ -80,14 +80,14 @@ impl Cluster {
     }
 
     /// The path of a file in the cluster's PKI directory.
-    pub(crate) fn pki(&self, name: &str) -> PathBuf {
+    pub(crate) fn pki_path(&self, name: &str) -> PathBuf {
         self.dir.path().join("pki").join(name)
     }
 
     pub(crate) fn start_store(&mut self) {
         let executable = binary("trireme-store");
         let (clients, peers) = (url(self.store_port), url(self.peer_port));
-        let file = |name: &str| self.pki(name).display().to_string();
+        let file = |name: &str| self.pki_path(name).display().to_string();
         let child = Command::new(executable)
             .args(["--name=store-1", "--client-cert-auth"])
             .arg(format!("--data-dir={}", self.dir.path().join("store").display()))
@@ -110,7 +110,7 @@ impl Cluster {
     }
 
     pub(crate) fn start_api(&mut self, flags: &[&str]) {
-        let file = |name: &str| self.pki(name).display().to_string();
+        let file = |name: &str| self.pki_path(name).display().to_string();
         let defaults = ["--bind-address=127.0.0.1", "--advertise-address=192.0.2.1"];
         let name = |flag: &str| flag.split('=').next().unwrap_or_default().to_owned();
         let is_overridden = |default: &str| flags.iter().any(|flag| name(flag) == name(default));
@@ -174,7 +174,7 @@ impl Cluster {
     }
 
     /// Waits until the API server is ready.
-    pub(crate) async fn ready(&self) {
+    pub(crate) async fn wait_until_ready(&self) {
         let ready =
             async || self.try_send("GET", "/readyz", &[], "").await.ok().filter(|response| response.status == 200);
         self.wait_for("readiness", ready).await;
@@ -213,13 +213,13 @@ impl Cluster {
     }
 
     /// The bytes of a response.
-    pub(crate) async fn bytes(&self, path: &str, headers: &[(&str, &str)]) -> Bytes {
+    pub(crate) async fn get_bytes(&self, path: &str, headers: &[(&str, &str)]) -> Bytes {
         self.open("GET", path, headers, "").await.unwrap().into_body().collect().await.unwrap().to_bytes()
     }
 
     /// Runs kubectl as the administrator.
     pub(crate) fn kubectl(&self, arguments: &[&str], input: &str) -> kubectl::Output {
-        let (server, ca_file) = (url(self.https_port), self.pki("ca.crt").display().to_string());
+        let (server, ca_file) = (url(self.https_port), self.pki_path("ca.crt").display().to_string());
         let connection_flags = ["--server", &server, "--certificate-authority", &ca_file, "--token", &self.token];
         let empty_kubeconfig = self.dir.path().join("kubeconfig");
         kubectl::run(
@@ -257,7 +257,7 @@ impl Cluster {
     }
 
     /// Opens an HTTP/2 connection.
-    pub(crate) async fn http2(&self) -> hyper::client::conn::http2::SendRequest<Full<Bytes>> {
+    pub(crate) async fn connect_http2(&self) -> hyper::client::conn::http2::SendRequest<Full<Bytes>> {
         let mut tls_config = (*self.tls_config()).clone();
         tls_config.alpn_protocols = vec![b"h2".to_vec()];
         let tcp = TcpStream::connect(("127.0.0.1", self.https_port)).await.unwrap();
@@ -271,8 +271,8 @@ impl Cluster {
     }
 
     /// Sends a GET request over HTTP/2 as the administrator.
-    pub(crate) async fn open_http2(&self, path: &str) -> http::Response<Incoming> {
-        let mut sender = self.http2().await;
+    pub(crate) async fn get_http2(&self, path: &str) -> http::Response<Incoming> {
+        let mut sender = self.connect_http2().await;
         let request = http::Request::get(format!("https://localhost{path}"))
             .header("authorization", format!("Bearer {}", self.token))
             .body(Full::new(Bytes::new()));
@@ -312,7 +312,7 @@ impl Cluster {
 
     fn tls_config(&self) -> Arc<rustls::ClientConfig> {
         let mut roots = rustls::RootCertStore::empty();
-        for certificate in CertificateDer::pem_file_iter(self.pki("ca.crt")).unwrap() {
+        for certificate in CertificateDer::pem_file_iter(self.pki_path("ca.crt")).unwrap() {
             roots.add(certificate.unwrap()).unwrap();
         }
         Arc::new(rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
@@ -330,7 +330,7 @@ impl Cluster {
         self.send("PUT", path, &[], &body.to_string()).await
     }
 
-    pub(crate) async fn merge(&self, path: &str, patch: &Value) -> TestResponse {
+    pub(crate) async fn merge_patch(&self, path: &str, patch: &Value) -> TestResponse {
         self.send("PATCH", path, &[("content-type", "application/merge-patch+json")], &patch.to_string()).await
     }
 
@@ -364,9 +364,11 @@ impl Cluster {
     }
 
     /// Connects an etcd client to the store.
-    pub(crate) async fn store(&self) -> trireme_proto::etcdserverpb::kv_client::KvClient<tonic::transport::Channel> {
+    pub(crate) async fn store_client(
+        &self,
+    ) -> trireme_proto::etcdserverpb::kv_client::KvClient<tonic::transport::Channel> {
         use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
-        let read = |name: &str| std::fs::read(self.pki(name)).unwrap();
+        let read = |name: &str| std::fs::read(self.pki_path(name)).unwrap();
         let tls = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(read("store-ca.crt")))
             .identity(Identity::from_pem(read("operator.crt"), read("operator.key")));
@@ -375,9 +377,9 @@ impl Cluster {
     }
 
     /// The value of a key in the store.
-    pub(crate) async fn stored(&self, key: &str) -> Bytes {
+    pub(crate) async fn stored_value(&self, key: &str) -> Bytes {
         let request = trireme_proto::etcdserverpb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
-        self.store().await.range(request).await.unwrap().into_inner().kvs.pop().expect(key).value
+        self.store_client().await.range(request).await.unwrap().into_inner().kvs.pop().expect(key).value
     }
 
     /// Writes an object back unchanged, as `kubectl get -o json | kubectl replace -f -` does. Returns whether a write
@@ -397,7 +399,7 @@ impl Cluster {
     /// Like `grpc_client`, for when the endpoint may not be listening yet.
     pub(crate) async fn try_grpc_client(&self, identity: &str) -> Result<GrpcClient, tonic::transport::Error> {
         use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
-        let read = |name: &str| std::fs::read(self.pki(name)).unwrap();
+        let read = |name: &str| std::fs::read(self.pki_path(name)).unwrap();
         let tls = ClientTlsConfig::new()
             .domain_name("localhost")
             .ca_certificate(Certificate::from_pem(read("ca.crt")))

@@ -130,7 +130,7 @@ async fn infers_an_operators_cause_from_the_owner() {
         assert_ne!(trace_id(traceparent(&response)), trace_id(APPLY_TRACEPARENT), "{method}");
     }
     // A human user's write is not a reaction either.
-    let by_user = cluster.merge(&format!("{maps}/child"), &json!({"data": {"k": "2"}})).await;
+    let by_user = cluster.merge_patch(&format!("{maps}/child"), &json!({"data": {"k": "2"}})).await;
     assert_ne!(trace_id(traceparent(&by_user)), trace_id(APPLY_TRACEPARENT));
     assert!(!stored_cause(&cluster, "/registry/configmaps/a/child").await.inferred);
 }

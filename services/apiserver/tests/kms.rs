@@ -67,7 +67,7 @@ impl KeyManagementService for Plugin {
 
 /// The plugin key with which a stored Secret is encrypted.
 async fn stored_key_id(cluster: &Cluster, name: &str) -> String {
-    let value = cluster.stored(&format!("/registry/secrets/a/{name}")).await;
+    let value = cluster.stored_value(&format!("/registry/secrets/a/{name}")).await;
     let encrypted = value.strip_prefix(b"k8s:enc:kms:v2:plugin:").expect("not encrypted by the plugin");
     assert!(!encrypted.windows(6).any(|window| window == b"hidden"));
     let object = <api::EncryptedObject as prost::Message>::decode(encrypted).unwrap();
@@ -98,7 +98,7 @@ async fn kms_plugin_encrypts_secrets() {
     let flag = format!("--encryption-provider-config={}", configuration.display());
     cluster.start_store();
     cluster.start_api(&[&flag]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     assert!(cluster.get("/readyz?verbose").await.text.contains("[+]kms-providers ok\n"));
     cluster.namespace("a").await;
     create_secret(&cluster, "first").await;
@@ -108,7 +108,7 @@ async fn kms_plugin_encrypts_secrets() {
     cluster.kill_api();
     plugin.key.store(1, Ordering::SeqCst);
     cluster.start_api(&[&flag]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     create_secret(&cluster, "second").await;
     assert_eq!(stored_key_id(&cluster, "second").await, "1");
     let secrets = cluster.get("/api/v1/namespaces/a/secrets").await;
@@ -134,7 +134,7 @@ async fn kms_plugin_encrypts_secrets() {
     assert_eq!(cluster.get("/api/v1/namespaces/a/configmaps").await.status, 200);
 
     plugin.disabled.store(false, Ordering::SeqCst);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     let all_readable = async || {
         let secrets = cluster.get("/api/v1/namespaces/a/secrets").await;
         (secrets.status == 200 && secrets.json()["items"].as_array()?.len() == 2).then_some(())

@@ -49,7 +49,7 @@ async fn long_list_is_complete_in_every_encoding() {
     let gzip = [("accept-encoding", "gzip")];
     let responses = [
         cluster.open("GET", &maps, &[], "").await.unwrap(),
-        cluster.open_http2(&maps).await,
+        cluster.get_http2(&maps).await,
         cluster.open("GET", &maps, &gzip, "").await.unwrap(),
     ];
     for (response, compressed) in responses.into_iter().zip([false, false, true]) {

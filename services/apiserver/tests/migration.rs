@@ -14,9 +14,9 @@ async fn restart(cluster: &mut Cluster, providers: &[&Value]) {
     let file =
         json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": rules});
     cluster.kill_api();
-    std::fs::write(cluster.pki("encryption.yaml"), file.to_string()).unwrap();
+    std::fs::write(cluster.pki_path("encryption.yaml"), file.to_string()).unwrap();
     cluster.start_api(&[]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
 }
 
 /// The steps of "Encrypting Confidential Data at Rest". Each round drops the key that the previous round replaced.
@@ -41,7 +41,7 @@ async fn rotates_secret_encryption_keys() {
         restart(&mut cluster, &[&provider, &previous]).await;
         assert!(!cluster.noop_update_writes(&format!("{SECRET}?dryRun=All")).await);
         assert!(cluster.noop_update_writes(SECRET).await && !cluster.noop_update_writes(SECRET).await, "{prefix}");
-        assert!(cluster.stored("/registry/secrets/a/s").await.starts_with(prefix.as_bytes()), "{prefix}");
+        assert!(cluster.stored_value("/registry/secrets/a/s").await.starts_with(prefix.as_bytes()), "{prefix}");
         previous = provider;
     }
     restart(&mut cluster, &[&previous]).await;
@@ -101,11 +101,11 @@ async fn custom_resources_move_to_new_defaults_and_a_new_storage_version() {
         json!({"name": name, "served": true, "storage": storage, "schema": schema})
     };
     let set_versions =
-        async |versions: Value| cluster.merge(CRD, &json!({"spec": {"versions": versions}})).await.status;
+        async |versions: Value| cluster.merge_patch(CRD, &json!({"spec": {"versions": versions}})).await.status;
     let migrate = async || -> Value {
         cluster.wait_for("a write", async || cluster.noop_update_writes(&object).await.then_some(())).await;
         assert!(!cluster.noop_update_writes(&object).await);
-        serde_json::from_slice(&cluster.stored("/registry/stable.example.com/crontabs/a/x").await).unwrap()
+        serde_json::from_slice(&cluster.stored_value("/registry/stable.example.com/crontabs/a/x").await).unwrap()
     };
     assert_eq!(set_versions(json!([version("v1", true)])).await, 200);
     assert_eq!(migrate().await["spec"]["replicas"], 1);
@@ -113,6 +113,6 @@ async fn custom_resources_move_to_new_defaults_and_a_new_storage_version() {
     assert_eq!(migrate().await["apiVersion"], "stable.example.com/v2");
 
     assert_eq!(set_versions(json!([version("v2", true)])).await, 422);
-    cluster.merge(&format!("{CRD}/status"), &json!({"status": {"storedVersions": ["v2"]}})).await;
+    cluster.merge_patch(&format!("{CRD}/status"), &json!({"status": {"storedVersions": ["v2"]}})).await;
     assert_eq!(set_versions(json!([version("v2", true)])).await, 200);
 }

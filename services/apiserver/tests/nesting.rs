@@ -59,7 +59,7 @@ async fn deep_object_survives_updates_and_a_restart() {
 
     cluster.kill_api();
     cluster.start_api(&[]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     let fetched = cluster.get(&format!("{NESTS}/x")).await;
     assert!(fetched.text.contains(&nested_maps("\"innermost\"", DEPTH)), "{:.400}", fetched.text);
     assert_status(200, &cluster.send("PUT", &format!("{NESTS}/x"), &[], &fetched.text).await);

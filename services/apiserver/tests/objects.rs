@@ -98,16 +98,16 @@ async fn supports_all_three_patch_types() {
     assert_eq!((containers[0]["image"].as_str(), containers[1]["image"].as_str()), (Some("i:1"), Some("i:2")));
     assert_eq!(patched.json()["metadata"]["generation"], 2);
 
-    assert_eq!(cluster.merge(&path, &json!({"spec": {"replicas": 3}})).await.json()["spec"]["replicas"], 3);
+    assert_eq!(cluster.merge_patch(&path, &json!({"spec": {"replicas": 3}})).await.json()["spec"]["replicas"], 3);
     let json_patch = json!([{"op": "replace", "path": "/spec/replicas", "value": 4}]);
     let patched =
         cluster.send("PATCH", &path, &[("content-type", "application/json-patch+json")], &json_patch.to_string()).await;
     assert_eq!(patched.json()["spec"]["replicas"], 4);
 
     // The status changes only through its subresource, which does not increment the generation.
-    let ignored = cluster.merge(&path, &json!({"status": {"replicas": 9}})).await;
+    let ignored = cluster.merge_patch(&path, &json!({"status": {"replicas": 9}})).await;
     assert_ne!(ignored.json()["status"]["replicas"], 9);
-    let status = cluster.merge(&format!("{path}/status"), &json!({"status": {"replicas": 9}})).await;
+    let status = cluster.merge_patch(&format!("{path}/status"), &json!({"status": {"replicas": 9}})).await;
     assert_eq!(status.json()["status"]["replicas"], 9, "{}", status.text);
     assert_eq!(status.json()["metadata"]["generation"], 4);
 }
@@ -123,7 +123,7 @@ async fn secrets_are_encrypted_in_the_store() {
     assert_eq!(cluster.get(&format!("{secrets}/s")).await.json()["data"]["password"], "aHVudGVyMg==");
     let request =
         trireme_proto::etcdserverpb::RangeRequest { key: "/registry/secrets/a/s".into(), ..Default::default() };
-    let stored = cluster.store().await.range(request).await.unwrap().into_inner().kvs.remove(0);
+    let stored = cluster.store_client().await.range(request).await.unwrap().into_inner().kvs.remove(0);
     assert!(stored.value.starts_with(b"k8s:enc:aesgcm:v1:key1:"));
     assert!(!stored.value.windows(8).any(|window| window == b"aHVudGVy"));
 }
@@ -135,7 +135,7 @@ async fn keys_and_values_match_upstream() {
     let created = cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"k": "1"}})).await;
     let request =
         trireme_proto::etcdserverpb::RangeRequest { key: "/registry/configmaps/a/x".into(), ..Default::default() };
-    let stored = cluster.store().await.range(request).await.unwrap().into_inner().kvs.remove(0);
+    let stored = cluster.store_client().await.range(request).await.unwrap().into_inner().kvs.remove(0);
     assert_eq!(stored.mod_revision.to_string(), created.version());
     let value: serde_json::Value = serde_json::from_slice(&stored.value).unwrap();
     assert_eq!((value["kind"].as_str(), value["apiVersion"].as_str()), (Some("ConfigMap"), Some("v1")));
@@ -157,7 +157,7 @@ async fn api_server_manages_quota_usage_fields() {
     assert_eq!(created.status, 201, "{}", created.text);
     let quota = format!("{quotas}/q");
     let status_patch = json!({"status": {"hard": {"configmaps": "2"}, "used": {"configmaps": "1"}}});
-    let updated = cluster.merge(&format!("{quota}/status?fieldManager=counter"), &status_patch).await;
+    let updated = cluster.merge_patch(&format!("{quota}/status?fieldManager=counter"), &status_patch).await;
     assert_eq!(updated.status, 200, "{}", updated.text);
     // This returns once the quota is in the cache that admission reads.
     assert_eq!(cluster.get(&format!("{quota}?resourceVersion={}", updated.version())).await.status, 200);
@@ -188,7 +188,7 @@ async fn empty_lists_are_validated_but_not_stored() {
     let created = cluster.post(templates, &template).await;
     assert_eq!(created.status, 201, "{}", created.text);
     let owners = json!({"spec": {"metadata": {"ownerReferences": []}}});
-    let rejected = cluster.merge(&format!("{templates}/web"), &owners).await;
+    let rejected = cluster.merge_patch(&format!("{templates}/web"), &owners).await;
     let reason = "ResourceClaimTemplate.resource.k8s.io \"web\" is invalid: spec.metadata.ownerReferences: Forbidden: \
                cannot be set";
     assert_eq!((rejected.status, rejected.message().as_str()), (422, reason));
@@ -218,12 +218,12 @@ async fn controller_revision_data_is_stored_verbatim() {
     assert_eq!((put.status, &put.json()["data"]), (200, &json!({"a": 1})), "{}", put.text);
     let rewritten = cluster.send("PUT", &web, &[], &revision("web", "{\"a\":1}")).await;
     assert_eq!((rewritten.status, rewritten.message().as_str()), (422, reason));
-    let patched = cluster.merge(&web, &label).await;
+    let patched = cluster.merge_patch(&web, &label).await;
     assert_eq!((patched.status, patched.message().as_str()), (422, reason));
 
     // JSON written by Go has no whitespace, so it can be patched.
     assert_eq!(cluster.send("POST", revisions, &[], &revision("go", "{\"b\":1,\"a\":\"< >\"}")).await.status, 201);
-    let patched = cluster.merge(&format!("{revisions}/go"), &label).await;
+    let patched = cluster.merge_patch(&format!("{revisions}/go"), &label).await;
     assert_eq!(patched.status, 200, "{}", patched.text);
 }
 

@@ -72,7 +72,7 @@ async fn documents_track_crd_changes() {
     // A version that is no longer served disappears, and the other remains.
     let mut versions = crd(&["v1", "v2"])["spec"]["versions"].take();
     versions[1]["served"] = json!(false);
-    cluster.merge(&format!("{CRDS}/{FOOS}"), &json!({"spec": {"versions": versions}})).await;
+    cluster.merge_patch(&format!("{CRDS}/{FOOS}"), &json!({"spec": {"versions": versions}})).await;
     wait_for_definition(&cluster, "com.example.v2.Foo", false).await;
     wait_for_definition(&cluster, "com.example.v1.Foo", true).await;
     assert_eq!(cluster.get("/openapi/v3/apis/example.com/v2").await.status, 404);
@@ -105,7 +105,7 @@ async fn protobuf_has_the_same_definitions() {
     let cluster = Cluster::start().await;
     cluster.post(CRDS, &crd(&["v1"])).await;
     wait_for_definition(&cluster, "com.example.v1.Foo", true).await;
-    let encoded = cluster.bytes("/openapi/v2", &[("accept", SWAGGER_PROTOBUF)]).await;
+    let encoded = cluster.get_bytes("/openapi/v2", &[("accept", SWAGGER_PROTOBUF)]).await;
     let document = Document::decode(&*encoded).unwrap();
     let mut names: Vec<String> = document.definitions.unwrap().all.into_iter().map(|entry| entry.name).collect();
     names.sort();

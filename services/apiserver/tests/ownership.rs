@@ -167,7 +167,7 @@ async fn oldest_updaters_are_merged_per_version() {
     apply_ok(&cluster, V2, "applier", &widget("v2", json!({"a": 1}))).await;
     for (path, name) in [V1, V2].into_iter().cycle().zip('b'..='n') {
         let patch = json!({"metadata": {"labels": {name.to_string(): ""}}});
-        cluster.merge(&format!("{path}?fieldManager={name}"), &patch).await;
+        cluster.merge_patch(&format!("{path}?fieldManager={name}"), &patch).await;
     }
     let object = cluster.get(V2).await.json();
     assert_eq!(managers(&object).join(" "), "ancient-changes ancient-changes applier g h i j k l m n");
@@ -196,7 +196,7 @@ async fn managers_are_cleared_by_an_empty_list_or_entry() {
         apply_ok(&cluster, &path, "one", &config).await;
         let put = cluster.put(&path, &cleared).await;
         apply_ok(&cluster, &path, "one", &config).await;
-        for response in [put, cluster.merge(&path, &cleared).await] {
+        for response in [put, cluster.merge_patch(&path, &cleared).await] {
             assert_eq!((response.status, &response.json()["metadata"]["managedFields"]), (200, &Value::Null));
         }
     }
@@ -210,7 +210,7 @@ async fn untrackable_update_preserves_managers() {
     let account =
         json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "s", "labels": {"a": "b"}}});
     apply_ok(&cluster, path, "one", &account).await;
-    assert_eq!(managers(&cluster.merge(path, &json!({"secrets": [{"kind": "Secret"}]})).await.json()), ["one"]);
+    assert_eq!(managers(&cluster.merge_patch(path, &json!({"secrets": [{"kind": "Secret"}]})).await.json()), ["one"]);
 }
 
 #[tokio::test]
@@ -221,7 +221,7 @@ async fn kubectl_has_no_conflicts_with_its_own_client_side_apply() {
     let (path, mut first) = (format!("{maps}/c"), config_map(json!({"a": "1", "b": "1"})));
     first["metadata"]["annotations"] = json!({LAST_APPLIED: first.to_string()});
     cluster.post(&format!("{maps}?fieldManager=kubectl-client-side-apply"), &first).await;
-    cluster.merge(&format!("{path}?fieldManager=other"), &json!({"data": {"b": "2"}})).await;
+    cluster.merge_patch(&format!("{path}?fieldManager=other"), &json!({"data": {"b": "2"}})).await;
     let message = apply_conflict(&cluster, &path, "kubectl", &config_map(json!({"a": "3", "b": "3"}))).await;
     assert_eq!(message, r#""other" using v1: .data.b"#);
 

@@ -64,7 +64,7 @@ async fn policy_denies_every_kind_of_write() {
     assert_eq!(rejected.message(), format!("configmaps \"x\" is forbidden: {reason}"));
     assert_eq!(rejected.json()["details"]["causes"], json!([{"message": reason}]));
     assert_eq!(cluster.post(&maps, &config_map("x", json!({"n": "1"}))).await.status, 201);
-    let rejected = cluster.merge(&format!("{maps}/x"), &json!({"data": {"n": "4"}})).await;
+    let rejected = cluster.merge_patch(&format!("{maps}/x"), &json!({"data": {"n": "4"}})).await;
     assert!(rejected.message().ends_with("4 is too much"), "{}", rejected.text);
     let apply = format!("{maps}/x?fieldManager=me&force=true");
     let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}, "data": {"n": "5"}});
@@ -112,7 +112,7 @@ async fn mutating_policy_uses_custom_params_and_a_later_policy_sees_it() {
         "{}",
         rejected.text
     );
-    let blue = cluster.merge("/apis/example.com/v1/settings/own", &json!({"team": "blue"})).await;
+    let blue = cluster.merge_patch("/apis/example.com/v1/settings/own", &json!({"team": "blue"})).await;
     assert_eq!(blue.status, 422, "a setting has no label: {}", blue.text);
     assert_eq!(cluster.delete(&format!("{GROUP}/validatingadmissionpolicybindings/no-red")).await.status, 200);
     let created = create_until(&cluster, &maps, &config_map("x", json!({})), 201).await;

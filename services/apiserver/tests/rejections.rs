@@ -74,7 +74,7 @@ async fn scale_must_name_its_object() {
         let rejected = cluster.put(&scale, &body).await;
         assert_eq!((rejected.status, rejected.message().as_str()), (400, expected), "{body}: {}", rejected.text);
     }
-    let rejected = cluster.merge(&scale, &json!({"metadata": {"name": "e"}, "spec": {"replicas": 1}})).await;
+    let rejected = cluster.merge_patch(&scale, &json!({"metadata": {"name": "e"}, "spec": {"replicas": 1}})).await;
     assert_eq!((rejected.status, rejected.message().as_str()), (400, name_mismatch), "{}", rejected.text);
     assert_eq!(cluster.get(&format!("{deployments}/d")).await.json()["spec"]["replicas"], 3);
     let put = cluster.put(&scale, &json!({"metadata": {"name": "d"}, "spec": {"replicas": 2}})).await;
@@ -179,7 +179,7 @@ async fn resource_version_must_be_a_number() {
 #[tokio::test]
 async fn bearer_token_follows_exactly_one_space() {
     let cluster = Cluster::start().await;
-    let token = std::fs::read_to_string(cluster.pki("tokens.csv")).unwrap();
+    let token = std::fs::read_to_string(cluster.pki_path("tokens.csv")).unwrap();
     let token = token.split(',').next().unwrap().trim().to_owned();
     let status_with = async |authorization: String| {
         cluster.send("GET", "/api/v1/nodes", &[("authorization", &authorization)], "").await.status

@@ -14,7 +14,7 @@ const RECENT_KEY: &str = "/registry/ranges/nodeports/40002";
 
 async fn key_exists(cluster: &Cluster, key: &str) -> bool {
     let request = RangeRequest { key: key.to_owned().into(), count_only: true, ..RangeRequest::default() };
-    cluster.store().await.range(request).await.unwrap().into_inner().count == 1
+    cluster.store_client().await.range(request).await.unwrap().into_inner().count == 1
 }
 
 #[tokio::test]
@@ -28,7 +28,7 @@ async fn repairs_port_and_address_allocations() {
     let address = format!("/registry/ipaddresses/{}", spec["clusterIP"].as_str().unwrap());
     cluster.kill_api();
 
-    let mut store = cluster.store().await;
+    let mut store = cluster.store_client().await;
     for key in [&port, &address] {
         assert!(key_exists(&cluster, key).await, "{key}");
         let request = DeleteRangeRequest { key: key.clone().into(), ..DeleteRangeRequest::default() };
@@ -44,7 +44,7 @@ async fn repairs_port_and_address_allocations() {
     }
 
     cluster.start_api(&[]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     let started = Instant::now();
     while !key_exists(&cluster, &port).await
         || !key_exists(&cluster, &address).await

@@ -50,7 +50,7 @@ async fn scale_conflicts_only_with_a_resource_version() {
     apply_ok(&cluster, DEPLOYMENT, "maker", &deployment()).await;
     let first = cluster.get(SCALE).await.json();
     let scales: Vec<Value> = (10..40).map(scale).collect();
-    for response in futures::future::join_all(scales.iter().map(|scale| cluster.merge(SCALE, scale))).await {
+    for response in futures::future::join_all(scales.iter().map(|scale| cluster.merge_patch(SCALE, scale))).await {
         assert_eq!(response.status, 200, "{}", response.text);
     }
     assert_eq!(cluster.put(SCALE, &first).await.status, 409);
@@ -65,7 +65,7 @@ async fn custom_resource_scale_uses_its_paths_and_schema() {
     let unset = r#"Internal error occurred: the spec replicas field ".spec.a" does not exist"#;
     assert_eq!(cluster.get(&path).await.message(), unset);
     assert_eq!(
-        cluster.merge(&path, &json!({})).await.message(),
+        cluster.merge_patch(&path, &json!({})).await.message(),
         r#"the spec replicas field ".spec.a" cannot be empty"#
     );
 

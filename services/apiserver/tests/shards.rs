@@ -92,7 +92,7 @@ async fn watch_sends_only_its_shards() {
     let mut watch = cluster.watch(&format!("/api/v1/configmaps?watch=1&resourceVersion={version}&{query}")).await;
     for team in teams_in(other).into_iter().chain(teams_in(selected)) {
         let maps = format!("/api/v1/namespaces/{team}/configmaps");
-        cluster.merge(&format!("{maps}/x"), &json!({"data": {"k": "1"}})).await;
+        cluster.merge_patch(&format!("{maps}/x"), &json!({"data": {"k": "1"}})).await;
         cluster.delete(&format!("{maps}/x")).await;
     }
     for team in teams_in(selected) {

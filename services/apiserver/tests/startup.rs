@@ -30,7 +30,7 @@ async fn early_requests_wait_for_the_default_roles() {
     };
     assert_eq!(alice.list(secrets).await.unwrap_err().code(), tonic::Code::PermissionDenied);
     // A server that starts on existing data has loaded it by the time it responds.
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     cluster.kill_api();
     cluster.start_api(&[]);
     let request = async || cluster.try_send("GET", "/api/v1/namespaces/default", &[], "").await.ok();
@@ -47,7 +47,7 @@ async fn invalid_endpoint_address_needs_an_explicit_flag() {
     assert!(!success && log.contains("may not be in the loopback range"), "{log}");
 
     cluster.start_api(&["--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none"]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     let service = "/api/v1/namespaces/default/services/kubernetes";
     cluster.wait_for("the Service", async || (cluster.get(service).await.status == 200).then_some(())).await;
     assert_eq!(cluster.get("/api/v1/namespaces/default/endpoints/kubernetes").await.status, 404);
@@ -57,7 +57,7 @@ async fn invalid_endpoint_address_needs_an_explicit_flag() {
     // Another server that does manage the endpoints omits this one.
     cluster.kill_api();
     cluster.start_api(&[]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     let get =
         async || Some(cluster.get(&format!("{slices}/kubernetes")).await).filter(|response| response.status == 200);
     let slice = cluster.wait_for("the EndpointSlice", get).await.json();

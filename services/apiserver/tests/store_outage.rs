@@ -41,7 +41,7 @@ async fn one_of_concurrent_equal_updates_wins() {
     counter["data"]["n"] = json!("1");
     cluster.kill_store();
 
-    let mut connection = cluster.http2().await;
+    let mut connection = cluster.connect_http2().await;
     let updates = [(); 4].map(|()| {
         let put = http::Request::put(format!("https://localhost{maps}/x"))
             .header("authorization", format!("Bearer {}", cluster.token));

@@ -22,7 +22,8 @@ struct FakeKubelet {
 impl FakeKubelet {
     /// Also creates a Pod `p` in the namespace `a` on that Node.
     async fn start(cluster: &Cluster) -> Self {
-        let identity = Identity::from_files(cluster.pki("apiserver.crt"), cluster.pki("apiserver.key")).unwrap();
+        let identity =
+            Identity::from_files(cluster.pki_path("apiserver.crt"), cluster.pki_path("apiserver.key")).unwrap();
         let tls = tls::server_config(&identity, &ClientAuth::None, &["http/1.1"]).unwrap().into();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         cluster.post("/api/v1/nodes", &json!({"metadata": {"name": "n1"}})).await;
@@ -30,7 +31,7 @@ impl FakeKubelet {
             "addresses": [{"type": "InternalIP", "address": "127.0.0.1"}],
             "daemonEndpoints": {"kubeletEndpoint": {"Port": listener.local_addr().unwrap().port()}},
         }});
-        let patched = cluster.merge("/api/v1/nodes/n1/status", &status).await;
+        let patched = cluster.merge_patch("/api/v1/nodes/n1/status", &status).await;
         assert_eq!(patched.status, 200, "{}", patched.text);
         cluster.namespace("a").await;
         cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;

@@ -16,11 +16,11 @@ async fn watch_reports_objects_entering_and_leaving_its_selection() {
     let path = format!("{maps}?watch=1&resourceVersion={}&labelSelector=tier%3Dfront", created.version());
     let mut watch = cluster.watch(&path).await;
     let with_tier = |tier: &str| json!({"metadata": {"labels": {"tier": tier}}});
-    let entered = cluster.merge(&format!("{maps}/x"), &with_tier("front")).await;
-    cluster.merge(&format!("{maps}/x"), &json!({"data": {"k": "1"}})).await;
-    let left = cluster.merge(&format!("{maps}/x"), &with_tier("back")).await;
-    cluster.merge(&format!("{maps}/x"), &json!({"data": {"k": "2"}})).await;
-    cluster.merge(&format!("{maps}/x"), &with_tier("front")).await;
+    let entered = cluster.merge_patch(&format!("{maps}/x"), &with_tier("front")).await;
+    cluster.merge_patch(&format!("{maps}/x"), &json!({"data": {"k": "1"}})).await;
+    let left = cluster.merge_patch(&format!("{maps}/x"), &with_tier("back")).await;
+    cluster.merge_patch(&format!("{maps}/x"), &json!({"data": {"k": "2"}})).await;
+    cluster.merge_patch(&format!("{maps}/x"), &with_tier("front")).await;
     cluster.delete(&format!("{maps}/x")).await;
     let first = watch.next().await.unwrap();
     assert_eq!((first["type"].as_str(), &first["object"]), (Some("ADDED"), &entered.json()));
@@ -59,11 +59,11 @@ async fn expired_revision_is_reported_as_an_event() {
     let created = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     let revision: i64 = created.version().parse().unwrap();
     let request = trireme_proto::etcdserverpb::CompactionRequest { revision, ..Default::default() };
-    cluster.store().await.compact(request).await.unwrap();
+    cluster.store_client().await.compact(request).await.unwrap();
     let mut cluster = cluster;
     cluster.kill_api();
     cluster.start_api(&[]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     let mut watch = cluster.watch(&format!("{maps}?watch=1&resourceVersion=1")).await;
     let event = watch.next().await.unwrap();
     assert_eq!((event["type"].as_str(), event["object"]["code"].as_i64()), (Some("ERROR"), Some(410)), "{event}");
@@ -80,7 +80,7 @@ async fn watch_resumes_after_a_server_crash() {
     }
     cluster.kill_api();
     cluster.start_api(&[]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     let mut watch = cluster.watch(&format!("{maps}?watch=1&resourceVersion={}", first.version())).await;
     for n in 1..20 {
         assert_eq!(watch.next_change().await, change("ADDED", &format!("x{n}")));

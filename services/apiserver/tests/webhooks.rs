@@ -75,7 +75,7 @@ async fn objects_are_mutated_in_order_and_then_validated() {
     assert_eq!(requests[0]["options"], json!({"kind": "CreateOptions", "apiVersion": "meta.k8s.io/v1"}));
     assert_eq!(requests[0]["userInfo"]["groups"][0], "system:masters");
 
-    let rejected = cluster.merge(&format!("{maps}/x"), &json!({"data": {"bad": "yes"}})).await;
+    let rejected = cluster.merge_patch(&format!("{maps}/x"), &json!({"data": {"bad": "yes"}})).await;
     assert_eq!((rejected.status, rejected.reason().as_str()), (403, "Forbidden"));
     assert_eq!(rejected.message(), "admission webhook \"judge.example.com\" denied the request: it is bad");
     let requests = hook.requests("/judge");
@@ -210,8 +210,7 @@ async fn dry_run_is_flagged_and_configurations_are_exempt() {
 async fn webhook_receives_the_configured_credentials() {
     let mut cluster = Cluster::new();
     let path = |name: &str| cluster.dir.path().join(name);
-    let user =
-        json!({"client-certificate": cluster.pki("user-alice.crt"), "client-key": cluster.pki("user-alice.key")});
+    let user = json!({"client-certificate": cluster.pki_path("user-alice.crt"), "client-key": cluster.pki_path("user-alice.key")});
     let kubeconfig = json!({"users": [{"name": "*", "user": user}]}).to_string();
     std::fs::write(path("webhooks.kubeconfig"), kubeconfig).unwrap();
     let plugin_config = json!({
@@ -226,9 +225,9 @@ async fn webhook_receives_the_configured_credentials() {
     let flag = format!("--admission-control-config-file={}", path("admission.yaml").display());
     cluster.start_store();
     cluster.start_api(&[&flag]);
-    cluster.ready().await;
+    cluster.wait_until_ready().await;
     let maps = cluster.namespace("a").await;
-    let hook = Hook::start_with_client_auth(&cluster.pki("ca.crt"), |_, _| Some(json!({"allowed": true}))).await;
+    let hook = Hook::start_with_client_auth(&cluster.pki_path("ca.crt"), |_, _| Some(json!({"allowed": true}))).await;
     add_validating(&cluster, "judge", hook.url_config("/"), &json!({})).await;
     let created = cluster.post(&maps, &config_map("x", &json!({}))).await;
     assert_eq!(created.status, 201, "{}", created.text);

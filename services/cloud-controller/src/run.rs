@@ -39,7 +39,7 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     };
     metrics::counter!(provider::ERRORS_METRIC).increment(0);
     tasks.spawn("pending-gauge", report_pending(services.store()));
-    let synced = context.health.flag("informer-sync", Scope::Ready);
+    let synced = context.health.add_manual_check("informer-sync", Scope::Ready);
     context.serve_secure_endpoints(&args.serving, args.secure_port, delegation::guard(&args.serving, &tasks)?).await?;
 
     let host = trireme_service::hostname()?;

@@ -25,7 +25,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     let policies = cluster.admission_policies();
     let controller = cluster.leader_controller(NAME).watch(&policies, |policy| vec![policy.key()]);
     let reconciler =
-        Policies { client: cluster.client.clone(), policies: policies.store(), definitions: cluster.definitions() };
+        Policies { client: cluster.client.clone(), policies: policies.store(), definitions: cluster.crd_api() };
     (controller, Arc::new(reconciler))
 }
 

@@ -36,42 +36,42 @@ use crate::leases::Leases;
 use crate::slim::Pod;
 use crate::{Config, bootstrap, token_secrets, volumes};
 
-/// Index of pods by the uid of their controller; pods without one are at [`orphans_of`] their namespace.
-pub(crate) const POD_CONTROLLER: &str = "controller";
+/// Index of pods by the uid of their controller; pods without one are at [`orphan_index_key`] their namespace.
+pub(crate) const PODS_BY_CONTROLLER: &str = "controller";
 /// Index of pods by the node they are assigned to.
-pub(crate) const POD_NODE: &str = "node";
+pub(crate) const PODS_BY_NODE: &str = "node";
 /// Index of pods by `namespace/claim` of each claim that their volumes name.
-pub(crate) const POD_CLAIM: &str = "claim";
-/// Index of ReplicaSets, ReplicationControllers and Jobs, with the same values as [`POD_CONTROLLER`].
-pub(crate) const OWNER: &str = "owner";
+pub(crate) const PODS_BY_CLAIM: &str = "claim";
+/// Index of ReplicaSets, ReplicationControllers and Jobs, with the same values as [`PODS_BY_CONTROLLER`].
+pub(crate) const BY_OWNER: &str = "owner";
 /// Index of all claims by the volume that they name; unbound claims are under the empty string.
-pub(crate) const CLAIM_VOLUME: &str = "volume";
+pub(crate) const CLAIMS_BY_VOLUME: &str = "volume";
 /// Index of PersistentVolumes by `namespace/claim` of their `claimRef`.
-pub(crate) const VOLUME_CLAIM: &str = "claim";
+pub(crate) const VOLUMES_BY_CLAIM: &str = "claim";
 /// Index of EndpointSlices by `namespace/service`.
-pub(crate) const SLICE_SERVICE: &str = "service";
+pub(crate) const SLICES_BY_SERVICE: &str = "service";
 
-/// The [`POD_CONTROLLER`] index value of a namespace's orphans.
-pub(crate) fn orphans_of(namespace: &str) -> String {
+/// The [`PODS_BY_CONTROLLER`] index value of a namespace's orphans.
+pub(crate) fn orphan_index_key(namespace: &str) -> String {
     format!("orphans/{namespace}")
 }
 
-/// An object's value in the [`POD_CONTROLLER`] or [`OWNER`] index.
+/// An object's value in the [`PODS_BY_CONTROLLER`] or [`BY_OWNER`] index.
 fn by_controller(object: &impl TypedResource) -> Vec<String> {
     match owner::controller_of(object.meta()) {
         Some(reference) => vec![reference.uid.clone()],
-        None => vec![orphans_of(object.identity().namespace)],
+        None => vec![orphan_index_key(object.identity().namespace)],
     }
 }
 
 /// The Pods that an owner controls, and the orphans that it might adopt.
 pub(crate) fn candidate_pods(pods: &Store<Pod>, owner: &impl Cacheable) -> Vec<Arc<Pod>> {
-    candidates(pods, POD_CONTROLLER, owner)
+    candidates(pods, PODS_BY_CONTROLLER, owner)
 }
 
 /// The ReplicaSets that a Deployment controls, and the orphans that it might adopt.
 pub(crate) fn candidate_sets(sets: &Store<ReplicaSet>, owner: &Deployment) -> Vec<Arc<ReplicaSet>> {
-    candidates(sets, OWNER, owner)
+    candidates(sets, BY_OWNER, owner)
 }
 
 fn candidates<K: Cacheable>(objects: &Store<K>, index: &'static str, owner: &impl Cacheable) -> Vec<Arc<K>> {
@@ -79,7 +79,7 @@ fn candidates<K: Cacheable>(objects: &Store<K>, index: &'static str, owner: &imp
     let namespace = owner.identity().namespace;
     // An owner reference that crosses namespaces is invalid.
     candidates.retain(|object| object.identity().namespace == namespace);
-    candidates.extend(objects.by_index(index, &orphans_of(namespace)));
+    candidates.extend(objects.by_index(index, &orphan_index_key(namespace)));
     candidates
 }
 
@@ -145,18 +145,18 @@ impl Cluster {
     }
 
     /// An event recorder for this component.
-    pub(crate) fn events(&self, component: &str) -> EventRecorder {
+    pub(crate) fn event_recorder(&self, component: &str) -> EventRecorder {
         EventRecorder::new(&self.client, component, "", &self.clock, &self.tasks)
     }
 
     /// The number of objects in each of the worker's shards, for the kinds that cause most work.
-    pub(crate) fn weights(&self) -> BTreeMap<u32, u64> {
+    pub(crate) fn objects_per_shard(&self) -> BTreeMap<u32, u64> {
         let counts = [
             // Counting namespaces balances the shards before work arrives, so that they need not move during it.
-            self.informers.started::<Namespace>().as_ref().map(Informer::counts),
-            self.informers.started::<Pod>().as_ref().map(Informer::counts),
-            self.informers.started::<Deployment>().as_ref().map(Informer::counts),
-            self.informers.started::<Service>().as_ref().map(Informer::counts),
+            self.informers.get::<Namespace>().as_ref().map(Informer::counts),
+            self.informers.get::<Pod>().as_ref().map(Informer::counts),
+            self.informers.get::<Deployment>().as_ref().map(Informer::counts),
+            self.informers.get::<Service>().as_ref().map(Informer::counts),
         ];
         let counts: Vec<_> = counts.into_iter().flatten().collect();
         // Only shards that every informer has counted.
@@ -165,8 +165,8 @@ impl Cluster {
         shards.filter_map(|shard| Some((*shard, sum(shard)?))).collect()
     }
 
-    /// The sum of [`Self::weights`], without visiting any object.
-    pub(crate) fn total_weight(&self) -> usize {
+    /// The sum of [`Self::objects_per_shard`], without visiting any object.
+    pub(crate) fn total_objects(&self) -> usize {
         self.cached_count::<Namespace>()
             + self.cached_count::<Pod>()
             + self.cached_count::<Deployment>()
@@ -174,7 +174,7 @@ impl Cluster {
     }
 
     fn cached_count<K: Cacheable>(&self) -> usize {
-        self.informers.started::<K>().map_or(0, |informer| informer.store().len())
+        self.informers.get::<K>().map_or(0, |informer| informer.store().len())
     }
 
     // --- sharded informers
@@ -185,13 +185,13 @@ impl Cluster {
 
     fn within_shards<K: Cacheable>(&self, informer: Builder<K>) -> Builder<K> {
         match &self.leases {
-            Some(leases) => informer.within(&leases.shards),
+            Some(leases) => informer.sharded_by(&leases.shards),
             None => informer,
         }
     }
 
     /// An unshared informer of the worker's shards, customized by `configure`.
-    pub(crate) fn in_shards<K: Cacheable>(
+    pub(crate) fn sharded_informer<K: Cacheable>(
         &self,
         resource: &ApiResource,
         configure: impl FnOnce(Builder<K>) -> Builder<K>,
@@ -201,43 +201,43 @@ impl Cluster {
     }
 
     pub(crate) fn deployments(&self) -> Informer<Deployment> {
-        self.informers.shared(|| self.sharded().start(&self.tasks))
+        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn replica_sets(&self) -> Informer<ReplicaSet> {
-        self.informers.shared(|| self.owned())
+        self.informers.get_or_start(|| self.owned())
     }
 
     pub(crate) fn replication_controllers(&self) -> Informer<ReplicationController> {
-        self.informers.shared(|| self.owned())
+        self.informers.get_or_start(|| self.owned())
     }
 
     fn owned<K: TypedResource>(&self) -> Informer<K> {
-        self.sharded().index(OWNER, by_controller).start(&self.tasks)
+        self.sharded().index(BY_OWNER, by_controller).start(&self.tasks)
     }
 
     pub(crate) fn daemon_sets(&self) -> Informer<DaemonSet> {
-        self.informers.shared(|| self.sharded().start(&self.tasks))
+        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn stateful_sets(&self) -> Informer<StatefulSet> {
-        self.informers.shared(|| self.sharded().start(&self.tasks))
+        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn jobs(&self) -> Informer<Job> {
-        self.informers.shared(|| self.owned())
+        self.informers.get_or_start(|| self.owned())
     }
 
     pub(crate) fn cron_jobs(&self) -> Informer<CronJob> {
-        self.informers.shared(|| self.sharded().start(&self.tasks))
+        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn disruption_budgets(&self) -> Informer<PodDisruptionBudget> {
-        self.informers.shared(|| self.sharded().start(&self.tasks))
+        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn revisions(&self) -> Informer<ControllerRevision> {
-        self.informers.shared(|| self.sharded().start(&self.tasks))
+        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn pods(&self) -> Informer<Pod> {
@@ -246,14 +246,14 @@ impl Cluster {
         let start = || {
             let interner = Interner::default();
             let pods = self.sharded().transform(move |pod| interner.intern(pod));
-            let pods = pods.index(POD_CONTROLLER, by_controller).index(POD_NODE, node);
-            pods.index(POD_CLAIM, claims).index(label_index::NAME, label_index::values).start(&self.tasks)
+            let pods = pods.index(PODS_BY_CONTROLLER, by_controller).index(PODS_BY_NODE, node);
+            pods.index(PODS_BY_CLAIM, claims).index(label_index::NAME, label_index::values).start(&self.tasks)
         };
-        self.informers.shared(start)
+        self.informers.get_or_start(start)
     }
 
     pub(crate) fn services(&self) -> Informer<Service> {
-        self.informers.shared(|| self.sharded().start(&self.tasks))
+        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn slices(&self) -> Informer<EndpointSlice> {
@@ -262,20 +262,20 @@ impl Cluster {
             let name = meta.labels.as_ref().and_then(|l| l.get("kubernetes.io/service-name"));
             name.map(|n| format!("{}/{n}", meta.namespace.as_deref().unwrap_or_default())).into_iter().collect()
         };
-        let start = || self.sharded().index(SLICE_SERVICE, service).start(&self.tasks);
-        self.informers.shared(start)
+        let start = || self.sharded().index(SLICES_BY_SERVICE, service).start(&self.tasks);
+        self.informers.get_or_start(start)
     }
 
     pub(crate) fn endpoints(&self) -> Informer<Endpoints> {
-        self.informers.shared(|| self.sharded().start(&self.tasks))
+        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
     }
 
     pub(crate) fn namespaces(&self) -> Informer<Namespace> {
-        self.informers.shared(|| self.sharded().start(&self.tasks))
+        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
     }
 
-    pub(crate) fn accounts(&self) -> Informer<ServiceAccount> {
-        self.informers.shared(|| self.sharded().start(&self.tasks))
+    pub(crate) fn service_accounts(&self) -> Informer<ServiceAccount> {
+        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
     }
 
     /// An unshared informer of each namespace's root CA ConfigMap.
@@ -285,7 +285,7 @@ impl Cluster {
     }
 
     pub(crate) fn claims(&self) -> Informer<PersistentVolumeClaim> {
-        self.informers.shared(|| self.sharded().start(&self.tasks))
+        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
     }
 
     /// An unshared informer of service account token Secrets.
@@ -303,12 +303,12 @@ impl Cluster {
             }
         };
         let start = || Informer::builder(&self.reader).transform(strip).start(&self.tasks);
-        self.informers.shared(start)
+        self.informers.get_or_start(start)
     }
 
     pub(crate) fn device_classes(&self) -> Informer<DeviceClass> {
         let start = || Informer::builder(&self.reader).start(&self.tasks);
-        self.informers.shared(start)
+        self.informers.get_or_start(start)
     }
 
     // --- informers of the leader
@@ -319,42 +319,42 @@ impl Cluster {
 
     fn within_leader_lease<K: Cacheable>(&self, informer: Builder<K>) -> Builder<K> {
         match &self.leases {
-            Some(leases) => informer.within(&leases.leader),
+            Some(leases) => informer.sharded_by(&leases.leader),
             None => informer,
         }
     }
 
     pub(crate) fn node_leases(&self) -> Informer<Lease> {
         let start = || self.leader_only().namespace("kube-node-lease").start(&self.tasks);
-        self.informers.shared(start)
+        self.informers.get_or_start(start)
     }
 
     pub(crate) fn cluster_roles(&self) -> Informer<ClusterRole> {
-        self.informers.shared(|| self.leader_only().start(&self.tasks))
+        self.informers.get_or_start(|| self.leader_only().start(&self.tasks))
     }
 
     pub(crate) fn volumes(&self) -> Informer<PersistentVolume> {
         let claim = |volume: &PersistentVolume| volumes::claim_key(volume).iter().map(ToString::to_string).collect();
-        self.informers.shared(|| self.leader_only().index(VOLUME_CLAIM, claim).start(&self.tasks))
+        self.informers.get_or_start(|| self.leader_only().index(VOLUMES_BY_CLAIM, claim).start(&self.tasks))
     }
 
     pub(crate) fn storage_classes(&self) -> Informer<StorageClass> {
-        self.informers.shared(|| self.leader_only().start(&self.tasks))
+        self.informers.get_or_start(|| self.leader_only().start(&self.tasks))
     }
 
     pub(crate) fn volume_classes(&self) -> Informer<VolumeAttributesClass> {
-        self.informers.shared(|| self.leader_only().start(&self.tasks))
+        self.informers.get_or_start(|| self.leader_only().start(&self.tasks))
     }
 
     pub(crate) fn signing_requests(&self) -> Informer<CertificateSigningRequest> {
-        self.informers.shared(|| self.leader_only().start(&self.tasks))
+        self.informers.get_or_start(|| self.leader_only().start(&self.tasks))
     }
 
     /// The Secrets that are bootstrap tokens.
     pub(crate) fn bootstrap_tokens(&self) -> Informer<Secret> {
         let selector = format!("type={}", bootstrap::TYPE);
         let start = || self.leader_only().namespace(bootstrap::NAMESPACE).fields(selector).start(&self.tasks);
-        self.informers.shared(start)
+        self.informers.get_or_start(start)
     }
 
     /// An unshared informer of `kube-public/cluster-info`.
@@ -369,27 +369,27 @@ impl Cluster {
     }
 
     /// CustomResourceDefinitions, uncached, for occasional reads.
-    pub(crate) fn definitions(&self) -> Api<DynObject> {
+    pub(crate) fn crd_api(&self) -> Api<DynObject> {
         self.reader.dynamic(&CustomResourceDefinition::resource(), "")
     }
 
     /// The claims of all namespaces.
     pub(crate) fn all_claims(&self) -> Informer<PersistentVolumeClaim> {
         let volume = |claim: &PersistentVolumeClaim| vec![storage::volume_name(claim).unwrap_or_default().to_owned()];
-        self.cluster_wide.shared(|| self.leader_only().index(CLAIM_VOLUME, volume).start(&self.tasks))
+        self.cluster_wide.get_or_start(|| self.leader_only().index(CLAIMS_BY_VOLUME, volume).start(&self.tasks))
     }
 
-    /// Like [`Self::for_leader`], for metadata only.
+    /// Like [`Self::leader_informer`], for metadata only.
     pub(crate) fn metadata<K: Cacheable>(
         &self,
         resource: &ApiResource,
         configure: impl FnOnce(Builder<K>) -> Builder<K>,
     ) -> Informer<K> {
-        self.for_leader(resource, |all| configure(all.metadata_only()))
+        self.leader_informer(resource, |all| configure(all.metadata_only()))
     }
 
     /// An unshared, cluster-wide informer on the leader, customized by `configure`.
-    pub(crate) fn for_leader<K: Cacheable>(
+    pub(crate) fn leader_informer<K: Cacheable>(
         &self,
         resource: &ApiResource,
         configure: impl FnOnce(Builder<K>) -> Builder<K>,
@@ -419,7 +419,7 @@ mod tests {
             }
         }
         let index: IndexFn<ReplicaSet> = Arc::new(by_controller);
-        let sets = Store::of(vec![(OWNER, index)], sets);
+        let sets = Store::of(vec![(BY_OWNER, index)], sets);
         let meta = json!({"name": "d", "namespace": "a", "uid": "mine"});
         let deployment: Deployment = serde_json::from_value(json!({"metadata": meta})).unwrap();
         let classify = |sets| {

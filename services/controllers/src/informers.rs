@@ -13,7 +13,7 @@ pub(crate) struct Informers(Mutex<HashMap<TypeId, Box<dyn Any + Send>>>);
 
 impl Informers {
     /// The informer of `K`. The first call starts it.
-    pub(crate) fn shared<K: Cacheable>(&self, start: impl FnOnce() -> Informer<K>) -> Informer<K> {
+    pub(crate) fn get_or_start<K: Cacheable>(&self, start: impl FnOnce() -> Informer<K>) -> Informer<K> {
         let mut informers = self.0.lock();
         informers.get(&TypeId::of::<K>()).and_then(|any| any.downcast_ref().cloned()).unwrap_or_else(|| {
             let informer = start();
@@ -23,7 +23,7 @@ impl Informers {
     }
 
     /// The informer of `K`, if some controller uses it.
-    pub(crate) fn started<K: Cacheable>(&self) -> Option<Informer<K>> {
+    pub(crate) fn get<K: Cacheable>(&self) -> Option<Informer<K>> {
         self.0.lock().get(&TypeId::of::<K>())?.downcast_ref().cloned()
     }
 }

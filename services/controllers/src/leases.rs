@@ -81,7 +81,7 @@ impl Leases {
             }
             let counts = count();
             last_total = total;
-            self.shards.set_sizes(counts.clone());
+            self.shards.set_shard_sizes(counts.clone());
             if now >= next_report {
                 next_report = now + COUNT_INTERVAL;
                 if filter.should_report(counts.values().sum(), now) {

@@ -83,7 +83,7 @@ pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
     }
     // Deprecated kinds, such as Endpoints, are maintained as long as they are served.
     let client = Client::new(ClientConfig::from_args(&config.client, COMPONENT)?.without_warnings())?;
-    let reachable = context.health.flag("apiserver", Scope::Ready);
+    let reachable = context.health.add_manual_check("apiserver", Scope::Ready);
     let tasks = Tasks::from(context.tasks.clone());
     let guard = delegation::guard(&config.serving, &tasks)?;
     context.serve_secure_endpoints(&config.serving, config.secure_port, guard).await?;
@@ -95,7 +95,10 @@ pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
     if let Some(leases) = leases {
         leases.serve_debug_endpoint(&context.pages);
         let (for_total, for_weights) = (cluster.clone(), cluster.clone());
-        tasks.spawn("weigh", leases.report_weights(move || for_total.total_weight(), move || for_weights.weights()));
+        tasks.spawn(
+            "weigh",
+            leases.report_weights(move || for_total.total_objects(), move || for_weights.objects_per_shard()),
+        );
     }
     for (name, controller) in build_controllers(&cluster, workers)? {
         tasks.spawn(name, controller);
@@ -143,9 +146,9 @@ fn build_controllers(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&
     add("nodelifecycle", "node-controller", workers, &nodes::lifecycle::controller);
     add("nodelifecycle", "node-controller", workers, &nodes::readiness::controller);
     add("taint-eviction", "node-controller", workers, &nodes::tolerations::controller);
-    add("podgc", "pod-garbage-collector", workers, &nodes::pod_gc::orphans);
+    add("podgc", "pod-garbage-collector", workers, &nodes::pod_gc::orphan_controller);
     if config.terminated_pod_gc_threshold > 0 {
-        add("podgc", "pod-garbage-collector", 1, &nodes::pod_gc::terminated);
+        add("podgc", "pod-garbage-collector", 1, &nodes::pod_gc::terminated_controller);
     }
     add("ttl", "ttl-controller", 1, &nodes::ttl::controller);
     let policies = "validatingadmissionpolicy-status";
@@ -176,7 +179,7 @@ fn build_controllers(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&
     add("podcertificaterequest-cleaner", account, 1, &certificates::pod_cleaner::controller);
     if config.allocate_node_cidrs {
         let cidr = config.cluster_cidr.as_deref().context("--allocate-node-cidrs needs --cluster-cidr")?;
-        let ranges = nodes::ipam::Ranges::parse(cidr, config.node_cidr_mask_size).map_err(anyhow::Error::msg)?;
+        let ranges = nodes::ipam::CidrSet::parse(cidr, config.node_cidr_mask_size).map_err(anyhow::Error::msg)?;
         add("nodeipam", "node-controller", 1, &move |cluster| nodes::ipam::controller(cluster, ranges));
     }
     let read =

@@ -19,7 +19,7 @@ struct Accounts {
 
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
-    let (namespaces, accounts) = (cluster.namespaces(), cluster.accounts());
+    let (namespaces, accounts) = (cluster.namespaces(), cluster.service_accounts());
     let controller =
         cluster.controller(NAME).watch(&namespaces, |namespace| vec![namespace.key()]).watch(&accounts, |account| {
             let key = account.key();

@@ -44,7 +44,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         async move { reloader.watch_resolv_conf().await },
     );
 
-    let synced = context.health.flag("synced", Scope::Ready);
+    let synced = context.health.add_manual_check("synced", Scope::Ready);
     let zone = Zone::new(options, informers.state().with_endpoints(writer.published()))?;
     let is_synced = synced.clone();
     let handler = DnsHandler::new(zone, forwarder, move || is_synced.get());
@@ -52,7 +52,10 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     tracing::info!(address = %local, "serving DNS");
 
     let mut registrar = instance(&args, &host, local)?.map(|instance| {
-        (Registrar::new(&client, instance, informers.state()), context.health.flag("registered", Scope::Ready))
+        (
+            Registrar::new(&client, instance, informers.state()),
+            context.health.add_manual_check("registered", Scope::Ready),
+        )
     });
     context.serve_endpoints("0.0.0.0:9153", None).await?;
     report_progress(&client, host, &informers, &writer, &tasks);
@@ -113,7 +116,7 @@ fn report_progress(client: &Client, host: String, informers: &Informers, writer:
     let lease = SyncReporter::start(client, settings, tasks, move || {
         let (client, informers, writer) = sources.clone();
         async move {
-            let revision = informers.seen(&client).await;
+            let revision = informers.sync_to_latest(&client).await;
             writer.flush().await;
             revision
         }

@@ -128,7 +128,7 @@ impl Informers {
     }
 
     /// Waits until everything written before this call is in the stores, and returns that synced revision.
-    pub async fn seen(&self, client: &Client) -> i64 {
+    pub async fn sync_to_latest(&self, client: &Client) -> i64 {
         let pods = async {
             match &self.pods {
                 Some(pods) => synced::synced_revision(client, pods).await,
@@ -297,7 +297,7 @@ fn address_label(address: IpAddr) -> String {
 
 /// Parses an address from a label.
 #[must_use]
-pub fn labelled_address(label: &str) -> Option<IpAddr> {
+pub fn parse_address_label(label: &str) -> Option<IpAddr> {
     let v4 = label.replace('-', ".").parse().map(IpAddr::V4).ok();
     v4.or_else(|| label.replace('-', ":").parse().map(IpAddr::V6).ok())
 }
@@ -352,6 +352,20 @@ impl Informers {
     }
 }
 
+#[doc(hidden)]
+#[deprecated(note = "renamed to `parse_address_label`")]
+pub fn labelled_address(label: &str) -> Option<IpAddr> {
+    parse_address_label(label)
+}
+
+impl Informers {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `sync_to_latest`")]
+    pub async fn seen(&self, client: &Client) -> i64 {
+        self.sync_to_latest(client).await
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -363,10 +377,10 @@ mod tests {
         {
             let address: IpAddr = address.parse().unwrap();
             assert_eq!(address_label(address), text);
-            assert_eq!(labelled_address(text), Some(address), "{text}");
+            assert_eq!(parse_address_label(text), Some(address), "{text}");
         }
         for text in ["web", "1-2-3", "1-2-3-4-5", "1-2-3-256", ""] {
-            assert_eq!(labelled_address(text), None, "{text}");
+            assert_eq!(parse_address_label(text), None, "{text}");
         }
     }
 }

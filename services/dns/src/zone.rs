@@ -214,7 +214,7 @@ impl Zone {
     }
 
     fn pod(&self, label: &str, namespace: &str, kind: RecordType) -> Option<NameData> {
-        let address = view::labelled_address(label)?;
+        let address = view::parse_address_label(label)?;
         let exists = match self.options.pod_names {
             PodNames::Disabled => false,
             PodNames::Insecure => self.cluster.has_namespace(namespace),

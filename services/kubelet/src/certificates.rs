@@ -41,7 +41,10 @@ pub(crate) async fn bootstrap(config: &Config) -> Result<()> {
 
 /// Switches a client to the certificate file that rotation writes. As upstream, the kubeconfig's certificate only seeds
 /// that file.
-pub(crate) fn use_rotated(config: &Config, client: trireme_client::Config) -> Result<trireme_client::Config> {
+pub(crate) fn with_rotated_certificate(
+    config: &Config,
+    client: trireme_client::Config,
+) -> Result<trireme_client::Config> {
     let Some((chain, key)) = client.identity.as_ref().filter(|_| config.rotate_certificates) else { return Ok(client) };
     let certificate = client_certificate(config)?;
     let is_same_file = client.identity_files.as_ref().is_some_and(|(file, _)| *file == certificate.file);
@@ -162,7 +165,8 @@ mod tests {
             let issued = Certificate { identity: Identity::kubelet("n1"), file: directory.path().join("issued.pem") };
             issued.store(&std::fs::read(pair.cert).unwrap(), &std::fs::read(pair.key).unwrap()).unwrap();
             write(&kubeconfig, render_kubeconfig(&server, &issued.file).as_bytes()).unwrap();
-            use_rotated(&config, trireme_client::Config::from_kubeconfig(&kubeconfig, None).unwrap()).unwrap()
+            with_rotated_certificate(&config, trireme_client::Config::from_kubeconfig(&kubeconfig, None).unwrap())
+                .unwrap()
         };
         let (first, second) = (connect("first"), connect("second"));
         assert!(has_valid_certificate(&kubeconfig));

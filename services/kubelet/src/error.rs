@@ -78,7 +78,7 @@ impl Error {
     }
 
     /// The message with the gRPC status code, as upstream's events show it.
-    pub fn with_code(&self) -> String {
+    pub fn message_with_code(&self) -> String {
         match self {
             Self::Cri { status, .. } => {
                 let code = match status.code() {
@@ -98,5 +98,15 @@ impl Error {
             Self::NotFound(_) => true,
             _ => false,
         }
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Error {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `message_with_code`")]
+    pub fn with_code(&self) -> String {
+        self.message_with_code()
     }
 }

@@ -85,7 +85,8 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     let volumes = VolumeRoot::open(&config.root_dir)?;
     volumes::create_private_dir(&config.pod_log_dir)?;
     if let Some(links) = config.container_log_links.clone()
-        && let Err(error) = tokio::task::spawn_blocking(move || pod::runtime::container_files::sweep(&links)).await
+        && let Err(error) =
+            tokio::task::spawn_blocking(move || pod::runtime::container_files::remove_dangling_links(&links)).await
     {
         tracing::warn!(%error, "failed to remove dangling log links");
     }
@@ -116,7 +117,7 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     let services = client.as_ref().map(|client| Informer::<Service>::builder(client).start(&tasks));
     let records = Arc::new(Records::open(&config.root_dir, config.verification.clone())?);
     if let Ok(images) = cri.list_images().await {
-        records.adopt(&images);
+        records.recover(&images);
     }
     let (objects, events) = (api.objects.clone(), api.events.clone());
     let (changed, changes) = mpsc::channel(256);
@@ -203,7 +204,7 @@ fn connect(config: &Config) -> Result<Option<Client>> {
     }
     let invalid = |error: trireme_client::Error| Error::Config(error.to_string());
     let client = trireme_client::Config::from_args(&config.client, "kubelet").map_err(invalid)?;
-    Client::new(certificates::use_rotated(config, client)?).map(Some).map_err(invalid)
+    Client::new(certificates::with_rotated_certificate(config, client)?).map(Some).map_err(invalid)
 }
 
 /// The runtime's cgroup driver if it reports one, else the configured one, else cgroupfs.
@@ -224,7 +225,7 @@ fn start_volume_manager(
     machine: &host::Machine,
     api: &Api,
     csi: Option<csi::Csi>,
-    changed: mpsc::Sender<pleg::Changed>,
+    changed: mpsc::Sender<pleg::ChangedPods>,
 ) -> VolumeManager {
     VolumeManager::start(volumes::Dependencies {
         root: root.clone(),
@@ -245,7 +246,7 @@ fn start_pods(
     client: Option<Client>,
     tasks: &Tasks,
     (runtime, relist_tx): (watch::Receiver<node::runtime::Condition>, watch::Sender<Option<std::time::Instant>>),
-    (changed, mut changes): (mpsc::Sender<pleg::Changed>, mpsc::Receiver<pleg::Changed>),
+    (changed, mut changes): (mpsc::Sender<pleg::ChangedPods>, mpsc::Receiver<pleg::ChangedPods>),
 ) -> trireme_service::actor::Address<manager::Manager> {
     let config = &host.config;
     let (pods, starts) = manager::start(host.clone(), (client.is_some(), config.manifests.is_some()));
@@ -289,7 +290,7 @@ fn register(
     runtime: watch::Receiver<node::runtime::Condition>,
     last_relist: pleg::LastRelist,
 ) {
-    let ready = context.health.flag("runtime", Scope::Ready);
+    let ready = context.health.add_manual_check("runtime", Scope::Ready);
     let mut condition = runtime.clone();
     context.tasks.spawn_until_shutdown("readiness", OnPanic::Log, async move {
         loop {

@@ -54,7 +54,7 @@ pub struct FromFiles(pub Vec<Arc<Pod>>);
 
 /// The Pods whose sandboxes or containers changed in the runtime.
 #[derive(Debug)]
-pub struct FromRuntime(pub crate::pleg::Changed);
+pub struct FromRuntime(pub crate::pleg::ChangedPods);
 
 /// A lookup by the kubelet's server.
 #[derive(Debug, Clone)]
@@ -396,7 +396,7 @@ impl Manager {
         }
         let mirror = view::is_static(&pod).then(|| self.mirrors.get(&key(&pod)).cloned()).flatten();
         // A resize from before this kubelet started is decided once all Pods are known.
-        let (pod, resized) = match resize::as_reported(&pod) {
+        let (pod, resized) = match resize::with_status_resources(&pod) {
             Some(reported) => (Arc::new(reported), Some(pod)),
             None => (pod, None),
         };

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 use trireme_proto::runtime::v1::ContainerEventResponse;
 
 /// The UIDs of Pods that changed.
-pub type Changed = BTreeSet<String>;
+pub type ChangedPods = BTreeSet<String>;
 
 const RELIST_INTERVAL: Duration = Duration::from_secs(1);
 /// The retry interval of a failed event stream.
@@ -28,7 +28,7 @@ pub type LastRelist = watch::Receiver<Option<Instant>>;
 pub type LastLook = LastRelist;
 
 /// Relists the runtime periodically.
-pub async fn relist(cri: Cri, changed: mpsc::Sender<Changed>, last_relist: watch::Sender<Option<Instant>>) {
+pub async fn relist(cri: Cri, changed: mpsc::Sender<ChangedPods>, last_relist: watch::Sender<Option<Instant>>) {
     let mut previous: Option<HashMap<String, (String, i32)>> = None;
     let mut ticks = tokio::time::interval(RELIST_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -57,7 +57,7 @@ async fn snapshot(cri: &Cri) -> Result<HashMap<String, (String, i32)>> {
     Ok(sandboxes.chain(containers).collect())
 }
 
-fn difference(before: &HashMap<String, (String, i32)>, after: &HashMap<String, (String, i32)>) -> Changed {
+fn difference(before: &HashMap<String, (String, i32)>, after: &HashMap<String, (String, i32)>) -> ChangedPods {
     let new = after.iter().filter(|(id, state)| before.get(*id) != Some(*state));
     let removed = before.iter().filter(|(id, _)| !after.contains_key(*id));
     new.chain(removed).map(|(_, (uid, _))| uid.clone()).filter(|uid| !uid.is_empty()).collect()
@@ -93,7 +93,7 @@ impl EventSource for Cri {
 /// upgraded.
 pub async fn listen(
     runtime: impl EventSource,
-    changed: mpsc::Sender<Changed>,
+    changed: mpsc::Sender<ChangedPods>,
     mut condition: watch::Receiver<Condition>,
 ) {
     loop {
@@ -118,7 +118,7 @@ pub async fn listen(
 }
 
 /// Forwards events until the stream ends, which is not an error, or the receiver is dropped.
-async fn forward_events(runtime: &impl EventSource, changed: &mpsc::Sender<Changed>) -> Result<()> {
+async fn forward_events(runtime: &impl EventSource, changed: &mpsc::Sender<ChangedPods>) -> Result<()> {
     if !runtime.may_tell().await? {
         let status = Box::new(Status::unimplemented("the runtime is too old to support events"));
         return Err(Error::Cri { call: "GetContainerEvents", status });
@@ -132,13 +132,19 @@ async fn forward_events(runtime: &impl EventSource, changed: &mpsc::Sender<Chang
         };
         let pod_uid = event.pod_sandbox_status.and_then(|status| status.metadata).map(|meta| meta.uid);
         if let Some(uid) = pod_uid.filter(|uid| !uid.is_empty())
-            && changed.send(Changed::from([uid])).await.is_err()
+            && changed.send(ChangedPods::from([uid])).await.is_err()
         {
             break;
         }
     }
     Ok(())
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ChangedPods`")]
+pub type Changed = ChangedPods;
 
 #[cfg(test)]
 mod tests {
@@ -151,7 +157,7 @@ mod tests {
         };
         let before = map(&[("1", "a", 0), ("2", "b", 1), ("3", "c", 1)]);
         let after = map(&[("1", "a", 0), ("2", "b", 2), ("4", "d", 0)]);
-        assert_eq!(difference(&before, &after), Changed::from(["b".into(), "c".into(), "d".into()]));
+        assert_eq!(difference(&before, &after), ChangedPods::from(["b".into(), "c".into(), "d".into()]));
     }
 
     /// A runtime without events: it either returns `Unimplemented` or is known to be too old. Records its calls.

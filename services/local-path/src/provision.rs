@@ -50,7 +50,7 @@ impl Provisioner {
         let message = format!("External provisioner is provisioning volume for claim \"{}\"", claim.key());
         self.events.event(claim, EventType::Normal, "Provisioning", message);
         let name = claim::volume_name(claim);
-        let volume = claim::volume(claim, class, &self.node, &self.hostname().await?);
+        let volume = claim::build_volume(claim, class, &self.node, &self.hostname().await?);
         Operation::Create(name.clone()).run(&self.directories).await?;
         match self.client.api().create(&PostParams::default(), &volume).await {
             Err(error) if !error.is_already_exists() => return Err(error).context("failed to create the volume"),

@@ -43,8 +43,8 @@ async fn run(args: Args, node: String, context: Context) -> anyhow::Result<()> {
     let volumes = Informer::<PersistentVolume>::builder(&client).start(&tasks);
     let classes = Informer::<StorageClass>::builder(&client).start(&tasks);
     let events = EventRecorder::new(&client, PROVISIONER, &node, &Clock::system(), &tasks);
-    let synced = context.health.flag("informer-sync", Scope::Ready);
-    let installed = context.health.flag("storage-class", Scope::Ready);
+    let synced = context.health.add_manual_check("informer-sync", Scope::Ready);
+    let installed = context.health.add_manual_check("storage-class", Scope::Ready);
     context.serve_endpoints(HEALTH_ADDRESS, None).await?;
 
     let reclaimer = Reclaimer {

@@ -35,7 +35,7 @@ struct Window {
 
 impl History {
     /// The history after another scrape. Anything absent from the scrape is forgotten.
-    pub(crate) fn advance(&self, samples: Samples, resolution: Duration) -> Self {
+    pub(crate) fn with_samples(&self, samples: Samples, resolution: Duration) -> Self {
         let pods = samples.pods.into_iter().map(|(pod, containers)| {
             let pod_windows = self.pods.get(&pod);
             let containers = containers.into_iter().map(|(name, sample)| {
@@ -100,7 +100,7 @@ mod tests {
 
     fn scrape(history: &History, containers: &[(&str, Reading)]) -> History {
         let containers = containers.iter().map(|(name, reading)| ((*name).to_owned(), sample(*reading))).collect();
-        history.advance(Samples { node: None, pods: [(ObjectKey::default(), containers)].into() }, RESOLUTION)
+        history.with_samples(Samples { node: None, pods: [(ObjectKey::default(), containers)].into() }, RESOLUTION)
     }
 
     /// Millicores and the window in seconds, after these readings of a container.
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn a_node_needs_two_samples() {
         let advance = |history: &History, reading| {
-            history.advance(Samples { node: Some(sample(reading)), ..Samples::default() }, RESOLUTION)
+            history.with_samples(Samples { node: Some(sample(reading)), ..Samples::default() }, RESOLUTION)
         };
         let first = advance(&History::default(), (0, 100, 10.0));
         assert_eq!(first.node(), None);
@@ -153,6 +153,6 @@ mod tests {
         assert_eq!(second.pod(&ObjectKey::default()), None);
         let third = scrape(&second, &[("app", (1, 130, 3.0)), ("sidecar", (114, 130, 2.0))]);
         assert_eq!(third.pod(&ObjectKey::default()).unwrap().len(), 2);
-        assert_eq!(third.advance(Samples::default(), RESOLUTION).pod(&ObjectKey::default()), None);
+        assert_eq!(third.with_samples(Samples::default(), RESOLUTION).pod(&ObjectKey::default()), None);
     }
 }

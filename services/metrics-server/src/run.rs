@@ -45,8 +45,8 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let listener = Listener::bind(&args.aggregation, args.secure_port).await?;
     let registrar = listener.registrar(&client, &API_GROUP);
 
-    let synced = context.health.flag("informer-sync", Scope::Ready);
-    let registered = context.health.flag("apiservice", Scope::Ready);
+    let synced = context.health.add_manual_check("informer-sync", Scope::Ready);
+    let registered = context.health.add_manual_check("apiservice", Scope::Ready);
     context.serve_endpoints(HEALTH_ADDRESS, None).await?;
     let serve = async {
         tokio::join!(nodes.synced(), pods.synced());

@@ -120,7 +120,7 @@ impl<S: Source> Scraper<S> {
                 if was_failing {
                     tracing::info!(node, "scraping succeeded again");
                 }
-                histories.insert(node, Arc::new(history.advance(samples, self.resolution)));
+                histories.insert(node, Arc::new(history.with_samples(samples, self.resolution)));
             }
             Err(error) if was_failing => tracing::debug!(node, "failed to scrape node: {error:#}"),
             Err(error) => tracing::warn!(node, "failed to scrape node: {error:#}"),

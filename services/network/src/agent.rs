@@ -79,7 +79,7 @@ impl Agent {
             span.fail(error.to_string());
             return Err(error);
         }
-        self.tracer.record(triggers);
+        self.tracer.record_success(triggers);
         self.applied = Some(plan);
         Ok(true)
     }
@@ -91,7 +91,7 @@ impl Agent {
             (Some(tunnel), None) => Some((vxlan::mtu(&tunnel).await?, tunnel)),
             (None, _) => None,
         };
-        let device = vxlan::device(&self.settings);
+        let device = vxlan::device_name(&self.settings);
         let mut outcome = Ok(());
         let mut record = |step: &'static str, result: Result<bool, Error>| match result {
             Ok(true) => tracing::info!("{step} changed"),

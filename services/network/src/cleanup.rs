@@ -52,7 +52,7 @@ pub async fn cleanup(settings: &Settings, dirs: &CniDirs) -> Result<(), Error> {
     if link_exists(&settings.bridge) {
         collect_error(run(IP, &["link", "delete", &settings.bridge], "").await.map(drop));
     }
-    collect_error(vxlan::remove(&vxlan::device(settings)).await.map(drop));
+    collect_error(vxlan::remove(&vxlan::device_name(settings)).await.map(drop));
     collect_error(policy::remove_table(settings).await);
     let table = &settings.name;
     collect_error(run(NFT, &["-f", "-"], &format!("add table ip {table}\ndelete table ip {table}\n")).await.map(drop));

@@ -39,7 +39,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let client = Client::new(Config::from_args(&args.client, "trireme-network")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     let nodes = Informer::<Node>::builder(&client).transform(strip_unused_fields).start(&tasks);
-    let ready = context.health.flag("pod-network", Scope::Ready);
+    let ready = context.health.add_manual_check("pod-network", Scope::Ready);
 
     let (pods_may_start, mut policies_applied) = watch::channel(!args.network_policy);
     if args.network_policy {
@@ -49,7 +49,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
             settings: settings.clone(),
             sync_period: args.sync_period,
             trace_window: args.trace_window,
-            ready: context.health.flag("network-policy", Scope::Ready),
+            ready: context.health.add_manual_check("network-policy", Scope::Ready),
             pods_may_start,
         };
         let nodes = nodes.clone();

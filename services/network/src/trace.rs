@@ -28,7 +28,7 @@ impl SyncTracer {
     }
 
     /// Records that the sync succeeded.
-    pub(crate) fn record(&mut self, triggers: &Triggers) {
+    pub(crate) fn record_success(&mut self, triggers: &Triggers) {
         self.handled.record(triggers);
     }
 }

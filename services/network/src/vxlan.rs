@@ -18,7 +18,7 @@ const ETHERNET_MTU: u32 = 1500;
 const MAX_NAME_LEN: usize = 15;
 
 /// The device's name: `trx`, or `trx-INSTANCE`.
-pub(crate) fn device(settings: &Settings) -> String {
+pub(crate) fn device_name(settings: &Settings) -> String {
     settings.name.replacen("trireme", "trx", 1).chars().take(MAX_NAME_LEN).collect()
 }
 

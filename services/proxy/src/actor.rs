@@ -28,7 +28,7 @@ pub struct SyncRules {
 /// Returns whether the kernel still has the rules that were written last.
 #[derive(Message)]
 #[rtype(result = "bool")]
-pub(crate) struct Verify;
+pub(crate) struct VerifyRules;
 
 impl SyncActor {
     /// Starts the actor. `create` runs on its thread, now and after each panic.
@@ -57,10 +57,10 @@ impl Handler<SyncRules> for SyncActor {
     }
 }
 
-impl Handler<Verify> for SyncActor {
+impl Handler<VerifyRules> for SyncActor {
     type Result = AtomicResponse<Self, bool>;
 
-    fn handle(&mut self, _: Verify, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, _: VerifyRules, _: &mut Context<Self>) -> Self::Result {
         let syncer = Rc::clone(&self.0);
         AtomicResponse::new(Box::pin(async move { syncer.lock().await.verify().await }.into_actor(self)))
     }

@@ -16,7 +16,7 @@ pub(crate) type ServiceName = Arc<(String, String)>;
 
 /// The objects that determine one Service's rules.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Group {
+pub(crate) struct ServiceObjects {
     pub(crate) service: Option<Arc<Service>>,
     /// Sorted by name.
     pub(crate) slices: Vec<Arc<EndpointSlice>>,
@@ -31,7 +31,7 @@ pub(crate) struct Catalog(Arc<Mutex<Groups>>);
 
 #[derive(Debug, Default)]
 struct Groups {
-    by_name: BTreeMap<ServiceName, Group>,
+    by_name: BTreeMap<ServiceName, ServiceObjects>,
     changed: BTreeSet<ServiceName>,
     /// The Service of each slice. A deletion has the slice's last state, whose label may differ.
     owners: BTreeMap<ObjectKey, String>,
@@ -69,7 +69,7 @@ impl Catalog {
     }
 
     /// The groups that have changed since the last call, or all of them. A deleted group is empty.
-    pub(crate) fn take(&self, all: bool) -> BTreeMap<ServiceName, Group> {
+    pub(crate) fn take_changed(&self, all: bool) -> BTreeMap<ServiceName, ServiceObjects> {
         let mut groups = self.0.lock();
         let changed = std::mem::take(&mut groups.changed);
         if all {
@@ -80,7 +80,7 @@ impl Catalog {
 }
 
 impl Groups {
-    fn edit(&mut self, object: &ObjectMeta, service: Option<&String>, edit: impl FnOnce(&mut Group)) {
+    fn edit(&mut self, object: &ObjectMeta, service: Option<&String>, edit: impl FnOnce(&mut ServiceObjects)) {
         let Some(service) = service else { return };
         let name = Arc::new((object.namespace.clone().unwrap_or_default(), service.clone()));
         let group = self.by_name.entry(name.clone()).or_default();

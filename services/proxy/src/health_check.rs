@@ -23,10 +23,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REQUEST_BYTES: u64 = 16 * 1024;
 
 /// The checks that match the current rules, by the address to listen on.
-pub(crate) type Checks = BTreeMap<SocketAddr, Check>;
+pub(crate) type HealthChecks = BTreeMap<SocketAddr, HealthCheck>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Check {
+pub(crate) struct HealthCheck {
     service: ObjectKey,
     local_endpoints: usize,
 }
@@ -36,12 +36,12 @@ pub(crate) fn plan(
     ports: &[ServicePort],
     node: &NodeView,
     node_ports: &NodePorts,
-) -> Checks {
+) -> HealthChecks {
     let addresses = match node_ports {
         NodePorts::Primary => node.addresses.as_slice(),
         NodePorts::Within(_) => &[Ipv4Addr::UNSPECIFIED],
     };
-    let mut checks = Checks::new();
+    let mut checks = HealthChecks::new();
     for service in services {
         let node_port = service.spec.as_ref().and_then(|spec| u16::try_from(spec.health_check_node_port?).ok());
         let Some(node_port) = node_port.filter(|node_port| *node_port != 0) else { continue };
@@ -51,7 +51,7 @@ pub(crate) fn plan(
         let endpoints =
             matching.flat_map(|port| &port.endpoints).filter(|(_, endpoint)| endpoint.local && endpoint.ready);
         let pods: BTreeSet<Ipv4Addr> = endpoints.map(|((address, _), _)| *address).collect();
-        let check = Check { service: key.clone(), local_endpoints: pods.len() };
+        let check = HealthCheck { service: key.clone(), local_endpoints: pods.len() };
         checks.extend(addresses.iter().map(|address| (SocketAddr::from((*address, node_port)), check.clone())));
     }
     checks
@@ -59,7 +59,7 @@ pub(crate) fn plan(
 
 #[derive(Clone)]
 pub(crate) struct Server {
-    pub(crate) checks: watch::Receiver<Checks>,
+    pub(crate) checks: watch::Receiver<HealthChecks>,
     pub(crate) node_ports: NodePorts,
     pub(crate) progress: Progress,
     /// The proxy is unhealthy while a change has waited for this long.
@@ -116,7 +116,7 @@ impl Server {
 }
 
 /// Builds the same response as kube-proxy, for any path.
-fn response(Check { service, local_endpoints }: &Check, is_proxy_healthy: bool) -> String {
+fn response(HealthCheck { service, local_endpoints }: &HealthCheck, is_proxy_healthy: bool) -> String {
     let status = if *local_endpoints > 0 && is_proxy_healthy { "200 OK" } else { "503 Service Unavailable" };
     let body = json!({
         "service": {"namespace": service.namespace, "name": service.name},

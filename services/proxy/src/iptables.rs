@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::plan::iptables::{Table, Tables, empty};
+use crate::plan::iptables::{Table, Tables, empty_tables};
 use crate::{Error, tool};
 
 /// The chains with this prefix and the jumps to them, as the kernel has them.
@@ -23,12 +23,12 @@ async fn run(binary: &'static str, args: &[&str], input: &str) -> Result<String,
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {
-        Err(Error::Iptables(tool::summary(&output.stderr)))
+        Err(Error::Iptables(tool::summarize_stderr(&output.stderr)))
     }
 }
 
 fn parse(saved: &str, prefix: &str) -> Tables {
-    let mut tables = empty();
+    let mut tables = empty_tables();
     for (name, table) in &mut tables {
         let section = saved.lines().skip_while(|line| line.strip_prefix('*') != Some(*name));
         for line in section.take_while(|line| *line != "COMMIT") {
@@ -92,7 +92,7 @@ mod tests {
                      *nat\n:OUTPUT ACCEPT [4:240]\n:DOCKER - [0:0]\n:TRI-AA-SERVICES - [0:0]\n\
                      -A OUTPUT -j TRI-AA-SERVICES\n-A OUTPUT -j DOCKER\n-A TRI-AA-SERVICES -j RETURN\nCOMMIT\n";
         let expected = "*nat\n:TRI-AA-SERVICES - [0:0]\n-D OUTPUT -j TRI-AA-SERVICES\n-X TRI-AA-SERVICES\nCOMMIT\n";
-        assert_eq!(update_script(&parse(saved, "TRI-AA-"), &empty()), expected);
-        assert_eq!(update_script(&parse(saved, "TRI-CC-"), &empty()), "");
+        assert_eq!(update_script(&parse(saved, "TRI-AA-"), &empty_tables()), expected);
+        assert_eq!(update_script(&parse(saved, "TRI-CC-"), &empty_tables()), "");
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use tracing::Instrument as _;
 use trireme_telemetry::{Kind, SpanExt as _, span};
 
-use crate::plan::iptables::{Tables, prefix};
+use crate::plan::iptables::{Tables, chain_prefix};
 use crate::plan::{self, Options, Plan};
 use crate::{Error, iptables, nft, ruleset};
 
@@ -36,10 +36,10 @@ impl Mode {
     }
 
     /// Checks that the mode's tools are installed and permitted to read the rules.
-    pub(crate) async fn probe(self, options: &Options) -> Result<(), Error> {
+    pub(crate) async fn check_supported(self, options: &Options) -> Result<(), Error> {
         match self {
             Self::Nftables => nft::probe().await,
-            Self::Iptables => iptables::read(&prefix(options)).await.map(drop),
+            Self::Iptables => iptables::read(&chain_prefix(options)).await.map(drop),
         }
     }
 
@@ -59,7 +59,7 @@ impl Mode {
                 return Ok((ruleset::rewrite(table, &plan::base(options), &plan.ruleset()), AppliedRules::Nftables));
             }
             (Self::Iptables, Some(AppliedRules::Iptables(current))) => current,
-            (Self::Iptables, _) => iptables::read(&prefix(options)).await?,
+            (Self::Iptables, _) => iptables::read(&chain_prefix(options)).await?,
         };
         let desired = plan::iptables::render(&plan.routing(options), options);
         Ok((iptables::update_script(&current, &desired), AppliedRules::Iptables(desired)))
@@ -86,18 +86,19 @@ impl Mode {
     }
 
     /// The kernel's rules as text that changes only when the rules do.
-    pub(crate) async fn listing(self, options: &Options) -> Result<String, Error> {
+    pub(crate) async fn list_rules(self, options: &Options) -> Result<String, Error> {
         match self {
             Self::Nftables => nft::listing(&options.table).await,
-            Self::Iptables => {
-                Ok(iptables::update_script(&plan::iptables::empty(), &iptables::read(&prefix(options)).await?))
-            }
+            Self::Iptables => Ok(iptables::update_script(
+                &plan::iptables::empty_tables(),
+                &iptables::read(&chain_prefix(options)).await?,
+            )),
         }
     }
 
     /// Removes this mode's rules. A host on which the mode does not work has none.
     pub(crate) async fn remove_rules(self, options: &Options) -> Result<(), Error> {
-        if self.probe(options).await.is_err() {
+        if self.check_supported(options).await.is_err() {
             return Ok(());
         }
         let table = &options.table;
@@ -109,7 +110,8 @@ impl Mode {
 }
 
 async fn remove_chains(options: &Options) -> Result<(), Error> {
-    let script = iptables::update_script(&iptables::read(&prefix(options)).await?, &plan::iptables::empty());
+    let script =
+        iptables::update_script(&iptables::read(&chain_prefix(options)).await?, &plan::iptables::empty_tables());
     if script.is_empty() { Ok(()) } else { iptables::restore(&script).await }
 }
 

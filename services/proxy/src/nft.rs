@@ -25,7 +25,7 @@ pub async fn listing(table: &str) -> Result<String, Error> {
 }
 
 /// The number of rules and elements in a [`listing`].
-pub(crate) fn size(listing: &str) -> usize {
+pub(crate) fn count_entries(listing: &str) -> usize {
     let (mut size, mut in_chain, mut in_elements) = (0, false, false);
     for line in listing.lines().map(str::trim) {
         in_chain &= line != "}";
@@ -72,7 +72,7 @@ async fn run(args: &[&str], input: &str) -> Result<String, Error> {
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {
-        Err(Error::Nft(tool::summary(&output.stderr)))
+        Err(Error::Nft(tool::summarize_stderr(&output.stderr)))
     }
 }
 

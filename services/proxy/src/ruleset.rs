@@ -16,12 +16,12 @@ pub struct Ruleset {
 
 impl Ruleset {
     /// Puts an element into a map.
-    pub(crate) fn map(&mut self, map: &'static str, key: String, verdict: impl Into<String>) {
+    pub(crate) fn add_map_element(&mut self, map: &'static str, key: String, verdict: impl Into<String>) {
         self.elements.entry(map).or_default().insert(key, verdict.into());
     }
 
     /// Puts an element into a set.
-    pub(crate) fn set(&mut self, set: &'static str, key: String) {
+    pub(crate) fn add_set_element(&mut self, set: &'static str, key: String) {
         self.elements.entry(set).or_default().insert(key, String::new());
     }
 

@@ -28,7 +28,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     if !args.unsupported_fields.is_empty() {
         tracing::warn!(fields = args.unsupported_fields.join(", "), "ignoring unsupported configuration fields");
     }
-    mode.probe(&options).await?;
+    mode.check_supported(&options).await?;
     if args.cleanup {
         // Both are attempted, even if the first fails.
         mode.remove_rules(&options).await.and(mode.other().remove_rules(&options).await)?;
@@ -51,7 +51,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     add_health_checks(&context, &progress, &stores, max_lag);
     context.serve_endpoints(&args.healthz_bind_address, None).await?;
 
-    let (health_checks, checks) = watch::channel(health_check::Checks::new());
+    let (health_checks, checks) = watch::channel(health_check::HealthChecks::new());
     let node_ports = options.node_ports.clone();
     let server = health_check::Server { checks, node_ports, progress: progress.clone(), max_lag };
     tasks.spawn("health-check-node-ports", server.run());

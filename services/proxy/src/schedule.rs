@@ -10,7 +10,7 @@ use trireme_client::{Event, Subscription, SyncReporter, Triggers};
 use trireme_service::Backoff;
 use trireme_service::actor::Address;
 
-use crate::actor::{SyncActor, SyncRules, Verify};
+use crate::actor::{SyncActor, SyncRules, VerifyRules};
 use crate::catalog::Catalog;
 use crate::sync::{Progress, retry_backoff};
 use crate::tamper::TamperWatch;
@@ -124,7 +124,7 @@ impl Scheduler {
                     metrics::counter!("trireme_proxy_foreign_changes_total").increment(1);
                     self.queue(&mut pending, last_sync + self.min_sync_period.max(MIN_REPAIR_INTERVAL)).rewrite = true;
                 }
-                _ = verify.tick(), if due.is_none() => if self.actor.send(Verify).await != Ok(true) {
+                _ = verify.tick(), if due.is_none() => if self.actor.send(VerifyRules).await != Ok(true) {
                     tracing::warn!("the rules have drifted; rewriting them");
                     self.queue(&mut pending, Instant::now()).rewrite = true;
                 },
@@ -151,7 +151,7 @@ impl Scheduler {
         let result = self.actor.send(SyncRules { triggers: pending.triggers.clone(), rewrite: pending.rewrite }).await;
         match result.map_err(anyhow::Error::from).and_then(|result| Ok(result?)) {
             Ok(transactions) => {
-                self.tamper.expect(transactions);
+                self.tamper.record_own_transactions(transactions);
                 if transactions > 0 {
                     self.lease.changed();
                 }

@@ -15,7 +15,7 @@ use trireme_service::Backoff;
 use trireme_telemetry::{Kind, SpanExt as _, span};
 
 use crate::catalog::Catalog;
-use crate::health_check::Checks;
+use crate::health_check::HealthChecks;
 use crate::mode::AppliedRules;
 use crate::plan::{self, Options, Plan};
 use crate::view::NodeView;
@@ -98,7 +98,7 @@ pub struct Syncer {
     last_listing: Option<String>,
     /// An earlier run may have used the other mode.
     other_mode_removed: bool,
-    health_checks: watch::Sender<Checks>,
+    health_checks: watch::Sender<HealthChecks>,
     /// Until this is set, `health_checks` may hold those of an earlier syncer.
     checks_published: bool,
     /// The last cleanup of conntrack entries failed, so the next one covers all Services.
@@ -151,7 +151,7 @@ impl Syncer {
     }
 
     /// Sets the channel on which the health check node ports are published after each change of the rules.
-    pub(crate) fn with_health_checks(self, health_checks: watch::Sender<Checks>) -> Self {
+    pub(crate) fn with_health_checks(self, health_checks: watch::Sender<HealthChecks>) -> Self {
         Self { health_checks, ..self }
     }
 
@@ -181,7 +181,7 @@ impl Syncer {
         if written {
             // A listing takes time in proportion to the table, so an incremental change leaves it to `verify`.
             let is_incremental = self.mode == Mode::Nftables && !is_rewrite;
-            self.last_listing = if is_incremental { None } else { self.mode.listing(&self.options).await.ok() };
+            self.last_listing = if is_incremental { None } else { self.mode.list_rules(&self.options).await.ok() };
         }
         Ok(usize::from(written))
     }
@@ -213,7 +213,7 @@ impl Syncer {
     /// change can only compare the number of rules and elements.
     pub async fn verify(&mut self) -> bool {
         self.remove_other_mode().await;
-        let listing = match self.mode.listing(&self.options).await {
+        let listing = match self.mode.list_rules(&self.options).await {
             Ok(listing) => listing,
             Err(error) => {
                 tracing::debug!(%error, "failed to list the rules");
@@ -223,7 +223,7 @@ impl Syncer {
         if self.last_listing.is_none() && self.mode == Mode::Nftables {
             let base_rules =
                 plan::base(&self.options).iter().filter(|command| command.starts_with("add rule ")).count();
-            if nft::size(&listing) != base_rules + self.plan.ruleset_size() {
+            if nft::count_entries(&listing) != base_rules + self.plan.ruleset_size() {
                 return false;
             }
         }
@@ -261,7 +261,7 @@ impl Syncer {
             self.health_checks.send_replace(self.plan.health_checks());
         }
         // The server reads a check on each request, so it is notified only of added and removed addresses.
-        let changes = self.plan.take_check_changes();
+        let changes = self.plan.take_health_check_changes();
         self.health_checks.send_if_modified(|checks| changes.apply(checks));
     }
 

@@ -28,7 +28,7 @@ impl TamperWatch {
     }
 
     /// Records transactions of the proxy itself.
-    pub(crate) fn expect(&mut self, transactions: usize) {
+    pub(crate) fn record_own_transactions(&mut self, transactions: usize) {
         if self.monitor.is_some() && transactions > 0 {
             self.expected += transactions;
             self.last_transaction = Instant::now();

@@ -36,7 +36,7 @@ pub(crate) async fn run(binary: &str, args: &[&str], input: &str, timeout: Durat
 }
 
 /// The start of a command's error output, on one line. nft repeats the offending rule, which can be very long.
-pub(crate) fn summary(stderr: &[u8]) -> String {
+pub(crate) fn summarize_stderr(stderr: &[u8]) -> String {
     let text = String::from_utf8_lossy(stderr);
     let lines: Vec<String> = text.lines().take(4).map(|line| line.trim().chars().take(300).collect()).collect();
     if lines.is_empty() { "no reason given".to_owned() } else { lines.join(" | ") }

@@ -31,14 +31,14 @@ pub(crate) struct Pipeline {
 
 /// The readiness checks that a sync determines.
 #[derive(Clone)]
-pub(crate) struct Checks {
+pub(crate) struct ReadinessChecks {
     pub(crate) database: Flag,
     pub(crate) feed: Flag,
 }
 
 pub(crate) struct Follower {
     pipeline: Pipeline,
-    checks: Checks,
+    checks: ReadinessChecks,
     /// When the latest sync began, and whether it succeeded.
     last_sync: Option<(Instant, bool)>,
 }
@@ -46,10 +46,10 @@ pub(crate) struct Follower {
 /// Records every write that was acknowledged before this instant. Returns whether that succeeded.
 #[derive(Message)]
 #[rtype(result = "bool")]
-pub(crate) struct CatchUp(pub(crate) Instant);
+pub(crate) struct SyncUntil(pub(crate) Instant);
 
 impl Follower {
-    pub(crate) fn start(pipeline: Pipeline, checks: Checks) -> Address<Self> {
+    pub(crate) fn start(pipeline: Pipeline, checks: ReadinessChecks) -> Address<Self> {
         let factory = move || Self { pipeline: pipeline.clone(), checks: checks.clone(), last_sync: None };
         actor::spawn("follower", factory, Limits::default())
     }
@@ -97,10 +97,10 @@ impl Actor for Follower {
     }
 }
 
-impl Handler<CatchUp> for Follower {
+impl Handler<SyncUntil> for Follower {
     type Result = AtomicResponse<Self, bool>;
 
-    fn handle(&mut self, CatchUp(requested_at): CatchUp, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, SyncUntil(requested_at): SyncUntil, _: &mut Context<Self>) -> Self::Result {
         // Requests that queued up behind one sync share the next.
         match self.last_sync.filter(|(started, _)| *started >= requested_at) {
             Some((_, succeeded)) => AtomicResponse::new(Box::pin(actix::fut::ready(succeeded))),

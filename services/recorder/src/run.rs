@@ -15,7 +15,7 @@ use crate::api::{API_GROUP, Api};
 use crate::config::Args;
 use crate::db::{Db, Retention};
 use crate::feed::Feed;
-use crate::follower::{Checks, Follower, Pipeline};
+use crate::follower::{Follower, Pipeline, ReadinessChecks};
 use crate::writer::Writer;
 
 const SERVICE: &str = "recorder";
@@ -45,9 +45,9 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let registrar = listener.registrar(&client, &API_GROUP);
 
     register_metrics();
-    let ready = |name| context.health.flag(name, Scope::Ready);
+    let ready = |name| context.health.add_manual_check(name, Scope::Ready);
     let (checks, registered) =
-        (Checks { database: ready("database"), feed: ready("change-feed") }, ready("apiservice"));
+        (ReadinessChecks { database: ready("database"), feed: ready("change-feed") }, ready("apiservice"));
     context.serve_endpoints(HEALTH_ADDRESS, None).await?;
 
     let serve = async {

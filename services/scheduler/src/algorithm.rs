@@ -104,11 +104,11 @@ impl<'a> CycleState<'a> {
 
     /// Runs Filter; see [`filter`].
     pub fn filter(&self, start: &mut usize) -> Result<Feasible<'a>, Box<Unschedulable>> {
-        self.filter_reusing(&mut NodeResults::default(), start)
+        self.filter_with_cache(&mut NodeResults::default(), start)
     }
 
     /// Like [`Self::filter`], with the results of earlier Pods of the same signature.
-    pub(crate) fn filter_reusing(
+    pub(crate) fn filter_with_cache(
         &self,
         results: &mut NodeResults,
         start: &mut usize,
@@ -157,8 +157,8 @@ impl<'a> CycleState<'a> {
     }
 
     /// Runs Filter on a copy of a node from which these Pods were removed.
-    pub(crate) fn check_without(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
-        self.checks.iter().try_for_each(|entry| entry.check.check_without(node, evicted))
+    pub(crate) fn check_after_eviction(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
+        self.checks.iter().try_for_each(|entry| entry.check.check_after_eviction(node, evicted))
     }
 
     /// The reservations that the plugins need on the chosen node.
@@ -187,11 +187,11 @@ pub(crate) fn select_best(totals: &[i64], tie_breaker: &mut dyn TieBreak) -> usi
 
 /// The weighted sums of the scores.
 pub fn totals<'a>(profile: &Profile, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Vec<i64> {
-    totals_reusing(&mut NodeResults::default(), profile, input, feasible)
+    total_scores_with_cache(&mut NodeResults::default(), profile, input, feasible)
 }
 
 /// Like [`totals`], with the results of earlier Pods of the same signature.
-pub(crate) fn totals_reusing<'a>(
+pub(crate) fn total_scores_with_cache<'a>(
     results: &mut NodeResults,
     profile: &Profile,
     input: SchedulingInput<'a>,

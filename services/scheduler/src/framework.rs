@@ -108,7 +108,7 @@ pub trait Check {
 
     /// Like [`Self::check`], for a copy of a node from which preemption has removed these Pods. A check whose state
     /// was computed from the snapshot's Pods must discount them (Kubernetes' RemovePod).
-    fn check_without(&self, node: &NodeInfo, _evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
+    fn check_after_eviction(&self, node: &NodeInfo, _evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
         self.check(node)
     }
 

@@ -52,7 +52,7 @@ use trireme_service::health::Scope;
 pub async fn run(context: Context, config: Config) -> Result<(), Error> {
     let client = Client::new(trireme_client::Config::from_args(&config.client, "kube-scheduler")?)?;
     let tasks = Tasks::from(context.tasks.clone());
-    let reachable = context.health.flag("apiserver", Scope::Ready);
+    let reachable = context.health.add_manual_check("apiserver", Scope::Ready);
     reachable.fail("waiting for the API server");
     let guard = delegation::guard(&config.serving, &tasks)?;
     context.serve_secure_endpoints(&config.serving, config.secure_port, guard).await?;

@@ -118,7 +118,7 @@ fn victims_on(
         reduced.remove_pod(pod.uid());
     }
     let mut evicted = lower_priority.clone();
-    state.check_without(&reduced, &evicted)?;
+    state.check_after_eviction(&reduced, &evicted)?;
     lower_priority.sort_by_key(|pod| importance(pod));
     let (protected, unprotected) = partition_by_budget(lower_priority, budgets);
     let mut violations = 0;
@@ -127,7 +127,7 @@ fn victims_on(
     {
         reduced.add_pod(pod.clone());
         evicted.retain(|other| !Arc::ptr_eq(other, &pod));
-        if state.check_without(&reduced, &evicted).is_err() {
+        if state.check_after_eviction(&reduced, &evicted).is_err() {
             reduced.remove_pod(pod.uid());
             evicted.push(pod);
             violations += usize::from(is_protected);

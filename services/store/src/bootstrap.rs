@@ -7,7 +7,7 @@ use crate::error::{Error, Result};
 use crate::raft;
 
 /// Returns the member's identity, and records it at the first start.
-pub(crate) async fn identify(
+pub(crate) async fn load_or_init_identity(
     config: &Config,
     cluster: &Cluster,
     dir: &DataDir,
@@ -23,7 +23,7 @@ pub(crate) async fn identify(
                   must not change. After a membership change, add --initial-cluster-state=existing"
                 .to_owned(),
         };
-        return Err(Error::data(&dir.member_file(), reason));
+        return Err(Error::invalid_data(&dir.member_file(), reason));
     }
     let identity = match config.joins_existing() {
         false => from_flags,

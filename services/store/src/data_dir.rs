@@ -57,7 +57,9 @@ impl DataDir {
         let lock = create_private(&path).map_err(|e| Error::file(&path, e))?;
         match lock.try_lock() {
             Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(Error::data(dir, "another process uses this directory")),
+            Err(TryLockError::WouldBlock) => {
+                return Err(Error::invalid_data(dir, "another process uses this directory"));
+            }
             Err(TryLockError::Error(error)) => return Err(Error::file(&path, error)),
         }
         std::fs::set_permissions(dir, Permissions::from_mode(0o700)).map_err(|e| Error::file(dir, e))?;
@@ -72,15 +74,15 @@ impl DataDir {
     pub(crate) fn identity(&self) -> Result<Option<(Identity, Option<String>)>> {
         let path = self.member_file();
         let file: MemberFile = match std::fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| Error::data(&path, e))?,
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| Error::invalid_data(&path, e))?,
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(Error::file(&path, error)),
             Err(_) if self.dir.join("wal").exists() || self.dir.join("snap").exists() => {
-                return Err(Error::data(&path, "is missing, but there is data"));
+                return Err(Error::invalid_data(&path, "is missing, but there is data"));
             }
             Err(_) => return Ok(None),
         };
         if file.format != FORMAT_VERSION {
-            return Err(Error::data(&path, format!("unsupported format {}", file.format)));
+            return Err(Error::invalid_data(&path, format!("unsupported format {}", file.format)));
         }
         Ok(Some((Identity { cluster_id: file.cluster_id, member_id: file.member_id }, file.name)))
     }

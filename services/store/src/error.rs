@@ -187,7 +187,7 @@ impl Error {
     }
 
     /// The file `path` is corrupt or belongs to something else.
-    pub fn data(path: &Path, reason: impl ToString) -> Self {
+    pub fn invalid_data(path: &Path, reason: impl ToString) -> Self {
         Error::Data { path: path.display().to_string(), reason: reason.to_string() }
     }
 
@@ -200,7 +200,7 @@ impl Error {
     pub(crate) fn with_path(self, path: &Path) -> Self {
         match self {
             Error::Io(source) => Error::File { path: path.display().to_string(), source },
-            other => Error::data(path, other),
+            other => Error::invalid_data(path, other),
         }
     }
 
@@ -305,6 +305,16 @@ impl From<ActorError> for Error {
 impl From<tokio::task::JoinError> for Error {
     fn from(error: tokio::task::JoinError) -> Self {
         Error::Io(Arc::new(error.into()))
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Error {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `invalid_data`")]
+    pub fn data(path: &Path, reason: impl ToString) -> Self {
+        Self::invalid_data(path, reason)
     }
 }
 

@@ -13,7 +13,7 @@ use trireme_bus::{Bus, BusMessage, HEAD_INTERVAL, Head};
 use trireme_service::actor::{self, Address, Limits};
 use trireme_telemetry::TraceParent;
 
-use crate::raft::{Applied, Node};
+use crate::raft::{AppliedRevision, Node};
 
 pub(crate) struct Publisher {
     node: Node,
@@ -35,7 +35,7 @@ impl Publisher {
     /// Publishes the latest revision, if this member is the leader and a quorum confirmed that recently.
     fn publish_head(&mut self, context: &mut Context<Self>) {
         let status = self.node.cluster_status();
-        if !status.is_leader || status.since_quorum.is_none_or(|since| since > self.election_timeout) {
+        if !status.is_leader || status.since_quorum_ack.is_none_or(|since| since > self.election_timeout) {
             return;
         }
         let view = self.node.view();
@@ -49,7 +49,7 @@ impl Publisher {
         context.wait(async move { bus.publish_head(head).await }.into_actor(self));
     }
 
-    fn publish_revision(&mut self, applied: &Applied, context: &mut Context<Self>) {
+    fn publish_revision(&mut self, applied: &AppliedRevision, context: &mut Context<Self>) {
         let status = self.node.cluster_status();
         if !status.is_leader {
             return;
@@ -79,7 +79,7 @@ impl Actor for Publisher {
 }
 
 /// An applied revision, or the number of revisions that were missed.
-type Revision = Result<Arc<Applied>, BroadcastStreamRecvError>;
+type Revision = Result<Arc<AppliedRevision>, BroadcastStreamRecvError>;
 
 impl StreamHandler<Revision> for Publisher {
     fn handle(&mut self, revision: Revision, context: &mut Context<Self>) {

@@ -38,7 +38,7 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
 
     let tls = peer_client_tls(&config)?;
     let identity = tokio::select! {
-        identity = bootstrap::identify(&config, &cluster, &locked_dir, tls.clone()) => identity?,
+        identity = bootstrap::load_or_init_identity(&config, &cluster, &locked_dir, tls.clone()) => identity?,
         () = context.shutdown.cancelled() => return Ok(()),
     };
     let mut members = cluster.members;

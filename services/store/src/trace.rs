@@ -8,7 +8,7 @@ use tracing::Span;
 use trireme_telemetry::{Kind, Parent, SpanExt as _, TraceParent};
 
 /// Returns a proposal's span and its traceparent. Both are empty if the caller's trace is not sampled.
-pub(crate) fn propose() -> (Span, Arc<str>) {
+pub(crate) fn propose_span() -> (Span, Arc<str>) {
     if !trireme_telemetry::current().is_some_and(|caller| caller.sampled()) {
         return (Span::none(), Arc::default());
     }
@@ -18,7 +18,7 @@ pub(crate) fn propose() -> (Span, Arc<str>) {
 }
 
 /// The span for replicating entries to a member. The first traced proposal is its parent, and the others are links.
-pub(crate) fn replicate<'a>(peer: &str, parents: impl Iterator<Item = &'a Arc<str>>) -> Span {
+pub(crate) fn replicate_span<'a>(peer: &str, parents: impl Iterator<Item = &'a Arc<str>>) -> Span {
     let mut parents = parents.filter_map(|p| TraceParent::parse(p));
     let Some(first) = parents.next() else { return Span::none() };
     let links: Vec<_> = parents.take(16).collect();
@@ -27,7 +27,7 @@ pub(crate) fn replicate<'a>(peer: &str, parents: impl Iterator<Item = &'a Arc<st
 }
 
 /// The span for applying one command.
-pub(crate) fn apply(parent: &str) -> Span {
+pub(crate) fn apply_span(parent: &str) -> Span {
     TraceParent::parse(parent)
         .map_or_else(Span::none, |parent| trireme_telemetry::start("mvcc.apply", Parent::Remote(parent), &[]))
 }

@@ -18,7 +18,7 @@ use trireme_testkit::{Cluster, Options, kubectl, poll};
 
 use crate::{
     containers,
-    support::{KillOnDrop, LONG_TIMEOUT, WEB, http_get, items, ready_pods},
+    support::{KillOnDrop, LONG_TIMEOUT, WEB, http_get, items, wait_for_ready_pods},
 };
 
 /// The components that start before the upstream one. The others depend on its work, such as a Node or its Pod CIDR.
@@ -82,7 +82,7 @@ fn log_tail(cluster: &Cluster, binary: &str) -> String {
 /// Checks that a Deployment's Pods run, serve behind their Service, scale up and down, and are deleted with it.
 fn check_deployment_lifecycle(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.apply(WEB)?;
-    for pod in ready_pods(cluster, "app=web", 2)? {
+    for pod in wait_for_ready_pods(cluster, "app=web", 2)? {
         ensure!(pod["status"]["phase"] == "Running", "{}", pod["status"]);
     }
     let service = cluster.kubectl("get service web -o json")?.json()?;
@@ -93,7 +93,7 @@ fn check_deployment_lifecycle(cluster: &Cluster) -> anyhow::Result<()> {
 
     let scale = |count: usize| {
         cluster.kubectl(&format!("scale deployment web --replicas={count}"))?.ok()?;
-        ready_pods(cluster, "app=web", count)
+        wait_for_ready_pods(cluster, "app=web", count)
     };
     scale(4)?;
     let last_pods = scale(1)?;

@@ -4,7 +4,7 @@ use std::{path::Path, process::Command};
 
 use anyhow::{Context as _, bail};
 use trireme_testkit::{Cluster, Collector, Options, Span};
-use trireme_tests::trace::{apply_trace, check_no_orphans, check_spans};
+use trireme_tests::trace::{check_no_orphans, check_spans, find_apply_trace};
 
 use super::{log_tail, start_with_replacement};
 use crate::trace::apply_and_stop;
@@ -30,7 +30,7 @@ fn an_apply_is_one_trace_with_a_stock_scheduler() -> anyhow::Result<()> {
     let (cluster, _scheduler) = start_with_replacement("scheduler", BINARY, options, command)?;
     apply_and_stop(&cluster).with_context(|| log_tail(&cluster, BINARY))?;
 
-    let trace = apply_trace(&collector.spans())?;
+    let trace = find_apply_trace(&collector.spans())?;
     if let Some(unexpected) = trace.iter().find(|span| span.service == "scheduler") {
         bail!("Trireme's scheduler emitted a span: {unexpected:?}");
     }

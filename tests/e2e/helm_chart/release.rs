@@ -36,12 +36,13 @@ impl<'a> Release<'a> {
         let mut release = Self { host, directory: tempfile::tempdir()?, address: String::new() };
         release.load_images()?;
         host.apply(include_str!("monitoring-crds.yaml"))?;
-        release.host("wait customresourcedefinitions --all --for=condition=Established")?;
-        release.host(&format!("create namespace {NAMESPACE}"))?;
-        release.host(&format!("label namespace {NAMESPACE} pod-security.kubernetes.io/enforce=restricted"))?;
+        release.host_kubectl("wait customresourcedefinitions --all --for=condition=Established")?;
+        release.host_kubectl(&format!("create namespace {NAMESPACE}"))?;
+        release.host_kubectl(&format!("label namespace {NAMESPACE} pod-security.kubernetes.io/enforce=restricted"))?;
         let notes = release.helm("install", &[CHART, VALUES, "--wait"])?;
         release.follow_notes(&notes)?;
-        release.address = release.host("get service demo-trireme-apiserver --output=jsonpath={.spec.clusterIP}")?;
+        release.address =
+            release.host_kubectl("get service demo-trireme-apiserver --output=jsonpath={.spec.clusterIP}")?;
         Ok(release)
     }
 
@@ -72,7 +73,7 @@ impl<'a> Release<'a> {
     fn diagnostics(&self) -> String {
         let logs = "logs --selector=app.kubernetes.io/name=trireme --prefix --tail=15 --ignore-errors";
         ["get pods", "get events --field-selector=type=Warning", logs]
-            .map(|line| self.host(line).unwrap_or_else(|error| format!("{error:#}\n")))
+            .map(|line| self.host_kubectl(line).unwrap_or_else(|error| format!("{error:#}\n")))
             .concat()
     }
 
@@ -108,7 +109,7 @@ impl<'a> Release<'a> {
     }
 
     /// Runs kubectl in the release's namespace of the host cluster.
-    pub(super) fn host(&self, line: &str) -> anyhow::Result<String> {
+    pub(super) fn host_kubectl(&self, line: &str) -> anyhow::Result<String> {
         self.host.kubectl(&format!("--namespace={NAMESPACE} {line}"))?.ok()
     }
 
@@ -122,7 +123,7 @@ impl<'a> Release<'a> {
     }
 
     /// Runs kubectl in the hosted cluster, through its Service: a forwarded port would close with its Pod.
-    pub(super) fn hosted(&self, line: &str) -> anyhow::Result<Output> {
+    pub(super) fn hosted_kubectl(&self, line: &str) -> anyhow::Result<Output> {
         let kubeconfig = self.directory.path().join("demo-trireme.kubeconfig");
         let mut command = kubectl::command(&kubeconfig, self.directory.path(), &["--request-timeout=30s"]);
         command.arg(format!("--server=https://{}:6443", self.address)).arg("--tls-server-name=demo-trireme-apiserver");
@@ -132,7 +133,7 @@ impl<'a> Release<'a> {
 
     /// An object or a list of the host cluster.
     pub(super) fn get(&self, resource: &str) -> anyhow::Result<Value> {
-        Ok(serde_json::from_str(&self.host(&format!("get {resource} --output=json"))?)?)
+        Ok(serde_json::from_str(&self.host_kubectl(&format!("get {resource} --output=json"))?)?)
     }
 
     /// The data of the Secret `demo-trireme-NAME`.

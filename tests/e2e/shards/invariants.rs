@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use serde_json::Value;
-use trireme_machinery::shard::{self, PART, Range, SELECTOR, SPLIT};
+use trireme_machinery::shard::{self, PART_ANNOTATION, Range, SELECTOR, SPLIT_ANNOTATION};
 use trireme_proto::store::v1::Fence;
 
 use super::{record::Version, workers::Uptimes};
@@ -32,9 +32,9 @@ pub(super) struct Summary {
     /// The number of fenced writes.
     pub(super) fenced: usize,
     /// How many of them were made under the lease of a split shard's part.
-    pub(super) in_parts: usize,
+    pub(super) fenced_in_split_shards: usize,
     /// The number of times that a shard lease moved.
-    pub(super) moves: usize,
+    pub(super) lease_moves: usize,
     /// The longest time that a shard was unattended.
     pub(super) max_unattended: Duration,
 }
@@ -65,7 +65,7 @@ pub(super) fn verify(history: &[Version], uptimes: &Uptimes, duration: Duration)
                         leases.get(shard).is_some_and(|shard| shard.split),
                         "{fence:?} in a shard that is not split"
                     );
-                    summary.in_parts += 1;
+                    summary.fenced_in_split_shards += 1;
                 }
                 summary.fenced += 1;
             }
@@ -87,7 +87,7 @@ pub(super) fn verify(history: &[Version], uptimes: &Uptimes, duration: Duration)
                     summary.max_unattended = summary.max_unattended.max(unattended);
                 }
                 leases.insert(name.to_owned(), lease);
-                summary.moves += 1;
+                summary.lease_moves += 1;
             } else if let Some((namespace, pod)) =
                 version.key.strip_prefix("/registry/pods/").and_then(|key| key.split_once('/'))
             {
@@ -125,7 +125,8 @@ fn parse_lease(lease: &Value, epoch: i64) -> Option<ShardLease> {
     let keys = lease["metadata"]["annotations"][SELECTOR].as_str()?.parse().ok()?;
     let since: Timestamp = lease["spec"]["acquireTime"].as_str()?.parse().ok()?;
     let annotation = |name: &str| lease["metadata"]["annotations"][name].as_str();
-    let (split, part) = (annotation(SPLIT).is_some(), annotation(PART).and_then(|part| part.parse().ok()));
+    let (split, part) =
+        (annotation(SPLIT_ANNOTATION).is_some(), annotation(PART_ANNOTATION).and_then(|part| part.parse().ok()));
     Some(ShardLease {
         epoch,
         keys,

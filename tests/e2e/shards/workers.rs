@@ -140,7 +140,7 @@ impl Workers {
     }
 
     /// Waits, and resumes the workers that have been paused for longer than the lease duration.
-    pub(super) fn advance(&mut self, time: Duration) -> anyhow::Result<()> {
+    pub(super) fn sleep_and_resume(&mut self, time: Duration) -> anyhow::Result<()> {
         std::thread::sleep(time);
         self.resume_paused(LEASE_DURATION + Duration::from_secs(4))
     }
@@ -148,7 +148,7 @@ impl Workers {
     /// Resumes all paused workers.
     pub(super) fn resume_all(&mut self) -> anyhow::Result<()> {
         while self.workers.iter().any(|worker| worker.paused_at.is_some()) {
-            self.advance(Duration::from_secs(1))?;
+            self.sleep_and_resume(Duration::from_secs(1))?;
         }
         Ok(())
     }

@@ -80,7 +80,7 @@ impl Kit {
     }
 
     /// Serves the images at this address, on a free port.
-    pub(crate) fn registry(&self, address: Ipv4Addr) -> anyhow::Result<Registry> {
+    pub(crate) fn start_registry(&self, address: Ipv4Addr) -> anyhow::Result<Registry> {
         let listener = TcpListener::bind((address, 0)).with_context(|| address.to_string())?;
         let addr = listener.local_addr()?;
         drop(listener);

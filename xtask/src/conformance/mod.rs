@@ -143,7 +143,7 @@ fn execute(tests: &[&Test], options: &Options) -> anyhow::Result<()> {
     let mut arguments = nodes.as_ref().map_or_else(|| vec!["--nodes=0".to_owned()], Nodes::arguments);
     arguments.extend(options.proxy_mode.iter().map(|mode| format!("--proxy-mode={mode}")));
     let cluster = Cluster::up(arguments)?;
-    let _registry = nodes.map(|nodes| nodes.serve(&cluster)).transpose()?;
+    let _registry = nodes.map(|nodes| nodes.serve_images(&cluster)).transpose()?;
     let suite = Suite { kit, kubeconfig: cluster.kubeconfig(), output: paths::target().join("conformance") };
 
     let passed = suite.run(options.list_name().unwrap_or("tests"), tests, options.processes)?;

@@ -37,8 +37,8 @@ impl<'a> Nodes<'a> {
     }
 
     /// Serves the images to the cluster's nodes. The host's address on their network is known only after startup.
-    pub(crate) fn serve(self, cluster: &Cluster) -> anyhow::Result<RegistryGuard> {
-        let registry = self.kit.registry(host_address(&cluster.state().join("instance.json"))?)?;
+    pub(crate) fn serve_images(self, cluster: &Cluster) -> anyhow::Result<RegistryGuard> {
+        let registry = self.kit.start_registry(host_address(&cluster.state_dir().join("instance.json"))?)?;
         registry.configure_mirror("registry.k8s.io", self.hosts.path())?;
         Ok(RegistryGuard { _registry: registry, _hosts: self.hosts })
     }

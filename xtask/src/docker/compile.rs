@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context as _, ensure};
 
-use super::{Engine, build_engine, images};
+use super::{Engine, images, start_build_engine};
 use crate::{
     paths,
     run::{command, output, run as execute},
@@ -16,12 +16,12 @@ const IMAGE: &str = "trireme.test/compiled-node:1";
 /// Builds the node image from source and runs each binary that was compiled for it.
 pub(crate) fn run() -> anyhow::Result<()> {
     setup::docker()?;
-    let engine = build_engine()?;
+    let engine = start_build_engine()?;
     let docker = || engine.docker();
     images::build_base(&docker)?;
     build_toolchain_image(&engine, "golang", &output(command("go").args(["env", "GOROOT"]))?)?;
     build_toolchain_image(&engine, "rust", &output(command("rustc").arg("--print=sysroot"))?)?;
-    execute(images::build(&docker, "Dockerfile", "node", IMAGE).arg("--progress=plain").arg(paths::root()))?;
+    execute(images::build_command(&docker, "Dockerfile", "node", IMAGE).arg("--progress=plain").arg(paths::root()))?;
 
     let script =
         "trireme --version; trireme image export /tmp; containerd --version; containerd-shim-runc-v2 -v; ctr --version
@@ -39,5 +39,5 @@ fn build_toolchain_image(engine: &Engine, repository: &str, root: &str) -> anyho
     let bundle = "/etc/ssl/certs/ca-certificates.crt";
     fs::copy(bundle, context.path().join("ca-certificates.crt")).context(bundle)?;
     let image = images::dockerfile_base(repository)?;
-    images::build_quietly(&|| engine.docker(), images::STAND_IN_FILE, repository, &image, context.path())
+    images::build_from_binaries(&|| engine.docker(), images::STAND_IN_FILE, repository, &image, context.path())
 }

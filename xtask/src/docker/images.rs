@@ -26,7 +26,7 @@ pub(crate) fn build_for_tests(engine: &Engine) -> anyhow::Result<()> {
     build_all(&docker)?;
     for target in ["registry", "nginx"] {
         let (image, context) = (format!("trireme.test/{target}:1"), paths::root().join("tests/compose"));
-        build_quietly(&docker, "tests/compose/Dockerfile", target, &image, &context)?;
+        build_from_binaries(&docker, "tests/compose/Dockerfile", target, &image, &context)?;
     }
     // Removes the images that these tags pointed to before. A user's engine is not pruned, since it has unrelated
     // dangling images.
@@ -47,7 +47,7 @@ fn build_all(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
     let context = paths::target().join("compose");
     stage(&context)?;
     build_base(docker)?;
-    build_quietly(docker, STAND_IN_FILE, "kubectl", &dockerfile_base("kubectl")?, &context)?;
+    build_from_binaries(docker, STAND_IN_FILE, "kubectl", &dockerfile_base("kubectl")?, &context)?;
     let file = paths::root().join("docker-compose.yml");
     let config = output(docker().args(["compose", "--file"]).arg(&file).args(["config", "--format=json"]))?;
     let config: Value = serde_json::from_str(&config).context("docker compose config")?;
@@ -64,13 +64,13 @@ fn build_all(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
             Some(target) => ("Dockerfile", target),
             None => (STAND_IN_FILE, stand_in(image)?),
         };
-        build_quietly(docker, dockerfile, target, image, &context)?;
+        build_from_binaries(docker, dockerfile, target, image, &context)?;
     }
     Ok(())
 }
 
 /// A `docker build` command that still needs its context.
-pub(super) fn build(docker: &dyn Fn() -> Command, dockerfile: &str, target: &str, image: &str) -> Command {
+pub(super) fn build_command(docker: &dyn Fn() -> Command, dockerfile: &str, target: &str, image: &str) -> Command {
     println!("images: {image}");
     let mut build = docker();
     build.env("DOCKER_BUILDKIT", "1").args(["build", "--network=host", "--tag", image, "--target", target, "--file"]);
@@ -79,15 +79,19 @@ pub(super) fn build(docker: &dyn Fn() -> Command, dockerfile: &str, target: &str
 }
 
 /// Builds an image from prebuilt binaries.
-pub(super) fn build_quietly(
+pub(super) fn build_from_binaries(
     docker: &dyn Fn() -> Command,
     dockerfile: &str,
     target: &str,
     image: &str,
     context: &Path,
 ) -> anyhow::Result<()> {
-    output(build(docker, dockerfile, target, image).args(["--quiet", "--build-arg=PROGRAMS=prebuilt"]).arg(context))
-        .map(drop)
+    output(
+        build_command(docker, dockerfile, target, image)
+            .args(["--quiet", "--build-arg=PROGRAMS=prebuilt"])
+            .arg(context),
+    )
+    .map(drop)
 }
 
 /// The full name of one of the Dockerfile's base images, such as `rust`.

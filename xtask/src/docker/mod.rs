@@ -14,7 +14,7 @@ use crate::{build, run::run, setup, tools::Tool};
 /// Runs a command against a private engine that has the images.
 pub(crate) fn run_with_engine(arguments: &[String]) -> anyhow::Result<()> {
     prepare()?;
-    let engine = with_images()?;
+    let engine = start_engine_with_images()?;
     let Some((program, arguments)) = arguments.split_first() else { return Ok(()) };
     let program = if program == "docker" { docker_cli() } else { program };
     run(engine.command(program).args(arguments))
@@ -27,13 +27,13 @@ pub(crate) fn build_user_images() -> anyhow::Result<()> {
 }
 
 /// An engine that has the images and no containers. The images' contents must already be built.
-pub(crate) fn with_images() -> anyhow::Result<Engine> {
-    images::build_for_tests(&build_engine()?)?;
+pub(crate) fn start_engine_with_images() -> anyhow::Result<Engine> {
+    images::build_for_tests(&start_build_engine()?)?;
     Engine::start(Network::Isolated)
 }
 
 /// An engine on the host network, for building images.
-fn build_engine() -> anyhow::Result<Engine> {
+fn start_build_engine() -> anyhow::Result<Engine> {
     // Containers from an earlier run restart with the engine, so remove them on the isolated network first.
     Engine::start(Network::Isolated)?.clear()?;
     Engine::start(Network::Host)

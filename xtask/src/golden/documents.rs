@@ -28,7 +28,7 @@ pub(super) fn replay(upstream: &Path, options: &Options) -> anyhow::Result<()> {
         writeln!(out, "{case}")?;
     }
     let mut command = replay::command("exchanges", options);
-    let results = replay::results(command.arg(&file).arg("--kubeconfig").arg(cluster.kubeconfig()))?;
+    let results = replay::run_cases(command.arg(&file).arg("--kubeconfig").arg(cluster.kubeconfig()))?;
     check_reasons(&cases, &results)?;
     options.check("documents", &results)
 }

@@ -131,11 +131,13 @@ pub(crate) fn upstream_files() -> anyhow::Result<PathBuf> {
 }
 
 fn replay_all(kinds: &[Kind], options: &Options) -> anyhow::Result<()> {
-    crate::run::all(kinds.iter().map(|kind| match kind {
+    crate::run::combine_errors(kinds.iter().map(|kind| match kind {
         Kind::Protobuf => protobuf::replay(&upstream_files()?, options),
         Kind::Documents => netns::isolated(|| documents::replay(&upstream_files()?, options)),
         Kind::Exchanges => netns::isolated(|| replay_exchanges(options)),
-        Kind::Store => crate::run::all([1, 3].map(|members| netns::isolated(|| store::replay(members, options)))),
+        Kind::Store => {
+            crate::run::combine_errors([1, 3].map(|members| netns::isolated(|| store::replay(members, options))))
+        }
         Kind::Situations => netns::isolated(|| situations::replay(options)),
     }))
 }
@@ -143,7 +145,7 @@ fn replay_all(kinds: &[Kind], options: &Options) -> anyhow::Result<()> {
 fn replay_exchanges(options: &Options) -> anyhow::Result<()> {
     let mut command = replay::command_for_groups("exchanges", options)?;
     let cluster = start_api_server()?;
-    options.check("exchanges", &replay::results(command.arg("--kubeconfig").arg(cluster.kubeconfig()))?)
+    options.check("exchanges", &replay::run_cases(command.arg("--kubeconfig").arg(cluster.kubeconfig()))?)
 }
 
 /// Starts an API server and its store. The exchanges and documents were recorded without controllers.

@@ -35,7 +35,7 @@ pub(super) fn command_for_groups(kind: &str, options: &Options) -> anyhow::Resul
 }
 
 /// Runs the command once and returns the result of each case.
-pub(super) fn results(replay: &mut Command) -> anyhow::Result<Results> {
+pub(super) fn run_cases(replay: &mut Command) -> anyhow::Result<Results> {
     let file = tempfile::NamedTempFile::new()?;
     // It exits with 1 if any case fails; the pass list decides whether that matters.
     let status = replay.arg("--results").arg(file.path()).status().context("failed to start the replay script")?;

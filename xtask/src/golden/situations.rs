@@ -31,5 +31,5 @@ pub(super) fn replay(options: &Options) -> anyhow::Result<()> {
     let cluster = Cluster::up(arguments.iter().chain(&flags).chain([&workers]))?;
     command.arg("--kubeconfig").arg(cluster.kubeconfig());
     command.arg(format!("--jobs={}", options.jobs.unwrap_or(DEFAULT_JOBS)));
-    options.check("situations", &replay::results(&mut command)?)
+    options.check("situations", &replay::run_cases(&mut command)?)
 }

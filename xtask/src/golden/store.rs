@@ -16,11 +16,11 @@ use crate::cluster::Cluster;
 pub(super) fn replay(members: u8, options: &Options) -> anyhow::Result<()> {
     let cluster = Cluster::up(["--only=store", &format!("--store-members={members}")])?;
     let mut command = replay::command("store", options);
-    command.arg(directory().join("store")).arg("--endpoint").arg(leader(&cluster.state(), members)?);
+    command.arg(directory().join("store")).arg("--endpoint").arg(leader(&cluster.state_dir(), members)?);
     for (flag, file) in [("--ca", "store-ca.crt"), ("--cert", "operator.crt"), ("--key", "operator.key")] {
-        command.arg(flag).arg(cluster.state().join("pki").join(file));
+        command.arg(flag).arg(cluster.state_dir().join("pki").join(file));
     }
-    options.check(&format!("store-{members}"), &replay::results(&mut command)?)
+    options.check(&format!("store-{members}"), &replay::run_cases(&mut command)?)
 }
 
 /// The client address of the member whose metrics report it as the leader.

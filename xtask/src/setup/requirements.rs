@@ -6,10 +6,10 @@ use std::path::Path;
 use crate::{host, run::command};
 
 /// Binaries that tests run, with their Debian packages.
-pub(crate) const TESTS: &[(&str, &str)] = &[("curl", "curl"), ("iptables", "iptables"), ("kill", "procps")];
+pub(crate) const TEST_BINARIES: &[(&str, &str)] = &[("curl", "curl"), ("iptables", "iptables"), ("kill", "procps")];
 
 /// Binaries that the Compose tests run, with their Debian packages.
-pub(super) const DOCKER: &[(&str, &str)] =
+pub(super) const DOCKER_BINARIES: &[(&str, &str)] =
     &[("dockerd", "docker.io"), ("docker-init", "docker.io"), ("debootstrap", "debootstrap"), ("strip", "binutils")];
 
 /// The components of `trireme up --only` that run on a node.

@@ -57,7 +57,7 @@ pub(super) fn select_ignored(filter: &str) -> Command {
 
 /// Runs the Compose tests that match `filter` against a private Docker Engine, which has its own network namespace.
 pub(super) fn compose(filter: &str, arguments: &[String]) -> anyhow::Result<()> {
-    let engine = docker::with_images()?;
+    let engine = docker::start_engine_with_images()?;
     let mut nextest = engine.command(paths::tool("cargo-nextest"));
     nextest.args(RUN_ARGS).args(["--ignore-default-filter", "-E", &format!("{COMPOSE} and {filter}")]);
     nextest.env("TRIREME_BIN", build::TEST_PROFILE.directory());

@@ -70,7 +70,7 @@ impl Suite {
             }
             Self::System => {
                 setup::run()?;
-                setup::binaries(requirements::TESTS)?;
+                setup::binaries(requirements::TEST_BINARIES)?;
                 nextest::prepare()
             }
             Self::CgroupV2 => {
@@ -94,7 +94,7 @@ impl Suite {
             }
             Self::E2e => {
                 cache_go_clients()?;
-                setup::with_clients()?;
+                setup::install_e2e_prerequisites()?;
                 ensure_application_image()?;
                 tools::JAEGER.ensure()?;
                 nextest::prepare()
@@ -118,7 +118,7 @@ impl Suite {
             Self::System => isolated(nextest::select(nextest::SYSTEM)),
             Self::CgroupV2 => isolated(nextest::select_ignored(nextest::CGROUP_V2)),
             Self::Upstream => {
-                run::all([isolated(nextest::select_ignored(nextest::UPSTREAM)), golden::replay_upstream()])
+                run::combine_errors([isolated(nextest::select_ignored(nextest::UPSTREAM)), golden::replay_upstream()])
             }
             Self::Faults => faults::run_short(),
             Self::Compose => nextest::compose(&format!("not {SLOW}"), &[]),
@@ -127,7 +127,7 @@ impl Suite {
             Self::Situations => golden::replay_situations(),
             Self::Conformance => conformance::run_quick(),
             Self::ConformancePods => conformance::run_sample(),
-            Self::Slow => run::all([isolated(nextest::select(SLOW)), nextest::compose(SLOW, &[])]),
+            Self::Slow => run::combine_errors([isolated(nextest::select(SLOW)), nextest::compose(SLOW, &[])]),
         }
     }
 }

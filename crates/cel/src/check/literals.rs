@@ -55,7 +55,7 @@ pub(crate) fn check_patterns(expr: &Expr) -> Result<(), Error> {
     let Kind::Call(call) = &expr.kind else { return Ok(()) };
     let resolved = call.resolved.as_ref();
     let takes_regex =
-        resolved.is_some_and(|(function, _)| function.overloads.iter().any(|overload| overload.search.is_some()));
+        resolved.is_some_and(|(function, _)| function.overloads.iter().any(|overload| overload.regex_search.is_some()));
     let mut args = call.target.as_deref().into_iter().chain(&call.args);
     match args.nth(1).map(|arg| &arg.kind) {
         Some(Kind::Literal(Value::String(text))) if takes_regex => {

@@ -281,7 +281,7 @@ impl Checker<'_> {
         let args: Vec<Type> = call.target.as_deref().into_iter().chain(&call.args).map(|arg| arg.ty.clone()).collect();
         let (mut matching, mut result) = (Vec::new(), None);
         for (i, overload) in function.overloads.iter().enumerate() {
-            if overload.member != call.target.is_some() || overload.params.len() != args.len() {
+            if overload.is_member != call.target.is_some() || overload.params.len() != args.len() {
                 continue;
             }
             let mut type_vars = Vec::new();
@@ -338,7 +338,7 @@ impl Checker<'_> {
         self.check_expr(&mut fold.init);
         let range = self.types.resolve(&fold.range.ty, false);
         let (first, second) = match &range {
-            Type::List(item) if fold.second.is_some() => (Type::Int, (**item).clone()),
+            Type::List(item) if fold.second_variable.is_some() => (Type::Int, (**item).clone()),
             Type::List(item) => ((**item).clone(), Type::Error),
             Type::Map(key, value) => ((**key).clone(), (**value).clone()),
             Type::Dyn | Type::Error | Type::Param(_) => {
@@ -357,7 +357,7 @@ impl Checker<'_> {
         self.scopes.push((fold.accumulator.clone(), accumulator_type.clone()));
         let outer_len = self.scopes.len();
         self.scopes.push((fold.variable.clone(), first));
-        if let Some(name) = &fold.second {
+        if let Some(name) = &fold.second_variable {
             self.scopes.push((name.clone(), second));
         }
         for (part, expected) in [(&mut fold.condition, &Type::Bool), (&mut fold.step, &accumulator_type)] {

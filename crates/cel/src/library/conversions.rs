@@ -69,7 +69,7 @@ fn first_arg(args: &[Value]) -> Result<Value, Error> {
 fn from_seconds(seconds: i64) -> Result<Value, Error> {
     Timestamp::from_second(seconds)
         .ok()
-        .filter(|at| super::in_range(*at))
+        .filter(|at| super::is_timestamp_in_range(*at))
         .map(Value::Timestamp)
         .ok_or_else(|| Error::evaluate("timestamp overflow"))
 }

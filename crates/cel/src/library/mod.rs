@@ -51,10 +51,10 @@ pub(crate) fn parse_duration(text: &str) -> Result<i64, Error> {
 /// Parses an RFC 3339 timestamp.
 pub(crate) fn parse_timestamp(text: &str) -> Result<Timestamp, Error> {
     let at = time::parse(text).map_err(|_| Error::conversion("string", "google.protobuf.Timestamp"))?;
-    if in_range(at) { Ok(at) } else { Err(Error::evaluate("timestamp overflow")) }
+    if is_timestamp_in_range(at) { Ok(at) } else { Err(Error::evaluate("timestamp overflow")) }
 }
 
 /// Whether a timestamp is in CEL's range, from year 1 to year 9999.
-fn in_range(at: Timestamp) -> bool {
+fn is_timestamp_in_range(at: Timestamp) -> bool {
     (-62_135_596_800..=253_402_300_799).contains(&at.as_second())
 }

@@ -48,10 +48,10 @@ pub(super) fn functions() -> Vec<Function> {
         addition(&list),
         Function::new("matches")
             .global(&[Type::String, Type::String], bool_type.clone(), INTRINSIC)
-            .with_search(matches)
+            .with_regex_search(matches)
             .with_cost(|sizes| cost::regex_match(arg_size(sizes, 0), arg_size(sizes, 1)))
             .member(&[Type::String, Type::String], bool_type.clone(), INTRINSIC)
-            .with_search(matches)
+            .with_regex_search(matches)
             .with_cost(|sizes| cost::regex_match(arg_size(sizes, 0), arg_size(sizes, 1))),
         Function::new("contains")
             .member(&[Type::String, Type::String], bool_type.clone(), |args, _| {
@@ -243,7 +243,7 @@ fn checked_duration(value: Option<i64>) -> Result<Value, Error> {
 fn shift(at: Timestamp, nanos: Option<i64>) -> Result<Value, Error> {
     nanos
         .and_then(|nanos| at.checked_add(SignedDuration::from_nanos(nanos)).ok())
-        .filter(|at| super::in_range(*at))
+        .filter(|at| super::is_timestamp_in_range(*at))
         .map(Value::Timestamp)
         .ok_or_else(|| Error::evaluate("timestamp overflow"))
 }

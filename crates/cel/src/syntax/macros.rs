@@ -110,7 +110,7 @@ impl Expander {
         let (variable, second) = names;
         let accumulator = ACCUMULATOR.into();
         let range = self.target;
-        let fold = Fold { range, variable, second, accumulator, init, condition, step, result };
+        let fold = Fold { range, variable, second_variable: second, accumulator, init, condition, step, result };
         Expr::new(self.at, Kind::Fold(Box::new(fold)))
     }
 
@@ -211,7 +211,7 @@ impl Expander {
         let fold = Fold {
             range: self.list(Vec::new()),
             variable: UNUSED.into(),
-            second: None,
+            second_variable: None,
             accumulator: name.into(),
             init: value,
             condition: self.literal(false),

@@ -135,7 +135,7 @@ impl<'a> Parser<'a> {
 
     /// Checks a node against the height and size limits.
     fn check_limits(&mut self, expr: Expr) -> Result<Expr, Abort> {
-        if expr.height > MAX_HEIGHT || expr.count > MAX_NODES { Err(self.too_deep()) } else { Ok(expr) }
+        if expr.height > MAX_HEIGHT || expr.node_count > MAX_NODES { Err(self.too_deep()) } else { Ok(expr) }
     }
 
     fn too_deep(&mut self) -> Abort {

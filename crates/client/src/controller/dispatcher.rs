@@ -37,7 +37,7 @@ pub(super) struct Dispatcher {
     stopped: CancellationToken,
     workers: usize,
     busy_workers: usize,
-    already_ready: Backlog,
+    backlog: Backlog,
     /// Holds the backlog between a panic and the restart.
     saved_backlog: Arc<Mutex<Backlog>>,
     reactions: Reactions,
@@ -79,8 +79,8 @@ impl Actor for Dispatcher {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
-        self.already_ready.recover(Instant::now());
-        self.busy_workers = self.already_ready.busy_workers();
+        self.backlog.recover(Instant::now());
+        self.busy_workers = self.backlog.busy_workers();
         self.dispatch();
         actor::poll_inputs(context, Self::poll_input);
     }
@@ -88,7 +88,7 @@ impl Actor for Dispatcher {
 
 impl Drop for Dispatcher {
     fn drop(&mut self) {
-        std::mem::swap(&mut self.already_ready, &mut self.saved_backlog.lock());
+        std::mem::swap(&mut self.backlog, &mut self.saved_backlog.lock());
         self.metrics.depth.set(0);
         self.metrics.set_unfinished(&[]);
     }
@@ -107,9 +107,9 @@ impl Handler<EnqueueAcquired> for Dispatcher {
     type Result = ();
 
     fn handle(&mut self, EnqueueAcquired(batch): EnqueueAcquired, _: &mut Context<Self>) {
-        let already_ready = self.already_ready.queue.ready_count();
+        let already_ready = self.backlog.queue.ready_count();
         self.enqueue(&batch);
-        self.already_ready.queue.postpone(already_ready);
+        self.backlog.queue.postpone(already_ready);
         self.dispatch();
     }
 }
@@ -118,7 +118,7 @@ impl Handler<SetHoldings> for Dispatcher {
     type Result = Vec<Grant>;
 
     fn handle(&mut self, SetHoldings(holdings): SetHoldings, _: &mut Context<Self>) -> Vec<Grant> {
-        let Backlog { queue, terms, .. } = &mut self.already_ready;
+        let Backlog { queue, terms, .. } = &mut self.backlog;
         if terms.set_holdings(holdings) {
             queue.drop_keys(|key| terms.get(key).is_none());
             if terms.len() == 0 {
@@ -126,7 +126,7 @@ impl Handler<SetHoldings> for Dispatcher {
             }
             self.dispatch();
         }
-        self.already_ready.terms.missing()
+        self.backlog.terms.pending_grants()
     }
 }
 
@@ -134,7 +134,7 @@ impl Handler<BeginTerms> for Dispatcher {
     type Result = Vec<Term>;
 
     fn handle(&mut self, BeginTerms(grants): BeginTerms, _: &mut Context<Self>) -> Vec<Term> {
-        let (controller, terms) = (self.executor.name, &mut self.already_ready.terms);
+        let (controller, terms) = (self.executor.name, &mut self.backlog.terms);
         let was_paused = terms.len() == 0;
         let started = grants.into_iter().map(|grant| terms.begin(grant)).collect();
         if was_paused {
@@ -153,7 +153,7 @@ impl Handler<Input> for Dispatcher {
         match input {
             Input::Progress(Progress::Reconciled(key, outcome)) => self.on_reconciled(&key, outcome),
             Input::Progress(Progress::Released(key)) => self.release(&key),
-            Input::KeysDue => self.metrics.adds.increment(self.already_ready.queue.add_due(Instant::now())),
+            Input::KeysDue => self.metrics.adds.increment(self.backlog.queue.add_due(Instant::now())),
             Input::SampleDue => self.sample(),
         }
         self.dispatch();
@@ -171,7 +171,7 @@ impl Dispatcher {
             stopped: stopped.clone(),
             workers,
             busy_workers: 0,
-            already_ready: std::mem::take(&mut *saved_backlog.lock()),
+            backlog: std::mem::take(&mut *saved_backlog.lock()),
             saved_backlog: saved_backlog.clone(),
             reactions: Reactions::new(executor.trace_window),
             metrics: QueueMetrics::new(name),
@@ -188,14 +188,14 @@ impl Dispatcher {
         if self.next_sample.poll_expired(cx) {
             return Poll::Ready(Input::SampleDue);
         }
-        match self.already_ready.progress.poll_recv(cx) {
+        match self.backlog.progress.poll_recv(cx) {
             Poll::Ready(Some(progress)) => Poll::Ready(Input::Progress(progress)),
             Poll::Ready(None) | Poll::Pending => Poll::Pending,
         }
     }
 
     fn enqueue(&mut self, batch: &[Work<ObjectKey>]) {
-        let (Backlog { queue, terms, .. }, now) = (&mut self.already_ready, Instant::now());
+        let (Backlog { queue, terms, .. }, now) = (&mut self.backlog, Instant::now());
         for work in batch.iter().filter(|work| terms.get(&work.key).is_some()) {
             if queue.add(work.clone(), now) {
                 self.metrics.adds.increment(1);
@@ -206,43 +206,37 @@ impl Dispatcher {
     /// Starts ready keys until all workers are busy, and sets the timers.
     fn dispatch(&mut self) {
         while self.busy_workers < self.workers
-            && let Some((work, added)) = self.already_ready.queue.pop()
+            && let Some((work, added)) = self.backlog.queue.pop()
         {
-            if let Some(term) = self.already_ready.terms.get(&work.key).cloned() {
+            if let Some(term) = self.backlog.terms.get(&work.key).cloned() {
                 self.metrics.queue_duration.record(added.elapsed());
                 self.start_task(work, term);
             } else {
                 // It was requeued by a reconciliation that outlived its term.
-                self.already_ready.queue.forget(&work.key);
-                self.already_ready.queue.done(&work.key);
+                self.backlog.queue.forget(&work.key);
+                self.backlog.queue.done(&work.key);
             }
         }
-        self.metrics.depth.set(self.already_ready.queue.depth() as f64);
-        self.next_due.set(self.already_ready.queue.next_due());
-        if !self.already_ready.in_flight.is_empty() {
+        self.metrics.depth.set(self.backlog.queue.depth() as f64);
+        self.next_due.set(self.backlog.queue.next_due());
+        if !self.backlog.in_flight.is_empty() {
             self.next_sample.start(SAMPLE_PERIOD);
         }
     }
 
     fn start_task(&mut self, work: Work<ObjectKey>, term: Term) {
         let Work { key, wakes: triggers } = work.clone();
-        let job = Job {
-            work,
-            handled_intents: self.reactions.get(&key),
-            term,
-            progress: self.already_ready.progress_tx.clone(),
-        };
+        let job =
+            Job { work, handled_intents: self.reactions.get(&key), term, progress: self.backlog.progress_tx.clone() };
         let run = self.stopped.clone().run_until_cancelled_owned(self.executor.clone().run(job));
         let task = self.runtime.spawn(run.map(drop));
-        self.already_ready
-            .in_flight
-            .insert(key, InFlight { task, started: Instant::now(), reconciling: Some(triggers) });
+        self.backlog.in_flight.insert(key, InFlight { task, started: Instant::now(), reconciling: Some(triggers) });
         self.busy_workers += 1;
     }
 
     /// Frees the key's worker, and requeues the key if the outcome calls for that.
     fn on_reconciled(&mut self, key: &ObjectKey, outcome: Outcome) {
-        let Backlog { queue, in_flight, .. } = &mut self.already_ready;
+        let Backlog { queue, in_flight, .. } = &mut self.backlog;
         let Some(triggers) = in_flight.get_mut(key).and_then(|entry| entry.reconciling.take()) else { return };
         self.busy_workers -= 1;
         let now = Instant::now();
@@ -251,7 +245,11 @@ impl Dispatcher {
                 queue.forget(key);
                 self.reactions.record(key, &triggers, now);
                 if let Action::RequeueAfter(delay) = action {
-                    let triggers = if self.executor.quiet { Triggers::default() } else { triggers.for_requeue() };
+                    let triggers = if self.executor.skip_span_without_cause {
+                        Triggers::default()
+                    } else {
+                        triggers.for_requeue()
+                    };
                     queue.add_at(Work { key: key.clone(), wakes: triggers }, now + delay);
                     self.metrics.retries.increment(1);
                 }
@@ -267,14 +265,14 @@ impl Dispatcher {
     fn release(&mut self, key: &ObjectKey) {
         // This has an effect only if the task ended without an outcome.
         self.on_reconciled(key, Outcome::Failed);
-        if let Some(entry) = self.already_ready.in_flight.remove(key) {
+        if let Some(entry) = self.backlog.in_flight.remove(key) {
             self.metrics.work_duration.record(entry.started.elapsed());
         }
-        self.already_ready.queue.done(key);
+        self.backlog.queue.done(key);
     }
 
     fn sample(&self) {
-        let ages: Vec<Duration> = self.already_ready.in_flight.values().map(|entry| entry.started.elapsed()).collect();
+        let ages: Vec<Duration> = self.backlog.in_flight.values().map(|entry| entry.started.elapsed()).collect();
         self.metrics.set_unfinished(&ages);
     }
 }

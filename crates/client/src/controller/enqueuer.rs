@@ -42,7 +42,8 @@ impl Enqueuer {
         loop {
             let missing = this.send(SetHoldings(holdings.clone())).await;
             let count = missing.len().max(1);
-            let syncing: FuturesUnordered<_> = missing.into_iter().map(|grant| this.sources.synced(grant)).collect();
+            let syncing: FuturesUnordered<_> =
+                missing.into_iter().map(|grant| this.sources.wait_for_sync(grant)).collect();
             let mut syncing = syncing.ready_chunks(count);
             tokio::select! {
                 Some(changed) = changes.next() => holdings = changed,
@@ -75,7 +76,7 @@ impl Enqueuer {
         let terms = self.send(BeginTerms(grants)).await;
         for term in terms.iter().filter(|_| self.sources.sync_timeout.is_some()) {
             for (index, source) in self.sources.all.iter().enumerate() {
-                if source.caught_up(&self.sources.scope, term.grant).now_or_never().is_none() {
+                if source.wait_for_sync(&self.sources.scope, term.grant).now_or_never().is_none() {
                     tasks.spawn(self.clone().follow_late_source(index, term.clone(), holdings.clone()));
                 }
             }
@@ -87,7 +88,7 @@ impl Enqueuer {
     /// Queues the keys of a source that had not synced when the term began, once it has.
     async fn follow_late_source(self: Arc<Self>, index: usize, term: Term, holdings: Arc<Holdings>) {
         let (source, scope) = (&self.sources.all[index], &self.sources.scope);
-        if term.ended.run_until_cancelled(source.caught_up(scope, term.grant)).await.is_some() {
+        if term.ended.run_until_cancelled(source.wait_for_sync(scope, term.grant)).await.is_some() {
             let mut batch = Batch::default();
             source.collect_keys(scope, Some(&KeyFilter::new(self.sources.granularity, holdings, &[term])), &mut batch);
             self.enqueue(batch.work).await;

@@ -28,7 +28,7 @@ pub(super) struct Executor {
     pub(super) reconciler: Arc<dyn Reconciler>,
     pub(super) clock: Clock,
     pub(super) trace_window: Duration,
-    pub(super) quiet: bool,
+    pub(super) skip_span_without_cause: bool,
 }
 
 /// A key that the dispatcher has taken from the queue. It is released when this is dropped, however its task ends.
@@ -66,7 +66,7 @@ impl Executor {
     pub(super) async fn run(self: Arc<Self>, job: Job) {
         let (outcome, writes) = self.reconcile_under_lease(&job).await;
         let _ = job.progress.send(Progress::Reconciled(job.work.key.clone(), outcome));
-        job.term.ended.run_until_cancelled(self.sources.observed(&writes)).await;
+        job.term.ended.run_until_cancelled(self.sources.wait_for_writes(&writes)).await;
     }
 
     /// Aborts the reconciliation if its shard lease is lost.
@@ -89,7 +89,7 @@ impl Executor {
     /// Also returns the writes that must be seen before the key's next reconciliation.
     async fn reconcile(&self, guard: Option<Arc<LeaseGuard>>, job: &Job) -> (Outcome, Vec<Write>) {
         let work = &job.work;
-        let quiet = self.quiet && work.wakes.causes().is_empty();
+        let quiet = self.skip_span_without_cause && work.wakes.causes().is_empty();
         let span = if quiet { tracing::Span::none() } else { self.span(work, &job.handled_intents) };
         let started = Instant::now();
         let call = AssertUnwindSafe(self.reconciler.reconcile(&work.key)).catch_unwind().instrument(span.clone());
@@ -143,7 +143,7 @@ impl Executor {
             tracing::debug!(controller, %key, %error, "the object changed concurrently; retrying");
         } else if api_error.is_unanswered() {
             tracing::info!(controller, %key, %error, "the outcome of a request is unknown");
-            self.sources.refreshed().await;
+            self.sources.wait_for_refresh().await;
         } else {
             tracing::warn!(controller, %key, %error, "reconcile failed");
         }

@@ -136,7 +136,7 @@ impl Controller {
     /// Keeps all keys of a namespace on one worker even if its shard is split, for a reconciler that compares them in
     /// memory.
     #[must_use]
-    pub fn by_namespace(mut self) -> Self {
+    pub fn shard_by_namespace(mut self) -> Self {
         self.granularity = Granularity::Namespace;
         self
     }
@@ -171,7 +171,7 @@ impl Controller {
 
     /// Omits the span of a reconciliation without a cause, such as a periodic one. Its writes are still traced.
     #[must_use]
-    pub fn quiet(mut self) -> Self {
+    pub fn skip_span_without_cause(mut self) -> Self {
         self.quiet = true;
         self
     }
@@ -193,7 +193,7 @@ impl Controller {
 
     /// Queues this key whenever work begins, for a periodic controller.
     #[must_use]
-    pub fn always(mut self, key: ObjectKey) -> Self {
+    pub fn initial_key(mut self, key: ObjectKey) -> Self {
         self.initial_keys.push(key);
         self
     }
@@ -231,7 +231,15 @@ impl Controller {
         let scope = Scope::new(lease.as_ref());
         let sources = Arc::new(Sources { controller: name, all: sources, scope, granularity, sync_timeout });
         let stopped = CancellationToken::new();
-        let executor = Executor { name, lease, sources: sources.clone(), reconciler, clock, trace_window, quiet };
+        let executor = Executor {
+            name,
+            lease,
+            sources: sources.clone(),
+            reconciler,
+            clock,
+            trace_window,
+            skip_span_without_cause: quiet,
+        };
         let dispatcher = Dispatcher::spawn(executor, workers.max(1), stopped.clone());
         let enqueuer = Enqueuer { sources, dispatcher: dispatcher.clone(), external: queue, initial_keys, resync };
         let guards = (stopped.drop_guard(), StopOnDrop(dispatcher.clone()));
@@ -253,5 +261,21 @@ impl ControllerHandle {
     /// Makes the controller's actor panic, and waits until it has been restarted. Tests of recovery use this.
     pub async fn inject_panic(&self) {
         self.dispatcher.inject_panic().await;
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Controller {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `skip_span_without_cause`")]
+    pub fn quiet(self) -> Self {
+        self.skip_span_without_cause()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `initial_key`")]
+    pub fn always(self, key: ObjectKey) -> Self {
+        self.initial_key(key)
     }
 }

@@ -36,8 +36,8 @@ pub(super) struct Sources {
 
 impl Sources {
     /// Waits until every source has reached the lease's epoch, or the sync timeout has passed.
-    pub(super) async fn synced(&self, grant: Grant) -> Grant {
-        let synced = join_all(self.all.iter().map(|source| source.caught_up(&self.scope, grant)));
+    pub(super) async fn wait_for_sync(&self, grant: Grant) -> Grant {
+        let synced = join_all(self.all.iter().map(|source| source.wait_for_sync(&self.scope, grant)));
         if !self.within_sync_timeout(synced).await {
             let controller = self.controller;
             tracing::warn!(controller, "some informers did not sync in time; continuing without them");
@@ -46,12 +46,12 @@ impl Sources {
     }
 
     /// Waits until every source has seen all earlier writes, or the sync timeout has passed.
-    pub(super) async fn refreshed(&self) {
+    pub(super) async fn wait_for_refresh(&self) {
         self.within_sync_timeout(join_all(self.all.iter().map(|source| source.refreshed()))).await;
     }
 
     /// Waits until every source that watches the written objects has seen these writes.
-    pub(super) async fn observed(&self, writes: &[Write]) {
+    pub(super) async fn wait_for_writes(&self, writes: &[Write]) {
         for write in writes {
             join_all(self.all.iter().map(|source| source.observed(write))).await;
         }
@@ -95,7 +95,7 @@ pub(super) trait Source: Send + Sync {
     /// Adds the keys of all objects that pass the filter, with each object's cause.
     fn collect_keys(&self, scope: &Scope, filter: Option<&KeyFilter>, batch: &mut Batch);
     /// Waits until it has seen everything written before a lease was acquired.
-    fn caught_up<'a>(&'a self, scope: &'a Scope, grant: Grant) -> Wait<'a>;
+    fn wait_for_sync<'a>(&'a self, scope: &'a Scope, grant: Grant) -> Wait<'a>;
     /// Waits for everything written before the call.
     fn refreshed(&self) -> Wait<'_>;
     /// Waits until it has seen a write, if it can see it.
@@ -144,7 +144,7 @@ impl<K: Cacheable> Source for InformerSource<K> {
     fn collect_keys(&self, scope: &Scope, filter: Option<&KeyFilter>, batch: &mut Batch) {
         let TriggerOn::All(key_fn) = &self.trigger_on else { return };
         // An object in a shard queues keys of that shard.
-        let is_sharded = self.informer.is_within(scope);
+        let is_sharded = self.informer.has_scope(scope);
         self.informer.store().for_each(|object_key, entry| {
             if is_sharded && filter.is_some_and(|filter| !filter.covers_shard_of(object_key)) {
                 return;
@@ -156,9 +156,9 @@ impl<K: Cacheable> Source for InformerSource<K> {
         });
     }
 
-    fn caught_up<'a>(&'a self, scope: &'a Scope, grant: Grant) -> Wait<'a> {
+    fn wait_for_sync<'a>(&'a self, scope: &'a Scope, grant: Grant) -> Wait<'a> {
         Box::pin(async move {
-            if self.informer.is_within(scope) {
+            if self.informer.has_scope(scope) {
                 self.informer.wait_for_shard(grant.id.shard, grant.cache_epoch).await;
                 // The shard was listed after its cache epoch, so only a lease acquired since then needs more.
                 if grant.epoch <= grant.cache_epoch {

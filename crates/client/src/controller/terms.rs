@@ -76,7 +76,7 @@ impl Terms {
     }
 
     /// The held leases that have no term yet.
-    pub(super) fn missing(&self) -> Vec<Grant> {
+    pub(super) fn pending_grants(&self) -> Vec<Grant> {
         self.holdings.grants().filter(|grant| !self.active.contains_key(&grant.id)).collect()
     }
 

@@ -63,7 +63,7 @@ pub(super) fn namespace_of(object: &ObjectReference) -> String {
 }
 
 /// The annotations that link an event to its span.
-pub(super) fn annotations(client: &Client, span: Option<TraceParent>) -> BTreeMap<String, String> {
+pub(super) fn trace_annotations(client: &Client, span: Option<TraceParent>) -> BTreeMap<String, String> {
     let span = span.filter(|_| client.config().event_trace_ids);
     span.map(|span| (TRACE_ID_ANNOTATION.to_owned(), span.trace_id().to_string())).into_iter().collect()
 }

@@ -28,7 +28,7 @@ use crate::tasks::Tasks;
 pub use common::{EventType, reference};
 pub use series::SeriesRecorder;
 
-use common::{QUEUE_CAPACITY, Retries, annotations, count_dropped, event_span, log_rejection, namespace_of};
+use common::{QUEUE_CAPACITY, Retries, count_dropped, event_span, log_rejection, namespace_of, trace_annotations};
 use correlate::{Correlation, Correlator};
 
 #[derive(Debug)]
@@ -133,7 +133,7 @@ impl Writer {
     async fn try_write(&self, message: &Message, correlation: &Correlation, name: &str) -> Result<Event, Error> {
         let namespace = namespace_of(&message.object);
         let events = self.client.namespaced::<Event>(&namespace);
-        let annotations = annotations(&self.client, message.span);
+        let annotations = trace_annotations(&self.client, message.span);
         if let Some(existing) = &correlation.name {
             let patch = json!({
                 "metadata": {"annotations": annotations},

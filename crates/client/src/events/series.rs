@@ -17,7 +17,8 @@ use tracing::Instrument as _;
 use trireme_telemetry::TraceParent;
 
 use super::common::{
-    EventType, QUEUE_CAPACITY, Retries, annotations, count_dropped, event_span, log_rejection, namespace_of, reference,
+    EventType, QUEUE_CAPACITY, Retries, count_dropped, event_span, log_rejection, namespace_of, reference,
+    trace_annotations,
 };
 use super::name;
 use crate::client::Client;
@@ -199,7 +200,7 @@ impl Writer {
             tokio::select! {
                 queued = queue.recv(), if has_slot => {
                     let Some(QueuedEvent { mut event, parent, may_repeat }) = queued.map(|boxed| *boxed) else { break };
-                    event.metadata.annotations = Some(annotations(&self.client, parent)).filter(|map| !map.is_empty());
+                    event.metadata.annotations = Some(trace_annotations(&self.client, parent)).filter(|map| !map.is_empty());
                     let event = if may_repeat { recent.observe(event, self.clock.now()) } else { Some(event) };
                     writes.extend(event.map(|event| self.write(event).instrument(event_span(parent))));
                     due.extend(recent.make_room());

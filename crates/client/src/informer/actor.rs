@@ -33,7 +33,7 @@ use crate::leases::Holdings;
 use crate::object::Cacheable;
 use crate::runtime::offload;
 use crate::scope::Scope;
-use crate::transport::Progress;
+use crate::transport::ProgressRequester;
 
 /// How long a waiter waits for an event to reach its revision before progress is requested.
 const PROGRESS_DELAY: Duration = Duration::from_millis(50);
@@ -71,7 +71,7 @@ struct Watch<K> {
     updates: BoxStream<'static, WatchUpdate<K>>,
     /// When the server accepted it.
     opened: Option<Instant>,
-    progress: Option<Box<dyn Progress>>,
+    progress: Option<Box<dyn ProgressRequester>>,
     /// Runs while there are waiters that no event has released.
     stalled: Timer,
     /// Runs while the watch includes lost shards.
@@ -217,9 +217,9 @@ impl<K: Cacheable> InformerActor<K> {
         let revision = self.revision();
         if self.replica.coverage().is_empty() {
             (self.phase, self.acquired) = (Phase::Idle, None);
-            return self.waiters.release(revision);
+            return self.waiters.notify_all(revision);
         }
-        self.waiters.reached(revision);
+        self.waiters.notify_up_to(revision);
         match &self.phase {
             Phase::Idle => self.list(),
             Phase::Watching(Watch { opened: Some(_), .. }) => {
@@ -268,11 +268,11 @@ impl<K: Cacheable> InformerActor<K> {
     }
 
     fn list_acquired_shards(&mut self) {
-        let missing = self.replica.coverage().missing();
+        let missing = self.replica.coverage().unsynced_shards();
         // Shards that were lost again must not delay the others.
         self.acquired.take_if(|(shards, _)| !shards.iter().any(|shard| missing.contains(shard)));
         if self.acquired.is_none() && !missing.is_empty() {
-            let list = self.reflector.clone().list_missing(self.replica.coverage());
+            let list = self.reflector.clone().list_unsynced_shards(self.replica.coverage());
             self.acquired = Some((missing, offload(&self.runtime, list)));
         }
     }

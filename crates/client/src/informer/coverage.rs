@@ -80,13 +80,13 @@ impl Coverage {
     }
 
     /// The shards that are held and have not been listed yet.
-    pub(super) fn missing(&self) -> Vec<ShardEpoch> {
+    pub(super) fn unsynced_shards(&self) -> Vec<ShardEpoch> {
         self.holdings.iter().filter(|(shard, _)| !self.shards.contains_key(shard)).collect()
     }
 
     /// The listed and the missing shards.
     pub(super) fn all(&self) -> Vec<ShardEpoch> {
-        self.shards().chain(self.missing()).collect()
+        self.shards().chain(self.unsynced_shards()).collect()
     }
 
     /// The shard selector for a request, or `None` for everything.
@@ -105,7 +105,7 @@ impl Coverage {
     }
 
     /// Whether an event is new: its shard is listed, and at an earlier revision.
-    pub(super) fn is_new(&self, shard: u32, revision: i64) -> bool {
+    pub(super) fn is_new_event(&self, shard: u32, revision: i64) -> bool {
         self.shards.get(&shard).is_some_and(|state| state.revision < revision)
     }
 
@@ -135,21 +135,21 @@ mod tests {
     #[test]
     fn a_new_shard_has_its_own_revision() {
         let mut coverage = Coverage::new(holdings(&[(0, 5)]));
-        assert_eq!((coverage.missing(), coverage.revision()), (vec![(0, 5)], UNSYNCED));
+        assert_eq!((coverage.unsynced_shards(), coverage.revision()), (vec![(0, 5)], UNSYNCED));
         coverage.mark_listed(&[(0, 5)], 10);
         coverage.advance(20);
         assert!(!coverage.set_holdings(holdings(&[(0, 5), (2, 12)])));
-        assert_eq!(coverage.missing(), [(2, 12)]);
+        assert_eq!(coverage.unsynced_shards(), [(2, 12)]);
         // The watch advanced during the list.
         coverage.advance(30);
         coverage.mark_listed(&[(2, 12)], 15);
         assert_eq!(coverage.revision(), 15, "the next watch starts at the new shard's revision");
-        assert!(!coverage.is_new(0, 25) && !coverage.is_new(0, 30) && coverage.is_new(0, 31));
-        assert!(!coverage.is_new(2, 15) && coverage.is_new(2, 16) && !coverage.is_new(3, 99));
+        assert!(!coverage.is_new_event(0, 25) && !coverage.is_new_event(0, 30) && coverage.is_new_event(0, 31));
+        assert!(!coverage.is_new_event(2, 15) && coverage.is_new_event(2, 16) && !coverage.is_new_event(3, 99));
         coverage.advance(40);
         coverage.mark_listed(&[(1, 13)], 50);
         assert_eq!(coverage.revision(), 40);
-        assert!(!coverage.is_new(2, 40) && coverage.is_new(2, 41));
+        assert!(!coverage.is_new_event(2, 40) && coverage.is_new_event(2, 41));
     }
 
     #[test]
@@ -157,10 +157,10 @@ mod tests {
         let mut coverage = Coverage::new(holdings(&[(0, 5), (1, 6)]));
         coverage.mark_listed(&[(0, 5), (1, 6)], 10);
         assert!(coverage.set_holdings(holdings(&[(0, 11), (1, 6)])));
-        assert_eq!((coverage.missing(), coverage.all()), (vec![(0, 11)], vec![(1, 6), (0, 11)]));
+        assert_eq!((coverage.unsynced_shards(), coverage.all()), (vec![(0, 11)], vec![(1, 6), (0, 11)]));
         // With another shard count, the same number covers different keys.
         assert!(coverage.set_holdings(Arc::new(Holdings::new(8, [(1, 6)]))));
-        assert_eq!((coverage.contains(1), coverage.missing()), (false, vec![(1, 6)]));
+        assert_eq!((coverage.contains(1), coverage.unsynced_shards()), (false, vec![(1, 6)]));
     }
 
     #[test]

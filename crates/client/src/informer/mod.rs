@@ -4,7 +4,7 @@
 //! order, with its cause and revision. A late subscriber first gets the existing objects as additions, and one that
 //! falls far behind gets only the net difference ([`Subscription`]).
 //!
-//! With a shard lease ([`Builder::within`]) it caches only the shards that are held, so a worker's memory is
+//! With a shard lease ([`Builder::sharded_by`]) it caches only the shards that are held, so a worker's memory is
 //! proportional to its share. A shard is listed after its lease was written, so its objects are never older than the
 //! lease.
 
@@ -92,7 +92,7 @@ impl<K: Cacheable> Builder<K> {
             namespace: String::new(),
             selection: ListParams::default(),
             metadata_only: false,
-            revocable: false,
+            tolerate_forbidden: false,
             transform: None,
         };
         Self { reflector, indexes: Vec::new(), scope: Scope::new(None) }
@@ -143,14 +143,14 @@ impl<K: Cacheable> Builder<K> {
     /// Marks access as revocable, so that a 403 after the first list is expected. For example, a node loses access to a
     /// Secret with the last Pod that uses it.
     #[must_use]
-    pub fn revocable(mut self) -> Self {
-        self.reflector.revocable = true;
+    pub fn tolerate_forbidden(mut self) -> Self {
+        self.reflector.tolerate_forbidden = true;
         self
     }
 
     /// Only the shards that this lease holds.
     #[must_use]
-    pub fn within(mut self, lease: &ShardLease) -> Self {
+    pub fn sharded_by(mut self, lease: &ShardLease) -> Self {
         self.scope = Scope::new(Some(lease));
         self
     }
@@ -161,7 +161,7 @@ impl<K: Cacheable> Builder<K> {
         let Self { reflector, indexes, scope } = self;
         let resource = Arc::new(reflector.resource.clone());
         let publisher = Arc::new(Publisher::new(Store::new(indexes)));
-        let (revision, covered) = (publisher.revision.subscribe(), publisher.covered.subscribe());
+        let (revision, covered) = (publisher.revision.subscribe(), publisher.synced_shards.subscribe());
         let (store, weak) = (publisher.store.clone(), Arc::downgrade(&publisher));
         let actor = InformerActor::spawn(reflector, publisher, scope.clone(), tasks.token().clone());
         Informer { actor: Arc::new(actor), publisher: weak, store, revision, scope, covered, resource }
@@ -257,7 +257,7 @@ impl<K: Cacheable> Informer<K> {
     }
 
     /// Whether it watches exactly the shards of this scope.
-    pub(crate) fn is_within(&self, scope: &Scope) -> bool {
+    pub(crate) fn has_scope(&self, scope: &Scope) -> bool {
         self.scope.is_same(scope)
     }
 
@@ -315,9 +315,9 @@ impl<K: Cacheable> Informer<K> {
 
 impl<K: Cacheable> Builder<K> {
     #[doc(hidden)]
-    #[deprecated(note = "renamed to `revocable`")]
+    #[deprecated(note = "renamed to `tolerate_forbidden`")]
     pub fn fleeting(self) -> Self {
-        self.revocable()
+        self.tolerate_forbidden()
     }
 }
 
@@ -326,5 +326,13 @@ impl<K: Cacheable> Informer<K> {
     #[deprecated(note = "renamed to `watches_partition`")]
     pub fn looks_at(&self, partition_key: &str) -> bool {
         self.watches_partition(partition_key)
+    }
+}
+
+impl<K: Cacheable> Builder<K> {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `sharded_by`")]
+    pub fn within(self, lease: &ShardLease) -> Self {
+        self.sharded_by(lease)
     }
 }

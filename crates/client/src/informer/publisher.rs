@@ -19,7 +19,7 @@ pub(super) struct Publisher<K> {
     /// The revision up to which everything is in the store.
     pub(super) revision: watch::Sender<i64>,
     /// The shards that have been listed.
-    pub(super) covered: watch::Sender<Arc<Holdings>>,
+    pub(super) synced_shards: watch::Sender<Arc<Holdings>>,
     /// Locked while a snapshot is published, so that a new subscriber sees each change in either its snapshot or its
     /// events.
     subscribers: Mutex<Vec<Subscriber<K>>>,
@@ -45,7 +45,7 @@ pub(super) enum Origin {
 impl<K: Cacheable> Publisher<K> {
     pub(super) fn new(store: Store<K>) -> Self {
         let covered = watch::Sender::new(Arc::new(Holdings::new(1, [])));
-        Self { store, revision: watch::Sender::new(UNSYNCED), covered, subscribers: Mutex::default() }
+        Self { store, revision: watch::Sender::new(UNSYNCED), synced_shards: covered, subscribers: Mutex::default() }
     }
 
     /// Adds a subscriber, and sends it the existing objects if it wants them.

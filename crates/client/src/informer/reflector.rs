@@ -15,7 +15,7 @@ use crate::decode::decode;
 use crate::error::Error;
 use crate::object::{ApiResource, Cacheable, MetaObject};
 use crate::params::ListParams;
-use crate::transport::{Progress, RawEvent, RawObject, Request};
+use crate::transport::{ProgressRequester, RawEvent, RawObject, Request};
 
 /// The maximum number of watch events in one message to the actor.
 const MAX_BATCH_SIZE: usize = 64;
@@ -30,7 +30,7 @@ pub(super) struct Reflector<K> {
     pub(super) selection: ListParams,
     pub(super) metadata_only: bool,
     /// Losing access after the first list is expected.
-    pub(super) revocable: bool,
+    pub(super) tolerate_forbidden: bool,
     pub(super) transform: Option<Transform<K>>,
 }
 
@@ -63,7 +63,7 @@ pub(super) enum WatchEvent<K> {
 /// The stages of a watch, in order.
 pub(super) enum WatchUpdate<K> {
     /// The watch is open. Holds the handle that requests progress, if the transport has one.
-    Opened(Option<Box<dyn Progress>>),
+    Opened(Option<Box<dyn ProgressRequester>>),
     Events(Vec<WatchEvent<K>>),
     Closed(Result<(), Error>),
 }
@@ -89,8 +89,11 @@ impl<K: Cacheable> Reflector<K> {
     }
 
     /// Lists the shards that have not been listed yet, and retries until that succeeds.
-    pub(super) fn list_missing(self: Arc<Self>, coverage: &Coverage) -> impl Future<Output = Listing<K>> + use<K> {
-        let shards = coverage.missing();
+    pub(super) fn list_unsynced_shards(
+        self: Arc<Self>,
+        coverage: &Coverage,
+    ) -> impl Future<Output = Listing<K>> + use<K> {
+        let shards = coverage.unsynced_shards();
         let request = self.request("list", coverage, &shards);
         async move {
             let mut backoff = backoff();
@@ -185,7 +188,9 @@ impl<K: Cacheable> Reflector<K> {
         let resource = self.resource.group_resource();
         match error.code() {
             Some(410) => tracing::debug!(resource, "the watch's revision was compacted; relisting"),
-            Some(403) if self.revocable && has_synced => tracing::debug!(resource, %error, "access was revoked"),
+            Some(403) if self.tolerate_forbidden && has_synced => {
+                tracing::debug!(resource, %error, "access was revoked")
+            }
             Some(_) => tracing::warn!(resource, %error, "list or watch failed"),
             // The transport logs a broken connection once for all its users.
             None => tracing::debug!(resource, %error, "list or watch failed"),

@@ -26,7 +26,7 @@ pub(super) struct Replica<K> {
 impl<K: Cacheable> Replica<K> {
     /// Starts from the last published state, so that after a restart a list yields only the differences.
     pub(super) fn resume(resource: &ApiResource, publisher: Arc<Publisher<K>>) -> Self {
-        let coverage = Coverage::resume(publisher.covered.borrow().clone(), *publisher.revision.borrow());
+        let coverage = Coverage::resume(publisher.synced_shards.borrow().clone(), *publisher.revision.borrow());
         let snapshot = Snapshot::clone(&publisher.store.snapshot());
         Self { resource: GroupResource::new(&resource.group, &resource.plural), snapshot, coverage, publisher }
     }
@@ -37,7 +37,7 @@ impl<K: Cacheable> Replica<K> {
 
     /// Applies new holdings, and drops the objects of lost shards. Returns whether any shard was lost.
     pub(super) fn set_holdings(&mut self, holdings: &Holdings) -> bool {
-        if !self.coverage.set_holdings(Arc::new(holdings.cached())) {
+        if !self.coverage.set_holdings(Arc::new(holdings.shards_to_cache())) {
             return false;
         }
         self.publish_coverage();
@@ -54,7 +54,7 @@ impl<K: Cacheable> Replica<K> {
     }
 
     fn publish_coverage(&self) {
-        self.publisher.covered.send_replace(Arc::new(self.coverage.holdings()));
+        self.publisher.synced_shards.send_replace(Arc::new(self.coverage.holdings()));
     }
 
     /// Notifies even if the revision is unchanged, so that waiters for an object check again.
@@ -177,7 +177,7 @@ impl<K: Cacheable> Replica<K> {
     }
 
     fn is_new(&self, object: &impl Cacheable, revision: i64) -> bool {
-        let is_new = self.coverage.is_new(self.shard_of(object), revision);
+        let is_new = self.coverage.is_new_event(self.shard_of(object), revision);
         if !is_new {
             tracing::debug!(key = %object.key(), revision, "ignoring a duplicate event or one of an unwatched shard");
         }

@@ -59,17 +59,17 @@ impl Waiters {
     }
 
     /// Replies to the waiters for revisions up to this one.
-    pub(super) fn reached(&mut self, revision: i64) {
+    pub(super) fn notify_up_to(&mut self, revision: i64) {
         for (_, reply) in self.revisions.extract_if(.., |(target, _)| *target <= revision) {
             let _ = reply.send(());
         }
     }
 
     /// Replies to all waiters, because an informer without shards has nothing to catch up with.
-    pub(super) fn release(&mut self, revision: i64) {
+    pub(super) fn notify_all(&mut self, revision: i64) {
         self.requests_lost();
         self.request_sent();
         self.request_finished(revision);
-        self.reached(i64::MAX);
+        self.notify_up_to(i64::MAX);
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::coordination::v1::Lease;
 
-use super::encoding::{Encoding, NAMESPACE, name, worker_lease_name};
+use super::encoding::{LeaseCodec, NAMESPACE, name, worker_lease_name};
 use super::id::LeaseId;
 use super::record::{GroupSnapshot, KeyCounts, RecordStore, RecordUpdate};
 use super::settings::Settings;
@@ -19,13 +19,13 @@ use crate::params::{DeleteParams, ListParams, PostParams, Preconditions};
 /// The records of one group.
 pub(super) struct ApiRecords {
     api: Api<Lease>,
-    encoding: Encoding,
+    encoding: LeaseCodec,
     clock: Clock,
 }
 
 impl ApiRecords {
     pub(super) fn new(client: &Client, settings: &Settings) -> Self {
-        Self { api: client.namespaced(NAMESPACE), encoding: Encoding::new(settings), clock: settings.clock.clone() }
+        Self { api: client.namespaced(NAMESPACE), encoding: LeaseCodec::new(settings), clock: settings.clock.clone() }
     }
 
     async fn write(&self, lease: &Lease) -> Result<i64, Error> {

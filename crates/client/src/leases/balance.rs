@@ -12,7 +12,7 @@
 #[derive(Debug, Clone)]
 pub(super) struct Assignment {
     /// Whether each worker has renewed recently. The others neither give nor receive shards.
-    pub(super) workers: Vec<bool>,
+    pub(super) worker_health: Vec<bool>,
     /// The shards in their order.
     pub(super) shards: Vec<Shard>,
 }
@@ -52,7 +52,7 @@ impl Shard {
 
 impl Assignment {
     fn loads(&self) -> Vec<u64> {
-        let mut loads = vec![0_u64; self.workers.len()];
+        let mut loads = vec![0_u64; self.worker_health.len()];
         for shard in &self.shards {
             if let Some(load) = shard.holder.and_then(|holder| loads.get_mut(holder)) {
                 *load = load.saturating_add(shard.weight());
@@ -68,7 +68,7 @@ impl Assignment {
     }
 
     fn healthy_workers(&self) -> impl Iterator<Item = usize> {
-        self.workers.iter().enumerate().filter(|(_, healthy)| **healthy).map(|(worker, _)| worker)
+        self.worker_health.iter().enumerate().filter(|(_, healthy)| **healthy).map(|(worker, _)| worker)
     }
 
     fn indexed_shards(&self) -> impl Iterator<Item = (u32, Shard)> {
@@ -121,7 +121,7 @@ mod tests {
         /// Free shards with these key counts.
         fn unassigned(workers: usize, keys: impl IntoIterator<Item = u64>) -> Self {
             let shards = keys.into_iter().map(|keys| Shard { holder: None, keys }).collect();
-            Self { workers: vec![true; workers], shards }
+            Self { worker_health: vec![true; workers], shards }
         }
 
         fn assign_all(&mut self) {
@@ -144,7 +144,7 @@ mod tests {
 
         fn counts(&self) -> Vec<usize> {
             let count = |worker| self.shards.iter().filter(|shard| shard.holder == Some(worker)).count();
-            (0..self.workers.len()).map(count).collect()
+            (0..self.worker_health.len()).map(count).collect()
         }
     }
 
@@ -165,7 +165,7 @@ mod tests {
             let counts = assignment.counts();
             assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");
             // The same holds after a worker joins.
-            assignment.workers.push(true);
+            assignment.worker_health.push(true);
             let moved = assignment.settle();
             let counts = assignment.counts();
             assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");
@@ -228,11 +228,11 @@ mod tests {
     #[test]
     fn unhealthy_workers_get_no_shards() {
         let mut assignment = Assignment::unassigned(3, [5; 9]);
-        assignment.workers[1] = false;
+        assignment.worker_health[1] = false;
         assignment.assign_all();
         assert_eq!(assignment.counts(), [5, 0, 4]);
         assert_eq!(assignment.next_transfer(), None);
-        assignment.workers = vec![false; 3];
+        assignment.worker_health = vec![false; 3];
         assert_eq!((assignment.next_transfer(), assignment.assign_free()), (None, vec![]));
     }
 

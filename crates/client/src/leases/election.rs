@@ -191,7 +191,7 @@ impl Election {
             let record = Record {
                 holder: holder.clone(),
                 epoch: lease.revision(),
-                since: spec.acquire_time.map(|time| time.0),
+                acquired_at: spec.acquire_time.map(|time| time.0),
                 layout: Layout::Whole,
                 keys: 0,
                 transitions: spec.lease_transitions.unwrap_or_default(),

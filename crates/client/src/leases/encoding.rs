@@ -14,7 +14,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
-use trireme_machinery::shard::{PART, Range, SELECTOR, SPLIT};
+use trireme_machinery::shard::{PART_ANNOTATION, Range, SELECTOR, SPLIT_ANNOTATION};
 
 use super::id::LeaseId;
 use super::record::{GroupSnapshot, Heartbeat, KeyCounts, Layout, Record, RecordUpdate};
@@ -37,13 +37,13 @@ const SHARDS_ANNOTATION: &str = "trireme.dev/shards";
 const KEYS_ANNOTATION: &str = "trireme.dev/keys";
 /// The annotation that identifies a worker's set of controllers.
 const CONTROLLER_SET_ANNOTATION: &str = "trireme.dev/doing";
-/// The value of [`SPLIT`] during a merge.
+/// The value of [`SPLIT_ANNOTATION`] during a merge.
 const MERGING: &str = "merging";
 /// The name prefix of workers' Leases.
 const WORKER_PREFIX: &str = "trireme-worker-";
 
 /// The encoding of one group.
-pub(super) struct Encoding {
+pub(super) struct LeaseCodec {
     pub(super) names: RecordNames,
     /// The group's name as a label value.
     group: String,
@@ -52,7 +52,7 @@ pub(super) struct Encoding {
     duration: Duration,
 }
 
-impl Encoding {
+impl LeaseCodec {
     pub(super) fn new(settings: &Settings) -> Self {
         Self {
             names: settings.names.clone(),
@@ -83,11 +83,11 @@ impl Encoding {
     pub(super) fn record(&self, update: &RecordUpdate, now: Timestamp) -> Lease {
         let range = Range::for_shard(update.id.shard, update.shards).unwrap_or(Range::EVERYTHING);
         let mut annotations = vec![(SELECTOR, range.to_string()), (KEYS_ANNOTATION, update.keys.to_string())];
-        annotations.extend(update.id.part.map(|part| (PART, part.to_string())));
+        annotations.extend(update.id.part.map(|part| (PART_ANNOTATION, part.to_string())));
         annotations.extend(match update.layout {
             Layout::Whole => None,
-            Layout::Split(split) => Some((SPLIT, split.to_string())),
-            Layout::Merging => Some((SPLIT, MERGING.to_owned())),
+            Layout::Split(split) => Some((SPLIT_ANNOTATION, split.to_string())),
+            Layout::Merging => Some((SPLIT_ANNOTATION, MERGING.to_owned())),
         });
         let spec = LeaseSpec {
             acquire_time: Some(MicroTime(now)),
@@ -154,7 +154,7 @@ impl Encoding {
         let id = self.names.id(name(lease)).filter(|id| role_of(*id) == label(lease, ROLE_LABEL))?;
         let shards = if matches!(self.names, RecordNames::Single(_)) { Some(1) } else { shards };
         let range = annotation(lease, SELECTOR).and_then(|range| range.parse::<Range>().ok());
-        let part = annotation(lease, PART).and_then(|part| part.parse().ok());
+        let part = annotation(lease, PART_ANNOTATION).and_then(|part| part.parse().ok());
         // A lease that covers other keys than its name implies would fence off every write, so it counts as free.
         let is_consistent = shards.is_none_or(|shards| range == Range::for_shard(id.shard, shards)) && part == id.part;
         let layout = |split: &str| split.parse().map_or(Layout::Merging, Layout::Split);
@@ -162,8 +162,8 @@ impl Encoding {
         let record = Record {
             holder: spec.holder_identity.filter(|_| is_consistent).unwrap_or_default().into(),
             epoch: lease.revision(),
-            layout: annotation(lease, SPLIT).map_or(Layout::Whole, layout),
-            since: spec.acquire_time.map(|time| time.0),
+            layout: annotation(lease, SPLIT_ANNOTATION).map_or(Layout::Whole, layout),
+            acquired_at: spec.acquire_time.map(|time| time.0),
             keys: annotation(lease, KEYS_ANNOTATION).and_then(|keys| keys.parse().ok()).unwrap_or_default(),
             transitions: spec.lease_transitions.unwrap_or_default(),
         };
@@ -182,7 +182,7 @@ fn decode_heartbeat(lease: &Lease) -> Option<(Arc<str>, Heartbeat)> {
         duration: duration(spec.lease_duration_seconds),
         keys: Arc::new(annotation(lease, KEYS_ANNOTATION).map(parse_keys).unwrap_or_default()),
         controller_set: annotation(lease, CONTROLLER_SET_ANNOTATION).unwrap_or_default().into(),
-        since: lease.metadata.creation_timestamp.as_ref().map(|time| time.0),
+        created_at: lease.metadata.creation_timestamp.as_ref().map(|time| time.0),
     };
     Some((worker.into(), heartbeat))
 }

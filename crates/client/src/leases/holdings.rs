@@ -129,7 +129,7 @@ impl Holdings {
     }
 
     /// The shards to cache. They include those being handed over, whose running work still reads their objects.
-    pub(crate) fn cached(&self) -> Self {
+    pub(crate) fn shards_to_cache(&self) -> Self {
         Self::new(self.shards, self.cached.clone())
     }
 
@@ -282,8 +282,8 @@ mod tests {
         let first = Holdings::new(1, []).successor(1, parts(&[(7, 10)]));
         let both = first.successor(1, parts(&[(3, 20), (7, 10)]));
         let second = both.successor(1, parts(&[(3, 20)]));
-        assert_eq!([&first, &both, &second].map(|holdings| holdings.cached().epoch(0)), [Some(10); 3]);
-        assert_eq!(second.successor(1, parts(&[(3, 30)])).cached().epoch(0), Some(30));
+        assert_eq!([&first, &both, &second].map(|holdings| holdings.shards_to_cache().epoch(0)), [Some(10); 3]);
+        assert_eq!(second.successor(1, parts(&[(3, 30)])).shards_to_cache().epoch(0), Some(30));
         assert_eq!(second.iter().count(), 0);
     }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use trireme_machinery::shard::PARTS;
+use trireme_machinery::shard::PARTS_PER_SHARD;
 
 /// The lease of a shard, or of one part of a split shard. A shard's lease sorts directly before those of its parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,13 +19,13 @@ impl LeaseId {
 
     /// The leases of a split shard's parts.
     pub(super) fn of_parts(shard: u32) -> impl Iterator<Item = Self> {
-        (0..PARTS).map(move |part| Self { shard, part: Some(part) })
+        (0..PARTS_PER_SHARD).map(move |part| Self { shard, part: Some(part) })
     }
 
     /// Parses the form that `Display` writes.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let Some((shard, part)) = text.split_once("-part-") else { return text.parse().ok().map(Self::of_shard) };
-        Some(Self { shard: shard.parse().ok()?, part: Some(part.parse().ok().filter(|part| *part < PARTS)?) })
+        Some(Self { shard: shard.parse().ok()?, part: Some(part.parse().ok().filter(|part| *part < PARTS_PER_SHARD)?) })
     }
 }
 

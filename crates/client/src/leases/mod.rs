@@ -68,7 +68,7 @@ use crate::tasks::Tasks;
 pub(crate) use holdings::Grant;
 pub use holdings::{Holdings, LeaseGuard};
 pub(crate) use id::LeaseId;
-pub use overview::{Overview, ShardOverview, Share, SplitOverview, WorkerOverview, shares};
+pub use overview::{Overview, ShardOverview, SplitOverview, WorkerLoad, WorkerOverview, worker_loads};
 pub use settings::Settings;
 
 /// A handle to a worker's shard leases.
@@ -95,11 +95,11 @@ impl ShardLease {
     #[must_use]
     pub fn start(client: &Client, settings: Settings, tasks: &Tasks) -> Self {
         let identity: Arc<str> = format!("{}_{}", settings.host, Uuid::new_v4()).into();
-        let shards = if client.fences() { settings.shards } else { 1 };
+        let shards = if client.supports_fencing() { settings.shards } else { 1 };
         let (lease, shared) = Self::new(&settings, identity.clone(), shards, tasks.token());
         let client = client.clone();
         let create = move |shared, restarted| -> Box<dyn Protocol> {
-            if !client.fences() {
+            if !client.supports_fencing() {
                 return Box::new(Election::new(&client, settings.clone(), identity.clone(), shared));
             }
             let records = ApiRecords::new(&client, &settings);
@@ -209,7 +209,7 @@ impl ShardLease {
 
     /// Sets the current key counts of held shards, which decide splits and merges. Unlike those of
     /// [`Self::report_key_counts`], they need not be stable.
-    pub fn set_sizes(&self, keys: BTreeMap<u32, u64>) {
+    pub fn set_shard_sizes(&self, keys: BTreeMap<u32, u64>) {
         let count_large =
             |keys: &record::KeyCounts| keys.values().filter(|keys| **keys >= self.split_threshold).count();
         let keys = Arc::new(keys);

@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use serde::Serialize;
 use tokio::time::Instant;
-use trireme_machinery::shard::PARTS;
+use trireme_machinery::shard::PARTS_PER_SHARD;
 
-use super::encoding::Encoding;
+use super::encoding::LeaseCodec;
 use super::id::LeaseId;
 use super::record::GroupSnapshot;
 use super::settings::Settings;
@@ -80,7 +80,7 @@ pub struct SplitOverview {
 /// A worker's share of its group's work.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
-pub struct Share {
+pub struct WorkerLoad {
     /// The worker's identity.
     pub identity: Arc<str>,
     /// How many shards it holds.
@@ -93,13 +93,13 @@ pub struct Share {
 
 /// The share of each worker in a group, from the Leases of kube-system.
 #[must_use]
-pub fn shares(group: &str, leases: &[Lease]) -> Vec<Share> {
-    let mut snapshot = Encoding::new(&Settings::sharded(group, 1, "")).decode(leases);
+pub fn worker_loads(group: &str, leases: &[Lease]) -> Vec<WorkerLoad> {
+    let mut snapshot = LeaseCodec::new(&Settings::sharded(group, 1, "")).decode(leases);
     snapshot.clear_obsolete_parts();
-    snapshot.workers.keys().map(|worker| Share::new(worker, &snapshot)).collect()
+    snapshot.workers.keys().map(|worker| WorkerLoad::new(worker, &snapshot)).collect()
 }
 
-impl Share {
+impl WorkerLoad {
     fn new(worker: &Arc<str>, snapshot: &GroupSnapshot) -> Self {
         let held = || snapshot.records.iter().filter(|(_, record)| record.holder == *worker);
         let parts = held().filter(|(id, _)| id.part.is_some());
@@ -107,7 +107,7 @@ impl Share {
         let part_keys: u64 = parts.clone().map(|(id, _)| snapshot.keys(id.shard)).sum();
         let shard_keys: u64 = unsplit.map(|(id, _)| snapshot.keys(id.shard)).sum();
         let parts = parts.count();
-        let keys = shard_keys + part_keys / u64::from(PARTS);
+        let keys = shard_keys + part_keys / u64::from(PARTS_PER_SHARD);
         Self { identity: worker.clone(), shards: held().count() - parts, parts, keys }
     }
 }
@@ -120,13 +120,13 @@ impl Observation {
             ShardOverview {
                 shard,
                 holder: self.snapshot.holder(id).cloned(),
-                since: record.and_then(|record| record.since),
+                since: record.and_then(|record| record.acquired_at),
                 epoch: record.map_or(0, |record| record.epoch),
                 keys: self.snapshot.keys(shard),
             }
         };
         let worker = |worker: &Arc<str>| {
-            let Share { identity, shards, keys, .. } = Share::new(worker, &self.snapshot);
+            let WorkerLoad { identity, shards, keys, .. } = WorkerLoad::new(worker, &self.snapshot);
             let silent_seconds = self.last_renewed.get(worker).map_or(0.0, |at| at.elapsed().as_secs_f64());
             WorkerOverview { identity, silent_seconds, shards, keys }
         };

@@ -32,7 +32,7 @@ impl GroupSnapshot {
     }
 
     /// Whether the record assigns the lease to this worker in this epoch.
-    pub(super) fn assigns(&self, id: LeaseId, worker: &str, epoch: i64) -> bool {
+    pub(super) fn is_assigned_to(&self, id: LeaseId, worker: &str, epoch: i64) -> bool {
         self.records.get(&id).is_some_and(|record| *record.holder == *worker && record.epoch == epoch)
     }
 
@@ -72,14 +72,14 @@ impl GroupSnapshot {
     }
 
     /// An incompatible worker that started before this one. `has_lease` is whether this one has a Lease.
-    pub(super) fn older_incompatible(
+    pub(super) fn older_incompatible_worker(
         &self,
         identity: &Arc<str>,
         controller_set: &str,
         has_lease: bool,
     ) -> Option<&Arc<str>> {
         let start_order =
-            |worker: &Arc<str>| self.workers.get(worker).map(|heartbeat| (heartbeat.since, worker.clone()));
+            |worker: &Arc<str>| self.workers.get(worker).map(|heartbeat| (heartbeat.created_at, worker.clone()));
         let own_order = start_order(identity).filter(|_| has_lease);
         let is_compatible = |other: &Heartbeat| *other.controller_set == *controller_set && controller_set != EXCLUSIVE;
         let others = self.workers.iter().filter(|(worker, heartbeat)| *worker != identity && !is_compatible(heartbeat));
@@ -122,7 +122,7 @@ pub(super) struct Record {
     /// The layout of its shard when it was written.
     pub(super) layout: Layout,
     /// When it last changed holder.
-    pub(super) since: Option<Timestamp>,
+    pub(super) acquired_at: Option<Timestamp>,
     /// The shard's key count at that time.
     pub(super) keys: u64,
     /// The number of holder changes.
@@ -141,7 +141,7 @@ pub(super) struct Heartbeat {
     /// Its set of controllers ([`super::Settings::controller_set`]).
     pub(super) controller_set: Arc<str>,
     /// When its Lease was created.
-    pub(super) since: Option<Timestamp>,
+    pub(super) created_at: Option<Timestamp>,
 }
 
 /// A new version of a record, with another holder or layout.
@@ -190,7 +190,7 @@ mod tests {
     fn an_incompatible_worker_waits_for_older_ones() {
         let heartbeat = |controller_set: &str, second| {
             let since = Timestamp::from_second(second).ok();
-            Heartbeat { controller_set: controller_set.into(), since, ..Heartbeat::default() }
+            Heartbeat { controller_set: controller_set.into(), created_at: since, ..Heartbeat::default() }
         };
         let workers = [
             ("a", heartbeat("all", 1)),
@@ -203,7 +203,7 @@ mod tests {
             ..GroupSnapshot::default()
         };
         let older_incompatible = |worker: &str, controller_set, has_lease| {
-            snapshot.older_incompatible(&worker.into(), controller_set, has_lease).map(|worker| &**worker)
+            snapshot.older_incompatible_worker(&worker.into(), controller_set, has_lease).map(|worker| &**worker)
         };
         assert_eq!(older_incompatible("a", "all", true), None);
         assert_eq!(older_incompatible("b", "some", true), Some("a"));

@@ -101,8 +101,8 @@ impl Settings {
         self.controller_set(EXCLUSIVE)
     }
 
-    /// Splits a shard among all workers if it has at least this many keys ([`super::ShardLease::set_sizes`]) and more
-    /// than one worker's share. With 0, the default, this worker splits none.
+    /// Splits a shard among all workers if it has at least this many keys ([`super::ShardLease::set_shard_sizes`]) and
+    /// more than one worker's share. With 0, the default, this worker splits none.
     ///
     /// A worker from a release without splitting would treat a split shard as unsplit, so it must use a different
     /// [`Self::controller_set`].

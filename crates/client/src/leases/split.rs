@@ -52,7 +52,7 @@ impl ShardSizes {
 
     /// The held shard to split: one with more than 1.5 times a worker's even share. It must also have most of this
     /// worker's keys, since the other workers' counts lag while a cluster grows.
-    pub(super) fn to_split(&self) -> Option<u32> {
+    pub(super) fn shard_to_split(&self) -> Option<u32> {
         let held = || self.unsplit().filter(|size| size.held);
         let largest = held().max_by_key(|size| size.keys)?;
         let has_room = self.shards.iter().filter(|size| size.split).count() < MAX_SPLIT_SHARDS;
@@ -63,7 +63,7 @@ impl ShardSizes {
     }
 
     /// The held split shards that have fallen well below the size at which they would be split.
-    pub(super) fn to_merge(&self) -> Vec<u32> {
+    pub(super) fn shards_to_merge(&self) -> Vec<u32> {
         let is_small = |keys: u64| keys.saturating_mul(2) < self.threshold || !self.exceeds_share(keys, 5);
         let held = self.shards.iter().filter(|size| size.held && size.split);
         held.filter(|size| !self.can_split() || is_small(size.keys)).map(|size| size.shard).collect()
@@ -90,27 +90,27 @@ mod tests {
 
     #[test]
     fn only_a_shard_that_balancing_cannot_even_out_is_split() {
-        assert_eq!(sizes(4, &[3, 200, 5], &[10, 20]).to_split(), Some(1));
-        assert_eq!(sizes(4, &[3, 199, 5], &[10, 20]).to_split(), None, "it is small");
-        assert_eq!(sizes(1, &[3, 5000], &[]).to_split(), None, "there is no other worker");
-        assert_eq!(sizes(2, &[1400], &[1000]).to_split(), None, "the load is nearly even");
-        assert_eq!(sizes(4, &[10], &[5000]).to_split(), None, "another worker holds it");
-        assert_eq!(sizes(32, &[400; 4], &[0; 124]).to_split(), None, "the other counts may be stale");
-        assert_eq!(ShardSizes { threshold: 0, ..sizes(4, &[5000], &[]) }.to_split(), None, "splits are disabled");
+        assert_eq!(sizes(4, &[3, 200, 5], &[10, 20]).shard_to_split(), Some(1));
+        assert_eq!(sizes(4, &[3, 199, 5], &[10, 20]).shard_to_split(), None, "it is small");
+        assert_eq!(sizes(1, &[3, 5000], &[]).shard_to_split(), None, "there is no other worker");
+        assert_eq!(sizes(2, &[1400], &[1000]).shard_to_split(), None, "the load is nearly even");
+        assert_eq!(sizes(4, &[10], &[5000]).shard_to_split(), None, "another worker holds it");
+        assert_eq!(sizes(32, &[400; 4], &[0; 124]).shard_to_split(), None, "the other counts may be stale");
+        assert_eq!(ShardSizes { threshold: 0, ..sizes(4, &[5000], &[]) }.shard_to_split(), None, "splits are disabled");
     }
 
     #[test]
     fn one_split_does_not_cause_the_next() {
         let mut group = sizes(4, &[1000], &[5000]);
         group.shards[1].split = true;
-        assert_eq!(group.to_split(), None);
+        assert_eq!(group.shard_to_split(), None);
     }
 
     #[test]
     fn a_shard_is_merged_when_it_is_no_longer_oversized() {
         let to_merge = |mut sizes: ShardSizes| {
             sizes.shards[0].split = true;
-            sizes.to_merge().pop()
+            sizes.shards_to_merge().pop()
         };
         assert_eq!(to_merge(sizes(4, &[100], &[10])), None);
         assert_eq!(to_merge(sizes(4, &[99], &[10])), Some(0), "it has shrunk");
@@ -124,9 +124,9 @@ mod tests {
             let mut rng = StdRng::seed_from_u64(seed);
             let keys: Vec<u64> = (0..16).map(|_| 1 << rng.random_range(0..30)).collect();
             let mut group = sizes(rng.random_range(1..9), &keys, &[]);
-            while let Some(shard) = group.to_split() {
+            while let Some(shard) = group.shard_to_split() {
                 group.shards[shard as usize].split = true;
-                assert_eq!(group.to_merge().pop(), None, "seed {seed}");
+                assert_eq!(group.shards_to_merge().pop(), None, "seed {seed}");
             }
             assert!(group.shards.iter().filter(|size| size.split).count() <= MAX_SPLIT_SHARDS, "seed {seed}");
         }

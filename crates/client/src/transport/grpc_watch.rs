@@ -55,7 +55,7 @@ struct WatchHandle {
     commands: mpsc::Sender<Command>,
 }
 
-impl interface::Progress for WatchHandle {
+impl interface::ProgressRequester for WatchHandle {
     fn request(&self) -> bool {
         self.commands.try_send(Command::Progress { id: self.id }).is_ok()
     }

@@ -57,7 +57,7 @@ impl Request {
 
     /// Whether the request is a write.
     #[must_use]
-    pub fn writes(&self) -> bool {
+    pub fn is_write(&self) -> bool {
         !matches!(self.verb, "get" | "list" | "watch")
     }
 }
@@ -129,13 +129,13 @@ pub struct WatchStream {
     /// Events in the order of revisions; after an error nothing follows.
     pub(crate) events: mpsc::Receiver<Result<RawEvent, Error>>,
     /// Requests `Progress` events, if the transport has them.
-    pub(crate) progress: Option<Box<dyn Progress>>,
+    pub(crate) progress: Option<Box<dyn ProgressRequester>>,
     /// Closes the watch when the stream is dropped.
     pub(crate) _guard: Option<Box<dyn std::any::Any + Send + Sync>>,
 }
 
-/// Requests [`RawEvent::Progress`] events of one watch.
-pub(crate) trait Progress: Send + Sync + std::fmt::Debug {
+/// Requests [`RawEvent::ProgressRequester`] events of one watch.
+pub(crate) trait ProgressRequester: Send + Sync + std::fmt::Debug {
     /// Returns false if the request cannot be sent now.
     fn request(&self) -> bool;
 }
@@ -182,5 +182,13 @@ impl WatchStream {
     #[deprecated(note = "renamed to `request_progress`")]
     pub fn ask_progress(&self) -> bool {
         self.request_progress()
+    }
+}
+
+impl Request {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `is_write`")]
+    pub fn writes(&self) -> bool {
+        self.is_write()
     }
 }

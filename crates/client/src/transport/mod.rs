@@ -8,7 +8,7 @@ mod json_lines;
 pub(crate) mod rest;
 
 pub use interface::{Item, ListResponse, RawEvent, RawObject, Request, Response, WatchStream};
-pub(crate) use interface::{Progress, Transport};
+pub(crate) use interface::{ProgressRequester, Transport};
 
 // === Deprecated aliases ===
 

@@ -21,7 +21,7 @@ const IMAGE_REASONS: [&str; 7] = [
 ];
 
 /// The Pod's container statuses, init containers first.
-pub(super) fn statuses(pod: &Object) -> impl Iterator<Item = &Value> {
+pub(super) fn container_statuses(pod: &Object) -> impl Iterator<Item = &Value> {
     let paths = ["/status/initContainerStatuses", "/status/containerStatuses"];
     paths.into_iter().flat_map(|path| pod.list(path))
 }
@@ -52,7 +52,7 @@ pub(super) fn is_being_created(status: &Value) -> bool {
 
 /// Diagnoses a container that cannot start.
 pub(super) fn diagnose_waiting(_: &Facts, pod: &Object) -> Option<Diagnosis> {
-    statuses(pod).find_map(|status| diagnose_waiting_container(pod, status))
+    container_statuses(pod).find_map(|status| diagnose_waiting_container(pod, status))
 }
 
 fn diagnose_waiting_container(pod: &Object, status: &Value) -> Option<Diagnosis> {

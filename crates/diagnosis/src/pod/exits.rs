@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::time;
 
-use super::containers::{container_spec, is_command_error, logs_command, probe_failure, statuses};
+use super::containers::{container_spec, container_statuses, is_command_error, logs_command, probe_failure};
 use super::handlers;
 use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
@@ -62,7 +62,7 @@ impl<'a> Exit<'a> {
     /// Whether a long-running container is likely to be OOM-killed again: it has restarted more than once, and has not
     /// outlived its usual run time.
     fn is_recurring_oom(&self, facts: &Facts, pod: &Object, restarts: i64, started: Timestamp) -> bool {
-        let Some((created, exited_at)) = pod.created().zip(self.at) else { return false };
+        let Some((created, exited_at)) = pod.creation_timestamp().zip(self.at) else { return false };
         let age = exited_at.duration_since(created).as_secs();
         self.reason == "OOMKilled"
             && restarts > TOLERATED_RESTARTS
@@ -122,7 +122,7 @@ fn describe_oom(pod: &Object, container: &str) -> String {
 
 /// A container has exited and is waiting to restart, or has restarted recently.
 pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
-    statuses(pod).find_map(|status| {
+    container_statuses(pod).find_map(|status| {
         let restarts = status["restartCount"].as_i64().unwrap_or_default();
         let current = Exit::parse(status, "state").filter(|exit| exit.code != 0);
         let exit = current.or_else(|| Exit::parse(status, "lastState")).filter(|exit| exit.reason != STATUS_UNKNOWN)?;
@@ -156,7 +156,7 @@ fn diagnose_killed(facts: &Facts, pod: &Object, exit: &Exit<'_>) -> Option<Diagn
             .map(|(exited_at, reported)| exited_at.duration_since(reported).as_secs());
         delay.is_some_and(|seconds| (-1..=max_delay).contains(&seconds))
     };
-    if let Some(diagnosis) = handlers::post_start_failed(facts, pod, exit.container, explains_exit) {
+    if let Some(diagnosis) = handlers::diagnose_failed_post_start(facts, pod, exit.container, explains_exit) {
         return Some(diagnosis);
     }
     // `Container c failed liveness probe, will be restarted`.
@@ -183,7 +183,7 @@ fn diagnose_killed(facts: &Facts, pod: &Object, exit: &Exit<'_>) -> Option<Diagn
 
 /// Describes the past restarts of a healthy Pod.
 pub(crate) fn restart_note(pod: &Object) -> String {
-    let restarted = statuses(pod).filter_map(|status| {
+    let restarted = container_statuses(pod).filter_map(|status| {
         let restarts = usize::try_from(status["restartCount"].as_i64()?).ok().filter(|restarts| *restarts > 0)?;
         let name = status["name"].as_str().unwrap_or_default();
         let last = Exit::parse(status, "lastState").map(|exit| {
@@ -201,7 +201,7 @@ pub(crate) fn restart_note(pod: &Object) -> String {
 
 /// The exit that made the Pod fail.
 pub(super) fn diagnose_failure(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
-    let exits = statuses(pod).filter_map(|status| Exit::parse(status, "state"));
+    let exits = container_statuses(pod).filter_map(|status| Exit::parse(status, "state"));
     exits
         .into_iter()
         .find(|exit| exit.code != 0)

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use trireme_machinery::time;
 
-use super::containers::{container_spec, logs_command, statuses};
+use super::containers::{container_spec, container_statuses, logs_command};
 use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::object::Object;
@@ -81,8 +81,8 @@ pub(super) fn add_probe_advice(
 }
 
 /// A container has started, but is not reported as running because its postStart hook has not returned.
-pub(super) fn post_start_pending(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
-    statuses(pod).filter(|status| !status["state"]["running"].is_object()).find_map(|status| {
+pub(super) fn diagnose_pending_post_start(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+    container_statuses(pod).filter(|status| !status["state"]["running"].is_object()).find_map(|status| {
         let name = status["name"].as_str()?;
         let hook = describe_hook(pod, name, "postStart")?;
         let started = facts.events(pod, &["Started"]).filter(|event| event.event_container() == Some(name));
@@ -99,7 +99,7 @@ pub(super) fn post_start_pending(facts: &Facts, pod: &Object) -> Option<Diagnosi
 }
 
 /// The kubelet killed the container because its postStart hook failed. `is_recent` selects the events of its last exit.
-pub(super) fn post_start_failed(
+pub(super) fn diagnose_failed_post_start(
     facts: &Facts,
     pod: &Object,
     container: &str,
@@ -119,7 +119,7 @@ pub(super) fn post_start_failed(
 
 /// A sentence about the preStop hook of a container that is still running in a terminating Pod, or nothing.
 pub(crate) fn pre_stop_note(pod: &Object) -> String {
-    let mut running = statuses(pod).filter(|status| status["state"]["running"].is_object());
+    let mut running = container_statuses(pod).filter(|status| status["state"]["running"].is_object());
     let note = running.find_map(|status| {
         let name = status["name"].as_str()?;
         Some(format!(" Container {name} gets its stop signal only after its {}.", describe_hook(pod, name, "preStop")?))

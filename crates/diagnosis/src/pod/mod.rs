@@ -28,7 +28,7 @@ const STEPS: [Rule; 9] = [
     diagnose_node,
     rejection::diagnose,
     containers::diagnose_waiting,
-    handlers::post_start_pending,
+    handlers::diagnose_pending_post_start,
     sandbox::diagnose,
     exits::diagnose,
     sandbox::diagnose_pulling,
@@ -59,9 +59,9 @@ fn diagnose_node(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
         let sentence = format!("{pod} is bound to node {name}, which does not exist.");
         return Some(Diagnosis::new(Component::Node, "NodeNotFound", sentence).field(pod, "spec.nodeName", name));
     };
-    if let Some(node_fault) = node::heartbeat_lost(facts, node) {
+    if let Some(node_fault) = node::diagnose_lost_heartbeat(facts, node) {
         return Some(match node::eviction_time(node, pod) {
-            Some(at) if pod.deleted().is_none() => {
+            Some(at) if pod.deletion_timestamp().is_none() => {
                 let verb = if at > facts.now { "is evicted" } else { "was due to be evicted" };
                 let sentence = format!("{} {pod} {verb} at {}.", node_fault.sentence, time::format(at));
                 Diagnosis { sentence, ..node_fault }

@@ -1,7 +1,7 @@
 //! The steps between scheduling and the first container: volumes, the sandbox, its network and images. Their failures
 //! are in the kubelet's events.
 
-use super::containers::{is_being_created, statuses};
+use super::containers::{container_statuses, is_being_created};
 use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::object::Object;
@@ -50,7 +50,7 @@ pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
 
 /// A container is waiting for an image pull. Others may already be running.
 pub(super) fn diagnose_pulling(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
-    if !statuses(pod).any(is_being_created) && has_started(pod) {
+    if !container_statuses(pod).any(is_being_created) && has_started(pod) {
         return None;
     }
     let event = facts.latest_event(pod, &["Pulling"])?;
@@ -69,7 +69,7 @@ pub(super) fn diagnose_pulling(facts: &Facts, pod: &Object) -> Option<Diagnosis>
 /// Whether any container has run or tried to.
 fn has_started(pod: &Object) -> bool {
     let is_running = pod.text("/status/phase") == "Running" && pod.list("/status/containerStatuses").is_empty();
-    is_running || statuses(pod).any(|status| !is_being_created(status))
+    is_running || container_statuses(pod).any(|status| !is_being_created(status))
 }
 
 fn diagnose_failure(pod: &Object, event: &Object) -> Diagnosis {
@@ -127,7 +127,8 @@ fn classify(note: &str) -> (Component, &'static str) {
 
 /// The kubelet has reported no failure yet.
 fn no_failure_reported(facts: &Facts, pod: &Object) -> Diagnosis {
-    let scheduled = pod.condition("PodScheduled").and_then(|condition| condition.since).or_else(|| pod.created());
+    let scheduled =
+        pod.condition("PodScheduled").and_then(|condition| condition.since).or_else(|| pod.creation_timestamp());
     let node = pod.text("/spec/nodeName");
     let accepted = pod.time("/status/startTime").is_some();
     let (reason, sentence) = match accepted {

@@ -24,7 +24,7 @@ pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     if let Some(gate) = pod.list("/spec/schedulingGates").first() {
         return Some(diagnose_gated(pod, gate["name"].as_str().unwrap_or_default()));
     }
-    if let Some(diagnosis) = claim::blocks_scheduling(facts, pod) {
+    if let Some(diagnosis) = claim::diagnose_scheduling_blocker(facts, pod) {
         return Some(diagnosis);
     }
     match pod.condition("PodScheduled").filter(|condition| condition.status == "False") {
@@ -35,7 +35,8 @@ pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
 
 fn diagnose_gated(pod: &Object, gate: &str) -> Diagnosis {
     let sentence = format!("{pod} cannot be scheduled until its scheduling gate {gate} is removed.");
-    let diagnosis = Diagnosis::new(deletion::owner_component(gate), "SchedulingGated", sentence).since(pod.created());
+    let diagnosis =
+        Diagnosis::new(deletion::owner_component(gate), "SchedulingGated", sentence).since(pod.creation_timestamp());
     diagnosis.field(pod, "spec.schedulingGates", gate)
 }
 
@@ -52,7 +53,7 @@ fn diagnose_unprocessed(facts: &Facts, pod: &Object) -> Diagnosis {
         }
         _ => ("Pending", format!("{pod} is waiting for the scheduler, which has not processed it yet.")),
     };
-    let diagnosis = Diagnosis::new(Component::Scheduler, reason, sentence).since(pod.created());
+    let diagnosis = Diagnosis::new(Component::Scheduler, reason, sentence).since(pod.creation_timestamp());
     let diagnosis = diagnosis.field(pod, "spec.nodeName", "not set, and there is no PodScheduled condition");
     diagnosis.next(if is_default {
         "check that the scheduler is running".to_owned()

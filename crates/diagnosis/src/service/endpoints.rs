@@ -24,8 +24,9 @@ fn selector(service: &Object) -> Option<Selector> {
 /// The selected Pods, except for finished and terminating ones, which never become endpoints.
 fn selected_pods<'a>(facts: &'a Facts, service: &Object, selector: &Selector) -> Vec<&'a Object> {
     let in_namespace = |object: &&Object| object.namespace() == service.namespace();
-    let is_active =
-        |pod: &&Object| pod.deleted().is_none() && !matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
+    let is_active = |pod: &&Object| {
+        pod.deletion_timestamp().is_none() && !matches!(pod.text("/status/phase"), "Succeeded" | "Failed")
+    };
     let selects = |pod: &&Object| selector.matches(&pod.labels());
     facts.all("Pod").filter(in_namespace).filter(selects).filter(is_active).collect()
 }
@@ -166,5 +167,9 @@ pub(super) fn diagnose_slices(facts: &Facts, service: &Object) -> Option<Diagnos
     let sentence =
         format!("{service} has ready Pods, but the controllers have not published its endpoints{outage_note}.");
     let diagnosis = Diagnosis::new(Component::Controllers, "EndpointsNotWritten", sentence);
-    Some(diagnosis.since(service.created()).field(service, "EndpointSlices", "none has an endpoint that is ready"))
+    Some(diagnosis.since(service.creation_timestamp()).field(
+        service,
+        "EndpointSlices",
+        "none has an endpoint that is ready",
+    ))
 }

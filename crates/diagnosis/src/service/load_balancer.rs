@@ -34,17 +34,19 @@ pub(super) fn diagnose_pending(facts: &Facts, service: &Object) -> Option<Diagno
         let diagnosis =
             pending(&format!("no controller of the load balancer class {class} has created its load balancer"));
         let next = "install that controller, or recreate the Service without spec.loadBalancerClass";
-        return Some(diagnosis.since(service.created()).field(service, "spec.loadBalancerClass", class).next(next));
+        return Some(
+            diagnosis.since(service.creation_timestamp()).field(service, "spec.loadBalancerClass", class).next(next),
+        );
     }
     if let LeaderState::Expired(since) = Leader::CloudController.state(facts) {
-        let diagnosis = pending("the cloud-controller is not running").since(since.or(service.created()));
+        let diagnosis = pending("the cloud-controller is not running").since(since.or(service.creation_timestamp()));
         return Some(diagnosis.next("start it with `trireme up` or `docker compose up`, and read its log"));
     }
     let diagnosis = pending("the cloud controller has not created its load balancer");
     Some(match facts.latest_event(service, &["EnsuringLoadBalancer"]) {
         Some(event) => diagnosis.event(event).next("wait, or see the cloud-controller's log"),
         None => diagnosis
-            .since(service.created())
+            .since(service.creation_timestamp())
             .field(service, "status.loadBalancer", "{}")
             .next("run a cloud controller, or use type NodePort or ClusterIP"),
     })

@@ -6,7 +6,7 @@ use trireme_machinery::time;
 use super::endpoints::slices;
 use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
-use crate::leaders::{Lag, followers, lag};
+use crate::leaders::{Lag, lag, sync_leases};
 use crate::object::Object;
 use crate::{node, pod};
 
@@ -17,9 +17,10 @@ const DNS_SERVICE: (&str, &str) = ("kube-system", "kube-dns");
 pub(super) fn diagnose_proxies(facts: &Facts, service: &Object) -> Option<Diagnosis> {
     let mut objects: Vec<&Object> = slices(facts, service).collect();
     objects.push(service);
-    let (lease, name, lag) = followers(facts, "proxy").find_map(|lease| {
+    let (lease, name, lag) = sync_leases(facts, "proxy").find_map(|lease| {
         let name = lease.name().strip_prefix("trireme-proxy-")?;
-        let is_healthy = facts.find("Node", "", name).is_some_and(|node| node::heartbeat_lost(facts, node).is_none());
+        let is_healthy =
+            facts.find("Node", "", name).is_some_and(|node| node::diagnose_lost_heartbeat(facts, node).is_none());
         if is_healthy { Some((lease, name, lag(facts, lease, &objects)?)) } else { None }
     })?;
     let impact = format!("the rules of {service} may be missing there, or route to deleted Pods");
@@ -35,7 +36,7 @@ pub(super) fn diagnose_proxies(facts: &Facts, service: &Object) -> Option<Diagno
 
 /// Checks that the Service's name resolves.
 pub(super) fn diagnose_dns(facts: &Facts, service: &Object) -> Option<Diagnosis> {
-    let mut servers = followers(facts, "dns").map(|lease| (lease, lag(facts, lease, &[service])));
+    let mut servers = sync_leases(facts, "dns").map(|lease| (lease, lag(facts, lease, &[service])));
     if let Some((lease, first)) = servers.next() {
         // One healthy server is enough.
         let lag = first.filter(|_| servers.all(|(_, lag)| lag.is_some()))?;
@@ -66,7 +67,7 @@ fn diagnose_lag(
     match lag {
         Lag::Expired(at) => {
             let sentence =
-                format!("The {component_name} has not renewed its lease{}: {impact}.", crate::text::since(at));
+                format!("The {component_name} has not renewed its lease{}: {impact}.", crate::text::since_suffix(at));
             let diagnosis = Diagnosis::new(component, expired_reason, sentence).since(at);
             diagnosis
                 .field(lease, "spec.renewTime", at.map(time::format).unwrap_or_default())

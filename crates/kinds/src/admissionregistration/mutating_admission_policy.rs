@@ -7,7 +7,7 @@ use trireme_machinery::field::{self, ErrorList};
 use super::expressions::patch_object_type;
 use super::validating_admission_policy::param_kind;
 use crate::cells;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::definition::Definition;
 use crate::rules::NameRule;
 use crate::table::{AGE, NAME, TableColumn, column, literal};
@@ -19,10 +19,10 @@ pub(crate) fn definition() -> Definition {
         .name_rule(NameRule::Configuration)
         .cluster_scoped()
         .category("api-extensions")
-        .generation()
-        .conditional_update()
+        .tracks_generation()
+        .requires_resource_version()
         .table(TABLE)
-        .check(validate)
+        .validator(validate)
 }
 
 /// The columns of `kubectl get`.
@@ -44,7 +44,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     let env = super::validate::policy(&spec, true, errors);
     spec.required_with_detail("mutations", "mutations must contain at least one item", errors);
     for mutation in spec.list("mutations") {

@@ -2,7 +2,7 @@
 
 use super::validating_admission_policy_binding::param_ref;
 use crate::cells;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::definition::Definition;
 use crate::rules::NameRule;
 use crate::table::{AGE, NAME, TableColumn, column, literal};
@@ -21,10 +21,10 @@ pub(crate) fn definition() -> Definition {
     .name_rule(NameRule::Configuration)
     .cluster_scoped()
     .category("api-extensions")
-    .generation()
-    .conditional_update()
+    .tracks_generation()
+    .requires_resource_version()
     .table(TABLE)
-    .check(validate)
+    .validator(validate)
 }
 
 /// The columns of `kubectl get`.
@@ -46,7 +46,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     super::validate::binding(&spec, errors);
     super::validate::mutating_operations(&spec.get("matchResources"), errors);
 }

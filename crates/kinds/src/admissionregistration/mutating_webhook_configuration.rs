@@ -19,10 +19,10 @@ pub(crate) fn definition() -> Definition {
     .name_rule(NameRule::Configuration)
     .cluster_scoped()
     .category("api-extensions")
-    .generation()
-    .conditional_update()
+    .tracks_generation()
+    .requires_resource_version()
     .table(TABLE)
-    .check(validate)
+    .validator(validate)
     .warn(super::excluded::warnings)
 }
 

@@ -11,7 +11,7 @@ use trireme_cel::{ObjectType, Type};
 use trireme_machinery::schema::{Schema, Shape, TypeId};
 
 use super::expressions::Environment;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::{Kind, Registry};
 
 /// The maximum number of kinds to check.
@@ -29,7 +29,7 @@ pub struct Warning {
 /// Type-checks a policy's expressions against the known kinds.
 #[must_use]
 pub fn warnings(policy: &Value, kinds: &Registry) -> Vec<Warning> {
-    let spec = Node::field(policy, "spec");
+    let spec = JsonField::field(policy, "spec");
     let param = spec.get_opt("paramKind").map(|param| {
         let (group, version) = trireme_machinery::gvk::split_api_version(param.str("apiVersion"));
         kinds.by_kind(group, version, param.str("kind")).map_or(Type::Dyn, |kind| type_of(&kind))
@@ -67,7 +67,7 @@ pub fn warnings(policy: &Value, kinds: &Registry) -> Vec<Warning> {
 /// The groups that a policy names, whose kinds are needed to type-check it.
 #[must_use]
 pub fn groups(policy: &Value) -> Vec<String> {
-    let spec = Node::field(policy, "spec");
+    let spec = JsonField::field(policy, "spec");
     let rules = spec.get("matchConstraints").list("resourceRules");
     let mut groups: Vec<String> = rules.iter().flat_map(|rule| sorted_strings(rule, "apiGroups")).collect();
     let param = spec.get("paramKind");
@@ -76,7 +76,7 @@ pub fn groups(policy: &Value) -> Vec<String> {
 }
 
 /// The kinds that a policy's rules name explicitly, in order.
-fn matched_kinds(spec: &Node<'_>, kinds: &Registry) -> Vec<Arc<Kind>> {
+fn matched_kinds(spec: &JsonField<'_>, kinds: &Registry) -> Vec<Arc<Kind>> {
     let mut found: BTreeMap<(String, String, String), Arc<Kind>> = BTreeMap::new();
     for rule in spec.get("matchConstraints").list("resourceRules") {
         let [groups, versions, mut resources] =
@@ -96,7 +96,7 @@ fn matched_kinds(spec: &Node<'_>, kinds: &Registry) -> Vec<Arc<Kind>> {
     found.into_values().take(MAX_KINDS).collect()
 }
 
-fn sorted_strings(node: &Node<'_>, key: &str) -> Vec<String> {
+fn sorted_strings(node: &JsonField<'_>, key: &str) -> Vec<String> {
     let mut strings: Vec<String> = node.list(key).iter().map(|item| item.text().to_owned()).collect();
     strings.sort();
     strings

@@ -9,7 +9,7 @@ use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
 use super::expressions::Environment;
-use crate::check::Node;
+use crate::check::JsonField;
 
 const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const MUTATING_OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "UPDATE"];
@@ -20,7 +20,7 @@ const URL_FORMAT_HINT: &str = "; desired format: https://host[/path]";
 /// Validates a list of webhooks.
 pub(super) fn webhooks(obj: &Value, mutating: bool, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
-    for hook in Node::root(obj).list("webhooks") {
+    for hook in JsonField::root(obj).list("webhooks") {
         validate_webhook(&hook, mutating, errors);
         validate_review_versions(&hook.get("admissionReviewVersions"), errors);
         let name = hook.str("name");
@@ -31,7 +31,7 @@ pub(super) fn webhooks(obj: &Value, mutating: bool, errors: &mut ErrorList) {
     }
 }
 
-fn validate_webhook(hook: &Node<'_>, mutating: bool, errors: &mut ErrorList) {
+fn validate_webhook(hook: &JsonField<'_>, mutating: bool, errors: &mut ErrorList) {
     validate_qualified_name(&hook.path.child("name"), hook.str("name"), errors);
     hook.list("rules").iter().for_each(|r| validate_rule(r, errors));
     hook.one_of("failurePolicy", &["Fail", "Ignore"], errors);
@@ -45,7 +45,7 @@ fn validate_webhook(hook: &Node<'_>, mutating: bool, errors: &mut ErrorList) {
         hook.invalid("timeoutSeconds", "the timeout value must be between 1 and 30 seconds", errors);
     }
     for key in ["namespaceSelector", "objectSelector"] {
-        hook.selector(key, errors);
+        hook.validate_selector(key, errors);
     }
     if mutating {
         hook.one_of("reinvocationPolicy", &["IfNeeded", "Never"], errors);
@@ -72,7 +72,7 @@ fn validate_qualified_name(at: &Path, name: &str, errors: &mut ErrorList) {
     }
 }
 
-fn validate_review_versions(versions: &Node<'_>, errors: &mut ErrorList) {
+fn validate_review_versions(versions: &JsonField<'_>, errors: &mut ErrorList) {
     let items = versions.items();
     if items.is_empty() {
         errors.push(field::required(&versions.path, "must specify one of v1, v1beta1"));
@@ -86,7 +86,7 @@ fn validate_review_versions(versions: &Node<'_>, errors: &mut ErrorList) {
             continue;
         }
         seen.insert(text);
-        version.check_as_name(names::is_dns1035_label, errors);
+        version.validate_value(names::is_dns1035_label, errors);
     }
     if !seen.iter().any(|v| REVIEW_VERSIONS.contains(v)) {
         errors.push(field::invalid(&versions.path, versions.value, "must include at least one of v1, v1beta1"));
@@ -94,7 +94,7 @@ fn validate_review_versions(versions: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates the URL of a webhook outside the cluster.
-pub(crate) fn webhook_url(url: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn webhook_url(url: &JsonField<'_>, errors: &mut ErrorList) {
     let text = url.text();
     let (scheme, rest) = text.split_once("://").unwrap_or(("", ""));
     let (rest, fragment) = rest.split_once('#').unwrap_or((rest, ""));
@@ -114,7 +114,7 @@ pub(crate) fn webhook_url(url: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates the port of a Service that the API server calls.
-pub(crate) fn service_port(service: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn service_port(service: &JsonField<'_>, errors: &mut ErrorList) {
     let messages = names::is_port_number(service.int("port"));
     if !messages.is_empty() {
         let detail = format!("port is not valid: {}", messages.join(", "));
@@ -123,7 +123,7 @@ pub(crate) fn service_port(service: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates a webhook's Service reference.
-pub(crate) fn webhook_service(service: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn webhook_service(service: &JsonField<'_>, errors: &mut ErrorList) {
     service.required("name", errors);
     service.required("namespace", errors);
     service_port(service, errors);
@@ -151,7 +151,7 @@ pub(crate) fn webhook_service(service: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_match_conditions(conditions: &Node<'_>, has_params: bool, errors: &mut ErrorList) {
+fn validate_match_conditions(conditions: &JsonField<'_>, has_params: bool, errors: &mut ErrorList) {
     let items = conditions.items();
     let env = (!items.is_empty()).then(|| Environment::new(has_params).with_authorizer());
     if items.len() > MAX_CONDITIONS {
@@ -176,7 +176,7 @@ fn validate_match_conditions(conditions: &Node<'_>, has_params: bool, errors: &m
     }
 }
 
-fn validate_rule(rule: &Node<'_>, errors: &mut ErrorList) {
+fn validate_rule(rule: &JsonField<'_>, errors: &mut ErrorList) {
     rule.required("operations", errors);
     validate_wildcard(rule, "operations", "operations", errors);
     for operation in rule.list("operations").iter().filter(|o| !OPERATIONS.contains(&o.text())) {
@@ -194,14 +194,14 @@ fn validate_rule(rule: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// A `*` matches everything, so it must be the only entry.
-fn validate_wildcard(rule: &Node<'_>, key: &str, noun: &str, errors: &mut ErrorList) {
+fn validate_wildcard(rule: &JsonField<'_>, key: &str, noun: &str, errors: &mut ErrorList) {
     let list = rule.list(key);
     if list.len() > 1 && list.iter().any(|item| item.text() == "*") {
         rule.invalid(key, format!("if '*' is present, must not specify other {noun}"), errors);
     }
 }
 
-fn validate_resources(rule: &Node<'_>, errors: &mut ErrorList) {
+fn validate_resources(rule: &JsonField<'_>, errors: &mut ErrorList) {
     rule.required("resources", errors);
     let items = rule.list("resources");
     let (mut with_any_subresource, mut with_any_resource) = (Vec::new(), Vec::new());
@@ -242,7 +242,7 @@ fn validate_resources(rule: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates the match criteria of a policy or binding.
-pub(super) fn match_resources(criteria: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn match_resources(criteria: &JsonField<'_>, errors: &mut ErrorList) {
     if criteria.has("matchPolicy") {
         criteria.one_of("matchPolicy", &["Equivalent", "Exact"], errors);
     } else {
@@ -250,7 +250,7 @@ pub(super) fn match_resources(criteria: &Node<'_>, errors: &mut ErrorList) {
     }
     for key in ["namespaceSelector", "objectSelector"] {
         if criteria.has(key) {
-            criteria.selector(key, errors);
+            criteria.validate_selector(key, errors);
         } else {
             errors.push(field::required(&criteria.path.child(key), ""));
         }
@@ -259,7 +259,7 @@ pub(super) fn match_resources(criteria: &Node<'_>, errors: &mut ErrorList) {
         for rule in criteria.list(list) {
             let mut seen = HashSet::new();
             for name in rule.list("resourceNames") {
-                name.check_as_name(names::is_path_segment, errors);
+                name.validate_value(names::is_path_segment, errors);
                 if seen.contains(&name.text()) {
                     errors.push(field::duplicate(&name.path, name.text()));
                 }
@@ -271,7 +271,7 @@ pub(super) fn match_resources(criteria: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// A mutating policy may not match DELETE.
-pub(super) fn mutating_operations(criteria: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn mutating_operations(criteria: &JsonField<'_>, errors: &mut ErrorList) {
     let at = criteria.path.child("resourceRules").child("operations");
     for rule in criteria.list("resourceRules") {
         for operation in rule.list("operations").iter().filter(|o| !MUTATING_OPERATIONS.contains(&o.text())) {
@@ -282,7 +282,7 @@ pub(super) fn mutating_operations(criteria: &Node<'_>, errors: &mut ErrorList) {
 
 /// Validates the fields common to both policy kinds. Returns the CEL environment for the policy's validations or
 /// mutations.
-pub(super) fn policy(spec: &Node<'_>, mutating: bool, errors: &mut ErrorList) -> Environment {
+pub(super) fn policy(spec: &JsonField<'_>, mutating: bool, errors: &mut ErrorList) -> Environment {
     if spec.has("failurePolicy") {
         spec.one_of("failurePolicy", &["Fail", "Ignore"], errors);
     } else {
@@ -322,7 +322,7 @@ pub(super) fn policy(spec: &Node<'_>, mutating: bool, errors: &mut ErrorList) ->
 
 /// Requires an expression with one of the `expected` types, and returns its type.
 pub(super) fn expression(
-    parent: &Node<'_>,
+    parent: &JsonField<'_>,
     key: &str,
     env: &Environment,
     expected: &[Type],
@@ -347,7 +347,7 @@ fn is_identifier(name: &str) -> bool {
     names::is_c_identifier(name).is_empty() && !is_keyword(name)
 }
 
-fn validate_param_kind(kind: &Node<'_>, errors: &mut ErrorList) {
+fn validate_param_kind(kind: &JsonField<'_>, errors: &mut ErrorList) {
     if kind.required("apiVersion", errors) {
         let at = kind.path.child("apiVersion");
         let text = kind.str("apiVersion");
@@ -380,7 +380,7 @@ fn validate_param_kind(kind: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates the fields common to both binding kinds.
-pub(super) fn binding(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn binding(spec: &JsonField<'_>, errors: &mut ErrorList) {
     spec.required_name("policyName", names::is_dns1123_subdomain, errors);
     if let Some(reference) = spec.get_opt("paramRef") {
         validate_param_ref(&reference, errors);
@@ -390,14 +390,14 @@ pub(super) fn binding(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_param_ref(reference: &Node<'_>, errors: &mut ErrorList) {
+fn validate_param_ref(reference: &JsonField<'_>, errors: &mut ErrorList) {
     const EXCLUSIVE: &str = "name and selector are mutually exclusive";
     let has_name = !reference.is_empty("name");
     if has_name {
-        reference.check_name("name", names::is_path_segment, errors);
+        reference.validate_name("name", names::is_path_segment, errors);
     }
     if reference.has("selector") {
-        reference.selector("selector", errors);
+        reference.validate_selector("selector", errors);
         if has_name {
             errors.push(field::forbidden(&reference.path.child("name"), EXCLUSIVE));
             errors.push(field::forbidden(&reference.path.child("selector"), EXCLUSIVE));

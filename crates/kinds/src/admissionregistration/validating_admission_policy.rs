@@ -9,7 +9,7 @@ use trireme_machinery::meta;
 use trireme_machinery::names;
 
 use super::validate::expression;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::conditions;
 use crate::definition::Definition;
 use crate::rules::NameRule;
@@ -24,11 +24,11 @@ pub(crate) fn definition() -> Definition {
         .name_rule(NameRule::Configuration)
         .cluster_scoped()
         .category("api-extensions")
-        .generation()
+        .tracks_generation()
         .status(Strategy::with_validation(validate_status).resets(&["metadata"]))
-        .conditional_update()
+        .requires_resource_version()
         .table(TABLE)
-        .check(validate)
+        .validator(validate)
 }
 
 /// The columns of `kubectl get`.
@@ -62,7 +62,7 @@ const MAX_AUDIT_ANNOTATIONS: usize = 20;
 const MAX_AUDIT_VALUE_BYTES: usize = 5 * 1024;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     let env = super::validate::policy(&spec, false, errors);
     if spec.is_empty("validations") && spec.is_empty("auditAnnotations") {
         for key in ["validations", "auditAnnotations"] {
@@ -113,7 +113,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 }
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    let status = Node::field(new, "status");
+    let status = JsonField::field(new, "status");
     for warning in status.get("typeChecking").list("expressionWarnings") {
         warning.required("warning", errors);
         if warning.str("fieldRef").trim().is_empty() {

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use crate::check::Node;
+use crate::check::JsonField;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 
@@ -23,10 +23,10 @@ pub(crate) fn definition() -> Definition {
     .name_rule(NameRule::Configuration)
     .cluster_scoped()
     .category("api-extensions")
-    .generation()
-    .conditional_update()
+    .tracks_generation()
+    .requires_resource_version()
     .table(TABLE)
-    .check(validate)
+    .validator(validate)
 }
 
 /// The columns of `kubectl get`.
@@ -60,7 +60,7 @@ pub(crate) fn param_ref(binding: &Value) -> String {
 const ACTIONS: &[&str] = &["Audit", "Deny", "Warn"];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     super::validate::binding(&spec, errors);
     let mut seen = HashSet::new();
     for action in spec.list("validationActions") {

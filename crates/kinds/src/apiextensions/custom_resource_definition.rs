@@ -7,13 +7,13 @@ use trireme_machinery::{conditions, meta, time};
 
 use super::props::Props;
 use super::{formats, validate};
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
 
 /// The finalizer that blocks the deletion of a CRD until its custom resources are deleted.
-pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
+pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -23,10 +23,10 @@ pub(crate) fn definition() -> Definition {
         .cluster_scoped()
         .short_names(&["crd", "crds"])
         .category("api-extensions")
-        .stored_at("apiextensions.k8s.io/customresourcedefinitions")
-        .generation()
-        .status(Strategy::with_validation(validate::update_status))
-        .conditional_update()
+        .storage_prefix("apiextensions.k8s.io/customresourcedefinitions")
+        .tracks_generation()
+        .status(Strategy::with_validation(validate::status_update))
+        .requires_resource_version()
         .hooks(CustomResourceDefinition)
 }
 
@@ -45,7 +45,7 @@ impl Hooks for CustomResourceDefinition {
     fn prepare_termination(&self, new: &mut Value, old: &Value, now: Timestamp) {
         // Upstream ignores the propagation policy here.
         meta::set_finalizers(new, meta::finalizers(old));
-        meta::add_finalizer(new, CLEANUP);
+        meta::add_finalizer(new, CLEANUP_FINALIZER);
         let message = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
         conditions::set(new, "Terminating", true, "InstanceDeletionPending", message, &time::format(now));
     }
@@ -70,7 +70,7 @@ impl Hooks for CustomResourceDefinition {
 
 /// Adds the storage version to the stored versions.
 fn record_stored_version(definition: &mut Value) {
-    let versions = Node::field(definition, "spec").list("versions");
+    let versions = JsonField::field(definition, "spec").list("versions");
     let Some(storage) = versions.iter().find(|version| version.is_true("storage")).map(|version| version.str("name"))
     else {
         return;
@@ -85,8 +85,8 @@ fn record_stored_version(definition: &mut Value) {
 
 /// Warnings about schema settings that have no effect, or not the expected one.
 fn schema_warnings(definition: &Value) -> Vec<String> {
-    let versions = Node::field(definition, "spec").list("versions");
-    let schema = |version: &Node<'_>| version.get("schema").get("openAPIV3Schema").value.clone();
+    let versions = JsonField::field(definition, "spec").list("versions");
+    let schema = |version: &JsonField<'_>| version.get("schema").get("openAPIV3Schema").value.clone();
     let mut schemas: Vec<Value> = versions.iter().map(schema).collect();
     schemas.dedup();
     let (mut format_warnings, mut set_warnings) = (Vec::new(), Vec::new());
@@ -108,3 +108,9 @@ fn schema_warnings(definition: &Value) -> Vec<String> {
     set_warnings.dedup();
     format_warnings.into_iter().chain(set_warnings).collect()
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `CLEANUP_FINALIZER`")]
+pub const CLEANUP: &str = CLEANUP_FINALIZER;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::{Object, ensure, set_if_absent, set_if_empty, text};
+use crate::defaults::{Object, ensure_object, set_if_absent, set_if_empty, text};
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
@@ -12,9 +12,9 @@ pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
 ];
 
 fn definition(definition: &mut Object) {
-    let Some(spec) = ensure(definition, "spec") else { return };
+    let Some(spec) = ensure_object(definition, "spec") else { return };
     set_if_absent(spec, "conversion", json!({"strategy": "None"}));
-    if let Some(names) = ensure(spec, "names") {
+    if let Some(names) = ensure_object(spec, "names") {
         let kind = text(names, "kind").to_owned();
         if !kind.is_empty() {
             set_if_empty(names, "singular", kind.to_lowercase());
@@ -26,7 +26,7 @@ fn definition(definition: &mut Object) {
         .and_then(Value::as_array)
         .and_then(|vs| vs.iter().find(|v| v["storage"] == true))
         .map(|v| v["name"].clone());
-    if let (Some(storage_version), Some(status)) = (storage_version, ensure(definition, "status")) {
+    if let (Some(storage_version), Some(status)) = (storage_version, ensure_object(definition, "status")) {
         set_if_empty(status, "storedVersions", json!([storage_version]));
     }
 }

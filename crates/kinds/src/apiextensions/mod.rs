@@ -24,7 +24,7 @@ mod validate;
 pub(crate) mod values;
 
 pub(crate) use cel::Rules;
-pub use custom_resource_definition::CLEANUP;
+pub use custom_resource_definition::CLEANUP_FINALIZER;
 pub(crate) use defaults::DEFAULTS;
 pub(crate) use props::{Additional, Child, Props, Rule};
 pub use status::compute_status;
@@ -41,3 +41,6 @@ pub(crate) fn definitions() -> Vec<Definition> {
 
 #[allow(deprecated)]
 pub use status::settle;
+
+#[allow(deprecated)]
+pub use custom_resource_definition::CLEANUP;

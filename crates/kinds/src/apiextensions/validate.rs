@@ -15,7 +15,7 @@ use trireme_machinery::names;
 use super::props::Props;
 use super::{approval, ca_bundle, default_values, rules, schema, structural};
 use crate::admissionregistration::validate::{webhook_service, webhook_url};
-use crate::check::{Node, go_json_object, immutable};
+use crate::check::{JsonField, go_json_object, validate_immutable};
 
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
 const COLUMN_FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
@@ -28,29 +28,29 @@ const REVIEW_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 /// Validates a new definition.
 pub(super) fn create(definition: &Value, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     validate_name(definition, errors);
-    spec(&Node::field(definition, "spec"), interrupt, errors);
+    spec(&JsonField::field(definition, "spec"), interrupt, errors);
     validate_status(definition, errors);
     errors.extend(approval::validate(definition, None));
 }
 
 /// Validates an update.
 pub(super) fn update(new: &Value, old: &Value, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
-    let (new_spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
+    let (new_spec, old_spec) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
     spec(&new_spec, interrupt, errors);
     if is_established(old) {
-        immutable(&new_spec, &old_spec, "scope", errors);
-        immutable(&new_spec.get("names"), &old_spec.get("names"), "kind", errors);
+        validate_immutable(&new_spec, &old_spec, "scope", errors);
+        validate_immutable(&new_spec.get("names"), &old_spec.get("names"), "kind", errors);
         errors.extend(ca_bundle::validate(new).filter(|_| ca_bundle::validate(old).is_none()));
     }
-    immutable(&new_spec, &old_spec, "group", errors);
-    immutable(&new_spec.get("names"), &old_spec.get("names"), "plural", errors);
+    validate_immutable(&new_spec, &old_spec, "group", errors);
+    validate_immutable(&new_spec.get("names"), &old_spec.get("names"), "plural", errors);
     validate_status(new, errors);
     errors.extend(approval::validate(new, Some(old)));
 }
 
 /// Validates a status update. As in upstream, `storedVersions` is not validated here.
-pub(super) fn update_status(definition: &Value, _: &Value, errors: &mut ErrorList) {
-    validate_names(&Node::field(definition, "status").get("acceptedNames"), errors);
+pub(super) fn status_update(definition: &Value, _: &Value, errors: &mut ErrorList) {
+    validate_names(&JsonField::field(definition, "status").get("acceptedNames"), errors);
 }
 
 /// Whether a definition has the `Established` condition.
@@ -61,9 +61,9 @@ pub fn is_established(definition: &Value) -> bool {
 
 /// A definition must be named after its resource.
 fn validate_name(definition: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(definition, "spec");
+    let spec = JsonField::field(definition, "spec");
     let expected = format!("{}.{}", spec.get("names").str("plural"), spec.str("group"));
-    let metadata = Node::field(definition, "metadata");
+    let metadata = JsonField::field(definition, "metadata");
     for key in ["name", "generateName"] {
         let name = metadata.str(key);
         if !name.is_empty() && name != expected {
@@ -73,7 +73,7 @@ fn validate_name(definition: &Value, errors: &mut ErrorList) {
     }
 }
 
-fn spec(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
+fn spec(spec: &JsonField<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     let group = spec.get("group");
     if spec.required("group", errors) {
         let messages = names::is_dns1123_subdomain(group.text());
@@ -98,17 +98,17 @@ fn spec(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) 
     }
 }
 
-fn validate_label(node: &Node<'_>, errors: &mut ErrorList) {
+fn validate_label(node: &JsonField<'_>, errors: &mut ErrorList) {
     let messages = names::is_dns1035_label(node.text());
     if !messages.is_empty() {
         errors.push(field::invalid(&node.path, node.text(), messages.join(",")));
     }
 }
 
-fn validate_versions(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
+fn validate_versions(spec: &JsonField<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     let versions = spec.list("versions");
     if let Some(first) = versions.first().filter(|first| !first.is_empty("name")) {
-        validate_label(&Node { value: first.get("name").value, path: spec.path.child("version") }, errors);
+        validate_label(&JsonField { value: first.get("name").value, path: spec.path.child("version") }, errors);
     }
     for version in &versions {
         if !version.get("schema").has("openAPIV3Schema") {
@@ -123,7 +123,7 @@ fn validate_versions(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mu
             field::invalid(&at, spec.get("versions").value, detail).with_formatted_value(go_format(spec, &versions)),
         );
     };
-    let name = |version: &Node<'_>| version.str("name").to_owned();
+    let name = |version: &JsonField<'_>| version.str("name").to_owned();
     if versions
         .iter()
         .enumerate()
@@ -156,28 +156,28 @@ const PARTS: [(&str, &str, CheckPart); 3] = [
 
 /// A part of a version, with that version.
 struct Part<'a> {
-    node: Node<'a>,
-    version: Node<'a>,
+    node: JsonField<'a>,
+    version: JsonField<'a>,
 }
 
 /// Returns the part `key` of each version, or a single hoisted part if all versions have the same value.
-fn hoisted_parts<'a>(spec: &Node<'a>, versions: &[Node<'a>], key: &str, hoisted_key: &str) -> Vec<Part<'a>> {
-    let part = |version: &Node<'a>| Part { node: version.get(key), version: version.clone() };
+fn hoisted_parts<'a>(spec: &JsonField<'a>, versions: &[JsonField<'a>], key: &str, hoisted_key: &str) -> Vec<Part<'a>> {
+    let part = |version: &JsonField<'a>| Part { node: version.get(key), version: version.clone() };
     let Some(first) = versions.first().map(part) else { return Vec::new() };
     if versions.iter().all(|version| version.get(key).value == first.node.value) {
-        let node = Node { path: spec.path.child(hoisted_key), ..first.node };
+        let node = JsonField { path: spec.path.child(hoisted_key), ..first.node };
         return vec![Part { node, ..first }];
     }
     versions.iter().map(part).collect()
 }
 
 /// The versions as upstream prints them, with shared parts hoisted out.
-fn go_format(spec: &Node<'_>, versions: &[Node<'_>]) -> String {
+fn go_format(spec: &JsonField<'_>, versions: &[JsonField<'_>]) -> String {
     if versions.is_empty() {
         return "null".to_owned();
     }
-    let json = |version: &Node<'_>, key: &str| go::json(version.get(key).value);
-    let format_version = |version: &Node<'_>| {
+    let json = |version: &JsonField<'_>, key: &str| go::json(version.get(key).value);
+    let format_version = |version: &JsonField<'_>| {
         let per_version = |key: &str, hoisted_key: &str| {
             let is_shared = hoisted_parts(spec, versions, key, hoisted_key).len() == 1;
             if is_shared { "null".to_owned() } else { json(version, key) }
@@ -197,7 +197,7 @@ fn go_format(spec: &Node<'_>, versions: &[Node<'_>]) -> String {
     format!("[{}]", versions.iter().map(format_version).collect::<Vec<_>>().join(","))
 }
 
-fn validate_deprecation(version: &Node<'_>, errors: &mut ErrorList) {
+fn validate_deprecation(version: &JsonField<'_>, errors: &mut ErrorList) {
     let Some(warning) = version.get_opt("deprecationWarning") else { return };
     let text = warning.text();
     let mut reject = |detail: String| errors.push(field::invalid(&warning.path, text, detail));
@@ -249,7 +249,7 @@ fn validate_schema(part: &Part<'_>, interrupt: Option<&Interrupt>, errors: &mut 
 
 /// The status subresource is validated against its own schema, so the root may not have validations that would affect
 /// it.
-fn validate_root_with_status(root: &Node<'_>, errors: &mut ErrorList) {
+fn validate_root_with_status(root: &JsonField<'_>, errors: &mut ErrorList) {
     const ALLOWED: &str = "Description Type Format Title Maximum ExclusiveMaximum Minimum ExclusiveMinimum MaxLength \
                            MinLength Pattern MaxItems MinItems UniqueItems MultipleOf Required Items Properties \
                            ExternalDocs Example XPreserveUnknownFields XValidations";
@@ -269,7 +269,7 @@ fn validate_root_with_status(root: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_json_path(node: &Node<'_>, prefixes: &[&str], errors: &mut ErrorList) {
+fn validate_json_path(node: &JsonField<'_>, prefixes: &[&str], errors: &mut ErrorList) {
     let text = node.text();
     if !text.starts_with('.') {
         errors.push(field::invalid(&node.path, text, "must be a simple json path starting with ."));
@@ -308,7 +308,7 @@ fn validate_columns(part: &Part<'_>, errors: &mut ErrorList) {
         if column.is_empty("jsonPath") {
             errors.push(field::required(&at, ""));
         } else {
-            validate_json_path(&Node { value: column.get("jsonPath").value, path: at }, &[], errors);
+            validate_json_path(&JsonField { value: column.get("jsonPath").value, path: at }, &[], errors);
         }
     }
 }
@@ -353,7 +353,7 @@ fn validate_selectable_fields(part: &Part<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_names(crd_names: &Node<'_>, errors: &mut ErrorList) {
+fn validate_names(crd_names: &JsonField<'_>, errors: &mut ErrorList) {
     for key in ["plural", "singular"] {
         if !crd_names.is_empty(key) {
             validate_label(&crd_names.get(key), errors);
@@ -374,14 +374,15 @@ fn validate_names(crd_names: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn conversion(conversion: &Node<'_>, errors: &mut ErrorList) {
+fn conversion(conversion: &JsonField<'_>, errors: &mut ErrorList) {
     if conversion.value.is_null() {
         return;
     }
     conversion.required_one_of("strategy", &["None", "Webhook"], errors);
     let webhook = conversion.get("webhook");
     // Upstream reports these two fields without the enclosing webhook in their path.
-    let flattened = |key: &str, name: &str| Node { value: webhook.get(key).value, path: conversion.path.child(name) };
+    let flattened =
+        |key: &str, name: &str| JsonField { value: webhook.get(key).value, path: conversion.path.child(name) };
     let client_config = flattened("clientConfig", "webhookClientConfig");
     let review_versions = flattened("conversionReviewVersions", "conversionReviewVersions");
     if conversion.str("strategy") != "Webhook" {
@@ -410,7 +411,7 @@ fn conversion(conversion: &Node<'_>, errors: &mut ErrorList) {
         if versions.iter().take(index).any(|other| other.value == version.value) {
             errors.push(field::invalid(&version.path, version.text(), "duplicate version"));
         } else {
-            version.check_as_name(names::is_dns1035_label, errors);
+            version.validate_value(names::is_dns1035_label, errors);
         }
     }
     if !versions.iter().any(|version| REVIEW_VERSIONS.contains(&version.text())) {
@@ -421,15 +422,15 @@ fn conversion(conversion: &Node<'_>, errors: &mut ErrorList) {
 
 /// Validates a definition's status.
 fn validate_status(definition: &Value, errors: &mut ErrorList) {
-    let status = Node::field(definition, "status");
+    let status = JsonField::field(definition, "status");
     validate_names(&status.get("acceptedNames"), errors);
     let (stored, at) = (status.list("storedVersions"), status.path.child("storedVersions"));
     let value = status.get("storedVersions").value;
     if stored.is_empty() {
         return errors.push(field::invalid(&at, value, "must have at least one stored version"));
     }
-    let versions = Node::field(definition, "spec").list("versions");
-    let has = |list: &[Node<'_>], name: &str| list.iter().any(|stored| stored.text() == name);
+    let versions = JsonField::field(definition, "spec").list("versions");
+    let has = |list: &[JsonField<'_>], name: &str| list.iter().any(|stored| stored.text() == name);
     for version in versions.iter().filter(|version| version.is_true("storage") && !has(&stored, version.str("name"))) {
         errors.push(field::invalid(&at, value, format!("must have the storage version {}", version.str("name"))));
     }

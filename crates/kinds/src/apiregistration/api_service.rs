@@ -1,7 +1,7 @@
 //! APIService (v1 of apiregistration.k8s.io).
 
 use crate::admissionregistration::validate::service_port;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::json;
@@ -21,9 +21,9 @@ pub(crate) fn definition() -> Definition {
         .name_rule(NameRule::PathSegment)
         .cluster_scoped()
         .category("api-extensions")
-        .stored_at("apiregistration.k8s.io/apiservices")
+        .storage_prefix("apiregistration.k8s.io/apiservices")
         .status(Strategy::with_validation(validate_status).resets(&["metadata"]))
-        .conditional_update()
+        .requires_resource_version()
         .hooks(ApiService)
 }
 
@@ -85,9 +85,9 @@ const MAX_GROUP_PRIORITY: i64 = 20_000;
 const MAX_VERSION_PRIORITY: i64 = 1000;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     let (group, version) = (spec.str("group"), spec.str("version"));
-    let metadata = Node::field(obj, "metadata");
+    let metadata = JsonField::field(obj, "metadata");
     for key in ["generateName", "name"] {
         let (name, expected) = (metadata.str(key), format!("{version}.{group}"));
         if !name.is_empty() && names::is_path_segment(name).is_empty() && name != expected {
@@ -99,9 +99,9 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
             spec.required_with_detail("group", "only v1 may have an empty group and it better be legacy kube", errors);
         }
     } else {
-        spec.check_name("group", names::is_dns1123_subdomain, errors);
+        spec.validate_name("group", names::is_dns1123_subdomain, errors);
     }
-    spec.check_name("version", names::is_dns1035_label, errors);
+    spec.validate_name("version", names::is_dns1035_label, errors);
     for (key, max) in [("groupPriorityMinimum", MAX_GROUP_PRIORITY), ("versionPriority", MAX_VERSION_PRIORITY)] {
         let priority = spec.int(key);
         if !(1..=max).contains(&priority) {
@@ -130,8 +130,8 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 }
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    for condition in Node::field(new, "status").list("conditions") {
-        condition.always_one_of("status", &["True", "False", "Unknown"], errors);
+    for condition in JsonField::field(new, "status").list("conditions") {
+        condition.one_of_even_if_empty("status", &["True", "False", "Unknown"], errors);
     }
 }
 

@@ -1,6 +1,6 @@
 //! ControllerRevision (v1 of apps).
 
-use crate::check::{Node, immutable};
+use crate::check::{JsonField, validate_immutable};
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::gvk::GroupVersionKind;
@@ -15,8 +15,8 @@ use crate::table::{AGE, NAME, TableColumn, column, field, literal};
 pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "ControllerRevision", "controllerrevisions")
         .table(TABLE)
-        .check(validate)
-        .check_update(validate_update)
+        .validator(validate)
+        .update_validator(validate_update)
 }
 
 /// The columns of `kubectl get`.
@@ -39,8 +39,8 @@ fn controller(revision: &Value) -> String {
 }
 
 fn validate(revision: &Value, errors: &mut ErrorList) {
-    let root = Node::root(revision);
-    root.nonnegative("revision", errors);
+    let root = JsonField::root(revision);
+    root.validate_nonnegative("revision", errors);
     match root.get("data").value {
         Value::Null => errors.push(field::required(&Path::new("data"), "data is mandatory")),
         Value::Object(_) => {}
@@ -49,7 +49,7 @@ fn validate(revision: &Value, errors: &mut ErrorList) {
 }
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let (new, old) = (Node::root(new), Node::root(old));
-    new.nonnegative("revision", errors);
-    immutable(&new, &old, "data", errors);
+    let (new, old) = (JsonField::root(new), JsonField::root(old));
+    new.validate_nonnegative("revision", errors);
+    validate_immutable(&new, &old, "data", errors);
 }

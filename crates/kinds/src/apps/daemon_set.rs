@@ -1,7 +1,7 @@
 //! DaemonSet (v1 of apps).
 
 use crate::cells;
-use crate::check::{Node, immutable};
+use crate::check::{JsonField, validate_immutable};
 use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
@@ -18,7 +18,7 @@ pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "DaemonSet", "daemonsets")
         .short_names(&["ds"])
         .category("all")
-        .generation()
+        .tracks_generation()
         .status(Strategy::with_validation(validate_status))
         .hooks(DaemonSet)
 }
@@ -66,8 +66,8 @@ impl Hooks for DaemonSet {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        let (new, old) = (Node::field(new, "spec"), Node::field(old, "spec"));
-        immutable(&new, &old, "selector", &mut errors);
+        let (new, old) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
+        validate_immutable(&new, &old, "selector", &mut errors);
         errors
     }
 }
@@ -94,7 +94,7 @@ static TABLE: &[TableColumn] = &[
         cells::labels(o, "spec.template.spec.nodeSelector")
     }),
     AGE,
-    containers(|o, _| cells::names(o, "spec.template.spec.containers")),
+    containers(|o, _| cells::container_names(o, "spec.template.spec.containers")),
     images(|o, _| cells::images(o, "spec.template.spec.containers")),
     wide("Selector", "string", field("apps.v1.DaemonSetSpec", "selector"), |o, _| cells::selector(o, "spec.selector")),
 ];
@@ -103,8 +103,8 @@ static TABLE: &[TableColumn] = &[
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 fn validate(set: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(set, "spec");
-    spec.selector("selector", errors);
+    let spec = JsonField::field(set, "spec");
+    spec.validate_selector("selector", errors);
     workload::validate_template_labels(&spec, true, None, errors);
     if let Some(selector) = spec.get_opt("selector")
         && selector.is_empty("matchLabels")
@@ -114,12 +114,12 @@ fn validate(set: &Value, errors: &mut ErrorList) {
     }
     workload::validate_template(&spec, errors);
     workload::validate_restart_policy_always(&spec.get("template"), "DaemonSet", errors);
-    spec.nonnegative("minReadySeconds", errors);
+    spec.validate_nonnegative("minReadySeconds", errors);
     strategy(&spec.get("updateStrategy"), errors);
-    spec.nonnegative("revisionHistoryLimit", errors);
+    spec.validate_nonnegative("revisionHistoryLimit", errors);
 }
 
-fn strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
+fn strategy(strategy: &JsonField<'_>, errors: &mut ErrorList) {
     match strategy.str("type") {
         "OnDelete" => {}
         "RollingUpdate" => {
@@ -140,7 +140,7 @@ fn strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
 }
 
 fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let status = Node::field(new, "status");
+    let status = JsonField::field(new, "status");
     for key in [
         "currentNumberScheduled",
         "numberMisscheduled",
@@ -152,7 +152,7 @@ fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
         "numberUnavailable",
         "collisionCount",
     ] {
-        status.nonnegative(key, errors);
+        status.validate_nonnegative(key, errors);
     }
     workload::validate_collision_count(new, old, errors);
 }

@@ -1,6 +1,6 @@
 //! Deployment (v1 of apps).
 
-use crate::check::{Node, immutable};
+use crate::check::{JsonField, validate_immutable};
 use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
@@ -16,7 +16,7 @@ pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "Deployment", "deployments")
         .short_names(&["deploy"])
         .category("all")
-        .generation()
+        .tracks_generation()
         .scale()
         .status(Strategy::with_validation(validate_status).resets(&["metadata", "labels"]))
         .hooks(Deployment)
@@ -48,8 +48,8 @@ impl Hooks for Deployment {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        let (new, old) = (Node::field(new, "spec"), Node::field(old, "spec"));
-        immutable(&new, &old, "selector", &mut errors);
+        let (new, old) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
+        validate_immutable(&new, &old, "selector", &mut errors);
         errors
     }
 }
@@ -67,28 +67,28 @@ static TABLE: &[TableColumn] = &[
         cells::number(o, "status.availableReplicas")
     }),
     AGE,
-    containers(|o, _| cells::names(o, "spec.template.spec.containers")),
+    containers(|o, _| cells::container_names(o, "spec.template.spec.containers")),
     images(|o, _| cells::images(o, "spec.template.spec.containers")),
     wide("Selector", "string", field("apps.v1.DeploymentSpec", "selector"), |o, _| cells::selector(o, "spec.selector")),
 ];
 
 fn validate(deployment: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(deployment, "spec");
-    spec.nonnegative("replicas", errors);
+    let spec = JsonField::field(deployment, "spec");
+    spec.validate_nonnegative("replicas", errors);
     workload::validate_selector(&spec, "deployment", errors);
     workload::validate_template_labels(&spec, false, Some("invalid label selector"), errors);
     workload::validate_template(&spec, errors);
     workload::validate_restart_policy_always(&spec.get("template"), "ReplicaSet", errors);
     validate_strategy(&spec.get("strategy"), errors);
     for key in ["minReadySeconds", "revisionHistoryLimit", "progressDeadlineSeconds"] {
-        spec.nonnegative(key, errors);
+        spec.validate_nonnegative(key, errors);
     }
     if spec.opt_int("progressDeadlineSeconds").is_some_and(|deadline| deadline <= spec.int("minReadySeconds")) {
         spec.invalid("progressDeadlineSeconds", "must be greater than minReadySeconds", errors);
     }
 }
 
-fn validate_strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
+fn validate_strategy(strategy: &JsonField<'_>, errors: &mut ErrorList) {
     match strategy.str("type") {
         "Recreate" => {
             strategy.forbidden("rollingUpdate", "may not be specified when strategy `type` is 'Recreate'", errors)

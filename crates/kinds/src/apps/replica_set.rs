@@ -1,7 +1,7 @@
 //! ReplicaSet (v1 of apps).
 
 use crate::cells;
-use crate::check::{Node, immutable};
+use crate::check::{JsonField, validate_immutable};
 use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
@@ -16,7 +16,7 @@ pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "ReplicaSet", "replicasets")
         .short_names(&["rs"])
         .category("all")
-        .generation()
+        .tracks_generation()
         .scale()
         .status(Strategy::with_validation(workload::validate_replicas_status))
         .hooks(ReplicaSet)
@@ -47,8 +47,8 @@ impl Hooks for ReplicaSet {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        let (new, old) = (Node::field(new, "spec"), Node::field(old, "spec"));
-        immutable(&new, &old, "selector", &mut errors);
+        let (new, old) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
+        validate_immutable(&new, &old, "selector", &mut errors);
         errors
     }
 }
@@ -64,15 +64,15 @@ static TABLE: &[TableColumn] = &[
         cells::number(o, "status.readyReplicas")
     }),
     AGE,
-    containers(|o, _| cells::names(o, "spec.template.spec.containers")),
+    containers(|o, _| cells::container_names(o, "spec.template.spec.containers")),
     images(|o, _| cells::images(o, "spec.template.spec.containers")),
     wide("Selector", "string", field("apps.v1.ReplicaSetSpec", "selector"), |o, _| cells::selector(o, "spec.selector")),
 ];
 
 fn validate(set: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(set, "spec");
-    spec.nonnegative("replicas", errors);
-    spec.nonnegative("minReadySeconds", errors);
+    let spec = JsonField::field(set, "spec");
+    spec.validate_nonnegative("replicas", errors);
+    spec.validate_nonnegative("minReadySeconds", errors);
     workload::validate_selector(&spec, "deployment", errors);
     workload::validate_template_labels(&spec, false, Some("invalid label selector"), errors);
     workload::validate_template(&spec, errors);

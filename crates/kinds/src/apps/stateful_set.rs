@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::check::{NOT_NEGATIVE, Node, immutable};
+use crate::check::{JsonField, NOT_NEGATIVE, validate_immutable};
 use crate::core::storage_warnings;
 use crate::core::{pod_spec, pod_warnings};
 use crate::definition::Definition;
@@ -22,7 +22,7 @@ pub(crate) fn definition() -> Definition {
         .short_names(&["sts"])
         .category("all")
         .name_rule(NameRule::Label)
-        .generation()
+        .tracks_generation()
         .scale()
         .status(Strategy::with_validation(validate_status))
         .hooks(StatefulSet)
@@ -38,10 +38,10 @@ impl Hooks for StatefulSet {
 
     fn warnings(&self, set: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
         let mut warnings = pod_warnings::for_workload(set, old, &["spec", "template"]);
-        for claim in Node::field(set, "spec").list("volumeClaimTemplates") {
+        for claim in JsonField::field(set, "spec").list("volumeClaimTemplates") {
             // These are the paths that upstream reports.
             let path = if old.is_some() { claim.path.child("Spec") } else { claim.path };
-            warnings.extend(storage_warnings::for_claim_spec(&Node { value: &claim.value["spec"], path }));
+            warnings.extend(storage_warnings::for_claim_spec(&JsonField { value: &claim.value["spec"], path }));
         }
         if json::int(set, "spec.revisionHistoryLimit") < 0 {
             let detail = "a negative value retains all historical revisions; a value >= 0 is recommended";
@@ -54,12 +54,12 @@ impl Hooks for StatefulSet {
         let mut errors = ErrorList::new();
         validate(obj, &mut errors);
         // These are immutable, so they are validated only once.
-        let spec = Node::field(obj, "spec");
+        let spec = JsonField::field(obj, "spec");
         for claim in spec.list("volumeClaimTemplates") {
             pod_spec::validate_claim_spec(&claim.get("spec"), &mut errors);
         }
         if !spec.is_empty("serviceName") {
-            spec.check_name("serviceName", names::is_dns1123_label, &mut errors);
+            spec.validate_name("serviceName", names::is_dns1123_label, &mut errors);
         }
         errors
     }
@@ -67,11 +67,11 @@ impl Hooks for StatefulSet {
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         validate(new, &mut errors);
-        let (new, old) = (Node::field(new, "spec"), Node::field(old, "spec"));
-        immutable(&new, &old, "selector", &mut errors);
-        immutable(&new, &old, "volumeClaimTemplates", &mut errors);
-        immutable(&new, &old, "serviceName", &mut errors);
-        immutable(&new, &old, "podManagementPolicy", &mut errors);
+        let (new, old) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
+        validate_immutable(&new, &old, "selector", &mut errors);
+        validate_immutable(&new, &old, "volumeClaimTemplates", &mut errors);
+        validate_immutable(&new, &old, "serviceName", &mut errors);
+        validate_immutable(&new, &old, "podManagementPolicy", &mut errors);
         errors
     }
 }
@@ -83,12 +83,12 @@ static TABLE: &[TableColumn] = &[
         format!("{}/{}", json::int(o, "status.readyReplicas"), json::int(o, "spec.replicas")).into()
     }),
     AGE,
-    containers(|o, _| cells::names(o, "spec.template.spec.containers")),
+    containers(|o, _| cells::container_names(o, "spec.template.spec.containers")),
     images(|o, _| cells::images(o, "spec.template.spec.containers")),
 ];
 
 fn validate(set: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(set, "spec");
+    let spec = JsonField::field(set, "spec");
     if spec.required("podManagementPolicy", errors)
         && !matches!(spec.str("podManagementPolicy"), "OrderedReady" | "Parallel")
     {
@@ -97,12 +97,12 @@ fn validate(set: &Value, errors: &mut ErrorList) {
     validate_strategy(&spec, errors);
     if let Some(policy) = spec.get_opt("persistentVolumeClaimRetentionPolicy") {
         for key in ["whenDeleted", "whenScaled"] {
-            policy.always_one_of(key, &["Retain", "Delete"], errors);
+            policy.one_of_even_if_empty(key, &["Retain", "Delete"], errors);
         }
     }
 
-    spec.nonnegative("replicas", errors);
-    spec.nonnegative("minReadySeconds", errors);
+    spec.validate_nonnegative("replicas", errors);
+    spec.validate_nonnegative("minReadySeconds", errors);
     if let Some(start) = spec.get("ordinals").opt_int("start").filter(|s| *s < 0) {
         errors.push(field::invalid(&spec.path.child("ordinals.start"), &start, NOT_NEGATIVE));
     }
@@ -114,7 +114,7 @@ fn validate(set: &Value, errors: &mut ErrorList) {
 }
 
 /// Validates the template together with what the set adds to each Pod: a hostname and the volumes of its claims.
-fn validate_template(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_template(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let template = spec.get("template");
     let mut value = template.value.clone();
     if let Some(pod) = value.get_mut("spec").and_then(Value::as_object_mut) {
@@ -130,10 +130,10 @@ fn validate_template(spec: &Node<'_>, errors: &mut ErrorList) {
             pod.insert("volumes".to_owned(), volumes.into());
         }
     }
-    errors.extend(pod_spec::validate_template(&Node { value: &value, path: template.path }));
+    errors.extend(pod_spec::validate_template(&JsonField { value: &value, path: template.path }));
 }
 
-fn validate_strategy(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_strategy(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let strategy = spec.get("updateStrategy");
     let rolling = strategy.get_opt("rollingUpdate");
     match strategy.str("type") {
@@ -146,7 +146,7 @@ fn validate_strategy(spec: &Node<'_>, errors: &mut ErrorList) {
         }
         "RollingUpdate" => {
             let Some(rolling) = rolling else { return };
-            rolling.nonnegative("partition", errors);
+            rolling.validate_nonnegative("partition", errors);
             if let Some(unavailable) = rolling.get_opt("maxUnavailable") {
                 workload::validate_int_or_percent(&unavailable, errors);
                 if workload::int_or_percent_value(&unavailable) == 0 {

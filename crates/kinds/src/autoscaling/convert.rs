@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use crate::json;
 
 const CONDITIONS: &str = "autoscaling.alpha.kubernetes.io/conditions";
-pub(super) const METRICS: &str = "autoscaling.alpha.kubernetes.io/metrics";
+pub(super) const METRICS_ANNOTATION: &str = "autoscaling.alpha.kubernetes.io/metrics";
 const CURRENT_METRICS: &str = "autoscaling.alpha.kubernetes.io/current-metrics";
 const BEHAVIOR: &str = "autoscaling.alpha.kubernetes.io/behavior";
 pub(super) const DEFAULT_CPU_PERCENT: i64 = 80;
@@ -19,8 +19,11 @@ pub(super) fn upgrade(mut obj: Value) -> Value {
     let list = |value: Option<Value>| value.and_then(|v| v.as_array().cloned());
 
     let percent = remove(&mut obj["spec"], "targetCPUUtilizationPercentage");
-    let mut metrics: Vec<Value> =
-        list(take_json(METRICS)).unwrap_or_default().iter().map(|m| metric(m, false, Direction::ToV2)).collect();
+    let mut metrics: Vec<Value> = list(take_json(METRICS_ANNOTATION))
+        .unwrap_or_default()
+        .iter()
+        .map(|m| metric(m, false, Direction::ToV2))
+        .collect();
     metrics.extend(percent.map(cpu_metric));
     if metrics.is_empty() {
         metrics.push(cpu_metric(DEFAULT_CPU_PERCENT.into()));
@@ -65,7 +68,7 @@ pub(super) fn downgrade(mut obj: Value) -> Value {
     }
     let others: Vec<Value> = metrics.iter().filter(|m| !is_cpu(m)).map(|m| metric(m, false, Direction::ToV1)).collect();
     if !others.is_empty() {
-        annotations.push((METRICS, Value::from(others).to_string()));
+        annotations.push((METRICS_ANNOTATION, Value::from(others).to_string()));
     }
     if let Some(behavior) = remove(&mut obj["spec"], "behavior").filter(|b| !b.is_null()) {
         annotations.push((BEHAVIOR, go_behavior(&behavior).to_string()));
@@ -108,7 +111,7 @@ fn take_annotations(obj: &mut Value) -> Map<String, Value> {
     let mut removed = Map::new();
     let Some(metadata) = obj["metadata"].as_object_mut() else { return removed };
     if let Some(annotations) = metadata.get_mut("annotations").and_then(Value::as_object_mut) {
-        for key in [CONDITIONS, METRICS, CURRENT_METRICS, BEHAVIOR] {
+        for key in [CONDITIONS, METRICS_ANNOTATION, CURRENT_METRICS, BEHAVIOR] {
             if let Some(value) = annotations.remove(key) {
                 removed.insert(key.to_owned(), value);
             }

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 use trireme_machinery::schema::DefaultFn;
 
-use super::convert::{DEFAULT_CPU_PERCENT, METRICS};
-use crate::defaults::{Object, ensure, fill_from, object, set_if_absent, set_if_empty};
+use super::convert::{DEFAULT_CPU_PERCENT, METRICS_ANNOTATION};
+use crate::defaults::{Object, ensure_object, fill_from, object_mut, set_if_absent, set_if_empty};
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
@@ -13,7 +13,7 @@ pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
 ];
 
 fn default_min_replicas(autoscaler: &mut Object) {
-    if let Some(spec) = ensure(autoscaler, "spec") {
+    if let Some(spec) = ensure_object(autoscaler, "spec") {
         set_if_absent(spec, "minReplicas", 1);
     }
 }
@@ -21,20 +21,21 @@ fn default_min_replicas(autoscaler: &mut Object) {
 fn autoscaler_v1(autoscaler: &mut Object) {
     default_min_replicas(autoscaler);
     let metadata = autoscaler.get("metadata").cloned().unwrap_or_default();
-    if let Some(spec) = object(autoscaler, "spec").filter(|_| metadata["annotations"][METRICS].is_null()) {
+    if let Some(spec) = object_mut(autoscaler, "spec").filter(|_| metadata["annotations"][METRICS_ANNOTATION].is_null())
+    {
         set_if_absent(spec, "targetCPUUtilizationPercentage", DEFAULT_CPU_PERCENT);
     }
 }
 
 fn autoscaler(autoscaler: &mut Object) {
     default_min_replicas(autoscaler);
-    let Some(spec) = object(autoscaler, "spec") else { return };
+    let Some(spec) = object_mut(autoscaler, "spec") else { return };
     set_if_empty(
         spec,
         "metrics",
         json!([{"type": "Resource", "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 80}}}]),
     );
-    let Some(behavior) = object(spec, "behavior") else { return };
+    let Some(behavior) = object_mut(spec, "behavior") else { return };
     let percent = json!({"type": "Percent", "value": 100, "periodSeconds": 15});
     let pods = json!({"type": "Pods", "value": 4, "periodSeconds": 15});
     default_scaling_rules(
@@ -46,7 +47,7 @@ fn autoscaler(autoscaler: &mut Object) {
 }
 
 fn default_scaling_rules(behavior: &mut Object, direction: &str, defaults: Value) {
-    if let (Some(rules), Value::Object(defaults)) = (ensure(behavior, direction), defaults) {
+    if let (Some(rules), Value::Object(defaults)) = (ensure_object(behavior, direction), defaults) {
         fill_from(rules, &defaults);
     }
 }

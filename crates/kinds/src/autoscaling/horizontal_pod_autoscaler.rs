@@ -1,6 +1,6 @@
 //! HorizontalPodAutoscaler (v2 of autoscaling).
 
-use crate::check::{NOT_NEGATIVE, Node};
+use crate::check::{JsonField, NOT_NEGATIVE};
 use crate::core::pod_spec;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
@@ -17,7 +17,7 @@ pub(crate) fn definition() -> Definition {
     Definition::new("autoscaling", "v2", "HorizontalPodAutoscaler", "horizontalpodautoscalers")
         .short_names(&["hpa"])
         .category("all")
-        .generation()
+        .tracks_generation()
         .status(Strategy::with_validation(validate_status))
         .hooks(HorizontalPodAutoscaler)
 }
@@ -127,8 +127,8 @@ enum Target {
 }
 
 fn validate(obj: &Value, target: Target, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
-    spec.nonnegative("minReplicas", errors);
+    let spec = JsonField::field(obj, "spec");
+    spec.validate_nonnegative("minReplicas", errors);
     let max = spec.int("maxReplicas");
     if max == 0 {
         errors.push(field::required(&spec.path.child("maxReplicas"), ""));
@@ -155,7 +155,7 @@ fn validate(obj: &Value, target: Target, errors: &mut ErrorList) {
     }
 }
 
-fn reference(reference: &Node<'_>, check_version: bool, allow_empty_group: bool, errors: &mut ErrorList) {
+fn reference(reference: &JsonField<'_>, check_version: bool, allow_empty_group: bool, errors: &mut ErrorList) {
     reference.required_name("kind", names::is_path_segment, errors);
     reference.required_name("name", names::is_path_segment, errors);
     let version = reference.str("apiVersion");
@@ -179,9 +179,9 @@ const SOURCES: &[(&str, &str)] = &[
     ("ContainerResource", "containerResource"),
 ];
 
-fn metric(metric: &Node<'_>, check_version: bool, errors: &mut ErrorList) {
+fn metric(metric: &JsonField<'_>, check_version: bool, errors: &mut ErrorList) {
     metric.required_with_detail("type", "must specify a metric source type", errors);
-    metric.always_one_of("type", &["ContainerResource", "External", "Object", "Pods", "Resource"], errors);
+    metric.one_of_even_if_empty("type", &["ContainerResource", "External", "Object", "Pods", "Resource"], errors);
     let present: Vec<&str> = SOURCES.iter().map(|(_, key)| *key).filter(|key| metric.has(key)).collect();
     if let Some(key) = present.first() {
         source(key, &metric.get(key), check_version, errors);
@@ -198,12 +198,12 @@ fn metric(metric: &Node<'_>, check_version: bool, errors: &mut ErrorList) {
     }
 }
 
-fn source(key: &str, source: &Node<'_>, check_version: bool, errors: &mut ErrorList) {
+fn source(key: &str, source: &JsonField<'_>, check_version: bool, errors: &mut ErrorList) {
     let target = source.get("target");
     let validate_metric = |errors: &mut ErrorList| {
         let metric = source.get("metric");
         if metric.required_with_detail("name", "must specify a metric name", errors) {
-            metric.check_name("name", names::is_path_segment, errors);
+            metric.validate_name("name", names::is_path_segment, errors);
         }
         validate_metric_target(&target, errors);
     };
@@ -243,7 +243,7 @@ fn source(key: &str, source: &Node<'_>, check_version: bool, errors: &mut ErrorL
                     pod_spec::validate_container_resource_name(source.str("name"), &at, errors);
                 }
                 if source.required_with_detail("container", "must specify a container", errors) {
-                    source.check_name("container", names::is_dns1123_label, errors);
+                    source.validate_name("container", names::is_dns1123_label, errors);
                 }
             }
             validate_metric_target(&target, errors);
@@ -260,7 +260,7 @@ fn source(key: &str, source: &Node<'_>, check_version: bool, errors: &mut ErrorL
     }
 }
 
-fn validate_metric_target(target: &Node<'_>, errors: &mut ErrorList) {
+fn validate_metric_target(target: &JsonField<'_>, errors: &mut ErrorList) {
     target.required_with_detail("type", "must specify a metric target type", errors);
     let ty = target.str("type");
     if !matches!(ty, "Utilization" | "Value" | "AverageValue") {
@@ -280,7 +280,7 @@ fn validate_metric_target(target: &Node<'_>, errors: &mut ErrorList) {
 const MAX_WINDOW_SECONDS: i64 = 3600;
 const MAX_PERIOD_SECONDS: i64 = 1800;
 
-fn validate_scaling_rules(rules: &Node<'_>, errors: &mut ErrorList) {
+fn validate_scaling_rules(rules: &JsonField<'_>, errors: &mut ErrorList) {
     let window = rules.int("stabilizationWindowSeconds");
     if window < 0 {
         rules.invalid("stabilizationWindowSeconds", "must be greater than or equal to zero", errors);
@@ -292,7 +292,7 @@ fn validate_scaling_rules(rules: &Node<'_>, errors: &mut ErrorList) {
     rules.one_of("selectPolicy", &["Disabled", "Max", "Min"], errors);
     rules.required_with_detail("policies", "must specify at least one Policy", errors);
     for policy in rules.list("policies") {
-        policy.always_one_of("type", &["Percent", "Pods"], errors);
+        policy.one_of_even_if_empty("type", &["Percent", "Pods"], errors);
         for key in ["value", "periodSeconds"] {
             if policy.int(key) <= 0 {
                 errors.push(field::invalid(&policy.path.child(key), &policy.int(key), "must be greater than zero"));
@@ -309,7 +309,7 @@ fn validate_scaling_rules(rules: &Node<'_>, errors: &mut ErrorList) {
 
 /// The counts have the same names in both versions.
 pub(super) fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    let status = Node::field(new, "status");
-    status.nonnegative("currentReplicas", errors);
-    status.nonnegative("desiredReplicas", errors);
+    let status = JsonField::field(new, "status");
+    status.validate_nonnegative("currentReplicas", errors);
+    status.validate_nonnegative("desiredReplicas", errors);
 }

@@ -16,8 +16,8 @@ pub(crate) fn definition() -> Definition {
     Definition::new("autoscaling", "v1", "HorizontalPodAutoscaler", "horizontalpodautoscalers")
         .short_names(&["hpa"])
         .category("all")
-        .stored_as("autoscaling/v2")
-        .generation()
+        .storage_version("autoscaling/v2")
+        .tracks_generation()
         .status(Strategy::with_validation(validate_status))
         .hooks(HorizontalPodAutoscalerV1)
 }

@@ -1,7 +1,7 @@
 //! CronJob (v1 of batch).
 
 use super::{schedule, validate};
-use crate::check::Node;
+use crate::check::JsonField;
 use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
@@ -19,8 +19,8 @@ pub(crate) fn definition() -> Definition {
     Definition::new("batch", "v1", "CronJob", "cronjobs")
         .short_names(&["cj"])
         .category("all")
-        .generation()
-        .status(Strategy::unchecked())
+        .tracks_generation()
+        .status(Strategy::metadata_validation_only())
         .hooks(CronJob)
 }
 
@@ -33,7 +33,7 @@ impl Hooks for CronJob {
     }
 
     fn warnings(&self, job: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        let spec = Node::field(job, "spec");
+        let spec = JsonField::field(job, "spec");
         let mut warnings = super::warnings::for_job_spec(job, old, &spec.get("jobTemplate").get("spec"));
         if spec.str("schedule").contains("TZ") {
             let warning = "cannot use TZ or CRON_TZ in spec.spec.schedule, use timeZone instead, see \
@@ -67,7 +67,7 @@ static TABLE: &[TableColumn] = &[
     column("Active", "integer", field("batch.v1.CronJobStatus", "active"), |o, _| cells::count(o, "status.active")),
     column("Last Schedule", "string", field("batch.v1.CronJobStatus", "lastScheduleTime"), last_schedule),
     AGE,
-    containers(|o, _| cells::names(o, "spec.jobTemplate.spec.template.spec.containers")),
+    containers(|o, _| cells::container_names(o, "spec.jobTemplate.spec.template.spec.containers")),
     images(|o, _| cells::images(o, "spec.jobTemplate.spec.template.spec.containers")),
     wide("Selector", "string", field("batch.v1.JobSpec", "selector"), |o, _| {
         cells::selector(o, "spec.jobTemplate.spec.selector")
@@ -98,7 +98,7 @@ fn validate_all(job: &Value, old: Option<&Value>, errors: &mut ErrorList) {
         let detail = format!("must be no more than {MAX_NAME_LEN} characters");
         errors.push(field::invalid(&Path::new("metadata").child("name"), name, detail));
     }
-    let spec = Node::field(job, "spec");
+    let spec = JsonField::field(job, "spec");
     if spec.required("schedule", errors) {
         schedule::validate(&spec, old.is_some_and(|old| json::str(old, "spec.schedule").contains("TZ")), errors);
     }
@@ -107,10 +107,10 @@ fn validate_all(job: &Value, old: Option<&Value>, errors: &mut ErrorList) {
     {
         schedule::validate_time_zone(&zone, errors);
     }
-    spec.nonnegative("startingDeadlineSeconds", errors);
+    spec.validate_nonnegative("startingDeadlineSeconds", errors);
     spec.required_one_of("concurrencyPolicy", &["Allow", "Forbid", "Replace"], errors);
-    spec.nonnegative("successfulJobsHistoryLimit", errors);
-    spec.nonnegative("failedJobsHistoryLimit", errors);
+    spec.validate_nonnegative("successfulJobsHistoryLimit", errors);
+    spec.validate_nonnegative("failedJobsHistoryLimit", errors);
     let template = spec.get("jobTemplate").get("spec");
     validate::spec(&template, errors);
     if template.has("selector") {

@@ -2,7 +2,7 @@
 
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::{Object, ensure, object, set_if_absent, set_if_empty};
+use crate::defaults::{Object, ensure_object, object_mut, set_if_absent, set_if_empty};
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
@@ -13,10 +13,10 @@ pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
 
 fn job(job: &mut Object) {
     let labels = job.get("spec").and_then(|s| s["template"]["metadata"]["labels"].as_object()).cloned();
-    if let (Some(labels), Some(metadata)) = (labels, object(job, "metadata")) {
+    if let (Some(labels), Some(metadata)) = (labels, object_mut(job, "metadata")) {
         set_if_empty(metadata, "labels", labels);
     }
-    let Some(spec) = ensure(job, "spec") else { return };
+    let Some(spec) = ensure_object(job, "spec") else { return };
     if !spec.contains_key("parallelism") {
         set_if_absent(spec, "completions", 1);
     }
@@ -31,7 +31,7 @@ fn job(job: &mut Object) {
 }
 
 fn cron_job(job: &mut Object) {
-    let Some(spec) = ensure(job, "spec") else { return };
+    let Some(spec) = ensure_object(job, "spec") else { return };
     set_if_empty(spec, "concurrencyPolicy", "Allow");
     set_if_absent(spec, "suspend", false);
     set_if_absent(spec, "successfulJobsHistoryLimit", 3);

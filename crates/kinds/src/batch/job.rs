@@ -1,7 +1,7 @@
 //! Job (v1 of batch).
 
 use super::{update, validate};
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::workload;
 use jiff::Timestamp;
 use serde_json::{Map, Value};
@@ -26,7 +26,7 @@ const ORPHAN_WARNING: &str = "child pods are preserved by default when jobs are 
 pub(crate) fn definition() -> Definition {
     Definition::new("batch", "v1", "Job", "jobs")
         .category("all")
-        .generation()
+        .tracks_generation()
         .status(Strategy::with_validation(super::status::validate))
         .orphans_by_default()
         .propagation_warning(ORPHAN_WARNING)
@@ -68,13 +68,13 @@ impl Hooks for Job {
     }
 
     fn warnings(&self, job: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        super::warnings::for_job_spec(job, old, &Node::field(job, "spec"))
+        super::warnings::for_job_spec(job, old, &JsonField::field(job, "spec"))
     }
 
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         validate_generated_selector(obj, &mut errors);
-        let spec = Node::field(obj, "spec");
+        let spec = JsonField::field(obj, "spec");
         validate_spec_and_selector(&spec, &mut errors);
         validate_indexed_hostname(obj, &spec, &mut errors);
         errors
@@ -82,7 +82,7 @@ impl Hooks for Job {
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        validate_spec_and_selector(&Node::field(new, "spec"), &mut errors);
+        validate_spec_and_selector(&JsonField::field(new, "spec"), &mut errors);
         update::validate(new, old, &mut errors);
         errors
     }
@@ -95,7 +95,7 @@ static TABLE: &[TableColumn] = &[
     column("Completions", "string", field("batch.v1.JobStatus", "succeeded"), |o, _| completions(o).into()),
     column("Duration", "string", literal("Time required to complete the job."), |o, now| duration(o, now).into()),
     AGE,
-    containers(|o, _| cells::names(o, "spec.template.spec.containers")),
+    containers(|o, _| cells::container_names(o, "spec.template.spec.containers")),
     images(|o, _| cells::images(o, "spec.template.spec.containers")),
     wide("Selector", "string", field("batch.v1.JobSpec", "selector"), |o, _| cells::selector(o, "spec.selector")),
 ];
@@ -145,7 +145,7 @@ fn generate_selector(job: &mut Value) {
 const CONTROLLER_UID: &str = "batch.kubernetes.io/controller-uid";
 
 fn validate_generated_selector(job: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(job, "spec");
+    let spec = JsonField::field(job, "spec");
     if spec.is_true("manualSelector") || !spec.has("selector") {
         return;
     }
@@ -173,10 +173,10 @@ fn validate_generated_selector(job: &Value, errors: &mut ErrorList) {
     }
 }
 
-fn validate_spec_and_selector(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_spec_and_selector(spec: &JsonField<'_>, errors: &mut ErrorList) {
     validate::spec(spec, errors);
     if spec.has("selector") {
-        spec.selector("selector", errors);
+        spec.validate_selector("selector", errors);
     } else {
         errors.push(field::required(&spec.path.child("selector"), ""));
     }
@@ -184,7 +184,7 @@ fn validate_spec_and_selector(spec: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// The Pods of an indexed Job are named after their index.
-fn validate_indexed_hostname(job: &Value, spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_indexed_hostname(job: &Value, spec: &JsonField<'_>, errors: &mut ErrorList) {
     let completions = spec.int("completions");
     if spec.str("completionMode") == "Indexed" && completions > 0 {
         let host = format!("{}-{}", meta::name(job), completions - 1);

@@ -3,10 +3,10 @@
 use trireme_machinery::cron::Schedule;
 use trireme_machinery::field::{self, ErrorList};
 
-use crate::check::Node;
+use crate::check::JsonField;
 
 /// Validates a spec's schedule. It may name a time zone only if the old one did (`had_zone`).
-pub(super) fn validate(spec: &Node<'_>, had_zone: bool, errors: &mut ErrorList) {
+pub(super) fn validate(spec: &JsonField<'_>, had_zone: bool, errors: &mut ErrorList) {
     let text = spec.str("schedule");
     if let Err(detail) = Schedule::parse(text) {
         spec.invalid("schedule", detail, errors);
@@ -21,7 +21,7 @@ pub(super) fn validate(spec: &Node<'_>, had_zone: bool, errors: &mut ErrorList) 
 }
 
 /// Validates a time zone name.
-pub(super) fn validate_time_zone(zone: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_time_zone(zone: &JsonField<'_>, errors: &mut ErrorList) {
     let name = zone.text();
     if name.is_empty() {
         errors.push(field::invalid(&zone.path, name, "timeZone must be nil or non-empty string"));

@@ -8,7 +8,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::{conditions, time};
 
 use super::indexes;
-use crate::check::{IMMUTABLE, Node};
+use crate::check::{IMMUTABLE, JsonField};
 use crate::internal;
 
 const COMPLETE: &str = "Complete";
@@ -22,9 +22,9 @@ pub(super) fn validate(new: &Value, old: &Value, errors: &mut ErrorList) {
     let update = Update {
         new,
         old,
-        spec: Node::field(new, "spec"),
-        status: Node::field(new, "status"),
-        old_status: Node::field(old, "status"),
+        spec: JsonField::field(new, "spec"),
+        status: JsonField::field(new, "status"),
+        old_status: JsonField::field(old, "status"),
     };
     update.validate_counts(errors);
     update.validate_conditions(errors);
@@ -36,11 +36,11 @@ pub(super) fn validate(new: &Value, old: &Value, errors: &mut ErrorList) {
 struct Update<'a> {
     new: &'a Value,
     old: &'a Value,
-    spec: Node<'a>,
+    spec: JsonField<'a>,
     /// The new status.
-    status: Node<'a>,
+    status: JsonField<'a>,
     /// The old status.
-    old_status: Node<'a>,
+    old_status: JsonField<'a>,
 }
 
 impl Update<'_> {
@@ -67,7 +67,7 @@ impl Update<'_> {
     fn validate_counts(&self, errors: &mut ErrorList) {
         let Self { spec, status, old_status, .. } = self;
         for key in ["active", "succeeded", "failed", "ready", "terminating"] {
-            status.nonnegative(key, errors);
+            status.validate_nonnegative(key, errors);
         }
         let mut seen = HashSet::new();
         for uid in ["succeeded", "failed"].iter().flat_map(|key| status.get(UNCOUNTED).list(key)) {

@@ -4,34 +4,34 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::{conditions, tree};
 
-use crate::check::{Node, immutable, immutable_struct};
+use crate::check::{JsonField, validate_immutable, validate_immutable_struct};
 use crate::json;
 use crate::strategy::reset;
 
 /// Follows upstream's `ValidateJobSpecUpdate`.
 pub(super) fn validate(job: &Value, old_job: &Value, errors: &mut ErrorList) {
-    let (new, old) = (&Node::field(job, "spec"), &Node::field(old_job, "spec"));
+    let (new, old) = (&JsonField::field(job, "spec"), &JsonField::field(old_job, "spec"));
     validate_completions(new, old, errors);
     for key in ["selector", "completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"]
     {
-        immutable(new, old, key, errors);
+        validate_immutable(new, old, key, errors);
     }
     if is_suspended_and_idle(old_job) {
         validate_suspended_template(&new.get("template"), &old.value["template"], errors);
     } else {
-        immutable_struct(new, old, "template", "core.v1.PodTemplateSpec", errors);
+        validate_immutable_struct(new, old, "template", "core.v1.PodTemplateSpec", errors);
     }
 }
 
 /// An elastic indexed Job must change completions and parallelism together.
-fn validate_completions(new: &Node<'_>, old: &Node<'_>, errors: &mut ErrorList) {
+fn validate_completions(new: &JsonField<'_>, old: &JsonField<'_>, errors: &mut ErrorList) {
     let (new_count, old_count) = (new.opt_int("completions"), old.opt_int("completions"));
     if new_count == old_count {
         return;
     }
     let elastic = new.str("completionMode") == "Indexed" && new_count.is_some() && old_count.is_some();
     if !elastic {
-        immutable(new, old, "completions", errors);
+        validate_immutable(new, old, "completions", errors);
     } else if new_count != new.opt_int("parallelism") {
         new.invalid(
             "completions",
@@ -48,7 +48,7 @@ fn is_suspended_and_idle(job: &Value) -> bool {
 }
 
 /// A job queue may change the Pods' scheduling, resources and metadata, but nothing else.
-fn validate_suspended_template(new: &Node<'_>, old: &Value, errors: &mut ErrorList) {
+fn validate_suspended_template(new: &JsonField<'_>, old: &Value, errors: &mut ErrorList) {
     let mut allowed = old.clone();
     for key in ["nodeSelector", "tolerations", "schedulingGates"] {
         reset(&mut allowed, new.value, &["spec", key]);
@@ -63,5 +63,5 @@ fn validate_suspended_template(new: &Node<'_>, old: &Value, errors: &mut ErrorLi
             reset(container, requested, &["resources"]);
         }
     }
-    immutable_struct(new, &Node::root(&allowed), "spec", "core.v1.PodSpec", errors);
+    validate_immutable_struct(new, &JsonField::root(&allowed), "spec", "core.v1.PodSpec", errors);
 }

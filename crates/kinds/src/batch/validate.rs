@@ -3,7 +3,7 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::pod_spec;
 
 const MAX_PARALLELISM_INDEXED: i64 = 100_000;
@@ -15,7 +15,7 @@ const MAX_MANAGED_BY_LEN: usize = 63;
 const ACTIONS: [&str; 4] = ["Count", "FailIndex", "FailJob", "Ignore"];
 
 /// Validates a spec, except for its selector.
-pub(super) fn spec(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn spec(spec: &JsonField<'_>, errors: &mut ErrorList) {
     for key in [
         "parallelism",
         "completions",
@@ -25,7 +25,7 @@ pub(super) fn spec(spec: &Node<'_>, errors: &mut ErrorList) {
         "backoffLimitPerIndex",
         "maxFailedIndexes",
     ] {
-        spec.nonnegative(key, errors);
+        spec.validate_nonnegative(key, errors);
     }
     if spec.has("maxFailedIndexes") && !spec.has("backoffLimitPerIndex") {
         errors.push(field::required(&spec.path.child("backoffLimitPerIndex"), "when maxFailedIndexes is specified"));
@@ -68,7 +68,7 @@ pub(super) fn spec(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_managed_by(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_managed_by(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let Some(manager) = spec.get_opt("managedBy") else { return };
     let text = manager.text();
     if text.is_empty() {
@@ -100,7 +100,7 @@ fn validate_managed_by(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_indexed(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_indexed(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let (parallelism, completions, max_failed) =
         (spec.int("parallelism"), spec.opt_int("completions"), spec.opt_int("maxFailedIndexes"));
     if completions.is_none() {
@@ -142,7 +142,7 @@ fn validate_indexed(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_pod_failure_policy(spec: &Node<'_>, policy: &Node<'_>, errors: &mut ErrorList) {
+fn validate_pod_failure_policy(spec: &JsonField<'_>, policy: &JsonField<'_>, errors: &mut ErrorList) {
     let rules = policy.list("rules");
     if rules.len() > MAX_RULES {
         errors.push(field::too_many(&policy.path.child("rules"), rules.len(), MAX_RULES));
@@ -173,7 +173,7 @@ fn validate_pod_failure_policy(spec: &Node<'_>, policy: &Node<'_>, errors: &mut 
 }
 
 /// An error that does not print the value.
-fn invalid_without_value(node: &Node<'_>, detail: &str) -> field::Error {
+fn invalid_without_value(node: &JsonField<'_>, detail: &str) -> field::Error {
     let mut error = field::invalid(&node.path, "", detail);
     error.bad_value = None;
     error
@@ -183,14 +183,14 @@ fn quoted_list(values: &[&str]) -> String {
     format!("[{}]", values.iter().map(|v| format!("{v:?}")).collect::<Vec<_>>().join(" "))
 }
 
-fn validate_pod_conditions(rule: &Node<'_>, errors: &mut ErrorList) {
+fn validate_pod_conditions(rule: &JsonField<'_>, errors: &mut ErrorList) {
     const STATUS: [&str; 3] = ["False", "True", "Unknown"];
     let patterns = rule.list("onPodConditions");
     if patterns.len() > MAX_RULES {
         errors.push(field::too_many(&rule.path.child("onPodConditions"), patterns.len(), MAX_RULES));
     }
     for pattern in patterns {
-        pattern.check_name("type", names::is_qualified_name, errors);
+        pattern.validate_name("type", names::is_qualified_name, errors);
         if pattern.is_empty("status") {
             errors.push(field::required(
                 &pattern.path.child("status"),
@@ -202,7 +202,7 @@ fn validate_pod_conditions(rule: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_exit_codes(codes: &Node<'_>, containers: &[&str], errors: &mut ErrorList) {
+fn validate_exit_codes(codes: &JsonField<'_>, containers: &[&str], errors: &mut ErrorList) {
     const OPERATORS: [&str; 2] = ["In", "NotIn"];
     if codes.is_empty("operator") {
         errors
@@ -238,7 +238,7 @@ fn validate_exit_codes(codes: &Node<'_>, containers: &[&str], errors: &mut Error
     }
 }
 
-fn validate_success_policy(spec: &Node<'_>, policy: &Node<'_>, indexed: bool, errors: &mut ErrorList) {
+fn validate_success_policy(spec: &JsonField<'_>, policy: &JsonField<'_>, indexed: bool, errors: &mut ErrorList) {
     let rules = policy.list("rules");
     if !indexed {
         let detail = "requires indexed completion mode";
@@ -273,7 +273,7 @@ fn validate_success_policy(spec: &Node<'_>, policy: &Node<'_>, indexed: bool, er
                 }
             }
         }
-        rule.nonnegative("succeededCount", errors);
+        rule.validate_nonnegative("succeededCount", errors);
         let Some(count) = count else { continue };
         if count > completions {
             let detail = format!("must be less than or equal to {completions} (the number of specified completions)");

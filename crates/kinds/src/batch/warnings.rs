@@ -3,14 +3,14 @@
 use serde_json::Value;
 use trireme_machinery::meta;
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::pod_warnings;
 
 const LARGE_INDEXED_JOB: &str = "In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, \
                     Kubernetes might not be able to track completedIndexes when a big number of indexes fail";
 
 /// Warnings for the Job `spec` in an object that is new or has a new generation.
-pub(super) fn for_job_spec(object: &Value, old: Option<&Value>, spec: &Node<'_>) -> Vec<String> {
+pub(super) fn for_job_spec(object: &Value, old: Option<&Value>, spec: &JsonField<'_>) -> Vec<String> {
     if old.is_some_and(|old| meta::generation(old) == meta::generation(object)) {
         return Vec::new();
     }

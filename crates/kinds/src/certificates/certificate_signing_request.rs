@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use crate::check::Node;
+use crate::check::JsonField;
 use serde_json::{Value, json};
 use trireme_machinery::field::{self, ErrorList};
 use x509_parser::prelude::{FromDer as _, X509CertificationRequest, X509Error};
@@ -148,7 +148,7 @@ const MIN_RSA_BYTES: usize = 2048 / 8;
 const MIN_EXPIRATION_SECONDS: i64 = 600;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     if let Err(detail) = verify(&spec.get("request")) {
         spec.invalid("request", detail, errors);
     }
@@ -175,7 +175,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 }
 
 /// A request must be PEM-encoded PKCS#10, signed with its own key.
-fn verify(request: &Node<'_>) -> Result<(), &'static str> {
+fn verify(request: &JsonField<'_>) -> Result<(), &'static str> {
     let block = pem_blocks(request).into_iter().next().filter(|block| block.label == "CERTIFICATE REQUEST");
     let block = block.ok_or("PEM block type must be CERTIFICATE REQUEST")?;
     let Ok(([], request)) = X509CertificationRequest::from_der(&block.contents) else {

@@ -7,7 +7,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 use trireme_machinery::pem::{self, Block};
 
-use crate::check::{IMMUTABLE, Node};
+use crate::check::{IMMUTABLE, JsonField};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
@@ -18,7 +18,7 @@ use crate::{cells, signers};
 pub(crate) fn definition() -> Definition {
     Definition::new("certificates.k8s.io", "v1", "ClusterTrustBundle", "clustertrustbundles")
         .cluster_scoped()
-        .conditional_update()
+        .requires_resource_version()
         .name_rule(NameRule::OfKind)
         .hooks(ClusterTrustBundle)
 }
@@ -37,13 +37,13 @@ impl Hooks for ClusterTrustBundle {
 
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = validate_names(obj);
-        validate_anchors(&Node::field(obj, "spec").get("trustBundle"), &mut errors);
+        validate_anchors(&JsonField::field(obj, "spec").get("trustBundle"), &mut errors);
         errors
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = validate_names(new);
-        let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
+        let (spec, old_spec) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
         // An unchanged bundle is not validated again, in case a later release is stricter.
         if spec.str("trustBundle") != old_spec.str("trustBundle") {
             validate_anchors(&spec.get("trustBundle"), &mut errors);
@@ -70,7 +70,7 @@ const OMITTED: &str = "<value omitted>";
 /// Validates the bundle's name and signer name.
 fn validate_names(obj: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    let signer = Node::field(obj, "spec").get("signerName");
+    let signer = JsonField::field(obj, "spec").get("signerName");
     for (key, is_prefix) in [("generateName", true), ("name", false)] {
         let name = obj["metadata"][key].as_str().unwrap_or_default();
         if !name.is_empty() {
@@ -85,7 +85,7 @@ fn validate_names(obj: &Value) -> ErrorList {
 }
 
 /// Validates the certificates: at least one, all CAs, and no duplicates.
-fn validate_anchors(bundle: &Node<'_>, errors: &mut ErrorList) {
+fn validate_anchors(bundle: &JsonField<'_>, errors: &mut ErrorList) {
     if bundle.text().len() > MAX_BYTES {
         errors.push(field::too_long(&bundle.path, MAX_BYTES));
         return;

@@ -4,7 +4,7 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
 use super::{pod_certificate_spec, pod_certificate_status};
-use crate::check::{Node, immutable};
+use crate::check::{JsonField, validate_immutable};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
@@ -15,7 +15,7 @@ use crate::{cells, json};
 pub(crate) fn definition() -> Definition {
     Definition::new("certificates.k8s.io", "v1", "PodCertificateRequest", "podcertificaterequests")
         .status(Strategy::new(validate_status).resets(&["metadata"]))
-        .conditional_update()
+        .requires_resource_version()
         .hooks(PodCertificateRequest)
 }
 
@@ -33,13 +33,13 @@ impl Hooks for PodCertificateRequest {
 
     fn validate(&self, request: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        pod_certificate_spec::validate(&Node::field(request, "spec"), &mut errors);
+        pod_certificate_spec::validate(&JsonField::field(request, "spec"), &mut errors);
         errors
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        immutable(&Node::root(new), &Node::root(old), "spec", &mut errors);
+        validate_immutable(&JsonField::root(new), &JsonField::root(old), "spec", &mut errors);
         errors
     }
 }

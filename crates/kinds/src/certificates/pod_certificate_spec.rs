@@ -10,7 +10,7 @@ use x509_parser::prelude::FromDer as _;
 use x509_parser::public_key::PublicKey;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::signers;
 
 const MAX_UID_LEN: usize = 128;
@@ -18,11 +18,11 @@ const MAX_REQUEST_BYTES: usize = 10 * 1024;
 /// An hour, in seconds.
 const MIN_LIFETIME_SECONDS: i64 = 3600;
 
-pub(super) fn validate(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate(spec: &JsonField<'_>, errors: &mut ErrorList) {
     signers::validate_name(&spec.get("signerName"), errors);
-    signers::annotations(&spec.get("unverifiedUserAnnotations"), errors);
+    signers::validate_annotations(&spec.get("unverifiedUserAnnotations"), errors);
     for prefix in ["pod", "serviceAccount", "node"] {
-        spec.check_name(&format!("{prefix}Name"), names::is_dns1123_subdomain, errors);
+        spec.validate_name(&format!("{prefix}Name"), names::is_dns1123_subdomain, errors);
         let uid = spec.get(&format!("{prefix}UID"));
         if uid.text().is_empty() {
             errors.push(field::invalid(&uid.path, "", "must not be empty"));
@@ -49,12 +49,12 @@ pub(super) fn validate(spec: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// The PKCS#10 request, decoded from base64.
-pub(super) fn decode_base64(request: &Node<'_>) -> Vec<u8> {
+pub(super) fn decode_base64(request: &JsonField<'_>) -> Vec<u8> {
     STANDARD.decode(request.text()).unwrap_or_default()
 }
 
 /// Validates the request that carries the key. Its other contents are left to the signer.
-fn validate_request(node: &Node<'_>) -> Option<Error> {
+fn validate_request(node: &JsonField<'_>) -> Option<Error> {
     let der = decode_base64(node);
     if der.len() > MAX_REQUEST_BYTES {
         return Some(field::too_long(&node.path, MAX_REQUEST_BYTES));

@@ -9,7 +9,7 @@ use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer as _;
 
 use super::pod_certificate_spec::decode_base64;
-use crate::check::Node;
+use crate::check::JsonField;
 
 const TERMINAL_CONDITIONS: [&str; 3] = ["Issued", "Denied", "Failed"];
 const MAX_CHAIN_BYTES: usize = 100 * 1024;
@@ -20,7 +20,7 @@ const REFRESH_MARGIN: SignedDuration = SignedDuration::from_mins(10);
 
 /// Validates a status update. Fields outside the status have already been reset.
 pub(super) fn validate(new: &Value, old: &Value, now: Timestamp, errors: &mut ErrorList) {
-    let (status, old_status) = (Node::field(new, "status"), Node::field(old, "status"));
+    let (status, old_status) = (JsonField::field(new, "status"), JsonField::field(old, "status"));
     validate_conditions(&status, errors);
     if !errors.is_empty() {
         return;
@@ -33,7 +33,7 @@ pub(super) fn validate(new: &Value, old: &Value, now: Timestamp, errors: &mut Er
         return;
     }
     match terminal_condition(&status) {
-        Some("Issued") => errors.extend(validate_issued(&status, &Node::field(old, "spec"), now)),
+        Some("Issued") => errors.extend(validate_issued(&status, &JsonField::field(old, "spec"), now)),
         Some(_) => {
             let others = status.value.as_object().into_iter().flatten().map(|(key, _)| key.as_str());
             if others.filter(|key| *key != "conditions").any(|key| status.has(key)) {
@@ -50,7 +50,7 @@ pub(super) fn validate(new: &Value, old: &Value, now: Timestamp, errors: &mut Er
 }
 
 /// The signer's terminal condition, of which there is at most one.
-fn terminal_condition<'a>(status: &Node<'a>) -> Option<&'a str> {
+fn terminal_condition<'a>(status: &JsonField<'a>) -> Option<&'a str> {
     let conditions = status.list("conditions").into_iter();
     conditions
         .filter(|condition| condition.str("status") == "True")
@@ -58,14 +58,14 @@ fn terminal_condition<'a>(status: &Node<'a>) -> Option<&'a str> {
         .find(|ty| TERMINAL_CONDITIONS.contains(ty))
 }
 
-fn validate_conditions(status: &Node<'_>, errors: &mut ErrorList) {
+fn validate_conditions(status: &JsonField<'_>, errors: &mut ErrorList) {
     for (index, condition) in status.list("conditions").into_iter().enumerate() {
-        condition.always_one_of("type", &TERMINAL_CONDITIONS, errors);
+        condition.one_of_even_if_empty("type", &TERMINAL_CONDITIONS, errors);
         if index > 0 && TERMINAL_CONDITIONS.contains(&condition.str("type")) {
             let detail = "There may be at most one condition with type \"Issued\", \"Denied\", or \"Failed\"";
             condition.invalid("type", detail, errors);
         }
-        condition.always_one_of("status", &["True"], errors);
+        condition.one_of_even_if_empty("status", &["True"], errors);
         condition.required("lastTransitionTime", errors);
         condition.required("reason", errors);
     }
@@ -77,7 +77,7 @@ fn go_time(at: Timestamp) -> String {
 }
 
 /// Validates a certificate chain and the status fields that describe it.
-fn validate_issued(status: &Node<'_>, spec: &Node<'_>, now: Timestamp) -> Option<Error> {
+fn validate_issued(status: &JsonField<'_>, spec: &JsonField<'_>, now: Timestamp) -> Option<Error> {
     let chain = status.get("certificateChain");
     let chain_error = |detail: &str| field::invalid(&chain.path, chain.text(), detail);
     if chain.text().len() > MAX_CHAIN_BYTES {
@@ -125,7 +125,7 @@ fn validate_issued(status: &Node<'_>, spec: &Node<'_>, now: Timestamp) -> Option
 }
 
 /// Validates the status times for a certificate that is valid from `begin` to `end`.
-fn validate_times(status: &Node<'_>, begin: Timestamp, end: Timestamp, now: Timestamp) -> Option<Error> {
+fn validate_times(status: &JsonField<'_>, begin: Timestamp, end: Timestamp, now: Timestamp) -> Option<Error> {
     let parse = |key: &str, detail: &str| {
         time::parse(status.str(key)).map_err(|_| Some(field::required(&status.path.child(key), detail)))
     };

@@ -9,7 +9,7 @@ use trireme_machinery::{conditions, pem, time, tree};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::pod_certificate_spec::decode_base64;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::hooks::Context;
 use crate::strategy::Strategy;
 
@@ -33,7 +33,7 @@ pub(super) fn status_strategy() -> Strategy {
 }
 
 /// The PEM blocks in a field of bytes.
-pub(super) fn pem_blocks(bytes: &Node<'_>) -> Vec<pem::Block> {
+pub(super) fn pem_blocks(bytes: &JsonField<'_>) -> Vec<pem::Block> {
     pem::blocks(&String::from_utf8_lossy(&decode_base64(bytes)))
 }
 
@@ -70,7 +70,7 @@ fn populate_timestamps(new: &mut Value, old: &Value, ctx: &Context<'_>) {
 }
 
 fn validate_approval(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let status = Node::field(new, "status");
+    let status = JsonField::field(new, "status");
     validate_conditions(&status, errors);
     for ty in
         ["Approved", "Denied", "Failed"].into_iter().filter(|ty| count_conditions(new, ty) < count_conditions(old, ty))
@@ -82,7 +82,7 @@ fn validate_approval(new: &Value, old: &Value, errors: &mut ErrorList) {
 
 fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate_approval(new, old, errors);
-    let (status, old_status) = (Node::field(new, "status"), Node::field(old, "status"));
+    let (status, old_status) = (JsonField::field(new, "status"), JsonField::field(old, "status"));
     for ty in APPROVAL_CONDITIONS.into_iter().filter(|ty| count_conditions(new, ty) > count_conditions(old, ty)) {
         status.forbidden("conditions", &format!("updates may not add a condition of type {ty:?}"), errors);
     }
@@ -122,7 +122,7 @@ fn parse_chain(blocks: &[pem::Block]) -> Result<(), String> {
     Ok(())
 }
 
-fn validate_conditions(status: &Node<'_>, errors: &mut ErrorList) {
+fn validate_conditions(status: &JsonField<'_>, errors: &mut ErrorList) {
     let mut seen: HashSet<&str> = HashSet::new();
     for condition in status.list("conditions") {
         condition.required("type", errors);

@@ -1,7 +1,7 @@
 //! Lease (v1 of coordination.k8s.io).
 
 use crate::cells;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 use serde_json::Value;
@@ -12,10 +12,10 @@ use trireme_machinery::names;
 pub(crate) fn definition() -> Definition {
     Definition::new("coordination.k8s.io", "v1", "Lease", "leases")
         .allow_any_finalizer()
-        .conditional_update()
+        .requires_resource_version()
         .create_on_update()
         .table(TABLE)
-        .check(validate)
+        .validator(validate)
 }
 
 /// The columns of `kubectl get`.
@@ -28,11 +28,11 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     if spec.opt_int("leaseDurationSeconds").is_some_and(|n| n <= 0) {
         spec.invalid("leaseDurationSeconds", "must be greater than 0", errors);
     }
-    spec.nonnegative("leaseTransitions", errors);
+    spec.validate_nonnegative("leaseTransitions", errors);
     if let Some(strategy) = spec.get_opt("strategy") {
         let (text, path) = (strategy.text(), strategy.path.child("strategy"));
         if text.contains('/') {

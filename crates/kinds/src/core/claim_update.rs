@@ -6,7 +6,7 @@ use trireme_machinery::path::Path;
 use trireme_machinery::quantity::Quantity;
 use trireme_machinery::{meta, names};
 
-use crate::check::{IMMUTABLE, Node, immutable, semantic_eq};
+use crate::check::{IMMUTABLE, JsonField, semantic_eq, validate_immutable};
 use crate::internal::unified_diff;
 use crate::strategy::reset;
 
@@ -23,7 +23,8 @@ const RESIZE_STATES: [&str; 5] = [
 
 /// A claim's volume and class can be set only once. While it is bound, its size and attributes class may change.
 pub(super) fn validate_spec(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let (spec, old_spec, status) = (Node::field(new, "spec"), Node::field(old, "spec"), Node::field(old, "status"));
+    let (spec, old_spec, status) =
+        (JsonField::field(new, "spec"), JsonField::field(old, "spec"), JsonField::field(old, "status"));
     let (mut after, mut before) = (spec.value.clone(), old_spec.value.clone());
     if old_spec.is_empty("volumeName") {
         reset(&mut before, spec.value, &["volumeName"]);
@@ -41,7 +42,7 @@ pub(super) fn validate_spec(new: &Value, old: &Value, errors: &mut ErrorList) {
         errors.push(field::invalid(&path, annotation.unwrap_or_default(), IMMUTABLE));
     }
     let [request, old_request] = [&spec, &old_spec].map(|spec| spec.get("resources").get("requests").get("storage"));
-    let size = |amount: &Node<'_>| amount.quantity().unwrap_or_else(Quantity::zero);
+    let size = |amount: &JsonField<'_>| amount.quantity().unwrap_or_else(Quantity::zero);
     let is_bound = status.str("phase") == "Bound";
     // The same size may be written in other units.
     if is_bound || size(&request) == size(&old_request) {
@@ -61,7 +62,7 @@ pub(super) fn validate_spec(new: &Value, old: &Value, errors: &mut ErrorList) {
         errors.push(field::forbidden(&request.path, "field can not be less than status.capacity"));
     }
     // Upstream reports this field without its parent.
-    immutable(&Node::root(spec.value), &old_spec, "volumeMode", errors);
+    validate_immutable(&JsonField::root(spec.value), &old_spec, "volumeMode", errors);
     let is_cleared =
         spec.is_empty(ATTRIBUTES_CLASS) && spec.value[ATTRIBUTES_CLASS] != old_spec.value[ATTRIBUTES_CLASS];
     if is_cleared && status.has("currentVolumeAttributesClassName") {
@@ -73,7 +74,7 @@ pub(super) fn validate_spec(new: &Value, old: &Value, errors: &mut ErrorList) {
 
 /// Validates a status update.
 pub(super) fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    let status = Node::field(new, "status");
+    let status = JsonField::field(new, "status");
     for (_, amount) in status.entries("capacity") {
         validate_nonnegative(&amount, errors);
     }
@@ -94,7 +95,7 @@ pub(super) fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
 }
 
 /// A storage amount must not be negative.
-pub(super) fn validate_nonnegative(amount: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_nonnegative(amount: &JsonField<'_>, errors: &mut ErrorList) {
     if let Some(quantity) = amount.quantity().filter(Quantity::is_negative) {
         errors.push(field::invalid(&amount.path, &quantity.value(), "must be a valid resource quantity"));
     }

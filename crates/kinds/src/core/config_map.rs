@@ -1,6 +1,6 @@
 //! ConfigMap (v1).
 
-use crate::check::Node;
+use crate::check::JsonField;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
@@ -50,7 +50,7 @@ fn key_count(config_map: &Value, field: &str) -> usize {
 }
 
 fn validate(config_map: &Value, errors: &mut ErrorList) {
-    let root = Node::root(config_map);
+    let root = JsonField::root(config_map);
     let (text, binary) = (root.entries("data"), root.entries("binaryData"));
     let mut size = super::data::validate_keys(&text, str::len, errors);
     for (key, node) in &text {

@@ -5,13 +5,17 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use crate::check::{IMMUTABLE, Node};
+use crate::check::{IMMUTABLE, JsonField};
 
 /// The maximum total size of all values.
 const MAX_BYTES: usize = 1024 * 1024;
 
 /// Validates the keys and returns the total length of the values.
-pub(super) fn validate_keys(entries: &[(&str, Node<'_>)], length: fn(&str) -> usize, errors: &mut ErrorList) -> usize {
+pub(super) fn validate_keys(
+    entries: &[(&str, JsonField<'_>)],
+    length: fn(&str) -> usize,
+    errors: &mut ErrorList,
+) -> usize {
     let mut size = 0;
     for (key, node) in entries {
         errors.extend(names::is_config_map_key(key).into_iter().map(|m| field::invalid(&node.path, *key, m)));

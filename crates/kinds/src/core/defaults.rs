@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use trireme_machinery::quantity::Quantity;
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::{Object, ensure, fill_from, items, object, set_if_absent, set_if_empty, text};
+use crate::defaults::{Object, ensure_object, fill_from, items_mut, object_mut, set_if_absent, set_if_empty, text};
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
@@ -46,17 +46,17 @@ pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
 ];
 
 fn pod(pod: &mut Object) {
-    let Some(spec) = ensure(pod, "spec") else { return };
+    let Some(spec) = ensure_object(pod, "spec") else { return };
     if spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64).is_some_and(|s| s < 0) {
         spec.insert("terminationGracePeriodSeconds".to_owned(), 1.into());
     }
     set_if_absent(spec, "enableServiceLinks", true);
     let host_network = spec.get("hostNetwork") == Some(&Value::Bool(true));
     for list in ["containers", "initContainers"] {
-        for container in items(spec, list) {
+        for container in items_mut(spec, list) {
             default_requests_from_limits(container);
             if host_network {
-                for port in items(container, "ports") {
+                for port in items_mut(container, "ports") {
                     if let Some(number) = port.get("containerPort").cloned() {
                         set_if_empty(port, "hostPort", number);
                     }
@@ -67,9 +67,9 @@ fn pod(pod: &mut Object) {
 }
 
 fn default_requests_from_limits(container: &mut Object) {
-    let Some(resources) = object(container, "resources") else { return };
+    let Some(resources) = object_mut(container, "resources") else { return };
     let Some(limits) = resources.get("limits").and_then(Value::as_object).cloned() else { return };
-    if let Some(requests) = ensure(resources, "requests") {
+    if let Some(requests) = ensure_object(resources, "requests") {
         fill_from(requests, &limits);
     }
 }
@@ -146,7 +146,7 @@ fn volume(volume: &mut Object) {
     if !volume.iter().any(|(key, source)| key != "name" && !source.is_null()) {
         volume.insert("emptyDir".to_owned(), Object::new().into());
     }
-    if let Some(image) = object(volume, "image") {
+    if let Some(image) = object_mut(volume, "image") {
         let policy = pull_policy(text(image, "reference"));
         set_if_empty(image, "pullPolicy", policy);
     }
@@ -169,14 +169,14 @@ fn file_mode(source: &mut Object) {
 }
 
 fn namespace(namespace: &mut Object) {
-    let Some(metadata) = object(namespace, "metadata") else { return };
+    let Some(metadata) = object_mut(namespace, "metadata") else { return };
     let name = text(metadata, "name").to_owned();
     if !name.is_empty()
-        && let Some(labels) = ensure(metadata, "labels")
+        && let Some(labels) = ensure_object(metadata, "labels")
     {
         labels.insert("kubernetes.io/metadata.name".to_owned(), name.into());
     }
-    ensure(namespace, "status");
+    ensure_object(namespace, "status");
 }
 
 fn node_status(status: &mut Object) {
@@ -186,17 +186,17 @@ fn node_status(status: &mut Object) {
 }
 
 fn persistent_volume(volume: &mut Object) {
-    if let Some(status) = ensure(volume, "status") {
+    if let Some(status) = ensure_object(volume, "status") {
         set_if_empty(status, "phase", "Pending");
     }
-    if let Some(spec) = ensure(volume, "spec") {
+    if let Some(spec) = ensure_object(volume, "spec") {
         set_if_empty(spec, "persistentVolumeReclaimPolicy", "Retain");
         set_if_absent(spec, "volumeMode", "Filesystem");
     }
 }
 
 fn persistent_volume_claim(claim: &mut Object) {
-    if let Some(status) = ensure(claim, "status") {
+    if let Some(status) = ensure_object(claim, "status") {
         set_if_empty(status, "phase", "Pending");
     }
 }
@@ -204,10 +204,10 @@ fn persistent_volume_claim(claim: &mut Object) {
 fn replication_controller(controller: &mut Object) {
     let labels = controller.get("spec").and_then(|s| s["template"]["metadata"]["labels"].as_object()).cloned();
     let Some(labels) = labels.filter(|l| !l.is_empty()) else { return };
-    if let Some(spec) = object(controller, "spec") {
+    if let Some(spec) = object_mut(controller, "spec") {
         set_if_empty(spec, "selector", labels.clone());
     }
-    if let Some(metadata) = object(controller, "metadata") {
+    if let Some(metadata) = object_mut(controller, "metadata") {
         set_if_empty(metadata, "labels", labels);
     }
 }

@@ -1,6 +1,6 @@
 //! Endpoints (v1).
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::ip;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
@@ -15,11 +15,11 @@ pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Endpoints", "endpoints")
         .short_names(&["ep"])
         .deprecated("v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice")
-        .stored_at("services/endpoints")
+        .storage_prefix("services/endpoints")
         .create_on_update()
         .table(TABLE)
-        .check(validate)
-        .check_update(validate_update)
+        .validator(validate)
+        .update_validator(validate_update)
         .warn(warnings)
 }
 
@@ -49,7 +49,7 @@ fn format_endpoints(endpoints: &Value) -> String {
 }
 
 fn validate(endpoints: &Value, errors: &mut ErrorList) {
-    for subset in Node::root(endpoints).list("subsets") {
+    for subset in JsonField::root(endpoints).list("subsets") {
         if subset.is_empty("addresses") && subset.is_empty("notReadyAddresses") {
             errors.push(field::required(&subset.path, "must specify `addresses` or `notReadyAddresses`"));
         }
@@ -57,10 +57,10 @@ fn validate(endpoints: &Value, errors: &mut ErrorList) {
             let path = address.path.child("ip");
             errors.extend(ip::validate_address(&path, address.str("ip")));
             if !address.is_empty("hostname") {
-                address.check_name("hostname", names::is_dns1123_label, errors);
+                address.validate_name("hostname", names::is_dns1123_label, errors);
             }
             if address.has("nodeName") {
-                address.check_name("nodeName", names::is_dns1123_subdomain, errors);
+                address.validate_name("nodeName", names::is_dns1123_subdomain, errors);
             }
             super::service_validate::validate_endpoint_ip(address.str("ip"), &path, errors);
         }
@@ -70,12 +70,12 @@ fn validate(endpoints: &Value, errors: &mut ErrorList) {
                 port.required("name", errors);
             }
             if !port.is_empty("name") {
-                port.check_name("name", names::is_dns1123_label, errors);
+                port.validate_name("name", names::is_dns1123_label, errors);
             }
-            port.port_number("port", errors);
+            port.validate_port("port", errors);
             port.required_one_of("protocol", &["SCTP", "TCP", "UDP"], errors);
             if port.has("appProtocol") {
-                port.check_name("appProtocol", names::is_qualified_name, errors);
+                port.validate_name("appProtocol", names::is_qualified_name, errors);
             }
         }
     }
@@ -93,7 +93,7 @@ fn warnings(endpoints: &Value) -> Vec<String> {
     if endpoints["metadata"]["labels"]["endpoints.kubernetes.io/managed-by"] == "endpoint-controller" {
         return Vec::new();
     }
-    let subsets = Node::root(endpoints).list("subsets");
+    let subsets = JsonField::root(endpoints).list("subsets");
     let addresses = subsets.iter().flat_map(|subset| [subset.list("addresses"), subset.list("notReadyAddresses")]);
     addresses.flatten().filter_map(|address| ip::address_warning(&address.get("ip"))).collect()
 }

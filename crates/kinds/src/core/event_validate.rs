@@ -7,7 +7,7 @@ use trireme_machinery::meta;
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use crate::check::{IMMUTABLE, Node, go_json_object, immutable};
+use crate::check::{IMMUTABLE, JsonField, go_json_object, validate_immutable};
 
 const MAX_FIELD_BYTES: usize = 128;
 const MAX_MESSAGE_BYTES: usize = 1024;
@@ -22,7 +22,7 @@ pub(crate) fn validate_legacy(event: &Value) -> ErrorList {
 /// Validates a new event of the newer group, given with the core group's fields.
 pub(crate) fn validate_events_v1(event: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    let root = Node::root(event);
+    let root = JsonField::root(event);
     validate_common(event, "reportingController", &mut errors);
     validate_series(&root, &mut errors);
     root.required_non_null("eventTime", &mut errors);
@@ -47,32 +47,32 @@ pub(crate) fn validate_events_v1(event: &Value) -> ErrorList {
 pub(crate) fn validate_events_v1_update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     validate_common(new, "reportingController", &mut errors);
-    let (event, old_event) = (Node::root(new), Node::root(old));
+    let (event, old_event) = (JsonField::root(new), JsonField::root(old));
     if event.get("series").value != old_event.get("series").value {
         validate_series(&event, &mut errors);
     }
     validate_immutable_formatted(&event, &old_event, "involvedObject", format_reference, &mut errors);
     for key in ["reason", "message"] {
-        immutable(&event, &old_event, key, &mut errors);
+        validate_immutable(&event, &old_event, key, &mut errors);
     }
     validate_immutable_formatted(&event, &old_event, "source", format_source, &mut errors);
     for key in ["firstTimestamp", "lastTimestamp", "count", "type", "eventTime", "action"] {
-        immutable(&event, &old_event, key, &mut errors);
+        validate_immutable(&event, &old_event, key, &mut errors);
     }
     validate_immutable_formatted(&event, &old_event, "related", format_reference, &mut errors);
     if event.str("reportingComponent") != old_event.str("reportingComponent") {
         errors.push(field::invalid(&Path::new("reportingController"), event.str("reportingComponent"), IMMUTABLE));
     }
-    immutable(&event, &old_event, "reportingInstance", &mut errors);
+    validate_immutable(&event, &old_event, "reportingInstance", &mut errors);
     errors
 }
 
 /// The field must be unchanged. It is shown as Kubernetes' internal type prints it.
 fn validate_immutable_formatted(
-    new: &Node<'_>,
-    old: &Node<'_>,
+    new: &JsonField<'_>,
+    old: &JsonField<'_>,
     key: &str,
-    format: fn(&Node<'_>) -> String,
+    format: fn(&JsonField<'_>) -> String,
     errors: &mut ErrorList,
 ) {
     let (new, old) = (new.get(key), old.get(key));
@@ -81,7 +81,7 @@ fn validate_immutable_formatted(
     }
 }
 
-fn format_reference(reference: &Node<'_>) -> String {
+fn format_reference(reference: &JsonField<'_>) -> String {
     if reference.value.is_null() {
         return "null".to_owned();
     }
@@ -97,12 +97,12 @@ fn format_reference(reference: &Node<'_>) -> String {
     ])
 }
 
-fn format_source(source: &Node<'_>) -> String {
+fn format_source(source: &JsonField<'_>) -> String {
     let text = |key: &str| go::json(&source.str(key).into());
     go_json_object([("Component", text("component")), ("Host", text("host"))])
 }
 
-fn validate_series(root: &Node<'_>, errors: &mut ErrorList) {
+fn validate_series(root: &JsonField<'_>, errors: &mut ErrorList) {
     let Some(series) = root.get_opt("series") else { return };
     if series.int("count") < 2 {
         errors.push(field::invalid(&series.path.child("count"), "", "should be at least 2"));
@@ -112,7 +112,7 @@ fn validate_series(root: &Node<'_>, errors: &mut ErrorList) {
 
 /// The checks for every event. One with an event time must name its reporter, in the field `controller_key`.
 fn validate_common(event: &Value, controller_key: &str, errors: &mut ErrorList) {
-    let root = Node::root(event);
+    let root = JsonField::root(event);
     let (involved, event_namespace) = (root.get("involvedObject"), meta::namespace(event));
     let namespace = involved.str("namespace");
     let has_event_time = root.has("eventTime");
@@ -142,7 +142,7 @@ fn validate_common(event: &Value, controller_key: &str, errors: &mut ErrorList) 
     check_length(&root, "message", MAX_MESSAGE_BYTES, errors);
 }
 
-fn check_length(root: &Node<'_>, key: &str, max: usize, errors: &mut ErrorList) {
+fn check_length(root: &JsonField<'_>, key: &str, max: usize, errors: &mut ErrorList) {
     if root.str(key).len() > max {
         errors.push(field::invalid(&root.path.child(key), "", format!("can have at most {max} characters")));
     }

@@ -8,7 +8,7 @@ const KEY: &str = "PRIVATE KEY";
 const SKIPPED: &str = "after skipping PEM blocks of the following types";
 
 /// Checks two PEM files. No key is derived: a private key is compared by its embedded public key, if it has one.
-pub(super) fn check(certificates: &[u8], keys: &[u8]) -> Result<(), String> {
+pub(super) fn validate(certificates: &[u8], keys: &[u8]) -> Result<(), String> {
     let [certificates, keys] =
         [certificates, keys].map(|file| Vec::from_iter(Pem::iter_from_buffer(file).map_while(Result::ok)));
     let leaf = certificates

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::pod_spec;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
@@ -36,9 +36,9 @@ impl Hooks for LimitRange {
 
 fn validate(range: &Value, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
-    for limit in Node::field(range, "spec").list("limits") {
+    for limit in JsonField::field(range, "spec").list("limits") {
         let ty = limit.str("type");
-        limit.check_name("type", names::is_qualified_name, errors);
+        limit.validate_name("type", names::is_qualified_name, errors);
         if names::is_qualified_name(ty).is_empty()
             && !ty.contains('/')
             && !matches!(ty, "Pod" | "Container" | "PersistentVolumeClaim")
@@ -68,12 +68,12 @@ fn validate(range: &Value, errors: &mut ErrorList) {
 }
 
 /// The amount of a resource under `min`, `max` and so on. Pods have no defaults.
-fn amount(limit: &Node<'_>, key: &str, resource: &str) -> Option<Quantity> {
+fn amount(limit: &JsonField<'_>, key: &str, resource: &str) -> Option<Quantity> {
     limit.get(key).get(resource).quantity().filter(|_| limit.str("type") != "Pod" || !key.starts_with("default"))
 }
 
 /// The minimum must not exceed the maximum, and the defaults must lie between them.
-fn validate_order(limit: &Node<'_>, errors: &mut ErrorList) {
+fn validate_order(limit: &JsonField<'_>, errors: &mut ErrorList) {
     const REQUEST: &str = "defaultRequest";
     // The lower and higher amounts with their names, the field to report, and the value to show.
     for ((low, low_name), (high, high_name), error_key, value_key) in [
@@ -96,7 +96,7 @@ fn validate_order(limit: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates the maximum limit-to-request ratios.
-fn validate_ratios(limit: &Node<'_>, errors: &mut ErrorList) {
+fn validate_ratios(limit: &JsonField<'_>, errors: &mut ErrorList) {
     for (resource, node) in limit.entries("maxLimitRequestRatio") {
         let Some(ratio) = node.quantity() else { continue };
         if ratio.as_f64() < 1.0 {

@@ -1,6 +1,6 @@
 //! Namespace (v1).
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::metadata;
@@ -68,7 +68,7 @@ impl Hooks for Namespace {
     fn validate(&self, namespace: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         let path = Path::new("spec").child("finalizers");
-        for finalizer in Node::field(namespace, "spec").list("finalizers") {
+        for finalizer in JsonField::field(namespace, "spec").list("finalizers") {
             errors.extend(metadata::validate_finalizer_name(finalizer.text(), &path));
         }
         errors
@@ -83,7 +83,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate_finalize(new: &Value, _: &Value, errors: &mut ErrorList) {
-    for finalizer in Node::field(new, "spec").list("finalizers") {
+    for finalizer in JsonField::field(new, "spec").list("finalizers") {
         errors.extend(metadata::validate_finalizer_name(finalizer.text(), &finalizer.path));
     }
 }

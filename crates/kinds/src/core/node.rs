@@ -1,6 +1,6 @@
 //! Node (v1).
 
-use crate::check::{Node, POSITIVE, go_json_object};
+use crate::check::{JsonField, POSITIVE, go_json_object};
 use crate::core::node_status;
 use crate::ip;
 use std::collections::BTreeSet;
@@ -23,10 +23,10 @@ pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Node", "nodes")
         .cluster_scoped()
         .short_names(&["no"])
-        .stored_at("minions")
+        .storage_prefix("minions")
         .group_subresource("proxy", "NodeProxyOptions", &["create", "delete", "get", "patch", "update"])
         .status(Strategy::with_validation(node_status::validate_update).with_prepare(node_status::prepare))
-        .created_with_status()
+        .allow_status_on_create()
         .hooks(NodeHooks)
 }
 
@@ -63,7 +63,7 @@ impl Hooks for NodeHooks {
 
     fn warnings(&self, node: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
         let _ = old;
-        let spec = Node::field(node, "spec");
+        let spec = JsonField::field(node, "spec");
         let mut warnings = Vec::new();
         if spec.has("configSource") {
             warnings.push("spec.configSource: the feature is removed".to_owned());
@@ -83,7 +83,7 @@ impl Hooks for NodeHooks {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
+        let (spec, old_spec) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
         let changed = |key: &str| !old_spec.is_empty(key) && old_spec.get(key).value != spec.get(key).value;
         if changed("podCIDRs") {
             errors.push(field::forbidden(
@@ -168,7 +168,7 @@ fn kernel(node: &Value) -> String {
 }
 
 fn validate(node: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(node, "spec");
+    let spec = JsonField::field(node, "spec");
     validate_taints(&spec, errors);
     node_status::validate(node, errors);
     if let Some(swap) = json::at(node, "status.nodeInfo.swap.capacity").as_i64().filter(|swap| *swap <= 0) {
@@ -188,12 +188,12 @@ fn validate(node: &Value, errors: &mut ErrorList) {
 }
 
 /// Validates a node's taints.
-fn validate_taints(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_taints(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let mut seen = Vec::new();
     // Kubernetes reports taint errors under the metadata path.
-    let taints = Node { value: spec.get("taints").value, path: Path::new("metadata").child("taints") };
+    let taints = JsonField { value: spec.get("taints").value, path: Path::new("metadata").child("taints") };
     for taint in taints.items() {
-        taint.check_name("key", names::is_qualified_name, errors);
+        taint.validate_name("key", names::is_qualified_name, errors);
         let messages = names::is_label_value(taint.str("value"));
         if !messages.is_empty() {
             errors.push(field::invalid(&taint.path.child("value"), taint.str("value"), messages.join(";")));

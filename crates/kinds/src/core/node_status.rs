@@ -6,7 +6,7 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 
 use super::pod_spec;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::hooks::Context;
 use crate::{internal, strategy};
 
@@ -21,7 +21,7 @@ pub(super) fn prepare(new: &mut Value, old: &Value, _: &Context<'_>) {
 
 /// Validates any status, including that of a new Node.
 pub(super) fn validate(node: &Value, errors: &mut ErrorList) {
-    let status = Node::field(node, "status");
+    let status = JsonField::field(node, "status");
     for key in ["capacity", "allocatable"] {
         for (resource, _) in status.entries(key) {
             pod_spec::validate_quantity(resource, &status.get(key).get(resource), errors);
@@ -35,7 +35,7 @@ pub(super) fn validate(node: &Value, errors: &mut ErrorList) {
         } else if previous > Some(name) {
             errors.push(field::invalid(&feature.path, name, "list must be sorted alphabetically"));
         }
-        feature.check_as_name(is_feature, errors);
+        feature.validate_value(is_feature, errors);
         previous = Some(name);
     }
 }
@@ -44,7 +44,7 @@ pub(super) fn validate(node: &Value, errors: &mut ErrorList) {
 pub(super) fn validate_update(new: &Value, _: &Value, errors: &mut ErrorList) {
     validate(new, errors);
     let mut seen = HashSet::new();
-    for address in Node::field(new, "status").list("addresses") {
+    for address in JsonField::field(new, "status").list("addresses") {
         if !seen.insert((address.str("type"), address.str("address"))) {
             let formatted = internal::format("core.v1.NodeAddress", address.value);
             errors.push(field::duplicate(&address.path, address.value).with_formatted_value(formatted));

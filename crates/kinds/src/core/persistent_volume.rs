@@ -1,6 +1,6 @@
 //! PersistentVolume (v1).
 
-use crate::check::{Node, POSITIVE, immutable};
+use crate::check::{JsonField, POSITIVE, validate_immutable};
 use crate::core::pod_spec;
 use crate::internal;
 use serde_json::{Value, json};
@@ -18,10 +18,10 @@ use crate::{cells, json};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "PersistentVolume", "persistentvolumes")
-        .returns_deleted()
+        .returns_deleted_object()
         .cluster_scoped()
         .short_names(&["pv"])
-        .status(Strategy::unchecked().with_prepare(prepare_status))
+        .status(Strategy::metadata_validation_only().with_prepare(prepare_status))
         .hooks(PersistentVolume)
 }
 
@@ -52,8 +52,8 @@ impl Hooks for PersistentVolume {
         if tree::get(old, &secret).is_none() {
             tree::remove(&mut new, &secret);
         }
-        let (new, old) = (Node::field(&new, "spec"), Node::field(old, "spec"));
-        let sources = |spec: &Node<'_>| -> Vec<(String, Value)> {
+        let (new, old) = (JsonField::field(&new, "spec"), JsonField::field(old, "spec"));
+        let sources = |spec: &JsonField<'_>| -> Vec<(String, Value)> {
             let fields = spec.value.as_object().into_iter().flatten();
             fields
                 .filter(|(key, _)| !NON_SOURCE_FIELDS.contains(&key.as_str()))
@@ -73,8 +73,8 @@ impl Hooks for PersistentVolume {
             ));
         }
         // Upstream reports these two fields without their parent.
-        immutable(&Node::root(new.value), &old, "volumeMode", &mut errors);
-        let affinity = Node::field(new.value, "nodeAffinity");
+        validate_immutable(&JsonField::root(new.value), &old, "volumeMode", &mut errors);
+        let affinity = JsonField::field(new.value, "nodeAffinity");
         if old.has("nodeAffinity") && !is_same_affinity(affinity.value, &old.value["nodeAffinity"]) {
             let detail = "field is immutable, except for updating from beta label to GA";
             let formatted = internal::format("core.v1.VolumeNodeAffinity", affinity.value);
@@ -150,7 +150,7 @@ const NON_SOURCE_FIELDS: [&str; 9] = [
 ];
 
 fn validate(volume: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(volume, "spec");
+    let spec = JsonField::field(volume, "spec");
     pod_spec::validate_access_modes(&spec, "", errors);
     let capacity = spec.get("capacity");
     spec.required("capacity", errors);
@@ -184,12 +184,12 @@ fn validate(volume: &Value, errors: &mut ErrorList) {
         errors.push(field::forbidden(&path, "may not be 'recycle' for a hostPath mount of '/'"));
     }
     if !spec.is_empty("storageClassName") {
-        spec.check_name("storageClassName", names::is_dns1123_subdomain, errors);
+        spec.validate_name("storageClassName", names::is_dns1123_subdomain, errors);
     }
     spec.one_of("volumeMode", &["Block", "Filesystem"], errors);
     if spec.has("volumeAttributesClassName") {
         if spec.required_with_detail("volumeAttributesClassName", "an empty string is disallowed", errors) {
-            spec.check_name("volumeAttributesClassName", names::is_dns1123_subdomain, errors);
+            spec.validate_name("volumeAttributesClassName", names::is_dns1123_subdomain, errors);
         }
         if !spec.has("csi") {
             errors.push(field::required(

@@ -1,6 +1,6 @@
 //! PersistentVolumeClaim (v1).
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::{claim_update, pod_spec, storage_warnings};
 use serde_json::{Value, json};
 use trireme_machinery::field::ErrorList;
@@ -15,7 +15,7 @@ use crate::{cells, json};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "PersistentVolumeClaim", "persistentvolumeclaims")
-        .returns_deleted()
+        .returns_deleted_object()
         .short_names(&["pvc"])
         .status(Strategy::with_validation(claim_update::validate_status))
         .hooks(PersistentVolumeClaim)
@@ -43,7 +43,7 @@ impl Hooks for PersistentVolumeClaim {
 
     fn validate(&self, claim: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        pod_spec::validate_claim_spec(&Node::field(claim, "spec"), &mut errors);
+        pod_spec::validate_claim_spec(&JsonField::field(claim, "spec"), &mut errors);
         errors
     }
 

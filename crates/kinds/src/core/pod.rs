@@ -6,7 +6,7 @@ use trireme_machinery::gvk::GroupVersionKind;
 
 use super::pod_create;
 use super::{pod_spec, pod_table, pod_update, pod_warnings, qos};
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::definition::{Definition, UPDATE_VERBS};
 use crate::hooks::{Context, Hooks};
 use crate::json;
@@ -26,10 +26,10 @@ pub(crate) fn definition() -> Definition {
         .with_prepare(prepare_status)
         .with_warnings(pod_warnings::for_status);
     Definition::new("", "v1", "Pod", "pods")
-        .returns_deleted()
+        .returns_deleted_object()
         .short_names(&["po"])
         .category("all")
-        .generation()
+        .tracks_generation()
         .group_subresource("attach", "PodAttachOptions", &["create", "get"])
         .group_subresource("binding", "Binding", &["create"])
         .update_subresource("ephemeralcontainers", &UPDATE_VERBS, ephemeral)
@@ -91,7 +91,7 @@ impl Hooks for Pod {
     }
 
     fn prepare_create(&self, pod: &mut Value, ctx: &Context<'_>) {
-        pod_create::complete(pod);
+        pod_create::prepare_for_create(pod);
         let class = qos::class(pod);
         let mut status = json!({"phase": "Pending", "qosClass": class});
         if !json::list(pod, "spec.schedulingGates").is_empty() {
@@ -117,7 +117,7 @@ impl Hooks for Pod {
             return Vec::new();
         }
         let name_warning = pod_warnings::for_name(pod, old, "the Pod's hostname");
-        name_warning.into_iter().chain(pod_warnings::for_pod(&Node::root(pod))).collect()
+        name_warning.into_iter().chain(pod_warnings::for_pod(&JsonField::root(pod))).collect()
     }
 
     fn validate(&self, pod: &Value, _: &Context<'_>) -> ErrorList {

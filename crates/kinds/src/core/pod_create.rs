@@ -8,7 +8,7 @@ use super::pod_spec::{APP_ARMOR_PREFIX, is_huge_page};
 const MAX_PROFILE_LEN: usize = 4095;
 
 /// Completes a new Pod.
-pub(super) fn complete(pod: &mut Value) {
+pub(super) fn prepare_for_create(pod: &mut Value) {
     let Some(mut spec) = pod.get_mut("spec").map(Value::take) else { return };
     merge_label_keys(&mut spec, &pod["metadata"]["labels"]);
     apply_app_armor_annotations(&mut spec, &pod["metadata"]["annotations"]);

@@ -1,7 +1,7 @@
 //! PodTemplate (v1).
 
 use crate::cells;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::{pod_spec, pod_warnings};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
@@ -11,7 +11,10 @@ use trireme_machinery::field::ErrorList;
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
-    Definition::new("", "v1", "PodTemplate", "podtemplates").returns_deleted().generation().hooks(PodTemplate)
+    Definition::new("", "v1", "PodTemplate", "podtemplates")
+        .returns_deleted_object()
+        .tracks_generation()
+        .hooks(PodTemplate)
 }
 
 #[derive(Debug)]
@@ -27,7 +30,7 @@ impl Hooks for PodTemplate {
     }
 
     fn validate(&self, template: &Value, _: &Context<'_>) -> ErrorList {
-        pod_spec::validate_template(&Node::field(template, "template"))
+        pod_spec::validate_template(&JsonField::field(template, "template"))
     }
 }
 
@@ -35,7 +38,7 @@ impl Hooks for PodTemplate {
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Containers", "string", literal("Names of each container in the template."), |o, _| {
-        cells::names(o, "template.spec.containers")
+        cells::container_names(o, "template.spec.containers")
     }),
     column("Images", "string", literal("Images referenced by each container in the template."), |o, _| {
         cells::images(o, "template.spec.containers")

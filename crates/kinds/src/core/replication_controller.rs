@@ -1,7 +1,7 @@
 //! ReplicationController (v1).
 
 use crate::cells;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::{pod_spec, pod_warnings};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
@@ -17,9 +17,9 @@ pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ReplicationController", "replicationcontrollers")
         .short_names(&["rc"])
         .category("all")
-        .stored_at("controllers")
+        .storage_prefix("controllers")
         .name_rule(NameRule::DeclaredSubdomain)
-        .generation()
+        .tracks_generation()
         .scale()
         .status(Strategy::with_validation(workload::validate_replicas_status))
         .orphans_by_default()
@@ -63,7 +63,7 @@ static TABLE: &[TableColumn] = &[
         cells::number(o, "status.readyReplicas")
     }),
     AGE,
-    containers(|o, _| cells::names(o, "spec.template.spec.containers")),
+    containers(|o, _| cells::container_names(o, "spec.template.spec.containers")),
     images(|o, _| cells::images(o, "spec.template.spec.containers")),
     wide("Selector", "string", field("core.v1.ReplicationControllerSpec", "selector"), |o, _| {
         cells::labels(o, "spec.selector")
@@ -71,10 +71,10 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(controller: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(controller, "spec");
-    spec.nonnegative("minReadySeconds", errors);
+    let spec = JsonField::field(controller, "spec");
+    spec.validate_nonnegative("minReadySeconds", errors);
     spec.required("selector", errors);
-    spec.nonnegative("replicas", errors);
+    spec.validate_nonnegative("replicas", errors);
     let Some(template) = spec.get_opt("template") else {
         errors.push(field::required(&spec.path.child("template"), ""));
         return;

@@ -1,6 +1,6 @@
 //! ResourceQuota (v1).
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::pod_spec;
 use crate::internal;
 use serde_json::Value;
@@ -15,12 +15,12 @@ use crate::{cells, json};
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ResourceQuota", "resourcequotas")
         .tracks_usage()
-        .returns_deleted()
+        .returns_deleted_object()
         .short_names(&["quota"])
         .status(Strategy::with_validation(validate_status))
         .table(TABLE)
-        .check(validate)
-        .check_update(validate_update)
+        .validator(validate)
+        .update_validator(validate_update)
         .warn_on_create(warnings)
 }
 
@@ -70,7 +70,7 @@ const SCOPES: [&str; 7] = [
 ];
 
 fn validate(quota: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(quota, "spec");
+    let spec = JsonField::field(quota, "spec");
     validate_amounts(&spec, "hard", errors);
     let scopes = spec.list("scopes");
     if scopes.iter().any(|s| !SCOPES.contains(&s.text())) {
@@ -82,7 +82,7 @@ fn validate(quota: &Value, errors: &mut ErrorList) {
     if scopes.iter().any(|scope| unsupported.contains(&scope.text())) {
         spec.invalid("scopes", UNSUPPORTED_SCOPE, errors);
     }
-    if has_conflict(&Vec::from_iter(scopes.iter().map(Node::text))) {
+    if has_conflict(&Vec::from_iter(scopes.iter().map(JsonField::text))) {
         spec.invalid("scopes", "conflicting scopes", errors);
     }
     let selector = spec.get("scopeSelector");
@@ -143,8 +143,8 @@ fn has_conflict(scopes: &[&str]) -> bool {
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate(new, errors);
-    let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
-    let scopes = |spec: &Node<'_>| {
+    let (spec, old_spec) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
+    let scopes = |spec: &JsonField<'_>| {
         let mut scopes: Vec<String> = spec.list("scopes").iter().map(|s| s.text().to_owned()).collect();
         scopes.sort();
         scopes.dedup();
@@ -157,11 +157,11 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
     for key in ["hard", "used"] {
-        validate_amounts(&Node::field(new, "status"), key, errors);
+        validate_amounts(&JsonField::field(new, "status"), key, errors);
     }
 }
 
-fn validate_amounts(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
+fn validate_amounts(parent: &JsonField<'_>, key: &str, errors: &mut ErrorList) {
     for (resource, amount) in parent.entries(key) {
         pod_spec::validate_quota_resource_name(resource, &amount.path, errors);
         pod_spec::validate_quantity(resource, &amount, errors);
@@ -170,7 +170,7 @@ fn validate_amounts(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
 
 /// Warns about request quotas that exceed their limit quotas.
 fn warnings(quota: &Value) -> Vec<String> {
-    let hard = Node::field(quota, "spec").get("hard");
+    let hard = JsonField::field(quota, "spec").get("hard");
     let amount = |name: String| Some((hard.get(&name).quantity()?, name));
     let warning = |resource: &str| {
         let bare = || amount(resource.to_owned()).filter(|_| matches!(resource, "cpu" | "memory"));

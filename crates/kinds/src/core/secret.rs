@@ -1,6 +1,6 @@
 //! Secret (v1).
 
-use crate::check::{Node, immutable};
+use crate::check::{JsonField, validate_immutable};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::table::{AGE, NAME, TableColumn, column, field};
@@ -49,8 +49,8 @@ impl Hooks for Secret {
         if secret["type"] != "kubernetes.io/tls" {
             return Vec::new();
         }
-        let file = |name: &str| STANDARD.decode(Node::field(secret, "data").str(name)).unwrap_or_default();
-        Vec::from_iter(super::key_pair::check(&file("tls.crt"), &file("tls.key")).err())
+        let file = |name: &str| STANDARD.decode(JsonField::field(secret, "data").str(name)).unwrap_or_default();
+        Vec::from_iter(super::key_pair::validate(&file("tls.crt"), &file("tls.key")).err())
     }
 
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
@@ -61,7 +61,7 @@ impl Hooks for Secret {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        immutable(&Node::root(new), &Node::root(old), "type", &mut errors);
+        validate_immutable(&JsonField::root(new), &JsonField::root(old), "type", &mut errors);
         super::data::validate_immutable(new, old, &["data"], &mut errors);
         errors.extend(self.validate(new, ctx));
         errors
@@ -77,7 +77,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(secret: &Value, errors: &mut ErrorList) {
-    let root = Node::root(secret);
+    let root = JsonField::root(secret);
     let data = root.get("data");
     let size = super::data::validate_keys(&root.entries("data"), super::data::decoded_length, errors);
     super::data::validate_size(size, &data.path, errors);
@@ -111,7 +111,7 @@ fn validate(secret: &Value, errors: &mut ErrorList) {
 }
 
 /// The credentials file must exist and be valid JSON.
-fn require_json(data: &Node<'_>, name: &str, errors: &mut ErrorList) {
+fn require_json(data: &JsonField<'_>, name: &str, errors: &mut ErrorList) {
     let path = data.path.key(name);
     match data.get_opt(name) {
         None => errors.push(field::required(&path, "")),

@@ -5,7 +5,7 @@ use trireme_machinery::field::ErrorList;
 
 use serde_json::{Value, json};
 
-use crate::defaults::{Object, ensure, items, object, set_if_absent, set_if_empty, text};
+use crate::defaults::{Object, ensure_object, items_mut, object_mut, set_if_absent, set_if_empty, text};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
@@ -16,10 +16,10 @@ use crate::{cells, json};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Service", "services")
-        .returns_deleted()
+        .returns_deleted_object()
         .short_names(&["svc"])
         .category("all")
-        .stored_at("services/specs")
+        .storage_prefix("services/specs")
         .group_subresource("proxy", "ServiceProxyOptions", &["create", "delete", "get", "patch", "update"])
         .status(
             Strategy::with_validation(super::load_balancer::validate_service)
@@ -121,7 +121,7 @@ fn ports(service: &Value) -> String {
 
 /// Applies a Service's defaults.
 pub(crate) fn defaults(service: &mut Object) {
-    let Some(spec) = ensure(service, "spec") else { return };
+    let Some(spec) = ensure_object(service, "spec") else { return };
     set_if_empty(spec, "sessionAffinity", "None");
     match text(spec, "sessionAffinity") {
         "None" => {
@@ -137,7 +137,7 @@ pub(crate) fn defaults(service: &mut Object) {
         _ => {}
     }
     set_if_empty(spec, "type", "ClusterIP");
-    for port in items(spec, "ports") {
+    for port in items_mut(spec, "ports") {
         set_if_empty(port, "protocol", "TCP");
         if let Some(number) = port.get("port").cloned() {
             set_if_empty(port, "targetPort", number);
@@ -154,8 +154,8 @@ pub(crate) fn defaults(service: &mut Object) {
     }
     if ty == "LoadBalancer" {
         set_if_absent(spec, "allocateLoadBalancerNodePorts", true);
-        if let Some(balancer) = object(service, "status").and_then(|s| object(s, "loadBalancer")) {
-            for ingress in items(balancer, "ingress") {
+        if let Some(balancer) = object_mut(service, "status").and_then(|s| object_mut(s, "loadBalancer")) {
+            for ingress in items_mut(balancer, "ingress") {
                 if !text(ingress, "ip").is_empty() {
                     set_if_absent(ingress, "ipMode", "VIP");
                 }

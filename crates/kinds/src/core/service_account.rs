@@ -11,7 +11,7 @@ use crate::table::{NAME_AND_AGE, TableColumn};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ServiceAccount", "serviceaccounts")
-        .returns_deleted()
+        .returns_deleted_object()
         .short_names(&["sa"])
         .subresource("token", GroupVersionKind::new("authentication.k8s.io", "v1", "TokenRequest"), &["create"])
         .hooks(ServiceAccount)

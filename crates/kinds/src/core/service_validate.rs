@@ -9,7 +9,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use crate::check::{Node, go_json_object};
+use crate::check::{JsonField, go_json_object};
 use crate::{ip, metadata};
 
 const ONLY_LOAD_BALANCER: &str = "may only be used when `type` is 'LoadBalancer'";
@@ -18,10 +18,10 @@ const MAX_AFFINITY_SECONDS: i64 = 86400;
 
 /// Validates a new or updated Service.
 pub(super) fn validate(service: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(service, "spec");
-    validate_topology_mode(&Node::field(service, "metadata").get("annotations"), errors);
+    let spec = JsonField::field(service, "spec");
+    validate_topology_mode(&JsonField::field(service, "metadata").get("annotations"), errors);
     let ty = spec.str("type");
-    let ips: Vec<&str> = spec.list("clusterIPs").iter().map(Node::text).collect();
+    let ips: Vec<&str> = spec.list("clusterIPs").iter().map(JsonField::text).collect();
     let headless = ips == ["None"];
     if spec.is_empty("ports") && !headless && ty != "ExternalName" {
         spec.required("ports", errors);
@@ -60,14 +60,14 @@ pub(super) fn validate(service: &Value, errors: &mut ErrorList) {
             errors.push(field::required(&Path::new("allocateLoadBalancerNodePorts"), ""));
         }
         if spec.has("loadBalancerClass") {
-            spec.check_name("loadBalancerClass", names::is_qualified_name, errors);
+            spec.validate_name("loadBalancerClass", names::is_qualified_name, errors);
         }
     }
     validate_traffic_policies(&spec, ty, errors);
 }
 
 /// The annotation and its deprecated predecessor must agree.
-fn validate_topology_mode(annotations: &Node<'_>, errors: &mut ErrorList) {
+fn validate_topology_mode(annotations: &JsonField<'_>, errors: &mut ErrorList) {
     const MODE: &str = "service.kubernetes.io/topology-mode";
     const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
     if annotations.has(MODE) && annotations.has(HINTS) && annotations.str(MODE) != annotations.str(HINTS) {
@@ -76,7 +76,7 @@ fn validate_topology_mode(annotations: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_external_name(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_external_name(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let detail = "may not be set for ExternalName services";
     for key in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
         if !spec.is_empty(key) {
@@ -93,7 +93,7 @@ fn validate_external_name(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_ports(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_ports(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let ports = spec.list("ports");
     let mut seen = HashSet::new();
     for port in &ports {
@@ -103,26 +103,26 @@ fn validate_ports(spec: &Node<'_>, errors: &mut ErrorList) {
                 port.required("name", errors);
             }
         } else {
-            port.check_name("name", names::is_dns1123_label, errors);
+            port.validate_name("name", names::is_dns1123_label, errors);
             if seen.contains(&name) {
                 errors.push(field::duplicate(&port.path.child("name"), name));
             }
             seen.insert(name);
         }
-        port.port_number("port", errors);
+        port.validate_port("port", errors);
         port.required_one_of("protocol", &["SCTP", "TCP", "UDP"], errors);
         let target = port.get("targetPort");
         match target.value.as_str() {
-            Some(_) => target.check_as_name(names::is_port_name, errors),
-            None => port.port_number("targetPort", errors),
+            Some(_) => target.validate_value(names::is_port_name, errors),
+            None => port.validate_port("targetPort", errors),
         }
         if port.has("appProtocol") {
-            port.check_name("appProtocol", names::is_qualified_name, errors);
+            port.validate_name("appProtocol", names::is_qualified_name, errors);
         }
     }
 }
 
-fn validate_port_numbers(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
+fn validate_port_numbers(spec: &JsonField<'_>, ty: &str, errors: &mut ErrorList) {
     let ports = spec.list("ports");
     if ty == "ClusterIP" {
         for port in ports.iter().filter(|p| p.int("nodePort") != 0) {
@@ -154,7 +154,7 @@ fn validate_port_numbers(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
     }
 }
 
-fn validate_session_affinity(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_session_affinity(spec: &JsonField<'_>, errors: &mut ErrorList) {
     spec.required_one_of("sessionAffinity", &["ClientIP", "None"], errors);
     let config = spec.get("sessionAffinityConfig");
     match spec.str("sessionAffinity") {
@@ -174,7 +174,7 @@ fn validate_session_affinity(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_cluster_ips(spec: &Node<'_>, headless: bool, errors: &mut ErrorList) {
+fn validate_cluster_ips(spec: &JsonField<'_>, headless: bool, errors: &mut ErrorList) {
     let ips = spec.list("clusterIPs");
     let first = ips.first().map(|n| n.text());
     match (spec.str("clusterIP"), first) {
@@ -215,7 +215,7 @@ fn validate_cluster_ips(spec: &Node<'_>, headless: bool, errors: &mut ErrorList)
     if has_invalid || headless {
         return;
     }
-    let is_v6 = |node: &Node<'_>| node.text().parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6());
+    let is_v6 = |node: &JsonField<'_>| node.text().parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6());
     if ips.len() == 2 && is_v6(&ips[0]) == is_v6(&ips[1]) {
         spec.invalid("clusterIPs", "may specify no more than one IP for each IP family", errors);
     }
@@ -253,12 +253,12 @@ pub(crate) fn validate_endpoint_ip(text: &str, path: &Path, errors: &mut ErrorLi
     invalid_if(link_local_multicast, "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)");
 }
 
-fn validate_source_ranges(service: &Value, spec: &Node<'_>, errors: &mut ErrorList) {
-    let is_balancer = spec.str("type") == "LoadBalancer";
+fn validate_source_ranges(service: &Value, spec: &JsonField<'_>, errors: &mut ErrorList) {
+    let is_load_balancer = spec.str("type") == "LoadBalancer";
     let ranges = spec.list("loadBalancerSourceRanges");
     if !ranges.is_empty() {
         let path = spec.path.child("LoadBalancerSourceRanges");
-        if !is_balancer {
+        if !is_load_balancer {
             errors.push(field::forbidden(&path, ONLY_LOAD_BALANCER));
         }
         for (i, range) in ranges.iter().enumerate() {
@@ -266,7 +266,7 @@ fn validate_source_ranges(service: &Value, spec: &Node<'_>, errors: &mut ErrorLi
         }
     } else if let Some(annotation) = service["metadata"]["annotations"][SOURCE_RANGES_ANNOTATION].as_str() {
         let path = Path::new("metadata").child("annotations").key(SOURCE_RANGES_ANNOTATION);
-        if !is_balancer {
+        if !is_load_balancer {
             errors.push(field::forbidden(&path, ONLY_LOAD_BALANCER));
         }
         for range in annotation.trim().split(',').filter(|r| !r.is_empty()) {
@@ -275,7 +275,7 @@ fn validate_source_ranges(service: &Value, spec: &Node<'_>, errors: &mut ErrorLi
     }
 }
 
-fn validate_traffic_policies(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
+fn validate_traffic_policies(spec: &JsonField<'_>, ty: &str, errors: &mut ErrorList) {
     let external = matches!(ty, "NodePort" | "LoadBalancer") || (ty == "ClusterIP" && !spec.is_empty("externalIPs"));
     if external {
         spec.required_one_of("externalTrafficPolicy", &["Cluster", "Local"], errors);
@@ -284,7 +284,7 @@ fn validate_traffic_policies(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) 
     }
     if ty == "LoadBalancer" && spec.str("externalTrafficPolicy") == "Local" {
         if spec.required("healthCheckNodePort", errors) {
-            spec.port_number("healthCheckNodePort", errors);
+            spec.validate_port("healthCheckNodePort", errors);
         }
     } else if spec.int("healthCheckNodePort") != 0 {
         let detail = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
@@ -302,20 +302,21 @@ fn validate_traffic_policies(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) 
 pub(super) fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     let annotation = old["metadata"]["annotations"][SOURCE_RANGES_ANNOTATION].as_str().unwrap_or_default();
     let old_addresses =
-        ["clusterIPs", "externalIPs", "loadBalancerSourceRanges"].map(|key| Node::field(old, "spec").list(key));
+        ["clusterIPs", "externalIPs", "loadBalancerSourceRanges"].map(|key| JsonField::field(old, "spec").list(key));
     ip::allow_existing_legacy_forms(
-        old_addresses.iter().flatten().map(Node::text).chain(annotation.split(',')).map(str::trim),
+        old_addresses.iter().flatten().map(JsonField::text).chain(annotation.split(',')).map(str::trim),
         errors,
     );
-    let (new, old) = (Node::field(new, "spec"), Node::field(old, "spec"));
-    let is_balancer = |spec: &Node<'_>| spec.str("type") == "LoadBalancer";
-    if is_balancer(&new)
-        && is_balancer(&old)
+    let (new, old) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
+    let is_load_balancer = |spec: &JsonField<'_>| spec.str("type") == "LoadBalancer";
+    if is_load_balancer(&new)
+        && is_load_balancer(&old)
         && new.get("loadBalancerClass").value != old.get("loadBalancerClass").value
     {
         new.invalid("loadBalancerClass", "may not change once set", errors);
     }
-    let needs_health_check = |spec: &Node<'_>| is_balancer(spec) && spec.str("externalTrafficPolicy") == "Local";
+    let needs_health_check =
+        |spec: &JsonField<'_>| is_load_balancer(spec) && spec.str("externalTrafficPolicy") == "Local";
     if needs_health_check(&new)
         && needs_health_check(&old)
         && new.int("healthCheckNodePort") != old.int("healthCheckNodePort")
@@ -332,7 +333,7 @@ pub(super) fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) 
 }
 
 /// The primary entry is immutable. The secondary may be added or removed along with the policy.
-fn validate_primary_unchanged(new: &Node<'_>, old: &Node<'_>, key: &str, errors: &mut ErrorList) {
+fn validate_primary_unchanged(new: &JsonField<'_>, old: &JsonField<'_>, key: &str, errors: &mut ErrorList) {
     let (entries, old_entries) = (new.list(key), old.list(key));
     let (Some(first), Some(old_first)) = (entries.first(), old_entries.first()) else { return };
     let second_changed = entries.len() == 2 && old_entries.len() == 2 && entries[1].value != old_entries[1].value;

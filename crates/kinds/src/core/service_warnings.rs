@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::ip;
 
 /// Warnings about a Service.
 pub(super) fn for_service(service: &Value) -> Vec<String> {
-    let spec = Node::field(service, "spec");
+    let spec = JsonField::field(service, "spec");
     let ty = spec.str("type");
     let headless = ty == "ClusterIP" && spec.str("clusterIP") == "None";
     let has_external_ips = !spec.is_empty("externalIPs");

@@ -5,7 +5,7 @@ use trireme_machinery::meta;
 
 use super::claim_update::CLASS_ANNOTATION;
 use super::pod_warnings;
-use crate::check::Node;
+use crate::check::JsonField;
 
 /// A source, its upstream name, the version that deprecated it, and the version that made it non-functional.
 const REMOVED_SOURCES: [(&str, &str, &str, &str); 6] = [
@@ -19,7 +19,7 @@ const REMOVED_SOURCES: [(&str, &str, &str, &str); 6] = [
 
 /// Follows upstream's `GetWarningsForPersistentVolume`.
 pub(super) fn for_volume(volume: &Value) -> Vec<String> {
-    let spec = Node::field(volume, "spec");
+    let spec = JsonField::field(volume, "spec");
     let mut warnings = Vec::from_iter(deprecated_annotation(volume, CLASS_ANNOTATION, "1.8", "storageClassName"));
     warnings.extend(deprecated_annotation(volume, "volume.beta.kubernetes.io/mount-options", "1.31", "mountOptions"));
     if spec.str("persistentVolumeReclaimPolicy") == "Recycle" {
@@ -27,7 +27,7 @@ pub(super) fn for_volume(volume: &Value) -> Vec<String> {
         warnings.push(format!("spec.persistentVolumeReclaimPolicy: {message}"));
     }
     for term in spec.get("nodeAffinity").get("required").list("nodeSelectorTerms") {
-        pod_warnings::check_expressions(&term, false, &mut warnings);
+        pod_warnings::warn_selector_term(&term, false, &mut warnings);
     }
     for (_, name, deprecated, removed) in REMOVED_SOURCES.iter().filter(|(source, ..)| spec.has(source)) {
         warnings.push(format!("spec.{name}: deprecated in v{deprecated}, non-functional in v{removed}+"));
@@ -38,11 +38,11 @@ pub(super) fn for_volume(volume: &Value) -> Vec<String> {
 /// Follows upstream's `GetWarningsForPersistentVolumeClaim`.
 pub(super) fn for_claim(claim: &Value) -> Vec<String> {
     let class = deprecated_annotation(claim, CLASS_ANNOTATION, "1.8", "storageClassName");
-    class.into_iter().chain(for_claim_spec(&Node::field(claim, "spec"))).collect()
+    class.into_iter().chain(for_claim_spec(&JsonField::field(claim, "spec"))).collect()
 }
 
 /// Warnings for the spec of a claim or claim template.
-pub(crate) fn for_claim_spec(spec: &Node<'_>) -> Vec<String> {
+pub(crate) fn for_claim_spec(spec: &JsonField<'_>) -> Vec<String> {
     let warning = |key: &str| {
         let amounts = spec.get("resources").get(key);
         let size = amounts.get("storage").quantity().filter(|size| !size.is_whole())?;

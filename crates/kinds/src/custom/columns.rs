@@ -6,7 +6,7 @@ use trireme_machinery::go;
 
 use super::jsonpath::JsonPath;
 use crate::cells;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::table::{Column, NAME};
 
 const CREATION_TIMESTAMP: &str = ".metadata.creationTimestamp";
@@ -23,7 +23,7 @@ pub(super) struct PrinterColumn {
 impl PrinterColumn {
     /// A version's columns: the name, then its printer columns or else the age. As upstream, the list ends before a
     /// path that does not parse.
-    pub(super) fn for_version(version: &Node<'_>) -> Vec<Self> {
+    pub(super) fn for_version(version: &JsonField<'_>) -> Vec<Self> {
         let additional = version.list("additionalPrinterColumns");
         let mut columns = vec![(NAME.published(), ".metadata.name")];
         columns.extend(additional.iter().map(|column| (header(column), column.str("jsonPath"))));
@@ -54,7 +54,7 @@ impl PrinterColumn {
     }
 }
 
-fn header(column: &Node<'_>) -> Column {
+fn header(column: &JsonField<'_>) -> Column {
     Column {
         name: column.str("name").to_owned(),
         ty: column.str("type").to_owned(),
@@ -95,7 +95,7 @@ mod tests {
             (".status.conditions[0].status", "string", json!("False")),
         ] {
             let column = json!({"additionalPrinterColumns": [{"name": "c", "type": ty, "jsonPath": path}]});
-            let columns = PrinterColumn::for_version(&Node::root(&column));
+            let columns = PrinterColumn::for_version(&JsonField::root(&column));
             assert_eq!(columns[1].cell(&object, Timestamp::UNIX_EPOCH), cell, "{path}");
         }
     }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use trireme_machinery::meta;
 
-use crate::check::Node;
+use crate::check::JsonField;
 
 /// A definition's conversion webhook. This crate does not call it; the code that reads and writes objects does.
 #[derive(Debug, Clone, PartialEq)]
@@ -19,7 +19,7 @@ pub struct Conversion {
 impl Conversion {
     /// A definition's webhook; `None` if its versions differ only in name.
     pub(super) fn from_definition(definition: &Value) -> Option<Self> {
-        let spec = Node::field(definition, "spec");
+        let spec = JsonField::field(definition, "spec");
         let conversion = spec.get("conversion");
         if conversion.str("strategy") != "Webhook" {
             return None;

@@ -7,7 +7,7 @@ use serde_json::Value;
 use trireme_machinery::field;
 use trireme_machinery::path::Path;
 
-use super::Custom;
+use super::CrdVersion;
 use crate::apiextensions::{Child, Props};
 
 /// The bytes that defaults may add, which equals the maximum request size.
@@ -15,9 +15,9 @@ const MAX_DEFAULTED_BYTES: usize = 3 << 20;
 /// The overhead counted per value, in addition to its text.
 const VALUE_OVERHEAD: usize = 8;
 
-impl Custom {
+impl CrdVersion {
     /// Whether an object's defaults are within the size limit.
-    pub(crate) fn can_default(&self, object: &Value) -> bool {
+    pub(crate) fn defaults_fit_limit(&self, object: &Value) -> bool {
         within_budget(&self.props, object)
     }
 
@@ -29,7 +29,7 @@ impl Custom {
         fn content(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
             object.as_object().into_iter().flatten().filter(|(name, _)| *name != "metadata")
         }
-        let is_allowed = self.can_default(object) || old.is_some_and(|old| content(old).eq(content(object)));
+        let is_allowed = self.defaults_fit_limit(object) || old.is_some_and(|old| content(old).eq(content(object)));
         (!is_allowed).then(|| {
             field::forbidden(&Path::nil(), format!("defaults may not add more than {MAX_DEFAULTED_BYTES} bytes"))
         })

@@ -8,17 +8,17 @@ use trireme_machinery::field::ErrorList;
 use trireme_machinery::path::Path;
 
 use super::columns::PrinterColumn;
-use super::{Custom, finalizers, lists, scale};
+use super::{CrdVersion, finalizers, lists, scale};
 use crate::ScalePaths;
 use crate::apiextensions::{Rules, embedded, values};
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::{Strategy, reset};
 use crate::table::Column;
 
 #[derive(Debug)]
 pub(super) struct CustomResource {
-    custom: Arc<Custom>,
+    custom: Arc<CrdVersion>,
     columns: Vec<PrinterColumn>,
     /// The paths that field selectors may use, without the leading dot.
     selectable: Vec<String>,
@@ -30,8 +30,8 @@ pub(super) struct CustomResource {
 }
 
 impl CustomResource {
-    pub(super) fn new(custom: Arc<Custom>, version: &Node<'_>, has_status: bool) -> Self {
-        let path = |field: &Node<'_>| field.str("jsonPath").trim_start_matches('.').to_owned();
+    pub(super) fn new(custom: Arc<CrdVersion>, version: &JsonField<'_>, has_status: bool) -> Self {
+        let path = |field: &JsonField<'_>| field.str("jsonPath").trim_start_matches('.').to_owned();
         Self {
             rules: OnceLock::new(),
             custom,

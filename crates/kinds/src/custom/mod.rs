@@ -26,7 +26,7 @@ use trireme_machinery::schema::{Schema, TypeId};
 pub(crate) use self::decode::Nulls;
 use crate::apiextensions::Props;
 pub use crate::apiextensions::{compute_status, is_established};
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::compare_versions;
 use crate::{Kind, Registry, Rules, Subresource};
 pub use conversion::Conversion;
@@ -36,7 +36,7 @@ const UPDATE_VERBS: [&str; 3] = ["get", "patch", "update"];
 
 /// The kinds that a definition defines.
 #[derive(Debug, Clone)]
-pub struct Defined {
+pub struct CrdKinds {
     /// The kind in each version that is served.
     pub served: Vec<Arc<Kind>>,
     /// The kind in the storage version.
@@ -47,7 +47,7 @@ pub struct Defined {
 
 /// A definition's settings for the objects of one version.
 #[derive(Debug)]
-pub struct Custom {
+pub struct CrdVersion {
     props: Props,
     /// The type of their metadata.
     metadata: TypeId,
@@ -60,11 +60,11 @@ pub struct Custom {
 /// The kinds that a definition defines. Returns `None` until it is established, if it cannot be parsed, or if its
 /// objects would share storage with a built-in kind. A built-in kind is never replaced.
 #[must_use]
-pub fn define(definition: &Value) -> Option<Defined> {
+pub fn define(definition: &Value) -> Option<CrdKinds> {
     if !is_established(definition) {
         return None;
     }
-    let spec = Node::field(definition, "spec");
+    let spec = JsonField::field(definition, "spec");
     let versions = spec.list("versions");
     let stored = Arc::new(build_kind(definition, versions.iter().find(|version| version.is_true("storage"))?)?);
     let builtin = Registry::builtin();
@@ -85,19 +85,20 @@ pub fn define(definition: &Value) -> Option<Defined> {
         let Kind { group, version, plural, kind, .. } = &**kind;
         builtin.by_resource(group, version, plural).is_none() && builtin.by_kind(group, version, kind).is_none()
     });
-    Some(Defined { served, stored, versions: all })
+    Some(CrdKinds { served, stored, versions: all })
 }
 
 /// The kind in one version.
-fn build_kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
-    let (spec, names) = (Node::field(definition, "spec"), Node::field(definition, "status").get("acceptedNames"));
+fn build_kind(definition: &Value, version: &JsonField<'_>) -> Option<Kind> {
+    let (spec, names) =
+        (JsonField::field(definition, "spec"), JsonField::field(definition, "status").get("acceptedNames"));
     let (group, name) = (spec.str("group"), version.str("name"));
     let storage_version_name = spec.list("versions").iter().find(|version| version.is_true("storage"))?.str("name");
     let schema = version.get("schema").get("openAPIV3Schema").value;
     let props: Props = serde_json::from_value(schema.clone()).ok()?;
     let type_name = type_name(group, name, names.str("kind"));
     let (types, ty, metadata) = schema::types(&props, &type_name, Registry::builtin().schema());
-    let custom = Arc::new(Custom {
+    let custom = Arc::new(CrdVersion {
         props,
         metadata,
         conversion: Conversion::from_definition(definition),
@@ -146,7 +147,7 @@ fn build_kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
 }
 
 /// The warning for a deprecated version: its own, or one that names the newest version to use instead.
-fn deprecation_warning(spec: &Node<'_>, version: &Node<'_>) -> String {
+fn deprecation_warning(spec: &JsonField<'_>, version: &JsonField<'_>) -> String {
     if let Some(warning) = version.get_opt("deprecationWarning") {
         return warning.text().to_owned();
     }
@@ -170,9 +171,9 @@ fn type_name(group: &str, version: &str, kind: &str) -> String {
     format!("{}.{version}.{kind}", group.join("."))
 }
 
-// === impl Custom ===
+// === impl CrdVersion ===
 
-impl Custom {
+impl CrdVersion {
     /// Decodes an object. Also returns the pruned fields.
     pub(crate) fn decode(
         &self,
@@ -189,6 +190,14 @@ impl Custom {
 
 #[allow(deprecated)]
 pub use crate::apiextensions::settle;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `CrdKinds`")]
+pub type Defined = CrdKinds;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `CrdVersion`")]
+pub type Custom = CrdVersion;
 
 #[cfg(test)]
 mod tests {

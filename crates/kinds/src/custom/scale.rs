@@ -7,10 +7,10 @@ use trireme_machinery::go;
 use trireme_machinery::path::Path;
 
 use crate::ScalePaths;
-use crate::check::Node;
+use crate::check::JsonField;
 
 /// The scale paths of a definition's version, if it has a scale subresource.
-pub(super) fn paths(version: &Node<'_>) -> Option<ScalePaths> {
+pub(super) fn paths(version: &JsonField<'_>) -> Option<ScalePaths> {
     version.get("subresources").get_opt("scale").map(|scale| ScalePaths {
         spec_replicas: scale.str("specReplicasPath").to_owned(),
         status_replicas: scale.str("statusReplicasPath").to_owned(),

@@ -1,8 +1,8 @@
 //! EndpointSlice (v1 of discovery.k8s.io).
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::validate_endpoint_ip;
-use crate::declarative::immutable;
+use crate::declarative::validate_immutable;
 use crate::ip;
 use crate::metadata;
 use serde_json::Value;
@@ -18,7 +18,9 @@ use crate::{cells, json};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
-    Definition::new("discovery.k8s.io", "v1", "EndpointSlice", "endpointslices").generation().hooks(EndpointSlice)
+    Definition::new("discovery.k8s.io", "v1", "EndpointSlice", "endpointslices")
+        .tracks_generation()
+        .hooks(EndpointSlice)
 }
 
 #[derive(Debug)]
@@ -56,8 +58,8 @@ impl Hooks for EndpointSlice {
         if new["endpoints"] == old["endpoints"] {
             errors.retain(|error| !error.field.starts_with("endpoints"));
         }
-        let (new, old) = (Node::root(new), Node::root(old));
-        immutable(&new, &old, "addressType", &mut errors);
+        let (new, old) = (JsonField::root(new), JsonField::root(old));
+        validate_immutable(&new, &old, "addressType", &mut errors);
         errors
     }
 
@@ -121,7 +123,7 @@ const MAX_TOPOLOGY_LABELS: usize = 16;
 const MAX_HINTS: usize = 8;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let root = Node::root(obj);
+    let root = JsonField::root(obj);
     root.required_one_of("addressType", &["FQDN", "IPv4", "IPv6"], errors);
     validate_ports(&root, errors);
     let endpoints = root.list("endpoints");
@@ -134,7 +136,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     }
 }
 
-fn validate_ports(root: &Node<'_>, errors: &mut ErrorList) {
+fn validate_ports(root: &JsonField<'_>, errors: &mut ErrorList) {
     let ports = root.list("ports");
     if ports.len() > MAX_PORTS {
         errors.push(field::too_many(&root.path.child("ports"), ports.len(), MAX_PORTS));
@@ -144,7 +146,7 @@ fn validate_ports(root: &Node<'_>, errors: &mut ErrorList) {
     for port in ports {
         let name = port.str("name");
         if !name.is_empty() {
-            port.check_name("name", names::is_dns1123_label, errors);
+            port.validate_name("name", names::is_dns1123_label, errors);
         }
         if !seen.insert(name) {
             errors.push(field::duplicate(&port.path.child("name"), name));
@@ -155,12 +157,12 @@ fn validate_ports(root: &Node<'_>, errors: &mut ErrorList) {
             errors.push(field::required(&port.path.child("protocol"), ""));
         }
         if port.has("appProtocol") {
-            port.check_name("appProtocol", names::is_qualified_name, errors);
+            port.validate_name("appProtocol", names::is_qualified_name, errors);
         }
     }
 }
 
-fn validate_endpoint(endpoint: &Node<'_>, address_type: &str, errors: &mut ErrorList) {
+fn validate_endpoint(endpoint: &JsonField<'_>, address_type: &str, errors: &mut ErrorList) {
     let list = endpoint.get("addresses");
     endpoint.required("addresses", errors);
     let addresses = list.items();
@@ -188,7 +190,7 @@ fn validate_endpoint(endpoint: &Node<'_>, address_type: &str, errors: &mut Error
         validate_endpoint_ip(text, &address.path, errors);
     }
     if endpoint.has("nodeName") {
-        endpoint.check_name("nodeName", names::is_dns1123_subdomain, errors);
+        endpoint.validate_name("nodeName", names::is_dns1123_subdomain, errors);
     }
     let topology = endpoint.get("deprecatedTopology");
     let label_count = endpoint.entries("deprecatedTopology").len();
@@ -197,7 +199,7 @@ fn validate_endpoint(endpoint: &Node<'_>, address_type: &str, errors: &mut Error
     }
     errors.extend(metadata::labels(topology.value, &topology.path));
     if endpoint.has("hostname") {
-        endpoint.check_name("hostname", names::is_dns1123_label, errors);
+        endpoint.validate_name("hostname", names::is_dns1123_label, errors);
     }
     let hints = endpoint.get("hints");
     for (key, rule) in
@@ -215,7 +217,7 @@ fn validate_endpoint(endpoint: &Node<'_>, address_type: &str, errors: &mut Error
                 errors.push(field::duplicate(&hint.path.child("name"), name));
             }
             seen.push(name);
-            hint.check_name("name", rule, errors);
+            hint.validate_name("name", rule, errors);
         }
     }
 }

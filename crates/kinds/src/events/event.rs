@@ -14,7 +14,7 @@ pub(crate) fn definition() -> Definition {
     Definition::new("events.k8s.io", "v1", "Event", "events")
         .not_garbage_collected()
         .short_names(&["ev"])
-        .stored_as("v1")
+        .storage_version("v1")
         .create_on_update()
         .hooks(Event)
 }

@@ -1,6 +1,6 @@
 //! FlowSchema (v1 of flowcontrol.apiserver.k8s.io).
 
-use crate::check::{Node, go_json_object};
+use crate::check::{JsonField, go_json_object};
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::go;
@@ -15,10 +15,10 @@ use crate::{cells, json};
 pub(crate) fn definition() -> Definition {
     Definition::new("flowcontrol.apiserver.k8s.io", "v1", "FlowSchema", "flowschemas")
         .cluster_scoped()
-        .generation()
+        .tracks_generation()
         .status(super::status::strategy())
         .table(TABLE)
-        .check(validate)
+        .validator(validate)
 }
 
 /// The columns of `kubectl get`.
@@ -48,7 +48,7 @@ const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", 
 const MAX_PRECEDENCE: i64 = 10_000;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     let precedence = spec.int("matchingPrecedence");
     if precedence <= 0 {
         spec.invalid("matchingPrecedence", "must be a positive value", errors);
@@ -70,7 +70,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     }
     let level = spec.get("priorityLevelConfiguration");
     if level.required_with_detail("name", "must reference a priority level", errors) {
-        level.check_name("name", names::is_dns1123_subdomain, errors);
+        level.validate_name("name", names::is_dns1123_subdomain, errors);
     }
     for rule in spec.list("rules") {
         rule.required_with_detail("subjects", "subjects must contain at least one value", errors);
@@ -84,7 +84,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     }
 }
 
-fn validate_subject(subject: &Node<'_>, errors: &mut ErrorList) {
+fn validate_subject(subject: &JsonField<'_>, errors: &mut ErrorList) {
     const KINDS: &[(&str, &str)] = &[("Group", "group"), ("ServiceAccount", "serviceAccount"), ("User", "user")];
     let kind = subject.str("kind");
     let Some((_, member)) = KINDS.iter().find(|(k, _)| *k == kind) else {
@@ -100,10 +100,10 @@ fn validate_subject(subject: &Node<'_>, errors: &mut ErrorList) {
             reference.required("name", errors);
             if *member == "serviceAccount" {
                 if !matches!(reference.str("name"), "" | "*") {
-                    reference.check_name("name", names::is_dns1123_subdomain, errors);
+                    reference.validate_name("name", names::is_dns1123_subdomain, errors);
                 }
                 if reference.required_with_detail("namespace", "must specify namespace for service account", errors) {
-                    reference.check_name("namespace", names::is_dns1123_label, errors);
+                    reference.validate_name("namespace", names::is_dns1123_label, errors);
                 }
             }
         }
@@ -113,7 +113,7 @@ fn validate_subject(subject: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn check_wildcard(rule: &Node<'_>, key: &str, noun: &str, errors: &mut ErrorList) -> bool {
+fn check_wildcard(rule: &JsonField<'_>, key: &str, noun: &str, errors: &mut ErrorList) -> bool {
     let list = rule.list(key);
     let has_wildcard = list.iter().any(|item| item.text() == "*");
     if has_wildcard && list.len() > 1 {
@@ -122,7 +122,7 @@ fn check_wildcard(rule: &Node<'_>, key: &str, noun: &str, errors: &mut ErrorList
     has_wildcard
 }
 
-fn validate_verbs(rule: &Node<'_>, errors: &mut ErrorList) {
+fn validate_verbs(rule: &JsonField<'_>, errors: &mut ErrorList) {
     if !rule.required_with_detail("verbs", "verbs must contain at least one value", errors) {
         return;
     }
@@ -132,7 +132,7 @@ fn validate_verbs(rule: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_resource_rule(rule: &Node<'_>, errors: &mut ErrorList) {
+fn validate_resource_rule(rule: &JsonField<'_>, errors: &mut ErrorList) {
     validate_verbs(rule, errors);
     if rule.required_with_detail("apiGroups", "resource rules must supply at least one api group", errors) {
         check_wildcard(rule, "apiGroups", "api groups", errors);
@@ -154,7 +154,7 @@ fn validate_resource_rule(rule: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_non_resource_rule(rule: &Node<'_>, errors: &mut ErrorList) {
+fn validate_non_resource_rule(rule: &JsonField<'_>, errors: &mut ErrorList) {
     validate_verbs(rule, errors);
     let has_urls =
         rule.required_with_detail("nonResourceURLs", "nonResourceURLs must contain at least one value", errors);

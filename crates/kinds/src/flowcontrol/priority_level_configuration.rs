@@ -1,6 +1,6 @@
 //! PriorityLevelConfiguration (v1 of flowcontrol.apiserver.k8s.io).
 
-use crate::check::Node;
+use crate::check::JsonField;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta;
@@ -13,10 +13,10 @@ use crate::{cells, json};
 pub(crate) fn definition() -> Definition {
     Definition::new("flowcontrol.apiserver.k8s.io", "v1", "PriorityLevelConfiguration", "prioritylevelconfigurations")
         .cluster_scoped()
-        .generation()
+        .tracks_generation()
         .status(super::status::strategy())
         .table(TABLE)
-        .check(validate)
+        .validator(validate)
 }
 
 /// The columns of `kubectl get`.
@@ -61,7 +61,7 @@ const MAX_QUEUES: i64 = 10_000_000;
 const MAX_HASH_BITS: f64 = 60.0;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     let ty = spec.str("type");
     if (meta::name(obj) == "exempt") != (ty == "Exempt") {
         spec.invalid("type", "must be 'Exempt' if and only if `name` is 'exempt'", errors);
@@ -85,7 +85,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     spec.required_one_of("type", &["Exempt", "Limited"], errors);
 }
 
-fn validate_shares(level: &Node<'_>, errors: &mut ErrorList) {
+fn validate_shares(level: &JsonField<'_>, errors: &mut ErrorList) {
     if level.int("nominalConcurrencyShares") < 0 {
         level.invalid("nominalConcurrencyShares", "must be a non-negative integer", errors);
     }
@@ -94,7 +94,7 @@ fn validate_shares(level: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_limited(limited: &Node<'_>, errors: &mut ErrorList) {
+fn validate_limited(limited: &JsonField<'_>, errors: &mut ErrorList) {
     validate_shares(limited, errors);
     if limited.int("borrowingLimitPercent") < 0 {
         limited.invalid("borrowingLimitPercent", "if specified, must be a non-negative integer", errors);
@@ -110,7 +110,7 @@ fn validate_limited(limited: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_queuing(queuing: &Node<'_>, errors: &mut ErrorList) {
+fn validate_queuing(queuing: &JsonField<'_>, errors: &mut ErrorList) {
     let (queues, hand_size) = (queuing.int("queues"), queuing.int("handSize"));
     if queuing.int("queueLengthLimit") <= 0 {
         queuing.invalid("queueLengthLimit", "must be positive", errors);

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::strategy::Strategy;
 
 /// Only conditions can be written, and their types must be unique.
@@ -15,7 +15,7 @@ pub(super) fn strategy() -> Strategy {
 
 fn validate(new: &Value, _: &Value, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
-    for condition in Node::field(new, "status").list("conditions") {
+    for condition in JsonField::field(new, "status").list("conditions") {
         if !seen.insert(condition.str("type")) {
             errors.push(field::duplicate(&condition.path.child("type"), condition.str("type")));
         }

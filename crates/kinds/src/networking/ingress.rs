@@ -1,6 +1,6 @@
 //! Ingress (v1 of networking.k8s.io).
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::load_balancer;
 use crate::ip;
 use std::collections::BTreeSet;
@@ -21,8 +21,8 @@ use crate::{cells, json};
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "Ingress", "ingresses")
         .short_names(&["ing"])
-        .stored_at("ingress")
-        .generation()
+        .storage_prefix("ingress")
+        .tracks_generation()
         .status(Strategy::with_validation(load_balancer::validate_ingress).with_warnings(load_balancer::warnings))
         .hooks(Ingress)
 }
@@ -38,7 +38,7 @@ impl Hooks for Ingress {
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         validate(obj, &mut errors);
-        let class = Node::field(obj, "spec").get("ingressClassName");
+        let class = JsonField::field(obj, "spec").get("ingressClassName");
         if let (Some(annotation), Some(class)) = (meta::annotation(obj, CLASS_ANNOTATION), class.value.as_str())
             && annotation != class
         {
@@ -115,7 +115,7 @@ const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 const NOT_AN_ADDRESS: &str = "must be a DNS name, not an IP address";
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     let rules = spec.list("rules");
     match spec.get_opt("defaultBackend") {
         Some(default) => validate_backend(&default, errors),
@@ -134,14 +134,14 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     }
     for tls in spec.list("tls") {
         for host in tls.list("hosts") {
-            host.check_as_name(host_rule(host.text()), errors);
+            host.validate_value(host_rule(host.text()), errors);
         }
         if !tls.is_empty("secretName") {
-            tls.check_name("secretName", names::is_dns1123_subdomain, errors);
+            tls.validate_name("secretName", names::is_dns1123_subdomain, errors);
         }
     }
     if spec.has("ingressClassName") {
-        spec.check_name("ingressClassName", names::is_dns1123_subdomain, errors);
+        spec.validate_name("ingressClassName", names::is_dns1123_subdomain, errors);
     }
 }
 
@@ -149,7 +149,7 @@ fn host_rule(host: &str) -> fn(&str) -> Vec<String> {
     if host.contains('*') { names::is_wildcard_dns1123_subdomain } else { names::is_dns1123_subdomain }
 }
 
-fn validate_host(rule: &Node<'_>, errors: &mut ErrorList) {
+fn validate_host(rule: &JsonField<'_>, errors: &mut ErrorList) {
     let host = rule.str("host");
     if host.is_empty() {
         return;
@@ -157,10 +157,10 @@ fn validate_host(rule: &Node<'_>, errors: &mut ErrorList) {
     if ip::parse(host).is_some() {
         rule.invalid("host", NOT_AN_ADDRESS, errors);
     }
-    rule.check_name("host", host_rule(host), errors);
+    rule.validate_name("host", host_rule(host), errors);
 }
 
-fn validate_path(path: &Node<'_>, errors: &mut ErrorList) {
+fn validate_path(path: &JsonField<'_>, errors: &mut ErrorList) {
     let Some(path_type) = path.get_opt("pathType") else {
         errors.push(field::required(&path.path.child("pathType"), "pathType must be specified"));
         return;
@@ -191,7 +191,7 @@ fn validate_path(path: &Node<'_>, errors: &mut ErrorList) {
     validate_backend(&path.get("backend"), errors);
 }
 
-fn validate_backend(backend: &Node<'_>, errors: &mut ErrorList) {
+fn validate_backend(backend: &JsonField<'_>, errors: &mut ErrorList) {
     let mut reject = |detail: &str| errors.push(field::invalid(&backend.path, "", detail));
     match (backend.get_opt("resource"), backend.get_opt("service")) {
         (Some(_), Some(_)) => reject("cannot set both resource and service backends"),
@@ -203,8 +203,8 @@ fn validate_backend(backend: &Node<'_>, errors: &mut ErrorList) {
                 (true, true) => {
                     errors.push(field::invalid(&backend.path, "", "cannot set both port name & port number"))
                 }
-                (true, false) => port.check_name("name", names::is_port_name, errors),
-                (false, true) => port.port_number("number", errors),
+                (true, false) => port.validate_name("name", names::is_port_name, errors),
+                (false, true) => port.validate_port("number", errors),
                 (false, false) => errors.push(field::required(&backend.path, "port name or number is required")),
             }
         }
@@ -213,9 +213,9 @@ fn validate_backend(backend: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates a reference to an object by group, kind and name.
-pub(super) fn validate_object_reference(reference: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_object_reference(reference: &JsonField<'_>, errors: &mut ErrorList) {
     if reference.has("apiGroup") {
-        reference.check_name("apiGroup", names::is_dns1123_subdomain, errors);
+        reference.validate_name("apiGroup", names::is_dns1123_subdomain, errors);
     }
     reference.required_name("kind", names::is_path_segment, errors);
     reference.required_name("name", names::is_path_segment, errors);

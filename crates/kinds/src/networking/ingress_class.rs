@@ -1,7 +1,7 @@
 //! IngressClass (v1 of networking.k8s.io).
 
 use super::ingress::validate_object_reference;
-use crate::check::{Node, immutable};
+use crate::check::{JsonField, validate_immutable};
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta;
@@ -15,10 +15,10 @@ use crate::{cells, json};
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "IngressClass", "ingressclasses")
         .cluster_scoped()
-        .generation()
+        .tracks_generation()
         .table(TABLE)
-        .check(validate)
-        .check_update(validate_update)
+        .validator(validate)
+        .update_validator(validate_update)
 }
 
 /// The columns of `kubectl get`.
@@ -53,7 +53,7 @@ fn parameters(class: &Value) -> String {
 const MAX_CONTROLLER_LEN: usize = 250;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     let path = spec.path.child("controller");
     if spec.str("controller").len() > MAX_CONTROLLER_LEN {
         errors.push(field::too_long(&path, MAX_CONTROLLER_LEN));
@@ -66,7 +66,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         None => errors.push(field::required(&parameters.path.child("scope"), "")),
         Some(scope) if scope.text() == "Namespace" => {
             if parameters.has("namespace") {
-                parameters.check_name("namespace", names::is_dns1123_label, errors);
+                parameters.validate_name("namespace", names::is_dns1123_label, errors);
             } else {
                 let detail = "`parameters.scope` is set to 'Namespace'";
                 errors.push(field::required(&parameters.path.child("namespace"), detail));
@@ -80,6 +80,6 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 }
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
-    immutable(&Node::field(new, "spec"), &Node::field(old, "spec"), "controller", errors);
+    validate_immutable(&JsonField::field(new, "spec"), &JsonField::field(old, "spec"), "controller", errors);
     validate(new, errors);
 }

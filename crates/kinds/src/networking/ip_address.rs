@@ -1,7 +1,7 @@
 //! IPAddress (v1 of networking.k8s.io).
 
-use crate::check::Node;
-use crate::declarative::immutable;
+use crate::check::JsonField;
+use crate::declarative::validate_immutable;
 use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
@@ -38,7 +38,7 @@ impl Hooks for IpAddress {
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        immutable(&Node::field(new, "spec"), &Node::field(old, "spec"), "parentRef", &mut errors);
+        validate_immutable(&JsonField::field(new, "spec"), &JsonField::field(old, "spec"), "parentRef", &mut errors);
         errors
     }
 
@@ -68,17 +68,17 @@ fn parent(address: &Value) -> String {
 }
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     let Some(parent) = spec.get_opt("parentRef") else {
         errors.push(field::required(&spec.path.child("parentRef"), ""));
         return;
     };
     if !parent.is_empty("group") {
-        parent.check_name("group", names::is_dns1123_subdomain, errors);
+        parent.validate_name("group", names::is_dns1123_subdomain, errors);
     }
     parent.required_name("resource", names::is_path_segment, errors);
     parent.required_name("name", names::is_path_segment, errors);
     if !parent.is_empty("namespace") {
-        parent.check_name("namespace", names::is_path_segment, errors);
+        parent.validate_name("namespace", names::is_path_segment, errors);
     }
 }

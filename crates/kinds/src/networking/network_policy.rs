@@ -1,7 +1,7 @@
 //! NetworkPolicy (v1 of networking.k8s.io).
 
 use crate::cells;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::definition::Definition;
 use crate::ip;
 use crate::table::{AGE, NAME, TableColumn, column, field};
@@ -14,10 +14,10 @@ use trireme_machinery::names;
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "NetworkPolicy", "networkpolicies")
         .short_names(&["netpol"])
-        .generation()
+        .tracks_generation()
         .table(TABLE)
-        .check(validate)
-        .check_update(validate_update)
+        .validator(validate)
+        .update_validator(validate_update)
         .warn(|policy| cidrs(policy).iter().flat_map(ip::cidr_warnings).collect())
 }
 
@@ -31,8 +31,8 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
-    spec.selector("podSelector", errors);
+    let spec = JsonField::field(obj, "spec");
+    spec.validate_selector("podSelector", errors);
     for (rules, peers) in [("ingress", "from"), ("egress", "to")] {
         for rule in spec.list(rules) {
             rule.list("ports").iter().for_each(|p| validate_port(p, errors));
@@ -51,14 +51,14 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate(new, errors);
-    ip::allow_existing_legacy_forms(cidrs(old).iter().map(Node::text), errors);
+    ip::allow_existing_legacy_forms(cidrs(old).iter().map(JsonField::text), errors);
 }
 
 /// All CIDRs in a policy.
-fn cidrs(policy: &Value) -> Vec<Node<'_>> {
+fn cidrs(policy: &Value) -> Vec<JsonField<'_>> {
     let mut ranges = Vec::new();
     for (rules, peers) in [("ingress", "from"), ("egress", "to")] {
-        for peer in Node::field(policy, "spec").list(rules).iter().flat_map(|rule| rule.list(peers)) {
+        for peer in JsonField::field(policy, "spec").list(rules).iter().flat_map(|rule| rule.list(peers)) {
             let block = peer.get("ipBlock");
             ranges.extend(block.get_opt("cidr").into_iter().chain(block.list("except")));
         }
@@ -66,16 +66,16 @@ fn cidrs(policy: &Value) -> Vec<Node<'_>> {
     ranges
 }
 
-fn validate_port(port: &Node<'_>, errors: &mut ErrorList) {
+fn validate_port(port: &JsonField<'_>, errors: &mut ErrorList) {
     port.one_of("protocol", &["TCP", "UDP", "SCTP"], errors);
     let (number, end) = (port.get("port"), port.opt_int("endPort"));
     if let Some(first) = number.value.as_i64() {
-        port.port_number("port", errors);
+        port.validate_port("port", errors);
         if let Some(end) = end {
             if end < first {
                 port.invalid("endPort", "must be greater than or equal to `port`", errors);
             }
-            port.port_number("endPort", errors);
+            port.validate_port("endPort", errors);
         }
         return;
     }
@@ -89,15 +89,15 @@ fn validate_port(port: &Node<'_>, errors: &mut ErrorList) {
         port.invalid("endPort", detail, errors);
     }
     if is_named_port {
-        number.check_as_name(names::is_port_name, errors);
+        number.validate_value(names::is_port_name, errors);
     }
 }
 
-fn validate_peer(peer: &Node<'_>, errors: &mut ErrorList) {
+fn validate_peer(peer: &JsonField<'_>, errors: &mut ErrorList) {
     let count = ["podSelector", "namespaceSelector", "ipBlock"].iter().filter(|key| peer.has(key)).count();
     for key in ["podSelector", "namespaceSelector"] {
         if peer.has(key) {
-            peer.selector(key, errors);
+            peer.validate_selector(key, errors);
         }
     }
     if let Some(block) = peer.get_opt("ipBlock") {
@@ -110,7 +110,7 @@ fn validate_peer(peer: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_ip_block(block: &Node<'_>, errors: &mut ErrorList) {
+fn validate_ip_block(block: &JsonField<'_>, errors: &mut ErrorList) {
     if !block.required("cidr", errors) {
         return;
     }

@@ -1,6 +1,6 @@
 //! ServiceCIDR (v1 of networking.k8s.io).
 
-use crate::check::{IMMUTABLE, Node, immutable};
+use crate::check::{IMMUTABLE, JsonField, validate_immutable};
 use crate::ip;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
@@ -14,10 +14,10 @@ use crate::table::{AGE, NAME, TableColumn, column, field};
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "ServiceCIDR", "servicecidrs")
         .cluster_scoped()
-        .status(Strategy::unchecked().resets(&["metadata"]))
+        .status(Strategy::metadata_validation_only().resets(&["metadata"]))
         .table(TABLE)
-        .check(validate)
-        .check_update(validate_update)
+        .validator(validate)
+        .update_validator(validate_update)
 }
 
 /// The columns of `kubectl get`.
@@ -30,7 +30,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     let ranges = spec.list("cidrs");
     if ranges.is_empty() {
         errors.push(field::required(&spec.path.child("cidrs"), "at least one CIDR required"));
@@ -52,12 +52,12 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 }
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
+    let (spec, old_spec) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
     let (cidrs, old_cidrs) = (spec.list("cidrs"), old_spec.list("cidrs"));
     if (old_cidrs.len(), cidrs.len()) == (1, 2) {
         validate(new, errors);
     } else if old_cidrs.len() != cidrs.len() {
-        return immutable(&spec, &old_spec, "cidrs", errors);
+        return validate_immutable(&spec, &old_spec, "cidrs", errors);
     }
     for (range, _) in cidrs.iter().zip(&old_cidrs).filter(|(range, previous)| range.value != previous.value) {
         errors.push(field::invalid(&range.path, range.value, IMMUTABLE));

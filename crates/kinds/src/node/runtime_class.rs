@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 
 use crate::cells;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::pod_spec;
 use crate::core::pod_warnings;
-use crate::declarative::immutable;
+use crate::declarative::validate_immutable;
 use crate::definition::Definition;
 use crate::metadata;
 use crate::table::{AGE, NAME, TableColumn, column, literal};
@@ -19,11 +19,11 @@ use trireme_machinery::path::Path;
 pub(crate) fn definition() -> Definition {
     Definition::new("node.k8s.io", "v1", "RuntimeClass", "runtimeclasses")
         .cluster_scoped()
-        .conditional_update()
+        .requires_resource_version()
         .create_on_update()
         .table(TABLE)
-        .check(validate)
-        .check_update(validate_update)
+        .validator(validate)
+        .update_validator(validate_update)
         .warn(warnings)
 }
 
@@ -31,9 +31,12 @@ pub(crate) fn definition() -> Definition {
 static TABLE: &[TableColumn] = &[NAME, column("Handler", "string", literal(""), |o, _| cells::text(o, "handler")), AGE];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let root = Node::root(obj);
+    let root = JsonField::root(obj);
     root.required_name("handler", names::is_dns1123_label, errors);
-    pod_spec::validate_overhead(&Node { value: &obj["overhead"]["podFixed"], path: Path::new("overhead") }, errors);
+    pod_spec::validate_overhead(
+        &JsonField { value: &obj["overhead"]["podFixed"], path: Path::new("overhead") },
+        errors,
+    );
     let Some(scheduling) = root.get_opt("scheduling") else { return };
     let selector = scheduling.get("nodeSelector");
     errors.extend(metadata::labels(selector.value, &selector.path));
@@ -51,12 +54,12 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate(new, errors);
-    immutable(&Node::root(new), &Node::root(old), "handler", errors);
+    validate_immutable(&JsonField::root(new), &JsonField::root(old), "handler", errors);
 }
 
 /// Warns about deprecated Node labels.
 fn warnings(class: &Value) -> Vec<String> {
-    let labels = Node::field(class, "scheduling").entries("nodeSelector");
+    let labels = JsonField::field(class, "scheduling").entries("nodeSelector");
     let deprecations = labels.iter().filter_map(|(key, _)| pod_warnings::label_deprecation(key));
     deprecations.map(|message| format!("scheduling.nodeSelector: {message}")).collect()
 }

@@ -1,6 +1,6 @@
 //! PodDisruptionBudget (v1 of policy).
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::workload;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
@@ -20,9 +20,9 @@ pub(crate) fn definition() -> Definition {
         .allow_any_finalizer()
         .name_rule(NameRule::PathSegment)
         .short_names(&["pdb"])
-        .generation()
+        .tracks_generation()
         .status(Strategy::with_validation(validate_status))
-        .conditional_update()
+        .requires_resource_version()
         .hooks(PodDisruptionBudget)
 }
 
@@ -69,7 +69,7 @@ fn amount_cell(budget: &Value, path: &str) -> Value {
 }
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     if spec.has("minAvailable") && spec.has("maxUnavailable") {
         let detail = "minAvailable and maxUnavailable cannot be both set";
         errors.push(field::invalid(&spec.path, spec.value, detail));
@@ -81,15 +81,15 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         }
     }
     if spec.has("selector") {
-        spec.selector("selector", errors);
+        spec.validate_selector("selector", errors);
     }
     spec.one_of("unhealthyPodEvictionPolicy", &["AlwaysAllow", "IfHealthyBudget"], errors);
 }
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    let status = Node::field(new, "status");
+    let status = JsonField::field(new, "status");
     conditions::validate(&status, errors);
     for key in ["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"] {
-        status.nonnegative(key, errors);
+        status.validate_nonnegative(key, errors);
     }
 }

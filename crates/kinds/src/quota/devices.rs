@@ -10,16 +10,17 @@ use super::pods::{self, DEVICE_CLASS_PREFIX};
 use super::{EvaluatorContext, count_quantity};
 use crate::json;
 
-/// The suffix after the class name in a device limit.
+/// The suffix after the class name in a quota's resource name.
 const CLASS_DEVICES_SUFFIX: &str = ".deviceclass.resource.k8s.io/devices";
 /// The maximum number of devices allocated to a claim.
 const MAX_DEVICES: usize = 32;
 /// Marks the claim that the scheduler creates for a Pod's extended resources.
 const EXTENDED_CLAIM_ANNOTATION: &str = "resource.kubernetes.io/extended-resource-claim";
 
-/// Whether a limit may apply to devices. The device classes determine which extended resources do.
-pub(super) fn applies_to(limit: &str) -> bool {
-    limit.ends_with(CLASS_DEVICES_SUFFIX) || (limit.contains('/') && pods::applies_to(limit))
+/// Whether a quota's resource name may apply to devices. DeviceClasses determine which extended resources are backed by
+/// devices.
+pub(super) fn applies_to(resource_name: &str) -> bool {
+    resource_name.ends_with(CLASS_DEVICES_SUFFIX) || (resource_name.contains('/') && pods::applies_to(resource_name))
 }
 
 /// A claim's usage, apart from the object count.
@@ -28,13 +29,13 @@ pub(super) fn usage(claim: &Value, ctx: &dyn EvaluatorContext) -> Resources {
     let mut usage = Resources::new();
     for (class, count) in devices_per_class(claim) {
         let names = [Some(format!("{DEVICE_CLASS_PREFIX}{class}")), ctx.extended_resource(class)];
-        for limit in names.into_iter().flatten().map(|name| format!("requests.{name}")) {
+        for resource_name in names.into_iter().flatten().map(|name| format!("requests.{name}")) {
             // The Pod's own request for this resource is already charged to the Pod.
             let rest = charged
-                .get(&limit)
+                .get(&resource_name)
                 .map_or_else(|| count_quantity(count), |pod_share| count_quantity(count).sub(pod_share));
             if !rest.is_zero() && !rest.is_negative() {
-                usage.insert(limit, rest);
+                usage.insert(resource_name, rest);
             }
         }
         usage.insert(format!("{class}{CLASS_DEVICES_SUFFIX}"), count_quantity(count));

@@ -67,7 +67,7 @@ enum Rules {
 
 /// The resources whose objects a limit counts.
 #[must_use]
-pub fn counted(limit: &str) -> Vec<GroupResource> {
+pub fn counted_resources(limit: &str) -> Vec<GroupResource> {
     if let Some(resource) = limit.strip_prefix("count/") {
         let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
         let resource = GroupResource::new(group, plural);
@@ -211,4 +211,10 @@ impl Evaluator {
     pub fn cost(&self, object: &Value, ctx: &dyn EvaluatorContext) -> Resources {
         self.usage(object, ctx)
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `counted_resources`")]
+pub fn counted(limit: &str) -> Vec<GroupResource> {
+    counted_resources(limit)
 }

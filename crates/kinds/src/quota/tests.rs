@@ -47,7 +47,7 @@ fn spec_with_resources(requests: Value, limits: Value) -> Value {
 
 #[test]
 fn limits_map_to_counted_resources() {
-    let counted = |limit: &str| counted(limit).iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+    let counted = |limit: &str| counted_resources(limit).iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
     assert_eq!(counted("count/deployments.apps"), "deployments.apps");
     assert_eq!(counted("count/widgets.shop.example.com"), "widgets.shop.example.com");
     for name in ["pods", "services", "configmaps", "secrets", "resourcequotas", "replicationcontrollers"] {

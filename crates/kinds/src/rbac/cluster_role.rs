@@ -1,6 +1,6 @@
 //! ClusterRole (v1 of rbac.authorization.k8s.io).
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::definition::Definition;
 use crate::rules::NameRule;
 use serde_json::Value;
@@ -13,14 +13,14 @@ pub(crate) fn definition() -> Definition {
         .cluster_scoped()
         .create_on_update()
         .name_rule(NameRule::PathSegment)
-        .check(validate)
+        .validator(validate)
 }
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    for rule in Node::root(obj).list("rules") {
+    for rule in JsonField::root(obj).list("rules") {
         super::validate::rule(&rule, false, errors);
     }
-    let Some(aggregation) = Node::root(obj).get_opt("aggregationRule") else { return };
+    let Some(aggregation) = JsonField::root(obj).get_opt("aggregationRule") else { return };
     let path = aggregation.path.child("clusterRoleSelectors");
     let selectors = aggregation.list("clusterRoleSelectors");
     if selectors.is_empty() {

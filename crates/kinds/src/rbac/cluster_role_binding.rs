@@ -1,7 +1,7 @@
 //! ClusterRoleBinding (v1 of rbac.authorization.k8s.io).
 
 use super::role_binding::subjects;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::json;
@@ -59,5 +59,5 @@ const ROLE_DESCRIPTION: &str = "roleRef can only reference a ClusterRole in the 
                     Authorizer must return an error.";
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    super::validate::binding(&Node::root(obj), false, errors);
+    super::validate::binding(&JsonField::root(obj), false, errors);
 }

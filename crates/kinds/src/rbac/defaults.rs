@@ -2,7 +2,7 @@
 
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::{Object, ensure, set_if_empty, text};
+use crate::defaults::{Object, ensure_object, set_if_empty, text};
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] =
@@ -11,7 +11,7 @@ pub(crate) const DEFAULTS: &[(&str, DefaultFn)] =
 const GROUP: &str = "rbac.authorization.k8s.io";
 
 fn role_ref(binding: &mut Object) {
-    if let Some(reference) = ensure(binding, "roleRef") {
+    if let Some(reference) = ensure_object(binding, "roleRef") {
         set_if_empty(reference, "apiGroup", GROUP);
     }
 }

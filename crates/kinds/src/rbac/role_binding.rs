@@ -1,6 +1,6 @@
 //! RoleBinding (v1 of rbac.authorization.k8s.io).
 
-use crate::check::Node;
+use crate::check::JsonField;
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
@@ -71,5 +71,5 @@ const ROLE_DESCRIPTION: &str = "roleRef can reference a Role in the current name
                     RoleRef cannot be resolved, the Authorizer must return an error.";
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    super::validate::binding(&Node::root(obj), true, errors);
+    super::validate::binding(&JsonField::root(obj), true, errors);
 }

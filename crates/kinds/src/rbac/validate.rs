@@ -5,12 +5,12 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::go;
 use trireme_machinery::names;
 
-use crate::check::{IMMUTABLE, Node, go_json_object};
+use crate::check::{IMMUTABLE, JsonField, go_json_object};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 
 /// Validates a role's rule.
-pub(super) fn rule(rule: &Node<'_>, namespaced: bool, errors: &mut ErrorList) {
+pub(super) fn rule(rule: &JsonField<'_>, namespaced: bool, errors: &mut ErrorList) {
     rule.required("verbs", errors);
     if !rule.is_empty("nonResourceURLs") {
         if namespaced {
@@ -27,26 +27,26 @@ pub(super) fn rule(rule: &Node<'_>, namespaced: bool, errors: &mut ErrorList) {
 }
 
 /// Validates a binding.
-pub(super) fn binding(binding: &Node<'_>, namespaced: bool, errors: &mut ErrorList) {
+pub(super) fn binding(binding: &JsonField<'_>, namespaced: bool, errors: &mut ErrorList) {
     let role = binding.get("roleRef");
-    role.always_one_of("apiGroup", &[GROUP], errors);
+    role.one_of_even_if_empty("apiGroup", &[GROUP], errors);
     let kinds: &[&str] = if namespaced { &["Role", "ClusterRole"] } else { &["ClusterRole"] };
-    role.always_one_of("kind", kinds, errors);
+    role.one_of_even_if_empty("kind", kinds, errors);
     role.required_name("name", names::is_path_segment, errors);
     for subject in binding.list("subjects") {
         subject.required("name", errors);
         match subject.str("kind") {
             "ServiceAccount" => {
                 if !subject.is_empty("name") {
-                    subject.check_name("name", names::is_dns1123_subdomain, errors);
+                    subject.validate_name("name", names::is_dns1123_subdomain, errors);
                 }
-                subject.always_one_of("apiGroup", &[""], errors);
+                subject.one_of_even_if_empty("apiGroup", &[""], errors);
                 if !namespaced {
                     subject.required("namespace", errors);
                 }
             }
-            "User" | "Group" => subject.always_one_of("apiGroup", &[GROUP], errors),
-            _ => subject.always_one_of("kind", &["ServiceAccount", "User", "Group"], errors),
+            "User" | "Group" => subject.one_of_even_if_empty("apiGroup", &[GROUP], errors),
+            _ => subject.one_of_even_if_empty("kind", &["ServiceAccount", "User", "Group"], errors),
         }
     }
 }
@@ -54,7 +54,7 @@ pub(super) fn binding(binding: &Node<'_>, namespaced: bool, errors: &mut ErrorLi
 /// A binding's role is immutable.
 pub(super) fn immutable_role_ref(new: &Value, old: &Value, errors: &mut ErrorList) {
     if new["roleRef"] != old["roleRef"] {
-        let role = Node::field(new, "roleRef");
+        let role = JsonField::field(new, "roleRef");
         // Printed as Kubernetes' internal type.
         let json = |key: &str| go::json(&role.str(key).into());
         let formatted =

@@ -8,14 +8,14 @@ use super::common::{
     check_max_items, check_unique, validate_configuration, validate_fully_qualified_name, validate_tolerations,
 };
 use super::selector::validate_selectors;
-use crate::check::Node;
+use crate::check::JsonField;
 
 const MAX_REQUESTS: usize = 32;
 const MAX_ALTERNATIVES: usize = 8;
 const MODES: [&str; 2] = ["All", "ExactCount"];
 
 /// Validates a claim's spec.
-pub(super) fn validate(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let devices = spec.get("devices");
     if check_max_items(&devices, "requests", MAX_REQUESTS, errors) {
         let requests = devices.list("requests");
@@ -49,7 +49,7 @@ fn validate_request_name(name: &str, path: &Path, errors: &mut ErrorList) {
     errors.extend(names::is_dns1123_label(name).into_iter().map(|detail| field::invalid(path, name, detail)));
 }
 
-fn validate_request(request: &Node<'_>, errors: &mut ErrorList) {
+fn validate_request(request: &JsonField<'_>, errors: &mut ErrorList) {
     validate_request_name(request.str("name"), &request.path.child("name"), errors);
     let alternatives = request.list("firstAvailable");
     match (request.get_opt("exactly"), alternatives.is_empty()) {
@@ -80,7 +80,7 @@ fn validate_request(request: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates a request for a number of devices of a class.
-fn validate_device_request(request: &Node<'_>, errors: &mut ErrorList) {
+fn validate_device_request(request: &JsonField<'_>, errors: &mut ErrorList) {
     request.required_name("deviceClassName", names::is_dns1123_subdomain, errors);
     validate_selectors(request, errors);
     let count = request.int("count");
@@ -91,13 +91,13 @@ fn validate_device_request(request: &Node<'_>, errors: &mut ErrorList) {
             errors.push(field::invalid(&request.path.child("count"), &count, "must be greater than zero"));
         }
         "ExactCount" => {}
-        _ => request.always_one_of("allocationMode", &MODES, errors),
+        _ => request.one_of_even_if_empty("allocationMode", &MODES, errors),
     }
     validate_tolerations(request, errors);
 }
 
 /// Validates request references, each of which must name a request of the claim or one of its alternatives.
-pub(super) fn validate_request_refs(parent: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_request_refs(parent: &JsonField<'_>, devices: &JsonField<'_>, errors: &mut ErrorList) {
     if !check_max_items(parent, "requests", MAX_REQUESTS, errors) {
         return;
     }
@@ -107,8 +107,8 @@ pub(super) fn validate_request_refs(parent: &Node<'_>, devices: &Node<'_>, error
 }
 
 /// Validates one request reference.
-pub(super) fn validate_request_ref(reference: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
-    let has_name = |list: Vec<Node<'_>>, name: &str| list.into_iter().any(|item| item.str("name") == name);
+pub(super) fn validate_request_ref(reference: &JsonField<'_>, devices: &JsonField<'_>, errors: &mut ErrorList) {
+    let has_name = |list: Vec<JsonField<'_>>, name: &str| list.into_iter().any(|item| item.str("name") == name);
     let exists = |reference: &str| match reference.split_once('/') {
         None => has_name(devices.list("requests"), reference),
         Some((request, alternative)) => {

@@ -9,7 +9,7 @@ use super::common::{
     validate_raw_object, validate_tolerations,
 };
 use super::{claim, slice};
-use crate::check::{Node, go_json_object, semantic_eq};
+use crate::check::{JsonField, go_json_object, semantic_eq};
 use crate::core::pod_spec::validate_node_selector;
 use crate::hooks::Context;
 use crate::ip;
@@ -50,7 +50,7 @@ fn drop_deallocated(new: &mut Value, old: &Value, _: &Context<'_>) {
 }
 
 fn validate(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let (status, old_status) = (Node::field(new, "status"), Node::field(old, "status"));
+    let (status, old_status) = (JsonField::field(new, "status"), JsonField::field(old, "status"));
     let consumers = status.list("reservedFor");
     if check_max_items(&status, "reservedFor", MAX_CONSUMERS, errors) {
         for consumer in &consumers {
@@ -63,7 +63,7 @@ fn validate(new: &Value, old: &Value, errors: &mut ErrorList) {
     let (devices, allocated) = (status.list("devices"), allocated_device_ids(new));
     devices.iter().for_each(|device| validate_device_status(device, &allocated, errors));
     check_unique(&devices, |device| device_id(device.value), errors);
-    let is_new = |consumer: &Node<'_>| !tree::list(old_status.value, &["reservedFor"]).contains(consumer.value);
+    let is_new = |consumer: &JsonField<'_>| !tree::list(old_status.value, &["reservedFor"]).contains(consumer.value);
     if !consumers.is_empty() && !status.has("allocation") {
         status.forbidden("reservedFor", "may not be specified when `allocated` is not set", errors);
     } else if meta::is_deleting(new) && consumers.iter().any(is_new) {
@@ -71,7 +71,7 @@ fn validate(new: &Value, old: &Value, errors: &mut ErrorList) {
         status.forbidden("reservedFor", detail, errors);
     }
     match (status.get_opt("allocation"), old_status.get_opt("allocation")) {
-        (Some(initial), None) => validate_allocation(&initial, &Node::field(new, "spec").get("devices"), errors),
+        (Some(initial), None) => validate_allocation(&initial, &JsonField::field(new, "spec").get("devices"), errors),
         (Some(current), Some(previous)) if !semantic_eq(current.value, previous.value) => {
             errors.push(field::invalid(&current.path, &(), "field cannot be modified once set"));
         }
@@ -79,7 +79,7 @@ fn validate(new: &Value, old: &Value, errors: &mut ErrorList) {
     }
 }
 
-fn validate_allocation(allocation: &Node<'_>, requested: &Node<'_>, errors: &mut ErrorList) {
+fn validate_allocation(allocation: &JsonField<'_>, requested: &JsonField<'_>, errors: &mut ErrorList) {
     let devices = allocation.get("devices");
     if check_max_items(&devices, "results", MAX_RESULTS, errors) {
         for result in devices.list("results") {
@@ -101,10 +101,10 @@ fn validate_allocation(allocation: &Node<'_>, requested: &Node<'_>, errors: &mut
     }
 }
 
-fn validate_device_identity(device: &Node<'_>, errors: &mut ErrorList) {
-    device.csi_driver("driver", errors);
+fn validate_device_identity(device: &JsonField<'_>, errors: &mut ErrorList) {
+    device.validate_csi_driver("driver", errors);
     validate_pool_name(device.str("pool"), &device.path.child("pool"), errors);
-    device.check_name("device", names::is_dns1123_label, errors);
+    device.validate_name("device", names::is_dns1123_label, errors);
     if device.has("shareID") && !is_uuid(device.str("shareID")) {
         let detail = "must be a lowercase UUID in 8-4-4-4-12 format";
         device.invalid("shareID", detail, errors);
@@ -115,7 +115,7 @@ fn is_uuid(text: &str) -> bool {
     text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && text.chars().all(|c| matches!(c, '0'..='9' | 'a'..='f' | '-'))
 }
 
-fn validate_device_status(device: &Node<'_>, allocated: &[String], errors: &mut ErrorList) {
+fn validate_device_status(device: &JsonField<'_>, allocated: &[String], errors: &mut ErrorList) {
     validate_device_identity(device, errors);
     let id = device_id(device.value);
     if !allocated.contains(&id) {
@@ -131,11 +131,11 @@ fn validate_device_status(device: &Node<'_>, allocated: &[String], errors: &mut 
         validate_raw_object(&data, errors);
     }
     let network = device.get("networkData");
-    network.max_bytes("interfaceName", MAX_INTERFACE_NAME_LEN, errors);
-    network.max_bytes("hardwareAddress", MAX_HARDWARE_ADDRESS_LEN, errors);
+    network.validate_max_bytes("interfaceName", MAX_INTERFACE_NAME_LEN, errors);
+    network.validate_max_bytes("hardwareAddress", MAX_HARDWARE_ADDRESS_LEN, errors);
     if check_max_items(&network, "ips", MAX_ADDRESSES, errors) {
         let addresses = network.list("ips");
-        addresses.iter().for_each(|address| address.check_as_name(is_interface_address, errors));
+        addresses.iter().for_each(|address| address.validate_value(is_interface_address, errors));
         check_unique(&addresses, |address| address.text().to_owned(), errors);
     }
 }

@@ -6,7 +6,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use crate::check::{Node, validate_csi_driver_name};
+use crate::check::{JsonField, validate_csi_driver_name};
 use crate::declarative;
 
 const MAX_CONDITIONS: usize = 8;
@@ -68,7 +68,7 @@ pub(super) fn validate_fully_qualified_name(name: &str, path: &Path, errors: &mu
 }
 
 /// Validates a driver configuration.
-pub(super) fn validate_configuration(config: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_configuration(config: &JsonField<'_>, errors: &mut ErrorList) {
     let Some(opaque) = config.get_opt("opaque") else {
         return errors.push(field::required(&config.path.child("opaque"), ""));
     };
@@ -77,13 +77,13 @@ pub(super) fn validate_configuration(config: &Node<'_>, errors: &mut ErrorList) 
 }
 
 /// Validates the conditions of a device or rule.
-pub(super) fn validate_conditions(status: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_conditions(status: &JsonField<'_>, errors: &mut ErrorList) {
     check_max_items(status, "conditions", MAX_CONDITIONS, errors);
     crate::conditions::validate(status, errors);
 }
 
 /// Validates opaque driver data.
-pub(super) fn validate_raw_object(parameters: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_raw_object(parameters: &JsonField<'_>, errors: &mut ErrorList) {
     if parameters.value.is_null() {
         errors.push(field::required(&parameters.path, ""));
     } else if parameters.value.to_string().len() > MAX_PARAMETERS_BYTES {
@@ -94,24 +94,24 @@ pub(super) fn validate_raw_object(parameters: &Node<'_>, errors: &mut ErrorList)
 }
 
 /// Validates a device taint.
-pub(super) fn validate_taint(node: &Node<'_>, errors: &mut ErrorList) {
-    node.check_name("key", names::is_qualified_name, errors);
-    node.check_name("value", names::is_label_value, errors);
+pub(super) fn validate_taint(node: &JsonField<'_>, errors: &mut ErrorList) {
+    node.validate_name("key", names::is_qualified_name, errors);
+    node.validate_name("value", names::is_label_value, errors);
     node.required_one_of("effect", &EFFECTS, errors);
 }
 
 /// Validates device tolerations.
-pub(super) fn validate_tolerations(parent: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_tolerations(parent: &JsonField<'_>, errors: &mut ErrorList) {
     for toleration in parent.list("tolerations") {
         if !toleration.is_empty("key") {
-            toleration.check_name("key", names::is_qualified_name, errors);
+            toleration.validate_name("key", names::is_qualified_name, errors);
         }
         match toleration.str("operator") {
             "Exists" if !toleration.is_empty("value") => {
                 toleration.invalid("value", "must be empty for operator `Exists`", errors);
             }
             "Exists" => {}
-            "Equal" => toleration.check_name("value", names::is_label_value, errors),
+            "Equal" => toleration.validate_name("value", names::is_label_value, errors),
             _ => toleration.required_one_of("operator", &["Equal", "Exists"], errors),
         }
         if !toleration.is_empty("effect") {
@@ -121,7 +121,7 @@ pub(super) fn validate_tolerations(parent: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Checks the maximum number of items. Returns false if it is exceeded, in which case the items are not validated.
-pub(super) fn check_max_items(parent: &Node<'_>, key: &str, max: usize, errors: &mut ErrorList) -> bool {
+pub(super) fn check_max_items(parent: &JsonField<'_>, key: &str, max: usize, errors: &mut ErrorList) -> bool {
     let count = parent.list(key).len();
     if count > max {
         errors.push(field::too_many(&parent.path.child(key), count, max));
@@ -130,7 +130,7 @@ pub(super) fn check_max_items(parent: &Node<'_>, key: &str, max: usize, errors: 
 }
 
 /// Reports items with duplicate keys.
-pub(super) fn check_unique(items: &[Node<'_>], key_fn: fn(&Node<'_>) -> String, errors: &mut ErrorList) {
+pub(super) fn check_unique(items: &[JsonField<'_>], key_fn: fn(&JsonField<'_>) -> String, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for item in items {
         let key = key_fn(item);

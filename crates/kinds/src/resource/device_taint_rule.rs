@@ -5,7 +5,7 @@ use trireme_machinery::field::ErrorList;
 use trireme_machinery::{names, time, tree};
 
 use super::common;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
@@ -16,7 +16,7 @@ use crate::{cells, json};
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "DeviceTaintRule", "devicetaintrules")
         .cluster_scoped()
-        .generation()
+        .tracks_generation()
         .status(Strategy::with_validation(validate_status).resets(&["metadata"]))
         .hooks(DeviceTaintRule)
 }
@@ -39,16 +39,16 @@ impl Hooks for DeviceTaintRule {
 
     fn validate(&self, rule: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        let spec = Node::field(rule, "spec");
+        let spec = JsonField::field(rule, "spec");
         let selector = spec.get("deviceSelector");
         if selector.has("driver") {
-            selector.csi_driver("driver", &mut errors);
+            selector.validate_csi_driver("driver", &mut errors);
         }
         if let Some(pool) = selector.get_opt("pool") {
             common::validate_pool_name(pool.text(), &pool.path, &mut errors);
         }
         if let Some(device) = selector.get_opt("device") {
-            device.check_as_name(names::is_dns1123_label, &mut errors);
+            device.validate_value(names::is_dns1123_label, &mut errors);
         }
         common::validate_taint(&spec.get("taint"), &mut errors);
         errors
@@ -56,7 +56,7 @@ impl Hooks for DeviceTaintRule {
 }
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    common::validate_conditions(&Node::field(new, "status"), errors);
+    common::validate_conditions(&JsonField::field(new, "status"), errors);
 }
 
 /// The columns of `kubectl get`.

@@ -4,12 +4,12 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::quantity::Quantity;
 
 use super::common::{check_max_items, check_unique};
-use crate::check::{Node, POSITIVE};
+use crate::check::{JsonField, POSITIVE};
 
 const MAX_VALUES: usize = 10;
 
 /// Validates a capacity's request policy, if it has one.
-pub(super) fn validate(capacity: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate(capacity: &JsonField<'_>, errors: &mut ErrorList) {
     let policy = capacity.get("requestPolicy");
     let total = capacity.get("value").quantity().unwrap_or_else(Quantity::zero);
     match (!policy.is_empty("validValues"), policy.get_opt("validRange"), policy.get("default").quantity()) {
@@ -29,7 +29,7 @@ pub(super) fn validate(capacity: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_values(policy: &Node<'_>, default: &Quantity, capacity: &Quantity, errors: &mut ErrorList) {
+fn validate_values(policy: &JsonField<'_>, default: &Quantity, capacity: &Quantity, errors: &mut ErrorList) {
     if !check_max_items(policy, "validValues", MAX_VALUES, errors) {
         return;
     }
@@ -55,7 +55,7 @@ fn validate_values(policy: &Node<'_>, default: &Quantity, capacity: &Quantity, e
     }
 }
 
-fn validate_range(range: &Node<'_>, default: &Quantity, capacity: &Quantity, errors: &mut ErrorList) {
+fn validate_range(range: &JsonField<'_>, default: &Quantity, capacity: &Quantity, errors: &mut ErrorList) {
     let [Some(min), max, step] = &["min", "max", "step"].map(|key| range.get(key).quantity()) else {
         return errors.push(field::required(&range.path.child("min"), "required when validRange is defined"));
     };

@@ -4,8 +4,8 @@ use serde_json::Value;
 use trireme_machinery::meta;
 
 use super::claim;
-use crate::check::Node;
-use crate::declarative::immutable;
+use crate::check::JsonField;
+use crate::declarative::validate_immutable;
 use crate::definition::Definition;
 use crate::json;
 use crate::table::{AGE, NAME, TableColumn, column, literal};
@@ -13,11 +13,13 @@ use crate::table::{AGE, NAME, TableColumn, column, literal};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "ResourceClaim", "resourceclaims")
-        .returns_deleted()
+        .returns_deleted_object()
         .status(super::claim_status::strategy())
         .table(TABLE)
-        .check(|claim, errors| claim::validate(&Node::field(claim, "spec"), errors))
-        .check_update(|new, old, errors| immutable(&Node::root(new), &Node::root(old), "spec", errors))
+        .validator(|claim, errors| claim::validate(&JsonField::field(claim, "spec"), errors))
+        .update_validator(|new, old, errors| {
+            validate_immutable(&JsonField::root(new), &JsonField::root(old), "spec", errors)
+        })
 }
 
 /// The columns of `kubectl get`.

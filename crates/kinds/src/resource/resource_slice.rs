@@ -4,7 +4,7 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
 use super::slice;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::table::{AGE, NAME, TableColumn, column, field};
@@ -13,9 +13,9 @@ use crate::{cells, json};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "ResourceSlice", "resourceslices")
-        .returns_deleted()
+        .returns_deleted_object()
         .cluster_scoped()
-        .generation()
+        .tracks_generation()
         .hooks(ResourceSlice)
 }
 
@@ -29,13 +29,13 @@ impl Hooks for ResourceSlice {
 
     fn validate(&self, slice: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        slice::validate(&Node::field(slice, "spec"), None, &mut errors);
+        slice::validate(&JsonField::field(slice, "spec"), None, &mut errors);
         errors
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        slice::validate(&Node::field(new, "spec"), Some(&Node::field(old, "spec")), &mut errors);
+        slice::validate(&JsonField::field(new, "spec"), Some(&JsonField::field(old, "spec")), &mut errors);
         errors
     }
 

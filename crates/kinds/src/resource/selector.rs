@@ -9,7 +9,7 @@ use trireme_cel::{Env, ObjectType, Sizes, Type};
 use trireme_machinery::field::{self, ErrorList};
 
 use super::common::check_max_items;
-use crate::check::Node;
+use crate::check::JsonField;
 
 const MAX_SELECTORS: usize = 32;
 
@@ -47,7 +47,7 @@ impl Sizes for DeviceSizes {
 }
 
 /// Validates a list of selectors.
-pub(super) fn validate_selectors(parent: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_selectors(parent: &JsonField<'_>, errors: &mut ErrorList) {
     if !check_max_items(parent, "selectors", MAX_SELECTORS, errors) {
         return;
     }
@@ -85,7 +85,7 @@ mod tests {
     fn errors_of(expression: &str) -> Vec<String> {
         let object = json!({"selectors": [{"cel": {"expression": expression}}]});
         let mut errors = ErrorList::new();
-        validate_selectors(&Node::root(&object), &mut errors);
+        validate_selectors(&JsonField::root(&object), &mut errors);
         errors.iter().map(ToString::to_string).collect()
     }
 

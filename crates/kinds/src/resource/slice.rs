@@ -4,7 +4,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
 use super::common::{check_max_items, check_unique, validate_pool_name, validate_qualified_name, validate_taint};
-use crate::check::{Node, immutable};
+use crate::check::{JsonField, validate_immutable};
 use crate::core::pod_spec::validate_node_selector;
 use crate::declarative;
 
@@ -21,8 +21,8 @@ const MAX_CONDITIONS: usize = 4;
 const MAX_ATTRIBUTES: usize = 32;
 
 /// Validates a slice's spec. `old` is the previous one.
-pub(super) fn validate(spec: &Node<'_>, old: Option<&Node<'_>>, errors: &mut ErrorList) {
-    spec.csi_driver("driver", errors);
+pub(super) fn validate(spec: &JsonField<'_>, old: Option<&JsonField<'_>>, errors: &mut ErrorList) {
+    spec.validate_csi_driver("driver", errors);
     let spec_pool = spec.get("pool");
     validate_pool_name(spec_pool.str("name"), &spec_pool.path.child("name"), errors);
     if spec_pool.int("resourceSliceCount") <= 0 {
@@ -33,16 +33,16 @@ pub(super) fn validate(spec: &Node<'_>, old: Option<&Node<'_>>, errors: &mut Err
         spec_pool.invalid("generation", "must be greater than or equal to zero", errors);
     }
     if let Some(old) = old {
-        immutable(&spec_pool, &old.get("pool"), "name", errors);
-        immutable(spec, old, "driver", errors);
-        immutable(spec, old, "nodeName", errors);
+        validate_immutable(&spec_pool, &old.get("pool"), "name", errors);
+        validate_immutable(spec, old, "driver", errors);
+        validate_immutable(spec, old, "nodeName", errors);
     }
     validate_slice_node_selection(spec, errors);
     let devices = spec.list("devices");
     if spec.has("devices") && spec.has("sharedCounters") {
         errors.push(field::invalid(&spec.path, "", "only one of `sharedCounters` or `devices` is allowed"));
     }
-    let is_complex = |device: &Node<'_>| !device.is_empty("taints") || !device.is_empty("consumesCounters");
+    let is_complex = |device: &JsonField<'_>| !device.is_empty("taints") || !device.is_empty("consumesCounters");
     let max = if devices.iter().any(is_complex) { MAX_COMPLEX_DEVICES } else { MAX_DEVICES };
     if check_max_items(spec, "devices", max, errors) {
         for item in &devices {
@@ -57,11 +57,11 @@ pub(super) fn validate(spec: &Node<'_>, old: Option<&Node<'_>>, errors: &mut Err
     }
 }
 
-fn validate_node_name(node: &Node<'_>, errors: &mut ErrorList) {
-    node.check_as_name(names::is_dns1123_subdomain, errors);
+fn validate_node_name(node: &JsonField<'_>, errors: &mut ErrorList) {
+    node.validate_value(names::is_dns1123_subdomain, errors);
 }
 
-fn validate_single_term_selector(selector: &Node<'_>, errors: &mut ErrorList) {
+fn validate_single_term_selector(selector: &JsonField<'_>, errors: &mut ErrorList) {
     validate_node_selector(selector, true, errors);
     if selector.list("nodeSelectorTerms").len() != 1 {
         selector.invalid("nodeSelectorTerms", "must have exactly one node selector term", errors);
@@ -69,7 +69,7 @@ fn validate_single_term_selector(selector: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates the node selection of a slice.
-fn validate_slice_node_selection(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_slice_node_selection(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let mut set_fields = Vec::new();
     if let Some(name) = spec.get_opt("nodeName") {
         if name.text().is_empty() {
@@ -101,8 +101,8 @@ fn validate_slice_node_selection(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_device(device: &Node<'_>, per_device: bool, errors: &mut ErrorList) {
-    device.check_name("name", names::is_dns1123_label, errors);
+fn validate_device(device: &JsonField<'_>, per_device: bool, errors: &mut ErrorList) {
+    device.validate_name("name", names::is_dns1123_label, errors);
     let (attributes, capacities) = (device.entries("attributes"), device.entries("capacity"));
     let count = attributes.len() + capacities.len();
     if count > MAX_ATTRIBUTES {
@@ -115,7 +115,7 @@ fn validate_device(device: &Node<'_>, per_device: bool, errors: &mut ErrorList) 
             attribute.invalid("version", "must be a string compatible with semver.org spec 2.0.0", errors);
         }
         for key in ["string", "version"] {
-            attribute.max_bytes(key, MAX_VALUE_LEN, errors);
+            attribute.validate_max_bytes(key, MAX_VALUE_LEN, errors);
         }
         declarative::validate_union(
             attribute,
@@ -156,7 +156,7 @@ fn is_semver(text: &str) -> bool {
 }
 
 /// Validates a device's node selection, which applies if the slice selects nodes per device.
-fn validate_device_node_selection(device: &Node<'_>, per_device: bool, errors: &mut ErrorList) {
+fn validate_device_node_selection(device: &JsonField<'_>, per_device: bool, errors: &mut ErrorList) {
     const KEYS: [(&str, &str); 3] =
         [("nodeName", "`nodeName`"), ("nodeSelector", "`nodeSelector`"), ("allNodes", "`allNodes`")];
     let set_fields: Vec<&str> = KEYS.into_iter().filter(|(key, _)| device.has(key)).map(|(_, quoted)| quoted).collect();
@@ -186,7 +186,7 @@ fn validate_device_node_selection(device: &Node<'_>, per_device: bool, errors: &
     }
 }
 
-fn validate_counters(set: &Node<'_>, name_key: &str, errors: &mut ErrorList) {
+fn validate_counters(set: &JsonField<'_>, name_key: &str, errors: &mut ErrorList) {
     set.required_name(name_key, names::is_dns1123_label, errors);
     let count = set.entries("counters").len();
     if count > MAX_COUNTERS {
@@ -202,12 +202,12 @@ fn validate_counters(set: &Node<'_>, name_key: &str, errors: &mut ErrorList) {
 }
 
 /// Validates a device's binding conditions and binding failure conditions.
-pub(super) fn validate_binding_conditions(device: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_binding_conditions(device: &JsonField<'_>, errors: &mut ErrorList) {
     const CONDITION_KEYS: [&str; 2] = ["bindingConditions", "bindingFailureConditions"];
     for key in CONDITION_KEYS {
         if check_max_items(device, key, MAX_CONDITIONS, errors) {
             let conditions = device.list(key);
-            conditions.iter().for_each(|condition| condition.check_as_name(names::is_qualified_name, errors));
+            conditions.iter().for_each(|condition| condition.validate_value(names::is_qualified_name, errors));
             check_unique(&conditions, |condition| condition.text().to_owned(), errors);
         }
     }

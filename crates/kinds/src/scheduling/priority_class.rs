@@ -1,7 +1,7 @@
 //! PriorityClass (v1 of scheduling.k8s.io).
 
 use crate::cells;
-use crate::check::{Node, immutable};
+use crate::check::{JsonField, validate_immutable};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::table::{AGE, NAME, TableColumn, column, field};
@@ -15,7 +15,7 @@ pub(crate) fn definition() -> Definition {
     Definition::new("scheduling.k8s.io", "v1", "PriorityClass", "priorityclasses")
         .cluster_scoped()
         .short_names(&["pc"])
-        .generation()
+        .tracks_generation()
         .hooks(PriorityClass)
 }
 
@@ -39,11 +39,11 @@ impl Hooks for PriorityClass {
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        let (class, old_class) = (Node::root(new), Node::root(old));
+        let (class, old_class) = (JsonField::root(new), JsonField::root(old));
         if class.int("value") != old_class.int("value") {
             class.forbidden("value", "may not be changed in an update.", &mut errors);
         }
-        immutable(&class, &old_class, "preemptionPolicy", &mut errors);
+        validate_immutable(&class, &old_class, "preemptionPolicy", &mut errors);
         errors
     }
 }
@@ -68,7 +68,7 @@ const SYSTEM_CLASSES: &[(&str, i64)] = &[
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let root = Node::root(obj);
+    let root = JsonField::root(obj);
     let (name, value) = (meta::name(obj), root.int("value"));
     if name.starts_with("system-") {
         let problem = match SYSTEM_CLASSES.iter().find(|(system_name, _)| *system_name == name) {

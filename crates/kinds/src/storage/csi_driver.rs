@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use crate::check::{IMMUTABLE, Node, immutable};
+use crate::check::{IMMUTABLE, JsonField, validate_immutable};
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::meta;
@@ -15,9 +15,9 @@ use crate::{cells, json};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "CSIDriver", "csidrivers")
-        .returns_deleted()
+        .returns_deleted_object()
         .cluster_scoped()
-        .conditional_update()
+        .requires_resource_version()
         .hooks(CsiDriver)
 }
 
@@ -30,7 +30,7 @@ impl Hooks for CsiDriver {
     }
 
     fn warnings(&self, driver: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        let spec = Node::field(driver, "spec");
+        let spec = JsonField::field(driver, "spec");
         let unsafe_tokens = !spec.is_empty("tokenRequests") && !spec.has("serviceAccountTokenInSecrets");
         let requests_changed = old.is_none_or(|old| old["spec"]["tokenRequests"] != spec.value["tokenRequests"]);
         let message = (requests_changed && unsafe_tokens).then(|| {
@@ -49,12 +49,12 @@ impl Hooks for CsiDriver {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
+        let (spec, old_spec) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
         if spec.get("attachRequired").value != old_spec.get("attachRequired").value {
             let path = spec.path.child("attachedRequired");
             errors.push(field::invalid(&path, spec.get("attachRequired").value, IMMUTABLE));
         }
-        immutable(&spec, &old_spec, "volumeLifecycleModes", &mut errors);
+        validate_immutable(&spec, &old_spec, "volumeLifecycleModes", &mut errors);
         errors
     }
 
@@ -104,7 +104,7 @@ const MIN_UPDATE_PERIOD_SECONDS: i64 = 10;
 const MIN_TOKEN_SECONDS: i64 = 600;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     for (key, error_key) in [
         ("attachRequired", "attachedRequired"),
         ("podInfoOnMount", "podInfoOnMount"),

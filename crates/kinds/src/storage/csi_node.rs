@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use crate::cells;
-use crate::check::{IMMUTABLE, Node};
+use crate::check::{IMMUTABLE, JsonField};
 use crate::definition::Definition;
 use crate::internal;
 use crate::strategy::Strategy;
@@ -15,13 +15,13 @@ use trireme_machinery::names;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "CSINode", "csinodes")
-        .returns_deleted()
+        .returns_deleted_object()
         .cluster_scoped()
-        .status(Strategy::unchecked().resets(&["metadata"]))
-        .conditional_update()
+        .status(Strategy::metadata_validation_only().resets(&["metadata"]))
+        .requires_resource_version()
         .table(TABLE)
-        .check(validate)
-        .check_update(validate_update)
+        .validator(validate)
+        .update_validator(validate_update)
 }
 
 /// The columns of `kubectl get`.
@@ -40,13 +40,13 @@ const MAX_NODE_ID_LEN: usize = 256;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
-    for driver in Node::field(obj, "spec").list("drivers") {
-        driver.csi_driver("name", errors);
+    for driver in JsonField::field(obj, "spec").list("drivers") {
+        driver.validate_csi_driver("name", errors);
         driver.required("nodeID", errors);
         if driver.str("nodeID").len() > MAX_NODE_ID_LEN {
             driver.invalid("nodeID", format!("must be {MAX_NODE_ID_LEN} characters or less"), errors);
         }
-        driver.get("allocatable").nonnegative("count", errors);
+        driver.get("allocatable").validate_nonnegative("count", errors);
         let name = driver.str("name");
         if seen.contains(&name) {
             errors.push(field::duplicate(&driver.path.child("name"), name));
@@ -69,14 +69,14 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate(new, errors);
-    let without_allocatable = |driver: &Node<'_>| {
+    let without_allocatable = |driver: &JsonField<'_>| {
         let mut copy = driver.value.clone();
         if let Some(map) = copy.as_object_mut() {
             map.remove("allocatable");
         }
         copy
     };
-    let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
+    let (spec, old_spec) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
     for driver in spec.list("drivers") {
         let old_driver = old_spec.list("drivers").into_iter().find(|d| d.str("name") == driver.str("name"));
         if old_driver.is_some_and(|old_driver| without_allocatable(&old_driver) != without_allocatable(&driver)) {

@@ -3,7 +3,7 @@
 use serde_json::json;
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::{Object, ensure, set_if_absent, set_if_empty};
+use crate::defaults::{Object, ensure_object, set_if_absent, set_if_empty};
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] =
@@ -15,7 +15,7 @@ fn storage_class(class: &mut Object) {
 }
 
 fn csi_driver(driver: &mut Object) {
-    let Some(spec) = ensure(driver, "spec") else { return };
+    let Some(spec) = ensure_object(driver, "spec") else { return };
     set_if_absent(spec, "attachRequired", true);
     set_if_absent(spec, "podInfoOnMount", false);
     set_if_absent(spec, "storageCapacity", false);

@@ -1,9 +1,9 @@
 //! StorageClass (v1 of storage.k8s.io).
 
 use crate::cells;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::pod_warnings;
-use crate::declarative::immutable;
+use crate::declarative::validate_immutable;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 use serde_json::Value;
@@ -14,12 +14,12 @@ use trireme_machinery::names;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "StorageClass", "storageclasses")
-        .returns_deleted()
+        .returns_deleted_object()
         .cluster_scoped()
         .short_names(&["sc"])
         .table(TABLE)
-        .check(validate)
-        .check_update(validate_update)
+        .validator(validate)
+        .update_validator(validate_update)
         .warn(warnings)
 }
 
@@ -42,7 +42,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let root = Node::root(obj);
+    let root = JsonField::root(obj);
     super::validate::driver(&root, "provisioner", errors);
     super::validate::parameters(&root, errors);
     if !root.is_empty("reclaimPolicy") {
@@ -57,7 +57,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 }
 
 /// Terms must be distinct. Kubernetes treats an empty term as a duplicate.
-fn validate_topologies(root: &Node<'_>, errors: &mut ErrorList) {
+fn validate_topologies(root: &JsonField<'_>, errors: &mut ErrorList) {
     let mut seen = vec![BTreeMap::new()];
     for term in root.list("allowedTopologies") {
         let mut requirements: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
@@ -71,7 +71,7 @@ fn validate_topologies(root: &Node<'_>, errors: &mut ErrorList) {
                 }
             }
             let key = expression.str("key");
-            expression.check_name("key", names::is_qualified_name, errors);
+            expression.validate_name("key", names::is_qualified_name, errors);
             if requirements.insert(key, values).is_some() {
                 errors.push(field::duplicate(&expression.path.child("key"), key));
             }
@@ -85,16 +85,16 @@ fn validate_topologies(root: &Node<'_>, errors: &mut ErrorList) {
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate(new, errors);
-    let (new, old) = (Node::root(new), Node::root(old));
-    immutable(&new, &old, "parameters", errors);
-    immutable(&new, &old, "provisioner", errors);
-    immutable(&new, &old, "reclaimPolicy", errors);
-    immutable(&new, &old, "volumeBindingMode", errors);
+    let (new, old) = (JsonField::root(new), JsonField::root(old));
+    validate_immutable(&new, &old, "parameters", errors);
+    validate_immutable(&new, &old, "provisioner", errors);
+    validate_immutable(&new, &old, "reclaimPolicy", errors);
+    validate_immutable(&new, &old, "volumeBindingMode", errors);
 }
 
 /// Warns about deprecated Node labels.
 fn warnings(class: &Value) -> Vec<String> {
-    let terms = Node::root(class).list("allowedTopologies");
+    let terms = JsonField::root(class).list("allowedTopologies");
     let keys = terms.iter().flat_map(|term| term.list("matchLabelExpressions")).map(|expression| expression.get("key"));
     keys.filter_map(|key| Some(format!("{}: {}", key.path, pod_warnings::label_deprecation(key.text())?))).collect()
 }

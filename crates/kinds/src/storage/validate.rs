@@ -3,13 +3,13 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::check::Node;
+use crate::check::JsonField;
 
 const MAX_PARAMETERS: usize = 512;
 const MAX_PARAMETERS_BYTES: usize = 256 << 10;
 
 /// Validates a provisioner or driver name.
-pub(super) fn driver(root: &Node<'_>, key: &str, errors: &mut ErrorList) {
+pub(super) fn driver(root: &JsonField<'_>, key: &str, errors: &mut ErrorList) {
     if root.required(key, errors) {
         let path = root.path.child(key);
         let name = root.str(key).to_lowercase();
@@ -18,7 +18,7 @@ pub(super) fn driver(root: &Node<'_>, key: &str, errors: &mut ErrorList) {
 }
 
 /// Validates the parameters of a class.
-pub(super) fn parameters(root: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn parameters(root: &JsonField<'_>, errors: &mut ErrorList) {
     let parameters = root.entries("parameters");
     let path = root.path.child("parameters");
     if parameters.len() > MAX_PARAMETERS {

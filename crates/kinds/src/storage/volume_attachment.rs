@@ -1,9 +1,9 @@
 //! VolumeAttachment (v1 of storage.k8s.io).
 
 use crate::cells;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::pod_spec;
-use crate::declarative::{self, immutable};
+use crate::declarative::{self, validate_immutable};
 use crate::definition::Definition;
 use crate::strategy::Strategy;
 use crate::table::{AGE, NAME, TableColumn, column, field};
@@ -14,13 +14,13 @@ use trireme_machinery::names;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "VolumeAttachment", "volumeattachments")
-        .returns_deleted()
+        .returns_deleted_object()
         .cluster_scoped()
         .status(Strategy::with_validation(validate_status).resets(&["metadata"]))
-        .conditional_update()
+        .requires_resource_version()
         .table(TABLE)
-        .check(validate)
-        .check_update(validate_update)
+        .validator(validate)
+        .update_validator(validate_update)
 }
 
 /// The columns of `kubectl get`.
@@ -43,7 +43,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::field(obj, "spec");
+    let spec = JsonField::field(obj, "spec");
     declarative::validate_driver_name(&spec, "attacher", errors);
     let source = spec.get("source");
     const EXACTLY_ONE: &str = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
@@ -57,15 +57,15 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         }
         (Some(volume), None) => validate_inline_volume(&volume, errors),
     }
-    spec.check_name("nodeName", names::is_dns1123_subdomain, errors);
+    spec.validate_name("nodeName", names::is_dns1123_subdomain, errors);
     if let Some(name) = source.get_opt("persistentVolumeName") {
-        name.check_as_name(names::is_dns1123_subdomain, errors);
+        name.validate_value(names::is_dns1123_subdomain, errors);
     }
 }
 
 /// Validates an inline volume that was translated to CSI. It may not have the fields that bind a PersistentVolume to a
 /// claim.
-fn validate_inline_volume(volume: &Node<'_>, errors: &mut ErrorList) {
+fn validate_inline_volume(volume: &JsonField<'_>, errors: &mut ErrorList) {
     const INLINE: &str = "in the context of inline volumes";
     for key in ["claimRef", "capacity", "nodeAffinity", "storageClassName"] {
         volume.forbidden(key, &format!("may not be specified {INLINE}"), errors);
@@ -83,22 +83,22 @@ fn validate_inline_volume(volume: &Node<'_>, errors: &mut ErrorList) {
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate(new, errors);
-    let (new, old) = (Node::root(new), Node::root(old));
-    immutable(&new, &old, "spec", errors);
+    let (new, old) = (JsonField::root(new), JsonField::root(old));
+    validate_immutable(&new, &old, "spec", errors);
 }
 
 const MAX_METADATA_BYTES: usize = 256 * 1024;
 const MAX_MESSAGE_BYTES: usize = 1024;
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    let status = Node::field(new, "status");
+    let status = JsonField::field(new, "status");
     let size: usize =
         status.entries("attachmentMetadata").iter().map(|(key, value)| key.len() + value.text().len()).sum();
     if size > MAX_METADATA_BYTES {
         errors.push(field::too_long(&status.path.child("attachmentMetadata"), MAX_METADATA_BYTES));
     }
     for error in [status.get("attachError"), status.get("detachError")] {
-        error.max_bytes("message", MAX_MESSAGE_BYTES, errors);
-        error.in_range("errorCode", 0, i32::MAX.into(), errors);
+        error.validate_max_bytes("message", MAX_MESSAGE_BYTES, errors);
+        error.validate_range("errorCode", 0, i32::MAX.into(), errors);
     }
 }

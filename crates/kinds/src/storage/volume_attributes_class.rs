@@ -1,7 +1,7 @@
 //! VolumeAttributesClass (v1 of storage.k8s.io).
 
 use crate::cells;
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::definition::Definition;
 use crate::table::{AGE, NAME, TableColumn, column, field};
 use serde_json::Value;
@@ -11,12 +11,12 @@ use trireme_machinery::path::Path;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "VolumeAttributesClass", "volumeattributesclasses")
-        .returns_deleted()
+        .returns_deleted_object()
         .cluster_scoped()
         .short_names(&["vac"])
         .table(TABLE)
-        .check(validate)
-        .check_update(validate_update)
+        .validator(validate)
+        .update_validator(validate_update)
 }
 
 /// The columns of `kubectl get`.
@@ -29,7 +29,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let root = Node::root(obj);
+    let root = JsonField::root(obj);
     super::validate::driver(&root, "driverName", errors);
     super::validate::parameters(&root, errors);
     root.required_with_detail("parameters", "must contain at least one key/value pair", errors);

@@ -5,7 +5,7 @@ use trireme_machinery::conditions;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::check::{IMMUTABLE, Node, immutable_struct};
+use crate::check::{IMMUTABLE, JsonField, validate_immutable_struct};
 use crate::definition::Definition;
 use crate::strategy::Strategy;
 use crate::table::{TableColumn, column, field, literal};
@@ -16,10 +16,10 @@ pub(crate) fn definition() -> Definition {
     Definition::new("storagemigration.k8s.io", "v1", "StorageVersionMigration", "storageversionmigrations")
         .cluster_scoped()
         .status(Strategy::with_validation(validate_status).resets(&["metadata"]))
-        .conditional_update()
+        .requires_resource_version()
         .table(TABLE)
-        .check(validate)
-        .check_update(validate_update)
+        .validator(validate)
+        .update_validator(validate_update)
 }
 
 /// The columns of `kubectl get`.
@@ -43,7 +43,7 @@ fn status(migration: &Value) -> &'static str {
 }
 
 fn validate(migration: &Value, errors: &mut ErrorList) {
-    let resource = Node::field(migration, "spec").get("resource");
+    let resource = JsonField::field(migration, "spec").get("resource");
     resource.required_with_detail("resource", "resource is required to be set", errors);
     for (key, messages) in [
         ("resource", names::is_dns1035_label(resource.str("resource"))),
@@ -57,9 +57,9 @@ fn validate(migration: &Value, errors: &mut ErrorList) {
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate(new, errors);
-    immutable_struct(
-        &Node::root(new),
-        &Node::root(old),
+    validate_immutable_struct(
+        &JsonField::root(new),
+        &JsonField::root(old),
         "spec",
         "storagemigration.v1.StorageVersionMigrationSpec",
         errors,
@@ -68,7 +68,7 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
 
 /// A migration has one starting version and one outcome.
 fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let (status, old_status) = (Node::field(new, "status"), Node::field(old, "status"));
+    let (status, old_status) = (JsonField::field(new, "status"), JsonField::field(old, "status"));
     let version = status.str("resourceVersion");
     if version.starts_with('0') || !version.chars().all(|c| c.is_ascii_digit()) {
         status.invalid("resourceVersion", format!("resource version is not well formed: {version}"), errors);

@@ -19,7 +19,7 @@ fn define(spec: &Value) -> WriteResult {
 
 /// The errors for updating a `spec` with this schema from `old`.
 fn update_errors(schema: &Value, new: Value, old: Value) -> String {
-    let mut definition = define(schema).accepted().object;
+    let mut definition = define(schema).assert_accepted().object;
     definition["status"] =
         json!({"acceptedNames": definition["spec"]["names"], "conditions": true_conditions(&["Established"])});
     let [new, old] = [new, old].map(|spec| json!({"metadata": {"name": "w", "resourceVersion": "1"}, "spec": spec}));
@@ -45,17 +45,19 @@ fn embedded(overrides: Value) -> Value {
 #[test]
 fn defaults_must_satisfy_schema_rules() {
     let with_default_zero = |rule| define(&with_rule(json!({"type": "integer", "default": 0}), rule));
-    with_default_zero("self == oldSelf").accepted();
-    with_default_zero("self > 1").rejected("default: Invalid value: 0: failed rule: self > 1");
-    with_default_zero("self > oldSelf").rejected("failed rule");
-    define(&embedded(json!({"default": {"apiVersion": "v1"}}))).rejected("default.kind: Required value");
-    define(&embedded(object(json!({"metadata": {"type": "object", "default": {"labels": {"a": "b"}}}})))).accepted();
+    with_default_zero("self == oldSelf").assert_accepted();
+    with_default_zero("self > 1").assert_rejected("default: Invalid value: 0: failed rule: self > 1");
+    with_default_zero("self > oldSelf").assert_rejected("failed rule");
+    define(&embedded(json!({"default": {"apiVersion": "v1"}}))).assert_rejected("default.kind: Required value");
+    define(&embedded(object(json!({"metadata": {"type": "object", "default": {"labels": {"a": "b"}}}}))))
+        .assert_accepted();
 }
 
 #[test]
 fn rules_on_names_and_substrings_fit_the_cost_budget() {
-    define(&with_rule(embedded(json!({})), "self.metadata.name.contains(self.metadata.name)")).accepted();
-    define(&with_rule(json!({"type": "string", "maxLength": 30}), "self.split('/')[0].matches('a+')")).accepted();
+    define(&with_rule(embedded(json!({})), "self.metadata.name.contains(self.metadata.name)")).assert_accepted();
+    define(&with_rule(json!({"type": "string", "maxLength": 30}), "self.split('/')[0].matches('a+')"))
+        .assert_accepted();
 }
 
 #[test]

@@ -24,11 +24,11 @@ fn ambiguous_addresses_may_be_kept_but_not_added() {
         ("Service", service("010.0.0.1"), "must not have leading 0s", r#"use "10.0.0.1""#),
         ("Service", service("::ffff:10.0.0.1"), "IPv4-mapped", r#"use "10.0.0.1""#),
     ] {
-        create(kind, object.clone()).rejected(expected);
-        stored(kind, json!({})).patch("", object.clone()).rejected(expected);
-        assert!(warnings(&stored(kind, object).spec(json!({})).accepted()).contains(warning), "{warning}");
+        create(kind, object.clone()).assert_rejected(expected);
+        stored(kind, json!({})).patch("", object.clone()).assert_rejected(expected);
+        assert!(warnings(&stored(kind, object).spec(json!({})).assert_accepted()).contains(warning), "{warning}");
     }
-    create("Endpoints", json!({"subsets": [{"addresses": [{"ip": "::ffff:127.0.0.1"}]}]})).rejected("loopback");
+    create("Endpoints", json!({"subsets": [{"addresses": [{"ip": "::ffff:127.0.0.1"}]}]})).assert_rejected("loopback");
 }
 
 #[test]
@@ -53,9 +53,9 @@ fn an_invalid_spec_is_rejected() {
         ("ResourceSlice", device(json!({"allowMultipleAllocations": true, "capacity": {"a": capacity}})), "step (2)"),
         ("VolumeAttachment", json!({"source": {"inlineVolumeSpec": {}}}), "csi: Required value"),
     ] {
-        create(kind, json!({"spec": spec})).rejected(expected);
+        create(kind, json!({"spec": spec})).assert_rejected(expected);
     }
-    create("StatefulSet", json!({"metadata": {"name": "a.b"}})).rejected("must not contain dots");
+    create("StatefulSet", json!({"metadata": {"name": "a.b"}})).assert_rejected("must not contain dots");
 }
 
 #[test]
@@ -64,17 +64,17 @@ fn validates_seccomp_and_apparmor_annotations() {
         ("seccomp.security.alpha.kubernetes.io/pod", "container.apparmor.security.beta.kubernetes.io/c");
     let spec = json!({"securityContext": {"seccompProfile": {"type": "RuntimeDefault"}}});
     let annotated = |key: &str, profile: &str| pod(json!({"metadata": {"annotations": {key: profile}}, "spec": spec}));
-    create("Pod", annotated(seccomp, "unconfined")).rejected("seccomp type in annotation and field must match");
-    create("Pod", annotated(seccomp, "localhost/../a")).rejected("must not contain '..'");
-    create("Pod", annotated(app_armor, "a")).rejected(r#"invalid AppArmor profile name: "a""#);
+    create("Pod", annotated(seccomp, "unconfined")).assert_rejected("seccomp type in annotation and field must match");
+    create("Pod", annotated(seccomp, "localhost/../a")).assert_rejected("must not contain '..'");
+    create("Pod", annotated(app_armor, "a")).assert_rejected(r#"invalid AppArmor profile name: "a""#);
     let submitted = annotated(app_armor, "unconfined");
-    let kind = create("Pod", submitted.clone()).accepted().kind;
+    let kind = create("Pod", submitted.clone()).assert_accepted().kind;
     assert!(kind.hooks.warnings_before_create(&submitted)[0].contains("deprecated since v1.30"));
 }
 
 #[test]
 fn pod_status_is_validated_against_the_spec() {
-    let pod = create("Pod", pod(json!({}))).accepted();
+    let pod = create("Pod", pod(json!({}))).assert_accepted();
     let container = |key: &str, value| json!({"containerStatuses": [{"name": "c", key: value}]});
     for (status, expected) in [
         (json!({"resourceClaimStatuses": [{"name": "a"}]}), "an entry in `spec.resourceClaims`"),
@@ -82,9 +82,9 @@ fn pod_status_is_validated_against_the_spec() {
         (container("user", json!({"linux": {"uid": -1}})), "must be between 0 and 4294967295"),
         (container("allocatedResourcesStatus", json!([{"name": "a/b"}])), "the container's resource requests"),
     ] {
-        pod.status(status).rejected(expected);
+        pod.status(status).assert_rejected(expected);
     }
-    let written = pod.status(json!({"podIP": "2001:DB8::1"})).accepted();
+    let written = pod.status(json!({"podIP": "2001:DB8::1"})).assert_accepted();
     assert!(pod.kind.strategies["status"].warnings(&written.object)[0].contains("RFC 5952"));
 }
 
@@ -98,7 +98,7 @@ fn warns_about_a_mismatched_tls_key() {
         ("a".to_owned(), "tls: failed to find any PEM data in key input"),
     ] {
         let secret = json!({"type": "kubernetes.io/tls", "stringData": {"tls.crt": pair.cert.pem(), "tls.key": key}});
-        assert_eq!(warnings(&create("Secret", secret).accepted()), warning);
+        assert_eq!(warnings(&create("Secret", secret).assert_accepted()), warning);
     }
 }
 
@@ -107,9 +107,9 @@ fn existing_schedule_may_keep_its_tz_prefix() {
     let template = pod(json!({"spec": {"restartPolicy": "Never"}}));
     let job = json!({"template": template, "completionMode": "Indexed", "completions": 100_001, "parallelism": 10_001});
     let object = json!({"spec": {"schedule": "TZ=UTC * * * * *", "jobTemplate": {"spec": job}}});
-    create("CronJob", object.clone()).rejected("use timeZone field instead");
-    let updated = stored("CronJob", object).spec(json!({"suspend": true})).accepted();
-    updated.spec(json!({"timeZone": "UTC"})).rejected("cannot use both");
+    create("CronJob", object.clone()).assert_rejected("use timeZone field instead");
+    let updated = stored("CronJob", object).spec(json!({"suspend": true})).assert_accepted();
+    updated.spec(json!({"timeZone": "UTC"})).assert_rejected("cannot use both");
     let warnings = warnings(&updated);
     assert!(warnings.contains("spec.jobTemplate.spec: In Indexed Jobs") && warnings.contains("cannot use TZ"));
 }
@@ -117,9 +117,13 @@ fn existing_schedule_may_keep_its_tz_prefix() {
 #[test]
 fn an_update_is_validated_like_a_new_object() {
     let class = stored("RuntimeClass", json!({"handler": "a"}));
-    class.patch("", json!({"overhead": {"podFixed": {"pods": "1"}}})).rejected("a standard resource for containers");
-    class.patch("", json!({"handler": "b"})).rejected("handler: Invalid value: null: field is immutable");
-    stored("CSIStorageCapacity", json!({})).patch("", json!({"capacity": "-1"})).rejected("greater than or equal to 0");
+    class
+        .patch("", json!({"overhead": {"podFixed": {"pods": "1"}}}))
+        .assert_rejected("a standard resource for containers");
+    class.patch("", json!({"handler": "b"})).assert_rejected("handler: Invalid value: null: field is immutable");
+    stored("CSIStorageCapacity", json!({}))
+        .patch("", json!({"capacity": "-1"}))
+        .assert_rejected("greater than or equal to 0");
 }
 
 #[test]
@@ -129,16 +133,16 @@ fn volume_source_and_node_affinity_are_immutable() {
     let spec = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1"}, "local": {"path": "/a"}});
     let volume = stored("PersistentVolume", json!({"spec": spec}))
         .spec(json!({"nodeAffinity": affinity("beta.kubernetes.io/os")}));
-    volume.spec(json!({"nodeAffinity": affinity("kubernetes.io/os")})).accepted();
-    volume.spec(json!({"nodeAffinity": affinity("a")})).rejected("except for updating from beta label to GA");
-    volume.spec(json!({"rbd": {"image": "a"}})).rejected("+  \"RBDImage\": \"a\",\n");
+    volume.spec(json!({"nodeAffinity": affinity("kubernetes.io/os")})).assert_accepted();
+    volume.spec(json!({"nodeAffinity": affinity("a")})).assert_rejected("except for updating from beta label to GA");
+    volume.spec(json!({"rbd": {"image": "a"}})).assert_rejected("+  \"RBDImage\": \"a\",\n");
 }
 
 #[test]
 fn disabling_node_port_allocation_keeps_existing_ports() {
     let service =
         stored("Service", json!({"spec": {"type": "LoadBalancer", "ports": [{"port": 1, "nodePort": 30_001}]}}));
-    let changed = service.spec(json!({"allocateLoadBalancerNodePorts": false})).accepted();
+    let changed = service.spec(json!({"allocateLoadBalancerNodePorts": false})).assert_accepted();
     assert_eq!(changed.object["spec"]["ports"][0]["nodePort"], 30_001);
 }
 

@@ -61,13 +61,13 @@ impl WriteResult {
     }
 
     #[track_caller]
-    fn accepted(self) -> Self {
+    fn assert_accepted(self) -> Self {
         assert!(self.errors.is_empty(), "{:?}", self.errors);
         self
     }
 
     #[track_caller]
-    fn rejected(&self, expected: &str) {
+    fn assert_rejected(&self, expected: &str) {
         assert!(self.errors.iter().any(|error| error.contains(expected)), "no {expected:?} in {:?}", self.errors);
     }
 }

@@ -10,7 +10,7 @@ fn containers(cpu: &str) -> Value {
 
 #[test]
 fn a_pods_subresources_change_no_metadata() {
-    let pod = create("Pod", json!({"spec": {"containers": containers("1")}})).accepted();
+    let pod = create("Pod", json!({"spec": {"containers": containers("1")}})).assert_accepted();
     let change = json!({
         "metadata": {"labels": {"a": "b"}, "annotations": {"a": "b"}, "finalizers": ["a/b"], "ownerReferences": [{}]},
         "spec": {"containers": containers("2"), "ephemeralContainers": [{"name": "e", "image": "i"}]},
@@ -18,7 +18,7 @@ fn a_pods_subresources_change_no_metadata() {
     let mut metadata = pod.object["metadata"].clone();
     metadata["generation"] = json!(2);
     for (subresource, unchanged) in [("resize", "ephemeralContainers"), ("ephemeralcontainers", "containers")] {
-        let changed = pod.patch(subresource, change.clone()).accepted().object;
+        let changed = pod.patch(subresource, change.clone()).assert_accepted().object;
         assert_eq!((&changed["metadata"], &changed["spec"][unchanged]), (&metadata, &pod.object["spec"][unchanged]));
     }
 }
@@ -36,7 +36,7 @@ fn create_fills_in_derived_pod_fields() {
             "affinity": {"podAffinity": {required: [term]}},
         },
     });
-    let pod = create("Pod", pod).accepted().spec(json!({"resources": null})).accepted().object;
+    let pod = create("Pod", pod).assert_accepted().spec(json!({"resources": null})).assert_accepted().object;
     let spec = &pod["spec"];
     let merged =
         json!([{"key": "a", "operator": "In", "values": ["1"]}, {"key": "b", "operator": "NotIn", "values": ["2"]}]);
@@ -50,47 +50,55 @@ fn create_fills_in_derived_pod_fields() {
 #[test]
 fn a_job_template_changes_only_while_suspended() {
     let template = json!({"spec": {"restartPolicy": "Never", "containers": containers("1")}});
-    let job = create("Job", json!({"spec": {"suspend": true, "template": template}})).accepted();
+    let job = create("Job", json!({"spec": {"suspend": true, "template": template}})).assert_accepted();
     let queued = json!({"template": {"spec": {"containers": containers("2"), "affinity": {"nodeAffinity": {}}}}});
-    job.spec(queued.clone()).accepted();
-    job.status(json!({"active": 1})).spec(queued).rejected("spec.template: Invalid value");
-    job.spec(json!({"template": {"spec": {"hostname": "h"}}})).rejected("spec.template.spec: Invalid value");
+    job.spec(queued.clone()).assert_accepted();
+    job.status(json!({"active": 1})).spec(queued).assert_rejected("spec.template: Invalid value");
+    job.spec(json!({"template": {"spec": {"hostname": "h"}}})).assert_rejected("spec.template.spec: Invalid value");
 }
 
 #[test]
 fn a_claim_gets_its_class_once_and_recovers_from_a_failed_expansion() {
     let size = |size| json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}});
-    let claim =
-        create("PersistentVolumeClaim", json!({"spec": size("9Gi")})).spec(json!({"storageClassName": "a"})).accepted();
-    claim.spec(json!({"storageClassName": "b"})).rejected("spec is immutable after creation");
-    claim.spec(json!({"volumeAttributesClassName": "b"})).rejected("spec is immutable after creation");
+    let claim = create("PersistentVolumeClaim", json!({"spec": size("9Gi")}))
+        .spec(json!({"storageClassName": "a"}))
+        .assert_accepted();
+    claim.spec(json!({"storageClassName": "b"})).assert_rejected("spec is immutable after creation");
+    claim.spec(json!({"volumeAttributesClassName": "b"})).assert_rejected("spec is immutable after creation");
     let bound = claim.status(json!({"phase": "Bound", "capacity": {"storage": "1Gi"}}));
-    bound.spec(size("2Gi")).accepted().spec(size("1Gi")).rejected("field can not be less than status.capacity");
+    bound
+        .spec(size("2Gi"))
+        .assert_accepted()
+        .spec(size("1Gi"))
+        .assert_rejected("field can not be less than status.capacity");
 }
 
 #[test]
 fn set_once_fields_are_immutable() {
     let node = stored("Node", json!({"spec": {"providerID": "a"}}));
     node.spec(json!({"providerID": ""}))
-        .rejected("spec.providerID: Invalid value: null: field cannot be cleared once set");
-    node.spec(json!({"externalID": "a"})).rejected("spec.externalID: Forbidden: may not be updated");
+        .assert_rejected("spec.providerID: Invalid value: null: field cannot be cleared once set");
+    node.spec(json!({"externalID": "a"})).assert_rejected("spec.externalID: Forbidden: may not be updated");
     let volume = stored("PersistentVolume", json!({"spec": {"volumeAttributesClassName": "a"}}));
-    volume.spec(json!({"volumeAttributesClassName": null})).rejected("update from non-nil value to nil is forbidden");
+    volume
+        .spec(json!({"volumeAttributesClassName": null}))
+        .assert_rejected("update from non-nil value to nil is forbidden");
 }
 
 #[test]
 fn migration_resource_is_required_and_immutable() {
-    create("StorageVersionMigration", json!({})).rejected("Required value: resource is required to be set");
-    let migration = create("StorageVersionMigration", json!({"spec": {"resource": {"resource": "pods"}}})).accepted();
-    migration.spec(json!({"resource": {"resource": "nodes"}})).rejected("field is immutable");
+    create("StorageVersionMigration", json!({})).assert_rejected("Required value: resource is required to be set");
+    let migration =
+        create("StorageVersionMigration", json!({"spec": {"resource": {"resource": "pods"}}})).assert_accepted();
+    migration.spec(json!({"resource": {"resource": "nodes"}})).assert_rejected("field is immutable");
 }
 
 #[test]
 fn changing_a_taint_effect_resets_time_added() {
-    create("DeviceTaintRule", json!({})).rejected("spec.taint.effect: Required value");
+    create("DeviceTaintRule", json!({})).assert_rejected("spec.taint.effect: Required value");
     let rule =
         create("DeviceTaintRule", json!({"spec": {"taint": {"key": "k", "effect": "None", "timeAdded": EARLIER}}}));
-    let evicting = rule.accepted().spec(json!({"taint": {"effect": "NoExecute"}})).accepted();
+    let evicting = rule.assert_accepted().spec(json!({"taint": {"effect": "NoExecute"}})).assert_accepted();
     assert_eq!(evicting.object["spec"]["taint"]["timeAdded"], NOW);
 }
 
@@ -143,5 +151,5 @@ fn create_returns_warnings() {
 fn message_expressions_cannot_use_the_authorizer() {
     let validation = json!({"expression": "false", "messageExpression": "authorizer.path('/a').check('get').reason()"});
     create("ValidatingAdmissionPolicy", json!({"spec": {"validations": [validation]}}))
-        .rejected("undeclared reference to 'authorizer'");
+        .assert_rejected("undeclared reference to 'authorizer'");
 }

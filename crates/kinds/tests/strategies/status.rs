@@ -29,9 +29,9 @@ fn an_invalid_status_is_rejected() {
         ("StorageVersionMigration", json!({"resourceVersion": "01"}), "resource version is not well formed: 01"),
         ("ResourceClaim", json!({"reservedFor": [{}]}), "may not be specified when `allocated` is not set"),
     ] {
-        stored(kind, json!({})).status(json!({})).accepted().status(status).rejected(expected);
+        stored(kind, json!({})).status(json!({})).assert_accepted().status(status).assert_rejected(expected);
     }
-    stored("Node", json!({})).status(json!({"capacity": {"attachable-volumes-aws-ebs": "25"}})).accepted();
+    stored("Node", json!({})).status(json!({"capacity": {"attachable-volumes-aws-ebs": "25"}})).assert_accepted();
 }
 
 #[test]
@@ -72,8 +72,9 @@ fn status_updates_reset_metadata_for_some_kinds() {
 fn job_completion_is_ordered_and_final() {
     let job =
         stored("Job", json!({"spec": {"completionMode": "Indexed", "completions": 9, "backoffLimitPerIndex": 1}}));
-    let running =
-        job.status(json!({"startTime": EARLIER, "active": 1, "failed": 1, "completedIndexes": "0,3-5"})).accepted();
+    let running = job
+        .status(json!({"startTime": EARLIER, "active": 1, "failed": 1, "completedIndexes": "0,3-5"}))
+        .assert_accepted();
     let complete = true_conditions(&["SuccessCriteriaMet", "Complete"]);
     for (status, expected) in [
         (json!({"ready": 2}), "cannot set more ready pods than active"),
@@ -85,10 +86,10 @@ fn job_completion_is_ordered_and_final() {
         (json!({"conditions": complete}), "completionTime is required for Complete jobs"),
         (json!({"conditions": complete}), "active>0 is invalid for finished job"),
     ] {
-        running.status(status).rejected(expected);
+        running.status(status).assert_rejected(expected);
     }
-    let done = running.status(json!({"conditions": complete, "active": 0, "completionTime": NOW})).accepted();
-    done.status(json!({"conditions": []})).rejected("cannot disable the terminal Complete=True condition");
+    let done = running.status(json!({"conditions": complete, "active": 0, "completionTime": NOW})).assert_accepted();
+    done.status(json!({"conditions": []})).assert_rejected("cannot disable the terminal Complete=True condition");
 }
 
 #[test]
@@ -96,8 +97,9 @@ fn an_allocation_is_immutable_and_drops_its_device_statuses() {
     let claim = stored("ResourceClaim", json!({"spec": {"devices": {"requests": [{"name": "r"}]}}}));
     let device = |name| json!([{"request": "r", "driver": "d", "pool": "p", "device": name}]);
     let allocation = |name| json!({"allocation": {"devices": {"results": device(name)}}});
-    let allocated = claim.status(allocation("a")).accepted().status(json!({"devices": device("a")})).accepted();
-    allocated.status(allocation("b")).rejected("field cannot be modified once set");
-    allocated.status(json!({"devices": device("b")})).rejected("must be an allocated device in the claim");
-    assert_eq!(allocated.status(json!({"allocation": null})).accepted().object["status"], json!({}));
+    let allocated =
+        claim.status(allocation("a")).assert_accepted().status(json!({"devices": device("a")})).assert_accepted();
+    allocated.status(allocation("b")).assert_rejected("field cannot be modified once set");
+    allocated.status(json!({"devices": device("b")})).assert_rejected("must be an allocated device in the claim");
+    assert_eq!(allocated.status(json!({"allocation": null})).assert_accepted().object["status"], json!({}));
 }

@@ -3,12 +3,12 @@
 
 use serde_json::Value;
 
-use super::author::{Author, SYSTEM_FIELDS};
+use super::author::{FieldWriter, SYSTEM_FIELDS};
 use super::check::schema_violations;
 use super::last_applied::{self, KUBECTL};
 use super::managers::{self, APPLY, Manager, UPDATE};
 use super::merge::{field_set, merge};
-use super::prune::Pruning;
+use super::prune::Pruner;
 use super::set::Element;
 use super::versions::{ActiveVersions, ConversionError, Effects, Versions};
 use crate::meta;
@@ -36,9 +36,9 @@ pub struct Conflict {
     pub field: String,
 }
 
-// === impl Author ===
+// === impl FieldWriter ===
 
-impl Author<'_> {
+impl FieldWriter<'_> {
     /// Applies a configuration to `live`, which is empty for a new object. Returns the object with its managed fields.
     /// With `force`, conflicting fields are taken over.
     pub async fn apply(
@@ -61,7 +61,7 @@ impl Author<'_> {
         let applied = field_set(ty, config).without_trees(&self.version.ignored);
         let mut new = merge(ty, Some(&live), Some(config)).unwrap_or_default();
         if let Some(last) = &last {
-            let pruning = Pruning { versions: &versions, last, applied: &applied, others: &others };
+            let pruning = Pruner { versions: &versions, last_applied: last, applied: &applied, others: &others };
             new = pruning.prune(new).await.map_err(ApplyError::Conversion)?;
         }
 
@@ -89,7 +89,7 @@ impl Author<'_> {
             return managers;
         }
         let fields = self.version.effect(&self.version.empty(), live).changed;
-        vec![Author { manager: BEFORE_FIRST_APPLY, ..*self }.new_entry(UPDATE, self.time(), fields)]
+        vec![FieldWriter { manager: BEFORE_FIRST_APPLY, ..*self }.new_entry(UPDATE, self.time(), fields)]
     }
 
     /// Rejects conflicts, except those between kubectl and its own client-side apply.

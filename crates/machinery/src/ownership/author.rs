@@ -13,7 +13,7 @@ use crate::{meta, time};
 
 /// The field manager and target of a create, update, patch or apply.
 #[derive(Debug, Clone, Copy)]
-pub struct Author<'a> {
+pub struct FieldWriter<'a> {
     /// The version that the request was made in.
     pub version: &'a Version,
     /// The field manager's name.
@@ -24,9 +24,9 @@ pub struct Author<'a> {
     pub now: Timestamp,
 }
 
-// === impl Author ===
+// === impl FieldWriter ===
 
-impl Author<'_> {
+impl FieldWriter<'_> {
     /// Sets the managed fields of `new`. `old` is the previous object, which is empty for a create.
     ///
     /// Field tracking never fails an update: if the managers cannot be computed, those of `old` are retained.
@@ -42,7 +42,7 @@ impl Author<'_> {
             && let Ok(effects) = versions.effects(old, new).await
         {
             self.take_ownership(effects, &mut managers);
-            managers::cap_updaters(&mut managers);
+            managers::cap_update_managers(&mut managers);
         } else {
             managers = managers::from_object(old);
         }
@@ -130,3 +130,9 @@ pub(super) static SYSTEM_FIELDS: LazyLock<Set> = LazyLock::new(|| {
     }
     set
 });
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `FieldWriter`")]
+pub type Author<'a> = FieldWriter<'a>;

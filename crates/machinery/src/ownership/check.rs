@@ -5,12 +5,12 @@ use std::collections::HashSet;
 use serde_json::Value;
 
 use super::set::Element;
-use super::typed::{Granularity, Typed};
+use super::typed::{Granularity, TypeRef};
 use crate::go;
 use crate::schema::Shape;
 
 /// Returns the schema violations as `.path: reason`, with Kubernetes' messages.
-pub(super) fn schema_violations(ty: Typed<'_>, value: &Value) -> Vec<String> {
+pub(super) fn schema_violations(ty: TypeRef<'_>, value: &Value) -> Vec<String> {
     let mut violations = Vec::new();
     check(ty, value, "", &mut violations);
     violations
@@ -24,7 +24,7 @@ pub fn format_violations(violations: &[String]) -> String {
     }
 }
 
-fn check(ty: Typed<'_>, value: &Value, path: &str, violations: &mut Vec<String>) {
+fn check(ty: TypeRef<'_>, value: &Value, path: &str, violations: &mut Vec<String>) {
     let unstructured = || format!("&{{{}}}", go::sprint(value));
     let expected = match (ty.shape(), value) {
         (_, Value::Null) | (Shape::Any | Shape::Free | Shape::AnyOf(_), _) => return,
@@ -58,7 +58,7 @@ fn check(ty: Typed<'_>, value: &Value, path: &str, violations: &mut Vec<String>)
     violations.push(if path.is_empty() { expected } else { format!("{path}: {expected}") });
 }
 
-fn check_items(ty: Typed<'_>, items: &[Value], path: &str, violations: &mut Vec<String>) {
+fn check_items(ty: TypeRef<'_>, items: &[Value], path: &str, violations: &mut Vec<String>) {
     let Some(item_type) = ty.item() else { return };
     let mut seen = HashSet::new();
     for (index, item) in items.iter().enumerate() {
@@ -81,7 +81,7 @@ fn check_items(ty: Typed<'_>, items: &[Value], path: &str, violations: &mut Vec<
 }
 
 /// Whether every list item has an identity. Otherwise the object's fields cannot be tracked.
-pub(super) fn items_have_identity(ty: Typed<'_>, value: &Value) -> bool {
+pub(super) fn items_have_identity(ty: TypeRef<'_>, value: &Value) -> bool {
     match value {
         Value::Object(fields) => {
             let mut nested = fields.iter().filter(|(_, value)| value.is_object() || value.is_array());

@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::merge::group_by_identity;
 use super::set::{Element, Set};
-use super::typed::{Granularity, Items, Typed};
+use super::typed::{AssociativeList, Granularity, TypeRef};
 
 /// The added, modified and removed fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(super) struct Comparison {
 }
 
 /// Compares two objects of a type, skipping the fields in `ignored` and their descendants.
-pub(super) fn compare(ty: Typed<'_>, old: &Value, new: &Value, ignored: [&Set; 2]) -> Comparison {
+pub(super) fn compare(ty: TypeRef<'_>, old: &Value, new: &Value, ignored: [&Set; 2]) -> Comparison {
     let mut out = Comparison::default();
     out.compare_children(ty, Some(old), Some(new), Ignored(ignored.map(Some)));
     out
@@ -35,7 +35,7 @@ impl Comparison {
     fn visit(
         &mut self,
         element: &Element,
-        ty: Typed<'_>,
+        ty: TypeRef<'_>,
         old: Option<&Value>,
         new: Option<&Value>,
         ignored: Ignored<'_>,
@@ -54,7 +54,7 @@ impl Comparison {
     /// Compares the children. Returns whether the value is a leaf: it is atomic, or both sides are empty.
     fn compare_children(
         &mut self,
-        ty: Typed<'_>,
+        ty: TypeRef<'_>,
         old: Option<&Value>,
         new: Option<&Value>,
         ignored: Ignored<'_>,
@@ -68,7 +68,7 @@ impl Comparison {
 
     fn compare_fields(
         &mut self,
-        ty: Typed<'_>,
+        ty: TypeRef<'_>,
         old: Option<&Value>,
         new: Option<&Value>,
         ignored: Ignored<'_>,
@@ -93,7 +93,7 @@ impl Comparison {
 
     fn compare_items(
         &mut self,
-        list: Items<'_>,
+        list: AssociativeList<'_>,
         old: Option<&Value>,
         new: Option<&Value>,
         ignored: Ignored<'_>,

@@ -28,7 +28,7 @@ pub(super) struct Manager {
 }
 
 /// Merges the oldest update managers into one per version, until they are within the limit.
-pub(super) fn cap_updaters(managers: &mut Vec<Manager>) {
+pub(super) fn cap_update_managers(managers: &mut Vec<Manager>) {
     managers.retain(|manager| !manager.fields.is_empty());
     let mut excess = managers.iter().filter(|manager| manager.operation == UPDATE).count().saturating_sub(MAX_UPDATERS);
     if excess == 0 {

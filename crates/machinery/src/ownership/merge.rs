@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, HashMap};
 use serde_json::{Map, Value};
 
 use super::set::{Element, Set};
-use super::typed::{Granularity, Items, Typed};
+use super::typed::{AssociativeList, Granularity, TypeRef};
 
 /// The paths of a value's fields, down to its atomic values.
-pub(super) fn field_set(ty: Typed<'_>, value: &Value) -> Set {
+pub(super) fn field_set(ty: TypeRef<'_>, value: &Value) -> Set {
     let mut set = Set::default();
     match (ty.granularity(), value) {
         (Granularity::Fields, Value::Object(fields)) => {
             for (name, value) in fields {
                 let Some(child) = ty.child(name) else { continue };
                 let is_empty = value.is_null() || value.as_object().is_some_and(Map::is_empty);
-                let is_leaf = is_leaf(child, value) || is_empty || !ty.declares(name);
+                let is_leaf = is_leaf(child, value) || is_empty || !ty.has_field(name);
                 set.insert_element(&Element::field(name), is_leaf, field_set(child, value));
             }
         }
@@ -35,7 +35,7 @@ pub(super) fn field_set(ty: Typed<'_>, value: &Value) -> Set {
 }
 
 /// Whether nothing inside a value can be owned separately.
-fn is_leaf(ty: Typed<'_>, value: &Value) -> bool {
+fn is_leaf(ty: TypeRef<'_>, value: &Value) -> bool {
     match ty.granularity() {
         Granularity::Atomic => true,
         Granularity::Fields => !value.is_object(),
@@ -44,7 +44,10 @@ fn is_leaf(ty: Typed<'_>, value: &Value) -> bool {
 }
 
 /// Groups a list's items by identity. Items without one are skipped.
-pub(super) fn group_by_identity<'v>(items: &'v [Value], list: Items<'_>) -> BTreeMap<Element, Vec<&'v Value>> {
+pub(super) fn group_by_identity<'v>(
+    items: &'v [Value],
+    list: AssociativeList<'_>,
+) -> BTreeMap<Element, Vec<&'v Value>> {
     let mut grouped: BTreeMap<Element, Vec<&Value>> = BTreeMap::new();
     for item in items {
         if let Ok(element) = list.element(item) {
@@ -55,7 +58,7 @@ pub(super) fn group_by_identity<'v>(items: &'v [Value], list: Items<'_>) -> BTre
 }
 
 /// Merges `new` into `old`. Returns `None` if nothing is left.
-pub(super) fn merge(ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
+pub(super) fn merge(ty: TypeRef<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
     match ty.granularity() {
         Granularity::Atomic => new.or(old).cloned(),
         // A non-map replaces a map. Null, like an empty map, leaves its contents unchanged.
@@ -65,7 +68,7 @@ pub(super) fn merge(ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>) -> 
     }
 }
 
-fn merge_fields(ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
+fn merge_fields(ty: TypeRef<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
     let empty = Map::new();
     let (before, after) = (old.and_then(Value::as_object), new.and_then(Value::as_object));
     let (before, after) = (before.unwrap_or(&empty), after.unwrap_or(&empty));
@@ -97,8 +100,8 @@ fn positions<'e>(items: &'e [(Element, &Value)]) -> HashMap<&'e Element, (usize,
 }
 
 /// Items keep the order of `new`. Those only in `old` keep their positions relative to the others.
-fn merge_items(list: Items<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
-    fn identified<'v>(side: Option<&'v Value>, list: Items<'_>) -> Vec<(Element, &'v Value)> {
+fn merge_items(list: AssociativeList<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
+    fn identified<'v>(side: Option<&'v Value>, list: AssociativeList<'_>) -> Vec<(Element, &'v Value)> {
         let items = side.and_then(Value::as_array).into_iter().flatten();
         items.filter_map(|item| Some((list.element(item).ok()?, item))).collect()
     }
@@ -150,7 +153,7 @@ fn merge_items(list: Items<'_>, old: Option<&Value>, new: Option<&Value>) -> Opt
 }
 
 /// Removes fields from a value. A list or map that loses everything becomes null.
-pub(super) fn remove_fields(ty: Typed<'_>, value: &Value, removed: &Set) -> Value {
+pub(super) fn remove_fields(ty: TypeRef<'_>, value: &Value, removed: &Set) -> Value {
     if removed.is_empty() {
         return value.clone();
     }
@@ -189,12 +192,12 @@ pub(super) fn remove_fields(ty: Typed<'_>, value: &Value, removed: &Set) -> Valu
 }
 
 /// Adds every parent field to the set, since owning a part retains the enclosing object.
-pub(super) fn with_parent_fields(ty: Typed<'_>, set: &Set) -> Set {
+pub(super) fn with_parent_fields(ty: TypeRef<'_>, set: &Set) -> Set {
     let mut out = Set { members: set.members.clone(), ..Set::default() };
     for (element, subtree) in &set.children {
         let child = match element {
             Element::Field(name) => {
-                if ty.declares(name) {
+                if ty.has_field(name) {
                     out.members.insert(element.clone());
                 }
                 ty.child(name)

@@ -1,8 +1,8 @@
 //! Field ownership: `metadata.managedFields`.
 //!
-//! With a create, update or patch ([`Author::update`]), an [`Author`] (a field manager) takes ownership of the fields
-//! that it changes. With an apply ([`Author::apply`]), its configuration is merged into the object and it owns every
-//! field that it specified. An [`overlay`] merges a configuration without recording a manager.
+//! With a create, update or patch ([`FieldWriter::update`]), an [`FieldWriter`] (a field manager) takes ownership of
+//! the fields that it changes. With an apply ([`FieldWriter::apply`]), its configuration is merged into the object and
+//! it owns every field that it specified. An [`overlay`] merges a configuration without recording a manager.
 
 mod apply;
 mod author;
@@ -22,7 +22,7 @@ mod typed;
 mod versions;
 
 pub use apply::{ApplyError, Conflict};
-pub use author::Author;
+pub use author::FieldWriter;
 pub use check::format_violations;
 pub use managers::{check_managers, eq_ignoring_timestamps};
 pub use overlay::{OverlayError, overlay};
@@ -33,3 +33,6 @@ pub use versions::{ConversionError, OneVersion, Version, Versions};
 
 #[allow(deprecated)]
 pub use {apply::Refusal, check::told, managers::same_but_times, overlay::Unfit};
+
+#[allow(deprecated)]
+pub use author::Author;

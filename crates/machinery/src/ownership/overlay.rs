@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::check::{format_violations, schema_violations};
 use super::merge::merge;
 use super::set::Element;
-use super::typed::{Granularity, Typed};
+use super::typed::{Granularity, TypeRef};
 use crate::schema::{Schema, Shape, TypeId};
 
 /// Why a configuration could not be merged, with Kubernetes' messages.
@@ -23,7 +23,7 @@ pub enum OverlayError {
 ///
 /// Atomic lists, maps and objects are rejected, because the parts that `config` omits would be lost.
 pub fn overlay(schema: &Schema, ty: TypeId, object: &Value, config: &Value) -> Result<Value, OverlayError> {
-    let ty = Typed::new(schema, ty);
+    let ty = TypeRef::new(schema, ty);
     let violations = schema_violations(ty, config);
     if !violations.is_empty() {
         return Err(OverlayError::Misfit(violations));
@@ -37,7 +37,7 @@ pub fn overlay(schema: &Schema, ty: TypeId, object: &Value, config: &Value) -> R
 }
 
 /// Collects the paths of the atomic lists, maps and objects in `value`.
-fn find_atomic(ty: Typed<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
+fn find_atomic(ty: TypeRef<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
     let is_atomic = matches!(ty.granularity(), Granularity::Atomic);
     match value {
         Value::Object(fields) => {
@@ -45,7 +45,7 @@ fn find_atomic(ty: Typed<'_>, value: &Value, path: &str, found: &mut Vec<String>
                 found.push(path.to_owned());
             }
             // Map keys are not fields, so their values are not searched.
-            for (name, value) in fields.iter().filter(|(name, _)| ty.declares(name)) {
+            for (name, value) in fields.iter().filter(|(name, _)| ty.has_field(name)) {
                 if let Some(child) = ty.child(name) {
                     find_atomic(child, value, &format!("{path}{}", Element::field(name)), found);
                 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde_json::{Map, Value};
 
 use super::set::Set;
-use super::typed::Typed;
+use super::typed::TypeRef;
 use super::{fields_v1, reconcile};
 
 /// The fields of a manager.
@@ -77,7 +77,7 @@ impl OwnedFields {
     }
 
     /// Reconciles the fields with the current schema.
-    pub(super) fn reconcile(&mut self, ty: Typed<'_>) {
+    pub(super) fn reconcile(&mut self, ty: TypeRef<'_>) {
         if self.set.is_some() || reconcile::is_outdated(ty, &self.serialized) {
             reconcile::reconcile(ty, self.set_mut());
         }

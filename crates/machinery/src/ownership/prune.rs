@@ -8,29 +8,29 @@ use super::author::SYSTEM_FIELDS;
 use super::managers::Manager;
 use super::merge::{field_set, remove_fields, with_parent_fields};
 use super::set::Set;
-use super::typed::Typed;
+use super::typed::TypeRef;
 use super::versions::{ActiveVersions, ConversionError, Version, Versions};
 
 /// The pruning of one apply.
-pub(super) struct Pruning<'a, V> {
+pub(super) struct Pruner<'a, V> {
     pub(super) versions: &'a ActiveVersions<'a, V>,
     /// The manager's entry from its previous apply.
-    pub(super) last: &'a Manager,
+    pub(super) last_applied: &'a Manager,
     /// The fields that the manager applies now.
     pub(super) applied: &'a Set,
     /// All other managers.
     pub(super) others: &'a [Manager],
 }
 
-impl<V: Versions> Pruning<'_, V> {
+impl<V: Versions> Pruner<'_, V> {
     /// Removes everything that was last applied, in the version it was applied in, and then restores the fields that
     /// each version's managers own.
     pub(super) async fn prune(&self, merged: Value) -> Result<Value, ConversionError> {
         let versions = self.versions;
-        let (request_version, version) = (versions.request, versions.with_paths_of(self.last));
+        let (request_version, version) = (versions.request, versions.with_paths_of(self.last_applied));
         let ty = version.root();
         let full = versions.convert(Cow::Borrowed(&merged), request_version, version).await?;
-        let (all_paths, last) = (paths(ty, &full), with_parent_fields(ty, &self.last.fields.set()));
+        let (all_paths, last) = (paths(ty, &full), with_parent_fields(ty, &self.last_applied.fields.set()));
 
         let mut pruned = self.restore_owned(version, &full, all_paths.clone(), &remove_fields(ty, &full, &last));
         // The manager must not remove unowned fields, such as defaults.
@@ -75,12 +75,12 @@ impl<V: Versions> Pruning<'_, V> {
 }
 
 /// The paths of an object's fields, including their parents.
-fn paths(ty: Typed<'_>, object: &Value) -> Set {
+fn paths(ty: TypeRef<'_>, object: &Value) -> Set {
     with_parent_fields(ty, &field_set(ty, object))
 }
 
 /// The paths in `candidates` that the object lacks.
-fn missing(ty: Typed<'_>, mut candidates: Set, object: &Value) -> Set {
+fn missing(ty: TypeRef<'_>, mut candidates: Set, object: &Value) -> Set {
     candidates.remove(&paths(ty, object));
     candidates
 }

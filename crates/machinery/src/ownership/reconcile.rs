@@ -4,10 +4,10 @@
 use serde_json::Value;
 
 use super::set::{Element, Set};
-use super::typed::Typed;
+use super::typed::TypeRef;
 
 /// Whether a `FieldsV1` set has paths inside an atomic value.
-pub(super) fn is_outdated(ty: Typed<'_>, fields: &Value) -> bool {
+pub(super) fn is_outdated(ty: TypeRef<'_>, fields: &Value) -> bool {
     fields.as_object().into_iter().flatten().any(|(key, subtree)| {
         let child = || key.strip_prefix("f:").map_or_else(|| ty.item(), |name| ty.child(name));
         subtree.as_object().is_some_and(|subtree| !subtree.is_empty())
@@ -16,7 +16,7 @@ pub(super) fn is_outdated(ty: Typed<'_>, fields: &Value) -> bool {
 }
 
 /// Truncates such paths at the atomic value.
-pub(super) fn reconcile(ty: Typed<'_>, set: &mut Set) {
+pub(super) fn reconcile(ty: TypeRef<'_>, set: &mut Set) {
     set.children.retain(|element, subtree| {
         let child = match element {
             Element::Field(name) => ty.child(name),

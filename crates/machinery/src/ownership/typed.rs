@@ -7,7 +7,7 @@ use crate::schema::{ListKind, Object, Schema, Shape, TypeId};
 
 /// The type of a value in its context.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Typed<'a> {
+pub(super) struct TypeRef<'a> {
     schema: &'a Schema,
     ty: TypeId,
     /// Whether it is atomic, if the enclosing field specifies that.
@@ -22,20 +22,20 @@ pub(super) enum Granularity<'a> {
     /// Field by field.
     Fields,
     /// Item by item.
-    Items(Items<'a>),
+    Items(AssociativeList<'a>),
 }
 
 /// A list whose items are identified by their contents.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Items<'a> {
+pub(super) struct AssociativeList<'a> {
     /// The type of an item.
-    pub(super) item_type: Typed<'a>,
+    pub(super) item_type: TypeRef<'a>,
     kind: &'a ListKind,
 }
 
-// === impl Typed ===
+// === impl TypeRef ===
 
-impl<'a> Typed<'a> {
+impl<'a> TypeRef<'a> {
     pub(super) fn new(schema: &'a Schema, ty: TypeId) -> Self {
         Self { schema, ty, atomic: None }
     }
@@ -54,7 +54,9 @@ impl<'a> Typed<'a> {
             Shape::Map { atomic, .. } | Shape::Object(Object { atomic, .. }) if self.atomic.unwrap_or(*atomic) => {
                 Granularity::Atomic
             }
-            Shape::List { of, kind } => Granularity::Items(Items { item_type: self.with_type(*of, None), kind }),
+            Shape::List { of, kind } => {
+                Granularity::Items(AssociativeList { item_type: self.with_type(*of, None), kind })
+            }
             Shape::Map { .. } | Shape::Object(_) | Shape::Free => Granularity::Fields,
             _ => Granularity::Atomic,
         }
@@ -90,7 +92,7 @@ impl<'a> Typed<'a> {
     }
 
     /// Whether the object's type declares this field. Map keys are not declared.
-    pub(super) fn declares(self, name: &str) -> bool {
+    pub(super) fn has_field(self, name: &str) -> bool {
         self.schema.field(self.ty, name).is_some()
     }
 
@@ -99,9 +101,9 @@ impl<'a> Typed<'a> {
     }
 }
 
-// === impl Items ===
+// === impl AssociativeList ===
 
-impl Items<'_> {
+impl AssociativeList<'_> {
     /// Returns an item's identity, or why it has none.
     pub(super) fn element(&self, item: &Value) -> Result<Element, String> {
         match self.kind {

@@ -12,7 +12,7 @@ use super::author::SYSTEM_FIELDS;
 use super::compare::compare;
 use super::managers::Manager;
 use super::set::Set;
-use super::typed::Typed;
+use super::typed::TypeRef;
 use crate::meta;
 use crate::schema::{Schema, TypeId, zero};
 
@@ -86,8 +86,8 @@ impl Version {
         zero::zero(&self.schema, self.ty)
     }
 
-    pub(super) fn root(&self) -> Typed<'_> {
-        Typed::new(&self.schema, self.ty)
+    pub(super) fn root(&self) -> TypeRef<'_> {
+        TypeRef::new(&self.schema, self.ty)
     }
 
     pub(super) fn effect(&self, old: &Value, new: &Value) -> Effect {

@@ -2,14 +2,14 @@
 //!
 //! [`normalise`] turns a request body into what kube-apiserver would encode after decoding it: unknown fields and nulls
 //! are dropped, empty values appear exactly where Go's encoder writes them, and quantities and times are canonical. A
-//! value that does not fit the schema is rejected with Go's message. [`restore`] does the same for an object built in
-//! code.
+//! value that does not fit the schema is rejected with Go's message. [`decode_merged`] does the same for an object
+//! built in code.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Number, Value};
 
-use super::zero::{fill_always_present, omits, zero};
+use super::zero::{fill_always_present, is_omitted, zero};
 use super::{Field, Object, Schema, Shape, TypeId};
 use crate::{Error, duration, go, time};
 
@@ -42,7 +42,7 @@ pub fn normalise(
 
 /// Decodes an object assembled from decoded parts, such as the result of a strategic merge patch. Kubernetes uses its
 /// converter rather than its decoder for these, so the error messages differ.
-pub fn restore(
+pub fn decode_merged(
     schema: &Schema,
     ty: TypeId,
     value: Value,
@@ -198,7 +198,7 @@ impl<'a> Decoder<'a> {
             }
             self.path.pop();
             self.context.pop();
-            !omits(field, value)
+            !is_omitted(field, value)
         });
         if let Some(error) = fatal {
             return Err(error);
@@ -382,4 +382,17 @@ fn restore_error(shape: &Shape, found: &str, expected: &str) -> String {
         _ => false,
     };
     if convertible { format!("cannot convert {found} to {expected}") } else { format!("unrecognized type: {basic}") }
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `decode_merged`")]
+pub fn restore(
+    schema: &Schema,
+    ty: TypeId,
+    value: Value,
+    strictness: Strictness,
+) -> Result<(Value, Vec<String>), DecodeError> {
+    decode_merged(schema, ty, value, strictness)
 }

@@ -306,7 +306,7 @@ impl Object {
 
     /// The indexes of the fields that exist in protobuf, in numerical order. Fields of one embedded struct are
     /// adjacent.
-    pub(crate) fn numbered(&self) -> &[u16] {
+    pub(crate) fn protobuf_field_order(&self) -> &[u16] {
         &self.numbered
     }
 

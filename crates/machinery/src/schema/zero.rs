@@ -44,12 +44,12 @@ pub fn is_empty(value: &Value) -> bool {
 /// empty ones that are omitted. Does not recurse.
 pub fn normalize_keys(schema: &Schema, ty: TypeId, map: &mut Map<String, Value>) {
     let Shape::Object(object) = schema.shape(ty) else { return };
-    map.retain(|name, value| object.field(name).is_none_or(|field| !omits(field, value)));
+    map.retain(|name, value| object.field(name).is_none_or(|field| !is_omitted(field, value)));
     fill_always_present(schema, object, map);
 }
 
 /// Whether Go's encoder omits the field with this value.
-pub(super) fn omits(field: &Field, value: &Value) -> bool {
+pub(super) fn is_omitted(field: &Field, value: &Value) -> bool {
     match field.presence {
         Presence::OmitNil | Presence::OmitZero => value.is_null(),
         Presence::OmitEmpty => is_empty(value),

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{END, Identity, Range, fnv, hash};
+use super::{HASH_SPACE_END, Identity, Range, fnv, hash};
 use crate::Error;
 use crate::go::quote;
 use crate::gvk::GroupResource;
@@ -192,7 +192,7 @@ fn parse_bound(literal: &str, name: &str) -> Result<u128, String> {
     match (digits.len(), u128::from_str_radix(digits, 16)) {
         (0, _) => Err(format!("{name}: hex value is required after '0x'")),
         (16, Ok(value)) => Ok(value),
-        (17, Ok(END)) => Ok(END),
+        (17, Ok(HASH_SPACE_END)) => Ok(HASH_SPACE_END),
         (17, _) => Err(format!("{name}: 17-digit hex value must be '0x10000000000000000' (2^64), got {quoted}")),
         (1..16, _) => {
             let padded = quote(&format!("0x{digits:0>16}"));

@@ -138,7 +138,7 @@ impl Guard {
         };
         let header = headers.get("authorization").and_then(|value| value.to_str().ok());
         if let Some(token) = header.and_then(bearer).filter(|_| self.0.access.authenticates_tokens()) {
-            match self.0.access.caller(token).await {
+            match self.0.access.authenticate_token(token).await {
                 Ok(Some(caller)) => return Some(caller),
                 Ok(None) => rejection = Some("invalid bearer token".to_owned()),
                 Err(error) => rejection = Some(error),
@@ -213,7 +213,7 @@ impl FrontProxy {
         let text = |value: &hyper::header::HeaderValue| std::str::from_utf8(value.as_bytes()).ok().map(str::to_owned);
         let headers = headers.iter().filter_map(|(name, value)| Some((name.as_str().to_owned(), text(value)?)));
         let headers: Vec<(String, String)> = headers.collect();
-        Ok(self.headers.caller(&headers).map(Caller::authenticated))
+        Ok(self.headers.caller(&headers).map(Caller::with_authenticated_group))
     }
 }
 

@@ -114,7 +114,7 @@ impl Caller {
             groups: peer.organizations.clone(),
             extra: BTreeMap::new(),
         };
-        (!caller.name.is_empty()).then(|| caller.authenticated())
+        (!caller.name.is_empty()).then(|| caller.with_authenticated_group())
     }
 
     /// The anonymous user.
@@ -126,7 +126,7 @@ impl Caller {
 
     /// Adds the group of authenticated users, unless the asserted identity is anonymous.
     #[must_use]
-    fn authenticated(mut self) -> Self {
+    fn with_authenticated_group(mut self) -> Self {
         if self.name != ANONYMOUS && !self.groups.iter().any(|group| group == AUTHENTICATED || group == UNAUTHENTICATED)
         {
             self.groups.push(AUTHENTICATED.to_owned());
@@ -170,13 +170,13 @@ impl Access {
     ///
     /// # Errors
     /// The review failed.
-    pub async fn caller(&self, token: &str) -> Result<Option<Caller>, String> {
+    pub async fn authenticate_token(&self, token: &str) -> Result<Option<Caller>, String> {
         let Some(tokens) = &self.tokens else { return Ok(None) };
         let key = digest(token);
         if let Some(cached) = self.cache.tokens.get(&key) {
             return Ok(cached);
         }
-        let caller = with_timeout(tokens.caller(token)).await?.map(Caller::authenticated);
+        let caller = with_timeout(tokens.caller(token)).await?.map(Caller::with_authenticated_group);
         self.cache.tokens.put(key, caller.clone(), self.ttls.token);
         Ok(caller)
     }
@@ -231,6 +231,14 @@ impl Caller {
     }
 }
 
+impl Access {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `authenticate_token`")]
+    pub async fn caller(&self, token: &str) -> Result<Option<Caller>, String> {
+        self.authenticate_token(token).await
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
@@ -251,7 +259,8 @@ mod tests {
     /// As upstream's `AuthenticatedGroupAdder`.
     #[test]
     fn anonymous_is_not_added_to_the_authenticated_group() {
-        let groups = |name: &str| Caller { name: name.to_owned(), ..Caller::default() }.authenticated().groups;
+        let groups =
+            |name: &str| Caller { name: name.to_owned(), ..Caller::default() }.with_authenticated_group().groups;
         assert_eq!(groups("alice"), [AUTHENTICATED]);
         assert!(groups("system:anonymous").is_empty());
     }
@@ -277,8 +286,8 @@ mod tests {
         let (api, ttl) = (Arc::new(CountingReviews::default()), Duration::from_secs(600));
         let access = Access::new(Some(api.clone()), None, CacheTtls { token: ttl, allowed: ttl, denied: ttl });
         for other in 0..2 * CACHE_CAPACITY {
-            access.caller("in-use").await.unwrap();
-            access.caller(&other.to_string()).await.unwrap();
+            access.authenticate_token("in-use").await.unwrap();
+            access.authenticate_token(&other.to_string()).await.unwrap();
         }
         assert_eq!(api.0.load(Ordering::Relaxed), 1 + 2 * CACHE_CAPACITY);
     }

@@ -11,7 +11,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 
-use super::reload::{Reloading, inline_path, read};
+use super::reload::{Reloading, inline_data_placeholder, read};
 use super::verify::{ClientTrustPolicy, ServerTrustPolicy, client_verifier, server_verifier};
 use super::{Peer, provider};
 use crate::Error;
@@ -46,7 +46,7 @@ impl CaBundle {
     /// The data holds no certificate.
     pub fn from_pem(pem: &[u8]) -> Result<Self, Error> {
         let pem = pem.to_vec();
-        let bundle = Reloading::new(Vec::new(), move || Bundle::new(&inline_path(), pem.clone()))?;
+        let bundle = Reloading::new(Vec::new(), move || Bundle::new(&inline_data_placeholder(), pem.clone()))?;
         Ok(Self { bundle })
     }
 
@@ -147,13 +147,13 @@ struct TrustAll;
 
 /// Accepts every client, with any certificate or none.
 #[must_use]
-pub fn any_client() -> Arc<dyn ClientCertVerifier> {
+pub fn accept_any_client() -> Arc<dyn ClientCertVerifier> {
     client_verifier(TrustAll)
 }
 
 /// Accepts every server, as needed for `insecure-skip-tls-verify` and probes.
 #[must_use]
-pub fn any_server() -> Arc<dyn ServerCertVerifier> {
+pub fn accept_any_server() -> Arc<dyn ServerCertVerifier> {
     server_verifier(TrustAll)
 }
 
@@ -189,3 +189,15 @@ impl ServerTrustPolicy for TrustAll {
 #[doc(hidden)]
 #[deprecated(note = "renamed to `CaBundle`")]
 pub type Authorities = CaBundle;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `accept_any_client`")]
+pub fn any_client() -> Arc<dyn ClientCertVerifier> {
+    accept_any_client()
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `accept_any_server`")]
+pub fn any_server() -> Arc<dyn ServerCertVerifier> {
+    accept_any_server()
+}

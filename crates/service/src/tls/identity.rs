@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use super::reload::{Reloading, inline_path, read};
+use super::reload::{Reloading, inline_data_placeholder, read};
 use super::{Peer, provider};
 use crate::Error;
 
@@ -38,7 +38,9 @@ impl Identity {
     /// The data is malformed, or the key does not match the certificate.
     pub fn from_pem(cert: &[u8], key: &[u8]) -> Result<Self, Error> {
         let (cert, key) = (cert.to_vec(), key.to_vec());
-        let key = Reloading::new(Vec::new(), move || certified_key(&inline_path(), &cert, &inline_path(), &key))?;
+        let key = Reloading::new(Vec::new(), move || {
+            certified_key(&inline_data_placeholder(), &cert, &inline_data_placeholder(), &key)
+        })?;
         Ok(Self { key })
     }
 

@@ -14,7 +14,7 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::{ClientConfig, ServerConfig};
 
-pub use ca_bundle::{CaBundle, any_client, any_server};
+pub use ca_bundle::{CaBundle, accept_any_client, accept_any_server};
 pub use connection::{ConnectInfo, Connection, Incoming, channel, incoming};
 pub use https::{Https, HttpsConnector};
 pub use identity::Identity;
@@ -51,7 +51,7 @@ pub fn server_config(identity: &Identity, client_auth: &ClientAuth, alpn: &[&str
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let mut config = match client_auth {
         ClientAuth::None => builder.with_no_client_auth(),
-        ClientAuth::Request => builder.with_client_cert_verifier(any_client()),
+        ClientAuth::Request => builder.with_client_cert_verifier(accept_any_client()),
         ClientAuth::Optional(ca_bundle) => builder.with_client_cert_verifier(ca_bundle.client_verifier(false)),
         ClientAuth::Required(ca_bundle) => builder.with_client_cert_verifier(ca_bundle.client_verifier(true)),
     }
@@ -77,7 +77,7 @@ pub fn client_config(
 /// # Errors
 /// The identity is unusable.
 pub fn insecure_client_config(identity: Option<&Identity>, alpn: &[&str]) -> Result<Arc<ClientConfig>, Error> {
-    client_config_with(any_server(), identity, alpn)
+    client_config_with(accept_any_server(), identity, alpn)
 }
 
 /// Builds a client configuration that verifies servers with `verifier`.
@@ -115,3 +115,6 @@ fn protocols(alpn: &[&str]) -> Vec<Vec<u8>> {
 
 #[allow(deprecated)]
 pub use {ca_bundle::Authorities, verify::ServerJudge};
+
+#[allow(deprecated)]
+pub use {ca_bundle::any_client, ca_bundle::any_server};

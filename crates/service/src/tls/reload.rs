@@ -88,7 +88,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, Error> {
 }
 
 /// The placeholder path for inline data in error messages.
-pub(super) fn inline_path() -> PathBuf {
+pub(super) fn inline_data_placeholder() -> PathBuf {
     PathBuf::from("<inline>")
 }
 

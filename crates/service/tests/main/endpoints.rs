@@ -32,7 +32,7 @@ pub(crate) async fn send_request(
 #[tokio::test]
 async fn serves_endpoints_over_plain_http() {
     let context = Context::new("test", CommonArgs::default());
-    let ready = context.health.flag("sync", Scope::Ready);
+    let ready = context.health.add_manual_check("sync", Scope::Ready);
     let address = context.serve_endpoints("127.0.0.1:0", None).await.unwrap().unwrap();
     let fetch = |path: &'static str| async move { get(TcpStream::connect(address).await.unwrap(), path).await };
 

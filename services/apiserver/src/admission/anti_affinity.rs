@@ -18,7 +18,8 @@ impl Plugin for LimitPodHardAntiAffinityTopology {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        if !attributes.is("", "pods") || !matches!(attributes.operation, Operation::Create | Operation::Update) {
+        if !attributes.is_resource("", "pods") || !matches!(attributes.operation, Operation::Create | Operation::Update)
+        {
             return Ok(());
         }
         let affinity = &attributes.object()["spec"]["affinity"]["podAntiAffinity"];

@@ -70,7 +70,7 @@ pub(crate) struct Attributes<'a> {
 impl Attributes<'_> {
     /// Whether the path names this resource, and no subresource.
     #[must_use]
-    pub(crate) fn is(&self, group: &str, resource: &str) -> bool {
+    pub(crate) fn is_resource(&self, group: &str, resource: &str) -> bool {
         self.is_subresource(group, resource, "")
     }
 
@@ -112,7 +112,7 @@ impl Attributes<'_> {
     }
 
     /// Replaces the object with the result of a webhook's or policy's mutation.
-    pub(super) fn replace(&mut self, mut object: Value) {
+    pub(super) fn replace_object(&mut self, mut object: Value) {
         let Some(current) = self.object.as_deref_mut() else { return };
         managed_fields::restore_if_invalid(self.context, current, &mut object);
         *current = object;

@@ -25,7 +25,7 @@ const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 async fn is_authorized(authorizer: &Authorizer, context: &Context, verb: &str, signer: &str) -> bool {
     let wildcard = signer.split_once('/').map(|(domain, _)| format!("{domain}/*"));
     for name in std::iter::once(signer).chain(wildcard.as_deref()) {
-        let access = auth::Attributes::resource(verb, GROUP, "signers").named("", name);
+        let access = auth::Attributes::resource(verb, GROUP, "signers").for_object("", name);
         if authorizer.authorize(context, &access).await.allowed() {
             return true;
         }
@@ -146,7 +146,7 @@ impl Plugin for ClusterTrustBundleAttest {
         let bundle = attributes.object();
         let signer = signer(bundle);
         if !is_write
-            || !attributes.is(GROUP, "clustertrustbundles")
+            || !attributes.is_resource(GROUP, "clustertrustbundles")
             || signer.is_empty()
             || attributes.old.is_some_and(|old| only_changes_gc_fields(bundle, old))
             || is_authorized(&self.authorizer, attributes.context, "attest", signer).await
@@ -167,14 +167,14 @@ impl Plugin for CertificateSubjectRestriction {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        if attributes.operation != Operation::Create || !attributes.is(GROUP, REQUESTS) {
+        if attributes.operation != Operation::Create || !attributes.is_resource(GROUP, REQUESTS) {
             return Ok(());
         }
         let request = attributes.object();
         if signer(request) != CLIENT_SIGNER {
             return Ok(());
         }
-        let organizations = subject(request, &OID_X509_ORGANIZATION_NAME);
+        let organizations = subject_values(request, &OID_X509_ORGANIZATION_NAME);
         let organizations =
             organizations.map_err(|reason| attributes.forbidden(format!("failed to parse CSR: {reason}")))?;
         if organizations.iter().any(|organization| organization == MASTERS) {
@@ -190,7 +190,7 @@ impl Plugin for CertificateSubjectRestriction {
 
 /// The values of an attribute in the subject of a CertificateSigningRequest. An unreadable value is an error, since it
 /// could be anything.
-pub(super) fn subject(request: &Value, attribute: &Oid<'static>) -> Result<Vec<String>, String> {
+pub(super) fn subject_values(request: &Value, attribute: &Oid<'static>) -> Result<Vec<String>, String> {
     let request = request["spec"]["request"].as_str().unwrap_or_default();
     let pem = base64::engine::general_purpose::STANDARD.decode(request).map_err(|e| e.to_string())?;
     let (_, pem) = x509_parser::pem::parse_x509_pem(&pem).map_err(|e| e.to_string())?;

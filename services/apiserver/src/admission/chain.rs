@@ -268,7 +268,9 @@ fn configure(plugins: &mut [Arc<dyn Plugin>], configuration: &Configuration) -> 
     for plugin in plugins.iter_mut().filter_map(Arc::get_mut) {
         let name = plugin.name();
         plugin.configure(configuration.get(name)).map_err(|reason| {
-            Error::Flag(format!("--admission-control-config-file: couldn't init admission plugin {name:?}: {reason}"))
+            Error::InvalidFlag(format!(
+                "--admission-control-config-file: couldn't init admission plugin {name:?}: {reason}"
+            ))
         })?;
     }
     Ok(())
@@ -277,15 +279,15 @@ fn configure(plugins: &mut [Arc<dyn Plugin>], configuration: &Configuration) -> 
 /// Checks that the flags name known plugins.
 fn validate_plugin_names(names: &[&str], enable: &[String], disable: &[String]) -> Result<(), Error> {
     if let Some(name) = enable.iter().find(|name| !names.contains(&name.as_str())) {
-        return Err(Error::Flag(format!("--enable-admission-plugins: plugin {name:?} is unknown")));
+        return Err(Error::InvalidFlag(format!("--enable-admission-plugins: plugin {name:?} is unknown")));
     }
     if let Some(name) = disable.iter().find(|name| !names.contains(&name.as_str())) {
-        return Err(Error::Flag(format!("--disable-admission-plugins: plugin {name:?} is unknown")));
+        return Err(Error::InvalidFlag(format!("--disable-admission-plugins: plugin {name:?} is unknown")));
     }
     match enable.iter().find(|name| disable.contains(name)) {
-        Some(name) => {
-            Err(Error::Flag(format!("--enable-admission-plugins and --disable-admission-plugins both name {name:?}")))
-        }
+        Some(name) => Err(Error::InvalidFlag(format!(
+            "--enable-admission-plugins and --disable-admission-plugins both name {name:?}"
+        ))),
         None => Ok(()),
     }
 }
@@ -338,7 +340,7 @@ mod tests {
         let plugin: Arc<dyn Plugin> = Arc::new(always::AlwaysAdmit);
         let chain = Chain { plugins: [plugin].into() };
         let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "namespace": "b"}});
-        let mut write = testing::Write::by_admin(map);
+        let mut write = testing::Write::create_as_admin(map);
         assert_eq!(chain.validate(&write.attributes()).await, Ok(()));
         write.context.deadline = tokio::time::Instant::now();
         let rejected = chain.validate(&write.attributes()).await.unwrap_err();

@@ -34,7 +34,7 @@ impl Configuration {
     /// Reads the file and the files that it references.
     pub(super) fn load(path: Option<&Path>) -> Result<Self, Error> {
         let Some(path) = path else { return Ok(Self::default()) };
-        let invalid = |reason: String| Error::File { path: path.to_owned(), reason };
+        let invalid = |reason: String| Error::InvalidConfig { path: path.to_owned(), reason };
         let content = read(path)?;
         if content.get("apiVersion").is_none() && content.get(UNVERSIONED.0).is_some() {
             return Ok(Self { plugins: vec![(UNVERSIONED.1.to_owned(), content)] });

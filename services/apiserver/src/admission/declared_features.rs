@@ -53,7 +53,7 @@ impl Plugin for NodeDeclaredFeatureValidator {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        let changes_pod = attributes.is("", "pods") || attributes.is_subresource("", "pods", "resize");
+        let changes_pod = attributes.is_resource("", "pods") || attributes.is_subresource("", "pods", "resize");
         if !changes_pod || attributes.operation != Operation::Update {
             return Ok(());
         }

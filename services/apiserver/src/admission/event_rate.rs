@@ -129,7 +129,7 @@ impl Plugin for EventRateLimit {
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let is_write = matches!(attributes.operation, Operation::Create | Operation::Update);
-        if !is_write || !attributes.is("", "events") || attributes.dry_run {
+        if !is_write || !attributes.is_resource("", "events") || attributes.dry_run {
             return Ok(());
         }
         let reached = |limit: &Limit| {

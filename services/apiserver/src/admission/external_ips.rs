@@ -19,7 +19,9 @@ impl Plugin for DenyServiceExternalIPs {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        if !attributes.is("", "services") || !matches!(attributes.operation, Operation::Create | Operation::Update) {
+        if !attributes.is_resource("", "services")
+            || !matches!(attributes.operation, Operation::Create | Operation::Update)
+        {
             return Ok(());
         }
         let addresses = |service: &Value| items(&service["spec"]["externalIPs"]).cloned().collect::<HashSet<Value>>();

@@ -182,20 +182,20 @@ impl Plugin for ImagePolicyWebhook {
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let is_write = matches!(attributes.operation, Operation::Create | Operation::Update);
-        let is_pod = attributes.is("", "pods") || attributes.is_subresource("", "pods", "ephemeralcontainers");
+        let is_pod = attributes.is_resource("", "pods") || attributes.is_subresource("", "pods", "ephemeralcontainers");
         let Some(backend) = self.backend.as_ref().filter(|_| is_write && is_pod) else { return Ok(()) };
         let context = attributes.context;
         let response = match backend.review(&image_review_spec(attributes), attributes).await {
             Ok(response) => response,
             Err(reason) if backend.default_allow => {
                 tracing::warn!(%reason, "image policy webhook failed; admitting the Pod");
-                context.annotate(&format!("{ANNOTATION_PREFIX}failed-open"), "true");
+                context.add_audit_annotation(&format!("{ANNOTATION_PREFIX}failed-open"), "true");
                 return Ok(());
             }
             Err(reason) => return Err(attributes.forbidden(reason)),
         };
         for (key, value) in response.audit_annotations.iter().flatten() {
-            context.annotate(&format!("{ANNOTATION_PREFIX}{key}"), value);
+            context.add_audit_annotation(&format!("{ANNOTATION_PREFIX}{key}"), value);
         }
         match (response.allowed, response.reason.as_str()) {
             (true, _) => Ok(()),
@@ -286,7 +286,7 @@ mod tests {
             let result = plugin.validate(&write.attributes()).await;
             assert_eq!(result.is_ok(), default_allow, "{result:?}");
             let failed_open = ("imagepolicywebhook.image-policy.k8s.io/failed-open".to_owned(), "true".to_owned());
-            assert_eq!(write.context.annotations().contains(&failed_open), default_allow);
+            assert_eq!(write.context.audit_annotations().contains(&failed_open), default_allow);
         }
     }
 

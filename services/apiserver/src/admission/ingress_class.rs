@@ -35,7 +35,7 @@ impl Plugin for DefaultIngressClass {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        if !attributes.is("networking.k8s.io", "ingresses") || attributes.operation != Operation::Create {
+        if !attributes.is_resource("networking.k8s.io", "ingresses") || attributes.operation != Operation::Create {
             return Ok(());
         }
         let ingress = attributes.object();

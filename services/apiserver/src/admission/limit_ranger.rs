@@ -39,10 +39,10 @@ fn applies(attributes: &Attributes<'_>) -> bool {
     if attributes.old.is_some_and(meta::is_deleting) || attributes.object().is_null() {
         return false;
     }
-    let is_create = attributes.operation == Operation::Create && attributes.is("", "pods");
+    let is_create = attributes.operation == Operation::Create && attributes.is_resource("", "pods");
     let is_resize = attributes.operation == Operation::Update && attributes.is_subresource("", "pods", "resize");
     let is_claim = matches!(attributes.operation, Operation::Create | Operation::Update)
-        && attributes.is("", "persistentvolumeclaims");
+        && attributes.is_resource("", "persistentvolumeclaims");
     is_create || is_resize || is_claim
 }
 

@@ -65,10 +65,10 @@ mod tests {
         let limits = Limits::new(store.clone(), Registry::builtin().by_resource("", "v1", "resourcequotas").unwrap());
         for (namespace, expected_len, catch_up_calls) in [("a", 1, 0), ("b", 0, 1), ("c", 0, 1), ("a", 1, 1)] {
             assert_eq!(limits.list(namespace).await.unwrap().len(), expected_len);
-            assert_eq!(store.catch_up_calls.load(Ordering::Relaxed), catch_up_calls, "{namespace}");
+            assert_eq!(store.cache_sync_calls.load(Ordering::Relaxed), catch_up_calls, "{namespace}");
         }
         tokio::time::advance(MAX_STALENESS).await;
         assert!(limits.list("b").await.unwrap().is_empty());
-        assert_eq!(store.catch_up_calls.load(Ordering::Relaxed), 2, "the cache is too stale");
+        assert_eq!(store.cache_sync_calls.load(Ordering::Relaxed), 2, "the cache is too stale");
     }
 }

@@ -61,7 +61,7 @@ impl Plugin for NamespaceLifecycle {
             }
             return Ok(());
         }
-        let is_review = attributes.is("authorization.k8s.io", "localsubjectaccessreviews");
+        let is_review = attributes.is_resource("authorization.k8s.io", "localsubjectaccessreviews");
         if attributes.namespace.is_empty() || attributes.operation != Operation::Create || is_review {
             return Ok(());
         }

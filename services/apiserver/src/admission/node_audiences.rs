@@ -79,7 +79,7 @@ impl Audiences {
         }
         let access = auth::Attributes {
             version: &a.kind.version,
-            ..auth::Attributes::resource(VERB, &a.kind.group, audience).named(a.namespace, a.name)
+            ..auth::Attributes::resource(VERB, &a.kind.group, audience).for_object(a.namespace, a.name)
         };
         if self.authorizer.authorize(a.context, &access).await.allowed() {
             return Ok(());
@@ -133,7 +133,7 @@ fn driver_of(volume: &Value) -> Option<String> {
 mod tests {
     use super::*;
     use crate::admission::node_certificates::PodCertificates;
-    use crate::admission::testing::{FakeStore, authorizer, node};
+    use crate::admission::testing::{FakeStore, authorizer, node_user};
     use crate::admission::{Operation, Plugin as _, node_restriction::NodeRestriction};
     use crate::contract::Context;
     use serde_json::json;
@@ -162,7 +162,7 @@ mod tests {
             kind("serviceaccounts"),
         );
         let plugin = NodeRestriction::new(store.clone(), pods, nodes, validator, certificates);
-        let context = Context::new(crate::contract::RequestInfo::default(), node("n1"));
+        let context = Context::new(crate::contract::RequestInfo::default(), node_user("n1"));
         let mut request = json!({"spec": {"audiences": audiences, "boundObjectRef": {"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u"}}});
         let mut attributes = Attributes {
             context: &context,

@@ -117,7 +117,7 @@ impl PodCertificates {
         let access = auth::Attributes {
             version: &a.kind.version,
             ..auth::Attributes::resource(VERB, &a.kind.group, &resource)
-                .named(a.namespace, text(spec, "serviceAccountName"))
+                .for_object(a.namespace, text(spec, "serviceAccountName"))
         };
         if self.authorizer.authorize(a.context, &access).await.allowed() {
             return Ok(());
@@ -145,7 +145,7 @@ mod tests {
     use trireme_kinds::Registry;
 
     use super::*;
-    use crate::admission::testing::{FakeStore, Write, authorizer, node};
+    use crate::admission::testing::{FakeStore, Write, authorizer, node_user};
 
     const GROUP: &str = "certificates.k8s.io";
 
@@ -175,7 +175,7 @@ mod tests {
             spec[*key] = json!(value);
         }
         let request = json!({"metadata": {"name": "req-1"}, "spec": spec});
-        let mut write = Write::create(GROUP, "podcertificaterequests", request).with_user(node("n1"));
+        let mut write = Write::create(GROUP, "podcertificaterequests", request).with_user(node_user("n1"));
         validator.check("n1", &write.attributes()).await.map_err(|status| status.message)
     }
 

@@ -45,7 +45,7 @@ const REFERENCING_SOURCES: [(&str, &str); 7] = [
 ];
 
 /// The first resource that a Pod's spec references, or an error if that cannot be determined.
-pub(super) fn first_reference(spec: &Value) -> Result<Option<&'static str>, String> {
+pub(super) fn first_referenced_resource(spec: &Value) -> Result<Option<&'static str>, String> {
     let direct = [
         (!text(spec, "serviceAccountName").is_empty(), "serviceaccounts"),
         (pod::secret_names(spec).next().is_some(), "secrets"),
@@ -91,8 +91,8 @@ mod tests {
             (projected(json!({"podCertificate": {}})), Ok(Some("podcertificates"))),
             (projected(json!({})), Err("unknown source for projected volume \"v\"")),
         ] {
-            assert_eq!(first_reference(&json!({"volumes": [volume]})), expected.map_err(str::to_owned));
+            assert_eq!(first_referenced_resource(&json!({"volumes": [volume]})), expected.map_err(str::to_owned));
         }
-        assert_eq!(first_reference(&json!({"serviceAccountName": "x"})), Ok(Some("serviceaccounts")));
+        assert_eq!(first_referenced_resource(&json!({"serviceAccountName": "x"})), Ok(Some("serviceaccounts")));
     }
 }

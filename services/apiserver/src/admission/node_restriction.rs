@@ -10,11 +10,11 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 use x509_parser::oid_registry::OID_X509_COMMON_NAME;
 
-use super::certificates::{signer, subject};
+use super::certificates::{signer, subject_values};
 use super::node_audiences::Audiences;
 use super::node_certificates::PodCertificates;
 use super::node_labels::forbidden_labels;
-use super::node_mirror::first_reference;
+use super::node_mirror::first_referenced_resource;
 use super::{Attributes, Operation, Plugin};
 use crate::auth::node::LEASE_NAMESPACE;
 use crate::contract::Objects;
@@ -144,7 +144,7 @@ impl NodeRestriction {
                 a.forbidden(format!("node {node} UID mismatch: expected {} got {}", owner.uid, node_object.uid))
             );
         }
-        match first_reference(&pod["spec"]) {
+        match first_referenced_resource(&pod["spec"]) {
             Ok(None) => Ok(()),
             Ok(Some(resource)) => {
                 Err(a.forbidden(format!("node {quoted_node} can not create pods that reference {resource}")))
@@ -218,7 +218,7 @@ fn admit_csr(node: &str, a: &Attributes<'_>) -> Result<(), Status> {
     if a.operation != Operation::Create || !KUBELET_SIGNERS.contains(&signer(a.object())) {
         return Ok(());
     }
-    let names = subject(a.object(), &OID_X509_COMMON_NAME);
+    let names = subject_values(a.object(), &OID_X509_COMMON_NAME);
     let names = names.map_err(|reason| a.forbidden(format!("unable to parse csr: {reason}")))?;
     let expected = format!("{NODE_PREFIX}{node}");
     // Require exactly one CN, because parsers disagree on which of several counts.

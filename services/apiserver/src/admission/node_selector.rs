@@ -8,7 +8,7 @@ use trireme_machinery::path::Path;
 use trireme_machinery::status::Status;
 use trireme_machinery::{field, meta, names};
 
-use super::errors::unclassified;
+use super::errors::unclassified_error;
 use super::namespace::Namespaces;
 use super::{Attributes, Operation, Plugin};
 
@@ -39,7 +39,7 @@ impl PodNodeSelector {
         let found = found.map_err(|_| Status::internal(format!("namespace {namespace} does not exist")))?.value();
         let annotation = meta::annotation(&found, ANNOTATION);
         parse(annotation.or(self.cluster.get(DEFAULT_SELECTOR_KEY).map(String::as_str)).unwrap_or_default())
-            .map_err(unclassified)
+            .map_err(unclassified_error)
     }
 
     fn check_allowed(&self, attributes: &Attributes<'_>, required: &Labels) -> Result<(), Status> {
@@ -51,7 +51,7 @@ impl PodNodeSelector {
             return Err(forbidden("pod node label selector conflicts with its namespace node label selector"));
         }
         let allowed = self.cluster.get(attributes.namespace).map(String::as_str).unwrap_or_default();
-        let allowed = parse(allowed).map_err(unclassified)?;
+        let allowed = parse(allowed).map_err(unclassified_error)?;
         if !allowed.is_empty() && pod_selector.iter().any(|(key, value)| allowed.get(key) != Some(value)) {
             return Err(forbidden("pod node label selector labels conflict with its namespace whitelist"));
         }
@@ -60,7 +60,7 @@ impl PodNodeSelector {
 }
 
 fn applies(attributes: &Attributes<'_>) -> bool {
-    attributes.is("", "pods") && attributes.operation == Operation::Create
+    attributes.is_resource("", "pods") && attributes.operation == Operation::Create
 }
 
 fn selector(pod: &Value) -> Labels {

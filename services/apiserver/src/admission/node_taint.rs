@@ -20,7 +20,7 @@ impl Plugin for TaintNodesByCondition {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        if !attributes.is("", "nodes") || attributes.operation != Operation::Create {
+        if !attributes.is_resource("", "nodes") || attributes.operation != Operation::Create {
             return Ok(());
         }
         let Some(node) = attributes.object.as_deref_mut() else { return Ok(()) };

@@ -52,7 +52,7 @@ impl OwnerReferencesPermissionEnforcement {
             ));
         };
         let namespace = if kind.namespaced { attributes.namespace } else { "" };
-        let access = finalizers_access(&kind.group, &kind.version, &kind.plural).named(namespace, owner.name);
+        let access = finalizers_access(&kind.group, &kind.version, &kind.plural).for_object(namespace, owner.name);
         match self.denial_reason(attributes, &access).await {
             Some(reason) => Err(format!(
                 "cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't set finalizers on: {reason}"
@@ -98,7 +98,7 @@ impl Plugin for OwnerReferencesPermissionEnforcement {
                 subresource: attributes.subresource,
                 ..auth::Attributes::resource("delete", &kind.group, &kind.plural)
             };
-            let access = access.named(attributes.namespace, attributes.name);
+            let access = access.for_object(attributes.namespace, attributes.name);
             if let Some(reason) = self.denial_reason(attributes, &access).await {
                 let reason = format!("cannot set an ownerRef on a resource you can't delete: {reason}");
                 return Err(attributes.forbidden(reason));
@@ -106,7 +106,7 @@ impl Plugin for OwnerReferencesPermissionEnforcement {
         }
         let blocked: Vec<OwnerReference<'_>> = newly_blocked_owners(new, old).collect();
         // Most controllers that create owned objects have this permission for all owners.
-        let any_owner = finalizers_access("*", "*", "*").named("", "*");
+        let any_owner = finalizers_access("*", "*", "*").for_object("", "*");
         if blocked.is_empty() || self.denial_reason(attributes, &any_owner).await.is_none() {
             return Ok(());
         }

@@ -22,7 +22,7 @@ impl Plugin for PodGroupProtection {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        let is_group = attributes.is(GROUP, "podgroups") && attributes.kind.custom.is_none();
+        let is_group = attributes.is_resource(GROUP, "podgroups") && attributes.kind.custom.is_none();
         if !is_group || attributes.operation != Operation::Create {
             return Ok(());
         }

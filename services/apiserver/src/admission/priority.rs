@@ -88,7 +88,7 @@ impl Plugin for Priority {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        if !attributes.is("", "pods") {
+        if !attributes.is_resource("", "pods") {
             return Ok(());
         }
         match attributes.operation {
@@ -104,7 +104,7 @@ impl Plugin for Priority {
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let is_write = matches!(attributes.operation, Operation::Create | Operation::Update);
         if !is_write
-            || !attributes.is("scheduling.k8s.io", "priorityclasses")
+            || !attributes.is_resource("scheduling.k8s.io", "priorityclasses")
             || attributes.object()["globalDefault"] != true
         {
             return Ok(());

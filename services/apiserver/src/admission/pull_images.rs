@@ -8,7 +8,7 @@ use trireme_machinery::field;
 use trireme_machinery::path::Path;
 use trireme_machinery::status::Status;
 
-use super::errors::unclassified;
+use super::errors::unclassified_error;
 use super::{Attributes, Operation, Plugin};
 use crate::pod::{CONTAINER_FIELDS, containers, items, text};
 
@@ -19,7 +19,7 @@ pub(crate) struct AlwaysPullImages;
 
 /// Whether the write adds images to a Pod.
 fn applies(attributes: &Attributes<'_>) -> bool {
-    if !attributes.is("", "pods") {
+    if !attributes.is_resource("", "pods") {
         return false;
     }
     match attributes.operation {
@@ -78,7 +78,7 @@ impl Plugin for AlwaysPullImages {
             let field_path = path.child("volumes").index(index).child("image").child("pullPolicy");
             validate(text(&volume["image"], "pullPolicy"), field_path);
         }
-        if errors.is_empty() { Ok(()) } else { Err(unclassified(field::aggregate(&errors))) }
+        if errors.is_empty() { Ok(()) } else { Err(unclassified_error(field::aggregate(&errors))) }
     }
 }
 

@@ -9,7 +9,7 @@ use trireme_machinery::go::quote;
 use trireme_machinery::resources;
 use trireme_machinery::status::Status;
 
-use super::toleration_restriction::merge;
+use super::toleration_restriction::merge_tolerations;
 use super::{Attributes, Operation, Plugin};
 use crate::contract::Objects;
 use crate::pod::items;
@@ -40,7 +40,7 @@ impl RuntimeClass {
 }
 
 fn applies(attributes: &Attributes<'_>) -> bool {
-    attributes.is("", "pods") && attributes.operation == Operation::Create
+    attributes.is_resource("", "pods") && attributes.operation == Operation::Create
 }
 
 #[async_trait]
@@ -109,7 +109,7 @@ fn set_scheduling(spec: &mut Value, class: &Value) -> Result<(), String> {
         }
         spec["nodeSelector"][key] = value.clone();
     }
-    let tolerations = merge(&spec["tolerations"], items(&scheduling["tolerations"]).cloned().collect());
+    let tolerations = merge_tolerations(&spec["tolerations"], items(&scheduling["tolerations"]).cloned().collect());
     if !tolerations.is_empty() {
         spec["tolerations"] = tolerations.into();
     }

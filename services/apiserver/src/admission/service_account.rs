@@ -68,7 +68,8 @@ impl ServiceAccount {
         }
         let account = self.account(attributes, name).await?;
         // Few accounts have the annotation, and the others need not be parsed.
-        if !account.summary().annotations.is_some_and(|annotations| annotations.contains_key(ENFORCE_SECRETS)) {
+        if !account.metadata_summary().annotations.is_some_and(|annotations| annotations.contains_key(ENFORCE_SECRETS))
+        {
             return Ok(());
         }
         limit_secrets(&account.value(), spec, lists).map_err(|reason| attributes.forbidden(reason))
@@ -82,7 +83,7 @@ impl Plugin for ServiceAccount {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        if !attributes.is("", "pods") || attributes.operation != Operation::Create {
+        if !attributes.is_resource("", "pods") || attributes.operation != Operation::Create {
             return Ok(());
         }
         if pod::is_mirror(attributes.object()) {
@@ -111,7 +112,7 @@ impl Plugin for ServiceAccount {
         if attributes.is_subresource("", "pods", "ephemeralcontainers") && attributes.operation == Operation::Update {
             return self.check_secrets(attributes, spec, &["ephemeralContainers"]).await;
         }
-        if !attributes.is("", "pods") || attributes.operation != Operation::Create {
+        if !attributes.is_resource("", "pods") || attributes.operation != Operation::Create {
             return Ok(());
         }
         if pod::is_mirror(attributes.object()) {

@@ -38,7 +38,7 @@ impl Plugin for DefaultStorageClass {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        if !attributes.is("", "persistentvolumeclaims") || attributes.operation != Operation::Create {
+        if !attributes.is_resource("", "persistentvolumeclaims") || attributes.operation != Operation::Create {
             return Ok(());
         }
         let claim = attributes.object();
@@ -114,7 +114,7 @@ impl Plugin for PersistentVolumeClaimResize {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        if !attributes.is("", "persistentvolumeclaims") || attributes.operation != Operation::Update {
+        if !attributes.is_resource("", "persistentvolumeclaims") || attributes.operation != Operation::Update {
             return Ok(());
         }
         let (new, old) = (attributes.object(), attributes.old.unwrap_or(&Value::Null));

@@ -24,7 +24,7 @@ impl Plugin for SyncedLease {
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let user = &attributes.context.user.name;
         let Some((_, prefix)) = LEASE_PREFIXES.iter().find(|(name, _)| user == name) else { return Ok(()) };
-        if !attributes.is("coordination.k8s.io", "leases") || attributes.display_name().starts_with(prefix) {
+        if !attributes.is_resource("coordination.k8s.io", "leases") || attributes.display_name().starts_with(prefix) {
             return Ok(());
         }
         Err(attributes.forbidden(format!("{user} may only write Leases whose names begin with {prefix}")))

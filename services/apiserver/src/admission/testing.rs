@@ -23,8 +23,8 @@ use crate::storage::codec::Codec;
 pub(crate) struct FakeStore {
     store: Arc<testing::Objects>,
     cache: Arc<testing::Objects>,
-    /// How many times `catch_up` was called.
-    pub(crate) catch_up_calls: AtomicUsize,
+    /// How many times `wait_for_cache_sync` was called.
+    pub(crate) cache_sync_calls: AtomicUsize,
     created: Mutex<Vec<Value>>,
 }
 
@@ -35,7 +35,7 @@ impl FakeStore {
         Arc::new(Self {
             cache: store.clone(),
             store,
-            catch_up_calls: AtomicUsize::default(),
+            cache_sync_calls: AtomicUsize::default(),
             created: Mutex::default(),
         })
     }
@@ -46,7 +46,7 @@ impl FakeStore {
         Arc::new(Self {
             store,
             cache: Arc::default(),
-            catch_up_calls: AtomicUsize::default(),
+            cache_sync_calls: AtomicUsize::default(),
             created: Mutex::default(),
         })
     }
@@ -78,7 +78,7 @@ impl Write {
     }
 
     /// A create by an administrator, of the kind that the object names.
-    pub(crate) fn by_admin(object: Value) -> Self {
+    pub(crate) fn create_as_admin(object: Value) -> Self {
         let gvk = meta::gvk(&object);
         let kind = Registry::builtin().by_kind(&gvk.group, &gvk.version, &gvk.kind).unwrap();
         Self::new(kind, object).with_user(UserInfo::new("admin", &[MASTERS]))
@@ -146,7 +146,7 @@ pub(crate) async fn validate_pod(plugin: &dyn Plugin, pod: Value) -> Result<(), 
 }
 
 /// The user of a node's kubelet.
-pub(crate) fn node(name: &str) -> UserInfo {
+pub(crate) fn node_user(name: &str) -> UserInfo {
     UserInfo::new(format!("system:node:{name}"), &["system:nodes"])
 }
 
@@ -177,7 +177,7 @@ impl Objects for FakeStore {
     }
 
     async fn wait_for_cache_sync(&self) -> Result<bool, Status> {
-        self.catch_up_calls.fetch_add(1, Ordering::Relaxed);
+        self.cache_sync_calls.fetch_add(1, Ordering::Relaxed);
         Ok(Arc::ptr_eq(&self.store, &self.cache))
     }
 

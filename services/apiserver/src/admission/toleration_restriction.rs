@@ -11,7 +11,7 @@ use trireme_kinds::{Context, Kind};
 use trireme_machinery::status::Status;
 use trireme_machinery::{field, meta};
 
-use super::errors::unclassified;
+use super::errors::unclassified_error;
 use super::namespace::Namespaces;
 use super::{Attributes, Operation, Plugin, configuration};
 use crate::pod::{items, text};
@@ -78,7 +78,7 @@ impl<'a> Toleration<'a> {
 }
 
 /// The union of both lists, without tolerations that another one covers.
-pub(super) fn merge(existing: &Value, extra: Vec<Value>) -> Vec<Value> {
+pub(super) fn merge_tolerations(existing: &Value, extra: Vec<Value>) -> Vec<Value> {
     /// The comparison is quadratic, so longer lists are not deduplicated. They tolerate the same taints either way.
     const MAX_COMPARED: usize = 500;
     let all: Vec<Value> = items(existing).cloned().chain(extra).collect();
@@ -118,7 +118,7 @@ fn from_annotation(namespace: &Value, annotation: &str) -> Result<Option<Vec<Val
         None => Ok(None),
         Some("") => Ok(Some(Vec::new())),
         Some(text) => {
-            let parsed: Option<Vec<ApiToleration>> = serde_json::from_str(text).map_err(unclassified)?;
+            let parsed: Option<Vec<ApiToleration>> = serde_json::from_str(text).map_err(unclassified_error)?;
             Ok(Some(to_json(parsed.unwrap_or_default())))
         }
     }
@@ -164,14 +164,14 @@ impl PodTolerationRestriction {
         if allowed.is_empty() || items(&attributes.object()["spec"]["tolerations"]).all(is_allowed) {
             return Ok(());
         }
-        Err(unclassified(format!(
+        Err(unclassified_error(format!(
             "pod tolerations (possibly merged with namespace default tolerations) conflict with its {scope} whitelist"
         )))
     }
 }
 
 fn applies(attributes: &Attributes<'_>) -> bool {
-    attributes.is("", "pods") && matches!(attributes.operation, Operation::Create | Operation::Update)
+    attributes.is_resource("", "pods") && matches!(attributes.operation, Operation::Create | Operation::Update)
 }
 
 #[async_trait]
@@ -208,7 +208,7 @@ impl Plugin for PodTolerationRestriction {
         if let Some(spec) = attributes.object.as_deref_mut().and_then(|pod| pod.get_mut("spec"))
             && !extra.is_empty()
         {
-            spec["tolerations"] = Value::Array(merge(&spec["tolerations"], extra));
+            spec["tolerations"] = Value::Array(merge_tolerations(&spec["tolerations"], extra));
         }
         self.check_allowed(attributes, &namespace)
     }
@@ -314,13 +314,13 @@ mod tests {
         let exists = json!({"operator": "Exists"});
         let short = json!({"key": "k", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5});
         let long = json!({"key": "k", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 9});
-        assert_eq!(merge(&json!([equal_toleration("a"), short]), vec![exists.clone()]), [exists]);
+        assert_eq!(merge_tolerations(&json!([equal_toleration("a"), short]), vec![exists.clone()]), [exists]);
         assert_eq!(
-            merge(&json!([short, equal_toleration("a")]), vec![long.clone(), equal_toleration("a")]),
+            merge_tolerations(&json!([short, equal_toleration("a")]), vec![long.clone(), equal_toleration("a")]),
             [equal_toleration("a"), long]
         );
         assert_eq!(
-            merge(&json!([equal_toleration("a")]), vec![equal_toleration("b")]),
+            merge_tolerations(&json!([equal_toleration("a")]), vec![equal_toleration("b")]),
             [equal_toleration("a"), equal_toleration("b")]
         );
     }

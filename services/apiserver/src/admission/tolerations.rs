@@ -26,7 +26,8 @@ impl Plugin for DefaultTolerationSeconds {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        if !attributes.is("", "pods") || !matches!(attributes.operation, Operation::Create | Operation::Update) {
+        if !attributes.is_resource("", "pods") || !matches!(attributes.operation, Operation::Create | Operation::Update)
+        {
             return Ok(());
         }
         if let Some(spec) = attributes.object.as_deref_mut().and_then(|pod| pod.get_mut("spec")) {
@@ -60,7 +61,8 @@ impl Plugin for ExtendedResourceToleration {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        if !attributes.is("", "pods") || !matches!(attributes.operation, Operation::Create | Operation::Update) {
+        if !attributes.is_resource("", "pods") || !matches!(attributes.operation, Operation::Create | Operation::Update)
+        {
             return Ok(());
         }
         let Some(spec) = attributes.object.as_deref_mut().and_then(|pod| pod.get_mut("spec")) else { return Ok(()) };

@@ -40,7 +40,7 @@ impl Plugin for PodTopologyLabels {
         let binding = attributes.is_subresource("", "pods", "binding");
         let node = if binding && object["target"]["kind"] == "Node" {
             &object["target"]["name"]
-        } else if attributes.is("", "pods") {
+        } else if attributes.is_resource("", "pods") {
             &object["spec"]["nodeName"]
         } else {
             return Ok(());

@@ -29,8 +29,8 @@ use crate::config::Config;
 use crate::contract::user::MASTERS;
 use crate::contract::{Derived, Reader, UserInfo};
 use crate::error::Error;
-use crate::openapi::Remotes;
-use crate::outbound::dial::{Body, Endpoint, authority, empty};
+use crate::openapi::RemoteApis;
+use crate::outbound::dial::{Body, Endpoint, authority, empty_body};
 use crate::outbound::service::Routing;
 use crate::required_kinds;
 
@@ -68,7 +68,7 @@ struct Inner {
     /// The front proxy's certificate.
     identity: Option<Identity>,
     servers: Derived<Arc<[Arc<Server>]>, 1>,
-    remotes: Arc<ArcSwap<Remotes>>,
+    remotes: Arc<ArcSwap<RemoteApis>>,
 }
 
 // === impl Aggregation ===
@@ -92,7 +92,7 @@ impl Aggregation {
 
     /// The discovery and OpenAPI documents of the aggregated servers.
     #[must_use]
-    pub(crate) fn remotes(&self) -> Arc<ArcSwap<Remotes>> {
+    pub(crate) fn remote_documents(&self) -> Arc<ArcSwap<RemoteApis>> {
         self.inner.remotes.clone()
     }
 
@@ -179,8 +179,10 @@ impl Address {
             all_headers.extend(HeaderValue::from_str(value).ok().map(|value| (name.clone(), value)));
         }
         let exchange = async {
-            let response =
-                self.send(server, Method::GET, path, all_headers, empty()).await.map_err(|status| status.message)?;
+            let response = self
+                .send(server, Method::GET, path, all_headers, empty_body())
+                .await
+                .map_err(|status| status.message)?;
             let (head, body) = response.into_parts();
             let body = Limited::new(body, MAX_DOCUMENT_BYTES).collect().await.map_err(|error| error.to_string())?;
             Ok::<_, String>(Response::from_parts(head, body.to_bytes()))

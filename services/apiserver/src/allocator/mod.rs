@@ -30,7 +30,7 @@ use crate::contract::{Context, LinkedWrite, LinkedWrites, Objects};
 use crate::error::Error;
 use crate::required_kinds;
 use spec::{
-    cluster_ips, has_cluster_ip, is_headless, needs_health_check, needs_node_ports, node_ports, set_cluster_ips,
+    cluster_ips, has_cluster_ip, is_headless, needs_health_check_port, needs_node_ports, node_ports, set_cluster_ips,
 };
 
 /// The label that marks an IPAddress as managed by this allocator.
@@ -59,8 +59,8 @@ impl Allocator {
         let ports = PortRange::parse(&config.service_node_port_range);
         Ok(Self {
             objects,
-            ranges: ranges.map_err(|reason| Error::Flag(format!("--service-cluster-ip-range: {reason}")))?,
-            ports: ports.map_err(|reason| Error::Flag(format!("--service-node-port-range: {reason}")))?,
+            ranges: ranges.map_err(|reason| Error::InvalidFlag(format!("--service-cluster-ip-range: {reason}")))?,
+            ports: ports.map_err(|reason| Error::InvalidFlag(format!("--service-node-port-range: {reason}")))?,
             services: required_kinds::kind(registry, "", "services")?,
             addresses: required_kinds::kind(registry, "networking.k8s.io", "ipaddresses")?,
             reservations: reservation_kind(registry)
@@ -76,7 +76,7 @@ impl Allocator {
 
     /// The kind of a port's reservation.
     #[must_use]
-    pub(crate) fn reservations(&self) -> &Arc<Kind> {
+    pub(crate) fn reservation_kind(&self) -> &Arc<Kind> {
         &self.reservations
     }
 
@@ -205,8 +205,8 @@ impl LinkedWrites for Allocator {
         if needs_node_ports(object) || !node_ports(object).is_empty() {
             ports = self.allocate_ports(object, &[])?;
         }
-        if needs_health_check(object) {
-            ports.extend(self.allocate_health_check(object, &ports)?);
+        if needs_health_check_port(object) {
+            ports.extend(self.allocate_health_check_port(object, &ports)?);
         }
         Ok(if dry_run { Vec::new() } else { self.linked_writes(object, &addresses, &ports) })
     }
@@ -241,8 +241,8 @@ impl LinkedWrites for Allocator {
         if needs_node_ports(new) || !node_ports(new).is_empty() {
             ports = self.allocate_ports(new, &old_ports)?;
         }
-        if needs_health_check(new) && !needs_health_check(old) {
-            ports.extend(self.allocate_health_check(new, &ports)?);
+        if needs_health_check_port(new) && !needs_health_check_port(old) {
+            ports.extend(self.allocate_health_check_port(new, &ports)?);
         }
         let new_ports = ports::allocated_ports(new);
         let unused: Vec<u16> = old_ports.into_iter().filter(|port| !new_ports.contains(port)).collect();

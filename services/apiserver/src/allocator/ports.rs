@@ -143,7 +143,11 @@ impl Allocator {
     }
 
     /// Allocates the node port on which a load balancer checks the Service's health.
-    pub(super) fn allocate_health_check(&self, service: &mut Value, allocated: &[u16]) -> Result<Option<u16>, Status> {
+    pub(super) fn allocate_health_check_port(
+        &self,
+        service: &mut Value,
+        allocated: &[u16],
+    ) -> Result<Option<u16>, Status> {
         let requested = service["spec"]["healthCheckNodePort"].as_u64().and_then(|port| u16::try_from(port).ok());
         if let Some(port) = requested.filter(|port| *port != 0) {
             let failed = |reason| {

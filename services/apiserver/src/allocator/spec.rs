@@ -31,7 +31,7 @@ fn may_have_node_ports(service: &Value) -> bool {
 }
 
 /// Whether the Service needs a health check node port.
-pub(super) fn needs_health_check(service: &Value) -> bool {
+pub(super) fn needs_health_check_port(service: &Value) -> bool {
     text(service, "type") == "LoadBalancer" && text(service, "externalTrafficPolicy") == "Local"
 }
 
@@ -100,8 +100,8 @@ pub(super) fn preserve_allocated(new: &mut Value, old: &Value) {
     if needs_node_ports(new) && needs_node_ports(old) {
         preserve_node_ports(new, old);
     }
-    if needs_health_check(new)
-        && needs_health_check(old)
+    if needs_health_check_port(new)
+        && needs_health_check_port(old)
         && new["spec"]["healthCheckNodePort"].as_u64().unwrap_or(0) == 0
     {
         new["spec"]["healthCheckNodePort"] = old["spec"]["healthCheckNodePort"].clone();

@@ -15,10 +15,10 @@ impl TokenArgs {
         };
         if self.has_oidc_flags() {
             let reason = "authentication-config file and oidc-* flags are mutually exclusive";
-            return Err(Error::Flag(reason.to_owned()));
+            return Err(Error::InvalidFlag(reason.to_owned()));
         }
-        let text = std::fs::read(path).map_err(|source| Error::Read { path: path.clone(), source })?;
-        Settings::parse(&text).map_err(|reason| Error::File { path: path.clone(), reason })
+        let text = std::fs::read(path).map_err(|source| Error::ReadConfig { path: path.clone(), source })?;
+        Settings::parse(&text).map_err(|reason| Error::InvalidConfig { path: path.clone(), reason })
     }
 
     /// The allowed token signing algorithms.
@@ -27,7 +27,7 @@ impl TokenArgs {
             return Ok(ALGORITHMS.map(str::to_owned).into());
         }
         if let Some(unknown) = self.oidc_signing_algs.iter().find(|name| !ALGORITHMS.contains(&name.as_str())) {
-            return Err(Error::Flag(format!("oidc: unsupported signing alg: {}", quote(unknown))));
+            return Err(Error::InvalidFlag(format!("oidc: unsupported signing alg: {}", quote(unknown))));
         }
         let is_set = !self.oidc_signing_algs.is_empty();
         Ok(if is_set { self.oidc_signing_algs.clone() } else { vec!["RS256".to_owned()] })
@@ -55,7 +55,7 @@ impl TokenArgs {
                 return Ok(None);
             }
             let reason = "oidc-issuer-url and oidc-client-id must be specified together when any oidc-* flags are set";
-            return Err(Error::Flag(reason.to_owned()));
+            return Err(Error::InvalidFlag(reason.to_owned()));
         };
         let claim = self.oidc_username_claim.clone().unwrap_or_else(|| "sub".to_owned());
         let prefix = match self.oidc_username_prefix.as_deref().unwrap_or_default() {
@@ -69,7 +69,9 @@ impl TokenArgs {
             Mapping { claim, prefix: Some(prefix), ..Mapping::default() }
         });
         let certificate_authority = match &self.oidc_ca_file {
-            Some(path) => std::fs::read_to_string(path).map_err(|source| Error::Read { path: path.clone(), source })?,
+            Some(path) => {
+                std::fs::read_to_string(path).map_err(|source| Error::ReadConfig { path: path.clone(), source })?
+            }
             None => String::new(),
         };
         Ok(Some(Jwt {
@@ -88,7 +90,10 @@ impl TokenArgs {
         let mut rules: Vec<ClaimRule> = Vec::new();
         for pair in &self.oidc_required_claim {
             let (claim, value) = pair.split_once('=').ok_or_else(|| {
-                Error::Flag(format!("--oidc-required-claim: malformed pair {}, expect string=string", quote(pair)))
+                Error::InvalidFlag(format!(
+                    "--oidc-required-claim: malformed pair {}, expect string=string",
+                    quote(pair)
+                ))
             })?;
             // The last rule for a claim wins.
             rules.retain(|rule| rule.claim != claim.trim());

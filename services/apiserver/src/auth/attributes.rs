@@ -129,7 +129,7 @@ impl<'a> Attributes<'a> {
 
     /// Narrows the attributes to one object.
     #[must_use]
-    pub(crate) fn named(mut self, namespace: &'a str, name: &'a str) -> Self {
+    pub(crate) fn for_object(mut self, namespace: &'a str, name: &'a str) -> Self {
         self.namespace = namespace;
         self.name = name;
         self

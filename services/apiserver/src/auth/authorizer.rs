@@ -2,8 +2,8 @@
 //!
 //! Most authorizers decide synchronously from the cache. A webhook cannot, and some callers cannot wait, such as a CEL
 //! expression in mid-evaluation. They use a [`Decider`], which records the webhook calls that are needed.
-//! [`Decider::resolve`] makes those calls and repeats the caller's work with the results, so that work must have no
-//! side effects.
+//! [`Decider::run_with_webhooks`] makes those calls and repeats the caller's work with the results, so that work must
+//! have no side effects.
 
 use std::fmt;
 use std::sync::Arc;
@@ -93,7 +93,7 @@ impl Authorizer {
     }
 
     /// Replaces the chain.
-    pub(crate) fn replace(&self, chain: Vec<NamedAuthorizer>) {
+    pub(crate) fn replace_chain(&self, chain: Vec<NamedAuthorizer>) {
         self.chain.store(Arc::new(chain));
     }
 
@@ -109,7 +109,7 @@ impl Authorizer {
     /// allowed.
     pub(crate) async fn authorize(&self, context: &Context, attributes: &Attributes<'_>) -> Decision {
         let decider = self.decider();
-        decider.resolve(context.deadline, || decider.authorize(&context.user, attributes)).await
+        decider.run_with_webhooks(context.deadline, || decider.authorize(&context.user, attributes)).await
     }
 
     /// Like [`Self::authorize`], but returns the error for the caller unless the request is allowed.
@@ -154,7 +154,7 @@ impl Decider {
         &self.rbac
     }
 
-    /// Authorizes `user`. While a webhook call is pending, nothing is allowed: see [`Self::resolve`].
+    /// Authorizes `user`. While a webhook call is pending, nothing is allowed: see [`Self::run_with_webhooks`].
     #[must_use]
     pub(crate) fn authorize(&self, user: &UserInfo, attributes: &Attributes<'_>) -> Decision {
         if user.is_privileged() {
@@ -182,7 +182,7 @@ impl Decider {
     }
 
     /// Repeats `work`, which uses this decider or a clone of it, until no webhook call is pending.
-    pub(crate) async fn resolve<T>(&self, deadline: Instant, mut work: impl FnMut() -> T) -> T {
+    pub(crate) async fn run_with_webhooks<T>(&self, deadline: Instant, mut work: impl FnMut() -> T) -> T {
         loop {
             let (webhook, request) = {
                 let outcome = work();

@@ -76,7 +76,7 @@ pub(crate) fn build(
         }));
     }
     if let Some(path) = &config.token_auth_file {
-        authenticator.tokens = Arc::new(TokenFile::load(path).map_err(Error::Flag)?);
+        authenticator.tokens = Arc::new(TokenFile::load(path).map_err(Error::InvalidFlag)?);
     }
     authenticator.audiences = audiences(config);
     let keys = verifying_keys(config)?;
@@ -98,7 +98,7 @@ fn anonymous(config: &Config, settings: &Settings) -> Result<Anonymous, Error> {
     let flag = match (&settings.anonymous, config.anonymous_auth) {
         (Some(_), Some(_)) => {
             let reason = "--anonymous-auth flag cannot be set when anonymous field is configured in authentication configuration file";
-            return Err(Error::Flag(format!("anonymous: Forbidden: {reason}")));
+            return Err(Error::InvalidFlag(format!("anonymous: Forbidden: {reason}")));
         }
         (Some(configured), None) => return Ok(configured.into()),
         (None, flag) => flag.unwrap_or(true),
@@ -128,10 +128,11 @@ fn issuers(
         server: server.to_owned(),
     };
     let (issuers, reloader) = oidc::init(settings, file.as_deref(), server_settings).map_err(|reason| match file {
-        Some(path) => {
-            Error::File { path: path.clone(), reason: format!("invalid authentication configuration: {reason}") }
-        }
-        None => Error::Flag(format!("invalid authentication configuration: {reason}")),
+        Some(path) => Error::InvalidConfig {
+            path: path.clone(),
+            reason: format!("invalid authentication configuration: {reason}"),
+        },
+        None => Error::InvalidFlag(format!("invalid authentication configuration: {reason}")),
     })?;
     tasks.spawn_until_shutdown("authentication configuration", OnPanic::Shutdown, reloader.run());
     Ok(Some(Arc::new(CachedAuthenticator::new(issuers, CACHE_TTL, Duration::ZERO))))
@@ -142,7 +143,7 @@ fn webhook(config: &Config, clients: &Clients) -> Result<Option<Arc<CachedAuthen
     let args = &config.tokens;
     let Some(path) = &args.authentication_token_webhook_config_file else { return Ok(None) };
     let webhook = TokenWebhook {
-        remote: RemoteWebhook::load(clients, path).map_err(Error::Flag)?,
+        remote: RemoteWebhook::load(clients, path).map_err(Error::InvalidFlag)?,
         version: args.authentication_token_webhook_version.clone(),
         audiences: audiences(config),
         initial_backoff: Duration::from_millis(500),

@@ -44,8 +44,8 @@ struct Reloader {
 /// Builds the chain that the flags or the file specify.
 pub(crate) fn build(args: &AuthorizationArgs, dependencies: Dependencies, tasks: &Tasks) -> Result<Authorizer, Error> {
     let Some(path) = &args.authorization_config else {
-        let configuration = Configuration::from_flags(args).map_err(Error::Flag)?;
-        let chain = dependencies.chain(&configuration).map_err(Error::Flag)?;
+        let configuration = Configuration::from_flags(args).map_err(Error::InvalidFlag)?;
+        let chain = dependencies.chain(&configuration).map_err(Error::InvalidFlag)?;
         return Ok(Authorizer::new(chain, dependencies.rbac));
     };
     let reloader = Reloader::new(path.clone(), dependencies)?;
@@ -77,10 +77,10 @@ impl Dependencies {
 
 impl Reloader {
     fn new(path: PathBuf, dependencies: Dependencies) -> Result<Self, Error> {
-        let text = std::fs::read(&path).map_err(|source| Error::Read { path: path.clone(), source })?;
+        let text = std::fs::read(&path).map_err(|source| Error::ReadConfig { path: path.clone(), source })?;
         let parsed =
             Configuration::read(&text).and_then(|parsed| dependencies.chain(&parsed).map(|chain| (parsed, chain)));
-        let (configuration, chain) = parsed.map_err(|reason| Error::File { path: path.clone(), reason })?;
+        let (configuration, chain) = parsed.map_err(|reason| Error::InvalidConfig { path: path.clone(), reason })?;
         let types = configuration.authorizers.iter().map(|entry| entry.kind.clone());
         let types = types.filter(|kind| kind != WEBHOOK).collect();
         let authorizer = Authorizer::new(chain, dependencies.rbac.clone());
@@ -136,7 +136,7 @@ impl Reloader {
             ));
         }
         if configuration != self.configuration {
-            self.authorizer.replace(self.dependencies.chain(&configuration)?);
+            self.authorizer.replace_chain(self.dependencies.chain(&configuration)?);
             self.configuration = configuration;
         }
         Ok(())

@@ -23,7 +23,7 @@ const GROUP: &str = "resource.k8s.io";
 const ADMIN_LABEL: &str = "resource.kubernetes.io/admin-access";
 
 /// Checks the additional permissions for one request's write.
-pub(crate) struct Guard<'a> {
+pub(crate) struct ClaimAuthorizer<'a> {
     /// The request.
     pub(crate) context: &'a Context,
     /// Checks the caller's permissions.
@@ -32,9 +32,15 @@ pub(crate) struct Guard<'a> {
     pub(crate) objects: &'a dyn Objects,
 }
 
-impl Guard<'_> {
+impl ClaimAuthorizer<'_> {
     /// Errors for the parts of this write that the caller may not make. Only claims and claim templates are checked.
-    pub(crate) async fn errors(&self, kind: &Kind, subresource: &str, new: &Value, old: Option<&Value>) -> ErrorList {
+    pub(crate) async fn authorization_errors(
+        &self,
+        kind: &Kind,
+        subresource: &str,
+        new: &Value,
+        old: Option<&Value>,
+    ) -> ErrorList {
         // Boxed, because these are rare and would otherwise enlarge every write's future.
         match (&*kind.group, &*kind.plural, subresource, old) {
             (GROUP, "resourceclaims", "", None) => Box::pin(self.check_requests(new, &new["spec"])).await,
@@ -101,7 +107,7 @@ impl Guard<'_> {
     /// enough.
     async fn binding_denial(&self) -> Option<String> {
         let access =
-            Attributes { subresource: "binding", ..Attributes::from_request(&self.context.info).named("", "") };
+            Attributes { subresource: "binding", ..Attributes::from_request(&self.context.info).for_object("", "") };
         let (verb, reason) = (access.verb, self.denial_message(&access).await?);
         Some(format!(
             "changing status.allocation or status.reservedFor requires resource=\"resourceclaims/binding\", \

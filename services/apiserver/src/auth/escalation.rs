@@ -11,7 +11,7 @@ use trireme_machinery::status::{Reason, Status};
 
 use super::attributes::Attributes;
 use super::authorizer::Decider;
-use super::rbac::{GROUP, PolicyRule, RoleRef, covers};
+use super::rbac::{GROUP, PolicyRule, RoleRef, check_covers};
 use crate::contract::UserInfo;
 use crate::contract::user::quoted_list;
 
@@ -45,7 +45,7 @@ pub(crate) fn check(decider: &Decider, write: &Write<'_>) -> Result<(), Status> 
 }
 
 fn check_role(decider: &Decider, write: &Write<'_>) -> Result<(), Status> {
-    let escalate = Attributes::resource("escalate", GROUP, write.resource).named(write.namespace, write.name);
+    let escalate = Attributes::resource("escalate", GROUP, write.resource).for_object(write.namespace, write.name);
     if decider.authorize(write.user, &escalate).allowed() {
         return Ok(());
     }
@@ -109,7 +109,7 @@ fn name_of<'a>(write: &Write<'a>) -> &'a str {
 
 fn may_bind(decider: &Decider, write: &Write<'_>, role: &RoleRef) -> bool {
     let Some(resource) = resource_of(role) else { return false };
-    let bind = Attributes::resource("bind", &role.api_group, resource).named(write.namespace, &role.name);
+    let bind = Attributes::resource("bind", &role.api_group, resource).for_object(write.namespace, &role.name);
     decider.authorize(write.user, &bind).allowed()
 }
 
@@ -129,7 +129,7 @@ pub(crate) fn only_changes_gc_fields(new: &Value, old: &Value) -> bool {
 
 fn confirm_no_escalation(decider: &Decider, write: &Write<'_>, rules: &[PolicyRule]) -> Result<(), Status> {
     let (owner_rules, errors) = decider.rbac().rules_for(write.user, write.namespace);
-    let Err(missing) = covers(&owner_rules, rules) else { return Ok(()) };
+    let Err(missing) = check_covers(&owner_rules, rules) else { return Ok(()) };
     let mut message = format!(
         "user {} (groups={}) is attempting to grant RBAC permissions not currently held:\n{}",
         quote(&write.user.name),

@@ -46,7 +46,7 @@ pub(crate) struct Impersonated {
 }
 
 /// The user that the headers request, if any, provided that `caller` may impersonate it.
-pub(crate) fn apply(
+pub(crate) fn impersonated_user(
     decider: &Decider,
     caller: &UserInfo,
     attributes: &Attributes<'_>,
@@ -164,7 +164,7 @@ impl Attempt<'_> {
         let mut user = requested.clone();
         self.check_name(&verb, group, requested, &mut user)?;
         if !requested.uid.is_empty() {
-            self.authorize(Attributes::resource(&verb, AUTHENTICATION, "uids").named("", &requested.uid))?;
+            self.authorize(Attributes::resource(&verb, AUTHENTICATION, "uids").for_object("", &requested.uid))?;
         }
         self.check_groups(&verb, group, &requested.groups)?;
         self.check_extra(&verb, &requested.extra)?;
@@ -190,7 +190,7 @@ impl Attempt<'_> {
     }
 
     fn check_name(&self, verb: &str, group: &str, requested: &UserInfo, user: &mut UserInfo) -> Result<(), Status> {
-        let mut attributes = Attributes::resource(verb, group, "users").named("", &requested.name);
+        let mut attributes = Attributes::resource(verb, group, "users").for_object("", &requested.name);
         let mut user_kind = "node";
         if self.mode != Mode::Legacy
             && let Some(node) = node_of(&requested.name)
@@ -201,7 +201,7 @@ impl Attempt<'_> {
             user.groups = vec![NODES.to_owned()];
         } else if let Some((namespace, name)) = split_service_account(&requested.name) {
             attributes.resource = "serviceaccounts";
-            attributes = attributes.named(namespace, name);
+            attributes = attributes.for_object(namespace, name);
             user_kind = "service account";
             if requested.groups.is_empty() {
                 user.groups = service_account_groups(namespace);
@@ -226,14 +226,14 @@ impl Attempt<'_> {
                 return Err(forbidden(self.caller, &access, "impersonating the empty string group is not allowed"));
             }
             if groups.iter().any(|group| group == MASTERS) {
-                let access = access.named("", MASTERS);
+                let access = access.for_object("", MASTERS);
                 return Err(forbidden(self.caller, &access, "impersonating the system:masters group is not allowed"));
             }
-            if groups.len() >= WILDCARD_THRESHOLD && self.authorize(access.named("", "*")).is_ok() {
+            if groups.len() >= WILDCARD_THRESHOLD && self.authorize(access.for_object("", "*")).is_ok() {
                 return Ok(());
             }
         }
-        groups.iter().try_for_each(|group| self.authorize(access.named("", group)))
+        groups.iter().try_for_each(|group| self.authorize(access.for_object("", group)))
     }
 
     fn check_extra(&self, verb: &str, extra: &BTreeMap<String, Vec<String>>) -> Result<(), Status> {

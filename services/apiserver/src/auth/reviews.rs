@@ -48,7 +48,7 @@ impl Reviews {
     }
 
     /// Validates a review of this kind.
-    pub(crate) fn check(kind: &str, namespace: &str, review: &Value) -> Result<(), Status> {
+    pub(crate) fn validate(kind: &str, namespace: &str, review: &Value) -> Result<(), Status> {
         match kind {
             "TokenReview" if tree::text(review, &["spec", "token"]).is_empty() => {
                 Err(Status::bad_request("token is required for TokenReview in authentication"))
@@ -79,7 +79,7 @@ impl Reviews {
     async fn access_status(&self, context: &Context, user: &UserInfo, spec: &Value) -> Value {
         let (selectors, selector_error) = review_selectors::read(&spec["resourceAttributes"]);
         let (request, decider) = (attributes_of(spec, &selectors), self.authorizer.decider());
-        let decision = decider.resolve(context.deadline, || decider.authorize(user, &request)).await;
+        let decision = decider.run_with_webhooks(context.deadline, || decider.authorize(user, &request)).await;
         let mut status = Map::new();
         status.insert("allowed".into(), json!(decision.allowed()));
         if decision.verdict == Verdict::Deny {

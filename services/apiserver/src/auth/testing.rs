@@ -68,7 +68,7 @@ impl Reader for Objects {
         self.snapshot_id.load(Ordering::Relaxed)
     }
 
-    fn synced(&self) -> bool {
+    fn has_synced(&self) -> bool {
         true
     }
 

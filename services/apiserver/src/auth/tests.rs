@@ -47,12 +47,12 @@ fn role_binding_applies_in_its_namespace_with_a_reason() {
     let objects = Objects::new([role("r", rules), binding("r", json!({"kind": "User", "name": "alice"}))]);
     let authorizer = authorizer(&objects);
     let alice = UserInfo::new("alice", &[]);
-    let get = Attributes::resource("get", "", "pods").named("ns", "x");
+    let get = Attributes::resource("get", "", "pods").for_object("ns", "x");
     let decision = authorizer.authorize(&alice, &get);
     assert!(decision.allowed());
     assert_eq!(decision.reason, "RBAC: allowed by RoleBinding \"b/ns\" of Role \"r\" to User \"alice\"");
-    assert!(!authorizer.authorize(&alice, &get.named("other", "x")).allowed());
-    let list = Attributes::resource("list", "", "pods").named("ns", "");
+    assert!(!authorizer.authorize(&alice, &get.for_object("other", "x")).allowed());
+    let list = Attributes::resource("list", "", "pods").for_object("ns", "");
     let status = authorizer.authorize(&alice, &list).rejection(&alice, &list).unwrap();
     let text =
         "pods is forbidden: User \"alice\" cannot list resource \"pods\" in API group \"\" in the namespace \"ns\"";
@@ -71,7 +71,7 @@ fn cluster_role_binding_cannot_grant_a_role() {
     let authorizer = authorizer(&Objects::new([role("r", rules), same_name, cluster_binding]));
     let alice = UserInfo::new("alice", &[]);
     for namespace in ["ns", ""] {
-        let get = Attributes::resource("get", "", "pods").named(namespace, "x");
+        let get = Attributes::resource("get", "", "pods").for_object(namespace, "x");
         let decision = authorizer.authorize(&alice, &get);
         assert_eq!(decision.reason, "rbac: RBAC: role.rbac.authorization.k8s.io \"r\" not found");
         assert!(!decision.allowed() && authorizer.rbac().rules_for(&alice, namespace).0.is_empty());
@@ -83,7 +83,7 @@ fn new_role_applies_immediately() {
     let objects = Objects::new([binding("r", json!({"kind": "ServiceAccount", "name": "sa"}))]);
     let authorizer = authorizer(&objects);
     let account = UserInfo::new("system:serviceaccount:ns:sa", &[]);
-    let get = Attributes::resource("get", "", "pods").named("ns", "x");
+    let get = Attributes::resource("get", "", "pods").for_object("ns", "x");
     let before = authorizer.authorize(&account, &get);
     assert_eq!(before.reason, "rbac: RBAC: role.rbac.authorization.k8s.io \"r\" not found");
     objects.put(role("r", json!([{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}])));
@@ -95,12 +95,13 @@ fn default_roles_cover_the_components() {
     let objects = Objects::new(policy_objects());
     let authorizer = authorizer(&objects);
     let is_allowed = |user: &UserInfo, verb: &str, group: &str, resource: &str| {
-        authorizer.authorize(user, &Attributes::resource(verb, group, resource).named("ns", "x")).allowed()
+        authorizer.authorize(user, &Attributes::resource(verb, group, resource).for_object("ns", "x")).allowed()
     };
     let scheduler = UserInfo::new("system:kube-scheduler", &["system:authenticated"]);
     assert!(is_allowed(&scheduler, "list", "", "nodes"));
     assert!(!is_allowed(&scheduler, "delete", "", "nodes"));
-    let binding = Attributes { subresource: "binding", ..Attributes::resource("create", "", "pods").named("ns", "x") };
+    let binding =
+        Attributes { subresource: "binding", ..Attributes::resource("create", "", "pods").for_object("ns", "x") };
     assert!(authorizer.authorize(&scheduler, &binding).allowed());
     let deployments = UserInfo::new("system:serviceaccount:kube-system:deployment-controller", &[]);
     assert!(is_allowed(&deployments, "create", "apps", "replicasets"));
@@ -119,9 +120,13 @@ fn roles_aggregate_without_a_controller() {
     let authorizer = authorizer(&Objects::new(objects));
     let alice = UserInfo::new("alice", &[]);
     // admin ← edit ← view
-    assert!(authorizer.authorize(&alice, &Attributes::resource("get", "", "configmaps").named("ns", "x")).allowed());
     assert!(
-        authorizer.authorize(&alice, &Attributes::resource("create", "apps", "deployments").named("ns", "")).allowed()
+        authorizer.authorize(&alice, &Attributes::resource("get", "", "configmaps").for_object("ns", "x")).allowed()
+    );
+    assert!(
+        authorizer
+            .authorize(&alice, &Attributes::resource("create", "apps", "deployments").for_object("ns", ""))
+            .allowed()
     );
     assert!(!authorizer.authorize(&alice, &Attributes::resource("list", "", "nodes")).allowed());
 }
@@ -134,15 +139,17 @@ fn node_may_read_objects_its_pods_reference() {
     });
     let authorizer = authorizer(&Objects::new([pod]));
     let node = |name: &str| UserInfo::new(format!("system:node:{name}"), &["system:nodes"]);
-    let secret = Attributes::resource("get", "", "secrets").named("ns", "s");
+    let secret = Attributes::resource("get", "", "secrets").for_object("ns", "s");
     assert!(authorizer.authorize(&node("n1"), &secret).allowed());
     let decision = authorizer.authorize(&node("n2"), &secret);
     assert_eq!(decision.reason, "node: no relationship found between node 'n2' and this object");
-    let token =
-        Attributes { subresource: "token", ..Attributes::resource("create", "", "serviceaccounts").named("ns", "sa") };
+    let token = Attributes {
+        subresource: "token",
+        ..Attributes::resource("create", "", "serviceaccounts").for_object("ns", "sa")
+    };
     assert!(authorizer.authorize(&node("n1"), &token).allowed());
     assert!(!authorizer.authorize(&node("n2"), &token).allowed());
-    let get_node = Attributes::resource("get", "", "nodes").named("", "n1");
+    let get_node = Attributes::resource("get", "", "nodes").for_object("", "n1");
     assert!(
         authorizer.authorize(&node("n1"), &get_node).allowed()
             && !authorizer.authorize(&node("n2"), &get_node).allowed()
@@ -165,7 +172,7 @@ fn node_may_read_objects_its_volumes_reference() {
     let authorizer = authorizer(&Objects::new([pod, volume]));
     let node = |name: &str| UserInfo::new(format!("system:node:{name}"), &["system:nodes"]);
     let can_get = |node: &UserInfo, resource: &'static str, namespace: &str, name: &str| {
-        authorizer.authorize(node, &Attributes::resource("get", "", resource).named(namespace, name)).allowed()
+        authorizer.authorize(node, &Attributes::resource("get", "", resource).for_object(namespace, name)).allowed()
     };
     let (owner, other) = (node("n1"), node("n2"));
     assert!(
@@ -186,14 +193,14 @@ fn node_may_read_its_own_certificate_requests() {
     let authorizer = authorizer(&Objects::new([request]));
     let node = |name: &str| UserInfo::new(format!("system:node:{name}"), &["system:nodes"]);
     let request = |verb: &'static str| Attributes::resource(verb, "certificates.k8s.io", "podcertificaterequests");
-    let get = request("get").named("ns", "r");
+    let get = request("get").for_object("ns", "r");
     assert!(authorizer.authorize(&node("n1"), &get).allowed() && !authorizer.authorize(&node("n2"), &get).allowed());
     let decision = authorizer.authorize(&node("n1"), &request("list"));
     assert!(!decision.allowed());
     assert_eq!(decision.reason, "node: can only list/watch podcertificaterequests with nodeName field selector");
-    let update_status = Attributes { subresource: "status", ..request("update").named("ns", "r") };
+    let update_status = Attributes { subresource: "status", ..request("update").for_object("ns", "r") };
     assert!(!authorizer.authorize(&node("n1"), &update_status).allowed());
-    assert!(authorizer.authorize(&node("n1"), &request("create").named("ns", "")).allowed());
+    assert!(authorizer.authorize(&node("n1"), &request("create").for_object("ns", "")).allowed());
 }
 
 #[test]
@@ -226,12 +233,13 @@ fn impersonation_requires_permission() {
     let authorizer = authorizer(&Objects::new([]));
     let headers =
         [("Impersonate-User".to_owned(), "bob".to_owned()), ("Impersonate-Group".to_owned(), "devs".to_owned())];
-    let request = Attributes::resource("get", "", "pods").named("ns", "x");
+    let request = Attributes::resource("get", "", "pods").for_object("ns", "x");
     let admin = UserInfo::new("admin", &["system:masters"]);
-    let bob = impersonation::apply(&authorizer, &admin, &request, &headers).unwrap().unwrap();
+    let bob = impersonation::impersonated_user(&authorizer, &admin, &request, &headers).unwrap().unwrap();
     assert_eq!(bob.user, UserInfo::new("bob", &["devs", "system:authenticated"]));
     assert_eq!(bob.constraint, "impersonate:user-info");
-    assert_eq!(impersonation::apply(&authorizer, &admin, &request, &[]), Ok(None));
-    let status = impersonation::apply(&authorizer, &UserInfo::new("eve", &[]), &request, &headers).unwrap_err();
+    assert_eq!(impersonation::impersonated_user(&authorizer, &admin, &request, &[]), Ok(None));
+    let status =
+        impersonation::impersonated_user(&authorizer, &UserInfo::new("eve", &[]), &request, &headers).unwrap_err();
     assert_eq!(status.code, 403);
 }

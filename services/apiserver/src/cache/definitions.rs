@@ -9,7 +9,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use serde_json::Value;
 use trireme_kinds::Registry;
-use trireme_kinds::custom::{self, Defined};
+use trireme_kinds::custom::{self, CrdKinds};
 use trireme_machinery::meta;
 use trireme_proto::mvccpb::KeyValue;
 
@@ -41,7 +41,7 @@ struct TrackedCrd {
     revision: i64,
     state: State,
     terminating: bool,
-    defined: Option<Defined>,
+    defined: Option<CrdKinds>,
 }
 
 /// The parts of a CRD that determine how its objects are decoded.

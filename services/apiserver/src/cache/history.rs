@@ -34,7 +34,7 @@ impl History {
     }
 
     /// The oldest revision after which a watch may start.
-    pub(super) fn floor(&self) -> i64 {
+    pub(super) fn oldest_revision(&self) -> i64 {
         self.floor
     }
 
@@ -94,7 +94,7 @@ mod tests {
         push(&mut history, 501..=1000);
         let floors = [(); 5].map(|()| {
             history.sweep();
-            history.floor()
+            history.oldest_revision()
         });
         assert_eq!(floors, [0, 0, 500, 900, 900]);
         assert!(history.after(900).map(|event| event.revision).eq(901..=1000));

@@ -272,7 +272,7 @@ impl Cache {
     }
 
     /// The EndpointSlices of a Service, ordered by key.
-    pub(crate) fn slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>> {
+    pub(crate) fn endpoint_slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>> {
         self.slices.get(namespace, service)
     }
 
@@ -293,7 +293,7 @@ impl Cache {
 
     /// Waits until a built-in resource has a snapshot with another ID. Writes to other resources do not wake the
     /// caller.
-    pub(crate) async fn changed(&self, resource: &str, snapshot_id: u64) {
+    pub(crate) async fn wait_for_change(&self, resource: &str, snapshot_id: u64) {
         let Some(slot) = self.slots.load().get(resource).cloned() else { return std::future::pending().await };
         // Created before the check, so that it misses no notification.
         let published = slot.published.notified();

@@ -33,15 +33,15 @@ pub(super) struct PendingWrite {
 
 /// The queue of announced writes. It bypasses the writer's mailbox so that an announcement wakes no thread. Only the
 /// current writer takes the lock, which lets the queue outlive a restart.
-pub(super) type Announcements = Arc<Mutex<mpsc::Receiver<PendingWrite>>>;
+pub(super) type PendingWriteQueue = Arc<Mutex<mpsc::Receiver<PendingWrite>>>;
 
 /// The pending writes known to the cache's writer.
 pub(super) struct PendingWrites {
-    announcements: Announcements,
+    announcements: PendingWriteQueue,
     by_key: HashMap<Arc<str>, PendingWrite>,
 }
 
-pub(super) fn channel() -> (mpsc::Sender<PendingWrite>, Announcements) {
+pub(super) fn channel() -> (mpsc::Sender<PendingWrite>, PendingWriteQueue) {
     let (sender, announcements) = mpsc::channel(QUEUE_CAPACITY);
     (sender, Arc::new(Mutex::new(announcements)))
 }
@@ -49,12 +49,12 @@ pub(super) fn channel() -> (mpsc::Sender<PendingWrite>, Announcements) {
 // === impl PendingWrites ===
 
 impl PendingWrites {
-    pub(super) fn new(announcements: Announcements) -> Self {
+    pub(super) fn new(announcements: PendingWriteQueue) -> Self {
         Self { announcements, by_key: HashMap::new() }
     }
 
     /// Receives the queued announcements. A write is announced before it is sent, and therefore before its event.
-    pub(super) fn drain_announcements(&mut self) {
+    pub(super) fn drain_queue(&mut self) {
         let mut announcements = self.announcements.lock();
         while let Ok(write) = announcements.try_recv() {
             if self.by_key.len() >= MAX_PENDING {
@@ -75,7 +75,7 @@ impl PendingWrites {
 
     /// Drops the writes whose event never arrived because another writer won.
     pub(super) fn clear(&mut self) {
-        self.drain_announcements();
+        self.drain_queue();
         self.by_key.clear();
     }
 }
@@ -135,7 +135,7 @@ mod tests {
             let PendingWrite { value, object } = pending_write(&Bytes::new());
             let object = Arc::new(Stored { key: format!("{KEY}{i}").into(), ..(*object).clone() });
             sender.try_send(PendingWrite { value, object }).unwrap_or_else(|_| panic!("failed to announce write {i}"));
-            pending_writes.drain_announcements();
+            pending_writes.drain_queue();
             assert!(pending_writes.by_key.len() <= MAX_PENDING);
         }
     }

@@ -40,14 +40,14 @@ impl Reader for CacheReader {
     }
 
     fn endpoint_slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>> {
-        self.cache.slices(namespace, service)
+        self.cache.endpoint_slices(namespace, service)
     }
 
     fn snapshot_id(&self, kind: &Kind) -> u64 {
         self.cache.snapshot_id(&kind.storage)
     }
 
-    fn synced(&self) -> bool {
+    fn has_synced(&self) -> bool {
         self.cache.head().synced
     }
 

@@ -151,13 +151,13 @@ impl Resource {
         head: i64,
     ) -> Result<Subscription, TooOld> {
         let head = head.max(self.last_revision);
-        let (mut backlog, oldest) = (VecDeque::new(), self.history.floor());
+        let (mut backlog, oldest) = (VecDeque::new(), self.history.oldest_revision());
         let (snapshot, after) = match start {
             WatchStart::Now => (Some(self.snapshot()), head),
             WatchStart::After(requested) if requested < oldest => return Err(TooOld { requested, oldest }),
             WatchStart::After(requested) => {
                 for event in self.history.after(requested) {
-                    if let Some(change) = selection.change(event) {
+                    if let Some(change) = selection.change_for(event) {
                         backlog.push_back((change, event.clone()));
                     }
                 }

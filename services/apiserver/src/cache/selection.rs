@@ -24,7 +24,7 @@ pub(crate) struct Selection {
     /// The shard selector; `None` selects all shards.
     pub(crate) shards: Option<Shards>,
     /// The kind in the requested version, if its selectable fields differ from the storage version's.
-    pub(crate) converted: Option<Arc<Kind>>,
+    pub(crate) requested_kind: Option<Arc<Kind>>,
 }
 
 /// The objects of one resource whose hashes are in some ranges.
@@ -58,7 +58,7 @@ impl Selection {
             labels: labels::Selector::everything(),
             fields: fields::Selector::everything(),
             shards: None,
-            converted: None,
+            requested_kind: None,
         }
     }
 
@@ -69,7 +69,7 @@ impl Selection {
 
     /// Returns the value that it requires of a field of the stored objects.
     pub(super) fn required_value(&self, field: &str) -> Option<&str> {
-        if self.converted.is_some() { None } else { self.fields.requires_exact(field) }
+        if self.requested_kind.is_some() { None } else { self.fields.requires_exact(field) }
     }
 
     /// Whether an object matches.
@@ -85,7 +85,7 @@ impl Selection {
         if self.fields.is_empty() {
             return true;
         }
-        match &self.converted {
+        match &self.requested_kind {
             // Each kubelet that resumes its watch checks the whole history, and nearly all Pods are on other nodes.
             None if self.required_value(NODE_NAME).is_some_and(|node| object.field(NODE_NAME) != node) => false,
             None => {
@@ -106,7 +106,7 @@ impl Selection {
     }
 
     /// Returns how an event affects this selection, or `None` if it does not.
-    pub(crate) fn change(&self, event: &Event) -> Option<Change> {
+    pub(crate) fn change_for(&self, event: &Event) -> Option<Change> {
         if !self.covers(&event.object) {
             return None;
         }

@@ -13,7 +13,7 @@ use trireme_telemetry::attributes::REVISION;
 use trireme_telemetry::{Cause, Hop, Kind, Parent, SpanExt as _};
 
 use super::definitions::{self, Definitions};
-use super::pending_writes::{Announcements, PendingWrites};
+use super::pending_writes::{PendingWriteQueue, PendingWrites};
 use super::resource::Resource;
 use super::slice_index::SliceIndex;
 use super::{Head, Selection, Slot, Slots, Subscription, TooOld, Unreadable, WatchStart};
@@ -35,7 +35,7 @@ pub(super) struct Shared {
     pub(super) kinds: Arc<ArcSwap<Registry>>,
     pub(super) head: watch::Sender<Head>,
     pub(super) slices: Arc<SliceIndex>,
-    announcements: Announcements,
+    announcements: PendingWriteQueue,
 }
 
 /// Everything that the writer owns. It is rebuilt from the store after a panic.
@@ -70,7 +70,7 @@ impl Shared {
         kinds: BuiltinKinds<'_>,
         root: Arc<str>,
         encryption: Encryption,
-        announcements: Announcements,
+        announcements: PendingWriteQueue,
     ) -> Self {
         let slots: Slots = codecs(kinds.all)
             .chain(kinds.internal.into_iter().map(Codec::new))
@@ -125,7 +125,7 @@ impl State {
 
     /// Applies feed messages, and publishes the result.
     pub(super) fn apply(&mut self, batch: Vec<Feed>) {
-        self.pending_writes.drain_announcements();
+        self.pending_writes.drain_queue();
         for message in batch {
             match message {
                 Feed::Reset { items, revision, target } => {
@@ -315,7 +315,7 @@ impl State {
 
     /// Holds a value of a kind that has no CRD yet.
     fn hold_orphan(&mut self, kv: KeyValue) {
-        if let Some(key) = key_of(&kv).filter(|key| keys::resources(&self.root, key).next().is_some()) {
+        if let Some(key) = key_of(&kv).filter(|key| keys::resource_candidates(&self.root, key).next().is_some()) {
             self.definitions.orphans.insert(key.into(), kv);
         }
     }
@@ -367,7 +367,7 @@ impl State {
 
     fn resource_of(&self, kv: &KeyValue) -> Option<String> {
         let key = key_of(kv)?;
-        keys::resources(&self.root, key)
+        keys::resource_candidates(&self.root, key)
             .map(|(name, _)| name)
             .find(|name| self.resources.contains_key(*name))
             .map(str::to_owned)
@@ -377,7 +377,7 @@ impl State {
     fn decode<'a>(&self, kv: &'a KeyValue) -> Option<(&'a str, Result<Stored, String>)> {
         let key = key_of(kv)?;
         let (name, resource) =
-            keys::resources(&self.root, key).find_map(|(name, _)| Some((name, self.resources.get(name)?)))?;
+            keys::resource_candidates(&self.root, key).find_map(|(name, _)| Some((name, self.resources.get(name)?)))?;
         let codec = &resource.slot.codec;
         let decoded = self
             .encryption
@@ -389,7 +389,7 @@ impl State {
         Some((
             name,
             decoded.map_err(|error| match error {
-                Error::Value { source, .. } => source.to_string(),
+                Error::StoredValue { source, .. } => source.to_string(),
                 other => other.to_string(),
             }),
         ))

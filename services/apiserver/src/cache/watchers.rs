@@ -109,7 +109,7 @@ impl Watcher {
         if event.revision <= self.after {
             return true;
         }
-        let Some(change) = self.selection.change(event) else { return !self.events.is_closed() };
+        let Some(change) = self.selection.change_for(event) else { return !self.events.is_closed() };
         match self.events.try_send(Dispatch::Event(change, event.clone())) {
             Ok(()) => {
                 delivery.delivered += 1;
@@ -254,7 +254,7 @@ mod tests {
                 selections.iter().map(|selection| watch(&mut watchers, selection.clone())).collect();
             watchers.dispatch(&event);
             for (selection, events) in selections.iter().zip(&mut watches) {
-                assert_eq!(next_change(events), selection.change(&event), "{event:?} {selection:?}");
+                assert_eq!(next_change(events), selection.change_for(&event), "{event:?} {selection:?}");
             }
         }
     }

@@ -229,7 +229,7 @@ mod tests {
         let feed = next_feed(&mut feeds).await;
         feed.send(Feed::Reset { items: Vec::new(), revision: 5, target: 5 }).await.unwrap();
         wait_for_revision(&cache, 5).await;
-        let changed = |resource| Box::pin(cache.changed(resource, cache.snapshot_id(resource)));
+        let changed = |resource| Box::pin(cache.wait_for_change(resource, cache.snapshot_id(resource)));
         let (mut waiting, late, secrets) = (changed("configmaps"), changed("configmaps"), changed("secrets"));
         assert!(waiting.as_mut().now_or_never().is_none());
         feed.send(created("x", 6)).await.unwrap();

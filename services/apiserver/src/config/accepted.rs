@@ -10,7 +10,7 @@ use trireme_service::args::parse_duration;
 /// Upstream flags that are accepted for compatibility and ignored.
 #[derive(Debug, Clone, Args)]
 #[allow(dead_code, reason = "the flags are accepted and ignored")]
-pub(crate) struct AcceptedArgs {
+pub(crate) struct IgnoredArgs {
     /// Ignored: the store always uses the etcd v3 protocol.
     #[arg(long, value_parser = ["etcd3"])]
     storage_backend: Option<String>,

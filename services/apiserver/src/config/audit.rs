@@ -148,7 +148,7 @@ impl AuditArgs {
     }
 
     /// The log backend's settings.
-    pub(crate) fn log(&self) -> Result<BackendOptions, String> {
+    pub(crate) fn log_options(&self) -> Result<BackendOptions, String> {
         let throttle = (self.audit_log_batch_throttle_qps, self.audit_log_batch_throttle_burst);
         let options = BackendOptions {
             mode: self.audit_log_mode,
@@ -163,7 +163,7 @@ impl AuditArgs {
     }
 
     /// The webhook backend's settings.
-    pub(crate) fn webhook(&self) -> Result<BackendOptions, String> {
+    pub(crate) fn webhook_options(&self) -> Result<BackendOptions, String> {
         let throttle = (self.audit_webhook_batch_throttle_qps, self.audit_webhook_batch_throttle_burst);
         let options = BackendOptions {
             mode: self.audit_webhook_mode,
@@ -219,7 +219,7 @@ mod tests {
     fn rejects_invalid_numbers() {
         let validate_flag = |flag: &str| {
             let audit = Config::try_parse_from(["trireme-apiserver", flag]).unwrap().audit;
-            audit.log().and_then(|_| audit.webhook()).map(|_| ())
+            audit.log_options().and_then(|_| audit.webhook_options()).map(|_| ())
         };
         assert_eq!(validate_flag("--audit-log-batch-buffer-size=0"), Ok(()), "ignored in blocking mode");
         for (flag, reason) in [

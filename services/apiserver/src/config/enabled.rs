@@ -23,7 +23,7 @@ const VERSION_SETS: [(&str, VersionPredicate); 4] = [
 
 /// Features and APIs.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct EnabledArgs {
+pub(crate) struct ApiEnablementArgs {
     /// Feature gates, each as name=true or name=false. An unsupported value is rejected.
     #[arg(long, value_delimiter = ',')]
     feature_gates: Vec<String>,
@@ -33,9 +33,9 @@ pub(crate) struct EnabledArgs {
     runtime_config: Vec<String>,
 }
 
-// === impl EnabledArgs ===
+// === impl ApiEnablementArgs ===
 
-impl EnabledArgs {
+impl ApiEnablementArgs {
     /// Rejects unsupported settings. `fairness_enabled` is whether priority and fairness is enabled.
     pub(super) fn validate(&self, fairness_enabled: bool) -> Result<(), String> {
         features::validate(&self.feature_gates)?;
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
     use crate::config::Config;
 
-    fn args(flags: &[&str]) -> EnabledArgs {
+    fn args(flags: &[&str]) -> ApiEnablementArgs {
         Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).unwrap().enabled
     }
 

@@ -77,7 +77,7 @@ impl Stage {
 
 impl AuditSettings {
     /// Whether there is an event at this stage.
-    pub(crate) fn records(&self, stage: Stage) -> bool {
+    pub(crate) fn includes_stage(&self, stage: Stage) -> bool {
         self.level > Level::None && !self.omitted[stage as usize]
     }
 

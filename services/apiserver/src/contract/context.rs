@@ -38,7 +38,7 @@ pub struct Context {
     /// The client's user agent. Its first part is the default field manager name.
     pub(crate) user_agent: String,
     /// The client's IP address.
-    pub(crate) source: Option<IpAddr>,
+    pub(crate) source_ip: Option<IpAddr>,
     /// How the request is audited.
     pub(crate) audit: AuditSettings,
     /// The request's trace context.
@@ -106,7 +106,7 @@ impl Context {
             impersonator: None,
             audit_id: Uuid::new_v4().to_string(),
             user_agent: String::new(),
-            source: None,
+            source_ip: None,
             audit: AuditSettings::default(),
             trace: Trace::default(),
             fence: None,
@@ -168,7 +168,7 @@ impl Context {
     }
 
     /// The identifying metadata of the object in the body; empty if there is none.
-    pub(crate) fn object_names(&self) -> ObjectNames {
+    pub(crate) fn object_identity(&self) -> ObjectNames {
         self.object_names.lock().clone()
     }
 
@@ -208,7 +208,7 @@ impl Context {
     }
 
     /// Adds an annotation to the request's audit event. The first value for a key wins.
-    pub(crate) fn annotate(&self, key: &str, value: impl Into<String>) {
+    pub(crate) fn add_audit_annotation(&self, key: &str, value: impl Into<String>) {
         let mut annotations = self.annotations.lock();
         if annotations.iter().all(|(k, _)| k != key) {
             annotations.push((key.to_owned(), value.into()));
@@ -216,7 +216,7 @@ impl Context {
     }
 
     /// The audit annotations so far.
-    pub(crate) fn annotations(&self) -> Vec<(String, String)> {
+    pub(crate) fn audit_annotations(&self) -> Vec<(String, String)> {
         self.annotations.lock().clone()
     }
 

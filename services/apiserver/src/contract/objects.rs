@@ -23,7 +23,7 @@ pub(crate) trait Reader: Send + Sync {
     /// decrypted late. It is cheap to read, and derived data is rebuilt when it changes.
     fn snapshot_id(&self, kind: &Kind) -> u64;
     /// Whether the cache has completed its initial sync.
-    fn synced(&self) -> bool;
+    fn has_synced(&self) -> bool;
     /// The kinds currently served.
     fn kinds(&self) -> Arc<Registry>;
 }
@@ -131,7 +131,7 @@ pub(crate) trait Documents: Send + Sync {
     fn handle(&self, request: &Request) -> Option<DocumentResponse>;
 
     /// Returns any preparation that the document needs first and that is too slow to run on the caller's thread.
-    fn preparation(&self, request: &Request) -> Option<Box<dyn FnOnce() + Send>> {
+    fn blocking_setup(&self, request: &Request) -> Option<Box<dyn FnOnce() + Send>> {
         let _ = request;
         None
     }

@@ -60,7 +60,7 @@ pub(crate) struct Stored {
     pub(crate) raw: Option<Bytes>,
     /// Whether the value is encrypted with a key other than the current write key. A KMS plugin's key can change at any
     /// time, so only a store read sets this, never the cache.
-    pub(crate) stale: bool,
+    pub(crate) has_stale_key: bool,
     /// The byte range of `metadata.managedFields` in the body, including the preceding comma. It is at the end of the
     /// metadata, and empty if there are none.
     pub(crate) managed_fields: Range<usize>,
@@ -80,7 +80,7 @@ impl Stored {
     }
 
     /// Returns part of the metadata without parsing the whole object.
-    pub(crate) fn summary(&self) -> Summary {
+    pub(crate) fn metadata_summary(&self) -> Summary {
         #[derive(Default, Deserialize)]
         struct Object {
             metadata: Summary,

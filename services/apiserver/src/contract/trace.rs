@@ -50,7 +50,7 @@ impl Trace {
     }
 
     /// Records that the span has its final parent.
-    pub(crate) fn resolve(&self, span: &Span, origin: Origin) {
+    pub(crate) fn set_span(&self, span: &Span, origin: Origin) {
         if let Some(parent) = span.trace_parent() {
             let _ = self.resolved.set((parent, origin));
         }
@@ -69,7 +69,7 @@ impl Trace {
     /// Ends the request. A span that is still deferred gets no parent.
     pub(crate) fn close(&self) {
         if let Some(span) = self.take_deferred() {
-            self.resolve(&span, Origin::Client);
+            self.set_span(&span, Origin::Client);
         }
     }
 }

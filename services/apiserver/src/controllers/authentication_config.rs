@@ -36,7 +36,8 @@ fn config_map_data(config: &Config) -> Result<Map<String, Value>, Error> {
     let mut data = Map::new();
     let mut add_file = |key: &str, path: Option<&std::path::PathBuf>| -> Result<(), Error> {
         if let Some(path) = path {
-            let text = std::fs::read_to_string(path).map_err(|source| Error::Read { path: path.clone(), source })?;
+            let text =
+                std::fs::read_to_string(path).map_err(|source| Error::ReadConfig { path: path.clone(), source })?;
             data.insert(key.to_owned(), json!(text));
         }
         Ok(())

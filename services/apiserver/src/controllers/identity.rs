@@ -60,7 +60,7 @@ impl Identity {
     /// The identity of this process.
     pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
         let hostname = trireme_service::hostname()?;
-        let name = replica_name(deps.advertise, deps.port)?;
+        let name = replica_name(deps.advertise_address, deps.port)?;
         Ok(Self {
             objects: deps.objects.clone(),
             kind: deps.kind("coordination.k8s.io", "leases")?,
@@ -68,7 +68,7 @@ impl Identity {
             name,
             hostname,
             address: (deps.config.endpoint_reconciler_type == EndpointReconciler::Lease)
-                .then(|| format!("{}:{}", deps.advertise, deps.port)),
+                .then(|| format!("{}:{}", deps.advertise_address, deps.port)),
             shutdown_requested: deps.shutdown_requested.clone(),
         })
     }

@@ -43,8 +43,10 @@ pub(crate) struct KubernetesService {
 impl KubernetesService {
     /// Creates the controller, which keeps the Service pointing to the live replicas.
     pub(crate) fn new(deps: &ControllerContext, allocator: &Allocator) -> Result<Self, Error> {
-        let range =
-            allocator.ranges().first().ok_or_else(|| Error::Flag("--service-cluster-ip-range is empty".into()))?;
+        let range = allocator
+            .ranges()
+            .first()
+            .ok_or_else(|| Error::InvalidFlag("--service-cluster-ip-range is empty".into()))?;
         Ok(Self {
             objects: deps.objects.clone(),
             services: deps.kind("", "services")?,
@@ -52,7 +54,7 @@ impl KubernetesService {
             slices: deps.kind("discovery.k8s.io", "endpointslices")?,
             leases: deps.kind("coordination.k8s.io", "leases")?,
             cluster_ip: range.nth(1),
-            advertised: (deps.advertise, deps.port),
+            advertised: (deps.advertise_address, deps.port),
             reconciles_endpoints: deps.config.endpoint_reconciler_type == EndpointReconciler::Lease,
             shutdown_requested: deps.shutdown_requested.clone(),
         })

@@ -75,7 +75,7 @@ pub(crate) struct ControllerContext {
     /// The flags.
     pub(crate) config: Arc<Config>,
     /// This replica's advertised address.
-    pub(crate) advertise: std::net::IpAddr,
+    pub(crate) advertise_address: std::net::IpAddr,
     /// The HTTPS port.
     pub(crate) port: u16,
     /// The watch cache.
@@ -106,7 +106,7 @@ where
 {
     let spawn_all = |controllers: Vec<Arc<dyn BootstrapController>>| {
         for controller in controllers {
-            let flag = health.flag(controller.health_check_name(), Scope::Live);
+            let flag = health.add_manual_check(controller.health_check_name(), Scope::Live);
             let (cache, shutdown_requested, on_success) =
                 (deps.cache.clone(), deps.shutdown_requested.clone(), on_success.clone());
             tasks.supervise(format!("bootstrap controller {}", controller.health_check_name()), move || {
@@ -188,5 +188,5 @@ async fn run_periodically(
 /// Completes when a kind has changed since the snapshot with this ID. With `None`, never completes.
 async fn changed(cache: &Cache, since: Option<(&Kind, u64)>) {
     let Some((kind, snapshot_id)) = since else { return std::future::pending().await };
-    cache.changed(&kind.storage, snapshot_id).await;
+    cache.wait_for_change(&kind.storage, snapshot_id).await;
 }

@@ -19,7 +19,7 @@ use trireme_machinery::status::Status;
 
 use super::{BootstrapController, ControllerContext};
 use crate::aggregation::{Aggregation, Server, entries};
-use crate::openapi::{Remote, Remotes, Specification};
+use crate::openapi::{RemoteApi, RemoteApis, Specification};
 
 /// The timeouts for a resource list and for a full document.
 const TIMEOUTS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
@@ -46,7 +46,7 @@ pub(crate) struct RemoteDocuments {
 struct PollState {
     /// By APIService name.
     last: HashMap<String, LastPoll>,
-    in_flight: JoinSet<(Arc<Server>, Remote)>,
+    in_flight: JoinSet<(Arc<Server>, RemoteApi)>,
     /// Whether an earlier round has run.
     has_run: bool,
 }
@@ -78,7 +78,8 @@ impl RemoteDocuments {
     /// Starts the polls that are due, up to the concurrency limit.
     fn start_due_polls(&self, state: &mut PollState) {
         let aggregation = &self.poller.aggregation;
-        let (servers, remotes, now) = (aggregation.servers(), aggregation.remotes().load_full(), Instant::now());
+        let (servers, remotes, now) =
+            (aggregation.servers(), aggregation.remote_documents().load_full(), Instant::now());
         state.last.retain(|name, _| servers.iter().any(|server| server.name == *name));
         for server in servers.iter() {
             let last = state.last.get(&server.name);
@@ -99,16 +100,16 @@ impl RemoteDocuments {
     }
 
     /// Publishes the current state, including a server's latest response.
-    fn publish(&self, remote: Option<Remote>) {
+    fn publish(&self, remote: Option<RemoteApi>) {
         let aggregation = &self.poller.aggregation;
-        let (remotes, remote) = (aggregation.remotes(), remote.map(Arc::new));
+        let (remotes, remote) = (aggregation.remote_documents(), remote.map(Arc::new));
         let previous = remotes.load_full();
         let remote_for = |server: &Arc<Server>| {
             let remote =
                 remote.as_ref().filter(|remote| remote.group == server.group && remote.version == server.version);
             remote.or_else(|| previous.get(&server.group, &server.version)).cloned()
         };
-        let updated = Remotes::new(aggregation.servers().iter().filter_map(remote_for).collect());
+        let updated = RemoteApis::new(aggregation.servers().iter().filter_map(remote_for).collect());
         if !updated.is_same(&previous) {
             remotes.store(Arc::new(updated));
         }
@@ -130,7 +131,7 @@ impl Poller {
     }
 
     /// Fetches a server's documents, falling back to the previous ones.
-    async fn fetch(&self, server: &Server, previous: Option<&Arc<Remote>>) -> Remote {
+    async fn fetch(&self, server: &Server, previous: Option<&Arc<RemoteApi>>) -> RemoteApi {
         let entry = match &server.discovery {
             Some(list) => Ok(json!({"resources": entries::from_resource_list(list)})),
             None if server.available => self.fetch_resources(server).await,
@@ -144,7 +145,7 @@ impl Poller {
             );
         }
         let is_current = entry.is_ok();
-        let mut remote = Remote {
+        let mut remote = RemoteApi {
             group: server.group.clone(),
             version: server.version.clone(),
             group_priority: server.group_priority,
@@ -185,7 +186,7 @@ impl Poller {
     }
 
     /// Fetches the URL of a server's OpenAPI v3 document.
-    async fn fetch_openapi_v3_url(&self, server: &Server, remote: &mut Remote) {
+    async fn fetch_openapi_v3_url(&self, server: &Server, remote: &mut RemoteApi) {
         if let Ok(index) = self.get(server, "/openapi/v3", &[(ACCEPT, "application/json")], TIMEOUTS[0]).await
             && !index.status().is_server_error()
         {
@@ -197,7 +198,7 @@ impl Poller {
     }
 
     /// Fetches a server's OpenAPI v2 document.
-    async fn fetch_openapi_v2(&self, server: &Server, remote: &mut Remote) {
+    async fn fetch_openapi_v2(&self, server: &Server, remote: &mut RemoteApi) {
         let headers = [(ACCEPT, "application/json"), (IF_NONE_MATCH, remote.etag.as_str())];
         let headers = if remote.etag.is_empty() { &headers[..1] } else { &headers[..] };
         let Ok(response) = self.get(server, "/openapi/v2", headers, TIMEOUTS[1]).await else { return };
@@ -294,7 +295,7 @@ mod tests {
         let aggregation = Aggregation::new(reader.clone(), Registry::builtin(), &config).unwrap();
         let controller = RemoteDocuments::with_aggregation(aggregation.clone());
         let priority =
-            |group: &str| aggregation.remotes().load().get(group, "v1").map(|remote| remote.version_priority);
+            |group: &str| aggregation.remote_documents().load().get(group, "v1").map(|remote| remote.version_priority);
         controller.run().await.unwrap();
         assert_eq!(priority("gone.example.com"), Some(1));
 

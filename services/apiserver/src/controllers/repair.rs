@@ -85,11 +85,11 @@ impl BootstrapController for Repair {
 
     async fn run(&self) -> Result<(), Status> {
         let reader = self.objects.reader();
-        if !reader.synced() {
+        if !reader.has_synced() {
             // Every record would appear to be orphaned.
             return Err(Status::service_unavailable("the watch cache has not synced yet"));
         }
-        let reservations = self.allocator.reservations();
+        let reservations = self.allocator.reservation_kind();
         let (addresses, ports) = (reader.list(&self.addresses, None), reader.list(reservations, None));
         let (mut expected_addresses, mut expected_ports) = (BTreeMap::new(), BTreeMap::new());
         for service in reader.list(&self.services, None) {

@@ -16,7 +16,7 @@ use trireme_machinery::{meta, tree};
 use super::ensure::{ensure_all, merge_map, remove};
 use super::{BootstrapController, ControllerContext};
 use crate::auth::policy;
-use crate::auth::rbac::{GROUP, PolicyRule, covers};
+use crate::auth::rbac::{GROUP, PolicyRule, check_covers};
 use crate::contract::{Context, Objects};
 use crate::error::Error;
 
@@ -115,7 +115,7 @@ fn reconcile_role(desired: &Value, role: &mut Value) {
     }
     let mut current = rules(role);
     let missing: Vec<PolicyRule> =
-        rules(desired).into_iter().filter(|rule| covers(&current, std::slice::from_ref(rule)).is_err()).collect();
+        rules(desired).into_iter().filter(|rule| check_covers(&current, std::slice::from_ref(rule)).is_err()).collect();
     if !missing.is_empty() {
         current.extend(missing);
         role["rules"] = json!(current);

@@ -24,7 +24,7 @@ pub(crate) fn uses_webhook(kind: &Kind) -> bool {
 
 /// Converts an object from the storage version to the version of `to`, where that needs no webhook.
 #[must_use]
-pub(crate) fn downgrade(to: &Kind, object: Value) -> Value {
+pub(crate) fn from_storage_version(to: &Kind, object: Value) -> Value {
     let mut object = to.hooks.downgrade(object);
     meta::set_gvk(&mut object, &to.gvk());
     if to.custom.is_some() { prune(to, object) } else { object }
@@ -60,7 +60,7 @@ impl Converter {
             return Ok(object);
         }
         if !uses_webhook(to) {
-            return Ok(downgrade(to, from.hooks.upgrade(object)));
+            return Ok(from_storage_version(to, from.hooks.upgrade(object)));
         }
         let mut converted = self.convert_with_webhook(to, vec![object]).await?;
         converted.pop().ok_or_else(|| Status::internal("conversion returned no object"))

@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 use trireme_kinds::{Kind, Registry};
 
 use super::groups;
-use crate::openapi::Remotes;
+use crate::openapi::RemoteApis;
 
 /// The list for `/api` (`core`) or `/apis`.
-pub(super) fn list(registry: &Registry, remotes: &Remotes, core: bool) -> Value {
+pub(super) fn list(registry: &Registry, remotes: &RemoteApis, core: bool) -> Value {
     let entry = |group: &str, version: &String| match remotes.get(group, version) {
         Some(remote) => remote.discovery_entry(),
         None => version_entry(registry, group, version),

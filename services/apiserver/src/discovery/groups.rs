@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use trireme_kinds::Registry;
 
 use crate::aggregation::priorities;
-use crate::openapi::Remotes;
+use crate::openapi::RemoteApis;
 
 /// A group that is served.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub(super) struct Group {
 }
 
 /// The groups of a registry and of aggregated servers.
-pub(super) fn served(registry: &Registry, remotes: &Remotes) -> Vec<Group> {
+pub(super) fn served(registry: &Registry, remotes: &RemoteApis) -> Vec<Group> {
     let mut versions: Vec<(&str, &str, (i64, i64))> = Vec::new();
     for remote in remotes.iter() {
         versions.push((&remote.group, &remote.version, (remote.group_priority, remote.version_priority)));

@@ -8,18 +8,18 @@ use trireme_kinds::Registry;
 use super::Discovery;
 use crate::cache::Cache;
 use crate::contract::{DocumentResponse, Documents, Request};
-use crate::openapi::Remotes;
+use crate::openapi::RemoteApis;
 
 /// Rebuilds the documents whenever CRDs change the kinds, or an aggregated server's discovery changes.
 pub(crate) struct DiscoveryCache {
     cache: Cache,
-    remotes: Arc<ArcSwap<Remotes>>,
+    remotes: Arc<ArcSwap<RemoteApis>>,
     address: String,
     snapshot: ArcSwap<Snapshot>,
 }
 
 struct Snapshot {
-    inputs: (Arc<Registry>, Arc<Remotes>),
+    inputs: (Arc<Registry>, Arc<RemoteApis>),
     documents: Discovery,
 }
 
@@ -28,7 +28,7 @@ struct Snapshot {
 impl DiscoveryCache {
     /// Serves the documents for the kinds in `cache` and for aggregated servers. `address` is as in [`Discovery::new`].
     #[must_use]
-    pub(crate) fn new(cache: Cache, remotes: Arc<ArcSwap<Remotes>>, address: &str) -> Self {
+    pub(crate) fn new(cache: Cache, remotes: Arc<ArcSwap<RemoteApis>>, address: &str) -> Self {
         let snapshot = ArcSwap::from_pointee(Snapshot::new(cache.kinds(), remotes.load_full(), address));
         Self { cache, remotes, address: address.to_owned(), snapshot }
     }
@@ -48,7 +48,7 @@ impl Documents for DiscoveryCache {
 // === impl Snapshot ===
 
 impl Snapshot {
-    fn new(kinds: Arc<Registry>, remotes: Arc<Remotes>, address: &str) -> Self {
+    fn new(kinds: Arc<Registry>, remotes: Arc<RemoteApis>, address: &str) -> Self {
         Self { documents: Discovery::new(&kinds, &remotes, address), inputs: (kinds, remotes) }
     }
 }

@@ -5,7 +5,7 @@ use trireme_kinds::{Kind, Registry};
 
 use super::groups::{self, Group};
 use super::storage_version_hash;
-use crate::openapi::Remotes;
+use crate::openapi::RemoteApis;
 
 /// `/api`.
 pub(super) fn versions(address: &str) -> Value {
@@ -17,7 +17,7 @@ pub(super) fn versions(address: &str) -> Value {
 }
 
 /// `/apis`.
-pub(super) fn groups(registry: &Registry, remotes: &Remotes) -> Value {
+pub(super) fn groups(registry: &Registry, remotes: &RemoteApis) -> Value {
     let groups: Vec<Value> =
         groups::served(registry, remotes).iter().filter(|g| !g.name.is_empty()).map(|g| group(g, false)).collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})

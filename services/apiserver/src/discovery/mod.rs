@@ -24,7 +24,7 @@ pub(crate) use paths::all as paths;
 pub(crate) use version::version;
 
 use crate::contract::{Body, DocumentResponse, RawResponse, Request};
-use crate::openapi::Remotes;
+use crate::openapi::RemoteApis;
 use crate::rest;
 use crate::rest::accept::{self, Encoding, Format};
 
@@ -72,7 +72,7 @@ impl Discovery {
     /// Builds the documents for `registry` and for aggregated servers. `address` is the server address advertised for
     /// the client CIDR `0.0.0.0/0`.
     #[must_use]
-    pub(crate) fn new(registry: &Registry, remotes: &Remotes, address: &str) -> Self {
+    pub(crate) fn new(registry: &Registry, remotes: &RemoteApis, address: &str) -> Self {
         let mut documents = HashMap::new();
         let mut put = |path: String, value: &Value| _ = documents.insert(path, Document::new(value));
         put("/api".into(), &legacy::versions(address));

@@ -4,7 +4,7 @@ use trireme_kinds::Registry;
 use trireme_machinery::gvk;
 
 use super::groups;
-use crate::openapi::Remotes;
+use crate::openapi::RemoteApis;
 
 const API_PATHS: [&str; 5] = ["/.well-known/openid-configuration", "/api", "/api/v1", "/apis", "/apis/"];
 const OTHER_PATHS: [&str; 8] = [
@@ -55,7 +55,7 @@ const POST_START_HOOKS: [&str; 30] = [
 
 /// All paths, sorted.
 #[must_use]
-pub(crate) fn all(registry: &Registry, remotes: &Remotes) -> Vec<String> {
+pub(crate) fn all(registry: &Registry, remotes: &RemoteApis) -> Vec<String> {
     let mut paths: Vec<String> = API_PATHS.iter().chain(&OTHER_PATHS).map(ToString::to_string).collect();
     for group in groups::served(registry, remotes).iter().filter(|group| !group.name.is_empty()) {
         paths.push(format!("/apis/{}", group.name));

@@ -23,7 +23,7 @@ fn documents_match_upstream() {
         Some(serde_json::from_slice(&text).unwrap())
     };
     let registry = Registry::builtin();
-    let remotes = Remotes::default();
+    let remotes = RemoteApis::default();
     let discovery = Discovery::new(registry, &remotes, "192.0.2.2:26443");
     let mut compared = 0;
     let mut differences = Vec::new();
@@ -50,7 +50,7 @@ fn documents_match_upstream() {
 
 #[test]
 fn accept_header_selects_the_format() {
-    let discovery = Discovery::new(Registry::builtin(), &Remotes::default(), "192.0.2.2:26443");
+    let discovery = Discovery::new(Registry::builtin(), &RemoteApis::default(), "192.0.2.2:26443");
     let send = |path: &str, accept: &str| {
         let mut request = Request { accept: accept.to_owned(), ..Request::default() };
         request.info.path = path.to_owned();

@@ -95,7 +95,7 @@ impl Controller {
                         if self.status_stale || self.levels.has_quiescing() {
                             self.apply_objects(clients, &kinds).await;
                         } else {
-                            self.levels.adjust();
+                            self.levels.reallocate_seats();
                         }
                         continue;
                     }
@@ -163,9 +163,9 @@ impl Controller {
             ids: Arc::new(FlowIds { schema: object.uid, level: level.object.uid.clone() }),
             name: object.name,
             rules: object.spec.rules,
-            method: object.spec.distinguisher_method,
+            distinguisher_method: object.spec.distinguisher_method,
             exempt: level.object.spec.is_exempt(),
-            max_seats: level.object.spec.max_seats(level.nominal),
+            max_seats: level.object.spec.max_seats(level.nominal_seats),
             level: level.level.clone(),
             hasher: self.hasher.clone(),
         }))
@@ -230,7 +230,7 @@ mod tests {
         assert_eq!(schema(&["system:authenticated"]).name, "catch-all");
         // A user without any group matches too.
         assert_eq!(schema(&[]).name, "catch-all");
-        assert_eq!(controller.levels.get("catch-all").unwrap().nominal, 600);
+        assert_eq!(controller.levels.get("catch-all").unwrap().nominal_seats, 600);
         assert!(!control.is_configured());
     }
 

@@ -23,7 +23,7 @@ pub(super) struct LevelSeats {
     /// Whether the object still exists. If not, the level remains until its last request finishes.
     exists: bool,
     /// The nominal seats, from its shares.
-    pub(super) nominal: usize,
+    pub(super) nominal_seats: usize,
     /// The level's seats when it lends the maximum, and when it borrows the maximum.
     min_seats: usize,
     max_seats: usize,
@@ -69,13 +69,13 @@ impl Levels {
             let fraction = if total_shares > 0.0 { shares(entry) / total_shares } else { 0.0 };
             entry.set_share(self.seats, fraction);
         }
-        self.adjust();
+        self.reallocate_seats();
     }
 
     /// Reallocates seats from idle levels to those that can use them.
-    pub(super) fn adjust(&mut self) {
+    pub(super) fn reallocate_seats(&mut self) {
         self.levels.values_mut().for_each(|entry| entry.demand.add(entry.level.take_demand()));
-        let total_seats: usize = self.levels.values().map(|entry| entry.nominal).sum();
+        let total_seats: usize = self.levels.values().map(|entry| entry.nominal_seats).sum();
         let (exempt, limited): (Vec<_>, Vec<_>) =
             self.levels.values_mut().partition(|entry| entry.object.spec.is_exempt());
         let mut remaining = total_seats as f64;
@@ -95,7 +95,7 @@ impl Levels {
             let seats = match &allocation {
                 Some((seats, _)) => seats[index].round(),
                 // The bounds cannot be satisfied, so keep the current seats.
-                None if remaining > needed => entry.current.unwrap_or(entry.nominal) as f64,
+                None if remaining > needed => entry.current.unwrap_or(entry.nominal_seats) as f64,
                 None if remaining > min_seats => {
                     level_min
                         + ((bounds.min_seats - level_min) * (remaining - min_seats) / (needed - min_seats)).round()
@@ -115,7 +115,7 @@ impl LevelSeats {
             level: Level::new(&object.name, object.spec.queuing_policy(), 0),
             object,
             exists: true,
-            nominal: 0,
+            nominal_seats: 0,
             min_seats: 0,
             max_seats: 0,
             current: None,
@@ -126,20 +126,20 @@ impl LevelSeats {
     /// Computes the seats for a fraction of the server's total.
     fn set_share(&mut self, server_seats: usize, fraction: f64) {
         let shares = self.object.spec.shares();
-        self.nominal = (server_seats as f64 * fraction).ceil() as usize;
-        let percent = |percent: u32| (self.nominal as f64 * f64::from(percent) / 100.0).round() as usize;
-        let lendable = percent(shares.lendable_percent).min(self.nominal);
-        self.min_seats = self.nominal - lendable;
-        self.max_seats = self.nominal + shares.borrowing_limit_percent.map_or(server_seats, percent);
-        self.current.get_or_insert(self.nominal - lendable / 2);
-        self.set_gauge("nominal_limit_seats", self.nominal as f64);
+        self.nominal_seats = (server_seats as f64 * fraction).ceil() as usize;
+        let percent = |percent: u32| (self.nominal_seats as f64 * f64::from(percent) / 100.0).round() as usize;
+        let lendable = percent(shares.lendable_percent).min(self.nominal_seats);
+        self.min_seats = self.nominal_seats - lendable;
+        self.max_seats = self.nominal_seats + shares.borrowing_limit_percent.map_or(server_seats, percent);
+        self.current.get_or_insert(self.nominal_seats - lendable / 2);
+        self.set_gauge("nominal_limit_seats", self.nominal_seats as f64);
         self.set_gauge("lower_limit_seats", self.min_seats as f64);
         self.set_gauge("upper_limit_seats", self.max_seats as f64);
     }
 
     /// A level keeps its recent demand, up to its nominal seats.
     fn bounds(&self) -> Bounds {
-        let min_seats = self.min_seats.max(self.nominal.min(self.demand.max_seats)) as f64;
+        let min_seats = self.min_seats.max(self.nominal_seats.min(self.demand.max_seats)) as f64;
         Bounds { min_seats, max_seats: self.max_seats as f64, target: min_seats.max(self.demand.smoothed) }
     }
 
@@ -193,7 +193,7 @@ mod tests {
             let mut levels = Levels::new(24);
             let [a, b] = limits.map(|(lendable, borrowing)| queuing(lendable, borrowing));
             levels.set(vec![level("a", &a), level("b", &b)]);
-            assert_eq!(levels.levels.values().map(|entry| entry.nominal).collect::<Vec<_>>(), [12, 12]);
+            assert_eq!(levels.levels.values().map(|entry| entry.nominal_seats).collect::<Vec<_>>(), [12, 12]);
             // Requests without a seat wait, which counts as demand too.
             let mut waiting = Vec::new();
             for (name, requests) in [("a", 24), ("b", 6)] {
@@ -211,9 +211,9 @@ mod tests {
             }
             tokio::task::yield_now().await;
             advance(Duration::from_secs(10)).await;
-            levels.adjust();
+            levels.reallocate_seats();
             advance(Duration::from_secs(10)).await;
-            levels.adjust();
+            levels.reallocate_seats();
             let current: Vec<_> = levels.levels.values().filter_map(|entry| entry.current).collect();
             assert_eq!(current, [16, 8], "{limits:?}");
             waiting.into_iter().for_each(|task| task.abort());
@@ -232,6 +232,6 @@ mod tests {
         busy.release_seat(seat);
         levels.set(vec![level("b", &queuing(0, 0))]);
         assert!(levels.get("a").is_none() && !levels.has_quiescing());
-        assert_eq!(levels.levels["b"].nominal, 24);
+        assert_eq!(levels.levels["b"].nominal_seats, 24);
     }
 }

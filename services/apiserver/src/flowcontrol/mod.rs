@@ -100,7 +100,7 @@ impl FlowControl {
             request,
             schema.max_seats,
             || storage_stats(cache, &request.info),
-            || self.inner.watches.affected(&request.info),
+            || self.inner.watches.interested_watch_count(&request.info),
         );
         Some(Flow { schema, cost, deadline })
     }

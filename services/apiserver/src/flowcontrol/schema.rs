@@ -23,7 +23,7 @@ pub(crate) struct Schema {
     pub(crate) ids: Arc<FlowIds>,
     pub(super) name: String,
     pub(super) rules: Vec<Rule>,
-    pub(super) method: Option<DistinguisherMethod>,
+    pub(super) distinguisher_method: Option<DistinguisherMethod>,
     pub(super) exempt: bool,
     /// The maximum seats per request; `None` if the level sets no limit.
     pub(super) max_seats: Option<usize>,
@@ -75,7 +75,7 @@ impl Schema {
         cost: Cost,
         deadline: Instant,
     ) -> Result<Seats, i32> {
-        let flow = match self.method {
+        let flow = match self.distinguisher_method {
             None => "",
             Some(DistinguisherMethod::ByUser) => &user.name,
             Some(DistinguisherMethod::ByNamespace) => &info.namespace,

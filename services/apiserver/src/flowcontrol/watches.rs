@@ -39,7 +39,7 @@ impl WatchTracker {
     }
 
     /// How many watches a write may notify: cluster-wide ones, and those of its namespace and its object.
-    pub(super) fn affected(&self, info: &RequestInfo) -> usize {
+    pub(super) fn interested_watch_count(&self, info: &RequestInfo) -> usize {
         let mut hashes = [Some(self.hash(info, "", "")), None, None];
         if !info.namespace.is_empty() {
             hashes[1] = Some(self.hash(info, &info.namespace, ""));
@@ -98,7 +98,7 @@ mod tests {
         ];
         assert!(guards.iter().all(Option::is_some));
         assert!(register("/api/v1/pods", "spec.nodeName=n").is_none());
-        let affected = |method, path| watches.affected(&RequestInfo::parse(method, path, false, None));
+        let affected = |method, path| watches.interested_watch_count(&RequestInfo::parse(method, path, false, None));
         for (method, path, expected) in [
             ("POST", "/api/v1/namespaces/foo/pods", 2),
             ("PUT", "/api/v1/namespaces/foo/pods/mypod", 3),

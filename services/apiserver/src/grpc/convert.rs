@@ -41,7 +41,7 @@ impl Caller {
                 protocols: Vec::new(),
                 headers: headers
                     .iter()
-                    .filter(|(name, _)| engine.reads_header(name.as_str()))
+                    .filter(|(name, _)| engine.is_auth_header(name.as_str()))
                     .map(|(name, value)| {
                         (name.as_str().to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned())
                     })
@@ -59,7 +59,7 @@ impl Caller {
     }
 
     /// Builds the pipeline's request from a gRPC message.
-    pub(super) fn request(&self, message: api::Request) -> Result<Request, Status> {
+    pub(super) fn build_request(&self, message: api::Request) -> Result<Request, Status> {
         // A REST path cannot contain such a segment. With it, the store key would address a different object from the
         // one that is authorized and admitted.
         if let Some(part) = [&message.namespace, &message.name].into_iter().find(|part| part.contains('/')) {

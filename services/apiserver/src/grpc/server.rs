@@ -180,7 +180,7 @@ impl Resources for Service {
 
 impl Service {
     async fn serve(&self, caller: &Caller, message: api::Request) -> Result<Completion, tonic::Status> {
-        let request = caller.request(message).map_err(|rejection| convert::grpc_status(&rejection))?;
+        let request = caller.build_request(message).map_err(|rejection| convert::grpc_status(&rejection))?;
         let result = AssertUnwindSafe(self.engine.serve(&request)).catch_unwind().await;
         // The panic's own message is in the log.
         result.map_err(|_| convert::grpc_status(&Status::internal(PANIC_MESSAGE)))

@@ -102,7 +102,7 @@ async fn run_selection(
 ) {
     selection.verb = "watch".to_owned();
     let metadata_only = selection.metadata_only;
-    let request = match caller.request(selection) {
+    let request = match caller.build_request(selection) {
         Ok(request) => request,
         Err(rejection) => return reject(&out, id, &rejection).await,
     };

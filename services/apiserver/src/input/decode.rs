@@ -33,7 +33,7 @@ pub(crate) fn decode_object(
     let parsed = parse(kind, request)?;
     check_type(kind, &parsed.value, &request.body)?;
     let Parsed { mut value, duplicates, too_deep } = parsed;
-    limits::check(&value, None)?;
+    limits::validate_size(&value, None)?;
     if request.info.verb == "update" {
         preserve_managed_fields_reset(kind, &mut value);
     }
@@ -42,7 +42,7 @@ pub(crate) fn decode_object(
     if too_deep && is_truncated(&value) {
         return Err(codec::unrecognized(&kind.kind, &Error::Json(TOO_DEEP.to_owned()), &request.body));
     }
-    let strict_errors = match format(&request.content_type) {
+    let strict_errors = match body_format(&request.content_type) {
         Ok(Format::Json) => text::sort_errors(&request.body, duplicates, unknown),
         // For YAML, all duplicates are reported first, followed by the unknown fields of the converted JSON in sorted
         // order.
@@ -83,7 +83,7 @@ pub(crate) fn apply_defaults(context: &Context, kind: &Kind, value: &mut Value, 
 pub(crate) const TOO_DEEP: &str = "invalid character '{' exceeded max depth";
 
 /// 400: the object would be nested too deeply to store.
-pub(crate) fn too_deep() -> Status {
+pub(crate) fn too_deep_error() -> Status {
     Status::bad_request(format!("the object exceeded max depth of {}", codec::MAX_RETAINED_DEPTH))
 }
 
@@ -100,8 +100,12 @@ pub(crate) fn decode(kind: &Kind, value: Value, strictness: Strictness) -> Resul
 }
 
 /// Like [`decode`], for the result of a strategic merge patch or an apply.
-pub(crate) fn restore(kind: &Kind, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
-    Ok(with_type_meta(kind, kind.restore(value, strictness)?))
+pub(crate) fn decode_patched(
+    kind: &Kind,
+    value: Value,
+    strictness: Strictness,
+) -> Result<(Value, Vec<String>), Status> {
+    Ok(with_type_meta(kind, kind.decode_merged(value, strictness)?))
 }
 
 fn with_type_meta(kind: &Kind, (mut value, unknown): (Value, Vec<String>)) -> (Value, Vec<String>) {
@@ -133,11 +137,12 @@ pub(crate) fn parse(kind: &Kind, request: &Request) -> Result<Parsed, Status> {
         value["kind"] = Value::String(envelope.kind);
         return Ok(Parsed { value, duplicates: Vec::new(), too_deep: false });
     }
-    codec::parse(format(&request.content_type)?, body).map_err(|error| codec::unrecognized(&kind.kind, &error, body))
+    codec::parse(body_format(&request.content_type)?, body)
+        .map_err(|error| codec::unrecognized(&kind.kind, &error, body))
 }
 
 /// The text format of a body by its media type.
-pub(crate) fn format(content_type: &str) -> Result<Format, Status> {
+pub(crate) fn body_format(content_type: &str) -> Result<Format, Status> {
     match media_type(content_type) {
         "" | "application/json" => Ok(Format::Json),
         "application/yaml" => Ok(Format::Yaml),

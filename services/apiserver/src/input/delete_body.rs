@@ -8,7 +8,7 @@ use trireme_machinery::schema::decode::{Strictness, normalise};
 use trireme_machinery::status::Status;
 use trireme_machinery::{Error, go};
 
-use super::decode::{PROTOBUF, format};
+use super::decode::{PROTOBUF, body_format};
 use super::options::media_type;
 use crate::contract::Request;
 
@@ -47,7 +47,7 @@ pub(crate) fn read(request: &Request) -> Result<Option<Value>, Status> {
         check_type(&envelope.api_version, &envelope.kind, body)?;
         return protobuf::decode(schema, ty, envelope.raw).map(Some).map_err(bad_request);
     }
-    let value = codec::parse(format(&request.content_type)?, body).map_err(bad_request)?.value;
+    let value = codec::parse(body_format(&request.content_type)?, body).map_err(bad_request)?.value;
     let (api_version, kind) = codec::version_kind(&value).map_err(bad_request)?;
     check_type(api_version, kind, body)?;
     let (options, _) =

@@ -7,7 +7,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::tree;
 
 use super::delete_body;
-use super::options::{bool_param, check_dry_run, check_errors, int_param};
+use super::options::{bool_param, check_dry_run, int_param, reject_invalid_options};
 use crate::contract::Request;
 
 /// The option that deletes an unreadable object.
@@ -64,14 +64,17 @@ impl DeleteOptions {
         let options = Self::from_value(&delete_body::read(request)?.map_or_else(|| query_object(request), Ok)?)?;
         if options.is_unsafe && request.info.verb == "deletecollection" {
             let reason = "is not allowed with DELETECOLLECTION, try again after removing the option";
-            check_errors("DeleteOptions", vec![field::invalid(&Path::new(UNSAFE_DELETE_OPTION), &true, reason)])?;
+            reject_invalid_options(
+                "DeleteOptions",
+                vec![field::invalid(&Path::new(UNSAFE_DELETE_OPTION), &true, reason)],
+            )?;
         }
         Ok(options)
     }
 
     /// Parses and validates a DeleteOptions object.
     pub(crate) fn from_value(options: &Value) -> Result<Self, Status> {
-        check_errors("DeleteOptions", validate(options))?;
+        reject_invalid_options("DeleteOptions", validate(options))?;
         let precondition = |name: &str| options["preconditions"][name].as_str().map(str::to_owned);
         Ok(Self {
             dry_run: !tree::list(options, &["dryRun"]).is_empty(),

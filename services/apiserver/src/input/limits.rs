@@ -26,7 +26,7 @@ pub(crate) fn reaches_depth(value: &Value, depth: usize) -> bool {
 
 /// Returns 413 for an object that exceeds the limits. An object that already does (`old`) may continue to, so that its
 /// finalizers can be removed.
-pub(crate) fn check(new: &Value, old: Option<&Value>) -> Result<(), Status> {
+pub(crate) fn validate_size(new: &Value, old: Option<&Value>) -> Result<(), Status> {
     let check_limit = |unit: &str, max: usize, measure: fn(&Value) -> usize| {
         let size = measure(new);
         if size <= max || old.is_some_and(|old| size <= measure(old)) {

@@ -31,7 +31,7 @@ pub(crate) struct ListOptions {
     /// The unparsed shard selector; empty selects all shards.
     pub(crate) shard_selector: String,
     /// Whether the client allows bookmarks.
-    pub(crate) bookmarks: bool,
+    pub(crate) allow_watch_bookmarks: bool,
     /// The revision: unset, 0 (any), or a specific one.
     pub(crate) revision: Option<u64>,
     /// How the revision is matched.
@@ -43,7 +43,7 @@ pub(crate) struct ListOptions {
     /// The continue token.
     pub(crate) continue_token: String,
     /// Whether a watch starts with the existing objects.
-    pub(crate) initial_events: Option<bool>,
+    pub(crate) send_initial_events: Option<bool>,
 }
 
 /// The options of a create, update or patch.
@@ -92,12 +92,12 @@ impl ListOptions {
         } else {
             check_list(&version, &revision_match, &token, initial_events)
         };
-        check_errors("ListOptions", errors)?;
+        reject_invalid_options("ListOptions", errors)?;
         Ok(Self {
             label_selector: param("labelSelector"),
             field_selector: param("fieldSelector"),
             shard_selector: param("shardSelector"),
-            bookmarks: bool_param(request, "allowWatchBookmarks").unwrap_or(false),
+            allow_watch_bookmarks: bool_param(request, "allowWatchBookmarks").unwrap_or(false),
             revision: if watch { parse_revision(&version) } else { parse_list_revision(&version) }?,
             revision_match: match revision_match.as_str() {
                 "Exact" => Some(RevisionMatch::Exact),
@@ -107,7 +107,7 @@ impl ListOptions {
             timeout: timeout.and_then(|seconds| u64::try_from(seconds).ok()).map(Duration::from_secs),
             limit: usize::try_from(limit).unwrap_or(0),
             continue_token: token,
-            initial_events,
+            send_initial_events: initial_events,
         })
     }
 }
@@ -177,7 +177,7 @@ impl WriteOptions {
                 errors.push(field::forbidden(&Path::new("force"), "may not be specified for non-apply patch"));
             }
         }
-        errors.extend(trireme_kinds::metadata::field_manager(manager, &Path::new("fieldManager")));
+        errors.extend(trireme_kinds::metadata::validate_field_manager(manager, &Path::new("fieldManager")));
         errors.extend(check_dry_run(request.params("dryRun")));
         let validation = match request.param("fieldValidation").unwrap_or_default() {
             "" | "Warn" => FieldValidation::Warn,
@@ -189,7 +189,7 @@ impl WriteOptions {
                 FieldValidation::Warn
             }
         };
-        check_errors(kind, errors)?;
+        reject_invalid_options(kind, errors)?;
         Ok(Self {
             dry_run: request.params("dryRun").any(|value| value == "All"),
             field_manager: manager.to_owned(),
@@ -237,7 +237,7 @@ pub(super) fn check_dry_run<'a>(values: impl Iterator<Item = &'a str>) -> ErrorL
     vec![field::not_supported(&Path::new("dryRun"), &values, ["All"])]
 }
 
-pub(super) fn check_errors(kind: &str, errors: ErrorList) -> Result<(), Status> {
+pub(super) fn reject_invalid_options(kind: &str, errors: ErrorList) -> Result<(), Status> {
     if errors.is_empty() {
         return Ok(());
     }

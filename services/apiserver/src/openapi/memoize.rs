@@ -11,13 +11,13 @@ use trireme_machinery::gvk::GroupVersionResource;
 use crate::cache::CacheReader;
 use crate::contract::{Reader as _, Stored};
 use crate::error::Error;
-use crate::openapi::Remotes;
+use crate::openapi::RemoteApis;
 
 /// The inputs of the documents: the served kinds, the CustomResourceDefinitions, and the aggregated API servers.
 pub(super) struct Sources {
     reader: CacheReader,
     definitions: Arc<Kind>,
-    remotes: Arc<ArcSwap<Remotes>>,
+    remotes: Arc<ArcSwap<RemoteApis>>,
 }
 
 /// A snapshot of the sources.
@@ -26,7 +26,7 @@ pub(super) struct Snapshot {
     pub(super) kinds: Arc<Registry>,
     /// The snapshot ID of the definitions. Their kinds may become visible before they do.
     definitions_id: u64,
-    pub(super) remotes: Arc<Remotes>,
+    pub(super) remotes: Arc<RemoteApis>,
 }
 
 /// A custom resource and the definition that holds its schema.
@@ -50,7 +50,7 @@ pub(super) struct Entry<T> {
 // === impl Sources ===
 
 impl Sources {
-    pub(super) fn new(reader: CacheReader, remotes: Arc<ArcSwap<Remotes>>) -> Result<Self, Error> {
+    pub(super) fn new(reader: CacheReader, remotes: Arc<ArcSwap<RemoteApis>>) -> Result<Self, Error> {
         let definitions = Registry::builtin().by_resource("apiextensions.k8s.io", "v1", "customresourcedefinitions");
         let definitions = definitions.ok_or_else(|| Error::MissingKind("customresourcedefinitions".into()))?;
         Ok(Self { reader, definitions, remotes })

@@ -34,7 +34,7 @@ use crate::error::Error;
 use crate::input::options::media_type;
 use compressed::CompressedDocument;
 use memoize::{Entry, Memoized, Sources};
-pub(crate) use remotes::{Remote, Remotes};
+pub(crate) use remotes::{RemoteApi, RemoteApis};
 use schemas::Dialect;
 pub(crate) use specification::Specification;
 use v2::{Format, V2Document};
@@ -71,7 +71,7 @@ struct Info {
 
 impl OpenApi {
     /// Serves the documents of the kinds that `reader` sees and of aggregated API servers.
-    pub(crate) fn new(reader: CacheReader, remotes: Arc<ArcSwap<Remotes>>) -> Result<Self, Error> {
+    pub(crate) fn new(reader: CacheReader, remotes: Arc<ArcSwap<RemoteApis>>) -> Result<Self, Error> {
         let sources = Sources::new(reader, remotes)?;
         let inner =
             Inner { sources, v3: Memoized::default(), json: Memoized::default(), protobuf: Memoized::default() };
@@ -159,7 +159,7 @@ fn respond(compressed: &CompressedDocument, request: &Request, immutable: bool) 
 }
 
 impl Documents for OpenApi {
-    fn preparation(&self, request: &Request) -> Option<Box<dyn FnOnce() + Send>> {
+    fn blocking_setup(&self, request: &Request) -> Option<Box<dyn FnOnce() + Send>> {
         let (this, sources) = (self.clone(), &self.inner.sources);
         match request.info.path.as_str() {
             "/openapi/v2" => {
@@ -228,7 +228,7 @@ fn document_response(code: u16, content_type: &str, body: Body, etag: String, im
     DocumentResponse::Raw(RawResponse { code, content_type: content_type.into(), headers, body })
 }
 
-fn bearer_token() -> Value {
+fn bearer_security_scheme() -> Value {
     json!({"BearerToken": {
         "type": "apiKey", "description": "Bearer Token authentication", "name": "authorization", "in": "header",
     }})

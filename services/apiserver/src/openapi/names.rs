@@ -28,7 +28,7 @@ pub(super) fn pascal_case_group(group: &str) -> String {
 }
 
 /// The group and version as used in operation IDs: `RbacAuthorizationV1`.
-pub(super) fn operation_part(group: &str, version: &str) -> String {
+pub(super) fn operation_id_group_version(group: &str, version: &str) -> String {
     pascal_case_group(group) + &capitalize(version)
 }
 
@@ -38,7 +38,7 @@ pub(super) fn tag(group: &str, version: &str) -> String {
 }
 
 /// A subresource or a method as used in operation IDs: `Ephemeralcontainers`.
-pub(super) fn subresource_part(name: &str) -> String {
+pub(super) fn operation_id_suffix(name: &str) -> String {
     capitalize(name)
 }
 
@@ -57,9 +57,9 @@ mod tests {
 
     #[test]
     fn names_match_upstream() {
-        assert_eq!(operation_part("rbac.authorization.k8s.io", "v1"), "RbacAuthorizationV1");
-        assert_eq!(operation_part("", "v1"), "CoreV1");
-        assert_eq!(operation_part("flowcontrol.apiserver.k8s.io", "v1"), "FlowcontrolApiserverV1");
+        assert_eq!(operation_id_group_version("rbac.authorization.k8s.io", "v1"), "RbacAuthorizationV1");
+        assert_eq!(operation_id_group_version("", "v1"), "CoreV1");
+        assert_eq!(operation_id_group_version("flowcontrol.apiserver.k8s.io", "v1"), "FlowcontrolApiserverV1");
         assert_eq!(tag("apps", "v1"), "apps_v1");
         assert_eq!(
             ["Pod", "Event", "Endpoints", "Ingress"].map(with_article),

@@ -62,7 +62,7 @@ const CUSTOM: MediaTypes = MediaTypes {
 /// Adds all paths of the built-in kinds of a group and version.
 pub(super) fn add(registry: &Registry, group: &str, version: &str, schemas: &mut Schemas<'_>, paths: &mut EncodedMap) {
     let mut builder = PathBuilder::new(schemas, group, version, &BUILTIN);
-    let id = format!("get{}APIResources", names::operation_part(group, version));
+    let id = format!("get{}APIResources", names::operation_id_group_version(group, version));
     let get = Operation {
         gvk: None,
         consumes: MEDIA_TYPES,
@@ -193,7 +193,7 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
     /// The list operations and the deprecated watch paths.
     fn add_lists(&mut self, resource: &ResourcePath<'_>, collection: &str) {
         let ResourcePath { kind, path, scoped, gvk, .. } = resource;
-        let (name, group_version) = (&kind.kind, names::operation_part(self.group, self.version));
+        let (name, group_version) = (&kind.kind, names::operation_id_group_version(self.group, self.version));
         // The collection paths, with their parts of the operation IDs.
         let mut routes = vec![(collection.to_owned(), *scoped, "", self.path_parameters(kind.namespaced, None))];
         if kind.namespaced {
@@ -250,7 +250,7 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
     /// The create and delete operations.
     fn add_writes(&mut self, resource: &ResourcePath<'_>, collection: &str) {
         let ResourcePath { kind, path, scoped, gvk, schema, .. } = resource;
-        let (name, group_version) = (&kind.kind, names::operation_part(self.group, self.version));
+        let (name, group_version) = (&kind.kind, names::operation_id_group_version(self.group, self.version));
         let path_parameters = self.path_parameters(kind.namespaced, None);
         if kind.has_verb("create") {
             let post = Operation {
@@ -312,8 +312,8 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
         let ResourcePath { kind, path, scoped, subresource, gvk, schema } = resource;
         let has = |verb: &str| verbs.iter().any(|supported| supported == verb);
         let prefix = if subresource.is_empty() { String::new() } else { format!("{subresource} of ") };
-        let group_version = names::operation_part(self.group, self.version);
-        let suffix = format!("{group_version}{scoped}{}{}", kind.kind, names::subresource_part(subresource));
+        let group_version = names::operation_id_group_version(self.group, self.version);
+        let suffix = format!("{group_version}{scoped}{}{}", kind.kind, names::operation_id_suffix(subresource));
         let description = |verb: &str| format!("{verb} {prefix}the specified {}", kind.kind);
         let path = if subresource.is_empty() { path.clone() } else { format!("{path}/{subresource}") };
         let path_parameters = self.path_parameters(kind.namespaced, Some(&gvk.kind));
@@ -366,7 +366,7 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
             return self.add_connects(kind, sub, &gvk, &format!("{path}/{}", sub.name), scoped);
         }
         if sub.name == "log" {
-            let group_version = names::operation_part(self.group, self.version);
+            let group_version = names::operation_id_group_version(self.group, self.version);
             let description = format!("read log of the specified {}", kind.kind);
             let query = query_parameters(self.schemas, "io.k8s.api.core.v1.PodLogOptions");
             let get = Operation {
@@ -393,8 +393,8 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
         const METHODS: &[&str] = &["get", "post", "put", "delete", "options", "head", "patch"];
         let is_proxy = sub.name == "proxy";
         let methods = if is_proxy { METHODS } else { &METHODS[..2] };
-        let group_version = names::operation_part(self.group, self.version);
-        let suffix = format!("{scoped}{}{}", kind.kind, names::subresource_part(&sub.name));
+        let group_version = names::operation_id_group_version(self.group, self.version);
+        let suffix = format!("{scoped}{}{}", kind.kind, names::operation_id_suffix(&sub.name));
         let mut parameters = self.path_parameters(kind.namespaced, Some(&gvk.kind));
         parameters.extend(query_parameters(self.schemas, &format!("io.k8s.api.core.v1.{}", gvk.kind)));
         let mut routes = vec![(path.to_owned(), "", parameters.clone())];
@@ -407,7 +407,7 @@ impl<'a, 'b> PathBuilder<'a, 'b> {
             for &method in methods {
                 let description =
                     format!("connect {} requests to {} of {}", method.to_uppercase(), sub.name, kind.kind);
-                let id = format!("connect{group_version}{}{suffix}{path_suffix}", names::subresource_part(method));
+                let id = format!("connect{group_version}{}{suffix}{path_suffix}", names::operation_id_suffix(method));
                 let connect = Operation {
                     action: "connect",
                     parameters: parameters.clone(),

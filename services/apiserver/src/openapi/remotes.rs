@@ -8,12 +8,12 @@ use super::Specification;
 
 /// The group versions of aggregated API servers.
 #[derive(Default)]
-pub(crate) struct Remotes {
-    remotes: Vec<Arc<Remote>>,
+pub(crate) struct RemoteApis {
+    remotes: Vec<Arc<RemoteApi>>,
 }
 
 /// A group version of an aggregated API server.
-pub(crate) struct Remote {
+pub(crate) struct RemoteApi {
     /// The group.
     pub(crate) group: String,
     /// The version.
@@ -34,23 +34,23 @@ pub(crate) struct Remote {
     pub(crate) etag: String,
 }
 
-// === impl Remotes ===
+// === impl RemoteApis ===
 
-impl Remotes {
+impl RemoteApis {
     /// Creates the set from these group versions.
     #[must_use]
-    pub(crate) fn new(remotes: Vec<Arc<Remote>>) -> Self {
+    pub(crate) fn new(remotes: Vec<Arc<RemoteApi>>) -> Self {
         Self { remotes }
     }
 
     /// Iterates over the group versions.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Remote>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<RemoteApi>> {
         self.remotes.iter()
     }
 
     /// Looks up a group version.
     #[must_use]
-    pub(crate) fn get(&self, group: &str, version: &str) -> Option<&Arc<Remote>> {
+    pub(crate) fn get(&self, group: &str, version: &str) -> Option<&Arc<RemoteApi>> {
         self.remotes.iter().find(|remote| remote.group == group && remote.version == version)
     }
 
@@ -66,9 +66,9 @@ impl Remotes {
     }
 }
 
-// === impl Remote ===
+// === impl RemoteApi ===
 
-impl Remote {
+impl RemoteApi {
     /// Its entry in the aggregated document.
     #[must_use]
     pub(crate) fn discovery_entry(&self) -> Value {

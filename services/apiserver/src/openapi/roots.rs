@@ -9,7 +9,7 @@ use super::schemas::{META, Schemas, VERSION_INFO};
 use super::{JSON, names};
 
 /// A non-resource path.
-pub(super) struct Root {
+pub(super) struct NonResourcePath {
     /// The path without the slashes around it, which is its document's key.
     pub(super) key: String,
     tag: String,
@@ -21,9 +21,9 @@ pub(super) struct Root {
 }
 
 /// All roots, with those of API groups last.
-pub(super) fn all(kinds: &Registry) -> Vec<Root> {
+pub(super) fn all(kinds: &Registry) -> Vec<NonResourcePath> {
     let root = |key: &str, tag: &str, description: &'static str, id: &str, ty, produces: &'static [&'static str]| {
-        Root { key: key.to_owned(), tag: tag.to_owned(), description, id: id.to_owned(), ty, produces }
+        NonResourcePath { key: key.to_owned(), tag: tag.to_owned(), description, id: id.to_owned(), ty, produces }
     };
     let meta = |name: &str| Some(format!("{META}.{name}"));
     let versions = "get available API versions";
@@ -69,11 +69,11 @@ pub(super) fn all(kinds: &Registry) -> Vec<Root> {
     roots
 }
 
-// === impl Root ===
+// === impl NonResourcePath ===
 
-impl Root {
+impl NonResourcePath {
     /// Adds the path and the types of its response.
-    pub(super) fn add(self, schemas: &mut Schemas<'_>, paths: &mut EncodedMap) {
+    pub(super) fn add_to(self, schemas: &mut Schemas<'_>, paths: &mut EncodedMap) {
         let response_schema = self.ty.map_or_else(|| json!({"type": "string"}), |ty| schemas.add_reference(&ty));
         // Requests for the issuer's documents declare no media types.
         let consumes: &[&str] = if response_schema.get("type").is_some() { &[] } else { self.produces };

@@ -13,7 +13,7 @@ use super::compressed::{CompressedDocument, Part};
 use super::encoded::EncodedMap;
 use super::memoize::{CustomResource, Snapshot, Sources};
 use super::schemas::{Dialect, Schemas};
-use super::{INFO, JSON, PROTOBUF, bearer_token, custom, group_versions, paths, protobuf, roots};
+use super::{INFO, JSON, PROTOBUF, bearer_security_scheme, custom, group_versions, paths, protobuf, roots};
 
 /// The document's encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,14 +81,14 @@ impl Builtin {
         sorted.iter().for_each(|(group, version)| schemas.add_shared_kinds(group, version));
         let mut paths = EncodedMap::default();
         for root in roots::all(kinds) {
-            root.add(&mut schemas, &mut paths);
+            root.add_to(&mut schemas, &mut paths);
         }
         for (group, version) in group_versions(kinds) {
             paths::add(kinds, &group, &version, &mut schemas, &mut paths);
         }
         let definitions = schemas.finish();
         let head = json!({
-            "info": INFO, "security": [{"BearerToken": []}], "securityDefinitions": bearer_token(), "swagger": "2.0",
+            "info": INFO, "security": [{"BearerToken": []}], "securityDefinitions": bearer_security_scheme(), "swagger": "2.0",
         });
         let parts = match format {
             Format::Json => {

@@ -12,10 +12,11 @@ use trireme_machinery::gvk::GroupVersionResource;
 use super::compressed::CompressedDocument;
 use super::encoded::EncodedMap;
 use super::memoize::{CustomResource, Snapshot, Sources};
-use super::roots::{self, Root};
+use super::roots::{self, NonResourcePath};
 use super::schemas::{Dialect, Schemas};
 use super::{
-    CUSTOM_INFO, INFO, Info, Specification, V3_PREFIX, bearer_token, custom, group_versions, hash, names, paths,
+    CUSTOM_INFO, INFO, Info, Specification, V3_PREFIX, bearer_security_scheme, custom, group_versions, hash, names,
+    paths,
 };
 
 /// The `/openapi/v3` index, and the documents that it lists.
@@ -148,14 +149,14 @@ pub(super) fn document(group: &str, version: &str, custom_resources: &[&CustomRe
 }
 
 /// The document of a non-resource path.
-pub(super) fn root_document(root: Root) -> impl Serialize + use<> {
+pub(super) fn root_document(root: NonResourcePath) -> impl Serialize + use<> {
     let mut schemas = Schemas::new(Registry::builtin(), Dialect::V3);
     let mut paths = EncodedMap::default();
-    root.add(&mut schemas, &mut paths);
+    root.add_to(&mut schemas, &mut paths);
     assemble(schemas, paths, INFO)
 }
 
 fn assemble(schemas: Schemas<'_>, paths: EncodedMap, info: Info) -> V3Document {
-    let components = Components { schemas: schemas.finish(), security_schemes: bearer_token() };
+    let components = Components { schemas: schemas.finish(), security_schemes: bearer_security_scheme() };
     V3Document { openapi: "3.0.0", info: json!(info), paths, components }
 }

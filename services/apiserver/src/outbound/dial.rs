@@ -23,13 +23,13 @@ pub(crate) type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
 /// An empty body.
 #[must_use]
-pub(crate) fn empty() -> Body {
-    full(Bytes::new())
+pub(crate) fn empty_body() -> Body {
+    full_body(Bytes::new())
 }
 
 /// A complete, in-memory body.
 #[must_use]
-pub(crate) fn full(bytes: Bytes) -> Body {
+pub(crate) fn full_body(bytes: Bytes) -> Body {
     Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }
 

@@ -46,9 +46,9 @@ impl<'a> ApplyConfiguration<'a> {
         let parsed = codec::parse(Format::Yaml, &request.body)
             .map_err(|error| Status::bad_request(format!("error encoding patch: {error}")))?;
         if parsed.too_deep {
-            return Err(decode::too_deep());
+            return Err(decode::too_deep_error());
         }
-        limits::check(&parsed.value, None)?;
+        limits::validate_size(&parsed.value, None)?;
         let subresource = &request.info.subresource;
         Ok(Self { engine, context, target, subresource, desired: parsed.value, duplicates: parsed.duplicates, options })
     }
@@ -95,7 +95,7 @@ impl Change for ApplyConfiguration<'_> {
             return Err(Status::conflict(&self.target.resource(), &self.target.name, reason));
         }
         let empty_fields = Empties::of(kind, &applied);
-        let (mut value, _) = decode::restore(kind, applied, Strictness::Ignore)?;
+        let (mut value, _) = decode::decode_patched(kind, applied, Strictness::Ignore)?;
         decode::apply_defaults(self.context, kind, &mut value, empty_fields);
         Ok(value)
     }

@@ -72,7 +72,7 @@ impl Engine {
 }
 
 /// Whether an untraced write by this user may be a reaction to an object.
-pub(super) fn may_react(user: &UserInfo) -> bool {
+pub(super) fn may_be_controller(user: &UserInfo) -> bool {
     user.node_name().is_some() || user.service_account().is_some() || is_component(user)
 }
 

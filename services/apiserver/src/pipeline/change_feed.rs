@@ -61,7 +61,7 @@ impl Engine {
     ) {
         if self.change_feed && !transaction.changes.iter().all(|change| self.is_lease(&change.key)) {
             let traceparent = cause.and_then(|cause| cause.cause).map(|span| span.to_string());
-            transaction.changes.push(author::change(context, traceparent));
+            transaction.changes.push(author::attribution_write(context, traceparent));
         }
     }
 

@@ -12,7 +12,7 @@ use crate::cache::{Change, Event, Selection};
 use crate::conversion::{Converter, uses_webhook};
 
 /// Returns the part of a selection that can be evaluated on stored objects, or `None` if all of it can.
-pub(super) fn before_conversion(kind: &Kind, selection: &Selection) -> Option<Selection> {
+pub(super) fn prefilter(kind: &Kind, selection: &Selection) -> Option<Selection> {
     let is_version_independent = |requirement: &fields::Requirement| {
         matches!(requirement.field.as_str(), "metadata.name" | "metadata.namespace")
     };
@@ -50,13 +50,14 @@ impl UnfilteredEvents {
         kind: &Arc<Kind>,
     ) -> Result<Vec<(Change, Event)>, Status> {
         let objects = self.events.iter().flat_map(|event| iter::once(&event.object).chain(&event.previous));
-        let mut converted = versions::in_version(converter, kind, objects.cloned().collect()).await?.into_iter();
+        let mut converted =
+            versions::to_requested_version(converter, kind, objects.cloned().collect()).await?.into_iter();
         let mut matching = Vec::new();
         for event in &self.events {
             let Some(object) = converted.next() else { break };
             let previous = event.previous.as_ref().and_then(|_| converted.next());
             let event = Event::new(event.revision, object, previous, event.deleted);
-            matching.extend(self.selection.change(&event).map(|change| (change, event)));
+            matching.extend(self.selection.change_for(&event).map(|change| (change, event)));
         }
         Ok(matching)
     }

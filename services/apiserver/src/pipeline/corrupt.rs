@@ -7,7 +7,7 @@ use trireme_machinery::status::{Details, Status};
 
 use super::ApiResponse;
 use super::engine::{Engine, Target};
-use super::update::invalid_object;
+use super::update::invalid_object_message;
 use crate::auth::Attributes;
 use crate::contract::Context;
 use crate::storage::txn::Change;
@@ -26,10 +26,11 @@ impl Engine {
         target: &Target,
         dry_run: bool,
     ) -> Result<ApiResponse, Status> {
-        context.annotate(AUDIT_ANNOTATION, "");
+        context.add_audit_annotation(AUDIT_ANNOTATION, "");
         self.authorize_unsafe_delete(context, target).await?;
         let key = self.key(&target.kind, &target.namespace, &target.name);
-        let conflict = |reason: &str| Status::conflict(&target.resource(), &target.name, invalid_object(&key, reason));
+        let conflict =
+            |reason: &str| Status::conflict(&target.resource(), &target.name, invalid_object_message(&key, reason));
         let codec = self.codec(&target.kind)?;
         let (found, _) = self.client.get(&key, context.deadline).await?;
         let found = found.ok_or_else(|| target.not_found())?;
@@ -38,7 +39,8 @@ impl Engine {
         }
         if !dry_run {
             let cause = self.cause(context, None, None);
-            let change = Change { key: key.clone(), expected: Some(found.mod_revision), value: None, lease: 0, cause };
+            let change =
+                Change { key: key.clone(), expected_revision: Some(found.mod_revision), value: None, lease: 0, cause };
             let mut transaction = Transaction::new(change);
             self.record_user_for_change_feed(&mut transaction, context, cause);
             let Outcome::Written(revision) = self.transact(context, &transaction).await? else {

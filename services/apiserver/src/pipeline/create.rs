@@ -8,7 +8,7 @@ use trireme_machinery::{meta, names};
 
 use super::ObjectBody;
 use super::engine::{Engine, Target};
-use super::mutation::{self, Admit};
+use super::mutation::{self, RunAdmission};
 use super::persist::{CommitOutcome, fill_system_fields};
 use super::versions::dry_run_result;
 use super::write_op::WriteOp;
@@ -28,7 +28,7 @@ impl Engine {
         target: &Target,
         object: Value,
         options: &WriteOptions,
-        admit: Admit,
+        admit: RunAdmission,
     ) -> Result<ObjectBody, Status> {
         self.check_crd_active(target, meta::name(&object))?;
         let write = WriteOp {
@@ -65,13 +65,13 @@ impl Engine {
         options: &WriteOptions,
     ) -> Result<Result<ObjectBody, Status>, Status> {
         let (context, target) = (write.context, write.target);
-        mutation::match_namespace(&mut object, &target.namespace)?;
+        mutation::ensure_namespace_matches(&mut object, &target.namespace)?;
         wipe_system_fields(&mut object);
-        if write.admit == Admit::Yes || context.internal {
+        if write.admit == RunAdmission::Yes || context.internal {
             write.field_manager(options).track(None, &mut object).await;
         }
         write.mutate(&mut object, None).await?;
-        mutation::match_namespace(&mut object, &target.namespace)?;
+        mutation::ensure_namespace_matches(&mut object, &target.namespace)?;
         let generated = generate_name(&mut object);
         wipe_system_fields(&mut object);
         fill_system_fields(&mut object, context);

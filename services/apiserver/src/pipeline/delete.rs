@@ -13,7 +13,7 @@ use trireme_machinery::status::{Details, Status};
 use super::ObjectBody;
 use super::deletion_plan::{Plan, plan};
 use super::engine::{Engine, Target};
-use super::mutation::Admit;
+use super::mutation::RunAdmission;
 use super::read::ListResponse;
 use super::write_op::{AttemptResult, BaseVersion, OldObject, WriteOp};
 use crate::admission::Operation;
@@ -40,7 +40,7 @@ impl Engine {
         context: &Context,
         target: &Target,
         options: &DeleteOptions,
-        admit: Admit,
+        admit: RunAdmission,
     ) -> Result<(Deleted, bool), Status> {
         let write = WriteOp {
             engine: self,
@@ -55,13 +55,13 @@ impl Engine {
             reached_store: Default::default(),
         };
         let key = self.key(&target.kind, &target.namespace, &target.name);
-        let mut base = write.base(&key).await?;
+        let mut base = write.base_version(&key).await?;
         while !context.remaining().is_zero() {
             let Some(stored) = &base.stored else { return Err(target.not_found()) };
             base = match self.try_delete(&write, &key, stored, options).await {
                 Ok(Ok(deleted)) => return Ok(deleted),
                 Ok(Err(newer)) => newer,
-                Err(rejection) => write.retry_base(&key, &base, rejection).await?,
+                Err(rejection) => write.newer_base_for_retry(&key, &base, rejection).await?,
             };
         }
         Err(timed_out())
@@ -90,9 +90,9 @@ impl Engine {
             Plan::Remove(last) => {
                 return Ok(self.remove(write, key, (stored, &old), last).await?.map(|deleted| (deleted, true)));
             }
-            Plan::Wait => self.response_object(kind, stored.clone()).await?,
-            Plan::Mark(new) if options.dry_run => ObjectBody::Value(new),
-            Plan::Mark(new) => match write.replace(key, (stored, &old), Some(new), Vec::new()).await? {
+            Plan::AlreadyTerminating => self.response_object(kind, stored.clone()).await?,
+            Plan::MarkTerminating(new) if options.dry_run => ObjectBody::Value(new),
+            Plan::MarkTerminating(new) => match write.replace(key, (stored, &old), Some(new), Vec::new()).await? {
                 Ok(marked) => self.response_object(kind, marked).await?,
                 Err(newer) => return Ok(Err(newer)),
             },
@@ -141,7 +141,7 @@ impl Engine {
         target: &Target,
         list: &ListOptions,
         options: &DeleteOptions,
-        admit: Admit,
+        admit: RunAdmission,
     ) -> Result<ListResponse, Status> {
         let response = self.list_objects(context, target, list).await?;
         let mut pending = response.items.iter();

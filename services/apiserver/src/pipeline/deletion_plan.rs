@@ -16,9 +16,9 @@ pub(super) enum Plan {
     /// Remove the object; this is its final state.
     Remove(Value),
     /// Keep the object, updated to this.
-    Mark(Value),
+    MarkTerminating(Value),
     /// Leave the object unchanged: it is already being deleted.
-    Wait,
+    AlreadyTerminating,
 }
 
 /// The effect of a deletion on an object's grace period.
@@ -38,14 +38,14 @@ pub(super) fn plan(kind: &Kind, old: &Value, options: &DeleteOptions, now: Times
     if kind.rules.terminates && !meta::is_deleting(old) {
         meta::set_deletion_timestamp(&mut new, Some(now));
         kind.hooks.prepare_termination(&mut new, old, now);
-        return Plan::Mark(new);
+        return Plan::MarkTerminating(new);
     }
     if kind.hooks.is_held(old) {
-        return Plan::Wait;
+        return Plan::AlreadyTerminating;
     }
     let no_finalizers = meta::finalizers(&new).next().is_none();
     let (end, seconds) = match next_grace(kind, old, options.grace_period_seconds, now) {
-        Grace::Unchanged => return Plan::Wait,
+        Grace::Unchanged => return Plan::AlreadyTerminating,
         Grace::None if no_finalizers => return Plan::Remove(new),
         Grace::None => (meta::deletion_timestamp(old).unwrap_or(now).min(now), 0),
         Grace::Until(end, seconds) => (end, seconds),
@@ -58,7 +58,7 @@ pub(super) fn plan(kind: &Kind, old: &Value, options: &DeleteOptions, now: Times
     if no_finalizers && seconds == 0 {
         return Plan::Remove(new);
     }
-    if new == *old { Plan::Wait } else { Plan::Mark(new) }
+    if new == *old { Plan::AlreadyTerminating } else { Plan::MarkTerminating(new) }
 }
 
 /// Whether an update removes the last thing that blocked an object's deletion.
@@ -128,7 +128,7 @@ mod tests {
     }
 
     fn marked(plan: Plan) -> Value {
-        let Plan::Mark(new) = plan else { panic!("{plan:?}") };
+        let Plan::MarkTerminating(new) = plan else { panic!("{plan:?}") };
         new
     }
 
@@ -157,7 +157,7 @@ mod tests {
         let new = marked(delete("deployments", &object, foreground(), 5));
         assert_eq!(new["metadata"]["finalizers"], json!([FOREGROUND]));
         assert_eq!((meta::generation(&new), grace_of(&new)), (4, (5, Some(0))));
-        assert_eq!(delete("deployments", &new, json!({}), 6), Plan::Wait);
+        assert_eq!(delete("deployments", &new, json!({}), 6), Plan::AlreadyTerminating);
         let new = marked(delete("deployments", &new, json!({"orphanDependents": true}), 6));
         assert_eq!(new["metadata"]["finalizers"], json!([ORPHAN]));
     }
@@ -166,7 +166,7 @@ mod tests {
     fn grace_period_only_shortens_and_never_into_the_past() {
         let pod = marked(delete("pods", &pod(), with_grace(60), 100));
         assert_eq!(grace_of(&pod), (160, Some(60)));
-        assert_eq!(delete("pods", &pod, with_grace(60), 120), Plan::Wait);
+        assert_eq!(delete("pods", &pod, with_grace(60), 120), Plan::AlreadyTerminating);
         assert_eq!(grace_of(&marked(delete("pods", &pod, with_grace(30), 120))), (130, Some(30)));
         assert_eq!(grace_of(&marked(delete("pods", &pod, with_grace(10), 120))), (120, Some(1)));
         assert!(
@@ -195,7 +195,7 @@ mod tests {
         assert!(meta::has_finalizer(&marked(delete("namespaces", &namespace, foreground(), 5)), FOREGROUND));
         let mut new = marked(delete("namespaces", &namespace, json!({}), 5));
         assert_eq!((&new["status"]["phase"], grace_of(&new)), (&json!("Terminating"), (5, None)));
-        assert_eq!(delete("namespaces", &new, json!({}), 6), Plan::Wait);
+        assert_eq!(delete("namespaces", &new, json!({}), 6), Plan::AlreadyTerminating);
         new["spec"]["finalizers"] = json!([]);
         assert!(matches!(delete("namespaces", &new, json!({}), 6), Plan::Remove(_)));
     }
@@ -204,7 +204,7 @@ mod tests {
     fn crd_waits_for_its_objects() {
         let definition = json!({"metadata": {"name": "a", "generation": 1}});
         let new = marked(delete("customresourcedefinitions", &definition, foreground(), 5));
-        assert_eq!(new["metadata"]["finalizers"], json!([trireme_kinds::CLEANUP]));
+        assert_eq!(new["metadata"]["finalizers"], json!([trireme_kinds::CLEANUP_FINALIZER]));
         assert_eq!((meta::generation(&new), grace_of(&new)), (1, (5, None)));
         assert_eq!(new["status"]["conditions"][0]["reason"], "InstanceDeletionPending");
     }

@@ -14,7 +14,7 @@ use super::apply::{self, ApplyConfiguration};
 use super::delete::{self, Deleted};
 use super::engine::{Engine, Target, method_not_allowed};
 use super::livez_grace;
-use super::mutation::{self, Admit};
+use super::mutation::{self, RunAdmission};
 use super::patch::{self, Patch};
 use super::scale::{self, SCALE};
 use super::update::{Change, Put, check_identity};
@@ -66,7 +66,7 @@ impl Engine {
             "list" => {
                 let options = ListOptions::read(request)?;
                 let list = self.list_objects(context, &target, &options).await?;
-                Ok(ApiResponse::List(Box::new(self.list_in_version(list).await?)))
+                Ok(ApiResponse::List(Box::new(self.list_to_requested_version(list).await?)))
             }
             "watch" => {
                 let options = ListOptions::read(request)?;
@@ -84,8 +84,8 @@ impl Engine {
                 if let Some(warning) = delete::propagation_warning(&target.kind, &options) {
                     context.warn(warning);
                 }
-                let response = self.delete_collection(context, &target, &list, &options, Admit::Yes).await?;
-                Ok(ApiResponse::List(Box::new(self.list_in_version(response).await?)))
+                let response = self.delete_collection(context, &target, &list, &options, RunAdmission::Yes).await?;
+                Ok(ApiResponse::List(Box::new(self.list_to_requested_version(response).await?)))
             }
             _ => Err(method_not_allowed()),
         }
@@ -98,7 +98,7 @@ impl Engine {
             return Err(method_not_allowed());
         }
         let preparations: Vec<_> =
-            self.components()?.documents.iter().filter_map(|documents| documents.preparation(request)).collect();
+            self.components()?.documents.iter().filter_map(|documents| documents.blocking_setup(request)).collect();
         for preparation in preparations {
             let result = tokio::task::spawn_blocking(preparation).await;
             result.map_err(|error| Status::internal(format!("failed to build the document: {error}")))?;
@@ -140,8 +140,8 @@ impl Engine {
         let options = WriteOptions::read(request, "CreateOptions")?;
         let mut new = decode::decode_object(context, &target.kind, request, options.validation)?;
         mutation::dedup_owners(context, &mut new, false);
-        let span = self.deferred_span(context, &new);
-        let result = self.create_object(context, target, new, &options, Admit::Yes).instrument(span).await?;
+        let span = self.open_deferred_span(context, &new);
+        let result = self.create_object(context, target, new, &options, RunAdmission::Yes).instrument(span).await?;
         Ok(object_response(201, &target.kind, result))
     }
 
@@ -191,7 +191,7 @@ impl Engine {
         if subresource == SCALE {
             return self.update_scale(context, target, change, options).await;
         }
-        let updated = self.update_object(context, target, subresource, change, options, Admit::Yes).await?;
+        let updated = self.update_object(context, target, subresource, change, options, RunAdmission::Yes).await?;
         Ok(object_response(if updated.created { 201 } else { 200 }, &target.kind, updated.object))
     }
 
@@ -208,7 +208,7 @@ impl Engine {
         if let Some(warning) = delete::propagation_warning(&target.kind, &options) {
             context.warn(warning);
         }
-        let (deleted, removed) = self.delete_object(context, target, &options, Admit::Yes).await?;
+        let (deleted, removed) = self.delete_object(context, target, &options, RunAdmission::Yes).await?;
         let code = if !removed && options.orphan_dependents == Some(false) { 202 } else { 200 };
         Ok(match deleted {
             Deleted::Object(body) => object_response(code, &target.kind, body),

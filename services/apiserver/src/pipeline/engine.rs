@@ -176,7 +176,7 @@ impl Engine {
     }
 
     /// Whether authentication may read the header with this lowercase name.
-    pub(crate) fn reads_header(&self, name: &str) -> bool {
+    pub(crate) fn is_auth_header(&self, name: &str) -> bool {
         self.inner.components.get().is_some_and(|components| components.authenticator.uses_header(name))
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::meta;
-use trireme_machinery::shard::{self, PART, Range, SELECTOR, SPLIT};
+use trireme_machinery::shard::{self, PART_ANNOTATION, Range, SELECTOR, SPLIT_ANNOTATION};
 use trireme_machinery::status::{self, Details, Reason, Status};
 use trireme_proto::resources::v1::Fence;
 
@@ -31,7 +31,7 @@ impl Engine {
             // The lease was deleted or has a new epoch. The transaction reports that.
             return Ok(());
         };
-        let annotations = lease.summary().annotations.unwrap_or_default();
+        let annotations = lease.metadata_summary().annotations.unwrap_or_default();
         // A worker that takes over a shard lease fences on the other worker's Lease, which covers no keys.
         let Some(selector) = annotations.get(SELECTOR) else { return Ok(()) };
         let range: Range = selector.parse().map_err(|error| Status::internal(format!("{}: {error}", fence.claim)))?;
@@ -40,9 +40,9 @@ impl Engine {
             Err(shard_lease_lost(&write.kind.group_resource(), object_name(write), reason))
         };
         let key = fence.key.split_once('/');
-        if annotations.contains_key(SPLIT) {
+        if annotations.contains_key(SPLIT_ANNOTATION) {
             let part = key.and_then(|(namespace, name)| shard::part(namespace, name));
-            if part != annotations.get(PART).and_then(|part| part.parse().ok()) {
+            if part != annotations.get(PART_ANNOTATION).and_then(|part| part.parse().ok()) {
                 return reject(format!("{}, a key of another part", fence.key));
             }
         }
@@ -106,7 +106,7 @@ pub(crate) fn shard_lease_lost(resource: &GroupResource, name: &str, reason: Str
 }
 
 /// The message for a shard lease whose epoch has changed.
-pub(crate) fn epoch_changed(fence: &Fence, epoch: i64) -> String {
+pub(crate) fn epoch_changed_message(fence: &Fence, epoch: i64) -> String {
     format!("shard lease {} is at epoch {epoch}, not {}", fence.claim, fence.epoch)
 }
 

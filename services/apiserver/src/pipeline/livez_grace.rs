@@ -40,8 +40,8 @@ mod tests {
     #[tokio::test]
     async fn livez_ignores_post_start_hooks_during_grace() {
         let health = Health::new(CancellationToken::new());
-        let etcd = health.flag("etcd", Scope::Live);
-        let _hook = health.flag("poststarthook/a", Scope::Live);
+        let etcd = health.add_manual_check("etcd", Scope::Live);
+        let _hook = health.add_manual_check("poststarthook/a", Scope::Live);
         let request = async |path: &str, query: &str| {
             let response = health.handle(path, query).await.unwrap();
             let response = apply_grace_period(path, query.contains("verbose"), response);

@@ -41,12 +41,12 @@ mod write_op;
 
 pub(crate) use delete::check_preconditions;
 pub(crate) use engine::Engine;
-pub(crate) use mutation::{dedup_owners, match_namespace, response_object};
-pub(crate) use ownership::track_unstored;
+pub(crate) use mutation::{dedup_owners, ensure_namespace_matches, response_object};
+pub(crate) use ownership::set_unstored_managed_fields;
 pub use patch::apply_patch;
 pub(crate) use read::ListResponse;
 pub(crate) use response::{ApiResponse, Handler, ObjectBody, ObjectResponse};
 pub(crate) use serve::Completion;
 pub(crate) use stages::PANIC_MESSAGE;
-pub(crate) use update::precondition_failed;
+pub(crate) use update::precondition_failed_message;
 pub(crate) use watch::{WatchItem, Watcher};

@@ -15,7 +15,7 @@ use crate::conversion;
 
 /// Whether admission runs. It does not for the API server's own writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Admit {
+pub(crate) enum RunAdmission {
     Yes,
     No,
 }
@@ -33,14 +33,14 @@ pub(crate) fn with_kind_context<T>(context: &Context, hook: impl FnOnce(&trireme
 }
 
 /// Returns the form of a written object that the kind's rules validate.
-pub(crate) fn for_validation<'a>(
+pub(crate) fn object_to_validate<'a>(
     context: &Context,
     subresource: &str,
-    admit: Admit,
+    admit: RunAdmission,
     object: &'a Value,
 ) -> Cow<'a, Value> {
     // The API server's own writes are not the request's object, and a status update applies to the existing object.
-    if admit == Admit::No || subresource == "status" {
+    if admit == RunAdmission::No || subresource == "status" {
         Cow::Borrowed(object)
     } else {
         context.with_empty_fields(object)
@@ -72,7 +72,7 @@ pub(crate) fn dedup_owners(context: &Context, object: &mut Value, after_admissio
 }
 
 /// Checks that the object's namespace matches the request's.
-pub(crate) fn match_namespace(object: &mut Value, namespace: &str) -> Result<(), Status> {
+pub(crate) fn ensure_namespace_matches(object: &mut Value, namespace: &str) -> Result<(), Status> {
     let object_namespace = meta::namespace(object);
     if object_namespace == namespace {
         return Ok(());
@@ -95,12 +95,17 @@ pub(crate) fn from_stored(kind: &Kind, api_version: &str, value: Value) -> Value
     if kind.api_version() == api_version {
         return value;
     }
-    conversion::downgrade(kind, value)
+    conversion::from_storage_version(kind, value)
 }
 
 /// Returns the old object of a write in the storage version. Usually that is the requested version, which is already
 /// parsed.
-pub(crate) fn as_stored<'a>(kind: &Kind, stored_kind: &Kind, stored: &Stored, old: &'a Value) -> Cow<'a, Value> {
+pub(crate) fn old_in_storage_version<'a>(
+    kind: &Kind,
+    stored_kind: &Kind,
+    stored: &Stored,
+    old: &'a Value,
+) -> Cow<'a, Value> {
     if kind.api_version() == stored_kind.api_version() { Cow::Borrowed(old) } else { Cow::Owned(stored.value()) }
 }
 

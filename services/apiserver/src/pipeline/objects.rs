@@ -12,7 +12,7 @@ use trireme_machinery::status::Status;
 use super::ObjectBody;
 use super::delete::Deleted;
 use super::engine::{Engine, Target};
-use super::mutation::Admit;
+use super::mutation::RunAdmission;
 use super::update::{Change, Updated};
 use crate::contract::{Context, Objects, Reader, Stored};
 use crate::input::delete_options::DeleteOptions;
@@ -45,7 +45,7 @@ impl Objects for Engine {
     async fn get(&self, kind: &Arc<Kind>, namespace: &str, name: &str) -> Result<Arc<Stored>, Status> {
         let context = Context::internal("apiserver");
         let stored = self.get_object(&context, &target_of(kind, namespace, name), None).await?;
-        self.in_version(kind, stored).await
+        self.to_requested_version(kind, stored).await
     }
 
     async fn list(&self, kind: &Arc<Kind>, namespace: &str) -> Result<Vec<Arc<Stored>>, Status> {
@@ -54,7 +54,7 @@ impl Objects for Engine {
     }
 
     async fn wait_for_cache_sync(&self) -> Result<bool, Status> {
-        self.is_caught_up(&Context::internal("apiserver")).await
+        self.wait_until_cache_current(&Context::internal("apiserver")).await
     }
 
     async fn create(
@@ -67,7 +67,8 @@ impl Objects for Engine {
         let (mut object, _) = kind.decode(object, Strictness::Ignore)?;
         kind.default(&mut object);
         let target = target_of(kind, namespace, "");
-        let created = self.create_object(context, &target, object, &write_options(context.internal), Admit::No).await?;
+        let created =
+            self.create_object(context, &target, object, &write_options(context.internal), RunAdmission::No).await?;
         self.body_to_stored(kind, created)
     }
 
@@ -84,7 +85,7 @@ impl Objects for Engine {
         let target = target_of(kind, namespace, name);
         let options = write_options(context.internal || (subresource == "status" && kind.rules.keeps_account));
         let Updated { object, .. } =
-            self.update_object(context, &target, subresource, &mut change, &options, Admit::No).await?;
+            self.update_object(context, &target, subresource, &mut change, &options, RunAdmission::No).await?;
         self.body_to_stored(kind, object)
     }
 
@@ -97,7 +98,8 @@ impl Objects for Engine {
         options: &Value,
     ) -> Result<Value, Status> {
         let options = DeleteOptions::from_value(options)?;
-        let (deleted, _) = self.delete_object(context, &target_of(kind, namespace, name), &options, Admit::No).await?;
+        let (deleted, _) =
+            self.delete_object(context, &target_of(kind, namespace, name), &options, RunAdmission::No).await?;
         Ok(match deleted {
             Deleted::Object(body) => body.value(),
             Deleted::Status(status) => serde_json::to_value(*status).unwrap_or_default(),

@@ -45,7 +45,11 @@ impl Engine {
     }
 
     /// Like [`Self::dispatch`], on a worker thread. Dropping the future cancels the work, and a panic propagates.
-    pub(super) async fn offload(&self, context: &Arc<Context>, request: &Request) -> Result<ApiResponse, Status> {
+    pub(super) async fn dispatch_on_worker(
+        &self,
+        context: &Arc<Context>,
+        request: &Request,
+    ) -> Result<ApiResponse, Status> {
         let workers =
             WORKERS.as_ref().map_err(|error| Status::internal(format!("failed to start threads: {error}")))?;
         let (engine, context, request) = (self.clone(), context.clone(), request.clone());

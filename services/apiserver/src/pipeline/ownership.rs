@@ -4,7 +4,7 @@ use serde_json::Value;
 use trireme_kinds::Kind;
 use trireme_machinery::meta;
 use trireme_machinery::ownership::{
-    self, ApplyError, Author, Conflict, ConversionError, OneVersion, Set, Version, Versions,
+    self, ApplyError, Conflict, ConversionError, FieldWriter, OneVersion, Set, Version, Versions,
 };
 use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::{Cause, Reason, Status, cause};
@@ -66,15 +66,15 @@ impl FieldManager<'_> {
         manager_name(&self.options.field_manager, &self.context.user_agent)
     }
 
-    fn author<'b>(&'b self, version: &'b Version, manager: &'b str) -> Author<'b> {
-        Author { version, manager, subresource: self.subresource, now: self.context.now }
+    fn author<'b>(&'b self, version: &'b Version, manager: &'b str) -> FieldWriter<'b> {
+        FieldWriter { version, manager, subresource: self.subresource, now: self.context.now }
     }
 
     async fn convert_version(&self, object: Value, from: &str, to: &str) -> Result<Value, Status> {
         let from = self.engine.kind_in_version(self.kind, from).ok_or_else(Status::unknown_resource)?;
         let to = self.engine.kind_in_version(self.kind, to).ok_or_else(Status::unknown_resource)?;
         // Conversion needs a decoded object, and a merged or pruned one is not decoded yet.
-        let (object, _) = from.restore(object, Strictness::Ignore)?;
+        let (object, _) = from.decode_merged(object, Strictness::Ignore)?;
         self.engine.components()?.converter.convert(&from, &to, object).await
     }
 }
@@ -126,7 +126,7 @@ fn version(kind: &Kind, subresource: &str) -> Version {
 }
 
 /// Records field ownership in an object that is returned but never stored.
-pub(crate) async fn track_unstored(
+pub(crate) async fn set_unstored_managed_fields(
     context: &Context,
     kind: &Kind,
     object: &mut Value,
@@ -134,7 +134,7 @@ pub(crate) async fn track_unstored(
 ) -> Result<(), Status> {
     let options = WriteOptions::read(request, "CreateOptions")?;
     let (version, manager) = (version(kind, ""), manager_name(&options.field_manager, &context.user_agent));
-    let author = Author { version: &version, manager: &manager, subresource: "", now: context.now };
+    let author = FieldWriter { version: &version, manager: &manager, subresource: "", now: context.now };
     author.update(&OneVersion, &version.empty(), object).await;
     Ok(())
 }
@@ -164,7 +164,7 @@ mod tests {
 
     fn write(kind: &Kind, manager: &str, subresource: &str, old: &Value, new: &mut Value) {
         let (version, now) = (version(kind, subresource), "2026-01-03T00:00:00Z".parse().unwrap());
-        let author = Author { version: &version, manager, subresource, now };
+        let author = FieldWriter { version: &version, manager, subresource, now };
         futures::executor::block_on(author.update(&OneVersion, old, new));
     }
 

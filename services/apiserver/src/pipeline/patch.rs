@@ -97,7 +97,7 @@ impl<'a> Patch<'a> {
     /// The patched object, decoded and defaulted.
     fn apply_and_decode(&self, old: &Value) -> Result<Value, Status> {
         let mut patched = self.apply_raw(old)?;
-        limits::check(&patched, Some(old))?;
+        limits::validate_size(&patched, Some(old))?;
         if matches!(self.patch_type, PatchType::Strategic) {
             // A strategic merge patch applies to the typed object, which has no `kind` or `apiVersion`.
             trireme_machinery::meta::set_gvk(&mut patched, &self.kind.gvk());
@@ -110,7 +110,8 @@ impl<'a> Patch<'a> {
         }
         decode::preserve_managed_fields_reset(self.kind, &mut patched);
         let empty_fields = Empties::of(self.kind, &patched);
-        let decode = if matches!(self.patch_type, PatchType::Strategic) { decode::restore } else { decode::decode };
+        let decode =
+            if matches!(self.patch_type, PatchType::Strategic) { decode::decode_patched } else { decode::decode };
         let (mut value, unknown) = match decode(self.kind, patched, self.options.validation.strictness()) {
             Ok(decoded) => decoded,
             Err(status) => {

@@ -15,7 +15,7 @@ use trireme_telemetry::{Cause, SpanExt as _};
 use uuid::Uuid;
 
 use super::engine::Engine;
-use super::fence::{epoch_changed, object_name, shard_lease_lost};
+use super::fence::{epoch_changed_message, object_name, shard_lease_lost};
 use crate::contract::{Context, LinkedWrite, Stored};
 use crate::error::Error;
 use crate::input::{controller_revision, decode};
@@ -79,7 +79,11 @@ impl Engine {
             }
             Outcome::ShardLeaseLost { epoch } => {
                 let fence = context.fence.clone().unwrap_or_default();
-                Err(shard_lease_lost(&write.kind.group_resource(), object_name(&write), epoch_changed(&fence, epoch)))
+                Err(shard_lease_lost(
+                    &write.kind.group_resource(),
+                    object_name(&write),
+                    epoch_changed_message(&fence, epoch),
+                ))
             }
         }
     }
@@ -93,7 +97,7 @@ impl Engine {
         let (json, pending_object) = write.new.map(|new| codec.write(write.key, new, raw_data)).unzip();
         // Managed fields, defaults and webhooks may have increased the nesting depth.
         if json.as_ref().is_some_and(|json| !deep::is_within_depth_limit(json)) {
-            return Err(decode::too_deep());
+            return Err(decode::too_deep_error());
         }
         Ok(EncodedWrite { codec, json, pending_object: pending_object.flatten().map(Arc::new), cause })
     }
@@ -108,7 +112,7 @@ impl Engine {
     ) -> Result<Transaction, Status> {
         let expected = write.old.map_or(0, |(stored, _)| stored.revision);
         let lease = if write.new.is_some() { self.event_lease(context, write.kind).await? } else { 0 };
-        let change = Change { key: write.key.to_owned(), expected: Some(expected), value, lease, cause };
+        let change = Change { key: write.key.to_owned(), expected_revision: Some(expected), value, lease, cause };
         let mut transaction = Transaction::new(change);
         for linked_write in write.linked_writes {
             transaction.changes.push(self.linked_change(context, linked_write, cause.as_ref())?);
@@ -202,11 +206,11 @@ impl Engine {
                 fill_system_fields(&mut object, context);
                 let key = self.key(kind, namespace, meta::name(&object));
                 let value = self.encryption.encrypt(&kind.group_resource(), &key, codec::value(&object))?;
-                Ok(Change { key, expected: Some(0), value: Some(value), lease: 0, cause: cause.copied() })
+                Ok(Change { key, expected_revision: Some(0), value: Some(value), lease: 0, cause: cause.copied() })
             }
             LinkedWrite::Delete { kind, namespace, name } => {
                 let key = self.key(kind, namespace, name);
-                Ok(Change { key, expected: None, value: None, lease: 0, cause: cause.copied() })
+                Ok(Change { key, expected_revision: None, value: None, lease: 0, cause: cause.copied() })
             }
         }
     }
@@ -230,7 +234,7 @@ impl Engine {
         self.encryption.fetch_keys(std::iter::once(&kv.value)).await;
         let decrypted = self.encryption.decrypt(&codec.kind.group_resource(), &key, &kv.value)?;
         let cause = kv.cause.as_ref().and_then(causes::from_store).map(Arc::new);
-        Ok(Stored { stale: decrypted.stale, ..codec.read(&key, &decrypted.value, kv.mod_revision, cause)? })
+        Ok(Stored { has_stale_key: decrypted.stale, ..codec.read(&key, &decrypted.value, kv.mod_revision, cause)? })
     }
 }
 

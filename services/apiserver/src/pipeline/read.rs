@@ -123,7 +123,7 @@ impl Engine {
     }
 
     /// Waits until the cache has everything currently in the store. Returns false if it lags.
-    pub(crate) async fn is_caught_up(&self, context: &Context) -> Result<bool, Status> {
+    pub(crate) async fn wait_until_cache_current(&self, context: &Context) -> Result<bool, Status> {
         Ok(matches!(self.choose_source(context, Freshness::Linearizable).await?, Source::Cache))
     }
 
@@ -181,7 +181,7 @@ impl Engine {
             labels,
             fields: parsed,
             shards,
-            converted: (!is_storage_version || uses_webhook(kind)).then(|| kind.clone()),
+            requested_kind: (!is_storage_version || uses_webhook(kind)).then(|| kind.clone()),
         })
     }
 
@@ -193,11 +193,11 @@ impl Engine {
         options: &ListOptions,
     ) -> Result<ListResponse, Status> {
         let selection = self.selection(target, options)?;
-        let Some(prefilter) = converted_selection::before_conversion(&target.kind, &selection) else {
+        let Some(prefilter) = converted_selection::prefilter(&target.kind, &selection) else {
             return self.list_selected(context, target, options, &selection).await;
         };
         let list = self.list_selected(context, target, options, &prefilter).await?;
-        let mut list = self.list_in_version(list).await?;
+        let mut list = self.list_to_requested_version(list).await?;
         list.items.retain(|object| selection.selects(object));
         list.remaining = None;
         Ok(list)

@@ -16,7 +16,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{field, go, meta, tree};
 
 use super::engine::{Engine, Target};
-use super::mutation::Admit;
+use super::mutation::RunAdmission;
 use super::ownership::FieldManager;
 use super::update::{Change, check_identity};
 use super::write_op::WriteOp;
@@ -52,11 +52,11 @@ impl Engine {
         change: &mut dyn Change,
         options: &WriteOptions,
     ) -> Result<ApiResponse, Status> {
-        let write = self.begin_update(context, target, SCALE, options, Admit::Yes);
+        let write = self.begin_update(context, target, SCALE, options, RunAdmission::Yes);
         let mut scale_change = ScaleChange { change, write, options, paths: paths(&target.kind)? };
         // Field ownership is tracked on the Scale. An empty manager prevents tracking it again on the object.
         let options = WriteOptions { field_manager: String::new(), ..options.clone() };
-        let updated = self.update_object(context, target, SCALE, &mut scale_change, &options, Admit::No).await?;
+        let updated = self.update_object(context, target, SCALE, &mut scale_change, &options, RunAdmission::No).await?;
         response_object(&target.kind, &updated.object.value())
     }
 }

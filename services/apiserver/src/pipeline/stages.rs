@@ -109,7 +109,7 @@ impl Engine {
         let arrived_at = Instant::now();
         let mut context = Context::new(request.info.clone(), UserInfo::default());
         context.user_agent.clone_from(&request.user_agent);
-        context.source = request.source;
+        context.source_ip = request.source;
         context.fence.clone_from(&request.fence);
         if let Some(id) = &request.audit_id {
             context.audit_id.clone_from(id);
@@ -177,8 +177,8 @@ impl Engine {
         }
         let (caller, attributes) = (&context.user, Attributes::from_request(&request.info));
         let authorizer = self.components()?.authorizer.decider();
-        let resolve = || impersonation::apply(&authorizer, caller, &attributes, headers);
-        let impersonated = authorizer.resolve(context.deadline, resolve).await?;
+        let resolve = || impersonation::impersonated_user(&authorizer, caller, &attributes, headers);
+        let impersonated = authorizer.run_with_webhooks(context.deadline, resolve).await?;
         if let Some(impersonated) = impersonated {
             let user = std::mem::replace(&mut context.user, impersonated.user);
             context.impersonator = Some(Impersonator { user, constraint: impersonated.constraint });
@@ -234,10 +234,13 @@ impl Engine {
         if self.audit.is_some() {
             let is_undecided = rejection.is_some() && decision.error.is_some();
             if !is_undecided {
-                context.annotate("authorization.k8s.io/decision", if rejection.is_none() { "allow" } else { "forbid" });
+                context.add_audit_annotation(
+                    "authorization.k8s.io/decision",
+                    if rejection.is_none() { "allow" } else { "forbid" },
+                );
             }
             let reason = if is_undecided { "internal error".to_owned() } else { decision.reason };
-            context.annotate("authorization.k8s.io/reason", reason);
+            context.add_audit_annotation("authorization.k8s.io/reason", reason);
         }
         match rejection {
             Some(rejection) => Err(rejection),
@@ -264,7 +267,7 @@ impl Engine {
         let context = &call.context;
         let mut in_flight = InFlight { engine: self, context, request, is_done: false };
         let outcome = if self.is_costly(request) {
-            self.offload(context, request).await
+            self.dispatch_on_worker(context, request).await
         } else {
             self.dispatch(context, request).await
         };

@@ -13,7 +13,7 @@ use trireme_telemetry::attributes::{
 };
 use trireme_telemetry::{Cause, Hop, Kind, Parent, SpanExt as _, TraceParent};
 
-use super::causes::{is_component, may_react};
+use super::causes::{is_component, may_be_controller};
 use super::engine::Engine;
 use crate::contract::trace::Origin;
 use crate::contract::user::MONITORING;
@@ -39,8 +39,8 @@ impl Engine {
             (link, None) => (Parent::Root, link),
         };
         let span = span_builder(request, context).parent(parent).links(link.as_slice()).start();
-        if parent != Parent::Root || !writes_objects(request) || !may_react(user) {
-            context.trace.resolve(&span, Origin::Client);
+        if parent != Parent::Root || !writes_objects(request) || !may_be_controller(user) {
+            context.trace.set_span(&span, Origin::Client);
         } else if request.info.name.is_empty() && self.is_stored(request) && request.info.verb == "create" {
             context.trace.defer(span.clone());
         } else {
@@ -52,7 +52,7 @@ impl Engine {
     }
 
     /// Opens the deferred span of a create, now that its object is known.
-    pub(super) fn deferred_span(&self, context: &Context, object: &Value) -> Span {
+    pub(super) fn open_deferred_span(&self, context: &Context, object: &Value) -> Span {
         let Some(span) = context.trace.take_deferred() else { return Span::none() };
         attach_to_cause(context, &span, self.infer_cause(context, None, object));
         span
@@ -93,7 +93,7 @@ fn attach_to_cause(context: &Context, span: &Span, inferred: Option<Cause>) {
         }
         None => Origin::Unattributed,
     };
-    context.trace.resolve(span, origin);
+    context.trace.set_span(span, origin);
 }
 
 /// Describes the request using OpenTelemetry's semantic conventions.

@@ -13,7 +13,7 @@ use trireme_machinery::status::{Reason, Status};
 use super::ObjectBody;
 use super::deletion_plan::should_delete_during_update;
 use super::engine::{Engine, Target};
-use super::mutation::{self, Admit};
+use super::mutation::{self, RunAdmission};
 use super::write_op::{AttemptResult, BaseVersion, OldObject, WriteOp};
 use crate::admission::Operation;
 use crate::contract::{Context, LinkedWrite, Stored};
@@ -98,16 +98,16 @@ impl Engine {
         subresource: &str,
         change: &mut dyn Change,
         options: &WriteOptions,
-        admit: Admit,
+        admit: RunAdmission,
     ) -> Result<Updated, Status> {
         let write = self.begin_update(context, target, subresource, options, admit);
         let key = self.key(&target.kind, &target.namespace, &target.name);
-        let mut base = write.base(&key).await?;
+        let mut base = write.base_version(&key).await?;
         while !context.remaining().is_zero() {
             base = match self.try_update(&write, &key, &base, change, options).await {
                 Ok(Ok(updated)) => return Ok(updated),
                 Ok(Err(newer)) => newer,
-                Err(rejection) => write.retry_base(&key, &base, rejection).await?,
+                Err(rejection) => write.newer_base_for_retry(&key, &base, rejection).await?,
             };
         }
         Err(timed_out())
@@ -120,7 +120,7 @@ impl Engine {
         target: &'a Target,
         subresource: &'a str,
         options: &WriteOptions,
-        admit: Admit,
+        admit: RunAdmission,
     ) -> WriteOp<'a> {
         WriteOp {
             engine: self,
@@ -155,7 +155,7 @@ impl Engine {
         let mut new = change.apply(Some(&old)).await?;
         check_identity(&mut new, target)?;
         // Internal writes are tracked only if they specify a field manager.
-        if write.admit == Admit::Yes || !options.field_manager.is_empty() {
+        if write.admit == RunAdmission::Yes || !options.field_manager.is_empty() {
             write.field_manager(options).track(Some(&old), &mut new).await;
         }
         write.mutate(&mut new, Some(&old)).await?;
@@ -170,7 +170,7 @@ impl Engine {
             let Some(current) = newest.as_ref().filter(|newest| newest.revision == stored.revision) else {
                 return Ok(Err(BaseVersion { stored: newest, is_latest: true }));
             };
-            if !self.is_stale(&target.kind, current, &old).await? {
+            if !self.needs_rewrite(&target.kind, current, &old).await? {
                 let object = self.response_object(&target.kind, stored.clone()).await?;
                 return Ok(Ok(Updated { object, created: false }));
             }
@@ -247,7 +247,7 @@ impl Engine {
 
 /// Checks that the object's namespace and name match the path.
 pub(super) fn check_identity(object: &mut Value, target: &Target) -> Result<(), Status> {
-    mutation::match_namespace(object, &target.namespace)?;
+    mutation::ensure_namespace_matches(object, &target.namespace)?;
     let (name, requested) = (meta::name(object), &target.name);
     if name.is_empty() {
         let reason =
@@ -340,16 +340,16 @@ fn is_unchanged(new: &Value, old: &Value) -> bool {
 }
 
 fn uid_conflict(target: &Target, key: &str, expected: &str, found: &str) -> Status {
-    Status::conflict(&target.resource(), &target.name, precondition_failed(key, "UID", expected, found))
+    Status::conflict(&target.resource(), &target.name, precondition_failed_message(key, "UID", expected, found))
 }
 
 /// Upstream's storage message for an object at a key whose `field` does not match the precondition.
-pub(crate) fn precondition_failed(key: &str, field: &str, expected: &str, found: &str) -> String {
+pub(crate) fn precondition_failed_message(key: &str, field: &str, expected: &str, found: &str) -> String {
     let reason = format!("Precondition failed: {field} in precondition: {expected}, {field} in object meta: {found}");
-    invalid_object(key, &reason)
+    invalid_object_message(key, &reason)
 }
 
 /// Upstream's storage message for a write rejected because of the object at a key.
-pub(super) fn invalid_object(key: &str, reason: &str) -> String {
+pub(super) fn invalid_object_message(key: &str, reason: &str) -> String {
     format!("StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: {reason}")
 }

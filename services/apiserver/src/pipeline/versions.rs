@@ -36,7 +36,7 @@ impl Engine {
 
     /// Returns a written object in the requested version.
     pub(crate) async fn response_object(&self, kind: &Arc<Kind>, stored: Arc<Stored>) -> Result<ObjectBody, Status> {
-        Ok(mutation::response_object(kind, self.in_version(kind, stored).await?))
+        Ok(mutation::response_object(kind, self.to_requested_version(kind, stored).await?))
     }
 
     /// Converts an object to the storage version.
@@ -55,9 +55,9 @@ impl Engine {
     /// Whether an object just read from the store would now be stored differently: with another encryption key, in
     /// another version, or with a newer CRD's defaults. If so, even a no-op update writes it, as upstream's
     /// `GuaranteedUpdate` does. Key rotation and storage migration depend on that.
-    pub(super) async fn is_stale(&self, kind: &Kind, stored: &Stored, object: &Value) -> Result<bool, Status> {
+    pub(super) async fn needs_rewrite(&self, kind: &Kind, stored: &Stored, object: &Value) -> Result<bool, Status> {
         let storage = self.codec(kind)?.kind;
-        if stored.stale || stored.type_meta.api_version != storage.api_version() {
+        if stored.has_stale_key || stored.type_meta.api_version != storage.api_version() {
             return Ok(true);
         }
         let Some(raw) = &stored.raw else { return Ok(false) };
@@ -72,18 +72,22 @@ impl Engine {
     }
 
     /// Returns a stored object, converted to the requested version if a webhook converts it.
-    pub(crate) async fn in_version(&self, kind: &Arc<Kind>, stored: Arc<Stored>) -> Result<Arc<Stored>, Status> {
+    pub(crate) async fn to_requested_version(
+        &self,
+        kind: &Arc<Kind>,
+        stored: Arc<Stored>,
+    ) -> Result<Arc<Stored>, Status> {
         if !uses_webhook(kind) {
             return Ok(stored);
         }
-        let converted = in_version(&self.components()?.converter, kind, vec![stored]).await?;
+        let converted = to_requested_version(&self.components()?.converter, kind, vec![stored]).await?;
         converted.into_iter().next().ok_or_else(|| Status::internal("conversion returned no object"))
     }
 
     /// Converts a list to the requested version, all objects together.
-    pub(crate) async fn list_in_version(&self, mut list: ListResponse) -> Result<ListResponse, Status> {
+    pub(crate) async fn list_to_requested_version(&self, mut list: ListResponse) -> Result<ListResponse, Status> {
         if uses_webhook(&list.kind) {
-            list.items = in_version(&self.components()?.converter, &list.kind, list.items).await?;
+            list.items = to_requested_version(&self.components()?.converter, &list.kind, list.items).await?;
         }
         Ok(list)
     }
@@ -99,7 +103,7 @@ pub(super) fn dry_run_result(kind: &Kind, mut object: Value) -> ObjectBody {
 }
 
 /// Converts custom resources to the requested version through their webhook.
-pub(super) async fn in_version(
+pub(super) async fn to_requested_version(
     converter: &Converter,
     kind: &Arc<Kind>,
     mut stored: Vec<Arc<Stored>>,

@@ -12,7 +12,7 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
 
-use super::converted_selection::{UnfilteredEvents, before_conversion};
+use super::converted_selection::{UnfilteredEvents, prefilter};
 use super::engine::{Engine, Target};
 use super::limit::Permit;
 use super::read::Freshness;
@@ -87,7 +87,7 @@ impl Engine {
         options: &ListOptions,
     ) -> Result<Watcher, Status> {
         let selection = Arc::new(self.selection(target, options)?);
-        let prefilter = before_conversion(&target.kind, &selection).map(Arc::new);
+        let prefilter = prefilter(&target.kind, &selection).map(Arc::new);
         let subscribed_selection = prefilter.as_ref().unwrap_or(&selection);
         let (start, freshness) = start_position(options);
         self.wait_for_freshness(context, freshness).await?;
@@ -102,7 +102,7 @@ impl Engine {
         let duration =
             requested_timeout.unwrap_or_else(|| self.min_watch_timeout.mul_f64(rand::rng().random_range(1.0..2.0)));
         let mut watcher = Watcher::new(target.kind.clone(), &self.cache, Instant::now() + duration);
-        watcher.bookmark_at = options.bookmarks.then(|| next_bookmark(watcher.deadline));
+        watcher.bookmark_at = options.allow_watch_bookmarks.then(|| next_bookmark(watcher.deadline));
         if uses_webhook(&target.kind) {
             watcher.converter = Some(self.components()?.converter.clone());
         }
@@ -120,7 +120,7 @@ impl Engine {
 
 /// Returns where a watch starts, and how fresh the cache must be. `None` starts at the cache's latest revision by then.
 fn start_position(options: &ListOptions) -> (Option<WatchStart>, Freshness) {
-    match (options.initial_events, options.revision) {
+    match (options.send_initial_events, options.revision) {
         (Some(true), revision) => (Some(WatchStart::Now), Freshness::from_revision(revision)),
         (Some(false), None | Some(0)) => (None, Freshness::Linearizable),
         (None, None) => (Some(WatchStart::Now), Freshness::Linearizable),
@@ -165,11 +165,11 @@ impl Watcher {
         if let Some(snapshot) = &subscription.snapshot {
             let mut objects: Vec<Arc<Stored>> = snapshot.select(subscribed_selection).cloned().collect();
             if let (Some(_), Some(converter)) = (&self.unfiltered, &self.converter) {
-                objects = versions::in_version(converter, &self.kind, objects).await?;
+                objects = versions::to_requested_version(converter, &self.kind, objects).await?;
                 objects.retain(|object| selection.selects(object));
             }
             self.buffer.extend(objects.into_iter().map(|object| WatchItem::Event(Change::Added, object)));
-            if options.initial_events == Some(true) && options.bookmarks {
+            if options.send_initial_events == Some(true) && options.allow_watch_bookmarks {
                 self.buffer.push_back(WatchItem::Bookmark(subscription.revision, true));
             }
         }
@@ -289,7 +289,7 @@ impl Watcher {
             WatchItem::Event(_, stored) => Some(stored.clone()),
             _ => None,
         });
-        match versions::in_version(converter, &self.kind, stored.collect()).await {
+        match versions::to_requested_version(converter, &self.kind, stored.collect()).await {
             Ok(converted) => {
                 let events = self.buffer.iter_mut().filter_map(|item| match item {
                     WatchItem::Event(_, stored) => Some(stored),

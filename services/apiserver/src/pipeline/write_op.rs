@@ -20,7 +20,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{meta, tree};
 
 use super::engine::{Engine, Target};
-use super::mutation::{self, Admit};
+use super::mutation::{self, RunAdmission};
 use super::ownership::FieldManager;
 use super::persist::{CommitOutcome, Write};
 use super::update;
@@ -40,7 +40,7 @@ pub(super) struct WriteOp<'a> {
     /// The verb's options, as an object.
     pub(super) options: Value,
     pub(super) dry_run: bool,
-    pub(super) admit: Admit,
+    pub(super) admit: RunAdmission,
     /// Whether an object that is too large for the store is written without its `managedFields`, as upstream does for
     /// all but an apply and a delete.
     pub(super) may_drop_managed_fields: bool,
@@ -75,7 +75,7 @@ impl BaseVersion {
 
 impl WriteOp<'_> {
     /// Returns the base of the first attempt, from the cache or else from the store.
-    pub(super) async fn base(&self, key: &str) -> Result<BaseVersion, Status> {
+    pub(super) async fn base_version(&self, key: &str) -> Result<BaseVersion, Status> {
         match self.engine.cache.get(&self.target.kind.storage, key) {
             Some(stored) => Ok(BaseVersion { stored: Some(stored), is_latest: false }),
             None => self.read_latest(key).await,
@@ -90,7 +90,7 @@ impl WriteOp<'_> {
 
     /// Returns a newer version to retry a rejected write with, since the cache may be stale. Returns `rejection` if
     /// there is none.
-    pub(super) async fn retry_base(
+    pub(super) async fn newer_base_for_retry(
         &self,
         key: &str,
         base: &BaseVersion,
@@ -111,7 +111,7 @@ impl WriteOp<'_> {
 
     /// Runs mutating admission, which may change or reject the object.
     pub(super) async fn mutate(&self, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
-        if self.admit == Admit::Yes {
+        if self.admit == RunAdmission::Yes {
             let chain = &self.engine.components()?.admission;
             let mut attributes = self.attributes(Some(&mut *object), old);
             chain.mutate(&mut attributes).instrument(self.context.child_span("admit.mutate")).await?;
@@ -140,8 +140,12 @@ impl WriteOp<'_> {
             Some(old_value) => update::prepare(context, kind, self.subresource, object, old_value),
         }
         self.forbid_escalation(object, old_value).await?;
-        let guard = devices::Guard { context, authorizer: &self.engine.components()?.authorizer, objects: self.engine };
-        let mut errors = guard.errors(kind, self.subresource, object, old_value).await;
+        let guard = devices::ClaimAuthorizer {
+            context,
+            authorizer: &self.engine.components()?.authorizer,
+            objects: self.engine,
+        };
+        let mut errors = guard.authorization_errors(kind, self.subresource, object, old_value).await;
         errors.extend(context.child_span("validate").in_scope(|| self.validation_errors(object, old)));
         if !errors.is_empty() {
             return Err(kind.invalid(meta::name(object), errors));
@@ -153,7 +157,7 @@ impl WriteOp<'_> {
         } else if let Some(strategy) = kind.strategies.get(self.subresource) {
             strategy.warnings(object).into_iter().for_each(|warning| context.warn(warning));
         }
-        if old_value.is_none() && self.admit == Admit::Yes {
+        if old_value.is_none() && self.admit == RunAdmission::Yes {
             self.engine.authorize_create(context).await?;
         }
         self.admit_validating(object, old_value).await?;
@@ -175,7 +179,7 @@ impl WriteOp<'_> {
     /// Returns the kind's validation errors for the object.
     fn validation_errors(&self, object: &Value, old: Option<OldObject<'_>>) -> ErrorList {
         let (context, kind) = (self.context, &self.target.kind);
-        let validated = mutation::for_validation(context, self.subresource, self.admit, object);
+        let validated = mutation::object_to_validate(context, self.subresource, self.admit, object);
         match old {
             None => mutation::with_kind_context(context, |hooks| kind.validate_create(&validated, hooks)),
             Some(old) => update::validation_errors(context, kind, self.subresource, &validated, old),
@@ -184,7 +188,7 @@ impl WriteOp<'_> {
 
     /// Runs validating admission on the final object. Plugins can no longer change it.
     pub(super) async fn admit_validating(&self, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
-        if self.admit == Admit::No {
+        if self.admit == RunAdmission::No {
             return Ok(());
         }
         let attributes = self.attributes(Some(object), old);
@@ -199,18 +203,18 @@ impl WriteOp<'_> {
     /// Rejects a role or binding that grants more than its writer holds.
     async fn forbid_escalation(&self, object: &Value, old: Option<&Value>) -> Result<(), Status> {
         let Target { kind, namespace, name } = self.target;
-        if kind.group != "rbac.authorization.k8s.io" || self.admit == Admit::No || self.context.internal {
+        if kind.group != "rbac.authorization.k8s.io" || self.admit == RunAdmission::No || self.context.internal {
             return Ok(());
         }
         let write =
             escalation::Write { user: &self.context.user, resource: &kind.plural, namespace, name, object, old };
         let decider = self.engine.components()?.authorizer.decider();
-        decider.resolve(self.context.deadline, || escalation::check(&decider, &write)).await
+        decider.run_with_webhooks(self.context.deadline, || escalation::check(&decider, &write)).await
     }
 
     /// Runs admission for a delete with these options.
     pub(super) async fn admit_delete(&self, old: &Value, options: &Value) -> Result<(), Status> {
-        if self.admit == Admit::No {
+        if self.admit == RunAdmission::No {
             return Ok(());
         }
         let chain = &self.engine.components()?.admission;
@@ -233,7 +237,8 @@ impl WriteOp<'_> {
             Some(new) => Some(engine.to_storage_version(kind, &stored_kind, new).await?),
             None => None,
         };
-        let old_value = old.map(|(stored, old_value)| mutation::as_stored(kind, &stored_kind, stored, old_value));
+        let old_value =
+            old.map(|(stored, old_value)| mutation::old_in_storage_version(kind, &stored_kind, stored, old_value));
         let old = old.map(|(stored, _)| stored).zip(old_value.as_deref());
         self.reached_store.store(true, Ordering::Relaxed);
         loop {

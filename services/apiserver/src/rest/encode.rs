@@ -65,7 +65,11 @@ fn table(kind: &Kind, object: &ObjectBody, version: &str, options: &EncodeOption
 fn metadata(object: &ObjectBody, version: &str, encoding: &Encoding) -> Vec<u8> {
     let mut json = Vec::new();
     write_partial_metadata(object, version, &mut json);
-    if encoding.format == Format::Protobuf { protobuf::partial(&json, version) } else { reencode_json(json, encoding) }
+    if encoding.format == Format::Protobuf {
+        protobuf::encode_partial_metadata(&json, version)
+    } else {
+        reencode_json(json, encoding)
+    }
 }
 
 /// Appends an object's metadata as the JSON of a PartialObjectMetadata.
@@ -90,7 +94,7 @@ pub(super) fn list(response: &ListResponse, options: &EncodeOptions) -> Vec<u8> 
         (Representation::Object, Format::Protobuf) => protobuf::list(response),
         (Representation::Object, _) => value(&response.value(), encoding),
         (Representation::Table(version), _) => {
-            let objects = response.items.iter().map(|item| body_of(&response.kind, item).value());
+            let objects = response.items.iter().map(|item| versioned_body(&response.kind, item).value());
             let mut table = tables::render(&response.kind, objects, options.include, version, options.now);
             table["metadata"] = Value::Object(response.metadata());
             value(&table, encoding)
@@ -187,7 +191,7 @@ fn strip_newline(mut object: Vec<u8>, options: &EncodeOptions) -> Vec<u8> {
 }
 
 /// Returns a stored object in the requested version.
-pub(super) fn body_of(kind: &Kind, stored: &Arc<Stored>) -> ObjectBody {
+pub(super) fn versioned_body(kind: &Kind, stored: &Arc<Stored>) -> ObjectBody {
     response_object(kind, stored.clone())
 }
 
@@ -204,7 +208,7 @@ fn metadata_list(response: &ListResponse, version: &str) -> Vec<u8> {
         if index > 0 {
             out.push(b',');
         }
-        write_partial_metadata(&body_of(&response.kind, item), version, &mut out);
+        write_partial_metadata(&versioned_body(&response.kind, item), version, &mut out);
     }
     out.extend_from_slice(b"]}");
     out
@@ -235,7 +239,7 @@ mod tests {
             metadata["annotations"] = annotations;
             let expected =
                 json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": metadata});
-            let encoded = super::metadata(&body_of(&kind, &stored), "v1", &Encoding::default());
+            let encoded = super::metadata(&versioned_body(&kind, &stored), "v1", &Encoding::default());
             assert_eq!(serde_json::from_slice::<Value>(&encoded).unwrap(), expected);
             assert_eq!(encoded.last(), Some(&b'\n'));
         }

@@ -48,11 +48,11 @@ impl Middleware {
     /// Admits a request, or rejects it because the server is shutting down.
     pub(super) fn admit(&self, http: &HttpRequest, request: &Request) -> Result<Option<ActiveRequest>, HttpResponse> {
         if self.goaway_chance > 0.0 && rand::random::<f64>() < self.goaway_chance {
-            trireme_https::retire(http);
+            trireme_https::send_goaway(http);
         }
         let Some(drain) = &self.drain else { return Ok(None) };
         drain.admit(request).map(Some).ok_or_else(|| {
-            trireme_https::retire(http);
+            trireme_https::send_goaway(http);
             let mut response = HttpResponse::TooManyRequests();
             response
                 .insert_header((header::RETRY_AFTER, "5"))

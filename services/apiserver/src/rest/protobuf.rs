@@ -9,7 +9,7 @@ use trireme_machinery::codec::deep;
 use trireme_machinery::codec::protobuf::{Writer, body};
 use trireme_machinery::schema::TypeId;
 
-use super::encode::{self, body_of};
+use super::encode::{self, versioned_body};
 use crate::contract::Stored;
 use crate::pipeline::{ListResponse, ObjectBody};
 
@@ -26,7 +26,7 @@ pub(super) fn stored(stored: &Stored) -> Vec<u8> {
 }
 
 /// Encodes a PartialObjectMetadata from its JSON.
-pub(super) fn partial(json: &[u8], version: &str) -> Vec<u8> {
+pub(super) fn encode_partial_metadata(json: &[u8], version: &str) -> Vec<u8> {
     let api_version = format!("meta.k8s.io/{version}");
     object(&api_version, "PartialObjectMetadata", &mut deep::deserializer(json))
 }
@@ -46,7 +46,7 @@ pub(super) fn list(response: &ListResponse) -> Vec<u8> {
         &kind.list_kind,
         response.object_list_metadata(),
         &response.items,
-        |writer, ty, item| match body_of(kind, item) {
+        |writer, ty, item| match versioned_body(kind, item) {
             ObjectBody::Stored(stored) => {
                 writer.message(schema, ty, &mut deep::deserializer(&stored.body));
             }
@@ -60,7 +60,7 @@ pub(super) fn metadata_list(response: &ListResponse, version: &str) -> Vec<u8> {
     let (api_version, schema) = (format!("meta.k8s.io/{version}"), Registry::builtin().schema());
     encode_list(&api_version, "PartialObjectMetadataList", response.metadata(), &response.items, |writer, ty, item| {
         let mut json = Vec::new();
-        encode::write_partial_metadata(&body_of(&response.kind, item), version, &mut json);
+        encode::write_partial_metadata(&versioned_body(&response.kind, item), version, &mut json);
         writer.message(schema, ty, &mut deep::deserializer(&json));
     })
 }

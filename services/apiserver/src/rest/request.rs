@@ -89,7 +89,7 @@ fn credentials(http: &HttpRequest, peer: Option<&Peer>, engine: &Engine) -> Cred
         authorization: headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()).map(str::to_owned),
         headers: headers
             .iter()
-            .filter(|(name, _)| engine.reads_header(name.as_str()))
+            .filter(|(name, _)| engine.is_auth_header(name.as_str()))
             .map(|(name, value)| (name.as_str().to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned()))
             .collect(),
     }

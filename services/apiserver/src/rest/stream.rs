@@ -96,7 +96,7 @@ fn write_event(watcher: &Watcher, item: &WatchItem, options: &EncodeOptions, fir
                 Change::Modified => "MODIFIED",
                 Change::Deleted => "DELETED",
             };
-            let object = encode::body_of(&watcher.kind, stored);
+            let object = encode::versioned_body(&watcher.kind, stored);
             (name, encode::event_object(&watcher.kind, object, options, mem::take(first)))
         }
         WatchItem::Bookmark(revision, initial) => {

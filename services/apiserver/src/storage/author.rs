@@ -23,7 +23,7 @@ struct Author<'a> {
 }
 
 /// The change that attributes a transaction to this request.
-pub(crate) fn change(context: &Context, traceparent: Option<String>) -> Change {
+pub(crate) fn attribution_write(context: &Context, traceparent: Option<String>) -> Change {
     let author = Author {
         user: &context.user.name,
         impersonator: context.impersonator.as_ref().map(|impersonator| impersonator.user.name.as_str()),
@@ -31,5 +31,5 @@ pub(crate) fn change(context: &Context, traceparent: Option<String>) -> Change {
         traceparent,
     };
     let value = Bytes::from(serde_json::to_vec(&author).unwrap_or_default());
-    Change { key: KEY.to_owned(), expected: None, value: Some(value), lease: 0, cause: None }
+    Change { key: KEY.to_owned(), expected_revision: None, value: Some(value), lease: 0, cause: None }
 }

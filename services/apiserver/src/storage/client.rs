@@ -94,7 +94,7 @@ impl Client {
             identity: config.etcd_certfile.clone().zip(config.etcd_keyfile.clone()),
         };
         if servers.connect()?.is_empty() {
-            return Err(Error::Flag("--etcd-servers names no server".to_owned()));
+            return Err(Error::InvalidFlag("--etcd-servers names no server".to_owned()));
         }
         let runtime = tokio::runtime::Handle::current();
         let members = Reloading::new(servers.files(), move || {
@@ -355,7 +355,7 @@ fn channel(url: &str, tls: &ClientTlsConfig) -> Result<Channel, tonic::transport
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })
+    std::fs::read(path).map_err(|source| Error::ReadConfig { path: path.to_owned(), source })
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::Value;
 use trireme_kinds::Kind;
-use trireme_kinds::custom::Defined;
+use trireme_kinds::custom::CrdKinds;
 use trireme_machinery::codec::{deep, protobuf};
 use trireme_machinery::schema::decode::Strictness;
 use trireme_telemetry::Cause;
@@ -45,8 +45,8 @@ impl Codec {
     }
 
     /// Creates the codec for a CRD's kind.
-    pub(crate) fn for_crd(crd: &Defined) -> Self {
-        let Defined { stored, versions, .. } = crd;
+    pub(crate) fn for_crd(crd: &CrdKinds) -> Self {
+        let CrdKinds { stored, versions, .. } = crd;
         // Without a conversion webhook, every object is read as the storage version.
         let uses_webhook = stored.custom.as_ref().is_some_and(|custom| custom.conversion.is_some());
         let older = versions.iter().filter(|kind| uses_webhook && kind.version != stored.version);
@@ -78,7 +78,7 @@ impl Codec {
         } else {
             self.parse(key, value, revision, cause).map_err(ValueError::from)
         };
-        result.map_err(|source| Error::Value { key: key.to_owned(), source })
+        result.map_err(|source| Error::StoredValue { key: key.to_owned(), source })
     }
 
     /// The codec of the version that a value names.
@@ -116,7 +116,7 @@ impl Codec {
     pub(crate) fn write(&self, key: &str, object: &Value, raw_member: Option<(&str, &str)>) -> (Bytes, Option<Stored>) {
         let serialized = Serialized::with_raw_member(object, raw_member);
         let stored = self.kind.custom.is_none().then(|| self.build_from_parts(key, object, &serialized, 0, None));
-        (serialized.into_value(), stored)
+        (serialized.into_bytes(), stored)
     }
 
     /// Builds a `Stored` from an object that is available both parsed and serialized.
@@ -140,7 +140,7 @@ impl Codec {
     ) -> Result<Stored, serde_json::Error> {
         let parts: RawObject<'_> = serde_json::from_slice(value)?;
         let metadata = parts.get("metadata").map(serde_json::from_str).transpose()?.unwrap_or_default();
-        let fields = self.fields(&parts.pick(&self.kind.hooks.selectable_field_paths())?);
+        let fields = self.fields(&parts.parse_paths(&self.kind.hooks.selectable_field_paths())?);
         Ok(self.assemble(key, &metadata, &parts, fields, revision, cause))
     }
 
@@ -174,7 +174,7 @@ impl Codec {
             fields,
             body,
             raw: None,
-            stale: false,
+            has_stale_key: false,
             managed_fields,
         }
     }
@@ -231,7 +231,7 @@ pub(super) fn push_member(body: &mut Vec<u8>, name: &str, value: &str) {
 
 /// Returns the value to store for an object. It omits the resourceVersion, which the store assigns.
 pub(crate) fn value(object: &Value) -> Bytes {
-    Serialized::new(object).into_value()
+    Serialized::new(object).into_bytes()
 }
 
 #[cfg(test)]

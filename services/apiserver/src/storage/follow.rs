@@ -127,7 +127,7 @@ pub(super) async fn list(client: &Client, root: &str, feed: &mpsc::Sender<Feed>)
         other => other?,
     };
     let target = target.max(revision);
-    feed.send(Feed::Reset { items, revision, target }).await.map_err(|_| stopped())?;
+    feed.send(Feed::Reset { items, revision, target }).await.map_err(|_| stopped_error())?;
     Ok(ListRevisions { revision, target })
 }
 
@@ -136,7 +136,7 @@ pub(super) async fn list(client: &Client, root: &str, feed: &mpsc::Sender<Feed>)
 pub(super) enum Versions {
     New,
     /// The previous version too.
-    Both,
+    WithPrevious,
 }
 
 /// Sends the cache every revision after `last` from the store's Watch, up to `until`, and advances `last`.
@@ -153,12 +153,12 @@ pub(super) async fn watch(
         start_revision: *last + 1,
         progress_notify: true,
         fragment: true,
-        prev_kv: versions == Versions::Both,
+        prev_kv: versions == Versions::WithPrevious,
         ..WatchCreateRequest::default()
     };
     let (requests, outgoing) = mpsc::channel(4);
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    requests.send(request).await.map_err(|_| stopped())?;
+    requests.send(request).await.map_err(|_| stopped_error())?;
     let outgoing = tokio_stream::wrappers::ReceiverStream::new(outgoing);
     let mut member = client.member();
     let opened = tokio::time::timeout(TIMEOUT, member.watch.watch(outgoing)).await;
@@ -171,7 +171,7 @@ pub(super) async fn watch(
     loop {
         let response = tokio::select! {
             response = responses.message() => response,
-            () = feed.closed() => return Err(stopped()),
+            () = feed.closed() => return Err(stopped_error()),
         };
         match response {
             Ok(Some(response)) => {
@@ -200,7 +200,7 @@ async fn deliver(messages: Vec<Feed>, last: &mut i64, feed: &mpsc::Sender<Feed>)
             Feed::Revision { revision, .. } | Feed::Progress(revision) => *revision,
             Feed::Reset { .. } => *last,
         };
-        feed.send(message).await.map_err(|_| stopped())?;
+        feed.send(message).await.map_err(|_| stopped_error())?;
         *last = reached;
     }
     Ok(())
@@ -228,7 +228,7 @@ impl PendingEvents {
     }
 }
 
-pub(super) fn stopped() -> Error {
+pub(super) fn stopped_error() -> Error {
     Error::Stopped("the watch cache")
 }
 

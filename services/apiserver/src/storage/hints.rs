@@ -9,7 +9,7 @@ use trireme_bus::{Bus, Hint, Missing, Position, Sequence, Subscriber, Verdict};
 use trireme_proto::store::v1::ReadIndexResponse;
 
 use super::Client;
-use super::follow::{self, Feed, TIMEOUT, stopped};
+use super::follow::{self, Feed, TIMEOUT, stopped_error};
 use crate::error::Error;
 
 /// The follower's dependencies.
@@ -23,7 +23,7 @@ pub(crate) struct Follower {
     /// The channel to the cache.
     pub(crate) feed: mpsc::Sender<Feed>,
     /// The newest revision that a reader has to see.
-    pub(crate) expected: watch::Receiver<i64>,
+    pub(crate) required_revision: watch::Receiver<i64>,
 }
 
 /// Why following stopped.
@@ -77,13 +77,13 @@ impl Follower {
                     }
                     continue;
                 }
-                changed = self.expected.changed() => {
-                    changed.map_err(|_| stopped())?;
-                    let expected = *self.expected.borrow_and_update();
+                changed = self.required_revision.changed() => {
+                    changed.map_err(|_| stopped_error())?;
+                    let expected = *self.required_revision.borrow_and_update();
                     sequence.expect(expected, Instant::now());
                     continue;
                 }
-                () = self.feed.closed() => return Err(stopped()),
+                () = self.feed.closed() => return Err(stopped_error()),
             };
             if self.handle_hint(&mut sequence, hint).await? {
                 return Ok(StopReason::Relist);
@@ -107,7 +107,7 @@ impl Follower {
             match sequence.message(&Position::from(&message), Instant::now()) {
                 Verdict::Deliver => {
                     let update = Feed::Revision { revision: message.revision, events: message.events };
-                    self.feed.send(update).await.map_err(|_| stopped())?;
+                    self.feed.send(update).await.map_err(|_| stopped_error())?;
                     return Ok(false);
                 }
                 Verdict::Gap { to, .. } => {
@@ -162,7 +162,7 @@ impl Follower {
                             Hint::Revision { .. } | Hint::Interrupted => {}
                         },
                     }
-                    if !sequence.silent(Instant::now()) {
+                    if !sequence.is_head_overdue(Instant::now()) {
                         break None;
                     }
                 }

@@ -17,7 +17,7 @@ pub(crate) fn key(root: &str, resource: &str, namespace: &str, name: &str) -> St
 
 /// Returns a key's possible resource parts, longest first (`services/specs`, then `services`), each with the rest of
 /// the key.
-pub(crate) fn resources<'a>(root: &str, key: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+pub(crate) fn resource_candidates<'a>(root: &str, key: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
     let rest = key.strip_prefix(root).and_then(|rest| rest.strip_prefix('/')).unwrap_or("");
     let first = rest.find('/');
     let second = first.and_then(|at| rest[at + 1..].find('/').map(|next| at + 1 + next));
@@ -37,9 +37,9 @@ mod tests {
 
     #[test]
     fn resources_of_a_key() {
-        let all: Vec<_> = resources("/registry", "/registry/services/specs/a/b").collect();
+        let all: Vec<_> = resource_candidates("/registry", "/registry/services/specs/a/b").collect();
         assert_eq!(all, [("services/specs", "a/b"), ("services", "specs/a/b")]);
-        assert_eq!(resources("/registry", "/registry/minions/n1").collect::<Vec<_>>(), [("minions", "n1")]);
-        assert_eq!(resources("/registry", "compact_rev_key").count(), 0);
+        assert_eq!(resource_candidates("/registry", "/registry/minions/n1").collect::<Vec<_>>(), [("minions", "n1")]);
+        assert_eq!(resource_candidates("/registry", "compact_rev_key").count(), 0);
     }
 }

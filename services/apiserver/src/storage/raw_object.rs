@@ -29,7 +29,7 @@ impl<'a> RawObject<'a> {
     }
 
     /// Parses only these paths of the object, which avoids parsing a large Pod just for its node name.
-    pub(super) fn pick(&self, paths: &[&str]) -> Result<Value, serde_json::Error> {
+    pub(super) fn parse_paths(&self, paths: &[&str]) -> Result<Value, serde_json::Error> {
         let mut picked = Map::new();
         for (name, text) in self.iter() {
             let subpaths: Vec<&str> = paths.iter().copied().filter_map(|path| strip_segment(path, name)).collect();
@@ -39,7 +39,7 @@ impl<'a> RawObject<'a> {
             let value = if subpaths.contains(&"") || !text.starts_with('{') {
                 serde_json::from_str(text)?
             } else {
-                serde_json::from_str::<RawObject<'_>>(text)?.pick(&subpaths)?
+                serde_json::from_str::<RawObject<'_>>(text)?.parse_paths(&subpaths)?
             };
             picked.insert(name.to_owned(), value);
         }

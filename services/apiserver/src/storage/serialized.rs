@@ -50,7 +50,7 @@ impl<'a> Serialized<'a> {
     }
 
     /// Returns the text as owned bytes.
-    pub(super) fn into_value(self) -> Bytes {
+    pub(super) fn into_bytes(self) -> Bytes {
         self.value.into()
     }
 

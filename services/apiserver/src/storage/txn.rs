@@ -20,7 +20,7 @@ pub(crate) struct Change {
     /// The key.
     pub(crate) key: String,
     /// The revision of the version it was computed from, or 0 if there was none. `None` skips the comparison.
-    pub(crate) expected: Option<i64>,
+    pub(crate) expected_revision: Option<i64>,
     /// The new value; None deletes.
     pub(crate) value: Option<Bytes>,
     /// The store lease attached to the value; 0 for none.
@@ -110,7 +110,7 @@ impl Transaction {
             }
         }
         for ((index, change), current) in self.compared_count().zip(current) {
-            if change.expected != Some(current.as_ref().map_or(0, |kv| kv.mod_revision)) {
+            if change.expected_revision != Some(current.as_ref().map_or(0, |kv| kv.mod_revision)) {
                 return Ok(Outcome::Conflict { index, current: current.map(Box::new) });
             }
         }
@@ -120,7 +120,7 @@ impl Transaction {
     }
 
     fn compared_count(&self) -> impl Iterator<Item = (usize, &Change)> {
-        self.changes.iter().enumerate().filter(|(_, change)| change.expected.is_some())
+        self.changes.iter().enumerate().filter(|(_, change)| change.expected_revision.is_some())
     }
 
     /// Returns the revision of this transaction's create or delete, if the compared keys already have the intended
@@ -129,10 +129,10 @@ impl Transaction {
         let mut revision = None;
         for ((_, change), current) in self.compared_count().zip(current) {
             match (&change.value, current) {
-                (Some(intended), Some(kv)) if change.expected == Some(0) && *intended == kv.value => {
+                (Some(intended), Some(kv)) if change.expected_revision == Some(0) && *intended == kv.value => {
                     revision = Some(kv.mod_revision);
                 }
-                (None, None) if change.expected != Some(0) => revision = revision.or(Some(store_revision)),
+                (None, None) if change.expected_revision != Some(0) => revision = revision.or(Some(store_revision)),
                 _ => return None,
             }
         }
@@ -152,7 +152,8 @@ impl Transaction {
     where
         F: Future<Output = Result<Option<KeyValue>, Error>>,
     {
-        let Some(change @ Change { expected: Some(expected @ 1..), value: Some(intended), .. }) = self.changes.first()
+        let Some(change @ Change { expected_revision: Some(expected @ 1..), value: Some(intended), .. }) =
+            self.changes.first()
         else {
             return Ok(None);
         };
@@ -175,14 +176,14 @@ impl Transaction {
     /// Returns the existing version of the object that the first change creates. The caller can tell whether it created
     /// that object; if so, the shard lease was valid at the time, whatever has happened to it since.
     fn find_lost_create(&self, current: &[Option<KeyValue>]) -> Option<KeyValue> {
-        let first = self.changes.first().filter(|change| change.expected == Some(0) && change.value.is_some());
+        let first = self.changes.first().filter(|change| change.expected_revision == Some(0) && change.value.is_some());
         first.and_then(|_| current.first().cloned().flatten())
     }
 
     fn request(&self) -> TxnRequest {
         let mut request = TxnRequest::default();
         for (_, change) in self.compared_count() {
-            request.compare.push(mod_revision_equals(&change.key, change.expected.unwrap_or_default()));
+            request.compare.push(mod_revision_equals(&change.key, change.expected_revision.unwrap_or_default()));
             request.failure.push(range_op(&change.key));
         }
         if let Some(fence) = &self.fence {
@@ -245,7 +246,7 @@ mod tests {
     fn change(expected: i64, value: Option<&'static str>) -> Change {
         Change {
             key: "/registry/a".to_owned(),
-            expected: Some(expected),
+            expected_revision: Some(expected),
             value: value.map(Bytes::from),
             lease: 0,
             cause: None,

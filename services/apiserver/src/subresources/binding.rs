@@ -14,7 +14,7 @@ use trireme_machinery::{meta, names, time};
 use super::{Subresources, created_status, is_dry_run};
 use crate::contract::{Context, Request};
 use crate::input::decode;
-use crate::pipeline::{ApiResponse, match_namespace, precondition_failed};
+use crate::pipeline::{ApiResponse, ensure_namespace_matches, precondition_failed_message};
 
 impl Subresources {
     pub(super) async fn bind(
@@ -25,7 +25,7 @@ impl Subresources {
     ) -> Result<ApiResponse, Status> {
         let info = &request.info;
         let mut binding = decode::body(context, &self.inner.bodies.binding, request)?;
-        match_namespace(&mut binding, &info.namespace)?;
+        ensure_namespace_matches(&mut binding, &info.namespace)?;
         let admission = self.admission(context, request, kind)?;
         admission.mutate(&mut binding).await?;
         let name = if info.name.is_empty() { meta::name(&binding).to_owned() } else { info.name.clone() };
@@ -76,7 +76,7 @@ fn validate_target(binding: &Value) -> Result<(), Status> {
 
 fn check_preconditions(pod: &Value, key: &str, uid: &str, version: &str) -> Result<(), Status> {
     let reject = |field_name: &str, expected: &str, found: &str| {
-        let reason = precondition_failed(key, field_name, expected, found);
+        let reason = precondition_failed_message(key, field_name, expected, found);
         Err(Status::conflict(&GroupResource::new("", "pods"), meta::name(pod), reason))
     };
     if !uid.is_empty() && uid != meta::uid(pod) {

@@ -19,7 +19,7 @@ use super::logs::resolve_container;
 use crate::auth::Attributes;
 use crate::auth::websocket::strip_token;
 use crate::contract::{Context, Request, RequestInfo};
-use crate::outbound::dial::empty;
+use crate::outbound::dial::empty_body;
 use crate::rest::Proxy;
 
 /// The names of a container's streams in this API and in the kubelet's.
@@ -78,7 +78,8 @@ impl Subresources {
         let location = self.inner.kubelets.locate(&node).await?;
         let mut headers = upgrade.headers_of(http_request);
         strip_token(&mut headers);
-        let response = self.inner.kubelets.send(&location, upgrade.method(), &path, headers, empty(), true).await?;
+        let response =
+            self.inner.kubelets.send(&location, upgrade.method(), &path, headers, empty_body(), true).await?;
         relay(response, payload, self.inner.kubelets.bandwidth_limit)
             .await
             .map_err(|reason| Status::internal(reason.to_string()))

@@ -15,7 +15,7 @@ use super::{Subresources, created_status};
 use crate::contract::{Context, Request};
 use crate::input::decode;
 use crate::input::delete_options::{DeleteOptions, UNSAFE_DELETE_OPTION};
-use crate::pipeline::{ApiResponse, check_preconditions, match_namespace};
+use crate::pipeline::{ApiResponse, check_preconditions, ensure_namespace_matches};
 
 /// How many times a conflicting write is attempted.
 const MAX_ATTEMPTS: usize = 20;
@@ -34,7 +34,7 @@ impl Subresources {
     ) -> Result<ApiResponse, Status> {
         let info = &request.info;
         let mut eviction = decode::body(context, &self.inner.bodies.eviction, request)?;
-        match_namespace(&mut eviction, &info.namespace)?;
+        ensure_namespace_matches(&mut eviction, &info.namespace)?;
         let admission = self.admission(context, request, kind)?;
         admission.mutate(&mut eviction).await?;
         if meta::name(&eviction) != info.name {

@@ -13,7 +13,7 @@ use trireme_machinery::status::Status;
 use super::Subresources;
 use crate::contract::{Body, RawResponse, Request};
 use crate::input::options::bool_param;
-use crate::outbound::dial::empty;
+use crate::outbound::dial::empty_body;
 use crate::pipeline::ApiResponse;
 
 /// Parameters that are forwarded to the kubelet unchanged.
@@ -42,7 +42,7 @@ impl Subresources {
         let path = format!("/containerLogs/{}/{}/{container}?{}", info.namespace, info.name, forwarded_query(request));
         let verify = !bool_param(request, "insecureSkipTLSVerifyBackend").unwrap_or(false);
         let response =
-            self.inner.kubelets.send(&location, Method::GET, &path, HeaderMap::new(), empty(), verify).await?;
+            self.inner.kubelets.send(&location, Method::GET, &path, HeaderMap::new(), empty_body(), verify).await?;
         let code = response.status().as_u16();
         if !(200..=206).contains(&code) {
             let text = read_error_body(response.into_body()).await;
@@ -151,7 +151,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::outbound::dial::full;
+    use crate::outbound::dial::full_body;
 
     #[test]
     fn container_must_be_unambiguous() {
@@ -170,6 +170,6 @@ mod tests {
         let frame = || Ok::<_, std::io::Error>(Frame::data(Bytes::from_static(&[b'x'; 999])));
         let endless = futures::stream::repeat_with(frame);
         assert_eq!(read_error_body(StreamBody::new(endless)).await.len(), MAX_ERROR_BYTES);
-        assert_eq!(read_error_body(full(Bytes::from_static(b"no"))).await, b"no");
+        assert_eq!(read_error_body(full_body(Bytes::from_static(b"no"))).await, b"no");
     }
 }

@@ -34,7 +34,8 @@ use crate::error::Error;
 use crate::input::bodies::BodyKinds;
 use crate::input::decode;
 use crate::pipeline::{
-    ApiResponse, Handler, ObjectBody, ObjectResponse, dedup_owners, match_namespace, track_unstored,
+    ApiResponse, Handler, ObjectBody, ObjectResponse, dedup_owners, ensure_namespace_matches,
+    set_unstored_managed_fields,
 };
 use crate::required_kinds;
 use crate::tokens::issue::IssuerSettings;
@@ -93,7 +94,7 @@ impl Subresources {
                     issuer: config.service_account_issuer.first().cloned().unwrap_or_default(),
                     audiences: flags::audiences(config),
                     max_lifetime: config.service_account_max_token_expiration,
-                    extend: config.service_account_extend_token_expiration,
+                    extend_expiration: config.service_account_extend_token_expiration,
                 };
                 Some(Issuer::new(objects.clone(), &registry, settings).ok_or_else(|| missing("serviceaccounts"))?)
             }
@@ -137,14 +138,14 @@ impl Subresources {
     async fn review(&self, context: &Context, request: &Request, kind: &Arc<Kind>) -> Result<ApiResponse, Status> {
         let namespace = &request.info.namespace;
         let mut review = decode::body(context, kind, request)?;
-        match_namespace(&mut review, namespace)?;
+        ensure_namespace_matches(&mut review, namespace)?;
         dedup_owners(context, &mut review, false);
         // The caller owns the fields it submitted. The result has no manager.
-        track_unstored(context, kind, &mut review, request).await?;
+        set_unstored_managed_fields(context, kind, &mut review, request).await?;
         let admission = self.admission(context, request, kind)?;
         admission.mutate(&mut review).await?;
         dedup_owners(context, &mut review, true);
-        Reviews::check(&kind.kind, namespace, &review)?;
+        Reviews::validate(&kind.kind, namespace, &review)?;
         admission.validate(&mut review).await?;
         Ok(created_response(kind, self.inner.reviews.evaluate(context, &kind.kind, review).await))
     }
@@ -156,7 +157,7 @@ impl Subresources {
         let info = &request.info;
         let admission = self.admission(context, request, kind)?;
         admission.mutate(&mut body).await?;
-        let account = issuer.complete(context, &info.namespace, &info.name, &mut body).await?;
+        let account = issuer.default_and_validate(context, &info.namespace, &info.name, &mut body).await?;
         admission.validate(&mut body).await?;
         Ok(created_response(body_kind, issuer.issue(context, &account, body).await?))
     }

@@ -96,7 +96,7 @@ async fn start() -> TestProxy {
         let path = percent_encoding::percent_decode_str(http.path()).decode_utf8_lossy().into_owned();
         let info = RequestInfo::parse(http.method().as_str(), &path, false, None);
         let mut context = Context::new(info, UserInfo::new("alice", &[]));
-        context.source = Some([192, 0, 2, 7].into());
+        context.source_ip = Some([192, 0, 2, 7].into());
         let unread_body: UnreadBody = Rc::new(Cell::new(Some(payload)));
         let result = forward(&state.0, &state.1, &subpath(&context.info), &context, &http, &unread_body, |header| {
             header == "x-who"

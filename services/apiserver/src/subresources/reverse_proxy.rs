@@ -23,7 +23,7 @@ use trireme_machinery::status::Status;
 use super::links::HtmlRewriter;
 use crate::auth::websocket::strip_token;
 use crate::contract::Context;
-use crate::outbound::dial::{Body, empty};
+use crate::outbound::dial::{Body, empty_body};
 
 /// The hop-by-hop headers.
 const HOP_BY_HOP: [&str; 9] = [
@@ -80,7 +80,7 @@ pub(super) async fn forward_request(
     if let Ok(uri) = HeaderValue::from_str(http_request.path()) {
         headers.insert(name("x-forwarded-uri"), uri);
     }
-    if let Some(source) = context.source {
+    if let Some(source) = context.source_ip {
         let mut chain: Vec<&str> = Vec::new();
         let source = source.to_string();
         chain.extend(headers.get_all("x-forwarded-for").iter().filter_map(|value| value.to_str().ok()));
@@ -91,11 +91,11 @@ pub(super) async fn forward_request(
     }
     let body = if let Some(upgrade) = upgrade {
         headers.extend(upgrade.headers());
-        empty()
+        empty_body()
     } else if has_body(http_request) {
         stream_body(unread_body.clone())
     } else {
-        empty()
+        empty_body()
     };
     let backend_response = send(method, &proxy_target.path, headers, body).await.map_err(|status| {
         // Dial errors are worded differently for proxies than for kubelets. Other errors stay unchanged.

@@ -15,7 +15,8 @@ pub(crate) fn audiences(config: &Config) -> Vec<String> {
 /// The key that signs service account tokens.
 pub(crate) fn signing_key(config: &Config) -> Result<Option<SigningKey>, Error> {
     let Some(path) = &config.service_account_signing_key_file else { return Ok(None) };
-    let key = SigningKey::from_pem(&read(path)?).map_err(|reason| Error::File { path: path.clone(), reason })?;
+    let key =
+        SigningKey::from_pem(&read(path)?).map_err(|reason| Error::InvalidConfig { path: path.clone(), reason })?;
     Ok(Some(key))
 }
 
@@ -23,8 +24,8 @@ pub(crate) fn signing_key(config: &Config) -> Result<Option<SigningKey>, Error> 
 pub(crate) fn verifying_keys(config: &Config) -> Result<Vec<VerifyingKey>, Error> {
     let mut keys: Vec<VerifyingKey> = Vec::new();
     for path in config.service_account_key_file.iter().chain(&config.service_account_signing_key_file) {
-        let found =
-            VerifyingKey::all_from_pem(&read(path)?).map_err(|reason| Error::File { path: path.clone(), reason })?;
+        let found = VerifyingKey::all_from_pem(&read(path)?)
+            .map_err(|reason| Error::InvalidConfig { path: path.clone(), reason })?;
         for key in found {
             if !keys.contains(&key) {
                 keys.push(key);
@@ -35,5 +36,5 @@ pub(crate) fn verifying_keys(config: &Config) -> Result<Vec<VerifyingKey>, Error
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })
+    std::fs::read(path).map_err(|source| Error::ReadConfig { path: path.to_owned(), source })
 }

@@ -52,7 +52,7 @@ pub(crate) struct IssuerSettings {
     /// The maximum lifetime; zero for no limit.
     pub(crate) max_lifetime: Duration,
     /// Whether the tokens of Pods' projected volumes are extended to a year.
-    pub(crate) extend: bool,
+    pub(crate) extend_expiration: bool,
 }
 
 impl Issuer {
@@ -66,7 +66,7 @@ impl Issuer {
             issuer: settings.issuer,
             audiences: settings.audiences,
             max_lifetime: i64::try_from(settings.max_lifetime.as_secs()).unwrap_or(i64::MAX),
-            extend: settings.extend,
+            extend: settings.extend_expiration,
             accounts: core("serviceaccounts")?,
             pods: core("pods")?,
             secrets: core("secrets")?,
@@ -75,7 +75,7 @@ impl Issuer {
     }
 
     /// Completes and validates a TokenRequest for a service account. Returns the account.
-    pub(crate) async fn complete(
+    pub(crate) async fn default_and_validate(
         &self,
         context: &Context,
         namespace: &str,
@@ -160,7 +160,8 @@ impl Issuer {
             nbf: now,
             sub: service_account_name(&account.namespace, &account.name),
         };
-        context.annotate("authentication.kubernetes.io/issued-credential-id", format!("JTI={}", claims.jti));
+        context
+            .add_audit_annotation("authentication.kubernetes.io/issued-credential-id", format!("JTI={}", claims.jti));
         let token = jwt::encode(&claims, &self.key)
             .map_err(|reason| Status::internal(format!("failed to generate token: {reason}")))?;
 

@@ -101,13 +101,13 @@ fn decode_segment<T: DeserializeOwned>(encoded: &str) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tokens::keys::tests::pem_key;
+    use crate::tokens::keys::tests::generate_pem_key;
     use serde_json::{Value, json};
 
     #[test]
     fn accepts_only_the_signing_key() {
-        let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
-        let other = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
+        let key = SigningKey::from_pem(generate_pem_key().as_bytes()).unwrap();
+        let other = SigningKey::from_pem(generate_pem_key().as_bytes()).unwrap();
         let token = encode(&json!({"sub": "a"}), &key).unwrap();
         assert_eq!(decode::<Value>(&token, &[key.verifying_key().clone()]).unwrap()["sub"], "a");
         assert!(decode::<Value>(&token, &[other.verifying_key().clone()]).is_err());
@@ -124,7 +124,7 @@ mod tests {
             let keys = VerifyingKey::all_from_pem(fixture["publicKey"].as_str().unwrap().as_bytes()).unwrap();
             assert_eq!(decode::<Value>(fixture["token"].as_str().unwrap(), &keys), Ok(json!({"sub": "a"})));
         }
-        let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
+        let key = SigningKey::from_pem(generate_pem_key().as_bytes()).unwrap();
         let token = encode(&json!({}), &key).unwrap();
         let header = decode_segment::<Value>(token.split('.').next().unwrap());
         assert_eq!(header, Some(json!({"alg": "ES256", "kid": key.verifying_key().id})));
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn rejects_unknown_critical_headers() {
-        let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
+        let key = SigningKey::from_pem(generate_pem_key().as_bytes()).unwrap();
         let keys = [key.verifying_key().clone()];
         let token_with_crit = |crit: Value| {
             let header = json!({"alg": key.verifying_key().algorithm.name(), "crit": crit}).to_string();

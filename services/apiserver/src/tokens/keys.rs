@@ -211,7 +211,7 @@ pub(crate) mod tests {
     use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 
     /// Generates a P-256 key in PEM.
-    pub(crate) fn pem_key() -> String {
+    pub(crate) fn generate_pem_key() -> String {
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new()).unwrap();
         let text = base64::engine::general_purpose::STANDARD.encode(pkcs8.as_ref());
         format!("-----BEGIN PRIVATE KEY-----\n{text}\n-----END PRIVATE KEY-----\n")
@@ -219,7 +219,7 @@ pub(crate) mod tests {
 
     #[test]
     fn private_key_yields_its_public_key() {
-        let pem = pem_key();
+        let pem = generate_pem_key();
         let signing = SigningKey::from_pem(pem.as_bytes()).unwrap();
         let verifying = VerifyingKey::all_from_pem(pem.as_bytes()).unwrap();
         assert_eq!(verifying, [signing.verifying_key().clone()]);

@@ -97,7 +97,7 @@ impl ServiceAccountTokens {
             return Err(format!("token audiences {have} is invalid for the target audiences {want}"));
         }
         let secret = self.reader.get(&self.secrets, &legacy.namespace, &legacy.secret);
-        let secret = secret.filter(|secret| secret.summary().deletion_timestamp.is_none());
+        let secret = secret.filter(|secret| secret.metadata_summary().deletion_timestamp.is_none());
         let secret = secret.ok_or("Token has been invalidated")?.value();
         let stored = secret["data"]["token"].as_str().unwrap_or_default();
         // Comparing digests keeps the time taken from revealing the stored token.
@@ -159,7 +159,7 @@ impl ServiceAccountTokens {
         if *stored.uid != *reference.uid {
             return Err(BindingError::Replaced(stored.uid.to_string()));
         }
-        match stored.summary().deletion_timestamp {
+        match stored.metadata_summary().deletion_timestamp {
             Some(deleted) if deleted.as_second() < now - LEEWAY_SECONDS => Err(BindingError::Deleted),
             _ => Ok(()),
         }
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
     use crate::auth::testing::Objects;
     use crate::tokens::keys::SigningKey;
-    use crate::tokens::keys::tests::pem_key;
+    use crate::tokens::keys::tests::generate_pem_key;
 
     fn account(uid: &str) -> Value {
         json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "sa", "namespace": "ns", "uid": uid}})
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn cached_token_is_revalidated_each_time() {
-        let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
+        let key = SigningKey::from_pem(generate_pem_key().as_bytes()).unwrap();
         let objects = Objects::new([account("u1")]);
         let (keys, issuers) = (vec![key.verifying_key().clone()], vec!["us".to_owned()]);
         let verifier =
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn legacy_token_is_valid_only_while_its_secret_holds_it() {
-        let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
+        let key = SigningKey::from_pem(generate_pem_key().as_bytes()).unwrap();
         let objects = Objects::new([account("u1")]);
         let (keys, issuers) = (vec![key.verifying_key().clone()], vec!["us".to_owned()]);
         let verifier =

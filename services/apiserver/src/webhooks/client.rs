@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use trireme_machinery::codec::deep;
 use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::Status;
-use trireme_service::tls::{Https, HttpsConnector, Identity, any_server, client_config_with};
+use trireme_service::tls::{Https, HttpsConnector, Identity, accept_any_server, client_config_with};
 use trireme_telemetry::Hop;
 
 use super::identity::ClientCredentials;
@@ -170,7 +170,8 @@ impl Clients {
             return Ok(client);
         }
         let connection = &target.connection;
-        let verifier = if connection.insecure_skip_verify { any_server() } else { trust::verifier(&target.ca_bundle)? };
+        let verifier =
+            if connection.insecure_skip_verify { accept_any_server() } else { trust::verifier(&target.ca_bundle)? };
         let identity = key.1.certificate.as_ref().map(|(certificate, key)| Identity::from_pem(certificate, key));
         let identity = identity.transpose().map_err(|error| error.to_string())?;
         let tls = client_config_with(verifier, identity.as_ref(), &[]).map_err(|error| error.to_string())?;

@@ -34,7 +34,7 @@ pub(super) fn spawn(cluster: &Cluster, provider: Arc<dyn Instances>, period: Dur
             Change::Updated { old, new } if old.is_ready() != new.is_ready() => vec![new.key()],
             _ => Vec::new(),
         })
-        .quiet();
+        .skip_span_without_cause();
     cluster.tasks.spawn("cloud-node-lifecycle-controller", controller.run(WORKERS, Arc::new(reconciler)));
 }
 

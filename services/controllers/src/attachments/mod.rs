@@ -63,12 +63,12 @@ fn volume_of(attachment: &VolumeAttachment) -> Option<&str> {
 
 fn controller(cluster: &Cluster, volumes: &Informer<PersistentVolume>) -> (Controller, Arc<dyn Reconciler>) {
     let (claims, nodes) = (cluster.all_claims(), cluster.nodes());
-    let drivers = cluster.for_leader::<CSIDriver>(&ApiResource::of::<CSIDriver>(), |all| all);
-    let attachments = cluster.for_leader::<VolumeAttachment>(&ApiResource::of::<VolumeAttachment>(), |all| {
+    let drivers = cluster.leader_informer::<CSIDriver>(&ApiResource::of::<CSIDriver>(), |all| all);
+    let attachments = cluster.leader_informer::<VolumeAttachment>(&ApiResource::of::<VolumeAttachment>(), |all| {
         all.index(BY_VOLUME, |attachment| volume_of(attachment).map(str::to_owned).into_iter().collect())
             .index(BY_NODE, |attachment| vec![attachment.spec.node_name.clone()])
     });
-    let consumers = cluster.for_leader::<Consumer>(&ApiResource::of::<Pod>(), |all| {
+    let consumers = cluster.leader_informer::<Consumer>(&ApiResource::of::<Pod>(), |all| {
         all.fields(consumer::SELECTOR)
             .transform(Consumer::strip)
             .index(BY_CLAIM, |pod| pod.claims().map(|claim| claim.key.to_string()).collect())
@@ -76,7 +76,7 @@ fn controller(cluster: &Cluster, volumes: &Informer<PersistentVolume>) -> (Contr
     });
     let reconciler = Arc::new(Attachments {
         client: cluster.client.clone(),
-        events: cluster.events("attachdetach-controller"),
+        events: cluster.event_recorder("attachdetach-controller"),
         clock: cluster.clock.clone(),
         volumes: volumes.store(),
         claims: claims.store(),
@@ -117,7 +117,7 @@ impl Reconciler for Attachments {
         };
         let unwanted_since = self.unwanted_since.lock().get(&key.name).cloned().unwrap_or_default();
         let plan = plan::plan(&volume, &observed, &unwanted_since, self.clock.monotonic());
-        self.unwanted_since.lock().insert(key.name.clone(), plan.unwanted_since);
+        self.unwanted_since.lock().insert(key.name.clone(), plan.detach_requested_at);
         for step in plan.steps {
             self.execute(&volume, step).await?;
         }

@@ -37,7 +37,7 @@ pub(super) struct Plan {
     /// To be executed in order, until one fails.
     pub(super) steps: Vec<Step>,
     /// The nodes that still use the volume although no Pod there needs it.
-    pub(super) unwanted_since: BTreeMap<String, Instant>,
+    pub(super) detach_requested_at: BTreeMap<String, Instant>,
     pub(super) recheck: Option<Duration>,
 }
 
@@ -71,7 +71,7 @@ impl<'a> Volume<'a> {
     }
 
     pub(super) fn unique_name(&self) -> String {
-        csi::unique_name(&self.source.driver, &self.source.volume_handle)
+        csi::unique_volume_name(&self.source.driver, &self.source.volume_handle)
     }
 
     pub(super) fn attachment(&self, node: &str) -> VolumeAttachment {
@@ -181,7 +181,7 @@ impl Plan {
         let remaining = (since + FORCE_DETACH_AFTER).saturating_duration_since(now);
         let is_forced = is_out_of_service(&node) || (remaining.is_zero() && !is_ready(&node));
         if csi::is_in_use(&node, &name) && !is_forced {
-            self.unwanted_since.insert(node.key().name, since);
+            self.detach_requested_at.insert(node.key().name, since);
             self.recheck = self.recheck.into_iter().chain((!remaining.is_zero()).then_some(remaining)).min();
             return;
         }

@@ -113,7 +113,7 @@ impl MetricsApi<'_> {
     }
 
     /// The sum of the series of an external metric.
-    pub(super) async fn external(&self, metric: &MetricIdentifier) -> Result<i64, String> {
+    pub(super) async fn external_metric(&self, metric: &MetricIdentifier) -> Result<i64, String> {
         let (name, series) = (escape(&metric.name), series_selector(metric));
         let path = format!(
             "/apis/external.metrics.k8s.io/v1beta1/namespaces/{}/{name}?labelSelector={series}",

@@ -37,7 +37,7 @@ use self::state::{AutoscalerState, ListSelectors, Load, Record, Save};
 use self::status::Condition;
 use self::target::Target;
 use crate::cluster::Cluster;
-use crate::common::conditions::count;
+use crate::common::conditions::non_zero;
 use crate::common::label_index;
 use crate::slim::Pod;
 
@@ -52,11 +52,12 @@ struct Autoscalers {
 }
 
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
-    let autoscalers = cluster.in_shards::<HorizontalPodAutoscaler>(&HorizontalPodAutoscaler::resource(), |all| all);
+    let autoscalers =
+        cluster.sharded_informer::<HorizontalPodAutoscaler>(&HorizontalPodAutoscaler::resource(), |all| all);
     let (pods, config) = (cluster.pods(), cluster.config.autoscaler);
     // Autoscalers that select the same Pods must find each other.
-    let controller = cluster.controller("horizontalpodautoscaler").by_namespace();
-    let controller = controller.quiet().reads(&pods).watch_changes(&autoscalers, |change| {
+    let controller = cluster.controller("horizontalpodautoscaler").shard_by_namespace();
+    let controller = controller.skip_span_without_cause().reads(&pods).watch_changes(&autoscalers, |change| {
         match change {
             // Reacting to its own status would evaluate it in a loop.
             Change::Updated { old, new } if old.spec == new.spec => Vec::new(),
@@ -66,7 +67,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     let expiry = config.sync_period.saturating_mul(4).max(Duration::from_secs(600));
     let reconciler = Autoscalers {
         client: cluster.client.clone(),
-        events: cluster.events("horizontal-pod-autoscaler"),
+        events: cluster.event_recorder("horizontal-pod-autoscaler"),
         autoscalers: autoscalers.store(),
         pods: pods.store(),
         state: actor::spawn("autoscaler memory", move || AutoscalerState::new(expiry), Limits::default()),
@@ -117,12 +118,12 @@ impl Evaluation<'_> {
         let message = "the HPA controller was able to get the target's current scale";
         self.set_condition(Condition::able_to_scale(true, "SucceededGetScale", message));
         let current = target.replicas();
-        self.status.current_replicas = count(current);
+        self.status.current_replicas = non_zero(current);
         self.status.observed_generation = self.autoscaler.metadata.generation;
         self.status.current_metrics = None;
 
         let mut record = self.load_record(&target).await?;
-        let step = plan::step(spec, current, status::is_scaled_to_zero(&self.status));
+        let step = plan::next_step(spec, current, status::is_scaled_to_zero(&self.status));
         let desired = match step {
             Step::Disabled => {
                 let message = "scaling is disabled since the replica count of the target is zero";
@@ -150,6 +151,8 @@ impl Evaluation<'_> {
 
     async fn load_record(&self, target: &Target) -> Result<Record, ReconcileError> {
         let (uid, epoch) = (self.autoscaler.uid().to_owned(), context::current_fence().map(|fence| fence.epoch));
+        // The history is discarded if the shard lease has changed hands, since another worker may have scaled
+        // meanwhile.
         let stored = self.shared.state.send(Load(self.autoscaler.key())).await.map_err(ReconcileError::other)?;
         let history = match stored.filter(|stored| stored.uid == uid && stored.epoch == epoch) {
             Some(stored) => stored.history,
@@ -246,7 +249,7 @@ impl Evaluation<'_> {
     }
 
     fn set_condition(&mut self, condition: Condition) {
-        condition.set(&mut self.status, self.shared.clock.now_seconds());
+        condition.apply_to(&mut self.status, self.shared.clock.now_seconds());
     }
 
     fn warn(&self, reason: &str, message: impl Into<String>) {

@@ -3,7 +3,7 @@
 use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscalerSpec, MetricStatus};
 
 use super::proposal::{Failure, Proposal};
-use super::replicas::{Tolerance, milli};
+use super::replicas::{Tolerance, milli_value};
 use super::status::Condition;
 use crate::common::effects::PlannedEvent;
 
@@ -20,7 +20,7 @@ pub(super) enum Step {
     UseMetrics,
 }
 
-pub(super) fn step(spec: &HorizontalPodAutoscalerSpec, current: i32, scaled_to_zero: bool) -> Step {
+pub(super) fn next_step(spec: &HorizontalPodAutoscalerSpec, current: i32, scaled_to_zero: bool) -> Step {
     let min = spec.min_replicas.unwrap_or(1);
     if current == 0 && !scaled_to_zero {
         Step::Disabled
@@ -35,7 +35,9 @@ pub(super) fn step(spec: &HorizontalPodAutoscalerSpec, current: i32, scaled_to_z
 
 pub(super) fn tolerance(spec: &HorizontalPodAutoscalerSpec, default: f64) -> Tolerance {
     let from_rules = |rules: Option<&HPAScalingRules>| {
-        rules.and_then(|rules| rules.tolerance.as_ref()).map_or(default, |tolerance| milli(tolerance) as f64 / 1000.0)
+        rules
+            .and_then(|rules| rules.tolerance.as_ref())
+            .map_or(default, |tolerance| milli_value(tolerance) as f64 / 1000.0)
     };
     let behavior = spec.behavior.as_ref();
     Tolerance {
@@ -96,10 +98,10 @@ mod tests {
     fn only_an_autoscaler_that_scaled_to_zero_scales_up_again() {
         let spec =
             |min| serde_json::from_value(json!({"scaleTargetRef": {}, "minReplicas": min, "maxReplicas": 5})).unwrap();
-        assert_eq!(step(&spec(0), 0, false), Step::Disabled);
-        assert_eq!(step(&spec(0), 0, true), Step::UseMetrics);
-        assert!(matches!(step(&spec(2), 0, true), Step::Clamp { replicas: 2, .. }));
-        assert!(matches!(step(&spec(2), 9, false), Step::Clamp { replicas: 5, .. }));
+        assert_eq!(next_step(&spec(0), 0, false), Step::Disabled);
+        assert_eq!(next_step(&spec(0), 0, true), Step::UseMetrics);
+        assert!(matches!(next_step(&spec(2), 0, true), Step::Clamp { replicas: 2, .. }));
+        assert!(matches!(next_step(&spec(2), 9, false), Step::Clamp { replicas: 5, .. }));
     }
 
     #[test]

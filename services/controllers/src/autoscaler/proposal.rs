@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use trireme_machinery::quantity::{self, Format};
 
 use super::metrics_api::MetricsApi;
-use super::replicas::{Goal, Workload, milli};
+use super::replicas::{Goal, Workload, milli_value};
 
 /// The replica count that one metric proposes.
 pub(super) struct Proposal {
@@ -89,7 +89,7 @@ async fn resource(
     workload: &Workload,
 ) -> Result<Measurement, String> {
     let (goal, measure, name) = match (&target.average_value, target.average_utilization) {
-        (Some(value), _) => (Goal::AverageValue(milli(value)), "usage", format!("{resource} resource")),
+        (Some(value), _) => (Goal::AverageValue(milli_value(value)), "usage", format!("{resource} resource")),
         (None, Some(percent)) => {
             let scope = if container.is_some() { "container resource" } else { "resource" };
             let name = format!("{resource} {scope} utilization (percentage of request)");
@@ -103,7 +103,7 @@ async fn resource(
     let samples = api.resource(resource, container).await;
     let estimate = samples
         .map_err(|error| format!("unable to get metrics for resource {resource}: {error}"))
-        .and_then(|samples| workload.per_pod(&samples, goal, resource == "cpu"))
+        .and_then(|samples| workload.estimate_from_pod_samples(&samples, goal, resource == "cpu"))
         .map_err(|error| format!("failed to get {resource} {measure}: {error}"))?;
     let format = if resource == "memory" { Format::BinarySi } else { Format::DecimalSi };
     let current = MetricValueStatus { average_utilization: estimate.utilization, ..average(estimate.average, format) };
@@ -116,7 +116,7 @@ async fn pods(source: &PodsMetricSource, api: &MetricsApi<'_>, workload: &Worklo
         source.target.average_value.as_ref().ok_or("invalid pods metric source: no average value target was set")?;
     let samples =
         api.pods_metric(&source.metric).await.map_err(|error| format!("unable to get metric {metric}: {error}"))?;
-    let estimate = workload.per_pod(&samples, Goal::AverageValue(milli(target)), false)?;
+    let estimate = workload.estimate_from_pod_samples(&samples, Goal::AverageValue(milli_value(target)), false)?;
     let current = average(estimate.average, Format::DecimalSi);
     Ok(Measurement { replicas: estimate.replicas, name: format!("pods metric {metric}"), current })
 }
@@ -136,7 +136,7 @@ async fn external(
     workload: &Workload,
 ) -> Result<Measurement, String> {
     let metric = &source.metric.name;
-    let value = api.external(&source.metric).await;
+    let value = api.external_metric(&source.metric).await;
     let value = value.map_err(|error| format!("unable to get external metric {}/{metric}: {error}", api.namespace))?;
     from_total(
         value,
@@ -158,10 +158,10 @@ fn from_total(
     let goal = if is_average { &target.average_value } else { &target.value };
     let goal = goal
         .as_ref()
-        .map(milli)
+        .map(milli_value)
         .ok_or("invalid metric source: neither a value target nor an average value target was set")?;
     if is_average {
-        let estimate = workload.for_average_value(value, goal);
+        let estimate = workload.estimate_for_average_value(value, goal);
         return Ok(Measurement {
             replicas: estimate.replicas,
             name,
@@ -170,7 +170,7 @@ fn from_total(
     }
     let current =
         MetricValueStatus { value: Some(to_quantity(value, Format::DecimalSi)), ..MetricValueStatus::default() };
-    Ok(Measurement { replicas: workload.for_value(value, goal)?, name, current })
+    Ok(Measurement { replicas: workload.replicas_for_value(value, goal)?, name, current })
 }
 
 fn average(milli: i64, format: Format) -> MetricValueStatus {

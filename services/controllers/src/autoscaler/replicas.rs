@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use trireme_client::Object;
 
 use super::Config;
-use crate::common::amounts::total;
+use crate::common::amounts::count_i32;
 use crate::common::{conditions, pods};
 use crate::slim::Pod;
 
@@ -82,7 +82,12 @@ struct Usage {
 impl Workload {
     /// For a metric that each Pod reports. Unready Pods and Pods without a sample can only dampen a change, never cause
     /// one.
-    pub(super) fn per_pod(&self, samples: &Samples, goal: Goal<'_>, is_cpu: bool) -> Result<Estimate, String> {
+    pub(super) fn estimate_from_pod_samples(
+        &self,
+        samples: &Samples,
+        goal: Goal<'_>,
+        is_cpu: bool,
+    ) -> Result<Estimate, String> {
         if self.pods.is_empty() {
             return Err(NO_PODS.to_owned());
         }
@@ -111,11 +116,11 @@ impl Workload {
             Vec::new()
         };
         if assumed.is_empty() {
-            return Ok(estimate(self.desired_replicas(ratio, total(&measured))));
+            return Ok(estimate(self.desired_replicas(ratio, count_i32(&measured))));
         }
         let all = [measured.as_slice(), &assumed].concat();
         let (dampened, _) = goal.ratio(&all)?;
-        let replicas = self.desired_replicas(dampened, total(&all));
+        let replicas = self.desired_replicas(dampened, count_i32(&all));
         Ok(estimate(match (ratio > 1.0, dampened > 1.0) {
             (true, true) => replicas.max(self.replicas),
             (false, false) => replicas.min(self.replicas),
@@ -124,7 +129,7 @@ impl Workload {
     }
 
     /// For a workload-wide metric with a `Value` target.
-    pub(super) fn for_value(&self, value: i64, target: i64) -> Result<i32, String> {
+    pub(super) fn replicas_for_value(&self, value: i64, target: i64) -> Result<i32, String> {
         let ratio = value as f64 / target as f64;
         if self.replicas == 0 {
             return Ok(ratio.ceil() as i32);
@@ -133,11 +138,11 @@ impl Workload {
             return Err(format!("unable to calculate ready pods: {NO_PODS}"));
         }
         let ready = self.pods.iter().filter(|pod| pods::phase(pod) == "Running" && pods::is_ready(pod));
-        Ok(self.desired_replicas(ratio, total(ready)))
+        Ok(self.desired_replicas(ratio, count_i32(ready)))
     }
 
     /// For a workload-wide metric with an `AverageValue` target, which is per Pod.
-    pub(super) fn for_average_value(&self, value: i64, target: i64) -> Estimate {
+    pub(super) fn estimate_for_average_value(&self, value: i64, target: i64) -> Estimate {
         let needed = value as f64 / target as f64;
         let is_within_tolerance = self.tolerance.contains(needed / f64::from(self.status_replicas));
         Estimate {
@@ -196,11 +201,11 @@ impl Goal<'_> {
         let (Self::Utilization { resource, container, .. }, Some(spec)) = (self, &pod.spec) else { return Ok(0) };
         let pod_name = pod.metadata.name.as_deref().unwrap_or_default();
         let request_in = |resources: &Option<ResourceRequirements>| {
-            Some(milli(resources.as_ref()?.requests.as_ref()?.get(resource)?))
+            Some(milli_value(resources.as_ref()?.requests.as_ref()?.get(resource)?))
         };
         if let Some(request) = request_in(&spec.resources).filter(|_| container.is_none()) {
             let overhead = spec.overhead.as_ref().and_then(|overhead| overhead.get(resource));
-            return Ok(request.saturating_add(overhead.map_or(0, milli)));
+            return Ok(request.saturating_add(overhead.map_or(0, milli_value)));
         }
         let sidecars = spec.init_containers.iter().flatten().filter(|c| c.restart_policy.as_deref() == Some("Always"));
         let mut containers =
@@ -217,11 +222,11 @@ impl Goal<'_> {
 
 fn average(usages: &[Usage]) -> i64 {
     let sum: i128 = usages.iter().map(|usage| i128::from(usage.value)).sum();
-    i64::try_from(sum / i128::from(total(usages).max(1))).unwrap_or(i64::MAX)
+    i64::try_from(sum / i128::from(count_i32(usages).max(1))).unwrap_or(i64::MAX)
 }
 
 /// A quantity that the API server has validated, in thousandths.
-pub(super) fn milli(quantity: &Quantity) -> i64 {
+pub(super) fn milli_value(quantity: &Quantity) -> i64 {
     trireme_machinery::quantity::Quantity::parse(&quantity.0).map_or(0, |quantity| quantity.milli_value())
 }
 
@@ -265,7 +270,7 @@ mod tests {
                 value.map(|value| (format!("p{index}"), Sample { value, at: now, window: Duration::from_secs(15) })),
             );
         }
-        let (replicas, tolerance) = (total(states), Tolerance { down: 0.1, up: 0.1 });
+        let (replicas, tolerance) = (count_i32(states), Tolerance { down: 0.1, up: 0.1 });
         (Workload { replicas, status_replicas: replicas, pods, tolerance, config: Config::default(), now }, samples)
     }
 
@@ -282,42 +287,56 @@ mod tests {
             ("a failed Pod is ignored", &[Ready(1500), Failed(9000)], 3),
         ] {
             let (workload, samples) = workload(states);
-            assert_eq!(workload.per_pod(&samples, HALF_THE_REQUEST, true).unwrap().replicas, expected, "{case}");
+            assert_eq!(
+                workload.estimate_from_pod_samples(&samples, HALF_THE_REQUEST, true).unwrap().replicas,
+                expected,
+                "{case}"
+            );
         }
     }
 
     #[test]
     fn the_reported_value_is_that_of_the_measured_pods() {
         let (workload, samples) = workload(&[Ready(1500), Ready(500), Unmeasured]);
-        let estimate = workload.per_pod(&samples, HALF_THE_REQUEST, true).unwrap();
+        let estimate = workload.estimate_from_pod_samples(&samples, HALF_THE_REQUEST, true).unwrap();
         assert_eq!(estimate, Estimate { replicas: 4, average: 1000, utilization: Some(100) });
-        assert_eq!(workload.per_pod(&samples, Goal::AverageValue(250), false).unwrap().replicas, 8);
+        assert_eq!(workload.estimate_from_pod_samples(&samples, Goal::AverageValue(250), false).unwrap().replicas, 8);
     }
 
     #[test]
     fn errors_name_their_cause() {
         let (workload, samples) = workload(&[Ready(1)]);
         let error = |resource, container| {
-            workload.per_pod(&samples, Goal::Utilization { percent: 50, resource, container }, false).unwrap_err()
+            workload
+                .estimate_from_pod_samples(&samples, Goal::Utilization { percent: 50, resource, container }, false)
+                .unwrap_err()
         };
         assert_eq!(error("memory", None), "missing request for memory in container app of Pod p0");
         assert_eq!(error("cpu", Some("proxy")), "container proxy not found in Pod p0");
-        assert!(workload.per_pod(&Samples::new(), HALF_THE_REQUEST, true).unwrap_err().contains("did not receive"));
+        assert!(
+            workload
+                .estimate_from_pod_samples(&Samples::new(), HALF_THE_REQUEST, true)
+                .unwrap_err()
+                .contains("did not receive")
+        );
     }
 
     #[test]
     fn workload_wide_metrics_scale_from_zero_and_saturate() {
         let (three_pods, _) = workload(&[Ready(0); 3]);
-        assert_eq!(three_pods.for_value(20_000, 15_000), Ok(4));
-        assert_eq!(three_pods.for_value(i64::MAX, 1), Ok(i32::MAX));
+        assert_eq!(three_pods.replicas_for_value(20_000, 15_000), Ok(4));
+        assert_eq!(three_pods.replicas_for_value(i64::MAX, 1), Ok(i32::MAX));
         assert_eq!(
-            three_pods.for_average_value(15_000, 3000),
+            three_pods.estimate_for_average_value(15_000, 3000),
             Estimate { replicas: 5, average: 5000, utilization: None }
         );
         let (no_pods, _) = workload(&[]);
-        assert_eq!(no_pods.for_value(2500, 1000), Ok(3));
+        assert_eq!(no_pods.replicas_for_value(2500, 1000), Ok(3));
         assert_eq!(
-            (no_pods.for_average_value(2500, 1000).replicas, no_pods.for_average_value(0, 1000).replicas),
+            (
+                no_pods.estimate_for_average_value(2500, 1000).replicas,
+                no_pods.estimate_for_average_value(0, 1000).replicas
+            ),
             (3, 0)
         );
     }

@@ -37,7 +37,7 @@ impl Condition {
     }
 
     /// Adds or replaces the condition. Its transition time changes only with its status.
-    pub(super) fn set(self, status: &mut HorizontalPodAutoscalerStatus, now: Timestamp) {
+    pub(super) fn apply_to(self, status: &mut HorizontalPodAutoscalerStatus, now: Timestamp) {
         let mut new = HorizontalPodAutoscalerCondition {
             type_: self.kind.to_owned(),
             status: if self.is_true { "True" } else { "False" }.to_owned(),

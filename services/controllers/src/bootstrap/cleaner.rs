@@ -7,7 +7,7 @@ use trireme_client::{
     Action, Client, Clock, Controller, DeleteParams, Object, ObjectKey, ReconcileError, Reconciler, Store,
 };
 
-use super::remaining;
+use super::remaining_lifetime;
 use crate::cluster::Cluster;
 
 const NAME: &str = "token-cleaner";
@@ -30,7 +30,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 impl Reconciler for Cleaner {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(token) = self.tokens.get(key) else { return Ok(Action::Done) };
-        match remaining(&token, self.clock.now()) {
+        match remaining_lifetime(&token, self.clock.now()) {
             None => return Ok(Action::Done),
             Some(remaining) if !remaining.is_zero() => return Ok(Action::RequeueAfter(remaining)),
             Some(_) => {}

@@ -22,7 +22,7 @@ fn data_value<'a>(token: &'a Secret, key: &str) -> &'a str {
 }
 
 /// The token's remaining lifetime, or `None` if it never expires. An invalid expiry counts as expired.
-fn remaining(token: &Secret, now: Timestamp) -> Option<Duration> {
+fn remaining_lifetime(token: &Secret, now: Timestamp) -> Option<Duration> {
     let expiration = data_value(token, "expiration");
     let until = |expiration: Timestamp| Duration::try_from(expiration.duration_since(now)).unwrap_or_default();
     (!expiration.is_empty()).then(|| time::parse(expiration).map(until).unwrap_or_default())
@@ -44,7 +44,7 @@ mod tests {
     #[test]
     fn a_token_is_valid_until_it_expires() {
         let now = "2026-01-01T00:00:00Z".parse().unwrap();
-        let remaining = |expiration: &str| remaining(&token("t", &[("expiration", expiration)]), now);
+        let remaining = |expiration: &str| remaining_lifetime(&token("t", &[("expiration", expiration)]), now);
         assert_eq!(remaining(""), None);
         assert_eq!(remaining("2026-01-01T01:00:00+00:30"), Some(Duration::from_secs(1800)));
         // The last is not RFC 3339, so the API server rejects such a token too.

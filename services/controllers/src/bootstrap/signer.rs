@@ -11,7 +11,7 @@ use ring::hmac;
 use serde_json::json;
 use trireme_client::{Action, Client, Clock, Controller, ObjectKey, PostParams, ReconcileError, Reconciler, Store};
 
-use super::{PREFIX, data_value, remaining};
+use super::{PREFIX, data_value, remaining_lifetime};
 use crate::cluster::Cluster;
 
 const NAME: &str = "bootstrap-signer";
@@ -57,8 +57,11 @@ impl Reconciler for Signer {
             self.client.namespaced::<ConfigMap>(NAMESPACE).update(&PostParams::default(), &config_map).await?;
         }
         // A token's signature is removed when it expires.
-        let next =
-            tokens.iter().filter_map(|token| remaining(token, now)).filter(|remaining| !remaining.is_zero()).min();
+        let next = tokens
+            .iter()
+            .filter_map(|token| remaining_lifetime(token, now))
+            .filter(|remaining| !remaining.is_zero())
+            .min();
         Ok(next.map_or(Action::Done, Action::RequeueAfter))
     }
 }
@@ -83,7 +86,7 @@ fn signing_key(token: &Secret, now: Timestamp) -> Option<(&str, &str)> {
     let id = token.metadata.name.as_deref()?.strip_prefix(PREFIX)?;
     let is_valid_id = id.len() == 6 && id.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
     let secret = data_value(token, "token-secret");
-    let is_unexpired = remaining(token, now).is_none_or(|remaining| !remaining.is_zero());
+    let is_unexpired = remaining_lifetime(token, now).is_none_or(|remaining| !remaining.is_zero());
     let can_sign = is_valid_id
         && is_unexpired
         && data_value(token, "token-id") == id

@@ -25,7 +25,7 @@ struct Cleaner {
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let resource = ApiResource::of::<PodCertificateRequest>();
-    let requests = cluster.in_shards::<MetaObject>(&resource, |informer| informer.metadata_only());
+    let requests = cluster.sharded_informer::<MetaObject>(&resource, |informer| informer.metadata_only());
     let controller = cluster.controller(NAME).watch(&requests, |request| vec![request.key()]);
     let reconciler =
         Cleaner { client: cluster.client.clone(), requests: requests.store(), clock: cluster.clock.clone() };

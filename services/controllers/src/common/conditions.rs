@@ -15,6 +15,6 @@ pub(crate) fn of_node<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeConditio
 }
 
 /// A count that is omitted when zero.
-pub(crate) fn count(count: i32) -> Option<i32> {
+pub(crate) fn non_zero(count: i32) -> Option<i32> {
     Some(count).filter(|c| *c != 0)
 }

@@ -39,7 +39,7 @@ pub(crate) fn ignore_not_found<T>(result: Result<T, Error>) -> Result<(), Error>
 
 /// The batch sizes for `count` writes: 1, 2, 4 and so on, so that a rejection, for example by a quota, occurs once
 /// instead of `count` times.
-pub(crate) fn slow_start(mut count: usize) -> impl Iterator<Item = usize> {
+pub(crate) fn slow_start_batch_sizes(mut count: usize) -> impl Iterator<Item = usize> {
     std::iter::successors(Some(1_usize), |size| size.checked_mul(2)).map_while(move |size| {
         let size = size.min(count);
         count -= size;

@@ -39,7 +39,7 @@ pub(crate) fn from_template<O: TypedResource>(template: &PodTemplateSpec, owner:
 
 /// The batch sizes, until `count` is reached or `should_continue` returns false.
 fn batches(count: usize, should_continue: impl Fn() -> bool) -> impl Iterator<Item = usize> {
-    effects::slow_start(count).take_while(move |_| should_continue())
+    effects::slow_start_batch_sizes(count).take_while(move |_| should_continue())
 }
 
 impl PodControl {

@@ -78,7 +78,7 @@ pub(crate) fn is_available(pod: &Pod, min_ready_seconds: i32, now: Timestamp) ->
 }
 
 /// When the next of the ready pods becomes available.
-pub(crate) fn next_available<'a>(
+pub(crate) fn next_available_time<'a>(
     pods: impl IntoIterator<Item = &'a Pod>,
     min_ready_seconds: i32,
     now: Timestamp,

@@ -11,7 +11,7 @@ use super::history::CurrentRevision;
 /// # Errors
 /// A request failed, or another template has the same name. In that case the owner's collision count is raised, so that
 /// the next reconcile chooses another name.
-pub(crate) async fn store<O: TypedResource>(
+pub(crate) async fn ensure_current<O: TypedResource>(
     client: &Client,
     owner: &O,
     current: &CurrentRevision,

@@ -11,7 +11,7 @@ use trireme_client::{
     Propagation, ReconcileError, Reconciler, Store,
 };
 
-use crate::cluster::{Cluster, OWNER};
+use crate::cluster::{BY_OWNER, Cluster};
 use crate::common::effects::ignore_not_found;
 use crate::common::owner;
 
@@ -31,7 +31,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         .watch(&jobs, |job| owner::controller_key::<CronJob>(job).into_iter().collect());
     let reconciler = CronJobs {
         client: cluster.client.clone(),
-        events: cluster.events("cronjob-controller"),
+        events: cluster.event_recorder("cronjob-controller"),
         cron_jobs: cron_jobs.store(),
         jobs: jobs.store(),
         clock: cluster.clock.clone(),
@@ -83,7 +83,7 @@ impl Reconciler for CronJobs {
 impl CronJobs {
     /// An active Job that the cache lacks is fetched, so that a lagging cache cannot defeat the concurrency policy.
     async fn jobs_of(&self, cron: &CronJob) -> Result<Vec<Arc<Job>>, Error> {
-        let mut jobs = self.jobs.by_index(OWNER, cron.uid());
+        let mut jobs = self.jobs.by_index(BY_OWNER, cron.uid());
         let api = self.client.namespaced::<Job>(cron.key().namespace);
         for active in cron.status.as_ref().and_then(|status| status.active.as_deref()).unwrap_or_default() {
             if let Some(name) = active.name.as_ref().filter(|_| jobs.iter().all(|job| job.metadata.name != active.name))

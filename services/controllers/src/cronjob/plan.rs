@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use trireme_client::{Object, events};
 
 use super::timing::timing;
-use crate::common::amounts::{remaining, to_len};
+use crate::common::amounts::{time_remaining, to_len};
 use crate::common::effects::PlannedEvent;
 use crate::common::owner;
 use crate::job::finished_condition;
@@ -103,7 +103,7 @@ impl Plan {
             Ok(timing) => timing,
             Err(event) => return self.events.push(event),
         };
-        self.requeue = timing.next.and_then(|next| remaining(next, 0, now));
+        self.requeue = timing.next.and_then(|next| time_remaining(next, 0, now));
         let Some(due) = timing.due else { return };
         if timing.too_many_missed {
             let message =

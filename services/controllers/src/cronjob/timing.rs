@@ -35,7 +35,7 @@ pub(super) fn timing(cron: &CronJob, last_run: Option<Timestamp>, now: Timestamp
         .starting_deadline_seconds
         .and_then(|seconds| now.checked_sub(SignedDuration::from_secs(seconds)).ok());
     let earliest = since.max(deadline.unwrap_or(since));
-    let latest = schedule.latest(since, now, &zone);
+    let latest = schedule.most_recent_time(since, now, &zone);
     let times = std::iter::successors(schedule.next(earliest, &zone), |time| schedule.next(*time, &zone));
     Ok(Timing {
         too_many_missed: times.take_while(|time| *time <= now).nth(MAX_MISSED_RUNS).is_some(),

@@ -16,7 +16,7 @@ use trireme_client::{
     Store,
 };
 
-use crate::cluster::{Cluster, POD_CONTROLLER};
+use crate::cluster::{Cluster, PODS_BY_CONTROLLER};
 use crate::common::history::{self, CurrentRevision, hash_of};
 use crate::common::pod_control::{PodControl, from_template};
 use crate::common::{adopt, owner, pods, revisions, selector};
@@ -56,7 +56,10 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
             _ => sets_for_node.list().iter().map(|s| s.key()).collect(),
         });
     let reconciler = DaemonSets {
-        pod_control: PodControl { client: cluster.client.clone(), events: cluster.events("daemonset-controller") },
+        pod_control: PodControl {
+            client: cluster.client.clone(),
+            events: cluster.event_recorder("daemonset-controller"),
+        },
         sets: sets.store(),
         pods: pods.store(),
         nodes: nodes.store(),
@@ -86,8 +89,8 @@ impl Reconciler for DaemonSets {
             return Ok(Action::Done);
         }
         let pod_selector = selector::from_typed(&set.spec.selector);
-        let mut candidates = self.pods.by_index(POD_CONTROLLER, set.uid());
-        candidates.extend(self.pods.by_index(POD_CONTROLLER, &crate::cluster::orphans_of(&key.namespace)));
+        let mut candidates = self.pods.by_index(PODS_BY_CONTROLLER, set.uid());
+        candidates.extend(self.pods.by_index(PODS_BY_CONTROLLER, &crate::cluster::orphan_index_key(&key.namespace)));
         let owned =
             adopt::claim(&self.pod_control.client, &*set, owner::classify(&*set, &pod_selector, candidates)).await?;
         let revisions = self.revisions.in_namespace(&key.namespace);
@@ -129,7 +132,7 @@ impl DaemonSets {
             *set.status.get_or_insert_default().collision_count.get_or_insert(0) += 1;
             set
         };
-        Ok(revisions::store(&self.pod_control.client, set, current, on_collision).await?)
+        Ok(revisions::ensure_current(&self.pod_control.client, set, current, on_collision).await?)
     }
 
     async fn execute(&self, set: &DaemonSet, plan: Plan, hash: &str) -> Result<(), ReconcileError> {
@@ -184,7 +187,7 @@ impl DaemonSets {
 
     fn requeue_after(&self, set: &DaemonSet, owned: &[Arc<Pod>]) -> Option<Duration> {
         let seconds = set.spec.min_ready_seconds.unwrap_or(0);
-        let ready = pods::next_available(owned.iter().map(Arc::as_ref), seconds, self.clock.now());
+        let ready = pods::next_available_time(owned.iter().map(Arc::as_ref), seconds, self.clock.now());
         let now = Instant::now();
         let failures = self.failures.lock();
         let backoffs = failures.iter().filter(|((uid, _), (_, until))| uid == set.uid() && *until > now);

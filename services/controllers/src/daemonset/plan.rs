@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use trireme_client::Object;
 
-use crate::common::conditions::count;
+use crate::common::conditions::non_zero;
 use crate::common::history::{HASH_LABEL, hash_of};
 use crate::common::taint::{NO_EXECUTE, NO_SCHEDULE, is_tolerated};
 use crate::common::{amounts, placement, pods};
@@ -132,7 +132,7 @@ fn is_updated(set: &DaemonSet, pod: &Pod, hash: &str) -> bool {
 }
 
 fn scaled_count(value: Option<&IntOrString>, total: usize) -> usize {
-    amounts::to_len(amounts::scaled(value, i32::try_from(total).unwrap_or(i32::MAX), true))
+    amounts::to_len(amounts::resolve_int_or_percent(value, i32::try_from(total).unwrap_or(i32::MAX), true))
 }
 
 /// `maxSurge` and `maxUnavailable` for this many nodes.
@@ -340,9 +340,9 @@ pub(super) fn status(observed: &Observed<'_>) -> Option<DaemonSetStatus> {
         current_number_scheduled: current,
         number_misscheduled: misscheduled,
         number_ready: ready,
-        updated_number_scheduled: count(updated),
-        number_available: count(available),
-        number_unavailable: count(desired - available),
+        updated_number_scheduled: non_zero(updated),
+        number_available: non_zero(available),
+        number_unavailable: non_zero(desired - available),
         observed_generation: set.metadata.generation,
         collision_count: old.collision_count,
         conditions: old.conditions.clone(),

@@ -6,9 +6,9 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentStatus, ReplicaSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::scale::{desired, max_unavailable};
+use super::scale::{desired_replicas, max_unavailable};
 use super::sets::size;
-use crate::common::conditions::count;
+use crate::common::conditions::non_zero;
 
 const PROGRESSING: &str = "Progressing";
 const AVAILABLE: &str = "Available";
@@ -153,16 +153,16 @@ pub(super) fn base_status(
     let old = deployment.status.clone().unwrap_or_default();
     let mut status = DeploymentStatus {
         observed_generation: deployment.metadata.generation,
-        replicas: count(sum(sets(), replicas)),
-        updated_replicas: count(new.map_or(0, replicas)),
-        ready_replicas: count(sum(sets(), ready)),
-        available_replicas: count(available),
-        unavailable_replicas: count((sum(sets(), size) - available).max(0)),
+        replicas: non_zero(sum(sets(), replicas)),
+        updated_replicas: non_zero(new.map_or(0, replicas)),
+        ready_replicas: non_zero(sum(sets(), ready)),
+        available_replicas: non_zero(available),
+        unavailable_replicas: non_zero((sum(sets(), size) - available).max(0)),
         terminating_replicas: terminating(sets()),
         collision_count: old.collision_count,
         conditions: old.conditions,
     };
-    let has_minimum = available >= desired(deployment) - max_unavailable(deployment);
+    let has_minimum = available >= desired_replicas(deployment) - max_unavailable(deployment);
     let (condition_status, reason, message) = if has_minimum {
         ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
     } else {
@@ -174,7 +174,7 @@ pub(super) fn base_status(
 
 /// Whether this status shows a complete rollout.
 pub(super) fn is_complete(deployment: &Deployment, status: &DeploymentStatus) -> bool {
-    let desired = desired(deployment);
+    let desired = desired_replicas(deployment);
     let is_desired = |count: Option<i32>| count.unwrap_or(0) == desired;
     is_desired(status.updated_replicas)
         && is_desired(status.replicas)

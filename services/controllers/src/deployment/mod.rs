@@ -22,7 +22,7 @@ use trireme_client::{
     ReconcileError, Reconciler, Store,
 };
 
-use crate::cluster::{Cluster, POD_CONTROLLER, candidate_sets};
+use crate::cluster::{Cluster, PODS_BY_CONTROLLER, candidate_sets};
 use crate::common::{adopt, owner, pods, selector};
 use crate::slim::Pod;
 use plan::{Observed, Plan, Write};
@@ -62,7 +62,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         });
     let reconciler = Deployments {
         client: cluster.client.clone(),
-        events: cluster.events("deployment-controller"),
+        events: cluster.event_recorder("deployment-controller"),
         deployments: deployments.store(),
         sets: sets.store(),
         pods: pods.store(),
@@ -88,7 +88,7 @@ impl Reconciler for Deployments {
         );
         let sets = adopt::claim(&self.client, &*deployment, classified).await?;
         let has_running_pods =
-            |set: &ReplicaSet| self.pods.by_index(POD_CONTROLLER, set.uid()).iter().any(|p| !pods::is_finished(p));
+            |set: &ReplicaSet| self.pods.by_index(PODS_BY_CONTROLLER, set.uid()).iter().any(|p| !pods::is_finished(p));
         let running = sets.iter().filter(|s| has_running_pods(s)).map(|s| s.uid().to_owned()).collect();
         let observed = Observed { deployment: &deployment, sets: &sets, running, now: self.clock.now_seconds() };
         self.execute(&deployment, plan::plan(&observed)).await

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
 use trireme_client::Object;
 
-use super::scale::{desired, is_rolling, max_surge, new_size, proportional};
+use super::scale::{desired_replicas, is_rolling, max_surge, new_set_replicas, proportional_sizes};
 use super::sets::{self, size};
 use super::{conditions, rollout};
 
@@ -73,7 +73,7 @@ pub(super) fn plan(observed: &Observed<'_>) -> Plan {
     let status = if paused || planner.was_scaled() {
         planner.scale();
         if paused {
-            planner.clean_up();
+            planner.prune_history();
         }
         planner.base_status()
     } else if is_rolling(&planner.deployment) {
@@ -108,7 +108,7 @@ impl<'a> Planner<'a> {
         match new {
             Some(at) => {
                 let set = &mut self.sets[at].desired;
-                sets::annotate(set, &self.deployment, revision);
+                sets::sync_annotations(set, &self.deployment, revision);
                 if set.spec.min_ready_seconds.unwrap_or(0) != min_ready.unwrap_or(0) {
                     set.spec.min_ready_seconds = min_ready;
                 }
@@ -120,12 +120,12 @@ impl<'a> Planner<'a> {
             }
             None if create => {
                 let mut set = sets::build(&self.deployment, revision);
-                let replicas = new_size(&self.deployment, 0, self.max_existing_pods());
+                let replicas = new_set_replicas(&self.deployment, 0, self.max_existing_pods());
                 set.spec.replicas = Some(replicas);
                 sets::record_size(
                     &mut set,
-                    desired(&self.deployment),
-                    desired(&self.deployment) + max_surge(&self.deployment),
+                    desired_replicas(&self.deployment),
+                    desired_replicas(&self.deployment) + max_surge(&self.deployment),
                 );
                 let name = set.metadata.name.clone().unwrap_or_default();
                 let event = (replicas > 0).then(|| format!("Scaled up replica set {name} from 0 to {replicas}"));
@@ -149,21 +149,21 @@ impl<'a> Planner<'a> {
     }
 
     /// Indexes of the other sets, oldest first.
-    pub(super) fn old(&self) -> Vec<usize> {
+    pub(super) fn old_sets(&self) -> Vec<usize> {
         (0..self.sets.len()).filter(|at| Some(*at) != self.new).collect()
     }
 
     /// The indexes of the other sets that have replicas, oldest first.
-    pub(super) fn active_old(&self) -> Vec<usize> {
-        self.old().into_iter().filter(|at| size(&self.sets[*at].desired) > 0).collect()
+    pub(super) fn active_old_sets(&self) -> Vec<usize> {
+        self.old_sets().into_iter().filter(|at| size(&self.sets[*at].desired) > 0).collect()
     }
 
     /// The desired replicas of all sets.
-    pub(super) fn total(&self) -> i32 {
+    pub(super) fn total_replicas(&self) -> i32 {
         self.sets.iter().map(|s| size(&s.desired)).sum()
     }
 
-    pub(super) fn all(&self) -> Vec<&ReplicaSet> {
+    pub(super) fn all_sets(&self) -> Vec<&ReplicaSet> {
         self.sets.iter().map(|s| &s.desired).collect()
     }
 
@@ -174,7 +174,7 @@ impl<'a> Planner<'a> {
             return false;
         }
         let (desired, max_replicas) =
-            (desired(&self.deployment), desired(&self.deployment) + max_surge(&self.deployment));
+            (desired_replicas(&self.deployment), desired_replicas(&self.deployment) + max_surge(&self.deployment));
         let working = &mut self.sets[at];
         sets::record_size(&mut working.desired, desired, max_replicas);
         if current == replicas {
@@ -192,29 +192,29 @@ impl<'a> Planner<'a> {
 
     /// Whether the Deployment has been scaled since its sets' annotations were written.
     fn was_scaled(&self) -> bool {
-        let replicas = desired(&self.deployment);
+        let replicas = desired_replicas(&self.deployment);
         let active = self.sets.iter().map(|s| &s.desired).filter(|s| size(s) > 0);
         active.filter_map(|s| sets::annotated_count(s, sets::DESIRED_REPLICAS)).any(|desired| desired != replicas)
     }
 
     /// Scales without rolling out: the only active set, or all of them proportionally.
     fn scale(&mut self) {
-        let desired = desired(&self.deployment);
+        let desired = desired_replicas(&self.deployment);
         let active: Vec<usize> = (0..self.sets.len()).filter(|at| size(&self.sets[*at].desired) > 0).collect();
         let active_or_latest = match active.as_slice() {
-            [] => self.new.or_else(|| self.old().last().copied()),
+            [] => self.new.or_else(|| self.old_sets().last().copied()),
             [only] => Some(*only),
             _ => None,
         };
         if let Some(at) = active_or_latest {
             self.resize(at, desired, true);
         } else if self.is_saturated() {
-            for at in self.active_old() {
+            for at in self.active_old_sets() {
                 self.resize(at, 0, false);
             }
         } else if is_rolling(&self.deployment) {
             let sets: Vec<&ReplicaSet> = active.iter().map(|at| &self.sets[*at].desired).collect();
-            for (at, replicas) in active.iter().zip(proportional(&self.deployment, &sets)) {
+            for (at, replicas) in active.iter().zip(proportional_sizes(&self.deployment, &sets)) {
                 self.resize(*at, replicas, true);
             }
         } else {
@@ -226,7 +226,7 @@ impl<'a> Planner<'a> {
     }
 
     fn is_saturated(&self) -> bool {
-        let desired = desired(&self.deployment);
+        let desired = desired_replicas(&self.deployment);
         self.new.is_some_and(|at| {
             let set = &self.sets[at].desired;
             size(set) == desired
@@ -236,9 +236,10 @@ impl<'a> Planner<'a> {
     }
 
     /// Deletes the oldest empty sets beyond the history limit.
-    pub(super) fn clean_up(&mut self) {
+    pub(super) fn prune_history(&mut self) {
         let Some(limit) = self.deployment.spec.revision_history_limit.filter(|l| *l != i32::MAX) else { return };
-        let mut old: Vec<usize> = self.old().into_iter().filter(|at| !self.sets[*at].desired.is_deleting()).collect();
+        let mut old: Vec<usize> =
+            self.old_sets().into_iter().filter(|at| !self.sets[*at].desired.is_deleting()).collect();
         let surplus = old.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
         let revision = |at: &usize| sets::revision(&self.sets[*at].desired).unwrap_or(0);
         old.sort_by_key(revision);
@@ -253,7 +254,7 @@ impl<'a> Planner<'a> {
     }
 
     fn base_status(&self) -> DeploymentStatus {
-        conditions::base_status(&self.deployment, &self.all(), self.new_set(), self.now())
+        conditions::base_status(&self.deployment, &self.all_sets(), self.new_set(), self.now())
     }
 
     fn finish(mut self, status: DeploymentStatus) -> Plan {

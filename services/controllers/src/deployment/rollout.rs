@@ -5,7 +5,7 @@ use trireme_client::Object;
 
 use super::conditions::{self, is_complete};
 use super::plan::Planner;
-use super::scale::{desired, max_unavailable, new_size};
+use super::scale::{desired_replicas, max_unavailable, new_set_replicas};
 use super::sets::size;
 
 /// RollingUpdate: the new set grows as far as the surge allows, the old ones shrink as far as availability allows.
@@ -20,7 +20,7 @@ pub(super) fn rolling(planner: &mut Planner<'_>) -> DeploymentStatus {
 /// Recreate: the old Pods terminate before the new ones are created.
 pub(super) fn recreate(planner: &mut Planner<'_>) -> DeploymentStatus {
     let mut scaled = false;
-    for at in planner.active_old() {
+    for at in planner.active_old_sets() {
         scaled |= planner.resize(at, 0, false);
     }
     if scaled || has_old_pods(planner) {
@@ -28,7 +28,7 @@ pub(super) fn recreate(planner: &mut Planner<'_>) -> DeploymentStatus {
     }
     planner.find_new_set(true);
     if let Some(at) = planner.new {
-        let desired = desired(&planner.deployment);
+        let desired = desired_replicas(&planner.deployment);
         planner.resize(at, desired, false);
     }
     clean_up_if_complete(planner);
@@ -36,37 +36,40 @@ pub(super) fn recreate(planner: &mut Planner<'_>) -> DeploymentStatus {
 }
 
 fn status(planner: &Planner<'_>) -> DeploymentStatus {
-    conditions::rollout_status(&planner.deployment, &planner.all(), planner.new_set(), planner.now())
+    conditions::rollout_status(&planner.deployment, &planner.all_sets(), planner.new_set(), planner.now())
 }
 
 fn clean_up_if_complete(planner: &mut Planner<'_>) {
     let before = planner.observed.deployment.status.clone().unwrap_or_default();
     if is_complete(&planner.deployment, &before) {
-        planner.clean_up();
+        planner.prune_history();
     }
 }
 
 fn scale_up_new(planner: &mut Planner<'_>) -> bool {
     let Some(at) = planner.new else { return false };
-    let (current, desired) = (size(&planner.sets[at].desired), desired(&planner.deployment));
+    let (current, desired) = (size(&planner.sets[at].desired), desired_replicas(&planner.deployment));
     if current == desired {
         return false;
     }
-    let target =
-        if current > desired { desired } else { new_size(&planner.deployment, current, planner.max_existing_pods()) };
+    let target = if current > desired {
+        desired
+    } else {
+        new_set_replicas(&planner.deployment, current, planner.max_existing_pods())
+    };
     planner.resize(at, target, false)
 }
 
 fn scale_down_old(planner: &mut Planner<'_>) -> bool {
-    let old = planner.active_old();
+    let old = planner.active_old_sets();
     let Some(new) = planner.new else { return false };
     if old.is_empty() {
         return false;
     }
-    let min_available = desired(&planner.deployment) - max_unavailable(&planner.deployment);
+    let min_available = desired_replicas(&planner.deployment) - max_unavailable(&planner.deployment);
     // The new set's unavailable Pods do not count towards availability.
     let new_unavailable = size(&planner.sets[new].desired) - planner.available_range(new).min;
-    let max_scale_down = planner.total() - min_available - new_unavailable;
+    let max_scale_down = planner.total_replicas() - min_available - new_unavailable;
     if max_scale_down <= 0 {
         return false;
     }
@@ -108,7 +111,7 @@ fn scale_down_healthy(planner: &mut Planner<'_>, old: &[usize], min_available: i
 }
 
 fn has_old_pods(planner: &Planner<'_>) -> bool {
-    planner.old().into_iter().any(|at| {
+    planner.old_sets().into_iter().any(|at| {
         let set = &planner.sets[at].desired;
         set.status.as_ref().is_some_and(|s| s.replicas > 0) || planner.observed.running.contains(set.uid())
     })

@@ -3,10 +3,10 @@
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 
 use super::sets::{self, size};
-use crate::common::amounts::scaled;
+use crate::common::amounts::resolve_int_or_percent;
 
 /// The desired replicas.
-pub(super) fn desired(deployment: &Deployment) -> i32 {
+pub(super) fn desired_replicas(deployment: &Deployment) -> i32 {
     deployment.spec.replicas.unwrap_or(1)
 }
 
@@ -19,9 +19,9 @@ pub(super) fn is_rolling(deployment: &Deployment) -> bool {
 /// `maxSurge`, rounded up, and `maxUnavailable`, rounded down. If both are zero, one Pod may be unavailable.
 fn surge_and_unavailable(deployment: &Deployment) -> (i32, i32) {
     let rolling = deployment.spec.strategy.as_ref().and_then(|s| s.rolling_update.as_ref());
-    let total = desired(deployment);
-    let surge = scaled(rolling.and_then(|r| r.max_surge.as_ref()), total, true);
-    let unavailable = scaled(rolling.and_then(|r| r.max_unavailable.as_ref()), total, false);
+    let total = desired_replicas(deployment);
+    let surge = resolve_int_or_percent(rolling.and_then(|r| r.max_surge.as_ref()), total, true);
+    let unavailable = resolve_int_or_percent(rolling.and_then(|r| r.max_unavailable.as_ref()), total, false);
     if surge == 0 && unavailable == 0 { (0, 1) } else { (surge, unavailable) }
 }
 
@@ -32,23 +32,24 @@ pub(super) fn max_surge(deployment: &Deployment) -> i32 {
 
 /// How many of the desired Pods may be unavailable.
 pub(super) fn max_unavailable(deployment: &Deployment) -> i32 {
-    let desired = desired(deployment);
+    let desired = desired_replicas(deployment);
     if !is_rolling(deployment) || desired == 0 { 0 } else { surge_and_unavailable(deployment).1.min(desired) }
 }
 
 /// The new set's allowed size, when all sets together have `total` Pods.
-pub(super) fn new_size(deployment: &Deployment, current: i32, total: i32) -> i32 {
+pub(super) fn new_set_replicas(deployment: &Deployment, current: i32, total: i32) -> i32 {
     if !is_rolling(deployment) {
-        return desired(deployment);
+        return desired_replicas(deployment);
     }
-    let headroom = desired(deployment) + max_surge(deployment) - total;
-    if headroom <= 0 { current } else { current + headroom.min(desired(deployment) - current) }
+    let headroom = desired_replicas(deployment) + max_surge(deployment) - total;
+    if headroom <= 0 { current } else { current + headroom.min(desired_replicas(deployment) - current) }
 }
 
 /// The sizes of the `active` sets, in their order, after the Deployment was scaled during a rollout. Each keeps its
 /// proportion.
-pub(super) fn proportional(deployment: &Deployment, active: &[&ReplicaSet]) -> Vec<i32> {
-    let max_replicas = if desired(deployment) > 0 { desired(deployment) + max_surge(deployment) } else { 0 };
+pub(super) fn proportional_sizes(deployment: &Deployment, active: &[&ReplicaSet]) -> Vec<i32> {
+    let max_replicas =
+        if desired_replicas(deployment) > 0 { desired_replicas(deployment) + max_surge(deployment) } else { 0 };
     let to_add = max_replicas - active.iter().map(|s| size(s)).sum::<i32>();
     let mut order: Vec<usize> = (0..active.len()).collect();
     // The largest first. Ties go to the newest when scaling up, and to the oldest when scaling down.
@@ -83,10 +84,10 @@ fn proportion(deployment: &Deployment, set: &ReplicaSet, to_add: i32, added: i32
 }
 
 fn fraction(deployment: &Deployment, set: &ReplicaSet) -> i32 {
-    if desired(deployment) == 0 {
+    if desired_replicas(deployment) == 0 {
         return -size(set);
     }
-    let max_replicas = desired(deployment) + max_surge(deployment);
+    let max_replicas = desired_replicas(deployment) + max_surge(deployment);
     let before = sets::annotated_count(set, sets::MAX_REPLICAS).filter(|n| *n > 0);
     let before = before.or_else(|| deployment.status.as_ref().and_then(|s| s.replicas)).unwrap_or(0);
     if before == 0 {

@@ -82,7 +82,7 @@ pub(super) fn record_size(set: &mut ReplicaSet, desired: i32, max_replicas: i32)
 
 /// Copies the Deployment's annotations to the new set and sets its revision. The previous revision is added to the
 /// history annotation.
-pub(super) fn annotate(set: &mut ReplicaSet, deployment: &Deployment, new_revision: i64) {
+pub(super) fn sync_annotations(set: &mut ReplicaSet, deployment: &Deployment, new_revision: i64) {
     let annotations = set.metadata.annotations.get_or_insert_default();
     for (name, value) in deployment.metadata.annotations.iter().flatten() {
         if !NOT_COPIED.contains(&name.as_str()) {
@@ -147,6 +147,6 @@ pub(super) fn build(deployment: &Deployment, new_revision: i64) -> ReplicaSet {
         },
         status: None,
     };
-    annotate(&mut set, deployment, new_revision);
+    sync_annotations(&mut set, deployment, new_revision);
     set
 }

@@ -6,7 +6,7 @@ use trireme_client::Object;
 
 use super::conditions::available;
 use super::plan::Planner;
-use super::scale::{desired, max_surge};
+use super::scale::{desired_replicas, max_surge};
 use super::sets::size;
 
 /// Bounds on a set's available Pods once it has reached its size.
@@ -42,7 +42,7 @@ impl Planner<'_> {
     /// The number of Pods that may exist. A scaled-down set keeps its Pods until its status reports otherwise, and they
     /// count against the surge.
     pub(super) fn max_existing_pods(&self) -> i32 {
-        let max = desired(&self.deployment) + max_surge(&self.deployment);
+        let max = desired_replicas(&self.deployment) + max_surge(&self.deployment);
         let pods = |(at, working): (usize, &super::plan::WorkingSet)| {
             let (set, size) = (&working.desired, size(&working.desired));
             match self.freshness(set) {

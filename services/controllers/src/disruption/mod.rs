@@ -57,7 +57,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (
         controller,
         Arc::new(Budgets {
-            events: cluster.events("controllermanager"),
+            events: cluster.event_recorder("controllermanager"),
             budgets: budgets.store(),
             pods: pods.store(),
             scales,

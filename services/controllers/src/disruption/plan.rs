@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use trireme_client::Object;
 
 use super::DELETION_TIMEOUT_SECS;
-use crate::common::amounts::{remaining, scaled, total};
+use crate::common::amounts::{count_i32, resolve_int_or_percent, time_remaining};
 use crate::common::pods;
 use crate::slim::Pod;
 
@@ -33,15 +33,15 @@ pub(super) fn status(
     now: Timestamp,
 ) -> (PodDisruptionBudgetStatus, Option<Duration>) {
     let (spec, old_status) = (budget.spec.clone().unwrap_or_default(), budget.status.clone().unwrap_or_default());
-    let expected = scale.or(spec.min_available.as_ref().map(|_| total(pods))).unwrap_or(0);
+    let expected = scale.or(spec.min_available.as_ref().map(|_| count_i32(pods))).unwrap_or(0);
     let desired = match &spec.max_unavailable {
-        Some(unavailable) => (expected - scaled(Some(unavailable), expected, true)).max(0),
-        None => scaled(spec.min_available.as_ref(), expected, true),
+        Some(unavailable) => (expected - resolve_int_or_percent(Some(unavailable), expected, true)).max(0),
+        None => resolve_int_or_percent(spec.min_available.as_ref(), expected, true),
     };
 
     // The API server adds a Pod to `disruptedPods` when it grants its eviction. Such a Pod does not count as healthy,
     // even if the cache does not show its deletion yet.
-    let timeout = |granted_at: &Time| remaining(granted_at.0, DELETION_TIMEOUT_SECS, now);
+    let timeout = |granted_at: &Time| time_remaining(granted_at.0, DELETION_TIMEOUT_SECS, now);
     let (mut disrupted, mut healthy) = (BTreeMap::new(), 0);
     for pod in pods.iter().filter(|pod| !pod.is_deleting()) {
         let name = pod.key().name;

@@ -10,7 +10,7 @@ use trireme_client::{
 
 use super::DELETION_TIMEOUT_SECS;
 use crate::cluster::Cluster;
-use crate::common::amounts::remaining;
+use crate::common::amounts::time_remaining;
 use crate::common::{conditions, pods};
 use crate::slim::Pod;
 
@@ -47,7 +47,7 @@ impl Reconciler for StaleConditions {
         let Some(pod) = self.pods.get(key) else { return Ok(Action::Done) };
         let Some(since) = targeted_since(&pod) else { return Ok(Action::Done) };
         let now = self.clock.now_seconds();
-        if let Some(delay) = remaining(since, DELETION_TIMEOUT_SECS, now) {
+        if let Some(delay) = time_remaining(since, DELETION_TIMEOUT_SECS, now) {
             return Ok(Action::RequeueAfter(delay));
         }
         let condition = json!({"type": CONDITION, "status": "False", "reason": null, "message": null,

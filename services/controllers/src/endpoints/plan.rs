@@ -107,13 +107,13 @@ fn port_key(port: &EndpointPort) -> PortKey {
 
 /// Unlike in slices, a terminating Pod is omitted unless not-ready addresses are published.
 fn is_endpoint(pod: &Pod, publish_not_ready: bool) -> bool {
-    !pods::is_finished(pod) && !ports::addresses(pod).is_empty() && (publish_not_ready || !pod.is_deleting())
+    !pods::is_finished(pod) && !ports::pod_ips(pod).is_empty() && (publish_not_ready || !pod.is_deleting())
 }
 
 fn address(service: &Service, pod: &Pod) -> Option<EndpointAddress> {
     let family = service.spec.as_ref().and_then(|s| s.ip_families.as_ref()?.first());
     let is_ipv6 = family.is_some_and(|f| f == "IPv6");
-    let ip = ports::addresses(pod).into_iter().find(|ip| ip.is_ipv6() == is_ipv6)?;
+    let ip = ports::pod_ips(pod).into_iter().find(|ip| ip.is_ipv6() == is_ipv6)?;
     Some(EndpointAddress {
         ip: ip.to_string(),
         hostname: ports::hostname(pod, service),

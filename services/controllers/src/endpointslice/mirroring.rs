@@ -13,7 +13,7 @@ use trireme_client::{
 };
 
 use super::plan::{MANAGED_BY, SERVICE_NAME, TRIGGER_TIME};
-use crate::cluster::{Cluster, SLICE_SERVICE};
+use crate::cluster::{Cluster, SLICES_BY_SERVICE};
 use crate::common::effects::ignore_not_found;
 use crate::common::{names, owner};
 
@@ -65,7 +65,7 @@ fn source_of(slice: &EndpointSlice) -> Option<ObjectKey> {
 impl Reconciler for Mirror {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let source = self.services.get(key).filter(|service| is_selectorless(service)).and(self.endpoints.get(key));
-        let mut unused = self.slices.by_index(SLICE_SERVICE, &key.to_string());
+        let mut unused = self.slices.by_index(SLICES_BY_SERVICE, &key.to_string());
         unused.retain(|slice| source_of(slice).is_some() && !slice.is_deleting());
         let api = self.client.namespaced::<EndpointSlice>(&key.namespace);
         for slice in source.as_deref().map(mirror_slices).unwrap_or_default() {

@@ -13,7 +13,7 @@ use trireme_client::{
 };
 use trireme_machinery::labels::Selector;
 
-use crate::cluster::{Cluster, SLICE_SERVICE};
+use crate::cluster::{Cluster, SLICES_BY_SERVICE};
 use crate::common::label_index;
 use crate::slim::Pod;
 use plan::Observed;
@@ -69,7 +69,7 @@ pub(crate) fn services_of(change: &Change<Pod>, services: &Store<Service>) -> Ve
 fn affects_endpoints(old: &Pod, new: &Pod) -> bool {
     let relevant_fields = |pod: &Pod| {
         (
-            ports::addresses(pod),
+            ports::pod_ips(pod),
             crate::common::pods::is_ready(pod),
             crate::common::pods::is_finished(pod),
             pod.is_deleting(),
@@ -116,7 +116,7 @@ impl Reconciler for Slices {
         let Some(service) = self.services.get(key).filter(|s| !s.is_deleting()) else { return Ok(Action::Done) };
         let Some(selector) = selector(&service) else { return Ok(Action::Done) };
         let pods = label_index::select(&self.pods, &key.namespace, &selector);
-        let mut slices = self.slices.by_index(SLICE_SERVICE, &key.to_string());
+        let mut slices = self.slices.by_index(SLICES_BY_SERVICE, &key.to_string());
         slices.retain(|s| !service_of(s).is_empty() && !s.is_deleting());
         let node = |name: &str| self.nodes.find("", name);
         let plan = plan::plan(&Observed {

@@ -221,7 +221,7 @@ fn distribute(
 
 /// A Pod is an endpoint from when it has an address until it terminates.
 fn is_endpoint(pod: &Pod) -> bool {
-    !pods::is_finished(pod) && !ports::addresses(pod).is_empty()
+    !pods::is_finished(pod) && !ports::pod_ips(pod).is_empty()
 }
 
 fn endpoints(slice: &EndpointSlice) -> &[Endpoint] {
@@ -251,7 +251,7 @@ fn pod_ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
 
 fn endpoint(service: &Service, pod: &Pod, node: Option<&Node>, family: &str) -> Option<Endpoint> {
     let addresses: Vec<String> =
-        ports::addresses(pod).iter().filter(|ip| ip.is_ipv6() == (family == "IPv6")).map(ToString::to_string).collect();
+        ports::pod_ips(pod).iter().filter(|ip| ip.is_ipv6() == (family == "IPv6")).map(ToString::to_string).collect();
     if addresses.is_empty() {
         return None;
     }

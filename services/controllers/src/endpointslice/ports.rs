@@ -39,7 +39,7 @@ pub(crate) fn hostname(pod: &Pod, service: &Service) -> Option<String> {
 }
 
 /// The pod's addresses.
-pub(crate) fn addresses(pod: &Pod) -> Vec<std::net::IpAddr> {
+pub(crate) fn pod_ips(pod: &Pod) -> Vec<std::net::IpAddr> {
     let ips = pod.status.as_ref().and_then(|s| s.pod_ips.as_ref());
     ips.into_iter().flatten().filter_map(|ip| ip.ip.parse().ok()).collect()
 }

@@ -39,7 +39,7 @@ const RESYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs until dropped.
 pub(crate) async fn run(cluster: Cluster, workers: usize) {
-    let events = cluster.events("garbage-collector-controller");
+    let events = cluster.event_recorder("garbage-collector-controller");
     let mut graph: Option<Graph> = None;
     let mut served = discovery::discover_with_retry(&cluster.client, "garbage collector").await.resources;
     loop {
@@ -184,8 +184,9 @@ impl Collector {
 
     /// Looks an owner up in the cache, and confirms a missing one with the API server.
     async fn owner_state(&self, item: &GraphObject, reference: &OwnerReference) -> Result<OwnerState, Error> {
-        let state =
-            |owner: &Vertex| if owner.is_deleting_dependents() { OwnerState::Waiting } else { OwnerState::Solid };
+        let state = |owner: &Vertex| {
+            if owner.is_deleting_dependents() { OwnerState::DeletingDependents } else { OwnerState::Solid }
+        };
         let namespace = item.object.key.namespace.as_str();
         if let Some(owner) = self.graph.cached_owner(reference, namespace) {
             return Ok(state(&owner));

@@ -15,7 +15,7 @@ pub(super) enum OwnerState {
     /// It does not exist (any more).
     Absent,
     /// It is being deleted in the foreground, and waits for its dependents.
-    Waiting,
+    DeletingDependents,
     /// Its kind is not served, so its state is unknown.
     Unknown,
 }
@@ -64,10 +64,10 @@ pub(super) fn plan_live(object: &Vertex, owner_states: &[OwnerState], dependents
         return Step::Nothing;
     }
     if owner_states.contains(&OwnerState::Solid) {
-        let stale = uids(&[OwnerState::Absent, OwnerState::Waiting]);
+        let stale = uids(&[OwnerState::Absent, OwnerState::DeletingDependents]);
         return if stale.is_empty() { Step::Nothing } else { Step::RemoveOwners(stale) };
     }
-    if owner_states.contains(&OwnerState::Waiting) && !dependents_waiting.is_empty() {
+    if owner_states.contains(&OwnerState::DeletingDependents) && !dependents_waiting.is_empty() {
         return Step::Delete { propagation: Propagation::Foreground, unblock: dependents_waiting.contains(&true) };
     }
     let propagation = if object.orphan {
@@ -114,10 +114,13 @@ mod tests {
     fn an_object_without_existing_owners_is_deleted() {
         let delete = |propagation| Step::Delete { propagation, unblock: false };
         assert_eq!(plan_live(&owned(&["a"]), &[OwnerState::Absent], &[]), delete(Propagation::Background));
-        assert_eq!(plan_live(&owned(&["a"]), &[OwnerState::Waiting], &[]), delete(Propagation::Background));
-        assert_eq!(plan_live(&owned(&["a"]), &[OwnerState::Waiting], &[false]), delete(Propagation::Foreground));
+        assert_eq!(plan_live(&owned(&["a"]), &[OwnerState::DeletingDependents], &[]), delete(Propagation::Background));
         assert_eq!(
-            plan_live(&owned(&["a"]), &[OwnerState::Waiting], &[true]),
+            plan_live(&owned(&["a"]), &[OwnerState::DeletingDependents], &[false]),
+            delete(Propagation::Foreground)
+        );
+        assert_eq!(
+            plan_live(&owned(&["a"]), &[OwnerState::DeletingDependents], &[true]),
             Step::Delete { propagation: Propagation::Foreground, unblock: true }
         );
     }

@@ -43,7 +43,7 @@ struct Jobs {
 }
 
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
-    let pod_control = PodControl { client: cluster.client.clone(), events: cluster.events("job-controller") };
+    let pod_control = PodControl { client: cluster.client.clone(), events: cluster.event_recorder("job-controller") };
     let (jobs, pods) = (cluster.jobs(), cluster.pods());
     let owners = jobs.store();
     let controller = cluster
@@ -68,7 +68,10 @@ impl Reconciler for Jobs {
             client.namespaced(&key.namespace).update_status(&PostParams::default(), &updated).await?;
         }
         plan.events.iter().for_each(|event| event.record(&self.pod_control.events, job));
-        join_all(plan.release.iter().map(|pod| release(client, pod))).await.into_iter().collect::<Result<(), _>>()?;
+        join_all(plan.remove_finalizers.iter().map(|pod| remove_tracking_finalizer(client, pod)))
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
         self.pod_control.delete(job, &plan.delete).await?;
         let should_continue = || {
             self.jobs.get(key).is_some_and(|latest| {
@@ -92,7 +95,7 @@ fn is_managed_externally(job: &Job) -> bool {
 }
 
 /// Removes a Pod's tracking finalizer, unless the Pod changed meanwhile: it may have finished or been adopted.
-async fn release(client: &Client, pod: &Pod) -> Result<(), Error> {
+async fn remove_tracking_finalizer(client: &Client, pod: &Pod) -> Result<(), Error> {
     let key = pod.key();
     let patch = Patch::Strategic(json!({"metadata": {
         "resourceVersion": pod.metadata.resource_version,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use k8s_openapi::api::batch::v1::Job;
 use trireme_client::{Action, Change, Client, Controller, Object, ObjectKey, ReconcileError, Reconciler, Store};
 
-use super::{finished_condition, is_managed_externally, pod, release};
-use crate::cluster::{Cluster, POD_CONTROLLER};
+use super::{finished_condition, is_managed_externally, pod, remove_tracking_finalizer};
+use crate::cluster::{Cluster, PODS_BY_CONTROLLER};
 use crate::common::owner;
 use crate::slim::Pod;
 
@@ -37,15 +37,15 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 impl Orphans {
     fn tracked_pod_keys(&self, job: &Job) -> Vec<ObjectKey> {
         self.pods
-            .by_index(POD_CONTROLLER, job.uid())
+            .by_index(PODS_BY_CONTROLLER, job.uid())
             .iter()
-            .filter(|pod| pod::is_tracked(pod))
+            .filter(|pod| pod::has_tracking_finalizer(pod))
             .map(|pod| pod.key())
             .collect()
     }
 
     fn is_orphan(&self, pod: &Pod) -> bool {
-        pod::is_tracked(pod)
+        pod::has_tracking_finalizer(pod)
             && match owner::controller_key::<Job>(pod) {
                 Some(key) => !self.jobs.get(&key).is_some_and(|job| will_count(&job, pod)),
                 None => owner::controller_of(&pod.metadata).is_none(),
@@ -68,7 +68,7 @@ impl Reconciler for Orphans {
             None => None,
         };
         if !job.is_some_and(|job| will_count(&job, &pod)) {
-            release(&self.client, &pod).await?;
+            remove_tracking_finalizer(&self.client, &pod).await?;
         }
         Ok(Action::Done)
     }

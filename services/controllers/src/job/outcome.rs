@@ -37,7 +37,7 @@ pub(super) fn decide(progress: &Progress<'_>, status: &JobStatus, past_deadline:
         }
     }
     let spec = progress.spec;
-    for pod in progress.pods.iter().filter(|pod| pod::is_tracked(pod) && pod::has_failed(spec, pod)) {
+    for pod in progress.pods.iter().filter(|pod| pod::has_tracking_finalizer(pod) && pod::has_failed(spec, pod)) {
         if let OnFailure::FailJob(message) = policy::on_failure(spec, pod) {
             return outcome(false, "PodFailurePolicy", &message);
         }

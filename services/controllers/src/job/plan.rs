@@ -12,8 +12,8 @@ use super::outcome::{self, Outcome, set_condition};
 use super::pod::{self, Attempt};
 use super::progress::Progress;
 use super::{MAX_BATCH, scale, tracking};
-use crate::common::amounts::{remaining, total};
-use crate::common::conditions::count;
+use crate::common::amounts::{count_i32, time_remaining};
+use crate::common::conditions::non_zero;
 use crate::common::effects::PlannedEvent;
 use crate::common::pods;
 use crate::slim::Pod;
@@ -24,7 +24,7 @@ pub(super) struct Plan {
     pub(super) status: JobStatus,
     pub(super) events: Vec<PlannedEvent>,
     /// The Pods whose finalizer is removed.
-    pub(super) release: Vec<Arc<Pod>>,
+    pub(super) remove_finalizers: Vec<Arc<Pod>>,
     pub(super) delete: Vec<Arc<Pod>>,
     pub(super) create: Vec<Attempt>,
     pub(super) requeue: Option<Duration>,
@@ -34,15 +34,16 @@ pub(super) fn plan(job: &Job, spec: &JobSpec, pods: &[Arc<Pod>], now: Timestamp)
     let before = job.status.clone().unwrap_or_default();
     let progress = Progress::new(spec, &before, pods);
     let mut plan = Plan { status: before.clone(), ..Plan::default() };
-    plan.status.active = count(total(&progress.active));
-    plan.status.ready = Some(total(progress.active.iter().filter(|pod| pods::is_ready(pod))));
+    plan.status.active = non_zero(count_i32(&progress.active));
+    plan.status.ready = Some(count_i32(progress.active.iter().filter(|pod| pods::is_ready(pod))));
     plan.status.terminating = Some(progress.terminating);
 
     let suspended = spec.suspend == Some(true);
     let started = (!suspended).then(|| plan.status.start_time.get_or_insert(Time(now)).0);
-    let deadline = started.zip(spec.active_deadline_seconds).map(|(start, seconds)| remaining(start, seconds, now));
+    let deadline =
+        started.zip(spec.active_deadline_seconds).map(|(start, seconds)| time_remaining(start, seconds, now));
     let outcome = outcome::decide(&progress, &before, deadline == Some(None));
-    plan.release = tracking::count_finished(&progress, outcome.as_ref(), job.is_deleting(), &mut plan.status);
+    plan.remove_finalizers = tracking::count_finished(&progress, outcome.as_ref(), job.is_deleting(), &mut plan.status);
     if let Some(outcome) = outcome {
         plan.finish(&progress, &outcome, now);
     } else if !job.is_deleting() {
@@ -57,7 +58,7 @@ impl Plan {
     fn scale(&mut self, progress: &Progress<'_>, now: Timestamp) {
         self.delete = scale::pods_to_delete(progress, now);
         // A Pod that the controller itself removes is not a failure.
-        self.release.extend(self.delete.iter().filter(|pod| pod::is_tracked(pod)).cloned());
+        self.remove_finalizers.extend(self.delete.iter().filter(|pod| pod::has_tracking_finalizer(pod)).cloned());
         if self.delete.is_empty() {
             (self.create, self.requeue) = scale::pods_to_create(progress, now);
         }
@@ -75,7 +76,7 @@ impl Plan {
         let Outcome { succeeded, reason, message } = outcome;
         set_condition(&mut self.status, outcome.interim_condition(), true, reason, message, now);
         self.delete = progress.active.iter().take(MAX_BATCH).cloned().collect();
-        if !self.delete.is_empty() || !self.release.is_empty() || progress.terminating > 0 {
+        if !self.delete.is_empty() || !self.remove_finalizers.is_empty() || progress.terminating > 0 {
             return;
         }
         set_condition(&mut self.status, outcome.terminal_condition(), true, reason, message, now);

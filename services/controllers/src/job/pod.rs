@@ -24,7 +24,7 @@ pub(super) struct Attempt {
     /// The earlier failures of the index, with `backoffLimitPerIndex`.
     pub(super) failures: i32,
     /// The earlier failures that the Pod failure policy ignored.
-    pub(super) ignored: i32,
+    pub(super) ignored_failures: i32,
 }
 
 impl Attempt {
@@ -34,12 +34,12 @@ impl Attempt {
         Self {
             index: number(COMPLETION_INDEX).filter(|index| is_indexed(spec) && Some(*index) < spec.completions),
             failures: number(FAILURES).unwrap_or(0),
-            ignored: number(IGNORED_FAILURES).unwrap_or(0),
+            ignored_failures: number(IGNORED_FAILURES).unwrap_or(0),
         }
     }
 
     pub(super) fn earlier_failures(self) -> i32 {
-        self.failures.saturating_add(self.ignored)
+        self.failures.saturating_add(self.ignored_failures)
     }
 
     pub(super) fn build(self, job: &Job, spec: &JobSpec) -> v1::Pod {
@@ -57,7 +57,7 @@ impl Attempt {
         let annotations = [
             (COMPLETION_INDEX, index, true),
             (FAILURES, self.failures, spec.backoff_limit_per_index.is_some()),
-            (IGNORED_FAILURES, self.ignored, self.ignored > 0),
+            (IGNORED_FAILURES, self.ignored_failures, self.ignored_failures > 0),
         ];
         for (key, value, _) in annotations.into_iter().filter(|(.., applies)| *applies) {
             pod.metadata.annotations.get_or_insert_default().insert(key.to_owned(), value.to_string());
@@ -90,7 +90,7 @@ pub(super) fn waits_for_termination(spec: &JobSpec) -> bool {
     spec.pod_replacement_policy.as_deref() == Some("Failed")
 }
 
-pub(super) fn is_tracked(pod: &Pod) -> bool {
+pub(super) fn has_tracking_finalizer(pod: &Pod) -> bool {
     pod.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == FINALIZER)
 }
 

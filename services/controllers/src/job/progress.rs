@@ -9,7 +9,7 @@ use trireme_client::Object;
 use super::indexes::Indexes;
 use super::pod::{self, Attempt};
 use super::policy::{self, OnFailure};
-use crate::common::amounts::total;
+use crate::common::amounts::count_i32;
 use crate::common::pods;
 use crate::slim::Pod;
 
@@ -35,17 +35,17 @@ impl<'a> Progress<'a> {
         let listed_succeeded = lists.and_then(|lists| lists.succeeded.as_deref()).unwrap_or_default();
         let listed_failed = lists.and_then(|lists| lists.failed.as_deref()).unwrap_or_default();
         let uncounted: HashSet<_> = listed_succeeded.iter().chain(listed_failed).map(String::as_str).collect();
-        let new = || pods.iter().filter(|pod| pod::is_tracked(pod) && !uncounted.contains(pod.uid()));
+        let new = || pods.iter().filter(|pod| pod::has_tracking_finalizer(pod) && !uncounted.contains(pod.uid()));
         let newly_failed = new().filter(|pod| pod::has_failed(spec, pod) && is_counted_failure(spec, pod));
         let mut progress = Self {
             spec,
             pods,
             active: pods.iter().filter(|pod| pods::is_active(pod)).cloned().collect(),
-            terminating: total(pods.iter().filter(|pod| pods::is_terminating(pod))),
+            terminating: count_i32(pods.iter().filter(|pod| pods::is_terminating(pod))),
             succeeded: status.succeeded.unwrap_or(0)
-                + total(listed_succeeded)
-                + total(new().filter(|pod| pod::has_succeeded(pod))),
-            failed: status.failed.unwrap_or(0) + total(listed_failed) + total(newly_failed),
+                + count_i32(listed_succeeded)
+                + count_i32(new().filter(|pod| pod::has_succeeded(pod))),
+            failed: status.failed.unwrap_or(0) + count_i32(listed_failed) + count_i32(newly_failed),
             succeeded_indexes: Indexes::default(),
             failed_indexes: Indexes::default(),
             awaiting_retry: BTreeMap::new(),
@@ -62,7 +62,7 @@ impl<'a> Progress<'a> {
         let parse = |text: &Option<String>| Indexes::parse(text.as_deref(), spec.completions.unwrap_or(0));
         let tracked = || {
             pods.iter()
-                .filter(|pod| pod::is_tracked(pod))
+                .filter(|pod| pod::has_tracking_finalizer(pod))
                 .filter_map(|pod| Some((Attempt::of(spec, pod).index?, &**pod)))
         };
 

@@ -12,7 +12,7 @@ use super::MAX_BATCH;
 use super::pod::{self, Attempt};
 use super::policy::{self, OnFailure};
 use super::progress::Progress;
-use crate::common::amounts::{remaining, to_len, total};
+use crate::common::amounts::{count_i32, time_remaining, to_len};
 use crate::common::{pods, rank};
 use crate::slim::Pod;
 
@@ -69,7 +69,7 @@ pub(super) fn pods_to_create(progress: &Progress<'_>, now: Timestamp) -> (Vec<At
         };
         let mut retry = Attempt::of(spec, failed);
         let counter = if policy::on_failure(spec, failed) == OnFailure::Ignore {
-            &mut retry.ignored
+            &mut retry.ignored_failures
         } else {
             &mut retry.failures
         };
@@ -85,16 +85,16 @@ pub(super) fn pods_to_create(progress: &Progress<'_>, now: Timestamp) -> (Vec<At
 /// The backoff for the failures since the last success. It is derived from the Pods, so it survives a change of worker,
 /// and a failed Pod that has been deleted no longer adds to it.
 fn job_backoff(progress: &Progress<'_>, now: Timestamp) -> Option<Duration> {
-    let pods = || progress.pods.iter().filter(|pod| pod::is_tracked(pod) || !pod.is_deleting());
+    let pods = || progress.pods.iter().filter(|pod| pod::has_tracking_finalizer(pod) || !pod.is_deleting());
     let last_success = pods().filter(|pod| pod::has_succeeded(pod)).map(|pod| pod::finished_at(pod)).max();
     let failures = pods().filter(|pod| pod::has_failed(progress.spec, pod)).map(|pod| pod::finished_at(pod));
     let failures: Vec<_> = failures.filter(|time| Some(*time) > last_success).collect();
-    backoff(total(&failures), *failures.iter().max()?, now)
+    backoff(count_i32(&failures), *failures.iter().max()?, now)
 }
 
 /// 10 s after the first failure, doubling up to 10 minutes.
 fn backoff(failures: i32, last: Timestamp, now: Timestamp) -> Option<Duration> {
     let doublings = u32::try_from(failures - 1).unwrap_or(0);
     let delay = exponential(Duration::from_secs(10), Duration::from_secs(600), doublings);
-    remaining(last, delay.as_secs().cast_signed(), now)
+    time_remaining(last, delay.as_secs().cast_signed(), now)
 }

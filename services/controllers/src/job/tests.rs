@@ -35,7 +35,7 @@ impl World {
         if budget.next().is_some() {
             self.job.status = Some(plan.status.clone());
         }
-        for (released, _) in plan.release.iter().zip(&mut budget) {
+        for (released, _) in plan.remove_finalizers.iter().zip(&mut budget) {
             Arc::make_mut(self.pods.iter_mut().find(|pod| pod.uid() == released.uid()).unwrap()).metadata.finalizers =
                 None;
         }
@@ -75,7 +75,7 @@ fn each_pod_is_counted_once_despite_crashes_and_garbage_collection() {
             assert!(world.now < 100_000, "seed {seed} does not finish");
             let failure = rng.random_bool(0.3);
             exits[usize::from(failure)] += i32::from(world.exit(failure.into()));
-            world.pods.retain(|pod| pod::is_tracked(pod) || rng.random_bool(0.5));
+            world.pods.retain(|pod| pod::has_tracking_finalizer(pod) || rng.random_bool(0.5));
             world.reconcile(rng.random_range(0..5));
             assert!(world.pods.iter().filter(|pod| pods::is_active(pod)).count() <= 4);
         }

@@ -13,8 +13,8 @@ use trireme_client::Object;
 use super::outcome::Outcome;
 use super::progress::{Progress, is_counted_failure};
 use super::{MAX_BATCH, pod};
-use crate::common::amounts::total;
-use crate::common::conditions::count;
+use crate::common::amounts::count_i32;
+use crate::common::conditions::non_zero;
 use crate::slim::Pod;
 
 /// Does steps 1 and 3 on `status`. Returns the Pods for step 2.
@@ -25,13 +25,13 @@ pub(super) fn count_finished(
     status: &mut JobStatus,
 ) -> Vec<Arc<Pod>> {
     let spec = progress.spec;
-    let tracked = || progress.pods.iter().filter(|pod| pod::is_tracked(pod));
+    let tracked = || progress.pods.iter().filter(|pod| pod::has_tracking_finalizer(pod));
     let tracked_uids: HashSet<&str> = tracked().map(|pod| pod.uid()).collect();
     let lists = status.uncounted_terminated_pods.get_or_insert_default();
     for (list, counter) in [(&mut lists.succeeded, &mut status.succeeded), (&mut lists.failed, &mut status.failed)] {
         let (waiting, released): (Vec<_>, Vec<_>) =
             list.take().into_iter().flatten().partition(|uid| tracked_uids.contains(uid.as_str()));
-        *counter = count(counter.unwrap_or(0) + total(released));
+        *counter = non_zero(counter.unwrap_or(0) + count_i32(released));
         *list = Some(waiting).filter(|uids| !uids.is_empty());
     }
 
@@ -52,7 +52,7 @@ pub(super) fn count_finished(
 
     // Recording indexes in a set is idempotent, so they need no uncounted list.
     if pod::is_indexed(spec) {
-        status.succeeded = count(progress.succeeded);
+        status.succeeded = non_zero(progress.succeeded);
         status.completed_indexes = status.succeeded.map(|_| progress.succeeded_indexes.to_string());
         status.failed_indexes = spec.backoff_limit_per_index.map(|_| progress.failed_indexes.to_string());
     }

@@ -10,7 +10,7 @@ use trireme_client::{
 };
 
 use crate::cluster::Cluster;
-use crate::common::amounts::remaining;
+use crate::common::amounts::time_remaining;
 use crate::common::effects::ignore_not_found;
 
 struct Expiry {
@@ -37,7 +37,7 @@ impl Reconciler for Expiry {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(job) = self.jobs.get(key) else { return Ok(Action::Done) };
         let Some((finished_at, seconds)) = ttl(&job) else { return Ok(Action::Done) };
-        if let Some(delay) = remaining(finished_at, seconds.into(), self.clock.now()) {
+        if let Some(delay) = time_remaining(finished_at, seconds.into(), self.clock.now()) {
             return Ok(Action::RequeueAfter(delay));
         }
         // The resource version guards against a TTL that was just extended.

@@ -30,7 +30,7 @@ pub(super) struct Heartbeats {
     /// `lastHeartbeatTime` of its Ready condition.
     pub(super) status_heartbeat: Option<Timestamp>,
     /// `renewTime` of its Lease.
-    pub(super) is_renewed: Option<Timestamp>,
+    pub(super) lease_renew_time: Option<Timestamp>,
 }
 
 impl Heartbeats {
@@ -38,7 +38,7 @@ impl Heartbeats {
         let ready = conditions::of_node(node, "Ready");
         Self {
             status_heartbeat: ready.and_then(|c| c.last_heartbeat_time.as_ref()).map(|t| t.0),
-            is_renewed: renew_time,
+            lease_renew_time: renew_time,
         }
     }
 }
@@ -48,7 +48,7 @@ impl Health {
         Self {
             uid: uid.to_owned(),
             status_heartbeat: heartbeats.status_heartbeat,
-            is_renewed: heartbeats.is_renewed,
+            is_renewed: heartbeats.lease_renew_time,
             last_heartbeat: now,
         }
     }
@@ -60,12 +60,12 @@ impl Health {
 
     /// Records the current timestamps, and returns the time since the last heartbeat.
     pub(super) fn observe(&mut self, heartbeats: Heartbeats, now: Instant) -> Duration {
-        let is_renewed = heartbeats.is_renewed > self.is_renewed;
+        let is_renewed = heartbeats.lease_renew_time > self.is_renewed;
         if heartbeats.status_heartbeat != self.status_heartbeat || is_renewed {
             self.last_heartbeat = now;
         }
         self.status_heartbeat = heartbeats.status_heartbeat;
-        self.is_renewed = heartbeats.is_renewed.or(self.is_renewed);
+        self.is_renewed = heartbeats.lease_renew_time.or(self.is_renewed);
         now.saturating_duration_since(self.last_heartbeat)
     }
 
@@ -119,26 +119,26 @@ mod tests {
     fn heartbeats_are_timed_from_their_observation() {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
-        let mut health = Health::new("u", Heartbeats { status_heartbeat: at(1), is_renewed: at(1) }, start);
+        let mut health = Health::new("u", Heartbeats { status_heartbeat: at(1), lease_renew_time: at(1) }, start);
         assert_eq!(
-            health.observe(Heartbeats { status_heartbeat: at(1), is_renewed: at(1) }, after(30)),
+            health.observe(Heartbeats { status_heartbeat: at(1), lease_renew_time: at(1) }, after(30)),
             Duration::from_secs(30)
         );
         assert_eq!(
-            health.observe(Heartbeats { status_heartbeat: at(1), is_renewed: at(5) }, after(31)),
+            health.observe(Heartbeats { status_heartbeat: at(1), lease_renew_time: at(5) }, after(31)),
             Duration::ZERO
         );
         assert_eq!(
-            health.observe(Heartbeats { status_heartbeat: at(1), is_renewed: at(5) }, after(41)),
+            health.observe(Heartbeats { status_heartbeat: at(1), lease_renew_time: at(5) }, after(41)),
             Duration::from_secs(10)
         );
         // An older Lease, as after a restore, is not a heartbeat. A different status time is.
         assert_eq!(
-            health.observe(Heartbeats { status_heartbeat: at(1), is_renewed: at(4) }, after(42)),
+            health.observe(Heartbeats { status_heartbeat: at(1), lease_renew_time: at(4) }, after(42)),
             Duration::from_secs(11)
         );
         assert_eq!(
-            health.observe(Heartbeats { status_heartbeat: at(0), is_renewed: at(4) }, after(43)),
+            health.observe(Heartbeats { status_heartbeat: at(0), lease_renew_time: at(4) }, after(43)),
             Duration::ZERO
         );
     }

@@ -20,12 +20,12 @@ const NAME: &str = "node-ipam";
 
 /// The cluster CIDR, divided into node CIDRs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ranges {
+pub(crate) struct CidrSet {
     cluster_cidr: Cidr,
     node_bits: u8,
 }
 
-impl Ranges {
+impl CidrSet {
     /// Parses `--cluster-cidr` and `--node-cidr-mask-size`.
     pub(crate) fn parse(cidr: &str, node_bits: u8) -> Result<Self, String> {
         let cluster_cidr: Cidr = cidr.parse().map_err(|reason| format!("--cluster-cidr {cidr:?}: {reason}"))?;
@@ -67,18 +67,18 @@ struct Ipam {
     client: Client,
     events: EventRecorder,
     nodes: Store<Node>,
-    ranges: Ranges,
+    ranges: CidrSet,
     /// The assignments that the informer has not seen yet.
     assigned: Mutex<BTreeMap<String, String>>,
 }
 
 /// Builds the controller and its reconciler.
-pub(crate) fn controller(cluster: &Cluster, ranges: Ranges) -> (Controller, Arc<dyn Reconciler>) {
+pub(crate) fn controller(cluster: &Cluster, ranges: CidrSet) -> (Controller, Arc<dyn Reconciler>) {
     let nodes = cluster.nodes();
     let controller = cluster.leader_controller(NAME).watch(&nodes, |node| vec![node.key()]);
     let reconciler = Ipam {
         client: cluster.client.clone(),
-        events: cluster.events("cidrAllocator"),
+        events: cluster.event_recorder("cidrAllocator"),
         nodes: nodes.store(),
         ranges,
         assigned: Mutex::default(),
@@ -126,7 +126,7 @@ impl Ipam {
 
 /// The range that is already assigned to this node, or else a free one.
 fn allocate(
-    ranges: Ranges,
+    ranges: CidrSet,
     nodes: &[Arc<Node>],
     assigned: &mut BTreeMap<String, String>,
     name: &str,
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn ranges_are_allocated_in_order_and_once() {
-        let ranges = Ranges::parse("10.244.0.0/16", 24).unwrap();
+        let ranges = CidrSet::parse("10.244.0.0/16", 24).unwrap();
         assert_eq!(ranges.first_free([]).unwrap(), "10.244.0.0/24");
         assert_eq!(ranges.first_free(["10.244.0.0/24", "10.244.2.0/24"]).unwrap(), "10.244.1.0/24");
         assert_eq!(ranges.first_free(["10.244.0.0/23", "192.168.0.0/24"]).unwrap(), "10.244.2.0/24");
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_small_range_is_exhausted() {
-        let ranges = Ranges::parse("10.1.0.0/25", 26).unwrap();
+        let ranges = CidrSet::parse("10.1.0.0/25", 26).unwrap();
         assert_eq!(ranges.first_free(["10.1.0.0/26"]).unwrap(), "10.1.0.64/26");
         assert_eq!(ranges.first_free(["10.1.0.0/26", "10.1.0.64/26"]), None);
     }
@@ -170,7 +170,7 @@ mod tests {
         let node = |name: &str, range: Option<&str>| -> Arc<Node> {
             Arc::new(serde_json::from_value(json!({"metadata": {"name": name}, "spec": {"podCIDR": range}})).unwrap())
         };
-        let (ranges, mut assigned) = (Ranges::parse("10.1.0.0/24", 25).unwrap(), BTreeMap::new());
+        let (ranges, mut assigned) = (CidrSet::parse("10.1.0.0/24", 25).unwrap(), BTreeMap::new());
         let mut allocate = |nodes: &[Arc<Node>], name: &str| allocate(ranges, nodes, &mut assigned, name);
         let (first, second) = ("10.1.0.0/25", "10.1.0.128/25");
         assert_eq!(allocate(&[node("a", None), node("b", None)], "a").as_deref(), Some(first));
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn parse_errors_name_the_flag() {
-        assert!(Ranges::parse("10.244.0.0", 24).unwrap_err().contains("--cluster-cidr"));
-        assert!(Ranges::parse("10.244.0.0/25", 24).unwrap_err().contains("--node-cidr-mask-size"));
+        assert!(CidrSet::parse("10.244.0.0", 24).unwrap_err().contains("--cluster-cidr"));
+        assert!(CidrSet::parse("10.244.0.0/25", 24).unwrap_err().contains("--node-cidr-mask-size"));
     }
 }

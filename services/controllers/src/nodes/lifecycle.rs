@@ -17,7 +17,7 @@ use trireme_client::{
 use super::health::{self, Heartbeats};
 use super::monitor::Monitor;
 use super::taints;
-use super::zones::Rates;
+use super::zones::EvictionRates;
 use super::{record_event, record_status_event};
 use crate::cluster::Cluster;
 use crate::common::conditions;
@@ -43,9 +43,10 @@ struct Nodes {
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (nodes, leases) = (cluster.nodes(), cluster.node_leases());
-    let controller = cluster.leader_controller(NAME).quiet().watch(&nodes, |node| vec![node.key()]).reads(&leases);
+    let controller =
+        cluster.leader_controller(NAME).skip_span_without_cause().watch(&nodes, |node| vec![node.key()]).reads(&leases);
     let config = &cluster.config;
-    let rates = Rates {
+    let rates = EvictionRates {
         normal: config.node_eviction_rate,
         secondary: config.secondary_node_eviction_rate,
         large_cluster_size: config.large_cluster_size_threshold,
@@ -53,7 +54,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     };
     let reconciler = Nodes {
         client: cluster.client.clone(),
-        events: cluster.events("node-controller"),
+        events: cluster.event_recorder("node-controller"),
         nodes: nodes.store(),
         leases: leases.store(),
         clock: cluster.clock.clone(),
@@ -114,7 +115,7 @@ impl Nodes {
             monitor.record_read_failure();
         }
         let renewed = lease?.and_then(|l| l.spec?.renew_time).map(|t| t.0);
-        Ok(monitor.record_read(node, Heartbeats::of(node, renewed), Instant::now()))
+        Ok(monitor.confirm_unresponsive(node, Heartbeats::of(node, renewed), Instant::now()))
     }
 
     async fn mark_unknown(&self, node: Arc<Node>) -> Result<Arc<Node>, Error> {
@@ -134,7 +135,7 @@ impl Nodes {
 
     /// Updates taints and labels. Returns a requeue delay if a taint is rate-limited.
     async fn sync_labels_and_taints(&self, node: &Node) -> Result<Option<Duration>, Error> {
-        let (eviction, retry_after) = self.monitor.lock().eviction(node, || self.nodes.list(), Instant::now());
+        let (eviction, retry_after) = self.monitor.lock().decide_eviction(node, || self.nodes.list(), Instant::now());
         let mut patch = serde_json::Map::new();
         if let Some(taints) = taints::plan(node, eviction, self.clock.now_seconds()) {
             patch.insert("spec".to_owned(), json!({"taints": taints}));

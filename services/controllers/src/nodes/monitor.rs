@@ -12,14 +12,14 @@ use tokio::time::Instant;
 use trireme_client::Object;
 
 use super::health::{Health, Heartbeats};
-use super::taints::{self, Eviction};
-use super::zones::{self, RateLimiter, Rates, Transition, Zones};
+use super::taints::{self, EvictionDecision};
+use super::zones::{self, EvictionRates, RateLimiter, Transition, Zones};
 
 /// The observed heartbeats and zone states.
 pub(super) struct Monitor {
     /// How often each node is checked.
     period: Duration,
-    rates: Rates,
+    rates: EvictionRates,
     health: HashMap<String, (Health, Arc<Node>)>,
     /// When any node was last checked.
     last_check: Option<Instant>,
@@ -33,7 +33,7 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn new(period: Duration, rates: Rates) -> Self {
+    pub(super) fn new(period: Duration, rates: EvictionRates) -> Self {
         let (health, limiter) = (HashMap::new(), RateLimiter::default());
         Self { period, rates, health, last_check: None, read_failed: false, zones: None, limiter, disrupted: None }
     }
@@ -62,7 +62,7 @@ impl Monitor {
     }
 
     /// Records the heartbeats read from the API server. Returns whether the node is unresponsive.
-    pub(super) fn record_read(&mut self, node: &Node, heartbeats: Heartbeats, now: Instant) -> bool {
+    pub(super) fn confirm_unresponsive(&mut self, node: &Node, heartbeats: Heartbeats, now: Instant) -> bool {
         if std::mem::take(&mut self.read_failed) {
             self.restart_grace_period(now);
         }
@@ -81,12 +81,12 @@ impl Monitor {
 
     /// Whether a node's Pods may be evicted, and a retry delay if that is rate-limited. All nodes are counted once per
     /// period, and this one now.
-    pub(super) fn eviction(
+    pub(super) fn decide_eviction(
         &mut self,
         node: &Node,
         list_nodes: impl FnOnce() -> Vec<Arc<Node>>,
         now: Instant,
-    ) -> (Eviction, Option<Duration>) {
+    ) -> (EvictionDecision, Option<Duration>) {
         let cached = self.zones.take().filter(|(_, at)| now.saturating_duration_since(*at) < self.period);
         let (mut zones, at) = cached.unwrap_or_else(|| (Zones::new(&list_nodes(), self.rates), now));
         zones.observe(node);
@@ -101,7 +101,7 @@ impl Monitor {
             None => {}
         }
         let decision = if taints::eviction_taint(node).is_none() || taints::has_eviction_taint(node) {
-            (if disrupted { Eviction::Suspended } else { Eviction::Deferred }, None)
+            (if disrupted { EvictionDecision::Suspended } else { EvictionDecision::Deferred }, None)
         } else {
             self.limiter.try_acquire(&zones, &zones::zone_of(node), now)
         };
@@ -126,11 +126,14 @@ mod tests {
     }
 
     fn renewed(second: i64) -> Heartbeats {
-        Heartbeats { status_heartbeat: None, is_renewed: Timestamp::from_second(second).ok() }
+        Heartbeats { status_heartbeat: None, lease_renew_time: Timestamp::from_second(second).ok() }
     }
 
     fn monitor() -> Monitor {
-        Monitor::new(PERIOD, Rates { normal: 0.1, secondary: 0.01, large_cluster_size: 50, unhealthy_threshold: 0.55 })
+        Monitor::new(
+            PERIOD,
+            EvictionRates { normal: 0.1, secondary: 0.01, large_cluster_size: 50, unhealthy_threshold: 0.55 },
+        )
     }
 
     /// Checks once per period over a range of seconds. Returns whether the node exceeded its grace period.
@@ -151,9 +154,9 @@ mod tests {
         let (mut monitor, start) = (monitor(), Instant::now());
         assert!(!exceeds_grace(&mut monitor, start, 0..41, renewed(1)));
         assert!(exceeds_grace(&mut monitor, start, 45..46, renewed(1)));
-        assert!(monitor.record_read(&node("n", "True"), renewed(1), start + Duration::from_secs(45)));
+        assert!(monitor.confirm_unresponsive(&node("n", "True"), renewed(1), start + Duration::from_secs(45)));
         assert!(
-            !monitor.record_read(&node("n", "True"), renewed(2), start + Duration::from_secs(46)),
+            !monitor.confirm_unresponsive(&node("n", "True"), renewed(2), start + Duration::from_secs(46)),
             "the Lease was renewed"
         );
     }
@@ -173,11 +176,11 @@ mod tests {
         assert!(exceeds_grace(&mut monitor, start, 0..46, renewed(1)));
         monitor.record_read_failure();
         let at = |seconds| start + Duration::from_secs(seconds);
-        assert!(!monitor.record_read(&node("n", "True"), renewed(1), at(50)));
+        assert!(!monitor.confirm_unresponsive(&node("n", "True"), renewed(1), at(50)));
         assert!(!exceeds_grace(&mut monitor, start, 50..91, renewed(1)));
         assert!(
             exceeds_grace(&mut monitor, start, 95..96, renewed(1))
-                && monitor.record_read(&node("n", "True"), renewed(1), at(95))
+                && monitor.confirm_unresponsive(&node("n", "True"), renewed(1), at(95))
         );
     }
 
@@ -186,10 +189,19 @@ mod tests {
         let (mut monitor, start) = (monitor(), Instant::now());
         let list_nodes = || vec![node("a", "True"), node("b", "True")];
         let no_listing = || -> Vec<Arc<Node>> { panic!("the nodes must not be listed again") };
-        assert_eq!(monitor.eviction(&node("a", "True"), list_nodes, start), (Eviction::Deferred, None));
-        assert_eq!(monitor.eviction(&node("a", "Unknown"), no_listing, start), (Eviction::Allowed, None));
+        assert_eq!(monitor.decide_eviction(&node("a", "True"), list_nodes, start), (EvictionDecision::Deferred, None));
+        assert_eq!(
+            monitor.decide_eviction(&node("a", "Unknown"), no_listing, start),
+            (EvictionDecision::Allowed, None)
+        );
         // This node's new state counts immediately.
-        assert_eq!(monitor.eviction(&node("b", "Unknown"), no_listing, start), (Eviction::Suspended, None));
-        assert_eq!(monitor.eviction(&node("b", "True"), list_nodes, start + PERIOD), (Eviction::Deferred, None));
+        assert_eq!(
+            monitor.decide_eviction(&node("b", "Unknown"), no_listing, start),
+            (EvictionDecision::Suspended, None)
+        );
+        assert_eq!(
+            monitor.decide_eviction(&node("b", "True"), list_nodes, start + PERIOD),
+            (EvictionDecision::Deferred, None)
+        );
     }
 }

@@ -16,7 +16,7 @@ use trireme_client::{
     PatchParams, ReconcileError, Reconciler, Store,
 };
 
-use crate::cluster::{Cluster, POD_NODE};
+use crate::cluster::{Cluster, PODS_BY_NODE};
 use crate::common::pods;
 use crate::slim::Pod;
 
@@ -77,7 +77,7 @@ impl MissingNodes {
 }
 
 /// Builds the controller for Pods without an existing node.
-pub(crate) fn orphans(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
+pub(crate) fn orphan_controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (pods, nodes) = (cluster.pods(), cluster.nodes());
     let (pod_store, node_store) = (pods.store(), nodes.store());
     let controller = cluster
@@ -85,7 +85,7 @@ pub(crate) fn orphans(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
         .watch(&pods, move |pod| if gc_reason(pod, &node_store).is_some() { vec![pod.key()] } else { Vec::new() })
         .depends_on(&nodes, move |change| match change {
             Change::Added(node) | Change::Deleted(node) => {
-                pod_store.by_index(POD_NODE, &node.key().name).iter().map(|pod| pod.key()).collect()
+                pod_store.by_index(PODS_BY_NODE, &node.key().name).iter().map(|pod| pod.key()).collect()
             }
             Change::Updated { .. } => Vec::new(),
         });
@@ -175,11 +175,15 @@ struct TerminatedPods {
 }
 
 /// Builds the controller that keeps at most `--terminated-pod-gc-threshold` terminated Pods. It has a single key.
-pub(crate) fn terminated(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
+pub(crate) fn terminated_controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let threshold = usize::try_from(cluster.config.terminated_pod_gc_threshold).unwrap_or(usize::MAX);
     let selector = ["Pending", "Running", "Unknown"].map(|phase| format!("status.phase!={phase}")).join(",");
     let pods = cluster.metadata(&ApiResource::of::<Pod>(), |informer| informer.fields(selector).transform(strip));
-    let controller = cluster.leader_controller(TERMINATED_NAME).quiet().reads(&pods).always(ObjectKey::cluster("pods"));
+    let controller = cluster
+        .leader_controller(TERMINATED_NAME)
+        .skip_span_without_cause()
+        .reads(&pods)
+        .initial_key(ObjectKey::cluster("pods"));
     let reconciler = TerminatedPods { client: cluster.client.clone(), pods: pods.store(), threshold };
     (controller, Arc::new(reconciler))
 }

@@ -9,7 +9,7 @@ use trireme_client::{
     ReconcileError, Reconciler, Store,
 };
 
-use crate::cluster::{Cluster, POD_NODE};
+use crate::cluster::{Cluster, PODS_BY_NODE};
 use crate::common::{conditions, pods};
 use crate::slim::Pod;
 
@@ -32,14 +32,14 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         .watch(&pods, move |pod| if is_stale_ready(pod, &node_store) { vec![pod.key()] } else { Vec::new() })
         .depends_on(&nodes, move |change| match change {
             Change::Added(node) | Change::Updated { new: node, .. } if is_unresponsive(node) => {
-                let pods = pod_store.by_index(POD_NODE, &node.key().name);
+                let pods = pod_store.by_index(PODS_BY_NODE, &node.key().name);
                 pods.iter().filter(|pod| pods::is_ready(pod)).map(|pod| pod.key()).collect()
             }
             _ => Vec::new(),
         });
     let reconciler = Readiness {
         client: cluster.client.clone(),
-        events: cluster.events("node-controller"),
+        events: cluster.event_recorder("node-controller"),
         pods: pods.store(),
         nodes: nodes.store(),
         clock: cluster.clock.clone(),

@@ -22,7 +22,7 @@ const BY_CONDITION: [(&str, &str, &str); 6] = [
 
 /// Whether a node's NoExecute taint may be set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Eviction {
+pub(super) enum EvictionDecision {
     /// The taint for its Ready condition may be added.
     Allowed,
     /// An existing taint may change, but none may be added.
@@ -63,7 +63,7 @@ fn is_managed(taint: &Taint) -> bool {
 }
 
 /// The node's new taints, or `None` if they are unchanged.
-pub(super) fn plan(node: &Node, eviction: Eviction, now: Timestamp) -> Option<Vec<Taint>> {
+pub(super) fn plan(node: &Node, eviction: EvictionDecision, now: Timestamp) -> Option<Vec<Taint>> {
     let before = taints_of(node);
     let mut desired: Vec<(&str, &str)> = Vec::new();
     for (kind, status, taint) in BY_CONDITION {
@@ -75,9 +75,9 @@ pub(super) fn plan(node: &Node, eviction: Eviction, now: Timestamp) -> Option<Ve
         desired.push((UNSCHEDULABLE, NO_SCHEDULE));
     }
     let can_evict = match eviction {
-        Eviction::Allowed => true,
-        Eviction::Deferred => has_eviction_taint(node),
-        Eviction::Suspended => false,
+        EvictionDecision::Allowed => true,
+        EvictionDecision::Deferred => has_eviction_taint(node),
+        EvictionDecision::Suspended => false,
     };
     // A node keeps its not-ready taint until its first report.
     let unreported = conditions::of_node(node, "Ready").is_none();
@@ -118,7 +118,7 @@ mod tests {
         taints.iter().map(|t| format!("{}:{}", t.key, t.effect)).collect()
     }
 
-    fn run(node: &Node, eviction: Eviction) -> Option<Vec<String>> {
+    fn run(node: &Node, eviction: EvictionDecision) -> Option<Vec<String>> {
         plan(node, eviction, Timestamp::UNIX_EPOCH).map(|t| keys(&t))
     }
 
@@ -131,17 +131,17 @@ mod tests {
             "node.kubernetes.io/not-ready:NoSchedule",
             "node.kubernetes.io/not-ready:NoExecute",
         ];
-        assert_eq!(run(&down, Eviction::Allowed).unwrap(), expected);
-        assert_eq!(run(&down, Eviction::Deferred).unwrap(), expected[..2]);
-        assert_eq!(run(&node("True", custom), Eviction::Allowed), None);
+        assert_eq!(run(&down, EvictionDecision::Allowed).unwrap(), expected);
+        assert_eq!(run(&down, EvictionDecision::Deferred).unwrap(), expected[..2]);
+        assert_eq!(run(&node("True", custom), EvictionDecision::Allowed), None);
     }
 
     #[test]
     fn unknown_replaces_not_ready_at_once() {
         let tainted = json!([{"key": NOT_READY, "effect": "NoSchedule"}, {"key": NOT_READY, "effect": "NoExecute"}]);
         let expected = ["node.kubernetes.io/unreachable:NoSchedule", "node.kubernetes.io/unreachable:NoExecute"];
-        assert_eq!(run(&node("Unknown", tainted.clone()), Eviction::Deferred).unwrap(), expected);
-        assert_eq!(run(&node("True", tainted), Eviction::Deferred).unwrap(), Vec::<String>::new());
+        assert_eq!(run(&node("Unknown", tainted.clone()), EvictionDecision::Deferred).unwrap(), expected);
+        assert_eq!(run(&node("True", tainted), EvictionDecision::Deferred).unwrap(), Vec::<String>::new());
     }
 
     #[test]
@@ -149,7 +149,7 @@ mod tests {
         let tainted =
             json!([{"key": UNREACHABLE, "effect": "NoSchedule"}, {"key": UNREACHABLE, "effect": "NoExecute"}]);
         assert_eq!(
-            run(&node("Unknown", tainted), Eviction::Suspended).unwrap(),
+            run(&node("Unknown", tainted), EvictionDecision::Suspended).unwrap(),
             ["node.kubernetes.io/unreachable:NoSchedule"]
         );
     }
@@ -160,7 +160,7 @@ mod tests {
             "status": {"conditions": [{"type": "Ready", "status": "True"}, {"type": "MemoryPressure", "status": "True"}]}}))
         .unwrap();
         assert_eq!(
-            run(&node, Eviction::Allowed).unwrap(),
+            run(&node, EvictionDecision::Allowed).unwrap(),
             ["node.kubernetes.io/memory-pressure:NoSchedule", "node.kubernetes.io/unschedulable:NoSchedule"]
         );
     }
@@ -170,6 +170,6 @@ mod tests {
         let node: Node = serde_json::from_value(json!({"metadata": {},
             "spec": {"taints": [{"key": NOT_READY, "effect": "NoSchedule"}]}}))
         .unwrap();
-        assert_eq!(run(&node, Eviction::Allowed), None);
+        assert_eq!(run(&node, EvictionDecision::Allowed), None);
     }
 }

@@ -15,7 +15,7 @@ use trireme_client::{
     PatchParams, ReconcileError, Reconciler, Store,
 };
 
-use crate::cluster::{Cluster, POD_NODE};
+use crate::cluster::{Cluster, PODS_BY_NODE};
 use crate::common::taint::{NO_EXECUTE, tolerates};
 use crate::slim::Pod;
 
@@ -52,11 +52,11 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         .depends_on(&nodes, move |change| match change {
             Change::Updated { old, new } if no_execute_taints(old) == no_execute_taints(new) => Vec::new(),
             Change::Added(node) if no_execute_taints(node).is_empty() => Vec::new(),
-            change => pod_store.by_index(POD_NODE, &change.object().key().name).iter().map(|p| p.key()).collect(),
+            change => pod_store.by_index(PODS_BY_NODE, &change.object().key().name).iter().map(|p| p.key()).collect(),
         });
     let reconciler = Evictions {
         client: cluster.client.clone(),
-        events: cluster.events("taint-eviction-controller"),
+        events: cluster.event_recorder("taint-eviction-controller"),
         pods: pods.store(),
         nodes: nodes.store(),
         clock: cluster.clock.clone(),

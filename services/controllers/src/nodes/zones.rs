@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use tokio::time::Instant;
 use trireme_client::Object as _;
 
-use super::taints::Eviction;
+use super::taints::EvictionDecision;
 use crate::common::conditions;
 
 const EXCLUDE_DISRUPTION_LABEL: &str = "node.kubernetes.io/exclude-disruption";
@@ -38,7 +38,7 @@ impl Count {
 
 /// The eviction rates and thresholds from the flags.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Rates {
+pub(super) struct EvictionRates {
     pub(super) normal: f64,
     pub(super) secondary: f64,
     pub(super) large_cluster_size: usize,
@@ -57,11 +57,11 @@ pub(super) struct Zones {
     counts: HashMap<String, Count>,
     /// Each node's zone and readiness.
     nodes: HashMap<String, (String, bool)>,
-    rates: Rates,
+    rates: EvictionRates,
 }
 
 impl Zones {
-    pub(super) fn new(nodes: &[Arc<Node>], rates: Rates) -> Self {
+    pub(super) fn new(nodes: &[Arc<Node>], rates: EvictionRates) -> Self {
         let mut zones = Self { counts: HashMap::new(), nodes: HashMap::new(), rates };
         nodes.iter().for_each(|node| zones.observe(node));
         zones
@@ -144,19 +144,24 @@ pub(super) struct RateLimiter {
 
 impl RateLimiter {
     /// Takes the zone's next slot to taint a node, or returns when to retry.
-    pub(super) fn try_acquire(&mut self, zones: &Zones, zone: &str, now: Instant) -> (Eviction, Option<Duration>) {
+    pub(super) fn try_acquire(
+        &mut self,
+        zones: &Zones,
+        zone: &str,
+        now: Instant,
+    ) -> (EvictionDecision, Option<Duration>) {
         if zones.is_full_disruption() {
-            return (Eviction::Suspended, None);
+            return (EvictionDecision::Suspended, None);
         }
         let rate = zones.rate(zone);
         if rate <= 0.0 {
-            return (Eviction::Deferred, None);
+            return (EvictionDecision::Deferred, None);
         }
         match self.next.get(zone) {
-            Some(at) if *at > now => (Eviction::Deferred, Some(at.saturating_duration_since(now))),
+            Some(at) if *at > now => (EvictionDecision::Deferred, Some(at.saturating_duration_since(now))),
             _ => {
                 self.next.insert(zone.to_owned(), now + Duration::from_secs_f64(1.0 / rate));
-                (Eviction::Allowed, None)
+                (EvictionDecision::Allowed, None)
             }
         }
     }
@@ -167,7 +172,8 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    const RATES: Rates = Rates { normal: 0.1, secondary: 0.01, large_cluster_size: 50, unhealthy_threshold: 0.55 };
+    const RATES: EvictionRates =
+        EvictionRates { normal: 0.1, secondary: 0.01, large_cluster_size: 50, unhealthy_threshold: 0.55 };
 
     fn nodes(ready: usize, not_ready: usize) -> Vec<Arc<Node>> {
         (0..ready + not_ready).map(|n| node(n, if n < ready { "True" } else { "Unknown" })).collect()
@@ -225,11 +231,14 @@ mod tests {
     fn tainting_is_rate_limited() {
         let zones = Zones::new(&nodes(5, 2), RATES);
         let (mut limiter, now) = (RateLimiter::default(), Instant::now());
-        assert_eq!(limiter.try_acquire(&zones, ":\0:", now), (Eviction::Allowed, None));
-        assert_eq!(limiter.try_acquire(&zones, ":\0:", now), (Eviction::Deferred, Some(Duration::from_secs(10))));
-        assert_eq!(limiter.try_acquire(&zones, ":\0:", now + Duration::from_secs(10)).0, Eviction::Allowed);
+        assert_eq!(limiter.try_acquire(&zones, ":\0:", now), (EvictionDecision::Allowed, None));
+        assert_eq!(
+            limiter.try_acquire(&zones, ":\0:", now),
+            (EvictionDecision::Deferred, Some(Duration::from_secs(10)))
+        );
+        assert_eq!(limiter.try_acquire(&zones, ":\0:", now + Duration::from_secs(10)).0, EvictionDecision::Allowed);
         let small = Zones::new(&nodes(2, 3), RATES);
-        assert_eq!(limiter.try_acquire(&small, ":\0:", now), (Eviction::Deferred, None));
-        assert_eq!(limiter.try_acquire(&Zones::new(&nodes(0, 3), RATES), ":\0:", now).0, Eviction::Suspended);
+        assert_eq!(limiter.try_acquire(&small, ":\0:", now), (EvictionDecision::Deferred, None));
+        assert_eq!(limiter.try_acquire(&Zones::new(&nodes(0, 3), RATES), ":\0:", now).0, EvictionDecision::Suspended);
     }
 }

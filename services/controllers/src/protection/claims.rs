@@ -8,7 +8,7 @@ use trireme_client::{
 };
 
 use super::{Step, needs_update, plan, write};
-use crate::cluster::{Cluster, POD_CLAIM};
+use crate::cluster::{Cluster, PODS_BY_CLAIM};
 use crate::common::{owner, pods};
 use crate::slim::Pod;
 
@@ -65,11 +65,11 @@ fn uses(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
 impl Reconciler for Claims {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(claim) = self.claims.get(key) else { return Ok(Action::Done) };
-        let cached_pods = self.pods.by_index(POD_CLAIM, &key.to_string());
+        let cached_pods = self.pods.by_index(PODS_BY_CLAIM, &key.to_string());
         let Some(step) = plan(&*claim, FINALIZER, || cached_pods.iter().any(|pod| uses(pod, &claim))) else {
             return Ok(Action::Done);
         };
-        if step == Step::Remove {
+        if step == Step::RemoveFinalizer {
             // The informer may lack a Pod that was just scheduled, so confirm with the API server.
             let live_pods = self.client.namespaced::<Pod>(&key.namespace).list(&ListParams::default()).await?;
             if live_pods.items.iter().any(|pod| uses(pod, &claim)) {

@@ -15,7 +15,7 @@ enum Step {
     /// The object was created without the admission plugin.
     Add,
     /// The object is deleted and unused.
-    Remove,
+    RemoveFinalizer,
 }
 
 fn has_finalizer(meta: &ObjectMeta, finalizer: &str) -> bool {
@@ -30,7 +30,7 @@ fn needs_update(object: &impl Object, finalizer: &str) -> bool {
 /// Decides whether to add or remove the finalizer. Calls `is_used` only if the decision depends on it.
 fn plan(object: &impl Object, finalizer: &str, is_used: impl FnOnce() -> bool) -> Option<Step> {
     match (needs_update(object, finalizer), object.is_deleting()) {
-        (true, true) => (!is_used()).then_some(Step::Remove),
+        (true, true) => (!is_used()).then_some(Step::RemoveFinalizer),
         (true, false) => Some(Step::Add),
         (false, _) => None,
     }
@@ -42,7 +42,7 @@ fn with_step<K: Object>(object: &K, finalizer: &str, step: Step) -> K {
     let finalizers = next.meta_mut().finalizers.get_or_insert_default();
     match step {
         Step::Add => finalizers.push(finalizer.to_owned()),
-        Step::Remove => finalizers.retain(|name| name != finalizer),
+        Step::RemoveFinalizer => finalizers.retain(|name| name != finalizer),
     }
     next
 }
@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn the_finalizer_is_added_to_live_and_removed_from_unused_deleted_objects() {
         let step = |deleted, finalizers: &[&str], used| plan(&volume(deleted, finalizers), FINALIZER, || used);
-        assert_eq!(step(true, &[FINALIZER], false), Some(Step::Remove));
+        assert_eq!(step(true, &[FINALIZER], false), Some(Step::RemoveFinalizer));
         assert_eq!(step(true, &[FINALIZER], true), None);
         assert_eq!(step(true, &["example.com/mine"], false), None, "only another finalizer remains");
         assert_eq!(step(false, &[FINALIZER], false), None);
@@ -85,7 +85,7 @@ mod tests {
     fn other_finalizers_are_preserved() {
         let finalizers_of = |volume: PersistentVolume| volume.metadata.finalizers.unwrap();
         let both = volume(true, &["example.com/mine", FINALIZER]);
-        assert_eq!(finalizers_of(with_step(&both, FINALIZER, Step::Remove)), ["example.com/mine"]);
+        assert_eq!(finalizers_of(with_step(&both, FINALIZER, Step::RemoveFinalizer)), ["example.com/mine"]);
         let foreign_only = volume(false, &["example.com/mine"]);
         assert_eq!(finalizers_of(with_step(&foreign_only, FINALIZER, Step::Add)), ["example.com/mine", FINALIZER]);
     }

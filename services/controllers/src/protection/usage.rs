@@ -9,7 +9,7 @@ use trireme_client::{
     Action, Client, Clock, Controller, Object, ObjectKey, PostParams, ReconcileError, Reconciler, Store,
 };
 
-use crate::cluster::{Cluster, POD_CLAIM};
+use crate::cluster::{Cluster, PODS_BY_CLAIM};
 use crate::common::effects::ignore_not_found;
 use crate::common::{owner, pods};
 use crate::slim::Pod;
@@ -68,7 +68,7 @@ fn plan(claim: &PersistentVolumeClaim, is_used: bool, now: Time) -> Option<Persi
 impl Reconciler for Usage {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(claim) = self.claims.get(key) else { return Ok(Action::Done) };
-        let is_used = self.pods.by_index(POD_CLAIM, &key.to_string()).iter().any(|pod| uses(pod, &claim));
+        let is_used = self.pods.by_index(PODS_BY_CLAIM, &key.to_string()).iter().any(|pod| uses(pod, &claim));
         if let Some(updated) = plan(&claim, is_used, Time(self.clock.now())) {
             let api = self.client.namespaced(&key.namespace);
             ignore_not_found(api.update_status(&PostParams::default(), &updated).await)?;

@@ -60,7 +60,7 @@ mod tests {
         };
         assert_eq!(step(Some("Bound")), None);
         for phase in [None, Some("Available"), Some("Released"), Some("Failed")] {
-            assert_eq!(step(phase), Some(Step::Remove), "{phase:?}");
+            assert_eq!(step(phase), Some(Step::RemoveFinalizer), "{phase:?}");
         }
     }
 }

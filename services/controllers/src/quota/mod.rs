@@ -40,7 +40,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs until dropped.
 pub(crate) async fn run(cluster: Cluster, workers: usize) {
-    let quotas = cluster.in_shards::<CachedQuota>(&ApiResource::of::<ResourceQuota>(), |all| all);
+    let quotas = cluster.sharded_informer::<CachedQuota>(&ApiResource::of::<ResourceQuota>(), |all| all);
     let mut sources = Sources::default();
     loop {
         sources = sources.refreshed(&cluster, &quotas).await;
@@ -110,13 +110,13 @@ impl Reconciler for Quotas {
             self.waiting_since.lock().remove(key);
             return Ok(Action::Done);
         };
-        if !self.sources.covers(&cached) {
+        if !self.sources.has_resolved(&cached) {
             // The controller is about to restart.
             return Ok(Action::Done);
         }
         let delay = self.in_flight_delay(key, &cached);
         let action = delay.map_or(Action::Done, Action::RequeueAfter);
-        if delay.is_some() && plan::is_complete(&cached.quota) {
+        if delay.is_some() && plan::has_complete_status(&cached.quota) {
             return Ok(action);
         }
         let usage = self.count(&cached).map_err(ReconcileError::other)?;

@@ -19,7 +19,7 @@ fn hard(quota: &ResourceQuota) -> Option<&Amounts> {
 }
 
 /// Whether the status has all current limits, and a usage for each.
-pub(super) fn is_complete(quota: &ResourceQuota) -> bool {
+pub(super) fn has_complete_status(quota: &ResourceQuota) -> bool {
     let (hard, status) = (parse_amounts(hard(quota)), quota.status.clone().unwrap_or_default());
     let used = parse_amounts(status.used.as_ref());
     hard == parse_amounts(status.hard.as_ref()) && hard.keys().all(|limit| used.contains_key(limit))
@@ -61,17 +61,17 @@ mod tests {
     fn status_is_updated_when_limits_change() {
         // Matches the recorded scenario `quota-hard-changed`.
         let first = quota(json!({"configmaps": "5"}), json!({}));
-        assert!(!is_complete(&first));
+        assert!(!has_complete_status(&first));
         let first_status = reported(&first, json!({"configmaps": "1"}), true);
         assert_eq!(first_status, json!({"hard": {"configmaps": "5"}, "used": {"configmaps": "1"}}));
         let changed = quota(json!({"configmaps": "7", "secrets": "2"}), first_status);
-        assert!(!is_complete(&changed));
+        assert!(!has_complete_status(&changed));
         let second_status = reported(&changed, json!({"configmaps": "1", "secrets": "0"}), true);
         let expected =
             json!({"hard": {"configmaps": "7", "secrets": "2"}, "used": {"configmaps": "1", "secrets": "0"}});
         assert_eq!(second_status, expected);
         let same = quota(json!({"configmaps": "7", "secrets": "2"}), second_status);
-        assert!(is_complete(&same));
+        assert!(has_complete_status(&same));
         assert_eq!(reported(&same, json!({"configmaps": "1", "secrets": "0"}), false), Value::Null);
         let fewer = quota(json!({"secrets": "2"}), expected);
         assert_eq!(reported(&fewer, json!({"secrets": "0"}), false)["used"], json!({"secrets": "0"}));

@@ -124,7 +124,7 @@ impl Sources {
     }
 
     /// Whether every resource that the quota references has been looked up.
-    pub(super) fn covers(&self, quota: &CachedQuota) -> bool {
+    pub(super) fn has_resolved(&self, quota: &CachedQuota) -> bool {
         referenced_resources(quota).all(|resource| self.referenced.contains(&resource))
     }
 
@@ -133,7 +133,7 @@ impl Sources {
         let new_reference = async {
             let mut changes = quotas.subscribe();
             while let Some(event) = changes.recv().await {
-                if !self.covers(event.change.object()) {
+                if !self.has_resolved(event.change.object()) {
                     return;
                 }
             }
@@ -161,7 +161,7 @@ impl Sources {
 
 /// The resources that a quota counts.
 fn referenced_resources(quota: &CachedQuota) -> impl Iterator<Item = GroupResource> + '_ {
-    quota.limits().flat_map(|limit| quota::counted(limit))
+    quota.limits().flat_map(|limit| quota::counted_resources(limit))
 }
 
 fn resource_claims() -> GroupResource {
@@ -219,10 +219,13 @@ fn start_source(
         ("", "resourcequotas") => count_only(evaluator, quotas.clone()),
         _ if *name == resource_claims() => {
             let strip = |claim: &mut ResourceClaim| claim.status = None;
-            let informer = cluster.in_shards(resource, |claims| claims.transform(strip));
+            let informer = cluster.sharded_informer(resource, |claims| claims.transform(strip));
             Arc::new(WatchedSource { evaluator, informer, to_value, affects_usage: |old, new| old.spec != new.spec })
         }
-        _ => count_only(evaluator, cluster.in_shards::<CountedObject>(resource, |objects| objects.metadata_only())),
+        _ => count_only(
+            evaluator,
+            cluster.sharded_informer::<CountedObject>(resource, |objects| objects.metadata_only()),
+        ),
     };
     Some(source)
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use trireme_client::{Action, Clock, Controller, ObjectKey, PostParams, ReconcileError, Reconciler, Store};
 
-use crate::cluster::{Cluster, OWNER, POD_CONTROLLER, candidate_pods};
+use crate::cluster::{BY_OWNER, Cluster, PODS_BY_CONTROLLER, candidate_pods};
 use crate::common::pod_control::{PodControl, from_template};
 use crate::common::{adopt, owner, pods};
 use crate::slim::Pod;
@@ -26,7 +26,7 @@ struct Replicas<K> {
 
 /// Builds the controller and the reconciler of a kind.
 pub(crate) fn controller<K: Replicated>(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
-    let pod_control = PodControl { client: cluster.client.clone(), events: cluster.events(K::COMPONENT) };
+    let pod_control = PodControl { client: cluster.client.clone(), events: cluster.event_recorder(K::COMPONENT) };
     let (sets, pods) = (K::informer(cluster), cluster.pods());
     let set_store = sets.store();
     let controller = cluster
@@ -86,7 +86,7 @@ impl<K: Replicated> Replicas<K> {
         // As upstream, a set without an owner has no related Pods, so its scale-down ignores how Pods are spread over
         // nodes.
         let Some(reference) = owner::controller_of(set.meta()) else { return Vec::new() };
-        let sets = self.sets.by_index(OWNER, &reference.uid);
-        sets.iter().flat_map(|s| self.pods.by_index(POD_CONTROLLER, s.uid())).collect()
+        let sets = self.sets.by_index(BY_OWNER, &reference.uid);
+        sets.iter().flat_map(|s| self.pods.by_index(PODS_BY_CONTROLLER, s.uid())).collect()
     }
 }

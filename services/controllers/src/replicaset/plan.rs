@@ -10,7 +10,7 @@ use trireme_client::Object;
 use trireme_machinery::labels::Selector;
 
 use crate::common::rank;
-use crate::common::{conditions::count, pods};
+use crate::common::{conditions::non_zero, pods};
 use crate::slim::Pod;
 
 /// The maximum number of Pods that one reconcile creates or deletes.
@@ -71,9 +71,9 @@ pub(crate) fn status(
     let min_ready = min_ready_seconds(set);
     let status = ReplicaSetStatus {
         replicas: count_if(&|_| true),
-        fully_labeled_replicas: count(count_if(&|p| labels.matches(&p.metadata.labels))),
-        ready_replicas: count(count_if(&pods::is_ready)),
-        available_replicas: count(count_if(&|p| pods::is_available(p, min_ready, now))),
+        fully_labeled_replicas: non_zero(count_if(&|p| labels.matches(&p.metadata.labels))),
+        ready_replicas: non_zero(count_if(&pods::is_ready)),
+        available_replicas: non_zero(count_if(&|p| pods::is_available(p, min_ready, now))),
         terminating_replicas: terminating.map(|count| i32::try_from(count).unwrap_or(i32::MAX)),
         observed_generation: set.metadata.generation,
         conditions: conditions(
@@ -114,7 +114,7 @@ fn conditions(
 
 /// The time until the next ready Pod becomes available.
 pub(crate) fn requeue_after(set: &ReplicaSet, active: &[Arc<Pod>], now: Timestamp) -> Option<Duration> {
-    pods::next_available(active.iter().map(Arc::as_ref), min_ready_seconds(set), now)
+    pods::next_available_time(active.iter().map(Arc::as_ref), min_ready_seconds(set), now)
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use trireme_client::{
 use trireme_machinery::codec::deep;
 
 use crate::cluster::{Cluster, candidate_pods};
-use crate::common::effects::{ignore_not_found, slow_start};
+use crate::common::effects::{ignore_not_found, slow_start_batch_sizes};
 use crate::common::history::{self, CurrentRevision};
 use crate::common::{adopt, owner, pods, revisions, selector};
 use crate::slim::Pod;
@@ -53,7 +53,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         });
     let pod_control = StatefulPodControl {
         client: cluster.client.clone(),
-        events: cluster.events("statefulset-controller"),
+        events: cluster.event_recorder("statefulset-controller"),
         claims: claims.store(),
     };
     (
@@ -82,7 +82,7 @@ impl Reconciler for StatefulSets {
         let observed = Observed {
             set: &set,
             pods: &pods,
-            current: &current.key().name,
+            current_revision: &current.key().name,
             update: &history.revision.key().name,
             now: self.clock.now(),
         };
@@ -97,7 +97,8 @@ impl Reconciler for StatefulSets {
             self.execute(&observed, current).await?;
             self.prune(&observed, &history.old).await?;
         }
-        let delay = pods::next_available(pods.values().map(|pod| &**pod), observed.min_ready_seconds(), observed.now);
+        let delay =
+            pods::next_available_time(pods.values().map(|pod| &**pod), observed.min_ready_seconds(), observed.now);
         Ok(delay.map_or(Action::Done, Action::RequeueAfter))
     }
 }
@@ -135,7 +136,7 @@ impl StatefulSets {
             set
         };
         if !set.is_deleting() {
-            revisions::store(client, set, &history, on_collision).await?;
+            revisions::ensure_current(client, set, &history, on_collision).await?;
         }
         Ok(history)
     }
@@ -146,7 +147,7 @@ impl StatefulSets {
             self.pod_control.repair(observed.set, *ordinal, pod).await?;
         }
         let mut steps = observed.steps().into_iter();
-        for size in slow_start(steps.len()) {
+        for size in slow_start_batch_sizes(steps.len()) {
             let batch = steps.by_ref().take(size).map(|step| self.execute_step(step, observed, current));
             join_all(batch).await.into_iter().collect::<Result<(), _>>()?;
         }
@@ -164,7 +165,7 @@ impl StatefulSets {
             Step::Delete(ordinal) => self.pod_control.delete(set, &observed.pods[&ordinal]).await?,
             Step::Create(ordinal) => {
                 let pod = match observed.uses_current_revision(ordinal) {
-                    true => identity::pod(set, ordinal, &template_of(current)?, observed.current),
+                    true => identity::pod(set, ordinal, &template_of(current)?, observed.current_revision),
                     false => identity::pod(set, ordinal, &set.spec.template, observed.update),
                 };
                 self.pod_control.create(set, ordinal, &pod).await?;
@@ -176,7 +177,7 @@ impl StatefulSets {
     /// Deletes the oldest unused revisions beyond the history limit.
     async fn prune(&self, observed: &Observed<'_>, old: &[Arc<ControllerRevision>]) -> Result<(), Error> {
         let mut live: HashSet<_> = observed.pods.values().map(|pod| history::hash_of(&pod.metadata)).collect();
-        live.insert(observed.current);
+        live.insert(observed.current_revision);
         let limit = usize::try_from(observed.set.spec.revision_history_limit.unwrap_or(10)).unwrap_or(usize::MAX);
         let expired: Vec<_> =
             old.iter().rev().filter(|revision| !live.contains(&*revision.key().name)).skip(limit).collect();

@@ -8,8 +8,8 @@ use k8s_openapi::api::apps::v1::{RollingUpdateStatefulSetStrategy, StatefulSet, 
 use trireme_client::Object;
 
 use super::identity::ordinals;
-use crate::common::amounts::{scaled, to_len, total};
-use crate::common::conditions::count;
+use crate::common::amounts::{count_i32, resolve_int_or_percent, to_len};
+use crate::common::conditions::non_zero;
 use crate::common::history::hash_of;
 use crate::common::pods;
 use crate::slim::Pod;
@@ -29,7 +29,7 @@ pub(super) struct Observed<'a> {
     /// By ordinal.
     pub(super) pods: &'a BTreeMap<i32, Arc<Pod>>,
     /// The name of the revision before the update in progress.
-    pub(super) current: &'a str,
+    pub(super) current_revision: &'a str,
     /// The name of the revision of the set's template.
     pub(super) update: &'a str,
     pub(super) now: Timestamp,
@@ -77,9 +77,13 @@ impl Observed<'_> {
             return Vec::new();
         }
         let range = ordinals(self.set);
-        let limit =
-            scaled(self.strategy().and_then(|s| s.max_unavailable.as_ref()), range.end - range.start, false).max(1);
-        let budget = limit - total(range.clone().filter(|ordinal| !self.is_available(*ordinal)));
+        let limit = resolve_int_or_percent(
+            self.strategy().and_then(|s| s.max_unavailable.as_ref()),
+            range.end - range.start,
+            false,
+        )
+        .max(1);
+        let budget = limit - count_i32(range.clone().filter(|ordinal| !self.is_available(*ordinal)));
         let is_outdated =
             |ordinal: &i32| self.pods.get(ordinal).is_some_and(|pod| hash_of(&pod.metadata) != self.update);
         let outdated =
@@ -94,26 +98,26 @@ impl Observed<'_> {
         let partition = match self.strategy() {
             _ if self.is_on_delete() => 0,
             Some(strategy) => strategy.partition.unwrap_or(0),
-            None => self.count_at_revision(self.current),
+            None => self.count_at_revision(self.current_revision),
         };
-        self.current != self.update && ordinal - ordinals(self.set).start < partition
+        self.current_revision != self.update && ordinal - ordinals(self.set).start < partition
     }
 
     pub(super) fn status(&self) -> StatefulSetStatus {
         let before = self.set.status.clone().unwrap_or_default();
         let ready = || self.pods.values().filter(|pod| is_ready(pod));
-        let (replicas, updated) = (total(self.pods), self.count_at_revision(self.update));
-        let complete = [replicas, updated, total(ready())] == [self.set.spec.replicas.unwrap_or(1); 3];
-        let current = if complete { self.update } else { self.current };
+        let (replicas, updated) = (count_i32(self.pods), self.count_at_revision(self.update));
+        let complete = [replicas, updated, count_i32(ready())] == [self.set.spec.replicas.unwrap_or(1); 3];
+        let current = if complete { self.update } else { self.current_revision };
         StatefulSetStatus {
             observed_generation: self.set.metadata.generation,
             replicas,
-            ready_replicas: count(total(ready())),
-            available_replicas: Some(total(
+            ready_replicas: non_zero(count_i32(ready())),
+            available_replicas: Some(count_i32(
                 ready().filter(|pod| pods::is_available(pod, self.min_ready_seconds(), self.now)),
             )),
-            current_replicas: count(self.count_at_revision(current)),
-            updated_replicas: count(updated),
+            current_replicas: non_zero(self.count_at_revision(current)),
+            updated_replicas: non_zero(updated),
             current_revision: Some(current.to_owned()),
             update_revision: Some(self.update.to_owned()),
             collision_count: before.collision_count.or(Some(0)),
@@ -126,7 +130,7 @@ impl Observed<'_> {
     }
 
     fn count_at_revision(&self, revision: &str) -> i32 {
-        total(self.pods.values().filter(|pod| !pod.is_deleting() && hash_of(&pod.metadata) == revision))
+        count_i32(self.pods.values().filter(|pod| !pod.is_deleting() && hash_of(&pod.metadata) == revision))
     }
 
     fn is_available(&self, ordinal: i32) -> bool {
@@ -174,7 +178,7 @@ mod tests {
         let pods =
             (0..).zip(pods.chars()).filter(|(_, letter)| *letter != '-').map(|(n, letter)| (n, pod(letter))).collect();
         let set = from_value(json!({"spec": spec})).unwrap();
-        Observed { set: &set, pods: &pods, current: "O", update: "N", now: Timestamp::UNIX_EPOCH }.steps()
+        Observed { set: &set, pods: &pods, current_revision: "O", update: "N", now: Timestamp::UNIX_EPOCH }.steps()
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub(crate) fn controller(
     signer: Signer,
     root_ca: Option<String>,
 ) -> (Controller, Arc<dyn Reconciler>) {
-    let (secrets, accounts) = (cluster.token_secrets(), cluster.accounts());
+    let (secrets, accounts) = (cluster.token_secrets(), cluster.service_accounts());
     let cached = secrets.store();
     let controller =
         cluster.controller(NAME).watch(&secrets, |secret| vec![key_of(secret)]).depends_on(&accounts, move |change| {

@@ -13,7 +13,7 @@ use trireme_client::{
 
 use super::binding::{self, Step};
 use super::{COMPONENT, claim_key, set_phase};
-use crate::cluster::{CLAIM_VOLUME, Cluster};
+use crate::cluster::{CLAIMS_BY_VOLUME, Cluster};
 use crate::common::pods;
 use crate::slim::Pod;
 
@@ -38,11 +38,11 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         .watch(&claims, |claim| vec![claim.key()])
         .depends_on(&volumes, move |change| affected_claims(change.object(), &claims_for_volume))
         .depends_on(&classes, move |_| {
-            claims_for_class.by_index(CLAIM_VOLUME, "").iter().map(|claim| claim.key()).collect()
+            claims_for_class.by_index(CLAIMS_BY_VOLUME, "").iter().map(|claim| claim.key()).collect()
         });
     let binder = Binder {
         client: cluster.client.clone(),
-        events: cluster.events(COMPONENT),
+        events: cluster.event_recorder(COMPONENT),
         claims: claims.store(),
         volumes: volumes.store(),
         classes: classes.store(),
@@ -52,9 +52,9 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 
 /// The claims that reference the volume, that it references, or that could be bound to it.
 fn affected_claims(volume: &PersistentVolume, claims: &Store<PersistentVolumeClaim>) -> Vec<ObjectKey> {
-    let referencing = claims.by_index(CLAIM_VOLUME, &volume.key().name);
+    let referencing = claims.by_index(CLAIMS_BY_VOLUME, &volume.key().name);
     let matching =
-        claims.by_index(CLAIM_VOLUME, "").into_iter().filter(|claim| storage::is_available_for(volume, claim));
+        claims.by_index(CLAIMS_BY_VOLUME, "").into_iter().filter(|claim| storage::is_available_for(volume, claim));
     referencing.into_iter().chain(matching).map(|claim| claim.key()).chain(claim_key(volume)).collect()
 }
 

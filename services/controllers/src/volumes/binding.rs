@@ -7,7 +7,9 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Persis
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use trireme_client::Object;
-use trireme_client::storage::{self, BETA_CLASS, BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE, annotation};
+use trireme_client::storage::{
+    self, BETA_STORAGE_CLASS, BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE, annotation,
+};
 
 use super::{claim_ref, claim_uid};
 use crate::common::effects::PlannedEvent;
@@ -71,7 +73,7 @@ fn bind_to_requested_volume(claim: &PersistentVolumeClaim, volume: &Arc<Persiste
         Step::Bind(volume.clone())
     } else if claim_ref(volume).is_some() {
         blocked("FailedBinding", format!("volume {name:?} already bound to a different claim."))
-    } else if let Some(reason) = storage::mismatch(volume, claim) {
+    } else if let Some(reason) = storage::mismatch_reason(volume, claim) {
         blocked("VolumeMismatch", format!("Cannot bind to requested volume {name:?}: {reason}"))
     } else {
         Step::Bind(volume.clone())
@@ -86,7 +88,7 @@ fn find_volume(
     let class_name = storage::claim_class(claim);
     let class = classes.iter().find(|class| class.metadata.name.as_deref() == Some(class_name));
     let is_delayed = class.is_some_and(|class| storage::delays_binding(class));
-    let reserved = volumes.iter().find(|volume| storage::is_reserved_for(volume, claim));
+    let reserved = volumes.iter().find(|volume| storage::is_prebound_to(volume, claim));
     if let Some(volume) = reserved.or_else(|| best_match(claim, volumes).filter(|_| !is_delayed)) {
         return Step::Bind(volume.clone());
     }
@@ -119,7 +121,7 @@ fn best_match<'a>(
 
 /// Whether the claim specifies a class. An empty name counts: it opts out of the default.
 fn has_class(claim: &PersistentVolumeClaim) -> bool {
-    annotation(&claim.metadata, BETA_CLASS).is_some()
+    annotation(&claim.metadata, BETA_STORAGE_CLASS).is_some()
         || claim.spec.as_ref().is_some_and(|spec| spec.storage_class_name.is_some())
 }
 

@@ -9,7 +9,7 @@ use trireme_client::{
     Reconciler, Store,
 };
 
-use crate::cluster::{Cluster, POD_CLAIM};
+use crate::cluster::{Cluster, PODS_BY_CLAIM};
 use crate::common::{owner, pods};
 use crate::slim::{Pod, Volume};
 
@@ -27,7 +27,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         cluster.controller("ephemeral-volume").watch(&pods, key_if_ephemeral).depends_on(&claims, move |change| {
             match change {
                 Change::Deleted(claim) => {
-                    let users = cached.by_index(POD_CLAIM, &claim.key().to_string());
+                    let users = cached.by_index(PODS_BY_CLAIM, &claim.key().to_string());
                     users.iter().flat_map(|pod| key_if_ephemeral(pod)).collect()
                 }
                 _ => Vec::new(),
@@ -35,7 +35,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         });
     let reconciler = Ephemeral {
         client: cluster.client.clone(),
-        events: cluster.events("ephemeral_volume"),
+        events: cluster.event_recorder("ephemeral_volume"),
         pods: pods.store(),
         claims: claims.store(),
     };

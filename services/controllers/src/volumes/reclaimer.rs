@@ -10,7 +10,7 @@ use trireme_client::{
 
 use super::phase::{self, Step};
 use super::{COMPONENT, claim_key, claim_uid, set_phase};
-use crate::cluster::{Cluster, VOLUME_CLAIM};
+use crate::cluster::{Cluster, VOLUMES_BY_CLAIM};
 
 struct Reclaimer {
     client: Client,
@@ -26,12 +26,12 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         .leader_controller("persistentvolume")
         .watch(&volumes, |volume| vec![volume.key()])
         .depends_on(&claims, move |change| {
-            let referring = cached.by_index(VOLUME_CLAIM, &change.object().key().to_string());
+            let referring = cached.by_index(VOLUMES_BY_CLAIM, &change.object().key().to_string());
             referring.iter().map(|volume| volume.key()).collect()
         });
     let reclaimer = Reclaimer {
         client: cluster.client.clone(),
-        events: cluster.events(COMPONENT),
+        events: cluster.event_recorder(COMPONENT),
         claims: claims.store(),
         volumes: volumes.store(),
     };

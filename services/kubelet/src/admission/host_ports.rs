@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 
 /// Whether one of the Pod's host ports is also one of the other's.
-pub(super) fn conflict(pod: &Pod, other: &Pod) -> bool {
+pub(super) fn has_conflict(pod: &Pod, other: &Pod) -> bool {
     host_ports(pod).any(|requested| host_ports(other).any(|used| overlap(requested, used)))
 }
 
@@ -54,7 +54,7 @@ mod tests {
             (json!({"containerPort": 1, "hostPort": 81}), false),
             (json!({"containerPort": 80}), false),
         ] {
-            assert_eq!(conflict(&pod_with_port(port.clone()), &used), conflicts, "{port}");
+            assert_eq!(has_conflict(&pod_with_port(port.clone()), &used), conflicts, "{port}");
         }
     }
 
@@ -65,7 +65,7 @@ mod tests {
             pod(json!({"containers": [], "initContainers": [init]}))
         };
         let sidecar = pod_with_policy(json!("Always"));
-        assert!(conflict(&sidecar, &sidecar));
-        assert!(!conflict(&pod_with_policy(Value::Null), &sidecar));
+        assert!(has_conflict(&sidecar, &sidecar));
+        assert!(!has_conflict(&pod_with_policy(Value::Null), &sidecar));
     }
 }

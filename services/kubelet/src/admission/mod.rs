@@ -44,14 +44,14 @@ pub fn check_pod(pod: &Pod, others: &[Arc<Pod>], node: NodeCapabilities<'_>) -> 
         return None;
     }
     let rejection = check_confinement(pod, node);
-    if rejection.is_some() || !is_new(pod) {
+    if rejection.is_some() || !needs_admission(pod) {
         return rejection;
     }
     check_os(pod).or_else(|| check_fit(pod, others, node.allocatable))
 }
 
 /// Whether the Pod has yet to be admitted. One with a start time was admitted before the kubelet restarted.
-pub(crate) fn is_new(pod: &Pod) -> bool {
+pub(crate) fn needs_admission(pod: &Pod) -> bool {
     !is_terminal_or_deleting(pod) && pod.status.as_ref().is_none_or(|status| status.start_time.is_none())
 }
 
@@ -96,16 +96,16 @@ fn check_fit(pod: &Pod, others: &[Arc<Pod>], allocatable: &Allocatable) -> Optio
     let active: Vec<&Arc<Pod>> = others.iter().filter(|other| !view::is_terminal_phase(view::phase(other))).collect();
     let used = |cpu| active.iter().map(|other| pod_request(other, cpu)).sum::<i64>();
     let ports_in_use = || {
-        let conflicts = active.iter().any(|other| host_ports::conflict(pod, other));
+        let conflicts = active.iter().any(|other| host_ports::has_conflict(pod, other));
         conflicts.then(|| predicate_failed("NodePorts", "node(s) didn't have free ports for the requested pod ports"))
     };
-    insufficient("pods", 1, i64::try_from(active.len()).unwrap_or(i64::MAX), allocatable.pods)
-        .or_else(|| insufficient("cpu", pod_request(pod, true), used(true), allocatable.milli_cpu))
-        .or_else(|| insufficient("memory", pod_request(pod, false), used(false), allocatable.memory))
+    insufficient_resource("pods", 1, i64::try_from(active.len()).unwrap_or(i64::MAX), allocatable.pods)
+        .or_else(|| insufficient_resource("cpu", pod_request(pod, true), used(true), allocatable.milli_cpu))
+        .or_else(|| insufficient_resource("memory", pod_request(pod, false), used(false), allocatable.memory))
         .or_else(ports_in_use)
 }
 
-fn insufficient(resource: &str, requested: i64, used: i64, capacity: i64) -> Option<Rejection> {
+fn insufficient_resource(resource: &str, requested: i64, used: i64, capacity: i64) -> Option<Rejection> {
     (requested > 0 && requested.saturating_add(used) > capacity).then(|| {
         let amounts = format!("requested: {requested}, used: {used}, capacity: {capacity}");
         (format!("OutOf{resource}"), format!("Node didn't have enough resource: {resource}, {amounts}"))

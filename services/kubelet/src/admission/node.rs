@@ -2,7 +2,7 @@
 //!
 //! The scheduler checks the same, but it never sees a Pod that is created with a `nodeName`.
 
-use super::{Rejection, insufficient, is_new, predicate_failed};
+use super::{Rejection, insufficient_resource, needs_admission, predicate_failed};
 use crate::pod::view::{self, spec};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::json;
@@ -14,7 +14,7 @@ use trireme_machinery::resources::{self, Resources};
 
 /// Checks whether the Pod can run on the Node alongside `others`. Static Pods run regardless of the Node object.
 pub(crate) fn check(pod: &Pod, others: &[Arc<Pod>], node: &Node) -> Option<Rejection> {
-    if !is_new(pod) || view::is_static(pod) {
+    if !needs_admission(pod) || view::is_static(pod) {
         return None;
     }
     if let Some(rejection) = check_resources(pod, others, node) {
@@ -65,7 +65,7 @@ fn check_resources(pod: &Pod, others: &[Arc<Pod>], node: &Node) -> Option<Reject
         };
         let active = others.iter().filter(|other| !view::is_terminal_phase(view::phase(other)));
         let amounts = active.filter_map(|other| other_requests(other).get(&name).map(Quantity::value));
-        insufficient(&name, requested.value(), amounts.fold(0, i64::saturating_add), capacity)
+        insufficient_resource(&name, requested.value(), amounts.fold(0, i64::saturating_add), capacity)
     })
 }
 

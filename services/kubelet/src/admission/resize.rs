@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// Why a resize is not granted: the reason and message of the condition `PodResizePending`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pending {
+pub struct PendingResize {
     /// `Deferred` if it may fit later, otherwise `Infeasible`.
     pub reason: &'static str,
     /// Names the insufficient resource.
@@ -19,7 +19,12 @@ pub struct Pending {
 }
 
 /// Decides whether the requests of `desired` fit alongside the other Pods. A request that does not grow always fits.
-pub(crate) fn admit(desired: &Pod, allocated: &Pod, others: &[Arc<Pod>], node: &Allocatable) -> Result<(), Pending> {
+pub(crate) fn admit(
+    desired: &Pod,
+    allocated: &Pod,
+    others: &[Arc<Pod>],
+    node: &Allocatable,
+) -> Result<(), PendingResize> {
     let resources = [("memory", false, node.memory), ("cpu", true, node.milli_cpu)];
     let growing = resources.into_iter().filter(|(_, cpu, _)| pod_request(desired, *cpu) > pod_request(allocated, *cpu));
     let mut outcome = Ok(());
@@ -30,13 +35,13 @@ pub(crate) fn admit(desired: &Pod, allocated: &Pod, others: &[Arc<Pod>], node: &
         if requested > capacity {
             let message =
                 format!("Node didn't have enough capacity: {name}, requested: {requested}, capacity: {capacity}");
-            return Err(Pending { reason: "Infeasible", message });
+            return Err(PendingResize { reason: "Infeasible", message });
         }
         if requested + used > capacity {
             let message = format!(
                 "Node didn't have enough resource: {name}, requested: {requested}, used: {used}, capacity: {capacity}"
             );
-            outcome = Err(Pending { reason: "Deferred", message });
+            outcome = Err(PendingResize { reason: "Deferred", message });
         }
     }
     outcome
@@ -56,7 +61,7 @@ pub(crate) fn with_resources_of(desired: &Pod, allocated: &Pod) -> Pod {
 }
 
 /// The Pod with the resources that its status reports, or `None` if those are the ones in its spec.
-pub(crate) fn as_reported(pod: &Pod) -> Option<Pod> {
+pub(crate) fn with_status_resources(pod: &Pod) -> Option<Pod> {
     let status = pod.status.as_ref()?;
     let mut reported = pod.clone();
     for container in containers_mut(&mut reported) {
@@ -98,9 +103,9 @@ mod tests {
     #[test]
     fn the_allocation_is_recovered_from_the_status() {
         let mut resized = pod("3");
-        assert_eq!(as_reported(&resized), None);
+        assert_eq!(with_status_resources(&resized), None);
         let statuses = json!([{"name": "c", "resources": {"requests": {"cpu": "1"}}}]);
         resized.status = serde_json::from_value(json!({"containerStatuses": statuses})).unwrap();
-        assert_eq!(as_reported(&resized).unwrap().spec, pod("1").spec);
+        assert_eq!(with_status_resources(&resized).unwrap().spec, pod("1").spec);
     }
 }

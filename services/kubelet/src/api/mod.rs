@@ -75,7 +75,7 @@ pub trait Objects: Send + Sync {
 }
 
 /// Fetches objects concurrently, so that later lookups find them cached.
-pub async fn warm(objects: &dyn Objects, namespace: &str, config_maps: BTreeSet<&str>, secrets: BTreeSet<&str>) {
+pub async fn prefetch(objects: &dyn Objects, namespace: &str, config_maps: BTreeSet<&str>, secrets: BTreeSet<&str>) {
     tokio::join!(
         join_all(config_maps.into_iter().map(|name| objects.config_map(namespace, name))),
         join_all(secrets.into_iter().map(|name| objects.secret(namespace, name))),
@@ -133,4 +133,12 @@ pub struct Api {
     pub reviews: Option<Arc<dyn Reviews>>,
     /// See [`Events`].
     pub events: Arc<dyn Events>,
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `prefetch`")]
+pub async fn warm(objects: &dyn Objects, namespace: &str, config_maps: BTreeSet<&str>, secrets: BTreeSet<&str>) {
+    prefetch(objects, namespace, config_maps, secrets).await
 }

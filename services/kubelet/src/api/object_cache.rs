@@ -91,7 +91,7 @@ impl<K: TypedResource> Handler<GetInformer<K>> for InformerManager<K> {
             let informer = Informer::<K>::builder(&self.client)
                 .namespace(key.namespace.clone())
                 .fields(format!("metadata.name={}", key.name))
-                .revocable()
+                .tolerate_forbidden()
                 .start(&self.tasks);
             (informer, Instant::now())
         });

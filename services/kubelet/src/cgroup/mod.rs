@@ -148,11 +148,12 @@ impl Cgroups {
     }
 
     /// Creates the cgroup of a Pod, or updates its limits.
-    pub fn make(&self, pod: &Pod) -> Result<()> {
+    pub fn ensure_pod_cgroup(&self, pod: &Pod) -> Result<()> {
         self.set_limits(pod, &resources::pod_limits(pod))
     }
 
-    /// Like [`Self::make`], with other limits than those of the spec. A limit that is `None` is left as it is.
+    /// Like [`Self::ensure_pod_cgroup`], with other limits than those of the spec. A limit that is `None` is left as it
+    /// is.
     pub(crate) fn set_limits(&self, pod: &Pod, limits: &PodLimits) -> Result<()> {
         let PodLimits { shares, quota, memory } = *limits;
         self.ensure(&self.pod_path(pod), &Limits { shares, quota, memory, pids: self.policy.pod_pids_limit })
@@ -220,5 +221,13 @@ impl Cgroups {
     #[deprecated(note = "renamed to `set_burstable_weight`")]
     pub fn weigh_burstable(&self, milli_cpu: i64) -> Result<()> {
         self.set_burstable_weight(milli_cpu)
+    }
+}
+
+impl Cgroups {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `ensure_pod_cgroup`")]
+    pub fn make(&self, pod: &Pod) -> Result<()> {
+        self.ensure_pod_cgroup(pod)
     }
 }

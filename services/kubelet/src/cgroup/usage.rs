@@ -113,7 +113,7 @@ impl Reader {
     }
 
     /// A process in the cgroup.
-    pub(crate) fn any_process(&self, path: &Path) -> Option<u32> {
+    pub(crate) fn any_pid(&self, path: &Path) -> Option<u32> {
         self.read_text("memory", path, "cgroup.procs").lines().find_map(|pid| pid.parse().ok().filter(|pid| *pid > 0))
     }
 

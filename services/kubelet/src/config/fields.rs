@@ -165,7 +165,7 @@ const IGNORED: &[(&str, &[&str], &str)] = &[
 ];
 
 /// Checks all fields of a file, and returns the warnings.
-pub(super) fn check(file: &Value) -> Result<Vec<String>> {
+pub(super) fn validate(file: &Value) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
     for (field, value) in flatten("", file) {
         if IMPLEMENTED.contains(&field.as_str()) || is_unset(value) {

@@ -109,7 +109,7 @@ impl File {
             let found = format!("{} {}", file.api_version, file.kind);
             return Err(format!("expected a KubeletConfiguration of kubelet.config.k8s.io/v1beta1, not {found}").into());
         }
-        let warnings = fields::check(&serde_saphyr::from_str(text)?)?;
+        let warnings = fields::validate(&serde_saphyr::from_str(text)?)?;
         Ok(Self { resources: serde_saphyr::from_str(text)?, warnings, ..file })
     }
 }

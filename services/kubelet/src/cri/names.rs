@@ -84,7 +84,7 @@ pub fn container_annotations(pod: &Pod, container: &Container, restart_count: u3
 
 /// The values that are read back from a container's annotations.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Annotated {
+pub struct ContainerAnnotations {
     /// The hash of the spec that the container was created from.
     pub hash: Option<u64>,
     /// The restart count of this run.
@@ -103,7 +103,7 @@ pub struct Annotated {
     pub ports: Vec<ContainerPort>,
 }
 
-impl Annotated {
+impl ContainerAnnotations {
     /// Parses the output of [`container_annotations`]. Missing or invalid values get their defaults.
     pub fn parsed(annotations: &HashMap<String, String>) -> Self {
         let get = |key: &str| annotations.get(key).map(String::as_str);
@@ -137,13 +137,17 @@ pub fn of_pod(uid: &str) -> HashMap<String, String> {
     pod_selector(uid)
 }
 
-impl Annotated {
+impl ContainerAnnotations {
     #[doc(hidden)]
     #[deprecated(note = "renamed to `parsed`")]
     pub fn read(annotations: &HashMap<String, String>) -> Self {
         Self::parsed(annotations)
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ContainerAnnotations`")]
+pub type Annotated = ContainerAnnotations;
 
 #[cfg(test)]
 mod tests {
@@ -159,7 +163,7 @@ mod tests {
         }))
         .unwrap();
         let container = &pod.spec.as_ref().unwrap().containers[0];
-        let parsed = Annotated::parsed(&container_annotations(&pod, container, 3));
+        let parsed = ContainerAnnotations::parsed(&container_annotations(&pod, container, 3));
         assert_eq!(parsed.hash, Some(container_hash(container)));
         assert_eq!((parsed.restart_count, parsed.termination_grace_seconds), (3, Some(7)));
         assert!(parsed.pre_stop.unwrap().exec.is_some());

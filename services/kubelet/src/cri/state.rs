@@ -1,7 +1,7 @@
 //! The state of one Pod in the runtime.
 
 use super::Cri;
-use super::names::{self, Annotated};
+use super::names::{self, ContainerAnnotations};
 use crate::error::Result;
 use futures::stream::{FuturesUnordered, TryStreamExt as _};
 use k8s_openapi::api::core::v1::{ContainerUser, LinuxContainerUser};
@@ -63,11 +63,11 @@ pub struct ContainerState {
     /// The path of its log file.
     pub log_path: String,
     /// The annotations that the kubelet set when creating it.
-    pub annotated: Annotated,
+    pub annotated: ContainerAnnotations,
     /// Its mounts: (path in the container, path on the host).
     pub mounts: Vec<(String, String)>,
     /// Its current resources. containerd reports them since 1.6.9.
-    pub enforced: Option<Enforced>,
+    pub resources: Option<CgroupResources>,
     /// The paths in the container that are mounted recursively read-only.
     pub recursive_read_only_mounts: Vec<String>,
     /// The user and groups of its first process. containerd reports them since 2.0.
@@ -76,7 +76,7 @@ pub struct ContainerState {
 
 /// The settings of a container's cgroup that a resize changes. A limit of 0 means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Enforced {
+pub struct CgroupResources {
     /// From the CPU request.
     pub cpu_shares: i64,
     /// From the CPU limit.
@@ -85,7 +85,7 @@ pub struct Enforced {
     pub memory_limit: i64,
 }
 
-impl From<&pb::LinuxContainerResources> for Enforced {
+impl From<&pb::LinuxContainerResources> for CgroupResources {
     fn from(resources: &pb::LinuxContainerResources) -> Self {
         Self {
             cpu_shares: resources.cpu_shares,
@@ -203,7 +203,7 @@ fn sandbox_state(status: pb::PodSandboxStatus) -> SandboxState {
 fn container_state(status: pb::ContainerStatus, sandbox_id: String) -> ContainerState {
     let stage = Stage::from(status.state());
     let exited = stage == Stage::Exited;
-    let annotated = Annotated::parsed(&status.annotations);
+    let annotated = ContainerAnnotations::parsed(&status.annotations);
     let recursive = status.mounts.iter().filter(|mount| mount.recursive_read_only);
     let user = status.user.and_then(|user| user.linux).map(|user| LinuxContainerUser {
         uid: user.uid,
@@ -227,7 +227,7 @@ fn container_state(status: pb::ContainerStatus, sandbox_id: String) -> Container
         log_path: status.log_path,
         annotated,
         mounts: status.mounts.into_iter().map(|mount| (mount.container_path, mount.host_path)).collect(),
-        enforced: status.resources.and_then(|resources| resources.linux).as_ref().map(Enforced::from),
+        resources: status.resources.and_then(|resources| resources.linux).as_ref().map(CgroupResources::from),
         id: status.id,
     }
 }

@@ -59,7 +59,7 @@ impl Csi {
     }
 
     /// Updates the Node's `volumesInUse` from the staging directory and returns the Node. A failed update is retried.
-    pub(crate) async fn report_volumes(&self) -> Result<Node> {
+    pub(crate) async fn report_volumes_in_use(&self) -> Result<Node> {
         self.reporter.send(ReportVolumes).await.map_err(|error| Error::Pod(format!("CSI reporter: {error}")))?
     }
 }

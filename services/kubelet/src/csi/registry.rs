@@ -25,7 +25,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(120);
 pub(super) struct RegisteredDrivers {
     pub(super) drivers: BTreeMap<String, Arc<Driver>>,
     /// Every socket that existed at startup has been tried, so a driver that is missing here has really been removed.
-    pub(super) is_complete: bool,
+    pub(super) initial_scan_done: bool,
 }
 
 pub(super) struct Registry {
@@ -116,9 +116,9 @@ impl Registry {
         }
         let is_idle = !sockets.iter().any(|socket| matches!(socket.state, State::Registering));
         self.registered.send_if_modified(|old| {
-            let new = RegisteredDrivers { drivers, is_complete: old.is_complete || is_idle };
+            let new = RegisteredDrivers { drivers, initial_scan_done: old.initial_scan_done || is_idle };
             let is_same = new.drivers.values().map(Arc::as_ptr).eq(old.drivers.values().map(Arc::as_ptr));
-            let is_changed = !is_same || new.is_complete != old.is_complete;
+            let is_changed = !is_same || new.initial_scan_done != old.initial_scan_done;
             *old = new;
             is_changed
         });

@@ -86,7 +86,7 @@ impl Sources {
 
     async fn watch_drivers(self: Arc<Self>) {
         let mut registered = self.registered.clone();
-        while registered.wait_for(|registered| registered.is_complete).await.is_ok() {
+        while registered.wait_for(|registered| registered.initial_scan_done).await.is_ok() {
             let outcome = self.report_drivers().await;
             // The Node is not found until the kubelet has registered it.
             if let Some(error) = outcome.as_ref().err().filter(|error| !error.is_not_found()) {

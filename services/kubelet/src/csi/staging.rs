@@ -28,7 +28,7 @@ pub(crate) struct VolumeId {
 
 impl VolumeId {
     pub(crate) fn unique_name(&self) -> String {
-        trireme_client::csi::unique_name(&self.driver, &self.handle)
+        trireme_client::csi::unique_volume_name(&self.driver, &self.handle)
     }
 }
 

@@ -118,7 +118,7 @@ impl Evictor {
         let snapshot = self.host.stats.snapshot(Detail::Everything).await?;
         let violations = pods.iter().filter_map(|pod| {
             let (signal, message) = storage_limits::violation(pod, snapshot.pod(view::uid(pod))?)?;
-            let eviction = Eviction { message, grace_seconds: Eviction::IMMEDIATE, is_disruption: false };
+            let eviction = Eviction { message, grace_seconds: Eviction::IMMEDIATE_GRACE_SECONDS, is_disruption: false };
             Some(self.evict(pod, signal, eviction))
         });
         Ok(!futures::future::try_join_all(violations).await?.is_empty())
@@ -131,7 +131,7 @@ impl Evictor {
         api.events.node(true, "EvictionThresholdMet", format!("Attempting to reclaim {resource}"));
         if can_gc_reclaim(signal, &stats.node().await?) {
             self.collector.reclaim().await?;
-            if monitor.is_relieved(&observe(&stats.node().await?)) {
+            if monitor.has_reclaimed_enough(&observe(&stats.node().await?)) {
                 tracing::info!(resource, "reclaimed enough without evicting a Pod");
                 return Ok(false);
             }

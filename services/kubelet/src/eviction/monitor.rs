@@ -79,7 +79,7 @@ impl Monitor {
     }
 
     /// Whether garbage collection has freed enough for every threshold that was due, so that no Pod has to be evicted.
-    pub(super) fn is_relieved(&self, observations: &Observations) -> bool {
+    pub(super) fn has_reclaimed_enough(&self, observations: &Observations) -> bool {
         !self.thresholds.iter().any(|threshold| threshold.is_due && threshold.is_met(observations, true))
     }
 
@@ -185,8 +185,8 @@ mod tests {
         let disk = |available| [(Signal::NodeFsBytes, available)];
         assert_eq!(node.update(0, &disk(149)), None);
         assert!(node.update(10, &disk(99)).is_some() && node.update(20, &disk(149)).is_some());
-        assert!(!node.monitor.is_relieved(&observations(&disk(149))));
-        assert!(node.monitor.is_relieved(&observations(&disk(150))));
+        assert!(!node.monitor.has_reclaimed_enough(&observations(&disk(149))));
+        assert!(node.monitor.has_reclaimed_enough(&observations(&disk(150))));
         assert_eq!([node.update(30, &disk(150)), node.update(40, &disk(149))], [None, None]);
     }
 

@@ -67,7 +67,7 @@ mod tests {
         let check = |volume: u64, layer: u64| {
             let used = |mebibytes| Filesystem { used_bytes: mebibytes << 20, ..Filesystem::default() };
             let volume =
-                VolumeStats { name: "scratch".into(), claimed: None, is_ephemeral_storage: true, fs: used(volume) };
+                VolumeStats { name: "scratch".into(), claim_ref: None, is_ephemeral_storage: true, fs: used(volume) };
             let container = ContainerStats { name: "a".into(), rootfs: Some(used(layer)), ..ContainerStats::default() };
             let usage = PodStats { volumes: vec![volume], containers: vec![container], ..PodStats::default() };
             violation(&pod, &usage).map(|(_, message)| message)

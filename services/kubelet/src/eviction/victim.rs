@@ -73,7 +73,7 @@ pub(super) fn eviction(pod: &Pod, shortage: &Shortage, stats: Option<&PodStats>,
         message.extend(stats.containers.iter().filter_map(|stats| container_usage_message(pod, stats, resource)));
     }
     let grace_seconds = match max_grace_seconds {
-        _ if *is_hard => Eviction::IMMEDIATE,
+        _ if *is_hard => Eviction::IMMEDIATE_GRACE_SECONDS,
         ..0 => view::grace_seconds(pod),
         limit => view::grace_seconds(pod).min(limit),
     };

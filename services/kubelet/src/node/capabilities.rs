@@ -10,7 +10,7 @@ const DECLARED_FEATURES: [&str; 2] = ["ExtendWebSocketsToKubelet", "RestartAllCo
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Adds the features to a status. If the runtime does not respond, its features are left as last reported.
-pub(super) async fn declare(status: &mut NodeStatus, cri: &Cri) {
+pub(super) async fn set_node_features(status: &mut NodeStatus, cri: &Cri) {
     status.declared_features = Some(DECLARED_FEATURES.map(str::to_owned).into());
     let Ok(Ok(runtime)) = tokio::time::timeout(TIMEOUT, cri.status()).await else { return };
     status.features = runtime

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{NodeAddress, Taint};
 use crate::config::Config;
 
 /// Keeps Pods off a new Node until the cloud controller manager has initialized it.
-pub(super) fn taint(config: &Config) -> Option<Taint> {
+pub(super) fn uninitialized_taint(config: &Config) -> Option<Taint> {
     config.external_cloud_provider.then(|| Taint {
         key: "node.cloudprovider.kubernetes.io/uninitialized".to_owned(),
         value: Some("true".to_owned()),
@@ -15,7 +15,7 @@ pub(super) fn taint(config: &Config) -> Option<Taint> {
 }
 
 /// The annotation that specifies to the cloud provider which of the instance's addresses is the node's.
-pub(super) fn annotation(config: &Config) -> Option<(String, String)> {
+pub(super) fn node_ip_annotation(config: &Config) -> Option<(String, String)> {
     let node_ip = config.node_ip.clone().filter(|_| config.external_cloud_provider)?;
     Some(("alpha.kubernetes.io/provided-node-ip".to_owned(), node_ip))
 }
@@ -47,10 +47,10 @@ mod tests {
     #[test]
     fn only_external_provider_adds_taint_and_annotation() {
         let external = config(&["--cloud-provider=external"]);
-        assert_eq!(taint(&external).unwrap().key, "node.cloudprovider.kubernetes.io/uninitialized");
-        assert_eq!(annotation(&external).unwrap().1, "10.0.0.1");
+        assert_eq!(uninitialized_taint(&external).unwrap().key, "node.cloudprovider.kubernetes.io/uninitialized");
+        assert_eq!(node_ip_annotation(&external).unwrap().1, "10.0.0.1");
         for no_provider in [config(&[]), config(&["--cloud-provider="])] {
-            assert_eq!((taint(&no_provider), annotation(&no_provider)), (None, None));
+            assert_eq!((uninitialized_taint(&no_provider), node_ip_annotation(&no_provider)), (None, None));
             assert!(!provider_owns_addresses(&no_provider, &addresses(&["10.0.0.1"])));
         }
         assert!(Flags::try_parse_from(["x", "--cloud-provider=aws"]).is_err());

@@ -85,7 +85,7 @@ impl Registration {
                 previous: &previous,
                 now: Timestamp::now(),
             });
-            super::capabilities::declare(&mut status, &self.cri).await;
+            super::capabilities::set_node_features(&mut status, &self.cri).await;
             if cloud::provider_owns_addresses(&self.config, &stored.addresses.unwrap_or_default()) {
                 status.addresses = None;
             }
@@ -207,13 +207,13 @@ impl Registration {
                 effect: effect.clone(),
                 time_added: None,
             })
-            .chain(cloud::taint(config))
+            .chain(cloud::uninitialized_taint(config))
             .collect();
         Node {
             metadata: ObjectMeta {
                 name: Some(config.node_name.clone()),
                 labels: Some(labels),
-                annotations: Some([annotation].into_iter().chain(cloud::annotation(config)).collect()),
+                annotations: Some([annotation].into_iter().chain(cloud::node_ip_annotation(config)).collect()),
                 ..ObjectMeta::default()
             },
             spec: Some(NodeSpec {

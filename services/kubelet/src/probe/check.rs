@@ -47,7 +47,7 @@ impl Check {
         }
         if let Some(tcp) = &probe.tcp_socket {
             let host = tcp.host.as_deref().filter(|host| !host.is_empty()).unwrap_or(ip).to_owned();
-            return Ok(Self::Tcp(host, port(&tcp.port, container).map_err(errored)?));
+            return Ok(Self::Tcp(host, resolve_port(&tcp.port, container).map_err(errored)?));
         }
         if let Some(grpc) = &probe.grpc {
             let port = u16::try_from(grpc.port).map_err(|_| Failure::Errored(format!("invalid port {}", grpc.port)))?;
@@ -68,7 +68,7 @@ impl Check {
 }
 
 /// A port by number, or by the name it has in the container's ports.
-pub(crate) fn port(port: &IntOrString, container: &Container) -> Result<u16, Error> {
+pub(crate) fn resolve_port(port: &IntOrString, container: &Container) -> Result<u16, Error> {
     let invalid = |port: &dyn std::fmt::Display| Error::Pod(format!("invalid port number: {port}"));
     match port {
         IntOrString::Int(number) => u16::try_from(*number).ok().filter(|port| *port > 0).ok_or_else(|| invalid(number)),

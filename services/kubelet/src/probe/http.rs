@@ -1,6 +1,6 @@
 //! HTTP GET requests for probes and lifecycle hooks.
 
-use super::check::{Failure, connect, port};
+use super::check::{Failure, connect, resolve_port};
 use super::tls;
 use crate::error::{Error, Result};
 use http_body_util::{BodyExt as _, Empty, Limited};
@@ -36,7 +36,7 @@ impl Target {
         let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
         let path = get.path.as_deref().unwrap_or_default();
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-        let text = format!("{scheme}://{host}:{}{path}", port(&get.port, container)?);
+        let text = format!("{scheme}://{host}:{}{path}", resolve_port(&get.port, container)?);
         let url = url::Url::parse(&text).map_err(|error| Error::Pod(format!("{text}: {error}")))?;
         let headers =
             get.http_headers.iter().flatten().map(|header| (header.name.clone(), header.value.clone())).collect();

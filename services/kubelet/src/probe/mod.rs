@@ -8,9 +8,9 @@ pub mod http;
 mod tls;
 mod watcher;
 
-pub(crate) use check::port;
+pub(crate) use check::resolve_port;
 pub use check::{Check, Failure};
-pub use watcher::{Report, Watchers};
+pub use watcher::{OutcomeCallback, Watchers};
 
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::HashMap;
@@ -100,3 +100,8 @@ impl Results {
         self.get(id, Kind::Liveness)
     }
 }
+
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use watcher::Report;

@@ -21,7 +21,7 @@ const MAX_ATTEMPTS: usize = 3;
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Called with each result that has reached its threshold.
-pub type Report = Arc<dyn Fn(Outcome) + Send + Sync>;
+pub type OutcomeCallback = Arc<dyn Fn(Outcome) + Send + Sync>;
 
 /// The probe tasks of one Pod. Dropping it cancels them.
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl Watchers {
         stopping: bool,
         cri: &Cri,
         events: &Arc<dyn Events>,
-        report: &Report,
+        report: &OutcomeCallback,
     ) {
         let mut desired = HashMap::new();
         for (container, run) in running_containers(pod, state) {
@@ -158,7 +158,7 @@ struct Watcher {
     started_at: i64,
     prober: Box<dyn Prober>,
     events: Arc<dyn Events>,
-    report: Report,
+    report: OutcomeCallback,
     observer: Option<Observer>,
 }
 
@@ -205,14 +205,14 @@ impl Watcher {
         let mut streak = Streak::default();
         loop {
             ticks.tick().await;
-            if self.run_period(&mut streak, seconds(self.probe.timeout_seconds, 1)).await {
+            if self.probe_once(&mut streak, seconds(self.probe.timeout_seconds, 1)).await {
                 return;
             }
         }
     }
 
     /// Runs the probe, and reports the result if it has reached its threshold. Returns whether the task is finished.
-    async fn run_period(&self, streak: &mut Streak, timeout: Duration) -> bool {
+    async fn probe_once(&self, streak: &mut Streak, timeout: Duration) -> bool {
         let started = Instant::now();
         let success = self.attempt(timeout).await;
         if let Some(observe) = &self.observer {
@@ -275,3 +275,9 @@ impl Watcher {
 #[cfg(test)]
 #[path = "watcher_tests.rs"]
 mod tests;
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `OutcomeCallback`")]
+pub type Report = OutcomeCallback;

@@ -52,7 +52,7 @@ async fn run_script(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bo
     };
     let mut streak = Streak::default();
     while !script.lock().unwrap().as_slice().is_empty() {
-        if watcher.run_period(&mut streak, Duration::from_secs(1)).await {
+        if watcher.probe_once(&mut streak, Duration::from_secs(1)).await {
             break;
         }
     }

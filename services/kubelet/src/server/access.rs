@@ -85,7 +85,7 @@ impl Authorizer {
         let header = request.headers().get("authorization").and_then(|value| value.to_str().ok());
         let token = header.and_then(bearer).ok_or(Denial::Unauthenticated)?;
         // An unauthenticated client is not given the reason.
-        let caller = self.access.caller(token).await;
+        let caller = self.access.authenticate_token(token).await;
         let caller = caller.inspect_err(|error| tracing::debug!(%error, "failed to authenticate bearer token"));
         caller.ok().flatten().ok_or(Denial::Unauthenticated)
     }

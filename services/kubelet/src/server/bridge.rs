@@ -156,11 +156,11 @@ async fn copy_to_runtime(
             // The command has exited, but its output may still be on the way to the client.
             _ if !is_open => continue,
             Input::Data { channel: channel @ (STDIN | RESIZE), data } => match stream_ids.get(&channel) {
-                Some(stream) => streams.data(*stream, &data, false).await,
+                Some(stream) => streams.write_data(*stream, &data, false).await,
                 None => continue,
             },
-            Input::End { channel: channel @ (STDIN | RESIZE) } => match stream_ids.get(&channel) {
-                Some(stream) => streams.data(*stream, &[], true).await,
+            Input::CloseChannel { channel: channel @ (STDIN | RESIZE) } => match stream_ids.get(&channel) {
+                Some(stream) => streams.write_data(*stream, &[], true).await,
                 None => continue,
             },
             _ => continue,

@@ -95,7 +95,7 @@ async fn open(
             let stream = streams.open(&headers).await?;
             by_channel.insert(channel, stream);
             if kind == "error" {
-                streams.data(stream, &[], true).await?;
+                streams.write_data(stream, &[], true).await?;
             }
         }
         // Clients read the data channel's port before the error channel's.
@@ -131,7 +131,7 @@ async fn copy_to_runtime(
         match codec.decode(message) {
             Input::Data { channel, data } if channel % 2 == 0 => {
                 if let Some(stream) = by_channel.get(&channel) {
-                    streams.data(*stream, &data, false).await?;
+                    streams.write_data(*stream, &data, false).await?;
                 }
             }
             Input::Closed => return Ok(()),

@@ -3,7 +3,7 @@
 //! As upstream, it shows only that the process responds. Kubelets on one machine compete for the default port, so a
 //! failure to bind is retried and is not fatal.
 
-use crate::server::text;
+use crate::server::text_response;
 use actix_web::{App, HttpServer, web};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub async fn serve(address: IpAddr, port: u16) {
     let mut logged = false;
     loop {
         let server = HttpServer::new(|| {
-            let ok = || async { text(200, "ok") };
+            let ok = || async { text_response(200, "ok") };
             App::new().route("/healthz", web::get().to(ok)).route("/healthz/ping", web::get().to(ok))
         });
         match server.workers(1).disable_signals().shutdown_timeout(1).bind(address) {

@@ -149,7 +149,7 @@ macro_rules! authorize_or_return {
     };
 }
 
-fn text(code: u16, body: impl Into<String>) -> HttpResponse {
+fn text_response(code: u16, body: impl Into<String>) -> HttpResponse {
     let code =
         actix_web::http::StatusCode::from_u16(code).unwrap_or(actix_web::http::StatusCode::INTERNAL_SERVER_ERROR);
     HttpResponse::build(code).content_type(ContentType::plaintext()).body(body.into())
@@ -157,7 +157,7 @@ fn text(code: u16, body: impl Into<String>) -> HttpResponse {
 
 async fn not_found(state: Data, request: HttpRequest) -> HttpResponse {
     authorize_or_return!(state, request);
-    text(404, "404 page not found\n")
+    text_response(404, "404 page not found\n")
 }
 
 async fn health_endpoint(state: Data, request: HttpRequest) -> HttpResponse {
@@ -167,7 +167,7 @@ async fn health_endpoint(state: Data, request: HttpRequest) -> HttpResponse {
             let code = actix_web::http::StatusCode::from_u16(response.status).unwrap_or_default();
             HttpResponse::build(code).content_type(response.content_type).body(response.body)
         }
-        None => text(404, "404 page not found\n"),
+        None => text_response(404, "404 page not found\n"),
     }
 }
 
@@ -185,7 +185,7 @@ async fn pods(state: Data, request: HttpRequest) -> HttpResponse {
     authorize_or_return!(state, request);
     let items: Vec<Pod> = match state.manager.send(Query::All).await {
         Ok(pods) => pods.into_iter().map(|pod| (*pod).clone()).collect(),
-        Err(error) => return text(500, error.to_string()),
+        Err(error) => return text_response(500, error.to_string()),
     };
     let list = k8s_openapi::List { items, metadata: Default::default() };
     HttpResponse::Ok().json(list)
@@ -196,7 +196,7 @@ async fn running_pods(state: Data, request: HttpRequest) -> HttpResponse {
     let cri = &state.host.cri;
     match futures::try_join!(cri.list_pod_sandboxes(None), cri.list_containers(None)) {
         Ok((sandboxes, containers)) => HttpResponse::Ok().json(running_pods::list(&sandboxes, &containers)),
-        Err(error) => text(500, error.to_string()),
+        Err(error) => text_response(500, error.to_string()),
     }
 }
 
@@ -220,18 +220,18 @@ async fn find_pod(state: &State, path: &ContainerPath) -> std::result::Result<Ar
     let query = Query::Find { namespace: path.namespace.clone(), name: path.pod.clone(), uid: path.uid.clone() };
     match state.manager.send(query).await {
         Ok(found) => {
-            found.into_iter().next().ok_or_else(|| text(404, format!("pod \"{}\" does not exist\n", path.pod)))
+            found.into_iter().next().ok_or_else(|| text_response(404, format!("pod \"{}\" does not exist\n", path.pod)))
         }
-        Err(error) => Err(text(500, error.to_string())),
+        Err(error) => Err(text_response(500, error.to_string())),
     }
 }
 
 /// The ID of a running container. As upstream, an exited container is not found.
 async fn running_container_id(cri: &Cri, pod: &Pod, container: &str) -> std::result::Result<String, HttpResponse> {
-    let state = cri.pod_state(view::uid(pod)).await.map_err(|error| text(500, error.to_string()))?;
+    let state = cri.pod_state(view::uid(pod)).await.map_err(|error| text_response(500, error.to_string()))?;
     match state.latest(container) {
         Some(run) if run.stage == Stage::Running => Ok(run.id.clone()),
-        _ => Err(text(500, format!("container not found (\"{container}\")"))),
+        _ => Err(text_response(500, format!("container not found (\"{container}\")"))),
     }
 }
 
@@ -247,15 +247,15 @@ async fn container_logs(
         Err(response) => return response,
     };
     if view::container(&pod, &path.container).is_none() {
-        return text(404, format!("container \"{}\" not found in pod \"{}\"\n", path.container, path.pod));
+        return text_response(404, format!("container \"{}\" not found in pod \"{}\"\n", path.container, path.pod));
     }
     let options = match Options::from_parameters(&query) {
         Ok(options) => options,
-        Err(message) => return text(422, message),
+        Err(message) => return text_response(422, message),
     };
     let log_file = match LogFile::find(&state.host.cri, &pod, &path.container, query.previous()).await {
         Ok(log_file) => log_file,
-        Err(message) => return text(400, message),
+        Err(message) => return text_response(400, message),
     };
     let stream = logs::stream(state.host.cri.clone(), log_file, options);
     HttpResponse::Ok().content_type("text/plain; charset=utf-8").streaming(stream)
@@ -264,7 +264,7 @@ async fn container_logs(
 async fn exec(state: Data, request: HttpRequest, body: web::Payload, path: web::Path<ContainerPath>) -> HttpResponse {
     authorize_or_return!(state, request);
     let target = async {
-        remote::check_streams(&request)?;
+        remote::validate_streams(&request)?;
         let pod = find_pod(&state, &path).await?;
         running_container_id(&state.host.cri, &pod, &path.container).await
     };
@@ -277,7 +277,7 @@ async fn exec(state: Data, request: HttpRequest, body: web::Payload, path: web::
 async fn attach(state: Data, request: HttpRequest, body: web::Payload, path: web::Path<ContainerPath>) -> HttpResponse {
     authorize_or_return!(state, request);
     let target = async {
-        remote::check_streams(&request)?;
+        remote::validate_streams(&request)?;
         let pod = find_pod(&state, &path).await?;
         let tty = view::container(&pod, &path.container).is_some_and(|(_, container)| container.tty == Some(true));
         Ok::<_, HttpResponse>((running_container_id(&state.host.cri, &pod, &path.container).await?, tty))
@@ -295,7 +295,7 @@ async fn port_forward(
     path: web::Path<ContainerPath>,
 ) -> HttpResponse {
     authorize_or_return!(state, request);
-    let found = match remote::check_ports(&request) {
+    let found = match remote::validate_ports(&request) {
         Ok(()) => find_pod(&state, &path).await,
         Err(response) => Err(response),
     };
@@ -305,11 +305,11 @@ async fn port_forward(
     };
     let pod_state = match state.host.cri.pod_state(view::uid(&pod)).await {
         Ok(pod_state) => pod_state,
-        Err(error) => return text(500, error.to_string()),
+        Err(error) => return text_response(500, error.to_string()),
     };
     match pod_state.sandboxes.first().filter(|sandbox| sandbox.ready) {
         Some(sandbox) => remote::port_forward(&state.host.cri, &request, body, sandbox.id.clone()).await,
-        None => text(500, format!("pod \"{}\" has no sandbox that is ready", path.pod)),
+        None => text_response(500, format!("pod \"{}\" has no sandbox that is ready", path.pod)),
     }
 }
 
@@ -341,6 +341,6 @@ async fn run(
             output.extend_from_slice(&response.stderr);
             HttpResponse::Ok().body(output)
         }
-        Err(error) => text(500, error.to_string()),
+        Err(error) => text_response(500, error.to_string()),
     }
 }

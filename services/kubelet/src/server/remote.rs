@@ -91,7 +91,7 @@ fn negotiate(request: &HttpRequest, supported: &[&str]) -> Result<String, HttpRe
 
 /// Rejects an exec or attach without streams, before the Pod is looked up. As upstream, the runtime validates the
 /// command.
-pub(super) fn check_streams(request: &HttpRequest) -> Result<(), HttpResponse> {
+pub(super) fn validate_streams(request: &HttpRequest) -> Result<(), HttpResponse> {
     if StreamOptions::from_query(request.query_string()).channels.any() {
         return Ok(());
     }
@@ -99,7 +99,7 @@ pub(super) fn check_streams(request: &HttpRequest) -> Result<(), HttpResponse> {
 }
 
 /// Rejects a WebSocket port-forward without ports. SPDY clients, tunneled or not, specify their ports later.
-pub(super) fn check_ports(request: &HttpRequest) -> Result<(), HttpResponse> {
+pub(super) fn validate_ports(request: &HttpRequest) -> Result<(), HttpResponse> {
     let is_tunneled = negotiate(request, &FORWARD_PROTOCOLS).is_ok_and(|protocol| is_tunnel(&protocol));
     if is_tunneled || Upgrade::requested(request) != Some(Upgrade::WebSocket) {
         return Ok(());
@@ -315,7 +315,7 @@ mod tests {
         let check = |query: &str| {
             let uri = format!("/exec/n/p/c?command=ls&{query}");
             let request = actix_web::test::TestRequest::with_uri(&uri).to_http_request();
-            check_streams(&request).map_err(|response| response.status().as_u16())
+            validate_streams(&request).map_err(|response| response.status().as_u16())
         };
         assert_eq!(check("output=1"), Ok(()));
         for query in ["", "tty=1", "tty=1&error=1", "output=0"] {

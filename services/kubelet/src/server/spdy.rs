@@ -143,7 +143,7 @@ impl FrameWriter {
     }
 
     /// Writes to a stream; `fin` half-closes it.
-    pub(super) async fn data(&mut self, stream: u32, data: &[u8], fin: bool) -> std::io::Result<()> {
+    pub(super) async fn write_data(&mut self, stream: u32, data: &[u8], fin: bool) -> std::io::Result<()> {
         let mut chunks = data.chunks(MAX_FRAME_DATA).peekable();
         if data.is_empty() {
             return self.frame(stream, &[], fin).await;

@@ -1,6 +1,6 @@
 //! `/stats/summary` and the `/metrics` endpoints. Callers are authorized before these run.
 
-use super::{State, text};
+use super::{State, text_response};
 use crate::error::Result;
 use crate::stats::summary::Summary;
 use crate::stats::{CONTENT_TYPE, Detail, cadvisor, resource, volume_metrics};
@@ -12,7 +12,7 @@ pub(super) async fn summary(state: &State, request: &HttpRequest) -> HttpRespons
     let detail = if only_cpu_and_memory { Detail::CpuAndMemory } else { Detail::Everything };
     match state.host.stats.snapshot_with_rates(detail).await {
         Ok(snapshot) => HttpResponse::Ok().json(Summary::from(snapshot)),
-        Err(error) => text(500, error.to_string()),
+        Err(error) => text_response(500, error.to_string()),
     }
 }
 
@@ -35,13 +35,13 @@ pub(super) async fn named_metrics(state: &State, name: &str) -> HttpResponse {
         }
         "cadvisor" => metrics(stats.snapshot(Detail::Everything).await.map(|snapshot| cadvisor::render(&snapshot))),
         "probes" => metrics(stats.probe_metrics().await),
-        _ => text(404, "404 page not found\n"),
+        _ => text_response(404, "404 page not found\n"),
     }
 }
 
 fn metrics(body: Result<String>) -> HttpResponse {
     match body {
         Ok(body) => HttpResponse::Ok().content_type(CONTENT_TYPE).body(body),
-        Err(error) => text(500, error.to_string()),
+        Err(error) => text_response(500, error.to_string()),
     }
 }

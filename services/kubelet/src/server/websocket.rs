@@ -22,7 +22,7 @@ pub(super) enum Input {
         data: Bytes,
     },
     /// Version 5: the client has closed this channel.
-    End {
+    CloseChannel {
         channel: u8,
     },
     /// The peer has closed the connection.
@@ -50,7 +50,7 @@ impl Codec {
         match (self, bytes.first().copied()) {
             (_, None) => Input::Ignored,
             (Self::Binary, Some(CLOSE)) => {
-                bytes.get(1).map_or(Input::Ignored, |channel| Input::End { channel: *channel })
+                bytes.get(1).map_or(Input::Ignored, |channel| Input::CloseChannel { channel: *channel })
             }
             (Self::Binary, Some(channel)) => Input::Data { channel, data: bytes.split_off(1) },
             (Self::Base64, Some(digit)) if digit.is_ascii_digit() => {
@@ -82,7 +82,7 @@ mod tests {
     fn decodes_channels() {
         let binary = |bytes: &'static [u8]| Codec::Binary.decode(AggregatedMessage::Binary(Bytes::from_static(bytes)));
         assert_eq!(binary(b"\x00hi"), Input::Data { channel: 0, data: Bytes::from_static(b"hi") });
-        assert_eq!(binary(b"\xff\x00"), Input::End { channel: 0 });
+        assert_eq!(binary(b"\xff\x00"), Input::CloseChannel { channel: 0 });
         assert_eq!(binary(b""), Input::Ignored);
         let text = Codec::Binary.decode(AggregatedMessage::Text("\0hi".into()));
         assert_eq!(text, Input::Data { channel: 0, data: Bytes::from_static(b"hi") });

@@ -65,7 +65,7 @@ impl Forwarder<'_> {
         let is_usable = |(node, read_at): &(Arc<Node>, Instant)| {
             read_at.elapsed() < NODE_MAX_AGE && !admission::node::needs_current_node(pod, node)
         };
-        if !admission::is_new(pod) || self.node.as_ref().is_some_and(is_usable) {
+        if !admission::needs_admission(pod) || self.node.as_ref().is_some_and(is_usable) {
             return;
         }
         let node = self.read_node().await.map(Arc::new);

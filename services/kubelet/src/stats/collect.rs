@@ -39,10 +39,10 @@ pub(crate) enum Detail {
 }
 
 /// The image and start time of each container, by container ID. They are fetched from the runtime only once.
-pub(super) type Identities = HashMap<String, Identity>;
+pub(super) type ContainerInfoCache = HashMap<String, ContainerInfo>;
 
 #[derive(Debug, Clone)]
-pub(super) struct Identity {
+pub(super) struct ContainerInfo {
     pub(super) image: String,
     pub(super) start_time: Timestamp,
 }
@@ -53,7 +53,7 @@ struct RunningPod {
 }
 
 /// Measures everything but volumes and CPU rates, which need earlier measurements.
-pub(super) async fn snapshot(sources: Arc<Sources>, detail: Detail, cached: Identities) -> Result<Snapshot> {
+pub(super) async fn snapshot(sources: Arc<Sources>, detail: Detail, cached: ContainerInfoCache) -> Result<Snapshot> {
     let pods = running_pods(&sources.cri, &cached).await?;
     let task_sources = sources.clone();
     let mut snapshot = blocking::run(move || {
@@ -90,7 +90,7 @@ pub(crate) fn pids(cgroups: &Reader) -> Option<Pids> {
 }
 
 /// The running Pods. Only the newest of each name is returned, since metrics identify Pods by name.
-async fn running_pods(cri: &Cri, cached: &Identities) -> Result<Vec<RunningPod>> {
+async fn running_pods(cri: &Cri, cached: &ContainerInfoCache) -> Result<Vec<RunningPod>> {
     let (mut sandboxes, containers) = tokio::try_join!(cri.list_pod_sandboxes(None), cri.list_containers(None))?;
     let running = containers.iter().filter(|container| container.state() == pb::ContainerState::ContainerRunning);
     let described = try_join_all(running.map(|container| describe(cri, container, cached))).await?;
@@ -113,13 +113,13 @@ async fn running_pods(cri: &Cri, cached: &Identities) -> Result<Vec<RunningPod>>
 async fn describe<'a>(
     cri: &Cri,
     container: &'a pb::Container,
-    cached: &Identities,
+    cached: &ContainerInfoCache,
 ) -> Result<Option<(&'a str, ContainerStats)>> {
-    let Identity { image, start_time } = match cached.get(&container.id) {
+    let ContainerInfo { image, start_time } = match cached.get(&container.id) {
         Some(identity) => identity.clone(),
         None => {
             let Some(status) = cri.container_status(&container.id).await? else { return Ok(None) };
-            Identity { image: status.image.unwrap_or_default().image, start_time: timestamp(status.started_at) }
+            ContainerInfo { image: status.image.unwrap_or_default().image, start_time: timestamp(status.started_at) }
         }
     };
     let name = container.labels.get(names::CONTAINER_NAME).cloned().unwrap_or_default();
@@ -160,7 +160,7 @@ fn measure_pod(sources: &Sources, RunningPod { sandbox, mut containers }: Runnin
             container.logs = disk::dir_usage(&logs.join(&container.name));
         }
         let mut ids = std::iter::once(&sandbox.id).chain(containers.iter().map(|container| &container.id));
-        network = ids.find_map(|id| procfs::network(cgroups.any_process(&cgroup_of(id)?)?));
+        network = ids.find_map(|id| procfs::network(cgroups.any_pid(&cgroup_of(id)?)?));
     }
     let usage = cgroup.as_deref().and_then(|path| cgroups.read(path));
     let start_time = timestamp(sandbox.created_at);

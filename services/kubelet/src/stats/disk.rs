@@ -58,7 +58,7 @@ pub(super) fn volume(name: &str, volume: &Mounted) -> Option<VolumeStats> {
             (dir_usage(&volume.path)?, statfs(&volume.path).ok()?.filesystem_type() != TMPFS_MAGIC)
         }
     };
-    Some(VolumeStats { name: name.to_owned(), claimed: volume.claimed.clone(), is_ephemeral_storage, fs })
+    Some(VolumeStats { name: name.to_owned(), claim_ref: volume.claim_ref.clone(), is_ephemeral_storage, fs })
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ impl Exposition {
     }
 
     /// Adds a line of a histogram; `suffix` is `_bucket`, `_sum` or `_count`.
-    pub(super) fn add_part(&mut self, family: Family, suffix: &str, labels: &Labels<'_>, value: f64) {
+    pub(super) fn add_histogram_sample(&mut self, family: Family, suffix: &str, labels: &Labels<'_>, value: f64) {
         self.add_line(family, suffix, labels, value, None);
     }
 

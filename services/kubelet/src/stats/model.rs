@@ -64,7 +64,7 @@ pub(crate) struct ContainerStats {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct VolumeStats {
     pub(crate) name: String,
-    pub(crate) claimed: Option<ClaimRef>,
+    pub(crate) claim_ref: Option<ClaimRef>,
     /// It counts towards the Pod's ephemeral storage.
     pub(crate) is_ephemeral_storage: bool,
     pub(crate) fs: Filesystem,

@@ -37,7 +37,7 @@ struct Histogram {
 }
 
 impl ProbeMetrics {
-    pub(super) fn count(&mut self, Observation { pod, container, kind, success, duration }: &Observation) {
+    pub(super) fn record(&mut self, Observation { pod, container, kind, success, duration }: &Observation) {
         let (namespace, name) = (view::namespace(pod).to_owned(), view::name(pod).to_owned());
         let series =
             self.series.entry(Key { namespace, pod: name, container: container.clone(), kind: *kind }).or_default();
@@ -86,9 +86,9 @@ impl Histogram {
     fn render(&self, out: &mut Exposition, labels: &Labels<'_>) {
         let bounds = BUCKETS.iter().map(f64::to_string).chain(["+Inf".to_owned()]);
         for (bound, count) in bounds.zip(self.buckets.into_iter().chain([self.count])) {
-            out.add_part(DURATION, "_bucket", &[labels, &[("le", &bound)]].concat(), count as f64);
+            out.add_histogram_sample(DURATION, "_bucket", &[labels, &[("le", &bound)]].concat(), count as f64);
         }
-        out.add_part(DURATION, "_sum", labels, self.sum);
-        out.add_part(DURATION, "_count", labels, self.count as f64);
+        out.add_histogram_sample(DURATION, "_sum", labels, self.sum);
+        out.add_histogram_sample(DURATION, "_count", labels, self.count as f64);
     }
 }

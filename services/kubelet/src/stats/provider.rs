@@ -1,10 +1,10 @@
 //! The actor that owns the state kept between measurements: CPU readings, start times, volume sizes and probe counts.
 
-use super::collect::{self, Detail, Identities, Identity, Sources};
+use super::collect::{self, ContainerInfo, ContainerInfoCache, Detail, Sources};
 use super::disk;
 use super::model::{NodeStats, Snapshot, VolumeStats};
 use super::probes::ProbeMetrics;
-use super::rates::Rates;
+use super::rates::CpuRates;
 use crate::blocking;
 use crate::error::{Error, Result};
 use crate::probe::{Observation, Observer};
@@ -34,8 +34,8 @@ impl StatsProvider {
         let shared = sources.clone();
         let create = move || Provider {
             sources: shared.clone(),
-            identities: Identities::new(),
-            rates: Rates::default(),
+            identities: ContainerInfoCache::new(),
+            rates: CpuRates::default(),
             volumes: HashMap::new(),
             probes: ProbeMetrics::default(),
         };
@@ -125,8 +125,8 @@ struct VolumeMeasurement {
 
 struct Provider {
     sources: Arc<Sources>,
-    identities: Identities,
-    rates: Rates,
+    identities: ContainerInfoCache,
+    rates: CpuRates,
     volumes: VolumeSizes,
     probes: ProbeMetrics,
 }
@@ -156,7 +156,7 @@ impl Provider {
         self.identities.clear();
         for pod in &mut snapshot.pods {
             for container in &pod.containers {
-                let identity = Identity { image: container.image.clone(), start_time: container.start_time };
+                let identity = ContainerInfo { image: container.image.clone(), start_time: container.start_time };
                 self.identities.insert(container.id.clone(), identity);
             }
             if let Some(measurement) = self.volumes.get(&pod.uid).filter(|_| detail == Detail::Everything) {
@@ -208,7 +208,7 @@ impl Handler<CountProbe> for Provider {
     type Result = ();
 
     fn handle(&mut self, CountProbe(observation): CountProbe, _: &mut Context<Self>) {
-        self.probes.count(&observation);
+        self.probes.record(&observation);
     }
 }
 

@@ -10,7 +10,7 @@ const MIN_INTERVAL: SignedDuration = SignedDuration::from_secs(1);
 const MAX_INTERVAL: SignedDuration = SignedDuration::from_secs(90);
 
 #[derive(Default)]
-pub(super) struct Rates {
+pub(super) struct CpuRates {
     previous: HashMap<String, Reading>,
 }
 
@@ -21,7 +21,7 @@ struct Reading {
     nano_cores: Option<u64>,
 }
 
-impl Rates {
+impl CpuRates {
     /// Fills in the rate of each cgroup that was read before, and drops cgroups that no longer exist.
     pub(super) fn apply(&mut self, snapshot: &mut Snapshot) {
         let previous = std::mem::take(&mut self.previous);

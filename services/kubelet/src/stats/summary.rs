@@ -201,7 +201,9 @@ impl Pod {
         let volumes = pod.volumes.into_iter().map(|volume| Volume {
             fs: volume.fs.into(),
             name: volume.name,
-            pvc_ref: volume.claimed.map(|claimed| ClaimReference { name: claimed.claim, namespace: claimed.namespace }),
+            pvc_ref: volume
+                .claim_ref
+                .map(|claimed| ClaimReference { name: claimed.claim, namespace: claimed.namespace }),
         });
         Self {
             volume: volumes.collect(),

@@ -44,8 +44,8 @@ fn snapshot() -> Snapshot {
         usage: usage("/kubepods/podu", 3, 300),
         containers: vec![container],
         volumes: vec![
-            VolumeStats { name: "db".into(), claimed: Some(claimed), is_ephemeral_storage: false, fs: used(500) },
-            VolumeStats { name: "tmp".into(), claimed: None, is_ephemeral_storage: true, fs: used(40) },
+            VolumeStats { name: "db".into(), claim_ref: Some(claimed), is_ephemeral_storage: false, fs: used(500) },
+            VolumeStats { name: "tmp".into(), claim_ref: None, is_ephemeral_storage: true, fs: used(40) },
         ],
         ..PodStats::default()
     };
@@ -113,7 +113,7 @@ fn probes_are_counted_until_their_pod_stops() {
     let pod = json!({"metadata": {"name": "web", "namespace": "shop", "uid": "u"}});
     let mut metrics = ProbeMetrics::default();
     for success in [true, true, false] {
-        metrics.count(&Observation {
+        metrics.record(&Observation {
             pod: serde_json::from_value(pod.clone()).unwrap(),
             container: "app".into(),
             kind: Kind::Readiness,

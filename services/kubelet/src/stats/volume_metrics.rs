@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// One series for each claim, however many Pods mount it.
 pub(crate) fn render(volumes: &[VolumeStats]) -> String {
-    let claimed = volumes.iter().filter_map(|volume| Some((volume.claimed.as_ref()?, volume.fs)));
+    let claimed = volumes.iter().filter_map(|volume| Some((volume.claim_ref.as_ref()?, volume.fs)));
     let claims: BTreeMap<_, _> = claimed.map(|(claimed, fs)| ((&claimed.namespace, &claimed.claim), fs)).collect();
     let mut out = Exposition::default();
     for ((namespace, claim), fs) in claims {

@@ -109,7 +109,7 @@ fn dir_matches(dir: &Path, payload: &Payload, group: Option<u32>) -> bool {
                 pending.push(relative);
                 continue;
             }
-            if nested::is_placeholder(&entry.path()) {
+            if nested::is_mount_placeholder(&entry.path()) {
                 continue;
             }
             let Some(file) = relative.to_str().and_then(|path| payload.get(path)) else { return false };

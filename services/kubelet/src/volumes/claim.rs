@@ -13,7 +13,7 @@ const GID_ANNOTATION: &str = "pv.beta.kubernetes.io/gid";
 /// A PersistentVolume as one Pod uses it.
 #[derive(Clone)]
 pub(super) struct BoundVolume {
-    pub(super) claimed: ClaimRef,
+    pub(super) claim_ref: ClaimRef,
     pub(super) claim: PersistentVolumeClaim,
     pub(super) spec: PersistentVolumeSpec,
     pub(super) read_only: bool,
@@ -40,7 +40,7 @@ pub(super) async fn resolve(pod: &Pod, volume: &Volume, objects: &dyn Objects) -
     let gid = metadata.annotations.as_ref().and_then(|annotations| annotations.get(GID_ANNOTATION)?.parse().ok());
     let claimed =
         ClaimRef { namespace: namespace.to_owned(), claim: name, volume: metadata.name.unwrap_or_default(), gid };
-    Ok(Some(BoundVolume { claimed, claim, spec, read_only }))
+    Ok(Some(BoundVolume { claim_ref: claimed, claim, spec, read_only }))
 }
 
 /// Checks the volume's node affinity. The scheduler has already done so, unless the Pod was created with a `nodeName`.

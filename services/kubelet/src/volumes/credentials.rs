@@ -17,7 +17,7 @@ impl Credentials {
     /// Prefetches the tokens for a Pod's volumes concurrently. Errors are reported later, when a volume needs the
     /// token.
     pub async fn fetch(&mut self, pod: &Pod, objects: &dyn Objects) {
-        self.tokens.fetch(pod, objects).await;
+        self.tokens.prefetch(pod, objects).await;
     }
 
     /// When the next token or certificate is due for renewal.

@@ -76,15 +76,15 @@ impl VolumeManager {
     }
 
     /// Like [`Self::refresh`], but waits briefly and returns the volumes that are usable.
-    pub async fn available(&self, pod: &Arc<Pod>) -> Result<Volumes> {
+    pub async fn wait_for_available(&self, pod: &Arc<Pod>) -> Result<Volumes> {
         let mut progress = self.set_desired(pod).await?;
         let _ = tokio::time::timeout(SETTLE_TIMEOUT, progress.wait_for(|progress| progress.settled)).await;
         Ok(progress.borrow().mounted.clone())
     }
 
-    /// Like [`Self::available`], but fails unless every volume is usable.
+    /// Like [`Self::wait_for_available`], but fails unless every volume is usable.
     pub async fn require_all(&self, pod: &Arc<Pod>) -> Result<Volumes> {
-        let volumes = self.available(pod).await?;
+        let volumes = self.wait_for_available(pod).await?;
         let names = needs::volumes(pod).map(|volume| volume.name.as_str());
         let missing: Vec<&str> = names.filter(|name| !volumes.contains_key(*name)).collect();
         if missing.is_empty() {
@@ -184,7 +184,7 @@ impl Handler<TearDown> for Manager {
                 ctx.cancel_future(handle);
             }
             if !matches!(volume.step, Step::SettingUp) {
-                (volume.step, volume.due) = (Step::Idle, None);
+                (volume.step, volume.next_attempt) = (Step::Idle, None);
             }
         }
         self.reconcile(ctx);
@@ -230,7 +230,7 @@ impl Manager {
     fn prepare(&mut self, uid: String, name: String, ctx: &mut Context<Self>) {
         let pod = self.state.pods.get(&uid).and_then(|pod| pod.desired.clone());
         let Some(state) = self.state.volume(&uid, &name) else { return };
-        state.due = None;
+        state.next_attempt = None;
         let Some(pod) = pod else { return };
         let Some(volume) = needs::volumes(&pod).find(|volume| volume.name == name).cloned() else { return };
         let mut credentials = std::mem::take(&mut state.credentials);

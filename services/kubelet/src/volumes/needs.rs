@@ -49,5 +49,5 @@ pub async fn warm(pod: &Pod, objects: &dyn Objects) {
         .filter_map(|volume| volume.secret.as_ref()?.secret_name.as_deref())
         .chain(projections(pod).filter_map(|projection| Some(projection.secret.as_ref()?.name.as_str())))
         .collect();
-    crate::api::warm(objects, view::namespace(pod), config_maps, secrets).await;
+    crate::api::prefetch(objects, view::namespace(pod), config_maps, secrets).await;
 }

@@ -32,7 +32,7 @@ pub(super) fn make_mount_points(mounts: &[pb::Mount], outer: usize) -> Result<()
 }
 
 /// Whether a file in a volume is only a mount point.
-pub(super) fn is_placeholder(path: &Path) -> bool {
+pub(super) fn is_mount_placeholder(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|meta| meta.is_file() && meta.mode() & PLACEHOLDER_MODE != 0)
 }
 

@@ -33,7 +33,7 @@ pub(super) async fn prepare(
              failed to process volumes=[{name}]: {error}"
         ))
     })?;
-    let persistent_volume = bound.as_ref().map(|bound| bound.claimed.volume.clone());
+    let persistent_volume = bound.as_ref().map(|bound| bound.claim_ref.volume.clone());
     let display_name = persistent_volume.as_deref().unwrap_or(name);
     if let Some(bound) = &bound {
         let checked = claim::check_node_affinity(&bound.spec, request.objects).await;

@@ -58,7 +58,7 @@ pub(super) struct VolumeState {
     pub(super) persistent_volume: Option<String>,
     pub(super) credentials: Credentials,
     /// When the next attempt starts.
-    pub(super) due: Option<Instant>,
+    pub(super) next_attempt: Option<Instant>,
     /// The Pod sync that requested the next attempt, which belongs to its trace.
     pub(super) span: Option<tracing::Span>,
     failures: u32,
@@ -85,7 +85,7 @@ impl State {
                     let Ok(name) = entry.file_name().into_string() else { continue };
                     let mounted = plugin.recover(&entry.path());
                     let persistent_volume =
-                        mounted.as_ref().and_then(|mounted| Some(mounted.claimed.as_ref()?.volume.clone()));
+                        mounted.as_ref().and_then(|mounted| Some(mounted.claim_ref.as_ref()?.volume.clone()));
                     let plugin = Some(plugin.clone());
                     pod.volumes.insert(name, VolumeState { mounted, plugin, persistent_volume, ..Default::default() });
                 }
@@ -126,7 +126,7 @@ impl State {
     /// The time of the next retry or renewal.
     pub(super) fn next_due(&self) -> Option<Instant> {
         let volumes = self.pods.values().flat_map(|pod| pod.volumes.values());
-        volumes.filter(|volume| matches!(volume.step, Step::Idle)).filter_map(|volume| volume.due).min()
+        volumes.filter(|volume| matches!(volume.step, Step::Idle)).filter_map(|volume| volume.next_attempt).min()
     }
 }
 
@@ -136,11 +136,11 @@ impl PodVolumes {
         for spec in needs::volumes(&pod) {
             let volume = self.volumes.entry(spec.name.clone()).or_default();
             if volume.failures == 0 && volume.needs_set_up() {
-                volume.due = Some(now);
+                volume.next_attempt = Some(now);
                 volume.span = volume.mounted.is_none().then(|| span.clone());
             } else if matches!(volume.step, Step::Idle) && volume.refresh_period().is_some() {
                 // A volume that was recovered from disk has no refresh scheduled.
-                volume.due.get_or_insert(now);
+                volume.next_attempt.get_or_insert(now);
             }
         }
         self.desired = Some(pod);
@@ -169,7 +169,7 @@ impl VolumeState {
     }
 
     pub(super) fn is_due(&self, now: Instant) -> bool {
-        matches!(self.step, Step::Idle) && self.due.is_some_and(|due| due <= now)
+        matches!(self.step, Step::Idle) && self.next_attempt.is_some_and(|due| due <= now)
     }
 
     pub(super) fn record_success(&mut self, mounted: Mounted, now: Instant) {
@@ -179,14 +179,14 @@ impl VolumeState {
             now + remaining.max(MIN_RENEWAL_INTERVAL)
         });
         // A refresh that was requested during this attempt may be for newer contents.
-        let requested = self.due.filter(|_| self.needs_set_up());
+        let requested = self.next_attempt.filter(|_| self.needs_set_up());
         let periodic = self.refresh_period().map(|period| now + period);
-        self.due = requested.or(renewal.into_iter().chain(periodic).min());
+        self.next_attempt = requested.or(renewal.into_iter().chain(periodic).min());
     }
 
     pub(super) fn record_failure(&mut self, now: Instant) {
         let backoff = exponential(INITIAL_BACKOFF, MAX_BACKOFF, self.failures);
-        (self.step, self.due, self.span) = (Step::Idle, Some(now + backoff), None);
+        (self.step, self.next_attempt, self.span) = (Step::Idle, Some(now + backoff), None);
         self.failures = self.failures.saturating_add(1);
     }
 }
@@ -208,7 +208,7 @@ mod tests {
         for millis in [500, 1000, 2000, 4000, 8000, 16_000, 32_000, 32_000] {
             state.volumes.get_mut("v").unwrap().record_failure(now);
             state.set_desired(pod.clone(), &tracing::Span::none(), now);
-            assert_eq!(state.volumes["v"].due, Some(now + Duration::from_millis(millis)));
+            assert_eq!(state.volumes["v"].next_attempt, Some(now + Duration::from_millis(millis)));
         }
     }
 }

@@ -48,7 +48,7 @@ impl CachedToken {
 impl Tokens {
     /// Prefetches the tokens for a Pod's volumes concurrently. Errors are reported later, when a volume needs the
     /// token.
-    pub(super) async fn fetch(&mut self, pod: &Pod, objects: &dyn Objects) {
+    pub(super) async fn prefetch(&mut self, pod: &Pod, objects: &dyn Objects) {
         let now = Timestamp::now();
         let needed: BTreeSet<Key> = super::needs::tokens(pod).map(key).collect();
         let due = needed.into_iter().filter(|key| self.cache.get(key).is_none_or(|cached| cached.needs_renewal(now)));

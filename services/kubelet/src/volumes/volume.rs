@@ -14,7 +14,7 @@ pub struct Mounted {
     /// Who owns its contents.
     pub kind: Kind,
     /// Set if the Pod reaches it through a PersistentVolumeClaim.
-    pub claimed: Option<ClaimRef>,
+    pub claim_ref: Option<ClaimRef>,
 }
 
 /// The former name of [`Mounted`].

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use trireme_client::Object as _;
 use trireme_client::events::reference;
 
-use super::{FINALIZER, NODE, PROVISIONED_BY, annotation};
+use super::{FINALIZER, NODE_ANNOTATION, PROVISIONED_BY, annotation};
 use crate::PROVISIONER;
 
 const STORAGE_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
@@ -83,7 +83,7 @@ fn unsupported(spec: &PersistentVolumeClaimSpec, class: &StorageClass) -> Option
 
 /// The claim's volume on `node`, whose hostname label is `hostname`. It has no host path, so the data directory can
 /// move.
-pub(crate) fn volume(
+pub(crate) fn build_volume(
     claim: &PersistentVolumeClaim,
     class: &StorageClass,
     node: &str,
@@ -93,7 +93,7 @@ pub(crate) fn volume(
     let spec = claim.spec.clone().unwrap_or_default();
     let size = spec.resources.and_then(|resources| resources.requests?.remove_entry("storage"));
     let policy = class.reclaim_policy.as_deref().unwrap_or("Delete");
-    let annotations = [(PROVISIONED_BY, PROVISIONER), (NODE, node)];
+    let annotations = [(PROVISIONED_BY, PROVISIONER), (NODE_ANNOTATION, node)];
     PersistentVolume {
         metadata: ObjectMeta {
             name: Some(name.clone()),
@@ -206,7 +206,7 @@ mod tests {
         let expected = json!({
             "metadata": {
                 "name": "pvc-1234",
-                "annotations": {"pv.kubernetes.io/provisioned-by": "local-path.trireme.io", NODE: "node-1"},
+                "annotations": {"pv.kubernetes.io/provisioned-by": "local-path.trireme.io", NODE_ANNOTATION: "node-1"},
                 "finalizers": ["external-provisioner.volume.kubernetes.io/finalizer"],
             },
             "spec": {
@@ -222,10 +222,10 @@ mod tests {
                 "volumeMode": "Filesystem",
             },
         });
-        assert_eq!(volume(&claim, &class, "node-1", "host-1"), from_json(&expected));
+        assert_eq!(build_volume(&claim, &class, "node-1", "host-1"), from_json(&expected));
 
         class.reclaim_policy = Some("Retain".into());
-        let retained = volume(&claim, &class, "node-1", "host-1");
+        let retained = build_volume(&claim, &class, "node-1", "host-1");
         assert_eq!(retained.metadata.finalizers, None);
         assert_eq!(retained.spec.unwrap().persistent_volume_reclaim_policy.unwrap(), "Retain");
     }

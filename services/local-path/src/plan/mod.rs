@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 /// The node that has the directory. The node affinity cannot identify it reliably: labels change and need not be
 /// unique.
-const NODE: &str = "local-path.trireme.io/node";
+const NODE_ANNOTATION: &str = "local-path.trireme.io/node";
 /// Holds a deleted volume until its directory is removed.
 pub(crate) const FINALIZER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
 

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::PersistentVolume;
 use trireme_client::Object as _;
 
-use super::{FINALIZER, NODE, PROVISIONED_BY, annotation};
+use super::{FINALIZER, NODE_ANNOTATION, PROVISIONED_BY, annotation};
 use crate::PROVISIONER;
 
 /// What to do about a volume.
@@ -20,7 +20,7 @@ pub(crate) enum Plan {
 
 pub(crate) fn is_provisioned_on(volume: &PersistentVolume, node: &str) -> bool {
     annotation(&volume.metadata, PROVISIONED_BY) == Some(PROVISIONER)
-        && annotation(&volume.metadata, NODE) == Some(node)
+        && annotation(&volume.metadata, NODE_ANNOTATION) == Some(node)
 }
 
 pub(crate) fn plan(volume: &PersistentVolume, node: &str) -> Plan {
@@ -57,7 +57,7 @@ mod tests {
         let mut volume = json!({
             "metadata": {
                 "name": "pvc-1",
-                "annotations": {PROVISIONED_BY: PROVISIONER, NODE: "node-1"},
+                "annotations": {PROVISIONED_BY: PROVISIONER, NODE_ANNOTATION: "node-1"},
                 "finalizers": [FINALIZER],
                 "deletionTimestamp": null,
             },
@@ -94,7 +94,9 @@ mod tests {
         for phase in ["Pending", "Available", "Bound", "Failed"] {
             assert_eq!(plan_with(&[("/status/phase", json!(phase)), deleting()]), Plan::Ignore, "{phase}");
         }
-        for annotations in [json!({PROVISIONED_BY: PROVISIONER, NODE: "node-2"}), json!({NODE: "node-1"})] {
+        for annotations in
+            [json!({PROVISIONED_BY: PROVISIONER, NODE_ANNOTATION: "node-2"}), json!({NODE_ANNOTATION: "node-1"})]
+        {
             assert_eq!(plan_with(&[("/metadata/annotations", annotations)]), Plan::Ignore);
         }
         assert_eq!(plan_with(&[deleting(), no_finalizer()]), Plan::Ignore);

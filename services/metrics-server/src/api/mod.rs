@@ -47,7 +47,7 @@ impl Handler for Api {
                 Response::json(&document)
             }
             Route::Metrics(query) => {
-                authorize(&self.client, &caller, &query.access()).await?;
+                authorize(&self.client, &caller, &query.required_access()).await?;
                 Response::json(&self.read(&query).await?)
             }
         }

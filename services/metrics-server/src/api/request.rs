@@ -4,7 +4,7 @@ use http::Method;
 use http::header::ACCEPT;
 use http::request::Parts;
 use serde_json::Value;
-use trireme_aggregation::{Access, Path, ResourceAccess, method_not_allowed, parameter};
+use trireme_aggregation::{Access, Path, ResourceAccess, method_not_allowed, query_param};
 use trireme_machinery::status::Status;
 use trireme_machinery::{fields, labels};
 
@@ -70,11 +70,11 @@ impl Route {
             ["namespaces", namespace, "pods", name] => (Resource::Pods, namespace, Some(name)),
             _ => return Err(Status::unknown_resource()),
         };
-        if parameter(request, "watch").is_some_and(|watch| watch != "0" && !watch.eq_ignore_ascii_case("false")) {
+        if query_param(request, "watch").is_some_and(|watch| watch != "0" && !watch.eq_ignore_ascii_case("false")) {
             return Err(method_not_allowed());
         }
         // Selectors apply to lists only.
-        let selector = |key| parameter(request, key).filter(|_| name.is_none()).unwrap_or_default();
+        let selector = |key| query_param(request, key).filter(|_| name.is_none()).unwrap_or_default();
         Ok(Self::Metrics(Query {
             version,
             resource,
@@ -88,7 +88,7 @@ impl Route {
 }
 
 impl Query {
-    pub(super) fn access(&self) -> Access<'_> {
+    pub(super) fn required_access(&self) -> Access<'_> {
         Access::Resource(ResourceAccess {
             verb: if self.name.is_some() { "get" } else { "list" },
             group: GROUP,
@@ -145,7 +145,7 @@ impl Format {
 
 impl IncludeObject {
     fn parse(request: &Parts) -> Result<Self, Status> {
-        match parameter(request, "includeObject").as_deref() {
+        match query_param(request, "includeObject").as_deref() {
             None | Some("" | "Metadata") => Ok(Self::Metadata),
             Some("None") => Ok(Self::None),
             Some("Object") => Ok(Self::Object),
@@ -212,7 +212,7 @@ pub(super) mod tests {
             namespace: "shop",
             name: "web",
         };
-        assert_eq!(query.access(), Access::Resource(expected));
+        assert_eq!(query.required_access(), Access::Resource(expected));
     }
 
     #[test]

@@ -58,7 +58,7 @@ impl Cache {
             policies,
             pods: by_address(pods.list()).collect(),
             namespaces: namespaces.list().iter().map(|entry| (entry.name.clone(), entry.parsed.clone())).collect(),
-            dns: dns.list().first().and_then(|entry| entry.parsed),
+            dns_service_ip: dns.list().first().and_then(|entry| entry.parsed),
         }
     }
 

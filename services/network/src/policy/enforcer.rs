@@ -30,8 +30,8 @@ impl Enforcer {
         Self { settings, table, tracer: SyncTracer::new(trace_window) }
     }
 
-    /// Enforces the cluster's policies. Runs no command unless the rules have changed or [`Self::verify`] found them
-    /// altered.
+    /// Enforces the cluster's policies. Runs no command unless the rules have changed or [`Self::detect_drift`] found
+    /// them altered.
     ///
     /// # Errors
     /// nft failed, and the previous rules are still in force.
@@ -54,7 +54,7 @@ impl Enforcer {
             metrics::counter!("trireme_network_policy_sync_failures_total").increment(1);
             return result;
         }
-        self.tracer.record(triggers);
+        self.tracer.record_success(triggers);
         metrics::histogram!("trireme_network_policy_sync_duration_seconds").record(started.elapsed());
         record_isolated_pods(&plan);
         span.in_scope(|| tracing::info!(policies = cluster.policies.len(), "network policies applied"));
@@ -65,7 +65,7 @@ impl Enforcer {
     ///
     /// # Errors
     /// nft cannot be run.
-    pub async fn verify(&mut self) -> Result<(), Error> {
+    pub async fn detect_drift(&mut self) -> Result<(), Error> {
         if self.table.detect_drift().await? {
             tracing::warn!("another process changed the network policy rules; rewriting them");
         }

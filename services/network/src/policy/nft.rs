@@ -12,7 +12,7 @@ use std::fmt::{Display, Write as _};
 
 use trireme_netpol::{AddressSet, Direction, PortRange};
 
-use super::plan::{Access, Allowance, Filter, Plan, Remote};
+use super::plan::{Access, AllowRule, Filter, Plan, Remote};
 
 /// nft's limit for the length of a comment.
 const MAX_COMMENT_LENGTH: usize = 128;
@@ -84,7 +84,7 @@ impl<'a> Body<'a> {
         self.chain(direction, &rules);
     }
 
-    fn rule(&mut self, allowance: &'a Allowance, remote: &str) -> String {
+    fn rule(&mut self, allowance: &'a AllowRule, remote: &str) -> String {
         let (peers, port_field) = match &allowance.remote {
             Remote::Any => (String::new(), "th dport"),
             Remote::Addresses(addresses) => (format!("ip {remote} @{} ", self.set(addresses)), "th dport"),

@@ -18,7 +18,7 @@ pub struct Cluster {
     /// The labels of all namespaces.
     pub namespaces: Namespaces,
     /// The cluster IP of the DNS Service, if its servers are not Pods.
-    pub dns: Option<Ipv4Addr>,
+    pub dns_service_ip: Option<Ipv4Addr>,
 }
 
 /// The filter of each direction that has a policy anywhere in the cluster.
@@ -32,12 +32,12 @@ pub(super) enum Access {
     /// No policy selects the Pod.
     Unrestricted,
     /// Only these connections are allowed.
-    Isolated(Vec<Allowance>),
+    Isolated(Vec<AllowRule>),
 }
 
 /// Connections that a policy allows.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Allowance {
+pub(super) struct AllowRule {
     /// `namespace/name`.
     pub(super) policy: String,
     pub(super) remote: Remote,
@@ -62,7 +62,7 @@ pub(super) fn plan(cluster: &Cluster, node: &str) -> Plan {
 
 fn filter(cluster: &Cluster, node: &str, direction: Direction) -> Filter {
     let local: Vec<_> = cluster.pods.iter().filter(|(_, pod)| pod.node == node).collect();
-    let mut isolated: BTreeMap<Ipv4Addr, Vec<Allowance>> = BTreeMap::new();
+    let mut isolated: BTreeMap<Ipv4Addr, Vec<AllowRule>> = BTreeMap::new();
     for policy in &cluster.policies {
         let subjects: Vec<_> = local.iter().filter(|(_, pod)| policy.isolates(pod, direction)).collect();
         if subjects.is_empty() {
@@ -80,7 +80,7 @@ fn filter(cluster: &Cluster, node: &str, direction: Direction) -> Filter {
                 Direction::Ingress => rules.iter().flat_map(|rule| rule.ingress(pod)).collect(),
                 Direction::Egress => egress.clone(),
             };
-            let allowance = |(remote, ports)| Allowance { policy: policy.to_string(), remote, ports };
+            let allowance = |(remote, ports)| AllowRule { policy: policy.to_string(), remote, ports };
             isolated.entry(**address).or_default().extend(grants.into_iter().map(allowance));
         }
     }
@@ -88,7 +88,7 @@ fn filter(cluster: &Cluster, node: &str, direction: Direction) -> Filter {
     local.iter().map(|(address, _)| (**address, access(address))).collect()
 }
 
-/// An [`Allowance`] without its policy.
+/// An [`AllowRule`] without its policy.
 type Grant = (Remote, Option<PortRange>);
 
 /// A rule with its peers resolved to addresses.
@@ -152,7 +152,7 @@ impl<'a> ResolvedRule<'a> {
     /// Policies allow DNS by selecting CoreDNS's Pods or port 53. Trireme's DNS server is not a Pod and may listen on
     /// another port, so a rule that would allow such a Pod allows the DNS Service.
     fn dns(&self, cluster: &Cluster) -> Vec<Grant> {
-        let Some(address) = cluster.dns else { return Vec::new() };
+        let Some(address) = cluster.dns_service_ip else { return Vec::new() };
         let server = dns_pod(address);
         if !self.rule.allows_peer(&server, &cluster.namespaces) {
             return Vec::new();
@@ -203,7 +203,7 @@ mod tests {
             policies: vec![Arc::new(policy)],
             pods: [pod(1, "a", "n1"), pod(2, "b", "n1"), pod(3, "b", "n2")].into(),
             namespaces: [("kube-system".to_owned(), Labels::new())].into(),
-            dns: Some(DNS),
+            dns_service_ip: Some(DNS),
         }
     }
 

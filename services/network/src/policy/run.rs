@@ -109,7 +109,7 @@ impl Reconciler for Enforcer {
 
     async fn reconcile(&mut self, Apply { cluster, triggers, verify }: Apply) -> Result<(), Error> {
         if verify {
-            self.verify().await?;
+            self.detect_drift().await?;
         }
         self.sync(&cluster, &triggers).await
     }

@@ -55,7 +55,7 @@ impl Fixture {
             assert!(sync(node, agent(name, dir.path(), nodes(Some("10.244.1.0/24")))).1.unwrap());
             serve(node, WITNESS_PORT);
         }
-        let mut cluster = Cluster { dns: Some(DNS), ..Cluster::default() };
+        let mut cluster = Cluster { dns_service_ip: Some(DNS), ..Cluster::default() };
         for name in ["x", "y", "kube-system"] {
             cluster.namespaces.insert(name.to_owned(), Labels::from([("name".to_owned(), name.to_owned())]));
         }
@@ -225,7 +225,7 @@ fn a_flushed_table_is_restored() {
     fixture.network.nodes[0].block_on(move || async move {
         enforcer.sync(&cluster, &Triggers::default()).await.unwrap();
         assert!(Command::new("nft").arg("flush table inet trireme-n1").status().unwrap().success());
-        enforcer.verify().await.unwrap();
+        enforcer.detect_drift().await.unwrap();
         enforcer.sync(&cluster, &Triggers::default()).await.unwrap();
     });
     assert_eq!(fixture.clients_can_reach(80), [false, false]);

@@ -6,21 +6,21 @@ use crate::catalog::ServiceName;
 
 /// Several Services may claim a key, such as a shared chain or the same external IP. The last in name order wins.
 #[derive(Debug)]
-pub(super) struct Claims<K, V> {
+pub(super) struct ServiceEntries<K, V> {
     /// Each key's claims, sorted by Service.
     claims: BTreeMap<K, Vec<(ServiceName, V)>>,
     keys: BTreeMap<ServiceName, Vec<K>>,
-    /// The values that keys had at the last [`Claims::take_changes`], if they may have changed since.
+    /// The values that keys had at the last [`ServiceEntries::take_changes`], if they may have changed since.
     previous: BTreeMap<K, Option<V>>,
 }
 
-impl<K, V> Default for Claims<K, V> {
+impl<K, V> Default for ServiceEntries<K, V> {
     fn default() -> Self {
         Self { claims: BTreeMap::new(), keys: BTreeMap::new(), previous: BTreeMap::new() }
     }
 }
 
-impl<K: Clone + Ord, V: Clone + PartialEq> Claims<K, V> {
+impl<K: Clone + Ord, V: Clone + PartialEq> ServiceEntries<K, V> {
     /// Replaces a Service's entries, whose keys must be distinct.
     pub(super) fn set(&mut self, service: &ServiceName, entries: impl IntoIterator<Item = (K, V)>) {
         for key in self.keys.remove(service).unwrap_or_default() {

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 
-use super::claims::{Changes, Claims};
+use super::claims::{Changes, ServiceEntries};
 use super::routing::Frontend;
-use super::{Options, Routing, nftables, route};
+use super::{Options, Routing, build_routing, nftables};
 use crate::Mode;
-use crate::catalog::{Catalog, Group, ServiceName};
+use crate::catalog::{Catalog, ServiceName, ServiceObjects};
 use crate::conntrack::UdpServices;
-use crate::health_check::{self, Check, Checks};
+use crate::health_check::{self, HealthCheck, HealthChecks};
 use crate::ruleset::Ruleset;
 use crate::view::{NodeView, ServicePort, service_ports};
 
@@ -25,13 +25,13 @@ pub(crate) struct Plan {
     ports: BTreeMap<ServiceName, Vec<ServicePort>>,
     port_count: usize,
     /// The Service to which each frontend is routed; empty in iptables mode.
-    frontends: Claims<Frontend, ServiceName>,
+    frontends: ServiceEntries<Frontend, ServiceName>,
     /// The nftables table; empty in iptables mode.
-    chains: Claims<String, Vec<String>>,
-    dynamic_sets: Claims<String, String>,
-    elements: Claims<Element, String>,
-    udp: Claims<Address, BTreeSet<Address>>,
-    checks: Claims<SocketAddr, Check>,
+    chains: ServiceEntries<String, Vec<String>>,
+    dynamic_sets: ServiceEntries<String, String>,
+    elements: ServiceEntries<Element, String>,
+    udp: ServiceEntries<Address, BTreeSet<Address>>,
+    checks: ServiceEntries<SocketAddr, HealthCheck>,
 }
 
 impl Plan {
@@ -45,7 +45,7 @@ impl Plan {
         options: &Options,
     ) -> bool {
         let replan_all = replan_all || self.node.as_ref() != Some(&node);
-        let mut groups = catalog.take(replan_all);
+        let mut groups = catalog.take_changed(replan_all);
         if replan_all {
             for name in self.ports.keys() {
                 groups.entry(name.clone()).or_default();
@@ -70,11 +70,18 @@ impl Plan {
         replan_all || !groups.is_empty()
     }
 
-    fn update_service(&mut self, name: &ServiceName, group: &Group, node: &NodeView, mode: Mode, options: &Options) {
+    fn update_service(
+        &mut self,
+        name: &ServiceName,
+        group: &ServiceObjects,
+        node: &NodeView,
+        mode: Mode,
+        options: &Options,
+    ) {
         let services = group.service.as_slice();
         let ports = service_ports(services, &group.slices, node);
         if mode == Mode::Nftables {
-            let frontends = route(&ports, node, options).dispatch.into_keys();
+            let frontends = build_routing(&ports, node, options).dispatch.into_keys();
             self.frontends.set(name, frontends.map(|frontend| (frontend, name.clone())));
         }
         let udp = UdpServices::new(&ports, node).addresses.into_iter();
@@ -100,7 +107,7 @@ impl Plan {
 
     /// The routing of all Services.
     pub(crate) fn routing(&self, options: &Options) -> Routing {
-        route(self.ports.values().flatten(), &self.node.clone().unwrap_or_default(), options)
+        build_routing(self.ports.values().flatten(), &self.node.clone().unwrap_or_default(), options)
     }
 
     /// The whole nftables table.
@@ -129,12 +136,12 @@ impl Plan {
         UdpServices { addresses: self.udp.to_map() }
     }
 
-    pub(crate) fn health_checks(&self) -> Checks {
+    pub(crate) fn health_checks(&self) -> HealthChecks {
         self.checks.to_map()
     }
 
     /// The health checks that have changed since the last call.
-    pub(crate) fn take_check_changes(&mut self) -> Changes<SocketAddr, Check> {
+    pub(crate) fn take_health_check_changes(&mut self) -> Changes<SocketAddr, HealthCheck> {
         self.checks.take_changes()
     }
 }
@@ -146,7 +153,7 @@ fn ruleset(
 ) -> Ruleset {
     let mut ruleset = Ruleset { chains, dynamic_sets, ..Ruleset::default() };
     for ((set_name, key), value) in elements {
-        ruleset.map(set_name, key, value);
+        ruleset.add_map_element(set_name, key, value);
     }
     ruleset
 }

@@ -26,17 +26,17 @@ pub(crate) struct Table {
 pub(crate) type Tables = [(&'static str, Table); 2];
 
 /// `nat` comes first: a service port that gains an endpoint is then translated before its reject rule is removed.
-pub(crate) fn empty() -> Tables {
+pub(crate) fn empty_tables() -> Tables {
     [("nat", Table::default()), ("filter", Table::default())]
 }
 
 /// The prefix of the chain names of the proxy with these options.
-pub(crate) fn prefix(options: &Options) -> String {
+pub(crate) fn chain_prefix(options: &Options) -> String {
     format!("TRI-{}-", hex::encode_upper(&Sha256::digest(options.table.as_bytes())[..3]))
 }
 
 pub(crate) fn render(routing: &Routing, options: &Options) -> Tables {
-    let renderer = Renderer { routing, options, prefix: prefix(options) };
+    let renderer = Renderer { routing, options, prefix: chain_prefix(options) };
     [("nat", renderer.nat()), ("filter", renderer.filter())]
 }
 

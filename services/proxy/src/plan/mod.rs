@@ -17,7 +17,7 @@ mod tests;
 pub(crate) use incremental::Plan;
 pub use nftables::base;
 pub use options::{NodePorts, Options};
-use planner::route;
+use planner::build_routing;
 use routing::Routing;
 
 use crate::ruleset::Ruleset;

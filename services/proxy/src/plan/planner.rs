@@ -8,7 +8,7 @@ use crate::usable_endpoints::UsableEndpoints;
 use crate::view::{NodeView, ServicePort};
 
 /// The routing of these service ports on this node.
-pub(crate) fn route<'a>(
+pub(crate) fn build_routing<'a>(
     ports: impl IntoIterator<Item = &'a ServicePort>,
     node: &NodeView,
     options: &Options,

@@ -11,7 +11,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use trireme_client::Change;
 
-use super::{NodePorts, Options, Plan, iptables, plan, route};
+use super::{NodePorts, Options, Plan, build_routing, iptables, plan};
 use crate::catalog::Catalog;
 use crate::conntrack::UdpServices;
 use crate::ruleset::{Ruleset, update};
@@ -143,9 +143,13 @@ fn the_incremental_plan_equals_the_full_plan() {
             assert_eq!(update("t", &before, &after), update("t", &previous, &rules), "{context}");
             assert_eq!((&incremental.ruleset(), incremental.port_count()), (&rules, ports.len()), "{context}");
             let chains = |routing| iptables::render(&routing, &options);
-            assert_eq!(chains(incremental.routing(&options)), chains(route(&ports, &node, &options)), "{context}");
+            assert_eq!(
+                chains(incremental.routing(&options)),
+                chains(build_routing(&ports, &node, &options)),
+                "{context}"
+            );
 
-            incremental.take_check_changes().apply(&mut checks);
+            incremental.take_health_check_changes().apply(&mut checks);
             assert_eq!(checks, health_check::plan(&services, &ports, &node, &options.node_ports), "{context}");
 
             let previous = std::mem::replace(&mut udp, UdpServices::new(&ports, &node).addresses);

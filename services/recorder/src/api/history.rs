@@ -15,7 +15,7 @@ use super::Api;
 use super::request::HistoryQuery;
 use crate::db::{self, ChangeRow, EventTarget, Key, Table};
 use crate::diff;
-use crate::follower::CatchUp;
+use crate::follower::SyncUntil;
 use crate::model::{Action, Change, Event, History};
 
 /// How long a query waits for the latest writes to be recorded, before it responds without them.
@@ -24,7 +24,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 impl Api {
     pub(super) async fn history(&self, caller: &Caller, query: &HistoryQuery) -> Result<History, Status> {
         self.authorize_object(caller, query).await?;
-        let catch_up = tokio::time::timeout(CATCH_UP_TIMEOUT, self.follower.send(CatchUp(Instant::now())));
+        let catch_up = tokio::time::timeout(CATCH_UP_TIMEOUT, self.follower.send(SyncUntil(Instant::now())));
         let mut history = History::default();
         if catch_up.instrument(span("catch up").start()).await != Ok(Ok(true)) {
             history.recorded_until = Some(db::timestamp(self.db.cursor().await?.position.time_micros));

@@ -107,7 +107,7 @@ impl Api {
     }
 
     async fn metrics(&self, request: &Request<'_>) -> Result<Response, Status> {
-        let peer = self.client_ca.as_ref().and_then(|ca| ca.verify_client(request.chain).ok());
+        let peer = self.client_ca.as_ref().and_then(|ca| ca.verify_client(request.peer_certificates).ok());
         let peer = peer.ok_or_else(|| Status::unauthorized("Unauthorized"))?;
         let groups = peer.organizations.into_iter().chain(["system:authenticated".to_owned()]).collect();
         let caller = Caller { name: peer.common_name, groups, ..Caller::default() };

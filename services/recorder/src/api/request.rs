@@ -8,7 +8,7 @@ use http::request::Parts;
 use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
-use trireme_aggregation::{Path, method_not_allowed, parameter};
+use trireme_aggregation::{Path, method_not_allowed, query_param};
 use trireme_machinery::status::Status;
 
 use super::API_GROUP;
@@ -100,7 +100,7 @@ fn limit(request: &Parts, max: usize) -> Result<usize, Status> {
 }
 
 fn parse_param<T: FromStr<Err: Display>>(request: &Parts, name: &str) -> Result<Option<T>, Status> {
-    let Some(text) = parameter(request, name).filter(|text| !text.is_empty()) else { return Ok(None) };
+    let Some(text) = query_param(request, name).filter(|text| !text.is_empty()) else { return Ok(None) };
     text.parse().map(Some).map_err(|error| Status::bad_request(format!("invalid {name} {text:?}: {error}")))
 }
 

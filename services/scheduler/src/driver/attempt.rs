@@ -46,7 +46,7 @@ impl Scheduler {
                 }
                 let _entered = span.entered();
                 self.report_failure(&pod, report::Reason::Unschedulable, message, victims);
-                self.queue.failed(queued, unschedulable.plugins, Instant::now());
+                self.queue.add_unschedulable(queued, unschedulable.plugins, Instant::now());
             }
         }
     }
@@ -77,7 +77,7 @@ impl Scheduler {
                 trireme_telemetry::span("filter").attribute("nodes", snapshot.nodes().len() as i64).start();
             let filtered = filter_span.in_scope(|| {
                 let state = CycleState::new(profile, input)?;
-                state.filter_reusing(results, start).map(|feasible| (state, feasible.nodes))
+                state.filter_with_cache(results, start).map(|feasible| (state, feasible.nodes))
             });
             let (state, feasible) = filtered.map_err(|mut unschedulable| {
                 let victims = preempt(profile, input, informers, &mut unschedulable);
@@ -86,7 +86,7 @@ impl Scheduler {
             drop(filter_span);
             let _score = trireme_telemetry::span("score").attribute("nodes", feasible.len() as i64).start();
             let node = nominated_node(input, &feasible).unwrap_or_else(|| {
-                let totals = algorithm::totals_reusing(results, profile, input, &feasible);
+                let totals = algorithm::total_scores_with_cache(results, profile, input, &feasible);
                 feasible[algorithm::select_best(&totals, tie_breaker.as_mut())]
             });
             Ok((node.name().to_owned(), state.reservations(node)))

@@ -158,7 +158,7 @@ impl Scheduler {
         if pod_deleted || bound_meanwhile {
             return self.queue.done(pod.uid());
         }
-        let Some(pod) = self.queue.errored(queued, Instant::now()) else { return };
+        let Some(pod) = self.queue.requeue_after_error(queued, Instant::now()) else { return };
         self.update_nomination(&pod);
         tracing::warn!(pod = %pod.key(), "failed to bind: {reason}");
         span.in_scope(|| self.report_failure(&pod, report::Reason::SchedulerError, reason, None));

@@ -50,7 +50,7 @@ impl Informers {
     }
 
     /// Waits until all informers have reached the server's current revision, which includes the lease just acquired.
-    pub(super) async fn refresh(&self) {
+    pub(super) async fn sync_to_latest(&self) {
         tokio::join!(
             self.pods.refresh(),
             self.nodes.refresh(),
@@ -60,7 +60,7 @@ impl Informers {
             self.replica_sets.refresh(),
             self.stateful_sets.refresh(),
             self.budgets.refresh(),
-            self.storage.refresh(),
+            self.storage.sync_to_latest(),
         );
     }
 }
@@ -102,8 +102,9 @@ impl Scheduler {
     pub(super) fn on_storage_event(&mut self, event: &StorageEvent, triggers: &Triggers) {
         self.cache.storage_mut().apply(event);
         let profile = &self.profile;
-        self.queue
-            .requeue_on_event(triggers, Instant::now(), |plugins, pod| profile.storage_helps(plugins, pod, event));
+        self.queue.requeue_on_event(triggers, Instant::now(), |plugins, pod| {
+            profile.storage_queueing_hint(plugins, pod, event)
+        });
         self.check_permits();
     }
 
@@ -164,14 +165,14 @@ impl Scheduler {
         }
         // Its binding is in flight or not yet observed. If it fails, this version is requeued.
         if self.cache.is_assumed(&uid) {
-            self.queue.changed_in_flight(&pod);
+            self.queue.update_in_flight(&pod);
             return;
         }
         self.update_nomination(&pod);
         let profile = &self.profile;
         self.queue.set(pod, triggers, Instant::now(), |plugins, old, new| {
             let event = ClusterEvent::PodItself { old: old.clone(), new: new.clone() };
-            profile.helps(plugins, new, &event)
+            profile.queueing_hint(plugins, new, &event)
         });
     }
 
@@ -185,6 +186,7 @@ impl Scheduler {
 
     pub(super) fn requeue_on(&mut self, event: &ClusterEvent, triggers: &Triggers) {
         let profile = &self.profile;
-        self.queue.requeue_on_event(triggers, Instant::now(), |plugins, pod| profile.helps(plugins, pod, event));
+        self.queue
+            .requeue_on_event(triggers, Instant::now(), |plugins, pod| profile.queueing_hint(plugins, pod, event));
     }
 }

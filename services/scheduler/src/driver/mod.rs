@@ -205,7 +205,7 @@ impl Scheduler {
             let (informers, results_tx) = (self.informers.clone(), self.results_tx.clone());
             self.spawn("informer-sync", async move {
                 prior_writes.await;
-                informers.refresh().await;
+                informers.sync_to_latest().await;
                 let _ = results_tx.send(TaskResult::Synced(epoch)).await;
             });
         }

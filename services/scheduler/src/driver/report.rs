@@ -67,7 +67,7 @@ impl Scheduler {
                     let note = format!("Preempted by pod {} on node {}", pod.uid(), victim.node_name());
                     let reason_and_action = ("Preempted", "Preempting");
                     let preemptor = Some(reference(pod.pod.as_ref()));
-                    recorder.event(&victim.stub(), preemptor, EventType::Normal, reason_and_action, note);
+                    recorder.event(&victim.metadata_only(), preemptor, EventType::Normal, reason_and_action, note);
                 }
                 warn_on_error(&victim, "failed to delete preemption victim", deleted.map(|_| ()));
             }

@@ -33,7 +33,7 @@ impl StorageInformers {
         }
     }
 
-    pub(super) async fn refresh(&self) {
+    pub(super) async fn sync_to_latest(&self) {
         tokio::join!(
             self.claims.refresh(),
             self.volumes.refresh(),

@@ -168,8 +168,8 @@ fn outcome(
     results: &mut NodeResults,
 ) -> Result<Vec<(String, i64)>, String> {
     let state = CycleState::new(profile, input).unwrap();
-    let feasible = state.filter_reusing(results, &mut 0).map_err(|diagnosis| diagnosis.to_string())?.nodes;
-    let totals = algorithm::totals_reusing(results, profile, input, &feasible);
+    let feasible = state.filter_with_cache(results, &mut 0).map_err(|diagnosis| diagnosis.to_string())?.nodes;
+    let totals = algorithm::total_scores_with_cache(results, profile, input, &feasible);
     Ok(feasible.iter().map(|node| node.name().to_owned()).zip(totals).collect())
 }
 
@@ -189,7 +189,7 @@ fn feasible_nodes_and_scores_equal_those_from_scratch() {
 }
 
 #[test]
-fn discounting_victims_equals_removing_them() {
+fn excluding_victims_equals_removing_them() {
     let (profile, reference) = (Profile::default(), from_scratch::profile());
     let mut helped = 0;
     after_each_change(|sim, context| {
@@ -201,9 +201,9 @@ fn discounting_victims_equals_removing_them() {
                 victims.iter().for_each(|victim| drop(reduced.remove_pod(victim.uid())));
                 let snapshot = &rebuilt.snapshot.with_node(reduced.clone());
                 let expected = CycleState::new(&reference, SchedulingInput { snapshot, ..rebuilt }).unwrap();
-                let found = state.check_without(&reduced, &victims);
-                assert_eq!(found, expected.check_without(&reduced, &[]), "{context}, node {}", node.name());
-                helped += usize::from(found.is_ok() && state.check_without(node, &[]).is_err());
+                let found = state.check_after_eviction(&reduced, &victims);
+                assert_eq!(found, expected.check_after_eviction(&reduced, &[]), "{context}, node {}", node.name());
+                helped += usize::from(found.is_ok() && state.check_after_eviction(node, &[]).is_err());
             }
         });
     });

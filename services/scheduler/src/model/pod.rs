@@ -111,7 +111,7 @@ impl PodInfo {
     }
 
     /// A Pod with only the metadata that an Event refers to.
-    pub(crate) fn stub(&self) -> Pod {
+    pub(crate) fn metadata_only(&self) -> Pod {
         let metadata = ObjectMeta {
             namespace: Some(self.namespace().to_owned()),
             name: Some(self.name().to_owned()),

@@ -40,7 +40,7 @@ impl std::fmt::Debug for Profile {
 impl Profile {
     /// The queueing hint: whether the event may make a Pod that these plugins rejected schedulable. If no plugin
     /// rejected it, the cluster had no nodes.
-    pub fn helps(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &ClusterEvent) -> bool {
+    pub fn queueing_hint(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &ClusterEvent) -> bool {
         if plugins.is_empty() {
             return event.is_new_node();
         }
@@ -48,7 +48,7 @@ impl Profile {
     }
 
     /// Like [`Self::helps`], for a change of a storage object.
-    pub fn storage_helps(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &StorageEvent) -> bool {
+    pub fn storage_queueing_hint(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &StorageEvent) -> bool {
         self.filters.iter().any(|filter| plugins.contains(filter.name()) && filter.storage_helps(pod, event))
     }
 }
@@ -81,6 +81,16 @@ impl Default for Profile {
                 (1, Box::new(image_locality::ImageLocality)),
             ],
         }
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Profile {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `queueing_hint`")]
+    pub fn helps(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &ClusterEvent) -> bool {
+        self.queueing_hint(plugins, pod, event)
     }
 }
 

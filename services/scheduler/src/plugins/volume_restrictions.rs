@@ -28,7 +28,7 @@ impl Filter for VolumeRestrictions {
             let Some(claim) = input.snapshot.storage().claims.get(&pod_claim.key) else {
                 return Prepared::Refuse(pod_claim.not_found_message());
             };
-            let users = if is_exclusive(claim) { input.snapshot.claim_users(&pod_claim.key) } else { 0 };
+            let users = if is_exclusive(claim) { input.snapshot.claim_user_count(&pod_claim.key) } else { 0 };
             if users > 0 {
                 claims.push((&pod_claim.key, users));
             }
@@ -59,7 +59,7 @@ impl Check for ClaimsInUse<'_> {
         ))
     }
 
-    fn check_without(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
+    fn check_after_eviction(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
         let evicted_users = |claim: &ObjectKey| evicted.iter().filter(|pod| pod.uses_claim(claim)).count();
         if self.claims.iter().all(|(claim, users)| evicted_users(claim) == *users) { Ok(()) } else { self.check(node) }
     }

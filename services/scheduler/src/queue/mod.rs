@@ -136,7 +136,7 @@ impl Queue {
         should_requeue: impl FnOnce(&BTreeSet<&'static str>, &Arc<PodInfo>, &Arc<PodInfo>) -> bool,
     ) {
         let uid = pod.uid().to_owned();
-        if self.changed_in_flight(&pod) {
+        if self.update_in_flight(&pod) {
             return;
         }
         let Some(mut entry) = self.take(&uid) else {
@@ -166,7 +166,7 @@ impl Queue {
     }
 
     /// Records a new version of a popped Pod, to be used if it is requeued. Returns false if the Pod is not in flight.
-    pub fn changed_in_flight(&mut self, pod: &Arc<PodInfo>) -> bool {
+    pub fn update_in_flight(&mut self, pod: &Arc<PodInfo>) -> bool {
         let Some(state) = self.in_flight.get_mut(pod.uid()) else { return false };
         *state = InFlight::Changed(pod.clone());
         true
@@ -180,7 +180,8 @@ impl Queue {
         }
     }
 
-    /// Takes the next Pod. The caller must follow up with [`Queue::failed`], [`Queue::errored`] or [`Queue::done`].
+    /// Takes the next Pod. The caller must follow up with [`Queue::add_unschedulable`], [`Queue::errored`] or
+    /// [`Queue::done`].
     pub fn pop(&mut self, now: Instant) -> Option<QueuedPod> {
         self.flush_due(now);
         let uid = self.active.values().next().or_else(|| self.backoff.values().next())?.clone();
@@ -192,7 +193,7 @@ impl Queue {
     }
 
     /// Parks an unschedulable Pod until the queueing hint of one of the plugins that rejected it matches an event.
-    pub fn failed(&mut self, queued: QueuedPod, plugins: BTreeSet<&'static str>, now: Instant) {
+    pub fn add_unschedulable(&mut self, queued: QueuedPod, plugins: BTreeSet<&'static str>, now: Instant) {
         let Some(mut queued) = self.finish_attempt(queued) else { return };
         queued.failures += 1;
         queued.plugins = plugins;
@@ -205,7 +206,7 @@ impl Queue {
     }
 
     /// Requeues a Pod with backoff after an error. Returns its latest version, or `None` if it was removed.
-    pub fn errored(&mut self, queued: QueuedPod, now: Instant) -> Option<Arc<PodInfo>> {
+    pub fn requeue_after_error(&mut self, queued: QueuedPod, now: Instant) -> Option<Arc<PodInfo>> {
         let mut queued = self.finish_attempt(queued)?;
         queued.failures += 1;
         queued.plugins.clear();
@@ -393,5 +394,25 @@ impl Queue {
     #[deprecated(note = "renamed to `retry_after_backoff`")]
     pub fn look_again(&mut self, now: Instant, predicate: impl Fn(&PodInfo) -> bool) {
         self.retry_after_backoff(now, predicate)
+    }
+}
+
+impl Queue {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `update_in_flight`")]
+    pub fn changed_in_flight(&mut self, pod: &Arc<PodInfo>) -> bool {
+        self.update_in_flight(pod)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `add_unschedulable`")]
+    pub fn failed(&mut self, queued: QueuedPod, plugins: BTreeSet<&'static str>, now: Instant) {
+        self.add_unschedulable(queued, plugins, now)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `requeue_after_error`")]
+    pub fn errored(&mut self, queued: QueuedPod, now: Instant) -> Option<Arc<PodInfo>> {
+        self.requeue_after_error(queued, now)
     }
 }

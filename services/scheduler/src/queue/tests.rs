@@ -32,7 +32,7 @@ fn only_a_matching_event_requeues_a_parked_pod() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
     let queued = queue.pop(now).unwrap();
-    queue.failed(queued, rejected_by("Fit"), now);
+    queue.add_unschedulable(queued, rejected_by("Fit"), now);
     assert!(!queue.has_next(now));
     queue.requeue_on_event(&Triggers::default(), now, |plugins, _| plugins.contains("Taint"));
     assert!(!queue.has_next(now));
@@ -48,7 +48,7 @@ fn error_backoff_is_exponential() {
     add(&mut queue, pod("p").info(), now);
     for seconds in [1, 2, 4, 8, 10, 10] {
         let queued = queue.pop(now).unwrap();
-        queue.errored(queued, now);
+        queue.requeue_after_error(queued, now);
         assert!(!queue.has_next(now));
         assert_eq!(queue.next_due(), Some(now + SECOND * seconds));
         now += SECOND * seconds;
@@ -61,7 +61,7 @@ fn parked_pods_are_retried_after_a_timeout() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
     let queued = queue.pop(now).unwrap();
-    queue.failed(queued, rejected_by("Fit"), now);
+    queue.add_unschedulable(queued, rejected_by("Fit"), now);
     let due = queue.next_due().unwrap();
     assert_eq!(due, now + MAX_PARKED_TIME);
     assert_eq!(pop(&mut queue, due).as_deref(), Some("p"));
@@ -85,7 +85,7 @@ fn a_change_during_the_attempt_is_not_lost() {
     let queued = queue.pop(now).unwrap();
     add(&mut queue, pod("p").label("new", "yes").info(), now);
     assert_eq!(pop(&mut queue, now), None, "the Pod is in flight");
-    queue.errored(queued, now);
+    queue.requeue_after_error(queued, now);
     let queued = queue.pop(now + SECOND).unwrap();
     assert_eq!(queued.pod.labels().get("new").map(String::as_str), Some("yes"));
     queue.done("p");
@@ -99,7 +99,7 @@ fn a_pod_removed_in_flight_is_not_requeued() {
     add(&mut queue, pod("p").info(), now);
     let queued = queue.pop(now).unwrap();
     queue.remove(queued.pod.uid());
-    assert!(queue.errored(queued, now).is_none());
+    assert!(queue.requeue_after_error(queued, now).is_none());
     assert_eq!(queue.counts(), [0; 4]);
     // The removal does not affect a later Pod with the same UID.
     add(&mut queue, pod("p").info(), now);
@@ -111,7 +111,7 @@ fn a_pod_update_can_requeue_it() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
     let queued = queue.pop(now).unwrap();
-    queue.failed(queued, rejected_by("Taint"), now);
+    queue.add_unschedulable(queued, rejected_by("Taint"), now);
     queue.set(pod("p").info(), Triggers::default(), now, |_, _, _| false);
     assert!(!queue.has_next(now));
     queue.set(pod("p").info(), Triggers::default(), now, |plugins, _, _| plugins.contains("Taint"));
@@ -123,7 +123,7 @@ fn a_retry_waits_for_backoff_but_an_event_does_not() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
     let queued = queue.pop(now).unwrap();
-    queue.failed(queued, rejected_by("Fit"), now);
+    queue.add_unschedulable(queued, rejected_by("Fit"), now);
     queue.retry_after_backoff(now, |_| true);
     assert!(!queue.has_next(now));
     assert_eq!(queue.next_due(), Some(now + SECOND));

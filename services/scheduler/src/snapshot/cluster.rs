@@ -51,7 +51,7 @@ impl Cluster {
             PodQuery::Selected(terms) => {
                 terms.iter().find_map(|term| self.pods.candidates(term.only_namespace(), term.selector()))
             }
-            PodQuery::Declaring(declared) => Some(self.terms.pods_declaring(declared)),
+            PodQuery::WithTerm(declared) => Some(self.terms.pods_with_term(declared)),
         };
         let all_pods = || self.nodes.iter().flat_map(|node| node.pods().iter().map(|pod| (node.slot, pod))).collect();
         indexed.unwrap_or_else(all_pods)

@@ -28,7 +28,7 @@ pub(crate) enum PodQuery {
     /// The Pods that all of these terms select.
     Selected(Vec<PodTerm>),
     /// The Pods that declare this term, once per declaration.
-    Declaring(ExistingPodTerm),
+    WithTerm(ExistingPodTerm),
 }
 
 /// The number of Pods that match a query in each domain, on eligible nodes.
@@ -61,7 +61,7 @@ impl PodQuery {
                 i32::from(pod.namespace() == namespace && !pod.is_terminating() && selector.matches(pod.labels()))
             }
             Self::Selected(terms) => i32::from(terms.iter().all(|term| term.selects(pod, namespaces))),
-            Self::Declaring(declared) => {
+            Self::WithTerm(declared) => {
                 pod.pod_affinity.terms().map(|(effect, term)| i32::from(declared.equals(effect, term))).sum()
             }
         }
@@ -78,7 +78,7 @@ impl DomainCounts {
     /// The count of the node's domain; `None` if the node lacks the topology key.
     pub(crate) fn count_for(&self, node: &NodeInfo) -> Option<i64> {
         let member = self.topology.member(node.slot);
-        member.labelled.then(|| i64::from(self.pods[member.domain as usize]))
+        member.has_topology_key.then(|| i64::from(self.pods[member.domain as usize]))
     }
 
     /// The sum over all domains.
@@ -97,7 +97,7 @@ impl DomainCounts {
     }
 
     /// The number of distinct domains of these nodes.
-    pub(crate) fn domains_of<'a>(&self, nodes: impl Iterator<Item = &'a NodeInfo>) -> usize {
+    pub(crate) fn count_domains<'a>(&self, nodes: impl Iterator<Item = &'a NodeInfo>) -> usize {
         let mut seen = vec![false; self.topology.domains];
         nodes
             .filter(|node| !std::mem::replace(&mut seen[self.topology.member(node.slot).domain as usize], true))

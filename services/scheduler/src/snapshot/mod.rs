@@ -92,7 +92,7 @@ impl Snapshot {
     }
 
     /// The number of scheduled Pods that use the claim.
-    pub(crate) fn claim_users(&self, claim: &ObjectKey) -> usize {
+    pub(crate) fn claim_user_count(&self, claim: &ObjectKey) -> usize {
         self.cluster.pods.using_claim(claim).count()
     }
 

@@ -55,7 +55,7 @@ impl TermIndex {
         anchors.filter_map(|anchor| self.0.get(&digest(anchor))).flatten().map(|(declared, _)| declared)
     }
 
-    pub(super) fn pods_declaring(&self, declared: &ExistingPodTerm) -> Vec<PlacedPod<'_>> {
+    pub(super) fn pods_with_term(&self, declared: &ExistingPodTerm) -> Vec<PlacedPod<'_>> {
         let terms = self.0.get(&anchor(&declared.term)).into_iter().flatten();
         terms.filter(|(existing, _)| existing == declared).flat_map(|(_, pods)| pods.iter()).collect()
     }

@@ -39,7 +39,7 @@ pub(super) struct Topology {
 pub(super) struct Member {
     pub(super) domain: u32,
     /// Whether it has the topology key.
-    pub(super) labelled: bool,
+    pub(super) has_topology_key: bool,
     pub(super) eligible: bool,
 }
 
@@ -72,7 +72,7 @@ impl Topology {
             let name = if grouping.per_node { node.name() } else { value.unwrap_or_default() };
             let next = domain_ids.len() as u32;
             let domain = *domain_ids.entry(name).or_insert(next);
-            members.push(Member { domain, labelled: value.is_some(), eligible: grouping.is_eligible(node) });
+            members.push(Member { domain, has_topology_key: value.is_some(), eligible: grouping.is_eligible(node) });
         }
         let mut eligible_domains: Vec<u32> =
             members.iter().filter(|member| member.eligible).map(|member| member.domain).collect();

@@ -206,7 +206,7 @@ impl Simulation {
             }
             let profile = &self.profile;
             self.queue.set(pod, Triggers::default(), self.now, |plugins, old, new| {
-                profile.helps(plugins, new, &ClusterEvent::PodItself { old: old.clone(), new: new.clone() })
+                profile.queueing_hint(plugins, new, &ClusterEvent::PodItself { old: old.clone(), new: new.clone() })
             });
             return;
         }
@@ -236,7 +236,9 @@ impl Simulation {
 
     fn requeue_on(&mut self, event: &ClusterEvent) {
         let profile = &self.profile;
-        self.queue.requeue_on_event(&Triggers::default(), self.now, |plugins, pod| profile.helps(plugins, pod, event));
+        self.queue.requeue_on_event(&Triggers::default(), self.now, |plugins, pod| {
+            profile.queueing_hint(plugins, pod, event)
+        });
     }
 
     /// Schedules until nothing becomes due within five simulated seconds.
@@ -261,7 +263,7 @@ impl Simulation {
                         self.set_pod(pod.name().to_owned(), object);
                     }
                     Err((message, plugins, victims)) => {
-                        self.queue.failed(queued, plugins, self.now);
+                        self.queue.add_unschedulable(queued, plugins, self.now);
                         self.events.insert(format!(
                             "Warning FailedScheduling, Pod/{}, default-scheduler: {message}",
                             pod.name()

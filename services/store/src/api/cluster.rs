@@ -19,7 +19,7 @@ impl Api {
 
     async fn describe_member(&self, id: u64, recorded: &Member, is_learner: bool) -> pb::Member {
         // A member's client URLs may have changed since they were recorded.
-        let member = self.node.describe(id, recorded).await.unwrap_or_else(|_| recorded.clone());
+        let member = self.node.fetch_member_info(id, recorded).await.unwrap_or_else(|_| recorded.clone());
         pb::Member { id, name: member.name, peer_ur_ls: member.peer_urls, client_ur_ls: member.client_urls, is_learner }
     }
 

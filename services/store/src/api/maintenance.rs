@@ -59,7 +59,7 @@ impl Maintenance for Api {
             leader: cluster_status.leader.unwrap_or_default(),
             raft_index: cluster_status.last_index,
             raft_term: cluster_status.term,
-            raft_applied_index: view.applied,
+            raft_applied_index: view.applied_index,
             errors,
             db_size_in_use: (view.state.size() as i64).max(1),
             is_learner: cluster_status.is_learner,
@@ -86,7 +86,7 @@ impl Maintenance for Api {
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
         let view = self.node.view();
-        let (header, compact_revision) = (self.header(view.state.revision), view.state.compacted);
+        let (header, compact_revision) = (self.header(view.state.revision), view.state.compact_revision);
         let (hash, hash_revision) = hash_state(view, request.into_inner().revision).await?;
         Ok(Response::new(pb::HashKvResponse { header, hash, compact_revision, hash_revision }))
     }

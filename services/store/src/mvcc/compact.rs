@@ -8,19 +8,19 @@ use crate::error::{Error, Result};
 impl State {
     /// Makes `revision` the oldest readable revision. [`State::trim`] later drops the obsolete versions.
     pub(crate) fn compact(&mut self, revision: i64) -> Result<()> {
-        if revision <= self.compacted {
+        if revision <= self.compact_revision {
             return Err(Error::Compacted);
         }
         if revision > self.revision {
             return Err(Error::FutureRevision);
         }
-        self.compacted = revision;
+        self.compact_revision = revision;
         Ok(())
     }
 
     /// Whether [`State::trim`] has compacted versions left to drop.
     pub(crate) fn needs_trim(&self) -> bool {
-        self.trimmed < self.compacted
+        self.trimmed_revision < self.compact_revision
     }
 
     /// Drops versions that the last compaction made obsolete, at most `max_revisions` per call, so that a large
@@ -30,8 +30,9 @@ impl State {
             return;
         }
         let mut keys: BTreeSet<Key> = BTreeSet::new();
-        let mut upto = self.compacted;
-        let compacted = self.changes_from(self.trimmed).take_while(|(revision, _)| *revision <= self.compacted);
+        let mut upto = self.compact_revision;
+        let compacted =
+            self.changes_from(self.trimmed_revision).take_while(|(revision, _)| *revision <= self.compact_revision);
         for (count, (revision, changes)) in compacted.enumerate() {
             if count == max_revisions {
                 upto = revision;
@@ -46,15 +47,15 @@ impl State {
         while self.log.front().is_some_and(|changes| revision_of(changes) < upto) {
             self.log.pop_front();
         }
-        self.trimmed = upto;
+        self.trimmed_revision = upto;
     }
 
     /// Drops the versions of a key that are not visible at `upto` or later.
     fn trim_key(&mut self, key: &Key, upto: i64) {
         let Some(last) = self.version_at(key, upto).cloned() else { return };
-        let keep_last = !last.is_deletion() || last.main >= self.compacted;
+        let keep_last = !last.is_deletion() || last.main >= self.compact_revision;
         let from = (key.clone(), i64::MIN, i64::MIN);
-        let last_key = (key.clone(), last.main, last.sub);
+        let last_key = (key.clone(), last.main, last.sub_revision);
         let end = if keep_last { Bound::Excluded(&last_key) } else { Bound::Included(&last_key) };
         let obsolete = self.history.range::<_, VersionKey>((Bound::Included(&from), end)).map(|(key, _)| key.clone());
         let obsolete: Vec<_> = obsolete.collect();

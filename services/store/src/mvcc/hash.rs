@@ -12,14 +12,15 @@ impl State {
         if revision > self.revision {
             return Err(Error::FutureRevision);
         }
-        if revision > 0 && revision < self.compacted {
+        if revision > 0 && revision < self.compact_revision {
             return Err(Error::Compacted);
         }
         let mut hasher = crc32fast::Hasher::new();
-        hasher.update(&self.compacted.to_be_bytes());
+        hasher.update(&self.compact_revision.to_be_bytes());
         for version in self.retained_versions().filter(|v| v.main <= at) {
             hasher.update(&version.key);
-            for number in [version.main, version.sub, version.create_revision, version.version, version.lease] {
+            for number in [version.main, version.sub_revision, version.create_revision, version.version, version.lease]
+            {
                 hasher.update(&number.to_be_bytes());
             }
             hasher.update(&version.value.to_bytes());
@@ -33,9 +34,11 @@ impl State {
         std::iter::from_fn(move || {
             loop {
                 let version = versions.next()?;
-                let superseded = version.main <= self.compacted
-                    && versions.peek().is_some_and(|next| next.key == version.key && next.main <= self.compacted);
-                let is_old_tombstone = version.is_deletion() && version.main < self.compacted;
+                let superseded = version.main <= self.compact_revision
+                    && versions
+                        .peek()
+                        .is_some_and(|next| next.key == version.key && next.main <= self.compact_revision);
+                let is_old_tombstone = version.is_deletion() && version.main < self.compact_revision;
                 if !superseded && !is_old_tombstone {
                     return Some(version);
                 }

@@ -6,7 +6,7 @@ use super::{Bounds, Key, State, Version, VersionKey};
 impl Version {
     /// Its key in the history.
     pub(super) fn history_key(&self) -> VersionKey {
-        (self.key.clone(), self.main, self.sub)
+        (self.key.clone(), self.main, self.sub_revision)
     }
 }
 

@@ -4,8 +4,8 @@
 //! publishes clones for readers and snapshots. Applying is deterministic.
 //!
 //! Invariants: `live` holds exactly the latest versions that are not deletions; `history` holds every other one that is
-//! visible at or after `compacted`, and those that [`State::trim`] has not reached; `log` has an entry for every
-//! revision after `trimmed`.
+//! visible at or after `compact_revision`, and those that [`State::trim`] has not reached; `log` has an entry for every
+//! revision after `trimmed_revision`.
 mod cause;
 mod compact;
 mod hash;
@@ -45,7 +45,7 @@ pub(crate) struct Version {
     /// The revision of its transaction.
     pub main: i64,
     /// Its index within the transaction.
-    pub sub: i64,
+    pub sub_revision: i64,
     /// The revision that created the key.
     pub create_revision: i64,
     /// The number of writes since the key was created; 0 marks a deletion.
@@ -123,7 +123,7 @@ pub(crate) struct State {
     /// The latest revision.
     pub revision: i64,
     /// The oldest readable revision; -1 before the first compaction.
-    pub compacted: i64,
+    pub compact_revision: i64,
     /// Identifies this history. Revisions of different incarnations are not comparable.
     pub incarnation: Arc<str>,
     /// Granted leases.
@@ -134,7 +134,7 @@ pub(crate) struct State {
     history: OrdMap<VersionKey, Arc<Version>>,
     /// The changes of each revision, in order.
     log: Vector<Arc<[Change]>>,
-    trimmed: i64,
+    trimmed_revision: i64,
     size: usize,
     live_size: usize,
 }
@@ -143,14 +143,14 @@ impl Default for State {
     fn default() -> Self {
         Self {
             revision: FIRST_REVISION,
-            compacted: -1,
+            compact_revision: -1,
             incarnation: "".into(),
             leases: OrdMap::new(),
             alarms: OrdSet::new(),
             live: OrdMap::new(),
             history: OrdMap::new(),
             log: Vector::new(),
-            trimmed: FIRST_REVISION,
+            trimmed_revision: FIRST_REVISION,
             size: 0,
             live_size: 0,
         }
@@ -187,7 +187,7 @@ impl State {
 
     /// The lowest revision whose changes are all available.
     pub(crate) fn oldest_logged_revision(&self) -> i64 {
-        self.trimmed.max(self.compacted)
+        self.trimmed_revision.max(self.compact_revision)
     }
 }
 

@@ -148,7 +148,7 @@ impl State {
             return Err(Error::FutureRevision);
         }
         let at = if request.revision <= 0 { current } else { request.revision };
-        if at < self.compacted {
+        if at < self.compact_revision {
             return Err(Error::Compacted);
         }
         let query = RangeQuery(request);

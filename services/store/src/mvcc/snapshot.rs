@@ -32,7 +32,7 @@ pub(crate) fn write_snapshot(
         cluster_id,
         incarnation: state.incarnation.to_string(),
         revision: state.revision,
-        compacted: state.compacted,
+        compacted: state.compact_revision,
         versions: state.retained_versions().count() as u64,
         leases: state
             .leases
@@ -46,7 +46,7 @@ pub(crate) fn write_snapshot(
         let frame = SnapshotVersion {
             key: Bytes::copy_from_slice(&version.key),
             main: version.main,
-            sub: version.sub,
+            sub: version.sub_revision,
             create_revision: version.create_revision,
             version: version.version,
             value: version.value.to_bytes(),
@@ -128,7 +128,7 @@ impl<R: Read> SnapshotReader<R> {
             versions.push(Arc::new(Version {
                 key: shared_key.unwrap_or_else(|| Key::from(&*v.key)),
                 main: v.main,
-                sub: v.sub,
+                sub_revision: v.sub,
                 create_revision: v.create_revision,
                 version: v.version,
                 value: Value::new(v.value),
@@ -204,11 +204,11 @@ impl State {
             head.leases.iter().map(|l| (l.id, Lease { ttl: l.ttl, grant_index: l.granted, keys: OrdSet::new() }));
         let mut state = State {
             revision: head.revision,
-            compacted: head.compacted,
+            compact_revision: head.compacted,
             incarnation: head.incarnation.as_str().into(),
             leases: leases.collect(),
             alarms: head.alarms.iter().map(|a| (a.member, a.kind)).collect(),
-            trimmed: head.compacted.max(super::FIRST_REVISION),
+            trimmed_revision: head.compacted.max(super::FIRST_REVISION),
             ..State::default()
         };
         let mut log: std::collections::BTreeMap<i64, Vec<Change>> = Default::default();
@@ -222,7 +222,7 @@ impl State {
             } else if latest.as_ref().is_some_and(|l| l.main < version.main) {
                 before = latest.take();
             }
-            if version.main >= state.trimmed {
+            if version.main >= state.trimmed_revision {
                 let previous = before.clone().filter(|v| !v.is_deletion());
                 log.entry(version.main).or_default().push(Change { version: version.clone(), previous });
             }
@@ -247,7 +247,7 @@ impl State {
         state.log = log
             .into_values()
             .map(|mut changes| {
-                changes.sort_by_key(|c| c.version.sub);
+                changes.sort_by_key(|c| c.version.sub_revision);
                 Arc::from(changes)
             })
             .collect();

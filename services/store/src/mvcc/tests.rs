@@ -157,14 +157,14 @@ proptest! {
                 Step::Reload => state = reload(&state),
             }
             model.insert(state.revision, current);
-            for (revision, expected) in model.range(state.compacted.max(1)..) {
+            for (revision, expected) in model.range(state.compact_revision.max(1)..) {
                 prop_assert_eq!(&contents_at(&state, *revision), expected, "revision {}", revision);
             }
             let logged: Vec<_> = state.changes_from(0).map(|(revision, _)| revision).collect();
             prop_assert_eq!(logged.last().copied().unwrap_or(state.revision), state.revision);
             prop_assert!(logged.windows(2).all(|w| w[0] + 1 == w[1]));
-            prop_assert!(logged.first().is_none_or(|first| *first <= state.compacted.max(2)));
-            for (revision, changes) in state.changes_from(state.compacted.max(1) + 1) {
+            prop_assert!(logged.first().is_none_or(|first| *first <= state.compact_revision.max(2)));
+            for (revision, changes) in state.changes_from(state.compact_revision.max(1) + 1) {
                 for Change { version, previous } in changes.iter() {
                     let before = model[&(revision - 1)].get(std::str::from_utf8(&version.key).unwrap());
                     prop_assert_eq!(previous.as_ref().map(|v| (v.main, v.version)), before.map(|v| (v.2, v.3)));

@@ -226,7 +226,7 @@ impl State {
     fn check_plan(&self, plan: &Plan<'_>) -> Result<()> {
         plan.ops.iter().try_for_each(|step| match step {
             Step::Range(r) if r.revision > self.revision => Err(Error::FutureRevision),
-            Step::Range(r) if r.revision != 0 && r.revision < self.compacted => Err(Error::Compacted),
+            Step::Range(r) if r.revision != 0 && r.revision < self.compact_revision => Err(Error::Compacted),
             Step::Put(p) => self.check_put(p),
             Step::Nested(nested) => self.check_plan(nested),
             Step::Range(_) | Step::Delete(_) => Ok(()),

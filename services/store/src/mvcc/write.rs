@@ -41,7 +41,7 @@ impl<'a> WriteTxn<'a> {
         let version = Arc::new(Version {
             key: before.as_ref().map_or_else(|| Key::from(key), |v| v.key.clone()),
             main,
-            sub: self.changes.len() as i64,
+            sub_revision: self.changes.len() as i64,
             create_revision,
             version,
             value: Value::new(value),
@@ -75,7 +75,7 @@ impl<'a> WriteTxn<'a> {
         let deletion = Arc::new(Version {
             key: before.key.clone(),
             main: self.state.revision + 1,
-            sub: self.changes.len() as i64,
+            sub_revision: self.changes.len() as i64,
             create_revision: 0,
             version: 0,
             value: Value::default(),

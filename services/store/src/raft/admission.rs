@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::Status;
 use trireme_proto::raft::v1 as pb;
 
-use super::discovery::{PROBE_TIMEOUT, Report};
+use super::discovery::{MembershipReport, PROBE_TIMEOUT};
 use super::types::{Member, Vote};
 use super::{Node, REQUEST_TIMEOUT, seed};
 use crate::data_dir::{self, JOINING_FILE};
@@ -48,7 +48,7 @@ impl Node {
     }
 
     /// Admits this member as soon as that is safe.
-    pub(super) async fn admit(self) {
+    pub(super) async fn admit_when_safe(self) {
         if self.can_vote() {
             return;
         }
@@ -63,7 +63,7 @@ impl Node {
         let initial = &self.0.settings.members;
         let mut wiped = false;
         loop {
-            let reports = self.reports(initial).await;
+            let reports = self.collect_reports(initial).await;
             if !wiped && reports.iter().any(|report| has_started(report, self.id())) {
                 tracing::warn!("this member has lost its data; it does not vote until it has caught up");
                 wiped = true;
@@ -125,12 +125,12 @@ impl Node {
 }
 
 /// Whether the reporting member knows that `id` once had data. This holds for all members of a restored cluster.
-fn has_started(report: &Report, id: u64) -> bool {
+fn has_started(report: &MembershipReport, id: u64) -> bool {
     let is_restored = *report.effective.log_id() == Some(seed::log_id());
     is_restored || report.effective.membership().get_node(&id).is_some_and(Member::has_started)
 }
 
 /// Whether the reporting member has a membership without `id`.
-fn omits_member(report: &Report, id: u64) -> bool {
+fn omits_member(report: &MembershipReport, id: u64) -> bool {
     report.effective.log_id().is_some() && report.effective.membership().get_node(&id).is_none()
 }

@@ -21,7 +21,7 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(15);
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A member's view of the membership.
-pub(super) struct Report {
+pub(super) struct MembershipReport {
     pub(super) identity: Identity,
     /// The latest membership in its log.
     pub(super) effective: StoredMembership,
@@ -31,7 +31,7 @@ pub(super) struct Report {
 
 /// The result of querying a member.
 pub(super) enum Probe {
-    Reported(Box<Report>),
+    Reported(Box<MembershipReport>),
     /// It runs a version that has no membership changes.
     Legacy,
     Unreachable(Error),
@@ -41,7 +41,7 @@ impl Peers {
     pub(super) async fn probe(&self, id: u64, member: &Member) -> Probe {
         let request = async { Ok(self.client(id, member)?.inspect(pb::InspectRequest {}).await?.into_inner()) };
         match tokio::time::timeout(PROBE_TIMEOUT, request).await.unwrap_or(Err(Error::TimedOut)) {
-            Ok(response) => Probe::Reported(Box::new(Report {
+            Ok(response) => Probe::Reported(Box::new(MembershipReport {
                 identity: Identity { cluster_id: response.cluster_id, member_id: response.member_id },
                 effective: stored_membership_from_proto(response.effective.unwrap_or_default()),
                 committed: stored_membership_from_proto(response.committed.unwrap_or_default()),
@@ -73,7 +73,7 @@ impl Node {
     }
 
     /// The reports of those `members` that respond and belong to this cluster.
-    pub(super) async fn reports(&self, members: &BTreeMap<u64, Member>) -> Vec<Report> {
+    pub(super) async fn collect_reports(&self, members: &BTreeMap<u64, Member>) -> Vec<MembershipReport> {
         let probes = self.0.peers.probe_others(self.id(), members).await;
         let report = |probe| match probe {
             Probe::Reported(report) if report.identity.cluster_id == self.cluster_id() => Some(*report),

@@ -93,7 +93,7 @@ async fn a_member_restarts_after_an_interrupted_install() {
     assert_eq!(node.0.log.clone().get_log_state().await.unwrap().last_purged_log_id, None);
     install(&restarted, snapshot()).await.unwrap();
     restarted.stop().await;
-    assert_eq!(start(dir.path(), None).await.view().applied, SNAPSHOT_INDEX);
+    assert_eq!(start(dir.path(), None).await.view().applied_index, SNAPSHOT_INDEX);
 }
 
 #[tokio::test]
@@ -109,7 +109,7 @@ async fn a_member_restarts_between_install_and_purge() {
     let file = dir.path().join(format!("snap/{SNAPSHOT_INDEX:016x}-{SNAPSHOT_TERM:016x}.snap"));
     std::fs::write(file, snapshot().data).unwrap();
     let node = start(dir.path(), None).await;
-    assert_eq!((node.view().applied, node.0.log.last_index()), (SNAPSHOT_INDEX, SNAPSHOT_INDEX));
+    assert_eq!((node.view().applied_index, node.0.log.last_index()), (SNAPSHOT_INDEX, SNAPSHOT_INDEX));
 }
 
 #[tokio::test]
@@ -125,7 +125,7 @@ async fn a_truncated_or_corrupt_transfer_is_rejected() {
         assert_eq!((node.is_running(), node.0.log.last_index()), (true, 0));
     }
     install(&node, snapshot()).await.unwrap();
-    assert_eq!(node.view().applied, SNAPSHOT_INDEX);
+    assert_eq!(node.view().applied_index, SNAPSHOT_INDEX);
 }
 
 #[tokio::test]
@@ -156,7 +156,7 @@ async fn a_restarted_leader_reads_its_last_acknowledged_write() {
     node.initialize().await.unwrap();
     poll::until_true("the cluster is bootstrapped", || !node.view().state.incarnation.is_empty()).await.unwrap();
     node.propose(pb::command::Op::LeaseGrant(LeaseGrantRequest { id: 5, ttl: 600 })).await.unwrap();
-    let written = node.view().applied;
+    let written = node.view().applied_index;
     node.stop().await;
 
     stalled.store(true, Ordering::Relaxed);

@@ -43,7 +43,7 @@ impl Node {
         let member = config.members.remove(&id).filter(|_| config.voters.contains(&id)).ok_or(Error::BadTransferee)?;
         let mut successor = self.0.peers.client(id, &member)?;
         let election_timeout = self.0.settings.election_timeout;
-        self.describe(id, &member).await.map_err(|_| Error::TransferTimedOut)?;
+        self.fetch_member_info(id, &member).await.map_err(|_| Error::TransferTimedOut)?;
         let last_index = self.raft().metrics().borrow().last_log_index;
         self.wait_for_match(id, last_index, Instant::now() + election_timeout).await?;
 

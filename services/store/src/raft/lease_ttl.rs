@@ -15,7 +15,7 @@ impl Node {
     pub(crate) async fn lease_ttl(&self, lease: i64, renew: bool) -> Result<Option<lease::LeaseTtl>> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
-            let leader = self.leader(deadline).await?;
+            let leader = self.wait_for_leader(deadline).await?;
             let ttl = if leader == self.id() {
                 self.lease_ttl_local(lease, renew).await
             } else {

@@ -67,7 +67,7 @@ impl Log {
     }
 
     /// The index of the last entry known to be committed.
-    pub(crate) fn committed(&self) -> u64 {
+    pub(crate) fn commit_index(&self) -> u64 {
         self.contents.lock().committed.map_or(0, |id| id.index)
     }
 
@@ -91,7 +91,7 @@ impl Log {
     }
 
     /// The last index that can be purged while retaining the latest entries, up to `bytes` and `count`.
-    pub(crate) fn purgeable(&self, bytes: usize, count: usize) -> Option<u64> {
+    pub(crate) fn last_purgeable_index(&self, bytes: usize, count: usize) -> Option<u64> {
         let contents = self.contents.lock();
         let (mut retained_bytes, mut retained) = (0, 0);
         let mut older = contents.sizes().rev().skip_while(|(_, size)| {

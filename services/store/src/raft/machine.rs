@@ -1,7 +1,7 @@
 //! The state machine: applies committed entries, publishes the results, and builds and installs snapshots.
 //!
 //! The state is in memory, and is restored at startup from the latest snapshot and the log after it. openraft's apply
-//! task owns it; other tasks see [`View`]s and [`Applied`] revisions.
+//! task owns it; other tasks see [`View`]s and [`AppliedRevision`] revisions.
 use std::io::{BufReader, Seek};
 use std::path::Path;
 use std::sync::Arc;
@@ -32,12 +32,12 @@ pub(crate) struct View {
     /// The data.
     pub state: State,
     /// The index of the last applied entry.
-    pub applied: u64,
+    pub applied_index: u64,
 }
 
 /// An applied revision.
 #[derive(Debug)]
-pub(crate) struct Applied {
+pub(crate) struct AppliedRevision {
     /// The revision.
     pub revision: i64,
     /// Its changes, in transaction order.
@@ -52,7 +52,7 @@ pub(crate) struct ChangeFeed {
     /// The latest view. A revision is sent to `recent` before it appears in a view.
     pub views: watch::Receiver<Arc<View>>,
     /// Revisions as they are applied.
-    pub recent: broadcast::Sender<Arc<Applied>>,
+    pub recent: broadcast::Sender<Arc<AppliedRevision>>,
 }
 
 /// The state machine.
@@ -61,7 +61,7 @@ pub(crate) struct StateMachine {
     applied: Option<LogId>,
     membership: StoredMembership,
     views: watch::Sender<Arc<View>>,
-    recent: broadcast::Sender<Arc<Applied>>,
+    recent: broadcast::Sender<Arc<AppliedRevision>>,
     store: SnapshotStore,
     damaged: Vec<DamagedSnapshot>,
     /// The last entry in the log at startup. Spans up to it have already been emitted.
@@ -93,7 +93,7 @@ impl StateMachine {
     }
 
     /// Unreadable snapshots that are later than the loaded one, newest first.
-    pub(crate) fn damaged(&self) -> &[DamagedSnapshot] {
+    pub(crate) fn damaged_snapshots(&self) -> &[DamagedSnapshot] {
         &self.damaged
     }
 
@@ -108,13 +108,19 @@ impl StateMachine {
 
     fn apply_one(&mut self, index: u64, proposal: &Proposal) -> Result<pb::Reply> {
         let command = execute::decode(&proposal.command).map_err(|e| Error::decode(format!("entry {index}"))(e))?;
-        let span =
-            if index > self.traced_until { crate::trace::apply(&proposal.traceparent) } else { tracing::Span::none() };
+        let span = if index > self.traced_until {
+            crate::trace::apply_span(&proposal.traceparent)
+        } else {
+            tracing::Span::none()
+        };
         let (reply, changes) = span.in_scope(|| execute::execute(&mut self.state, command, index))?;
         if let Some(changes) = changes {
             span.attribute(REVISION, self.state.revision);
-            let applied =
-                Applied { revision: self.state.revision, changes, traceparent: crate::trace::traceparent_of(&span) };
+            let applied = AppliedRevision {
+                revision: self.state.revision,
+                changes,
+                traceparent: crate::trace::traceparent_of(&span),
+            };
             // There may be no subscribers.
             let _ = self.recent.send(Arc::new(applied));
         }
@@ -127,7 +133,7 @@ impl StateMachine {
 }
 
 fn view_of(state: &State, applied: Option<LogId>) -> View {
-    View { state: state.clone(), applied: applied.map_or(0, |id| id.index) }
+    View { state: state.clone(), applied_index: applied.map_or(0, |id| id.index) }
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {

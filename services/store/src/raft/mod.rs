@@ -47,7 +47,7 @@ use trireme_service::tasks::{OnPanic, Tasks};
 
 pub(crate) use discovery::discover;
 pub(crate) use forwarder::ForwardService;
-pub(crate) use machine::{Applied, ChangeFeed, View};
+pub(crate) use machine::{AppliedRevision, ChangeFeed, View};
 pub(crate) use membership::{ClusterConfig, MemberChange};
 pub(crate) use peer::PeerService;
 #[cfg(test)]
@@ -135,7 +135,7 @@ pub(crate) struct ClusterStatus {
     /// Whether this member is the leader.
     pub is_leader: bool,
     /// On the leader, the time since a quorum last confirmed its leadership.
-    pub since_quorum: Option<Duration>,
+    pub since_quorum_ack: Option<Duration>,
     /// Whether this member does not vote.
     pub is_learner: bool,
 }
@@ -150,8 +150,8 @@ impl Node {
             let open = move || {
                 seed::install(&dir, cluster_id, &members)?;
                 let (machine, feed) = StateMachine::open(&snap, cluster_id)?;
-                let log = Log::open(&wal, machine.applied(), machine.damaged(), machine.durable_index())?;
-                for damaged in machine.damaged() {
+                let log = Log::open(&wal, machine.applied(), machine.damaged_snapshots(), machine.durable_index())?;
+                for damaged in machine.damaged_snapshots() {
                     let (file, error) = (damaged.path.display(), &damaged.error);
                     tracing::warn!(%file, %error, "snapshot is corrupt; rebuilding it from the log");
                 }
@@ -162,7 +162,7 @@ impl Node {
         };
         let last_at_start = log.last_id();
         let peers = Peers::new(settings.cluster_id, settings.tls.clone(), log.last_index());
-        let has_damaged_snapshot = !machine.damaged().is_empty();
+        let has_damaged_snapshot = !machine.damaged_snapshots().is_empty();
         let admission = if dir.join(JOINING_FILE).try_exists()? { Admission::Waiting } else { Admission::Admitted };
         let raft =
             Raft::new(settings.id, raft_config(&settings, admission)?, peers.clone(), log.clone(), machine).await;
@@ -200,7 +200,7 @@ impl Node {
         tasks.spawn_until_shutdown("read-index", OnPanic::Shutdown, rounds);
         let rounds = reads::run(follower_reads_rx, move || follower.clone().request_read_index());
         tasks.spawn_until_shutdown("follower-read-index", OnPanic::Shutdown, rounds);
-        tasks.spawn_until_shutdown("admission", OnPanic::Shutdown, node.clone().admit());
+        tasks.spawn_until_shutdown("admission", OnPanic::Shutdown, node.clone().admit_when_safe());
         tasks.spawn_until_shutdown("membership", OnPanic::Shutdown, node.clone().maintain_membership());
         tasks.spawn_until_shutdown("snapshots", OnPanic::Shutdown, node.clone().compact_log());
         tasks.spawn_until_shutdown("leadership", OnPanic::Log, node.clone().log_leader_changes());
@@ -249,8 +249,8 @@ impl Node {
     }
 
     /// The index of the last entry known to be committed.
-    pub(crate) fn committed(&self) -> u64 {
-        self.0.log.committed()
+    pub(crate) fn commit_index(&self) -> u64 {
+        self.0.log.commit_index()
     }
 
     /// The cluster's status.
@@ -263,7 +263,7 @@ impl Node {
             term: m.current_term,
             last_index: m.last_log_index.unwrap_or_default(),
             is_leader,
-            since_quorum: if is_leader && has_one_voter(&m.membership_config) {
+            since_quorum_ack: if is_leader && has_one_voter(&m.membership_config) {
                 Some(Duration::ZERO)
             } else {
                 m.millis_since_quorum_ack.map(Duration::from_millis)
@@ -278,7 +278,7 @@ impl Node {
     }
 
     /// Returns `member` with the name and client URLs that it reports now.
-    pub(crate) async fn describe(&self, id: u64, member: &Member) -> Result<Member> {
+    pub(crate) async fn fetch_member_info(&self, id: u64, member: &Member) -> Result<Member> {
         let described = if id == self.id() {
             types::member_to_proto(id, self.local_member())
         } else {
@@ -298,7 +298,7 @@ impl Node {
     }
 
     /// Returns the leader, waiting for one if necessary.
-    async fn leader(&self, deadline: Instant) -> Result<u64> {
+    async fn wait_for_leader(&self, deadline: Instant) -> Result<u64> {
         let mut metrics = self.raft().metrics();
         let current = metrics.wait_for(|m| m.current_leader.is_some() || m.running_state.is_err());
         let current = tokio::time::timeout_at(deadline, current).await.map_err(|_| Error::TimedOut)?;

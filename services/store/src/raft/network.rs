@@ -230,7 +230,7 @@ fn replication_span(peer: &str, entries: &[Entry], traced_until: u64) -> tracing
         EntryPayload::Normal(batch) => Some(batch.0.iter()),
         _ => None,
     });
-    crate::trace::replicate(peer, proposals.flatten().map(|p| &p.traceparent))
+    crate::trace::replicate_span(peer, proposals.flatten().map(|p| &p.traceparent))
 }
 
 impl RaftNetwork<TypeConfig> for Peer {

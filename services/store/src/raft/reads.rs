@@ -70,7 +70,7 @@ impl Node {
     pub(crate) async fn read_index(&self) -> Result<(u64, u64)> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
-            let is_leader = self.leader(deadline).await? == self.id();
+            let is_leader = self.wait_for_leader(deadline).await? == self.id();
             let round = async {
                 if is_leader { self.read_index_local().await } else { next_round(&self.0.follower_reads).await }
             };
@@ -106,11 +106,11 @@ impl Node {
 
     /// Waits until this member has applied an entry.
     pub(super) async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<()> {
-        if self.0.feed.views.borrow().applied >= index {
+        if self.0.feed.views.borrow().applied_index >= index {
             return Ok(());
         }
         let mut views = self.0.feed.views.clone();
-        let reached = views.wait_for(|view| view.applied >= index);
+        let reached = views.wait_for(|view| view.applied_index >= index);
         let reached = tokio::time::timeout_at(deadline, reached).await.map_err(|_| Error::TimedOut)?;
         reached.map(drop).map_err(|_| Error::Stopped)
     }

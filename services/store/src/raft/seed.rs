@@ -27,7 +27,7 @@ pub(super) fn install(dir: &Path, cluster_id: u64, members: &BTreeMap<u64, Membe
     // This also creates the log, without which a snapshot counts as a damaged directory.
     let (_, log) = Wal::open(&dir.join("wal"), None, &[])?;
     if log.vote.is_some() || log.last().is_some() {
-        return Err(Error::data(&path, "cannot be restored, because this member already has data"));
+        return Err(Error::invalid_data(&path, "cannot be restored, because this member already has data"));
     }
     let read = || SnapshotReader::open(BufReader::new(File::open(&path)?))?.read();
     let (state, _) = read().map_err(|error| error.with_path(&path))?;

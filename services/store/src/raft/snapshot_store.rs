@@ -34,7 +34,10 @@ impl DamagedSnapshot {
     /// The error for when the log cannot replace this snapshot.
     pub(super) fn unrecoverable(&self, reason: impl std::fmt::Display) -> Error {
         let problem = "and cannot be rebuilt from the log";
-        Error::data(&self.path, format!("{}, {problem}: {reason}; restore the data directory from a copy", self.error))
+        Error::invalid_data(
+            &self.path,
+            format!("{}, {problem}: {reason}; restore the data directory from a copy", self.error),
+        )
     }
 }
 

@@ -18,7 +18,7 @@ impl Node {
         let Inner { log, raft, settings, .. } = &*self.0;
         loop {
             ticks.tick().await;
-            log.evict(self.view().applied, MAX_CACHED_BYTES);
+            log.evict(self.view().applied_index, MAX_CACHED_BYTES);
             let (snapshot_index, purged) = {
                 let metrics = raft.metrics();
                 let m = metrics.borrow();
@@ -30,7 +30,7 @@ impl Node {
                     tracing::warn!(%error, "failed to create a snapshot");
                 }
             } else if let Some(upto) =
-                log.purgeable(RETAINED_BYTES, RETAINED_ENTRIES).map(|upto| upto.min(snapshot_index))
+                log.last_purgeable_index(RETAINED_BYTES, RETAINED_ENTRIES).map(|upto| upto.min(snapshot_index))
                 && upto > purged
                 && let Err(error) = raft.trigger().purge_log(upto).await
             {

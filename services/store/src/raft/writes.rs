@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 impl Node {
     /// Proposes a command, and returns the reply once this member has applied it.
     pub(crate) async fn propose(&self, op: Op) -> Result<pb::Reply> {
-        let (span, traceparent) = crate::trace::propose();
+        let (span, traceparent) = crate::trace::propose_span();
         let command: Bytes = pb::Command { op: Some(op) }.encode_to_vec().into();
         let started = Instant::now();
         let result = self.propose_via_leader(Proposal { traceparent, command }).instrument(span.clone()).await;
@@ -34,7 +34,7 @@ impl Node {
     async fn propose_via_leader(&self, proposal: Proposal) -> Result<pb::Reply> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
-            let is_leader = self.leader(deadline).await? == self.id();
+            let is_leader = self.wait_for_leader(deadline).await? == self.id();
             let queue = if is_leader { self.leader_queue() } else { Ok(&self.0.forwarded) };
             if let Ok(queue) = queue {
                 let result = tokio::time::timeout_at(deadline, queue.submit(proposal.clone())).await;

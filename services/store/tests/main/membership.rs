@@ -123,14 +123,14 @@ async fn a_dead_member_is_replaced_and_another_changes_its_url() {
     let mut cluster = Cluster::start(3, &[]).await;
     let client = cluster.client(0);
     let (healthy, dead) = (member_id(&cluster, 1).await, member_id(&cluster, 2).await);
-    cluster.wait_until_recorded(2).await;
+    cluster.wait_until_published(2).await;
     cluster.kill(2);
     cluster.wipe(2);
     assert_rejected(async || remove(&client, healthy).await, "etcdserver: unhealthy cluster").await;
 
     remove_member(&client, dead).await;
     let replacement = add_member(&cluster, &client, 2, false).await;
-    cluster.members[2].joins = true;
+    cluster.members[2].joins_existing = true;
     cluster.restart(&[2]).await;
     wait_until_voter(&cluster, 2).await;
     assert_eq!(member_id(&cluster, 2).await, replacement);
@@ -149,7 +149,7 @@ async fn a_dead_member_is_replaced_and_another_changes_its_url() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_member_does_not_vote_until_it_has_caught_up() {
     let mut cluster = Cluster::start(3, &[]).await;
-    cluster.wait_until_recorded(1).await;
+    cluster.wait_until_published(1).await;
     cluster.kill(2);
     poll::until_some("a write", TIMEOUT, async || cluster.client(0).put("a", "1").await.ok()).await.unwrap();
     cluster.kill(0);

@@ -42,14 +42,14 @@ pub(crate) struct Member {
     pub(crate) metrics_port: u16,
     peer_port: u16,
     /// Whether it starts with `--initial-cluster-state=existing`.
-    pub(crate) joins: bool,
+    pub(crate) joins_existing: bool,
     child: Option<Child>,
 }
 
 impl Member {
     fn new(i: usize) -> Self {
         let [client_port, metrics_port, peer_port] = [(); 3].map(|()| ports::reserve().unwrap());
-        Self { name: format!("m{i}"), client_port, metrics_port, peer_port, joins: false, child: None }
+        Self { name: format!("m{i}"), client_port, metrics_port, peer_port, joins_existing: false, child: None }
     }
 }
 
@@ -78,7 +78,7 @@ impl Cluster {
 
     /// Configures an additional member that joins the running cluster.
     pub(crate) fn configure_joiner(&mut self) {
-        self.members.push(Member { joins: true, ..Member::new(self.members.len()) });
+        self.members.push(Member { joins_existing: true, ..Member::new(self.members.len()) });
     }
 
     pub(crate) fn peer_url(&self, i: usize) -> String {
@@ -88,7 +88,7 @@ impl Cluster {
     /// Gives a stopped member another peer URL.
     pub(crate) fn change_peer_port(&mut self, i: usize) {
         self.members[i].peer_port = ports::reserve().unwrap();
-        self.members[i].joins = true;
+        self.members[i].joins_existing = true;
     }
 
     /// Deletes a stopped member's data.
@@ -104,7 +104,7 @@ impl Cluster {
     }
 
     /// Waits until every member's log contains the client URL of member `i`, which marks it as started.
-    pub(crate) async fn wait_until_recorded(&self, i: usize) {
+    pub(crate) async fn wait_until_published(&self, i: usize) {
         let url = format!("https://127.0.0.1:{}", self.members[i].client_port);
         let has_record = |member| {
             let log = std::fs::read_dir(self.data_dir(member).join("wal")).unwrap();
@@ -143,7 +143,7 @@ impl Cluster {
             ("listen-peer-urls", peer.clone()),
             ("initial-advertise-peer-urls", peer),
             ("initial-cluster", list.collect::<Vec<_>>().join(",")),
-            ("initial-cluster-state", if member.joins { "existing" } else { "new" }.to_owned()),
+            ("initial-cluster-state", if member.joins_existing { "existing" } else { "new" }.to_owned()),
             ("cert-file", pki("member.crt")),
             ("key-file", pki("member.key")),
             ("trusted-ca-file", pki("ca.crt")),

@@ -33,16 +33,16 @@ pub(super) fn functions() -> Vec<Function> {
     vec![
         Function::new("find")
             .member(&[String, String], String, INTRINSIC)
-            .with_search(find)
+            .with_regex_search(find)
             .with_cost(SEARCH_COST)
             .with_estimate(FIND_ESTIMATE),
         Function::new("findAll")
             .member(&[String, String], strings.clone(), INTRINSIC)
-            .with_search(find_all)
+            .with_regex_search(find_all)
             .with_cost(SEARCH_COST)
             .with_estimate(FIND_ESTIMATE)
             .member(&[String, String, Int], strings, INTRINSIC)
-            .with_search(find_all)
+            .with_regex_search(find_all)
             .with_cost(SEARCH_COST)
             .with_estimate(FIND_ESTIMATE),
     ]

@@ -21,12 +21,13 @@ pub(super) struct Pool {
 
 impl<R: RecordStore> LeaseManager<R> {
     pub(super) async fn acquire_or_rebalance(&mut self) {
-        let has_shard_count = self.single || self.snapshot.shards.is_some();
+        let has_shard_count = self.is_single_shard || self.snapshot.shards.is_some();
         if !has_shard_count || self.heartbeat_revision == 0 || self.is_paused() {
             // A worker without a Lease can hold no shards.
             return;
         }
-        let aborted = self.aborted.iter().filter(|(id, epoch)| self.snapshot.assigns(**id, &self.identity, **epoch));
+        let aborted =
+            self.aborted.iter().filter(|(id, epoch)| self.snapshot.is_assigned_to(**id, &self.identity, **epoch));
         let aborted: Vec<LeaseId> = aborted.map(|(id, _)| *id).collect();
         if !aborted.is_empty() {
             return self.acquire(aborted).await;
@@ -35,13 +36,14 @@ impl<R: RecordStore> LeaseManager<R> {
         self.change_layouts().await;
         let now = Instant::now();
         let free = self.snapshot.lease_ids(self.shards).filter(|id| self.snapshot.holder(*id).is_none());
-        self.free = free.map(|id| (id, self.free.get(&id).copied().unwrap_or(now))).collect();
-        self.stuck.retain(|id| self.free.contains_key(id));
+        self.free_since = free.map(|id| (id, self.free_since.get(&id).copied().unwrap_or(now))).collect();
+        self.stuck_leases.retain(|id| self.free_since.contains_key(id));
         let shards = self.pool((0..self.shards).map(LeaseId::of_shard));
         let parts: Vec<Pool> = self.snapshot.split_shards().map(|shard| self.pool(LeaseId::of_parts(shard))).collect();
-        if !self.free.is_empty() {
+        if !self.free_since.is_empty() {
             let assigned = parts.iter().chain([&shards]).flat_map(|pool| pool.free_for(&self.identity));
-            let overdue = self.free.iter().filter(|(id, since)| now.duration_since(**since) >= self.grace_period(**id));
+            let overdue =
+                self.free_since.iter().filter(|(id, since)| now.duration_since(**since) >= self.grace_period(**id));
             let mut to_acquire: Vec<LeaseId> = assigned.chain(overdue.map(|(id, _)| *id)).collect();
             to_acquire.sort_unstable();
             to_acquire.dedup();
@@ -98,7 +100,7 @@ impl<R: RecordStore> LeaseManager<R> {
             keys: if self.snapshot.layout(id.shard).is_split() { 0 } else { self.snapshot.keys(id.shard) },
         };
         let healthy = workers.iter().map(|worker| self.is_healthy(worker)).collect();
-        let assignment = Assignment { workers: healthy, shards: ids.iter().map(shard).collect() };
+        let assignment = Assignment { worker_health: healthy, shards: ids.iter().map(shard).collect() };
         Pool { ids, workers, assignment }
     }
 
@@ -116,7 +118,7 @@ impl<R: RecordStore> LeaseManager<R> {
         for (id, layout, assigned) in join_all(ids.into_iter().map(assign)).await {
             match assigned {
                 Ok(epoch) => {
-                    self.free.remove(&id);
+                    self.free_since.remove(&id);
                     match id.part {
                         None => self.begin_term(id, epoch, layout),
                         // The shard may have been merged meanwhile, which only a read shows.
@@ -124,8 +126,8 @@ impl<R: RecordStore> LeaseManager<R> {
                     }
                 }
                 Err(error) => {
-                    let stuck = self.free.get(&id).is_some_and(|since| since.elapsed() > self.duration);
-                    if stuck && self.stuck.insert(id) {
+                    let stuck = self.free_since.get(&id).is_some_and(|since| since.elapsed() > self.duration);
+                    if stuck && self.stuck_leases.insert(id) {
                         tracing::warn!(group = self.group, shard = %id, %error, "failed to acquire a free shard");
                     } else {
                         tracing::debug!(group = self.group, shard = %id, %error, "failed to acquire shard; another worker may have acquired it first");

@@ -32,9 +32,10 @@ impl<R: RecordStore> LeaseManager<R> {
             let mut snapshot = GroupSnapshot::clone(&self.snapshot);
             let (revision, duration, controller_set) =
                 (self.heartbeat_revision, self.duration, self.controller_set.clone());
-            snapshot
-                .workers
-                .insert(self.identity.clone(), Heartbeat { revision, duration, keys, controller_set, since: None });
+            snapshot.workers.insert(
+                self.identity.clone(),
+                Heartbeat { revision, duration, keys, controller_set, created_at: None },
+            );
             self.publish_overview(snapshot);
         }
         Ok(())
@@ -75,10 +76,10 @@ impl<R: RecordStore> LeaseManager<R> {
     }
 
     /// Whether this worker must wait for one with other controllers.
-    pub(super) fn has_older_incompatible(&mut self) -> bool {
+    pub(super) fn has_older_incompatible_worker(&mut self) -> bool {
         let older_incompatible = self
             .snapshot
-            .older_incompatible(&self.identity, &self.controller_set, self.heartbeat_revision > 0)
+            .older_incompatible_worker(&self.identity, &self.controller_set, self.heartbeat_revision > 0)
             .cloned();
         if let Some(worker) = older_incompatible.as_ref().filter(|_| self.older_incompatible.is_none()) {
             let reason = "its --controllers or version differ, or sharding is disabled";

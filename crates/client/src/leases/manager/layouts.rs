@@ -19,7 +19,7 @@ impl<R: RecordStore> LeaseManager<R> {
         let now = Instant::now();
         let with_due_time =
             |shard| (shard, self.merge_at.get(&shard).copied().unwrap_or(now + self.duration * MERGE_DELAY_LEASES));
-        self.merge_at = sizes.to_merge().into_iter().map(with_due_time).collect();
+        self.merge_at = sizes.shards_to_merge().into_iter().map(with_due_time).collect();
         if self.handover.is_some() {
             return;
         }
@@ -33,7 +33,7 @@ impl<R: RecordStore> LeaseManager<R> {
         } else if let Some((&shard, _)) = self.merge_at.iter().find(|(_, due)| **due <= now) {
             tracing::info!(group = self.group, shard, "merging a split shard");
             self.start_layout_change(shard, Layout::Merging, now + self.renew_interval());
-        } else if let Some(shard) = sizes.to_split()
+        } else if let Some(shard) = sizes.shard_to_split()
             && let Some(term) = self.terms.get(&LeaseId::of_shard(shard))
         {
             tracing::info!(group = self.group, shard, "splitting a large shard among the workers");

@@ -40,7 +40,7 @@ pub(super) struct LeaseManager<R> {
     /// The lease duration.
     duration: Duration,
     /// There is only one shard, so the shard count has no record.
-    single: bool,
+    is_single_shard: bool,
     shards: u32,
     /// The shard count could not be established, and that has been logged.
     shard_count_failed: bool,
@@ -72,9 +72,9 @@ pub(super) struct LeaseManager<R> {
     snapshot: Arc<GroupSnapshot>,
     expiry_tracker: ExpiryTracker,
     /// When each free lease was first seen free.
-    free: BTreeMap<LeaseId, Instant>,
+    free_since: BTreeMap<LeaseId, Instant>,
     /// The free leases whose acquisition has failed for long enough to be logged.
-    stuck: BTreeSet<LeaseId>,
+    stuck_leases: BTreeSet<LeaseId>,
 }
 
 #[async_trait::async_trait]
@@ -89,7 +89,7 @@ impl<R: RecordStore> Protocol for LeaseManager<R> {
             self.finish_handover().await;
         }
         let shutdown = self.shared.shutdown.clone();
-        shutdown.run_until_cancelled(self.round()).await;
+        shutdown.run_until_cancelled(self.sync_once()).await;
     }
 
     fn next_trigger(&self) -> BoxFuture<'static, Trigger> {
@@ -107,7 +107,7 @@ impl<R: RecordStore> LeaseManager<R> {
             controller_set: settings.controller_set.clone(),
             older_incompatible: None,
             duration: settings.duration,
-            single: matches!(settings.names, RecordNames::Single(_)),
+            is_single_shard: matches!(settings.names, RecordNames::Single(_)),
             shards: settings.shards,
             shard_count_failed: false,
             terms: BTreeMap::new(),
@@ -124,8 +124,8 @@ impl<R: RecordStore> LeaseManager<R> {
             last_read: Instant::now(),
             snapshot: Arc::default(),
             expiry_tracker: ExpiryTracker::new(settings.duration),
-            free: BTreeMap::new(),
-            stuck: BTreeSet::new(),
+            free_since: BTreeMap::new(),
+            stuck_leases: BTreeSet::new(),
         }
     }
 
@@ -152,10 +152,10 @@ impl<R: RecordStore> LeaseManager<R> {
         self.duration * 2 / 3
     }
 
-    async fn round(&mut self) {
+    async fn sync_once(&mut self) {
         self.read_again = false;
         match self.read_records().await {
-            Ok(()) if self.has_older_incompatible() => self.stand_by().await,
+            Ok(()) if self.has_older_incompatible_worker() => self.stand_by().await,
             // Renew only after a successful read, since others assign shards to live workers. Take over expired ones at
             // once.
             Ok(()) => {
@@ -181,7 +181,8 @@ impl<R: RecordStore> LeaseManager<R> {
         let holds_all = self.terms.len() == self.snapshot.lease_ids(self.shards).count();
         let interval = if holds_all { self.renew_interval() } else { self.poll_interval() };
         let next_poll = (self.last_read + interval).max(now + interval / 4);
-        let overdue = self.free.iter().map(|(id, since)| *since + self.grace_period(*id)).filter(|at| *at > now).min();
+        let overdue =
+            self.free_since.iter().map(|(id, since)| *since + self.grace_period(*id)).filter(|at| *at > now).min();
         [self.expiry_tracker.next_expiry(now), overdue].into_iter().flatten().fold(next_poll, Instant::min)
     }
 

@@ -25,7 +25,7 @@ impl<R: RecordStore> LeaseManager<R> {
         }
         // 0 means that another worker has expired this one.
         self.heartbeat_revision = revision;
-        self.adopt_shard_count(if self.single { 1 } else { snapshot.shards.unwrap_or(self.shards) });
+        self.adopt_shard_count(if self.is_single_shard { 1 } else { snapshot.shards.unwrap_or(self.shards) });
         snapshot.records.retain(|id, _| id.shard < self.shards);
         snapshot.clear_obsolete_parts();
         self.end_lost_terms(&snapshot);
@@ -46,7 +46,7 @@ impl<R: RecordStore> LeaseManager<R> {
         let mut sent_at = Instant::now();
         self.last_read = sent_at;
         let mut snapshot = with_timeout(self.renew_interval(), self.records.list()).await?;
-        if snapshot.shards.is_none() && !self.single {
+        if snapshot.shards.is_none() && !self.is_single_shard {
             // The first writer wins, which the next read shows.
             let created = with_timeout(self.renew_interval(), self.records.set_shard_count(self.shards)).await;
             sent_at = Instant::now();
@@ -75,7 +75,7 @@ impl<R: RecordStore> LeaseManager<R> {
     }
 
     fn end_lost_terms(&mut self, snapshot: &GroupSnapshot) {
-        let lost = self.terms.extract_if(.., |id, term| !snapshot.assigns(*id, &self.identity, term.epoch()));
+        let lost = self.terms.extract_if(.., |id, term| !snapshot.is_assigned_to(*id, &self.identity, term.epoch()));
         let lost: Vec<LeaseId> = lost.map(|(id, _)| id).collect();
         // The parts of a merged shard end as planned.
         for id in lost.into_iter().filter(|id| id.part.is_none() || snapshot.layout(id.shard).is_split()) {

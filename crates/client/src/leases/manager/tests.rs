@@ -45,10 +45,10 @@ async fn a_stuck_free_shard_is_logged() {
     let mut manager = LeaseManager::new(FailingRecords, &settings, identity, shared);
     let started = Instant::now();
     while started.elapsed() < DURATION * 2 {
-        manager.round().await;
+        manager.sync_once().await;
         let logged = if started.elapsed() > DURATION { vec![0, 1] } else { vec![] };
         assert_eq!(
-            manager.stuck.iter().map(|id| id.shard).collect::<Vec<u32>>(),
+            manager.stuck_leases.iter().map(|id| id.shard).collect::<Vec<u32>>(),
             logged,
             "after {:?}",
             started.elapsed()
@@ -66,7 +66,7 @@ async fn rebalances_only_if_the_imbalance_persists() {
     // Each worker has four shards. Each of the first worker's has `first_keys` keys.
     let pool = |first_keys: u64| {
         let shard = |at: usize| Shard { holder: Some(at / 4), keys: if at < 4 { first_keys } else { 10 } };
-        let assignment = Assignment { workers: vec![true; 2], shards: (0..8).map(shard).collect() };
+        let assignment = Assignment { worker_health: vec![true; 2], shards: (0..8).map(shard).collect() };
         Pool { ids: (0..8).map(LeaseId::of_shard).collect(), workers: vec![identity.clone(), "w_2".into()], assignment }
     };
     for (keys, delay) in [(20, DURATION), (10, DURATION), (20, DURATION * 2)] {

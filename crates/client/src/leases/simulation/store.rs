@@ -102,7 +102,8 @@ impl Store {
                     return Err(conflict());
                 }
                 let (holder, layout) = (update.holder.clone(), update.layout);
-                let record = Record { holder, epoch: next, layout, since: None, keys: update.keys, transitions: 0 };
+                let record =
+                    Record { holder, epoch: next, layout, acquired_at: None, keys: update.keys, transitions: 0 };
                 let previous = self.snapshot.records.insert(update.id, record);
                 self.merges +=
                     usize::from(layout == Layout::Whole && previous.is_some_and(|previous| previous.layout != layout));

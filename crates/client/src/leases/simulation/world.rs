@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::time::{Instant, sleep};
-use trireme_machinery::shard::PARTS;
+use trireme_machinery::shard::PARTS_PER_SHARD;
 
 use super::store::{Connection, Store};
 use super::worker::{DURATION, SPLIT_THRESHOLD, Worker};
@@ -168,7 +168,7 @@ impl World {
         let deadline = Instant::now() + duration;
         while Instant::now() < deadline && self.violation.is_none() {
             let size = |shard| (shard, if self.large_shard == Some(shard) { SPLIT_THRESHOLD } else { 0 });
-            self.workers.iter().for_each(|worker| worker.lease.set_sizes((0..self.shards).map(size).collect()));
+            self.workers.iter().for_each(|worker| worker.lease.set_shard_sizes((0..self.shards).map(size).collect()));
             sleep(SAMPLE_INTERVAL).await;
             self.check_ownership();
         }
@@ -238,8 +238,9 @@ impl World {
             };
             let parts: Vec<usize> = self.workers.iter().map(held).collect();
             let is_settled = if split == Some(shard) {
-                let min = PARTS as usize / parts.len();
-                parts.iter().sum::<usize>() == PARTS as usize && parts.iter().all(|held| (min..=min + 1).contains(held))
+                let min = PARTS_PER_SHARD as usize / parts.len();
+                parts.iter().sum::<usize>() == PARTS_PER_SHARD as usize
+                    && parts.iter().all(|held| (min..=min + 1).contains(held))
             } else {
                 (layout, records) == (Layout::Whole, 0)
             };

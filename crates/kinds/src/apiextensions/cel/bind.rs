@@ -13,14 +13,15 @@ use crate::apiextensions::{Props, formats};
 
 /// Converts `json` according to its schema: strings of some formats become times or bytes, and fields get their escaped
 /// names. The value has passed the schema's other checks; anything that still does not match is left as it is.
-pub(crate) fn bind(props: &Props, json: &Json) -> Value {
+pub(crate) fn to_cel_value(props: &Props, json: &Json) -> Value {
     if props.int_or_string {
         return from_json(json);
     }
     match (props.ty.as_str(), json) {
         ("array", Json::Array(items)) => {
-            let items =
-                items.iter().map(|item| props.item().map_or_else(|| from_json(item), |props| bind(props, item)));
+            let items = items
+                .iter()
+                .map(|item| props.item().map_or_else(|| from_json(item), |props| to_cel_value(props, item)));
             Value::List(List::of_kind(items.collect(), list_kind(props)))
         }
         ("object", Json::Object(fields)) => {
@@ -29,8 +30,8 @@ pub(crate) fn bind(props: &Props, json: &Json) -> Value {
             let fields =
                 fields.iter().filter(|(name, value)| !(value.is_null() && props.properties.contains_key(*name)));
             let fields = fields.map(|(name, value)| match (property(name), props.additional()) {
-                (Some((name, props)), _) => (name, bind(props, value)),
-                (None, Some(props)) => (name.clone(), bind(props, value)),
+                (Some((name, props)), _) => (name, to_cel_value(props, value)),
+                (None, Some(props)) => (name.clone(), to_cel_value(props, value)),
                 // Object metadata and preserved unknown fields are visible only to comparisons.
                 (None, None) => (name.clone(), from_json(value)),
             });

@@ -11,7 +11,7 @@ use trireme_cel::{Error, Interrupt, Meter, Program, Value as Cel, limit};
 use trireme_machinery::field::{self, ErrorList, ErrorType};
 use trireme_machinery::path::Path;
 
-use super::bind::bind;
+use super::bind::to_cel_value;
 use super::{CompiledRule, DeclType};
 use crate::apiextensions::{Props, Rule, ratcheting};
 
@@ -224,8 +224,8 @@ impl Checker {
         if rules.programs.is_empty() || (self.warnings_only && !old.unchanged) {
             return Ok(());
         }
-        let new_value = bind(props, value);
-        let old_value = old.value.filter(|old| !old.is_null()).map(|old| bind(props, old));
+        let new_value = to_cel_value(props, value);
+        let old_value = old.value.filter(|old| !old.is_null()).map(|old| to_cel_value(props, old));
         for (rule, compiled) in props.rules.iter().filter(|rule| !rule.rule.trim().is_empty()).zip(&rules.programs) {
             let old_self = if rule.optional_old_self == Some(true) {
                 Some(Cel::Optional(old_value.clone().map(Into::into)))

@@ -6,12 +6,12 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use crate::check::{Node, POSITIVE};
+use crate::check::{JsonField, POSITIVE};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
-pub(super) fn validate(affinity: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate(affinity: &JsonField<'_>, errors: &mut ErrorList) {
     let node_affinity = affinity.get("nodeAffinity");
     if let Some(selector) = node_affinity.get_opt(REQUIRED) {
         validate_node_selector(&selector, true, errors);
@@ -32,7 +32,7 @@ pub(super) fn validate(affinity: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_weight(term: &Node<'_>, errors: &mut ErrorList) {
+fn validate_weight(term: &JsonField<'_>, errors: &mut ErrorList) {
     let weight = term.int("weight");
     if !(1..=100).contains(&weight) {
         errors.push(field::invalid(&term.path.child("weight"), &weight, "must be in the range 1-100"));
@@ -40,7 +40,7 @@ fn validate_weight(term: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates a node selector. With `check_values`, the values must be valid label values.
-pub(crate) fn validate_node_selector(selector: &Node<'_>, check_values: bool, errors: &mut ErrorList) {
+pub(crate) fn validate_node_selector(selector: &JsonField<'_>, check_values: bool, errors: &mut ErrorList) {
     if selector.required_with_detail("nodeSelectorTerms", "must have at least one node selector term", errors) {
         for term in selector.list("nodeSelectorTerms") {
             validate_node_selector_term(&term, check_values, errors);
@@ -49,7 +49,7 @@ pub(crate) fn validate_node_selector(selector: &Node<'_>, check_values: bool, er
 }
 
 /// Validates one term of a node selector.
-fn validate_node_selector_term(term: &Node<'_>, check_values: bool, errors: &mut ErrorList) {
+fn validate_node_selector_term(term: &JsonField<'_>, check_values: bool, errors: &mut ErrorList) {
     for requirement in term.list("matchExpressions") {
         let values = requirement.list("values");
         let path = requirement.path.child("values");
@@ -75,7 +75,7 @@ fn validate_node_selector_term(term: &Node<'_>, check_values: bool, errors: &mut
         }
         validate_label_name(requirement.str("key"), &requirement.path.child("key"), errors);
         if check_values {
-            values.iter().for_each(|v| v.check_as_name(names::is_label_value, errors));
+            values.iter().for_each(|v| v.validate_value(names::is_label_value, errors));
         }
     }
     for requirement in term.list("matchFields") {
@@ -93,7 +93,7 @@ fn validate_node_selector_term(term: &Node<'_>, check_values: bool, errors: &mut
             )),
         }
         match requirement.str("key") {
-            "metadata.name" => values.iter().for_each(|v| v.check_as_name(names::is_dns1123_subdomain, errors)),
+            "metadata.name" => values.iter().for_each(|v| v.validate_value(names::is_dns1123_subdomain, errors)),
             key => errors.push(field::invalid(&requirement.path.child("key"), key, "not a valid field selector key")),
         }
     }
@@ -103,9 +103,9 @@ fn validate_label_name(name: &str, path: &Path, errors: &mut ErrorList) {
     errors.extend(names::is_qualified_name(name).into_iter().map(|m| field::invalid(path, name, m)));
 }
 
-fn validate_pod_affinity_term(term: &Node<'_>, errors: &mut ErrorList) {
-    term.selector("labelSelector", errors);
-    term.selector("namespaceSelector", errors);
+fn validate_pod_affinity_term(term: &JsonField<'_>, errors: &mut ErrorList) {
+    term.validate_selector("labelSelector", errors);
+    term.validate_selector("namespaceSelector", errors);
     for namespace in term.list("namespaces") {
         let path = term.path.child("namespace");
         errors.extend(
@@ -118,7 +118,7 @@ fn validate_pod_affinity_term(term: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates `matchLabelKeys` and `mismatchLabelKeys`, whose values are taken from the Pod's own labels.
-fn validate_label_keys(term: &Node<'_>, errors: &mut ErrorList) {
+fn validate_label_keys(term: &JsonField<'_>, errors: &mut ErrorList) {
     let selector = term.get_opt("labelSelector");
     for key in ["matchLabelKeys", "mismatchLabelKeys"] {
         let keys = term.list(key);
@@ -156,14 +156,14 @@ fn validate_label_keys(term: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-pub(super) fn validate_topology_spread(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_topology_spread(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let constraints = spec.list("topologySpreadConstraints");
-    let identity = |c: &Node<'_>| format!("{{{}, {}}}", c.str("topologyKey"), c.str("whenUnsatisfiable"));
+    let identity = |c: &JsonField<'_>| format!("{{{}, {}}}", c.str("topologyKey"), c.str("whenUnsatisfiable"));
     let last: HashMap<String, usize> = constraints.iter().enumerate().map(|(i, c)| (identity(c), i)).collect();
     for (i, constraint) in constraints.iter().enumerate() {
         validate_positive(constraint, "maxSkew", errors);
         constraint.required_with_detail("topologyKey", "can not be empty", errors);
-        constraint.always_one_of("whenUnsatisfiable", &["DoNotSchedule", "ScheduleAnyway"], errors);
+        constraint.one_of_even_if_empty("whenUnsatisfiable", &["DoNotSchedule", "ScheduleAnyway"], errors);
         if last.get(&identity(constraint)).is_some_and(|last| i < *last) {
             errors.push(field::duplicate(
                 &constraint.path.child("{topologyKey, whenUnsatisfiable}"),
@@ -182,12 +182,12 @@ pub(super) fn validate_topology_spread(spec: &Node<'_>, errors: &mut ErrorList) 
             constraint.one_of(key, &["Honor", "Ignore"], errors);
         }
         validate_label_keys(constraint, errors);
-        constraint.selector("labelSelector", errors);
+        constraint.validate_selector("labelSelector", errors);
     }
 }
 
 /// Validates the tolerations of a Pod or RuntimeClass.
-pub(crate) fn validate_tolerations(parent: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_tolerations(parent: &JsonField<'_>, errors: &mut ErrorList) {
     for toleration in parent.list("tolerations") {
         let (key, operator, value, effect) =
             (toleration.str("key"), toleration.str("operator"), toleration.str("value"), toleration.str("effect"));
@@ -224,7 +224,7 @@ pub(crate) fn validate_tolerations(parent: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates that a number is positive.
-fn validate_positive(node: &Node<'_>, key: &str, errors: &mut ErrorList) {
+fn validate_positive(node: &JsonField<'_>, key: &str, errors: &mut ErrorList) {
     if node.int(key) <= 0 {
         errors.push(field::invalid(&node.path.child(key), &node.int(key), POSITIVE));
     }

@@ -10,7 +10,7 @@ use trireme_machinery::path::Path;
 
 use super::paths::validate_local_path;
 use super::shared::containers;
-use crate::check::Node;
+use crate::check::JsonField;
 
 /// The prefix of the legacy annotation for a container's AppArmor profile. The container's name follows it.
 pub(crate) const APP_ARMOR_PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
@@ -22,12 +22,12 @@ const LOCALHOST_PREFIX: &str = "localhost/";
 
 /// Validates a Pod's annotations.
 pub(crate) fn validate_pod(pod: &Value, errors: &mut ErrorList) {
-    let annotations = Node::field(pod, "metadata").get("annotations");
-    validate(annotations.value, &Node::field(pod, "spec"), &annotations.path, errors);
+    let annotations = JsonField::field(pod, "metadata").get("annotations");
+    validate(annotations.value, &JsonField::field(pod, "spec"), &annotations.path, errors);
 }
 
 /// Validates the annotations of a Pod or template.
-pub(super) fn validate(annotations: &Value, spec: &Node<'_>, path: &Path, errors: &mut ErrorList) {
+pub(super) fn validate(annotations: &Value, spec: &JsonField<'_>, path: &Path, errors: &mut ErrorList) {
     const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
     if let Some(mirror) = annotations[MIRROR].as_str()
         && spec.is_empty("nodeName")
@@ -46,7 +46,7 @@ pub(super) fn validate(annotations: &Value, spec: &Node<'_>, path: &Path, errors
     validate_profiles(annotations, spec, path, errors);
 }
 
-fn validate_profiles(annotations: &Value, spec: &Node<'_>, path: &Path, errors: &mut ErrorList) {
+fn validate_profiles(annotations: &Value, spec: &JsonField<'_>, path: &Path, errors: &mut ErrorList) {
     let Some(annotations) = annotations.as_object() else { return };
     let names: HashSet<&str> = containers(spec).iter().map(|container| container.str("name")).collect();
     for (key, profile) in annotations {
@@ -70,7 +70,7 @@ fn validate_profiles(annotations: &Value, spec: &Node<'_>, path: &Path, errors: 
 }
 
 /// A profile that is set by both an annotation and a field must be the same in both.
-pub(super) fn validate_fields_match(annotations: &Value, spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_fields_match(annotations: &Value, spec: &JsonField<'_>, errors: &mut ErrorList) {
     if annotations.is_null() {
         return;
     }
@@ -90,7 +90,7 @@ pub(super) fn validate_fields_match(annotations: &Value, spec: &Node<'_>, errors
     }
 }
 
-fn mismatch(module: &str, annotation: &Value, profile: &Node<'_>) -> Option<field::Error> {
+fn mismatch(module: &str, annotation: &Value, profile: &JsonField<'_>) -> Option<field::Error> {
     let annotation = annotation.as_str()?;
     let (key, noun) = match (profile.str("type"), annotation.strip_prefix(LOCALHOST_PREFIX)) {
         ("Unconfined", _) if annotation != "unconfined" => ("type", "type"),

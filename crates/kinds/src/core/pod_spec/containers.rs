@@ -7,7 +7,7 @@ use trireme_machinery::names;
 
 use super::shared::PodContext;
 use super::{env, probes, resources, security, volumes};
-use crate::check::Node;
+use crate::check::JsonField;
 
 /// The fields that an ephemeral container may not set.
 const FORBIDDEN_EPHEMERAL_FIELDS: [&str; 8] = [
@@ -21,7 +21,7 @@ const FORBIDDEN_EPHEMERAL_FIELDS: [&str; 8] = [
     "restartPolicy",
 ];
 
-pub(super) fn validate(spec: &Node<'_>, pod: &PodContext<'_>, errors: &mut ErrorList) {
+pub(super) fn validate(spec: &JsonField<'_>, pod: &PodContext<'_>, errors: &mut ErrorList) {
     let containers = spec.list("containers");
     validate_regular(spec, &containers, pod, errors);
     let mut names: HashSet<&str> = containers.iter().map(|c| c.str("name")).collect();
@@ -36,7 +36,7 @@ pub(super) fn validate(spec: &Node<'_>, pod: &PodContext<'_>, errors: &mut Error
     }
 }
 
-fn validate_regular(spec: &Node<'_>, containers: &[Node<'_>], pod: &PodContext<'_>, errors: &mut ErrorList) {
+fn validate_regular(spec: &JsonField<'_>, containers: &[JsonField<'_>], pod: &PodContext<'_>, errors: &mut ErrorList) {
     if containers.is_empty() {
         spec.required("containers", errors);
         return;
@@ -56,7 +56,12 @@ fn validate_regular(spec: &Node<'_>, containers: &[Node<'_>], pod: &PodContext<'
     validate_host_ports(containers, errors);
 }
 
-fn validate_init<'a>(container: &Node<'a>, pod: &PodContext<'_>, names: &mut HashSet<&'a str>, errors: &mut ErrorList) {
+fn validate_init<'a>(
+    container: &JsonField<'a>,
+    pod: &PodContext<'_>,
+    names: &mut HashSet<&'a str>,
+    errors: &mut ErrorList,
+) {
     if container.has("restartPolicy") {
         validate_restart_policy(container, errors);
     } else if !container.is_empty("restartPolicyRules") {
@@ -91,7 +96,7 @@ fn validate_init<'a>(container: &Node<'a>, pod: &PodContext<'_>, names: &mut Has
 }
 
 fn validate_ephemeral<'a>(
-    container: &Node<'a>,
+    container: &JsonField<'a>,
     targets: &HashSet<&str>,
     names: &mut HashSet<&'a str>,
     errors: &mut ErrorList,
@@ -126,7 +131,7 @@ fn validate_ephemeral<'a>(
     }
 }
 
-fn validate_common(container: &Node<'_>, pod: &PodContext<'_>, errors: &mut ErrorList) {
+fn validate_common(container: &JsonField<'_>, pod: &PodContext<'_>, errors: &mut ErrorList) {
     container.required_name("name", names::is_dns1123_label, errors);
     container.required("image", errors);
     container.required_one_of("terminationMessagePolicy", &["File", "FallbackToLogsOnError"], errors);
@@ -141,14 +146,14 @@ fn validate_common(container: &Node<'_>, pod: &PodContext<'_>, errors: &mut Erro
 }
 
 /// Checks that apply to the containers of Pods but not of templates.
-pub(super) fn validate_pod_only(container: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_pod_only(container: &JsonField<'_>, errors: &mut ErrorList) {
     let image = container.str("image");
     if image.trim() != image {
         container.invalid("image", "must not have leading or trailing whitespace", errors);
     }
 }
 
-fn validate_ports(container: &Node<'_>, errors: &mut ErrorList) {
+fn validate_ports(container: &JsonField<'_>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for port in container.list("ports") {
         let name = port.str("name");
@@ -161,16 +166,16 @@ fn validate_ports(container: &Node<'_>, errors: &mut ErrorList) {
             errors.extend(messages.into_iter().map(|m| field::invalid(&port.path.child("name"), name, m)));
         }
         if port.required("containerPort", errors) {
-            port.port_number("containerPort", errors);
+            port.validate_port("containerPort", errors);
         }
         if port.int("hostPort") != 0 {
-            port.port_number("hostPort", errors);
+            port.validate_port("hostPort", errors);
         }
         port.required_one_of("protocol", &["SCTP", "TCP", "UDP"], errors);
     }
 }
 
-fn validate_host_ports(containers: &[Node<'_>], errors: &mut ErrorList) {
+fn validate_host_ports(containers: &[JsonField<'_>], errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for port in containers.iter().flat_map(|c| c.list("ports")) {
         let host_port = port.int("hostPort");
@@ -186,7 +191,7 @@ fn validate_host_ports(containers: &[Node<'_>], errors: &mut ErrorList) {
     }
 }
 
-fn validate_resize_policy(container: &Node<'_>, restart_policy: &str, errors: &mut ErrorList) {
+fn validate_resize_policy(container: &JsonField<'_>, restart_policy: &str, errors: &mut ErrorList) {
     let path = container.path.child("resizePolicy");
     let mut seen = HashSet::new();
     for policy in container.list("resizePolicy") {
@@ -208,7 +213,7 @@ fn validate_resize_policy(container: &Node<'_>, restart_policy: &str, errors: &m
     }
 }
 
-fn validate_restart_policy(container: &Node<'_>, errors: &mut ErrorList) {
+fn validate_restart_policy(container: &JsonField<'_>, errors: &mut ErrorList) {
     let rules = container.list("restartPolicyRules");
     if !container.has("restartPolicy") {
         if !rules.is_empty() {
@@ -225,10 +230,10 @@ fn validate_restart_policy(container: &Node<'_>, errors: &mut ErrorList) {
         errors.push(field::too_many(&container.path.child("restartPolicyRules"), rules.len(), 20));
     }
     for rule in rules {
-        rule.always_one_of("action", &["Restart", "RestartAllContainers"], errors);
+        rule.one_of_even_if_empty("action", &["Restart", "RestartAllContainers"], errors);
         match rule.get_opt("exitCodes") {
             Some(codes) => {
-                codes.always_one_of("operator", &["In", "NotIn"], errors);
+                codes.one_of_even_if_empty("operator", &["In", "NotIn"], errors);
                 let values = codes.list("values").len();
                 if values > 255 {
                     errors.push(field::too_many(&codes.path.child("values"), values, 255));

@@ -6,7 +6,7 @@ use trireme_machinery::path::Path;
 
 use super::paths::validate_no_backsteps;
 use super::shared::containers;
-use crate::check::Node;
+use crate::check::JsonField;
 
 /// The Pod fields that an environment variable may reference.
 const ENV_FIELDS: [&str; 9] = [
@@ -34,7 +34,7 @@ const RESOURCES: [&str; 6] = [
 ];
 const SOURCES: [&str; 5] = ["fieldRef", "resourceFieldRef", "configMapKeyRef", "secretKeyRef", "fileKeyRef"];
 
-pub(super) fn validate(container: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate(container: &JsonField<'_>, errors: &mut ErrorList) {
     for variable in container.list("env") {
         variable.required_name("name", names::is_env_var_name, errors);
         if let Some(from) = variable.get_opt("valueFrom") {
@@ -43,7 +43,7 @@ pub(super) fn validate(container: &Node<'_>, errors: &mut ErrorList) {
     }
     for source in container.list("envFrom") {
         if !source.is_empty("prefix") {
-            source.check_name("prefix", names::is_env_var_name, errors);
+            source.validate_name("prefix", names::is_env_var_name, errors);
         }
         let mut sources = 0;
         for key in ["configMapRef", "secretRef"] {
@@ -66,7 +66,7 @@ pub(super) fn validate(container: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_value_from(from: &Node<'_>, has_value: bool, errors: &mut ErrorList) {
+fn validate_value_from(from: &JsonField<'_>, has_value: bool, errors: &mut ErrorList) {
     if let Some(reference) = from.get_opt("fieldRef") {
         validate_field_ref(&reference, &ENV_FIELDS, errors);
     }
@@ -75,7 +75,7 @@ fn validate_value_from(from: &Node<'_>, has_value: bool, errors: &mut ErrorList)
     }
     for key in ["configMapKeyRef", "secretKeyRef"] {
         if let Some(reference) = from.get_opt(key) {
-            reference.check_name("name", names::is_dns1123_subdomain, errors);
+            reference.validate_name("name", names::is_dns1123_subdomain, errors);
             reference.required_name("key", names::is_config_map_key, errors);
         }
     }
@@ -98,7 +98,7 @@ fn validate_value_from(from: &Node<'_>, has_value: bool, errors: &mut ErrorList)
 }
 
 /// Validates a reference to one of the allowed Pod `fields`.
-pub(super) fn validate_field_ref(reference: &Node<'_>, fields: &[&str], errors: &mut ErrorList) {
+pub(super) fn validate_field_ref(reference: &JsonField<'_>, fields: &[&str], errors: &mut ErrorList) {
     if !reference.required("apiVersion", errors) || !reference.required("fieldPath", errors) {
         return;
     }
@@ -146,7 +146,7 @@ fn validate_qualified_name(name: &str, path: &Path, errors: &mut ErrorList) {
 }
 
 /// Validates a reference to a container resource.
-pub(super) fn validate_resource_ref(reference: &Node<'_>, in_volume: bool, errors: &mut ErrorList) {
+pub(super) fn validate_resource_ref(reference: &JsonField<'_>, in_volume: bool, errors: &mut ErrorList) {
     let resource = reference.str("resource");
     let huge_pages = ["requests.hugepages-", "limits.hugepages-"].iter().any(|p| resource.starts_with(p));
     if in_volume && reference.is_empty("containerName") {
@@ -175,7 +175,7 @@ pub(super) fn validate_resource_ref(reference: &Node<'_>, in_volume: bool, error
 const BYTE_DIVISORS: [&str; 13] = ["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
 
 /// Files that variables are read from must be in the Pod's volumes.
-pub(super) fn validate_file_key_volumes(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_file_key_volumes(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let volumes = spec.list("volumes");
     for variable in containers(spec).iter().flat_map(|c| c.list("env")) {
         let Some(reference) = variable.get("valueFrom").get_opt("fileKeyRef") else { continue };

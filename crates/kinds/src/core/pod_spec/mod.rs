@@ -27,7 +27,7 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::{ip, metadata};
 
 const MAX_NAMESERVERS: usize = 3;
@@ -37,7 +37,7 @@ const MAX_SEARCH_CHARACTERS: usize = 2048;
 /// Validates a new Pod.
 pub(crate) fn validate_new_pod(new: &Value) -> ErrorList {
     let mut errors = validate_metadata_and_spec(new);
-    let spec = Node::field(new, "spec");
+    let spec = JsonField::field(new, "spec");
     if !spec.is_empty("ephemeralContainers") {
         errors.push(field::forbidden(&spec.path.child("ephemeralContainers"), "cannot be set on create"));
     }
@@ -54,12 +54,12 @@ pub(crate) fn validate_new_pod(new: &Value) -> ErrorList {
 /// Validates a whole Pod, new or updated.
 pub(crate) fn validate_metadata_and_spec(pod: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    let spec = Node::field(pod, "spec");
+    let spec = JsonField::field(pod, "spec");
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
     annotations::validate_pod(pod, &mut errors);
     validate_token_projections(&spec, &mut errors);
     errors.extend(validate_spec(&spec, Some(name)));
-    spec.nonnegative("terminationGracePeriodSeconds", &mut errors);
+    spec.validate_nonnegative("terminationGracePeriodSeconds", &mut errors);
     for list in ["containers", "initContainers"] {
         for container in spec.list(list) {
             containers::validate_pod_only(&container, &mut errors);
@@ -69,7 +69,7 @@ pub(crate) fn validate_metadata_and_spec(pod: &Value) -> ErrorList {
 }
 
 /// Validates a template.
-pub(crate) fn validate_template(template: &Node<'_>) -> ErrorList {
+pub(crate) fn validate_template(template: &JsonField<'_>) -> ErrorList {
     let mut errors = ErrorList::new();
     let metadata = &template.value["metadata"];
     errors.extend(metadata::labels(&metadata["labels"], &template.path.child("labels")));
@@ -88,7 +88,7 @@ pub(crate) fn validate_template(template: &Node<'_>) -> ErrorList {
 }
 
 /// Validates a spec. `pod_name` is `None` for a template.
-fn validate_spec(spec: &Node<'_>, pod_name: Option<&str>) -> ErrorList {
+fn validate_spec(spec: &JsonField<'_>, pod_name: Option<&str>) -> ErrorList {
     let mut errors = ErrorList::new();
     let e = &mut errors;
     spec.required_non_null("terminationGracePeriodSeconds", e);
@@ -117,7 +117,7 @@ fn validate_spec(spec: &Node<'_>, pod_name: Option<&str>) -> ErrorList {
     affinity::validate(&spec.get("affinity"), e);
     validate_dns(spec, e);
     for gate in spec.list("readinessGates") {
-        gate.check_name("conditionType", names::is_qualified_name, e);
+        gate.validate_name("conditionType", names::is_qualified_name, e);
     }
     validate_scheduling_gates(spec, e);
     affinity::validate_topology_spread(spec, e);
@@ -132,19 +132,19 @@ fn validate_spec(spec: &Node<'_>, pod_name: Option<&str>) -> ErrorList {
         ("priorityClassName", names::is_dns1123_subdomain),
     ] {
         if !spec.is_empty(key) {
-            spec.check_name(key, rule, e);
+            spec.validate_name(key, rule, e);
         }
     }
-    spec.in_range("activeDeadlineSeconds", 1, i64::from(i32::MAX), e);
+    spec.validate_range("activeDeadlineSeconds", 1, i64::from(i32::MAX), e);
     affinity::validate_tolerations(spec, e);
     for alias in spec.list("hostAliases") {
         e.extend(ip::validate_address(&alias.path.child("ip"), alias.str("ip")));
         for hostname in alias.list("hostnames") {
-            hostname.check_as_name(names::is_dns1123_subdomain, e);
+            hostname.validate_value(names::is_dns1123_subdomain, e);
         }
     }
     if spec.has("runtimeClassName") {
-        spec.check_name("runtimeClassName", names::is_dns1123_subdomain, e);
+        spec.validate_name("runtimeClassName", names::is_dns1123_subdomain, e);
     }
     if spec.has("preemptionPolicy") {
         spec.required_one_of("preemptionPolicy", &["PreemptLowerPriority", "Never"], e);
@@ -164,7 +164,7 @@ fn validate_spec(spec: &Node<'_>, pod_name: Option<&str>) -> ErrorList {
     }
     if let Some(group) = spec.get_opt("schedulingGroup") {
         if group.has("podGroupName") {
-            group.check_name("podGroupName", names::is_dns1123_subdomain, e);
+            group.validate_name("podGroupName", names::is_dns1123_subdomain, e);
         } else {
             group.invalid("podGroupName", "must specify one of: `podGroupName`", e);
         }
@@ -173,7 +173,7 @@ fn validate_spec(spec: &Node<'_>, pod_name: Option<&str>) -> ErrorList {
     errors
 }
 
-fn validate_token_projections(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_token_projections(spec: &JsonField<'_>, errors: &mut ErrorList) {
     if spec.is_empty("serviceAccountName") {
         for source in spec.list("volumes").iter().flat_map(|volume| volume.get("projected").list("sources")) {
             source.forbidden("serviceAccountToken", "must not be specified when serviceAccountName is not set", errors);
@@ -181,7 +181,7 @@ fn validate_token_projections(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_resource_claims(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_resource_claims(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for claim in spec.list("resourceClaims") {
         let name = claim.str("name");
@@ -189,7 +189,7 @@ fn validate_resource_claims(spec: &Node<'_>, errors: &mut ErrorList) {
             if seen.contains(&name) {
                 errors.push(field::duplicate(&claim.path.child("name"), name));
             } else {
-                claim.check_name("name", names::is_dns1123_label, errors);
+                claim.validate_name("name", names::is_dns1123_label, errors);
                 seen.insert(name);
             }
         }
@@ -204,13 +204,13 @@ fn validate_resource_claims(spec: &Node<'_>, errors: &mut ErrorList) {
         }
         for key in ["resourceClaimName", "resourceClaimTemplateName"] {
             if claim.has(key) {
-                claim.check_name(key, names::is_dns1123_subdomain, errors);
+                claim.validate_name(key, names::is_dns1123_subdomain, errors);
             }
         }
     }
 }
 
-fn validate_host_network(spec: &Node<'_>, is_pod: bool, errors: &mut ErrorList) {
+fn validate_host_network(spec: &JsonField<'_>, is_pod: bool, errors: &mut ErrorList) {
     if !spec.is_true("hostNetwork") {
         return;
     }
@@ -225,7 +225,7 @@ fn validate_host_network(spec: &Node<'_>, is_pod: bool, errors: &mut ErrorList) 
     }
 }
 
-fn validate_dns(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_dns(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let config = spec.get("dnsConfig");
     if spec.str("dnsPolicy") == "None" {
         if config.value.is_null() {
@@ -273,7 +273,7 @@ fn validate_dns(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_scheduling_gates(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_scheduling_gates(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for gate in spec.list("schedulingGates") {
         let name = gate.str("name");
@@ -285,7 +285,7 @@ fn validate_scheduling_gates(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_host_users(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_host_users(spec: &JsonField<'_>, errors: &mut ErrorList) {
     if !spec.has("hostUsers") || spec.is_true("hostUsers") {
         return;
     }
@@ -301,7 +301,7 @@ fn validate_host_users(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_hostname_override(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_hostname_override(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let Some(name) = spec.get_opt("hostnameOverride") else { return };
     for key in ["setHostnameAsFQDN", "hostNetwork"] {
         if spec.is_true(key) {
@@ -311,5 +311,5 @@ fn validate_hostname_override(spec: &Node<'_>, errors: &mut ErrorList) {
     if name.text().len() > 64 {
         errors.push(field::too_long(&name.path, 64));
     }
-    name.check_as_name(names::is_dns1123_subdomain, errors);
+    name.validate_value(names::is_dns1123_subdomain, errors);
 }

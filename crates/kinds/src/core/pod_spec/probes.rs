@@ -6,9 +6,9 @@ use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
 use super::shared::PodContext;
-use crate::check::Node;
+use crate::check::JsonField;
 
-pub(super) fn validate(container: &Node<'_>, pod: &PodContext<'_>, errors: &mut ErrorList) {
+pub(super) fn validate(container: &JsonField<'_>, pod: &PodContext<'_>, errors: &mut ErrorList) {
     if let Some(lifecycle) = container.get_opt("lifecycle") {
         for key in ["postStart", "preStop"] {
             if let Some(hook) = lifecycle.get_opt(key) {
@@ -23,7 +23,7 @@ pub(super) fn validate(container: &Node<'_>, pod: &PodContext<'_>, errors: &mut 
         let Some(probe) = container.get_opt(key) else { continue };
         validate_handler(&probe, pod.grace_period, errors);
         for key in ["initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"] {
-            probe.nonnegative(key, errors);
+            probe.validate_nonnegative(key, errors);
         }
         let grace = "terminationGracePeriodSeconds";
         if probe.opt_int(grace).is_some_and(|g| g <= 0) {
@@ -40,7 +40,7 @@ pub(super) fn validate(container: &Node<'_>, pod: &PodContext<'_>, errors: &mut 
     }
 }
 
-fn validate_stop_signal(signal: &Node<'_>, os: Option<&str>, errors: &mut ErrorList) {
+fn validate_stop_signal(signal: &JsonField<'_>, os: Option<&str>, errors: &mut ErrorList) {
     match os {
         None => errors.push(field::forbidden(&signal.path, "may not be set for containers with empty `spec.os.name`")),
         Some("windows") if !matches!(signal.text(), "SIGKILL" | "SIGTERM") => {
@@ -65,7 +65,7 @@ fn signals() -> Vec<String> {
 }
 
 /// A probe or hook must have exactly one handler.
-fn validate_handler(parent: &Node<'_>, grace: Option<i64>, errors: &mut ErrorList) {
+fn validate_handler(parent: &JsonField<'_>, grace: Option<i64>, errors: &mut ErrorList) {
     let mut found = false;
     for key in ["exec", "httpGet", "tcpSocket", "grpc", "sleep"] {
         let Some(action) = parent.get_opt(key) else { continue };
@@ -98,10 +98,10 @@ fn validate_handler(parent: &Node<'_>, grace: Option<i64>, errors: &mut ErrorLis
     }
 }
 
-fn validate_http_get(action: &Node<'_>, errors: &mut ErrorList) {
+fn validate_http_get(action: &JsonField<'_>, errors: &mut ErrorList) {
     action.required("path", errors);
     validate_port(action, errors);
-    action.always_one_of("scheme", &["HTTP", "HTTPS"], errors);
+    action.one_of_even_if_empty("scheme", &["HTTP", "HTTPS"], errors);
     for header in action.list("httpHeaders") {
         let name = header.str("name");
         let path = action.path.child("httpHeaders");
@@ -119,7 +119,7 @@ fn validate_http_get(action: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_port(action: &Node<'_>, errors: &mut ErrorList) {
+fn validate_port(action: &JsonField<'_>, errors: &mut ErrorList) {
     errors.extend(validate_port_number_or_name(&action.get("port").value.clone(), &action.path.child("port")));
 }
 

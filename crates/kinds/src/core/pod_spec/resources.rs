@@ -7,7 +7,7 @@ use trireme_machinery::path::Path;
 use trireme_machinery::quantity::Quantity;
 use trireme_machinery::resources::of_pod as total;
 
-use crate::check::{NOT_NEGATIVE, Node};
+use crate::check::{JsonField, NOT_NEGATIVE};
 
 /// The unqualified resource names that a container can request.
 const CONTAINER_RESOURCES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
@@ -138,7 +138,7 @@ fn validate_pod_resource_name(resource: &str, path: &Path, errors: &mut ErrorLis
 }
 
 /// Validates an amount of a resource.
-pub(crate) fn validate_quantity(resource: &str, amount: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_quantity(resource: &str, amount: &JsonField<'_>, errors: &mut ErrorList) {
     let Some(quantity) = amount.quantity() else { return };
     if quantity.is_negative() {
         errors.push(field::invalid(&amount.path, amount.text(), NOT_NEGATIVE));
@@ -149,7 +149,7 @@ pub(crate) fn validate_quantity(resource: &str, amount: &Node<'_>, errors: &mut 
 }
 
 /// Huge pages must be a multiple of the page size.
-fn validate_huge_pages(resource: &str, amount: &Node<'_>, errors: &mut ErrorList) {
+fn validate_huge_pages(resource: &str, amount: &JsonField<'_>, errors: &mut ErrorList) {
     let Some(size) = resource.strip_prefix("hugepages-") else { return };
     let Some(quantity) = amount.quantity() else { return };
     let size = Quantity::parse(size).ok().filter(|size| size.is_whole() && size.value() > 0);
@@ -160,15 +160,19 @@ fn validate_huge_pages(resource: &str, amount: &Node<'_>, errors: &mut ErrorList
 }
 
 /// A runtime's overhead is validated like a container's limits.
-pub(crate) fn validate_overhead(amounts: &Node<'_>, errors: &mut ErrorList) {
-    validate_container(&Node { value: &json!({"limits": amounts.value}), path: amounts.path.clone() }, &[], errors);
+pub(crate) fn validate_overhead(amounts: &JsonField<'_>, errors: &mut ErrorList) {
+    validate_container(
+        &JsonField { value: &json!({"limits": amounts.value}), path: amounts.path.clone() },
+        &[],
+        errors,
+    );
 }
 
-pub(super) fn validate_container(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
+pub(super) fn validate_container(resources: &JsonField<'_>, claims: &[&str], errors: &mut ErrorList) {
     validate_requirements(resources, claims, validate_container_resource_name, errors);
 }
 
-pub(super) fn validate_pod(spec: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
+pub(super) fn validate_pod(spec: &JsonField<'_>, claims: &[&str], errors: &mut ErrorList) {
     let Some(resources) = spec.get_opt("resources") else { return };
     if spec.get("os").str("name") == "windows" {
         errors.push(field::forbidden(&resources.path, "may not be set for a windows pod"));
@@ -180,7 +184,7 @@ pub(super) fn validate_pod(spec: &Node<'_>, claims: &[&str], errors: &mut ErrorL
 }
 
 fn validate_requirements(
-    resources: &Node<'_>,
+    resources: &JsonField<'_>,
     claims: &[&str],
     name_rule: fn(&str, &Path, &mut ErrorList),
     errors: &mut ErrorList,
@@ -222,7 +226,7 @@ fn validate_requirements(
     validate_claim_names(resources, claims, errors);
 }
 
-fn validate_claim_names(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
+fn validate_claim_names(resources: &JsonField<'_>, claims: &[&str], errors: &mut ErrorList) {
     let mut seen: Vec<String> = Vec::new();
     for claim in resources.list("claims") {
         let (name, request) = (claim.str("name"), claim.str("request"));
@@ -235,7 +239,7 @@ fn validate_claim_names(resources: &Node<'_>, claims: &[&str], errors: &mut Erro
         } else {
             let mut key = name.to_owned();
             if !request.is_empty() {
-                claim.check_name("request", names::is_dns1123_label, errors);
+                claim.validate_name("request", names::is_dns1123_label, errors);
                 key = format!("{name}/{request}");
             }
             if seen.contains(&key) {
@@ -260,7 +264,7 @@ fn validate_claim_names(resources: &Node<'_>, claims: &[&str], errors: &mut Erro
 }
 
 /// The containers' resources must fit within the Pod's.
-fn validate_consistency(spec: &Node<'_>, resources: &Node<'_>, errors: &mut ErrorList) {
+fn validate_consistency(spec: &JsonField<'_>, resources: &JsonField<'_>, errors: &mut ErrorList) {
     let containers = spec.list("containers");
     let parts = json!({"containers": spec.value["containers"], "initContainers": spec.value["initContainers"]});
     for key in ["requests", "limits"] {

@@ -8,12 +8,12 @@ use trireme_machinery::names;
 
 use super::paths::validate_local_path;
 use super::shared::containers;
-use crate::check::{Node, go_json_object};
+use crate::check::{JsonField, go_json_object};
 
 const MAX_SYSCTL_LEN: usize = 253;
 const SYSCTL_PATTERN: &str = r"([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?";
 
-pub(super) fn validate_pod(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_pod(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let Some(context) = spec.get_opt("securityContext") else { return };
     validate_group_id(&context.get("fsGroup"), errors);
     validate_user_id(&context.get("runAsUser"), errors);
@@ -28,7 +28,7 @@ pub(super) fn validate_pod(spec: &Node<'_>, errors: &mut ErrorList) {
     context.one_of("seLinuxChangePolicy", &["MountOption", "Recursive"], errors);
 }
 
-pub(super) fn validate_container(container: &Node<'_>, host_users: bool, errors: &mut ErrorList) {
+pub(super) fn validate_container(container: &JsonField<'_>, host_users: bool, errors: &mut ErrorList) {
     let Some(context) = container.get_opt("securityContext") else { return };
     validate_user_id(&context.get("runAsUser"), errors);
     validate_group_id(&context.get("runAsGroup"), errors);
@@ -51,19 +51,19 @@ pub(super) fn validate_container(container: &Node<'_>, host_users: bool, errors:
     validate_app_armor(&context, errors);
 }
 
-fn validate_user_id(id: &Node<'_>, errors: &mut ErrorList) {
+fn validate_user_id(id: &JsonField<'_>, errors: &mut ErrorList) {
     if let Some(number) = id.value.as_i64() {
         errors.extend(names::is_user_id(number).into_iter().map(|m| field::invalid(&id.path, &number, m)));
     }
 }
 
-fn validate_group_id(id: &Node<'_>, errors: &mut ErrorList) {
+fn validate_group_id(id: &JsonField<'_>, errors: &mut ErrorList) {
     if let Some(number) = id.value.as_i64() {
         errors.extend(names::is_group_id(number).into_iter().map(|m| field::invalid(&id.path, &number, m)));
     }
 }
 
-fn validate_sysctls(spec: &Node<'_>, context: &Node<'_>, errors: &mut ErrorList) {
+fn validate_sysctls(spec: &JsonField<'_>, context: &JsonField<'_>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for sysctl in context.list("sysctls") {
         let name = sysctl.str("name");
@@ -108,7 +108,7 @@ fn is_sysctl(name: &str) -> bool {
     name.len() <= MAX_SYSCTL_LEN && name.split(['.', '/']).all(is_segment)
 }
 
-fn validate_seccomp(context: &Node<'_>, errors: &mut ErrorList) {
+fn validate_seccomp(context: &JsonField<'_>, errors: &mut ErrorList) {
     let Some(profile) = context.get_opt("seccompProfile") else { return };
     if profile.required_with_detail("type", "type is required when seccompProfile is set", errors) {
         profile.one_of("type", &["Localhost", "RuntimeDefault", "Unconfined"], errors);
@@ -131,14 +131,14 @@ fn validate_seccomp(context: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_app_armor(context: &Node<'_>, errors: &mut ErrorList) {
+fn validate_app_armor(context: &JsonField<'_>, errors: &mut ErrorList) {
     const MAX_PROFILE_LEN: usize = 4095;
     let Some(profile) = context.get_opt("appArmorProfile") else { return };
     let local = profile.get_opt("localhostProfile");
     match profile.str("type") {
         "Localhost" => {
             let path = profile.path.child("localhostProfile");
-            let text = local.as_ref().map(Node::text).unwrap_or_default();
+            let text = local.as_ref().map(JsonField::text).unwrap_or_default();
             if text.trim() != text {
                 errors.push(field::invalid(&path, text, "must not be padded with whitespace"));
             } else if text.is_empty() {
@@ -158,11 +158,11 @@ fn validate_app_armor(context: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_windows_options(context: &Node<'_>, errors: &mut ErrorList) {
+fn validate_windows_options(context: &JsonField<'_>, errors: &mut ErrorList) {
     const MAX_SPEC_KIB: usize = 64;
     let Some(options) = context.get_opt("windowsOptions") else { return };
     if options.has("gmsaCredentialSpecName") {
-        options.check_name("gmsaCredentialSpecName", names::is_dns1123_subdomain, errors);
+        options.validate_name("gmsaCredentialSpecName", names::is_dns1123_subdomain, errors);
     }
     if let Some(spec) = options.get_opt("gmsaCredentialSpec") {
         if spec.text().is_empty() {
@@ -220,9 +220,9 @@ fn user_name_errors(name: &str) -> Option<Vec<String>> {
 }
 
 /// Validates Windows HostProcess containers.
-pub(super) fn validate_host_process(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_host_process(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let host_process =
-        |node: &Node<'_>| node.get("securityContext").get("windowsOptions").get("hostProcess").value.as_bool();
+        |node: &JsonField<'_>| node.get("securityContext").get("windowsOptions").get("hostProcess").value.as_bool();
     let pod_value = host_process(spec);
     let all_containers = containers(spec);
     let mut count = 0;
@@ -254,7 +254,7 @@ pub(super) fn validate_host_process(spec: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Rejects the fields that a Linux Pod may not set.
-pub(super) fn validate_linux(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_linux(spec: &JsonField<'_>, errors: &mut ErrorList) {
     let detail = "windows options cannot be set for a linux pod";
     spec.get("securityContext").forbidden("windowsOptions", detail, errors);
     for container in containers(spec) {
@@ -263,7 +263,7 @@ pub(super) fn validate_linux(spec: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Rejects the fields that a Windows Pod may not set.
-pub(super) fn validate_windows(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_windows(spec: &JsonField<'_>, errors: &mut ErrorList) {
     const POD_FIELDS: [&str; 11] = [
         "appArmorProfile",
         "seLinuxOptions",

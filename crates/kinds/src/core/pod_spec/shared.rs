@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 
-use crate::check::Node;
+use crate::check::JsonField;
 
 /// The Pod-level context for validating containers.
 pub(super) struct PodContext<'a> {
@@ -23,6 +23,6 @@ pub(super) struct PodContext<'a> {
 }
 
 /// All containers of a spec, whatever their kind.
-pub(super) fn containers<'a>(spec: &Node<'a>) -> Vec<Node<'a>> {
+pub(super) fn containers<'a>(spec: &JsonField<'a>) -> Vec<JsonField<'a>> {
     ["initContainers", "containers", "ephemeralContainers"].into_iter().flat_map(|list| spec.list(list)).collect()
 }

@@ -5,7 +5,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
 use super::{MIRROR, copy_field, is_equivalent, validate_annotation_updates};
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::{pod_create, pod_spec, qos};
 use crate::hooks::Context;
 use crate::internal::unified_diff;
@@ -35,8 +35,8 @@ pub(crate) fn validate_ephemeral_containers(new: &Value, old: &Value) -> ErrorLi
     }
     let mut errors = pod_spec::validate_metadata_and_spec(new);
     validate_annotation_updates(new, old, &mut errors);
-    let containers = Node::field(new, "spec").get("ephemeralContainers");
-    for old_container in Node::field(old, "spec").list("ephemeralContainers") {
+    let containers = JsonField::field(new, "spec").get("ephemeralContainers");
+    for old_container in JsonField::field(old, "spec").list("ephemeralContainers") {
         let name = old_container.str("name");
         match containers.items().into_iter().rfind(|c| c.str("name") == name) {
             None => errors.push(field::forbidden(
@@ -94,7 +94,7 @@ pub(crate) fn validate_resize(new: &Value, old: &Value) -> ErrorList {
         return vec![field::forbidden(&Path::new(""), "windows pods cannot be resized")];
     }
     let mut errors = pod_spec::validate_metadata_and_spec(new);
-    let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
+    let (spec, old_spec) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
     let class = match json::str(old, "status.qosClass") {
         "" => qos::class(old),
         class => class,
@@ -160,7 +160,7 @@ pub(crate) fn validate_resize(new: &Value, old: &Value) -> ErrorList {
 }
 
 /// Requests and limits may not be removed.
-fn forbid_removal(new: &Node<'_>, old: &Node<'_>, prefix: &str, errors: &mut ErrorList) {
+fn forbid_removal(new: &JsonField<'_>, old: &JsonField<'_>, prefix: &str, errors: &mut ErrorList) {
     for list in ["requests", "limits"] {
         if old.entries(list).iter().any(|(name, _)| new.get(list).value.get(name).is_none()) {
             errors.push(field::forbidden(&new.path.child(list), format!("{prefix}{list} cannot be removed")));

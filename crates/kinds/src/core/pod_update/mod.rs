@@ -12,7 +12,7 @@ use trireme_machinery::meta::MIRROR;
 use trireme_machinery::path::Path;
 
 use super::pod_spec::{self, APP_ARMOR_PREFIX};
-use crate::check::{Node, semantic_eq};
+use crate::check::{JsonField, semantic_eq};
 use crate::internal::unified_diff;
 use crate::json;
 
@@ -29,7 +29,7 @@ const UPDATABLE_FIELDS: &str = "`spec.containers[*].image`,`spec.initContainers[
 pub(crate) fn validate_update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = pod_spec::validate_metadata_and_spec(new);
     validate_annotation_updates(new, old, &mut errors);
-    let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
+    let (spec, old_spec) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
     for list in ["containers", "initContainers"] {
         let (containers, old_containers) = (spec.list(list), old_spec.list(list));
         if containers.len() != old_containers.len() {
@@ -46,7 +46,7 @@ pub(crate) fn validate_update(new: &Value, old: &Value) -> ErrorList {
     }
     match (spec.opt_int("activeDeadlineSeconds"), old_spec.opt_int("activeDeadlineSeconds")) {
         (Some(deadline), _) if !(0..=i64::from(i32::MAX)).contains(&deadline) => {
-            spec.in_range("activeDeadlineSeconds", 0, i64::from(i32::MAX), &mut errors);
+            spec.validate_range("activeDeadlineSeconds", 0, i64::from(i32::MAX), &mut errors);
             return errors;
         }
         (Some(deadline), Some(old_deadline)) if old_deadline < deadline => {
@@ -91,8 +91,8 @@ pub(crate) fn validate_update(new: &Value, old: &Value) -> ErrorList {
 
 /// A Pod with scheduling gates may change its placement constraints, but only to narrow them.
 fn validate_gated_placement(
-    spec: &Node<'_>,
-    old_spec: &Node<'_>,
+    spec: &JsonField<'_>,
+    old_spec: &JsonField<'_>,
     rest: &mut Map<String, Value>,
     errors: &mut ErrorList,
 ) {
@@ -138,7 +138,7 @@ fn validate_gated_placement(
 }
 
 /// Tolerations may be added, and their seconds may change.
-fn validate_only_added_tolerations(spec: &Node<'_>, old_spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_only_added_tolerations(spec: &JsonField<'_>, old_spec: &JsonField<'_>, errors: &mut ErrorList) {
     let without_seconds = |toleration: &Value| {
         let mut copy = toleration.clone();
         if let Some(map) = copy.as_object_mut() {
@@ -154,7 +154,7 @@ fn validate_only_added_tolerations(spec: &Node<'_>, old_spec: &Node<'_>, errors:
 }
 
 /// Scheduling gates may only be removed.
-fn validate_only_deleted_gates(spec: &Node<'_>, old_spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_only_deleted_gates(spec: &JsonField<'_>, old_spec: &JsonField<'_>, errors: &mut ErrorList) {
     let old_gates = old_spec.list("schedulingGates");
     for gate in spec.list("schedulingGates") {
         let name = gate.str("name");

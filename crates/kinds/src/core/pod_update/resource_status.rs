@@ -6,14 +6,14 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::{names, tree};
 
-use crate::check::Node;
+use crate::check::JsonField;
 
 const RESOURCES_STATUS: &str = "allocatedResourcesStatus";
 const EXTENDED_CLAIM_STATUS: &str = "extendedResourceClaimStatus";
 const MAX_MESSAGE_BYTES: usize = 1024;
 
 /// Validates a new status.
-pub(super) fn validate(status: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate(status: &JsonField<'_>, spec: &JsonField<'_>, errors: &mut ErrorList) {
     validate_claim_statuses(status, spec, errors);
     if let Some(claim) = status.get_opt(EXTENDED_CLAIM_STATUS) {
         validate_extended_claim(&claim, spec, errors);
@@ -36,7 +36,7 @@ pub(super) fn validate(status: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorLis
     }
 }
 
-fn by_name<'a>(spec: &Node<'a>, lists: &[&str]) -> HashMap<&'a str, &'a Value> {
+fn by_name<'a>(spec: &JsonField<'a>, lists: &[&str]) -> HashMap<&'a str, &'a Value> {
     let spec = spec.value;
     lists.iter().flat_map(|list| tree::items(&spec[list])).map(|item| (tree::text(item, &["name"]), item)).collect()
 }
@@ -45,7 +45,7 @@ fn has_request(container: &Value, resource: &str) -> bool {
     !container["resources"]["requests"][resource].is_null()
 }
 
-fn validate_claim_statuses(status: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_claim_statuses(status: &JsonField<'_>, spec: &JsonField<'_>, errors: &mut ErrorList) {
     let (spec_claims, mut seen) = (by_name(spec, &["resourceClaims"]), HashSet::new());
     for claim in status.list("resourceClaimStatuses") {
         let name = claim.str("name");
@@ -56,13 +56,13 @@ fn validate_claim_statuses(status: &Node<'_>, spec: &Node<'_>, errors: &mut Erro
             errors.push(field::duplicate(&claim.path.child("name"), name));
         }
         if claim.has("resourceClaimName") {
-            claim.check_name("resourceClaimName", names::is_dns1123_subdomain, errors);
+            claim.validate_name("resourceClaimName", names::is_dns1123_subdomain, errors);
         }
     }
 }
 
 /// Validates the claim that the scheduler created for extended resources.
-fn validate_extended_claim(claim: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_extended_claim(claim: &JsonField<'_>, spec: &JsonField<'_>, errors: &mut ErrorList) {
     const KEYS: [&str; 3] = ["containerName", "resourceName", "requestName"];
     let (containers, mut seen) = (by_name(spec, &["initContainers", "containers"]), HashSet::new());
     claim.required_with_detail("requestMappings", "at least one request mapping is required", errors);
@@ -80,7 +80,7 @@ fn validate_extended_claim(claim: &Node<'_>, spec: &Node<'_>, errors: &mut Error
             }
         }
         // Upstream reports it as a field of the claim.
-        Node { value: mapping.value, path: claim.path.clone() }.check_name(
+        JsonField { value: mapping.value, path: claim.path.clone() }.validate_name(
             "requestName",
             names::is_dns1123_label,
             errors,
@@ -92,12 +92,12 @@ fn validate_extended_claim(claim: &Node<'_>, spec: &Node<'_>, errors: &mut Error
     claim.required_name("resourceClaimName", names::is_dns1123_subdomain, errors);
 }
 
-fn validate_user(container_status: &Node<'_>, spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_user(container_status: &JsonField<'_>, spec: &JsonField<'_>, errors: &mut ErrorList) {
     let Some(linux) = container_status.get("user").get_opt("linux") else { return };
     if spec.value["os"]["name"] == "windows" {
         return errors.push(field::forbidden(&linux.path, "cannot be set for a windows pod"));
     }
-    linux.in_range("uid", 0, u32::MAX.into(), errors);
+    linux.validate_range("uid", 0, u32::MAX.into(), errors);
     for group in linux.get_opt("gid").into_iter().chain(linux.list("supplementalGroups")) {
         let messages = names::is_group_id(group.value.as_i64().unwrap_or_default());
         errors.extend(messages.into_iter().map(|detail| field::invalid(&group.path, group.value, detail)));
@@ -105,7 +105,7 @@ fn validate_user(container_status: &Node<'_>, spec: &Node<'_>, errors: &mut Erro
 }
 
 /// Devices must be reported under the name by which their container requested them.
-fn validate_requested(resource: &Node<'_>, container: &Value, extended: &Node<'_>, errors: &mut ErrorList) {
+fn validate_requested(resource: &JsonField<'_>, container: &Value, extended: &JsonField<'_>, errors: &mut ErrorList) {
     let Some(reference) = resource.str("name").strip_prefix("claim:") else {
         if !has_request(container, resource.str("name")) {
             resource.invalid("name", "must match one of the container's resource requests", errors);
@@ -125,13 +125,13 @@ fn validate_requested(resource: &Node<'_>, container: &Value, extended: &Node<'_
     }
 }
 
-fn validate_health(resource: &Node<'_>, errors: &mut ErrorList) {
+fn validate_health(resource: &JsonField<'_>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
     for device in resource.list("resources") {
-        device.always_one_of("health", &["Healthy", "Unhealthy", "Unknown"], errors);
+        device.one_of_even_if_empty("health", &["Healthy", "Unhealthy", "Unknown"], errors);
         if device.has("message") {
             device.required_with_detail("message", "must be non-empty if specified", errors);
-            device.max_bytes("message", MAX_MESSAGE_BYTES, errors);
+            device.validate_max_bytes("message", MAX_MESSAGE_BYTES, errors);
         }
         if !seen.insert(device.str("resourceID")) {
             errors.push(field::duplicate(&device.path.child("resourceID"), device.str("resourceID")));

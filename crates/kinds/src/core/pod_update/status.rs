@@ -5,7 +5,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
 use super::{resource_status, validate_annotation_updates};
-use crate::check::{IMMUTABLE, Node};
+use crate::check::{IMMUTABLE, JsonField};
 use crate::core::pod_spec;
 use crate::ip;
 use crate::json;
@@ -15,7 +15,7 @@ pub(crate) fn validate_status(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     validate_annotation_updates(new, old, &mut errors);
     pod_spec::validate_pod_annotations(new, &mut errors);
-    let (status, old_status) = (Node::field(new, "status"), Node::field(old, "status"));
+    let (status, old_status) = (JsonField::field(new, "status"), JsonField::field(old, "status"));
     for condition in status.list("conditions") {
         if condition.int("observedGeneration") < 0 {
             condition.invalid("observedGeneration", "must be a non-negative integer", &mut errors);
@@ -28,7 +28,7 @@ pub(crate) fn validate_status(new: &Value, old: &Value) -> ErrorList {
     }
     let nominated = status.str("nominatedNodeName");
     if nominated != old_status.str("nominatedNodeName") && !nominated.is_empty() {
-        status.check_name("nominatedNodeName", names::is_dns1123_subdomain, &mut errors);
+        status.validate_name("nominatedNodeName", names::is_dns1123_subdomain, &mut errors);
         if !json::str(old, "spec.nodeName").is_empty() {
             errors.push(field::forbidden(
                 &status.path.child("nominatedNodeName"),
@@ -42,7 +42,7 @@ pub(crate) fn validate_status(new: &Value, old: &Value) -> ErrorList {
     if status.str("qosClass") != old_status.str("qosClass") {
         status.invalid("qosClass", IMMUTABLE, &mut errors);
     }
-    let spec = Node::field(old, "spec");
+    let spec = JsonField::field(old, "spec");
     for (list, containers) in [
         ("containerStatuses", Some("containers")),
         ("initContainerStatuses", Some("initContainers")),
@@ -60,10 +60,10 @@ pub(crate) fn validate_status(new: &Value, old: &Value) -> ErrorList {
 
 /// A terminated container that is not restarted may not run again.
 fn validate_state_transitions(
-    status: &Node<'_>,
-    old_status: &Node<'_>,
+    status: &JsonField<'_>,
+    old_status: &JsonField<'_>,
     list: &str,
-    spec: &Node<'_>,
+    spec: &JsonField<'_>,
     containers: Option<&str>,
     errors: &mut ErrorList,
 ) {
@@ -99,7 +99,7 @@ fn validate_state_transitions(
 }
 
 /// Whether a container that exited with this code is restarted.
-fn should_restart(container: &Node<'_>, pod_policy: &str, code: i64) -> bool {
+fn should_restart(container: &JsonField<'_>, pod_policy: &str, code: i64) -> bool {
     let policy = match container.str("restartPolicy") {
         "" => pod_policy,
         container_policy => {
@@ -126,7 +126,7 @@ fn should_restart(container: &Node<'_>, pod_policy: &str, code: i64) -> bool {
 }
 
 /// The single IP and the list must agree.
-fn validate_ips(status: &Node<'_>, ip_key: &str, list_key: &str, require_both: bool, errors: &mut ErrorList) {
+fn validate_ips(status: &JsonField<'_>, ip_key: &str, list_key: &str, require_both: bool, errors: &mut ErrorList) {
     let list = status.list(list_key);
     for address in &list {
         errors.extend(ip::validate_address(&address.path, address.str("ip")));
@@ -151,7 +151,7 @@ fn validate_ips(status: &Node<'_>, ip_key: &str, list_key: &str, require_both: b
 }
 
 /// Whether a list has one address of each family.
-fn is_dual_stack(list: &Node<'_>, errors: &mut ErrorList) -> bool {
+fn is_dual_stack(list: &JsonField<'_>, errors: &mut ErrorList) -> bool {
     let mut families = Vec::new();
     for (i, address) in list.items().iter().enumerate() {
         let Some(ip) = ip::parse(address.str("ip")) else {

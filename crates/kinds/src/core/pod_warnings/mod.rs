@@ -12,7 +12,7 @@ use trireme_machinery::path::Path;
 
 use super::pod_create::app_armor_profile;
 use super::pod_spec::{APP_ARMOR_PREFIX, CONTAINER_SECCOMP_PREFIX, POD_SECCOMP_ANNOTATION};
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::ip;
 
 /// Deprecated Node labels and what to use instead.
@@ -46,7 +46,7 @@ const NULL_SELECTOR: &str = "a null labelSelector results in matching no pod";
 /// Warnings for a workload's template at `path`, usually `spec.template`.
 pub(crate) fn for_template(object: &Value, path: &[&str]) -> Vec<String> {
     let Some((first, rest)) = path.split_first() else { return Vec::new() };
-    let template = rest.iter().fold(Node::field(object, first), |node, key| node.get(key));
+    let template = rest.iter().fold(JsonField::field(object, first), |node, key| node.get(key));
     for_pod(&template)
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn for_name(object: &Value, old: Option<&Value>, used_in: &str) -> Op
 }
 
 /// Warnings for a Pod or template.
-pub(crate) fn for_pod(pod: &Node<'_>) -> Vec<String> {
+pub(crate) fn for_pod(pod: &JsonField<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     let spec = pod.get("spec");
     check_placement(&spec, &mut warnings);
@@ -109,7 +109,7 @@ pub(crate) fn for_pod(pod: &Node<'_>) -> Vec<String> {
 
 /// Warnings for the addresses in a Pod's status.
 pub(super) fn for_status(pod: &Value) -> Vec<String> {
-    let addresses = ["podIPs", "hostIPs"].map(|key| Node::field(pod, "status").list(key));
+    let addresses = ["podIPs", "hostIPs"].map(|key| JsonField::field(pod, "status").list(key));
     addresses.iter().flatten().filter_map(|address| ip::address_warning(&address.get("ip"))).collect()
 }
 
@@ -118,12 +118,12 @@ pub(super) fn for_app_armor(pod: &Value) -> Vec<String> {
     if pod["metadata"]["annotations"].is_null() || pod["spec"]["os"]["name"] == "windows" {
         return Vec::new();
     }
-    let (spec, annotations) = (Node::field(pod, "spec"), Node::field(pod, "metadata").get("annotations"));
+    let (spec, annotations) = (JsonField::field(pod, "spec"), JsonField::field(pod, "metadata").get("annotations"));
     containers(&spec).iter().filter_map(|container| app_armor_warning(&spec, &annotations, container)).collect()
 }
 
 /// A warning for an annotation that no field matches.
-fn app_armor_warning(spec: &Node<'_>, annotations: &Node<'_>, container: &Node<'_>) -> Option<String> {
+fn app_armor_warning(spec: &JsonField<'_>, annotations: &JsonField<'_>, container: &JsonField<'_>) -> Option<String> {
     let key = format!("{APP_ARMOR_PREFIX}{}", container.str("name"));
     let annotated = app_armor_profile(annotations.get_opt(&key)?.text());
     let [container_profile, pod_profile] =
@@ -138,7 +138,7 @@ fn add_warning(warnings: &mut Vec<String>, path: &Path, message: &str) {
 }
 
 /// All containers, in the order in which upstream visits them.
-fn containers<'a>(spec: &Node<'a>) -> Vec<Node<'a>> {
+fn containers<'a>(spec: &JsonField<'a>) -> Vec<JsonField<'a>> {
     ["initContainers", "containers", "ephemeralContainers"].iter().flat_map(|key| spec.list(key)).collect()
 }
 
@@ -148,7 +148,7 @@ pub(crate) fn label_deprecation(key: &str) -> Option<&'static str> {
 }
 
 /// Warnings for the Pod's node placement.
-fn check_placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
+fn check_placement(spec: &JsonField<'_>, warnings: &mut Vec<String>) {
     for (key, label) in spec.entries("nodeSelector") {
         if let Some(message) = label_deprecation(key) {
             add_warning(warnings, &label.path, message);
@@ -156,10 +156,10 @@ fn check_placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
     }
     let affinity = spec.get("affinity").get("nodeAffinity");
     for term in affinity.get("requiredDuringSchedulingIgnoredDuringExecution").list("nodeSelectorTerms") {
-        check_expressions(&term, false, warnings);
+        warn_selector_term(&term, false, warnings);
     }
     for preferred in affinity.list("preferredDuringSchedulingIgnoredDuringExecution") {
-        check_expressions(&preferred.get("preference"), true, warnings);
+        warn_selector_term(&preferred.get("preference"), true, warnings);
     }
     for constraint in spec.list("topologySpreadConstraints") {
         let key = constraint.str("topologyKey");
@@ -173,7 +173,7 @@ fn check_placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
 }
 
 /// Warnings for the expressions of a node selector term, and for their values if `check_values` is set.
-pub(crate) fn check_expressions(term: &Node<'_>, check_values: bool, warnings: &mut Vec<String>) {
+pub(crate) fn warn_selector_term(term: &JsonField<'_>, check_values: bool, warnings: &mut Vec<String>) {
     for expression in term.list("matchExpressions") {
         let key = expression.str("key");
         if let Some(message) = label_deprecation(key) {
@@ -188,7 +188,7 @@ pub(crate) fn check_expressions(term: &Node<'_>, check_values: bool, warnings: &
 }
 
 /// Warns about Pod affinity terms that match no Pod.
-fn check_null_selectors(affinity: &Node<'_>, warnings: &mut Vec<String>) {
+fn check_null_selectors(affinity: &JsonField<'_>, warnings: &mut Vec<String>) {
     let required = affinity.list("requiredDuringSchedulingIgnoredDuringExecution");
     let preferred = affinity.list("preferredDuringSchedulingIgnoredDuringExecution");
     let preferred = preferred.iter().map(|weighted| weighted.get("podAffinityTerm"));
@@ -197,7 +197,7 @@ fn check_null_selectors(affinity: &Node<'_>, warnings: &mut Vec<String>) {
     }
 }
 
-fn check_duplicates(spec: &Node<'_>, list: &str, key: &str, warnings: &mut Vec<String>) {
+fn check_duplicates(spec: &JsonField<'_>, list: &str, key: &str, warnings: &mut Vec<String>) {
     let mut seen = HashSet::new();
     for item in spec.list(list) {
         let name = item.str(key);
@@ -208,7 +208,7 @@ fn check_duplicates(spec: &Node<'_>, list: &str, key: &str, warnings: &mut Vec<S
 }
 
 /// Warns about memory and storage amounts that are not whole bytes.
-fn check_fractional_bytes(node: &Node<'_>, key: &str, warnings: &mut Vec<String>) {
+fn check_fractional_bytes(node: &JsonField<'_>, key: &str, warnings: &mut Vec<String>) {
     for resource in ["memory", "ephemeral-storage"] {
         let amount = node.get(key).get(resource);
         let Some(quantity) = amount.quantity() else { continue };
@@ -221,10 +221,10 @@ fn check_fractional_bytes(node: &Node<'_>, key: &str, warnings: &mut Vec<String>
 }
 
 fn for_container(
-    pod: &Node<'_>,
-    spec: &Node<'_>,
-    annotations: &Node<'_>,
-    container: &Node<'_>,
+    pod: &JsonField<'_>,
+    spec: &JsonField<'_>,
+    annotations: &JsonField<'_>,
+    container: &JsonField<'_>,
     warnings: &mut Vec<String>,
 ) {
     let security = container.get("securityContext");
@@ -252,7 +252,7 @@ fn for_container(
 }
 
 /// Warns about variables that are redefined without using their previous value.
-fn check_shadowed_env(container: &Node<'_>, warnings: &mut Vec<String>) {
+fn check_shadowed_env(container: &JsonField<'_>, warnings: &mut Vec<String>) {
     let mut seen = HashSet::new();
     for variable in container.list("env") {
         let name = variable.str("name");

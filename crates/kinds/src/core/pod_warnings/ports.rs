@@ -1,10 +1,10 @@
 //! Warns about conflicting container ports.
 
-use crate::check::Node;
+use crate::check::JsonField;
 
 /// Checks the ports of all containers.
-pub(super) fn check(containers: &[Node<'_>], warnings: &mut Vec<String>) {
-    let ports: Vec<Node<'_>> = containers.iter().flat_map(|container| container.list("ports")).collect();
+pub(super) fn check(containers: &[JsonField<'_>], warnings: &mut Vec<String>) {
+    let ports: Vec<JsonField<'_>> = containers.iter().flat_map(|container| container.list("ports")).collect();
     for (i, port) in ports.iter().enumerate() {
         if !port.str("hostIP").is_empty() && port.int("hostPort") == 0 {
             warnings.push(format!("{}: hostIP set without hostPort: {}", port.path, go_format(port)));
@@ -29,11 +29,11 @@ pub(super) fn check(containers: &[Node<'_>], warnings: &mut Vec<String>) {
     }
 }
 
-fn port_key<'a>(port: &Node<'a>) -> (i64, &'a str) {
+fn port_key<'a>(port: &JsonField<'a>) -> (i64, &'a str) {
     (port.int("containerPort"), port.str("protocol"))
 }
 
-fn conflict(port: &Node<'_>, other: &Node<'_>) -> Option<&'static str> {
+fn conflict(port: &JsonField<'_>, other: &JsonField<'_>) -> Option<&'static str> {
     let (ip, other_ip) = (port.str("hostIP"), other.str("hostIP"));
     let (host_port, other_port) = (port.int("hostPort"), other.int("hostPort"));
     if ip == other_ip && host_port == other_port {
@@ -48,7 +48,7 @@ fn conflict(port: &Node<'_>, other: &Node<'_>) -> Option<&'static str> {
 }
 
 /// A port as Go prints its struct.
-fn go_format(port: &Node<'_>) -> String {
+fn go_format(port: &JsonField<'_>) -> String {
     format!(
         "{{Name:{} HostPort:{} ContainerPort:{} Protocol:{} HostIP:{}}}",
         port.str("name"),
@@ -76,7 +76,7 @@ mod tests {
             ]},
         ]}});
         let mut warnings = Vec::new();
-        check(&Node::field(&pod, "spec").list("containers"), &mut warnings);
+        check(&JsonField::field(&pod, "spec").list("containers"), &mut warnings);
         assert_eq!(
             warnings,
             [

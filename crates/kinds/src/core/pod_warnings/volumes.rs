@@ -3,7 +3,7 @@
 use trireme_machinery::go;
 
 use super::add_warning;
-use crate::check::Node;
+use crate::check::JsonField;
 
 /// Deprecated volume types.
 const DEPRECATED_TYPES: [(&str, &str); 9] = [
@@ -19,7 +19,7 @@ const DEPRECATED_TYPES: [(&str, &str); 9] = [
 ];
 
 /// Warns about deprecated volume types.
-pub(super) fn check_deprecated_types(spec: &Node<'_>, warnings: &mut Vec<String>) {
+pub(super) fn check_deprecated_types(spec: &JsonField<'_>, warnings: &mut Vec<String>) {
     for volume in spec.list("volumes") {
         for (key, message) in DEPRECATED_TYPES.iter().filter(|(key, _)| volume.has(key)) {
             // Upstream reports this one under its Go field name.
@@ -56,7 +56,7 @@ impl File {
 }
 
 /// Warns about overlapping files.
-pub(super) fn check_overlapping_paths(spec: &Node<'_>, warnings: &mut Vec<String>) {
+pub(super) fn check_overlapping_paths(spec: &JsonField<'_>, warnings: &mut Vec<String>) {
     for volume in spec.list("volumes") {
         let name = go::quote(volume.str("name"));
         let mut report = |label: &str, files: &[File]| {
@@ -81,12 +81,12 @@ pub(super) fn check_overlapping_paths(spec: &Node<'_>, warnings: &mut Vec<String
     }
 }
 
-fn item_files(parent: &Node<'_>, source: &str) -> Vec<File> {
+fn item_files(parent: &JsonField<'_>, source: &str) -> Vec<File> {
     parent.list("items").iter().map(|item| File::new(item.str("path"), source)).collect()
 }
 
 /// The files of one source of a projected volume.
-fn projected_files(source: &Node<'_>) -> Vec<File> {
+fn projected_files(source: &JsonField<'_>) -> Vec<File> {
     if let Some(config_map) = source.get_opt("configMap").filter(|config_map| config_map.has("items")) {
         return item_files(&config_map, &format!("ConfigMap {}", go::quote(config_map.str("name"))));
     }
@@ -131,8 +131,8 @@ mod tests {
             {"name": "c", "rbd": {}},
         ]}});
         let mut warnings = Vec::new();
-        check_deprecated_types(&Node::field(&pod, "spec"), &mut warnings);
-        check_overlapping_paths(&Node::field(&pod, "spec"), &mut warnings);
+        check_deprecated_types(&JsonField::field(&pod, "spec"), &mut warnings);
+        check_overlapping_paths(&JsonField::field(&pod, "spec"), &mut warnings);
         assert_eq!(
             warnings,
             [

@@ -6,15 +6,15 @@ use crate::schema::{Field, Object, Presence, Schema, Shape, TypeId};
 
 /// A message under construction.
 #[derive(Debug, Default)]
-pub(super) struct Draft {
+pub(super) struct MessageBuilder {
     pub(super) pieces: Pieces,
     /// One slot for the encoded value of each field of each open object, innermost last.
     pub(super) slots: Vec<Option<Chain>>,
 }
 
-// === impl Draft ===
+// === impl MessageBuilder ===
 
-impl Draft {
+impl MessageBuilder {
     /// Opens an object, and returns the index of its first slot.
     pub(super) fn open(&mut self, object: &Object) -> usize {
         let start = self.slots.len();
@@ -24,7 +24,7 @@ impl Draft {
 
     /// Closes an object, and returns its fields in numerical order, including those that are always written.
     pub(super) fn close(&mut self, schema: &Schema, object: &Object, start: usize) -> Chain {
-        let chain = self.fields(schema, object, object.numbered(), 0, start);
+        let chain = self.fields(schema, object, object.protobuf_field_order(), 0, start);
         self.slots.truncate(start);
         chain
     }

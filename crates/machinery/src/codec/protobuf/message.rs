@@ -10,7 +10,7 @@ use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqA
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-use super::draft::{Draft, is_scalar};
+use super::draft::{MessageBuilder, is_scalar};
 use super::pieces::Chain;
 use super::put;
 use super::scalar::Scalar;
@@ -18,7 +18,7 @@ use crate::schema::{Object, Schema, Shape, TypeId};
 
 /// Appends a value's message. Anything unreadable is treated as unset.
 pub(super) fn write<'de>(
-    draft: &mut Draft,
+    draft: &mut MessageBuilder,
     schema: &Schema,
     ty: TypeId,
     from: impl Deserializer<'de>,
@@ -35,7 +35,7 @@ pub(super) fn write<'de>(
 /// Transcodes one JSON value of a given type.
 struct Transcoder<'a> {
     schema: &'a Schema,
-    draft: &'a mut Draft,
+    draft: &'a mut MessageBuilder,
     /// The field number to use if the type has no message: for a scalar, or the items of a list or map.
     number: u32,
     ty: TypeId,

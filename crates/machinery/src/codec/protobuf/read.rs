@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::{Map, Number, Value};
 
 use super::MAGIC;
-use super::wire::{Wire, bytes, decode_error, fields, number, varint};
+use super::wire::{Wire, decode_error, fields, read_bytes_field, read_int_field, varint};
 use crate::codec::json;
 use crate::schema::{Object, Schema, Shape, TypeId};
 use crate::{Error, time, tree};
@@ -76,15 +76,15 @@ impl Reader<'_> {
             }
             Shape::Time | Shape::MicroTime => self.timestamp(ty, message),
             Shape::Duration => {
-                let nanos = number(message, 1)?;
+                let nanos = read_int_field(message, 1)?;
                 Ok(Value::String(format!("{nanos}ns")))
             }
-            Shape::Quantity => Ok(Value::String(decode_string(bytes(message, 1)?.unwrap_or_default())?)),
-            Shape::IntOrString => match number(message, 1)? {
-                0 => Ok(number(message, 2)?.into()),
-                _ => Ok(Value::String(decode_string(bytes(message, 3)?.unwrap_or_default())?)),
+            Shape::Quantity => Ok(Value::String(decode_string(read_bytes_field(message, 1)?.unwrap_or_default())?)),
+            Shape::IntOrString => match read_int_field(message, 1)? {
+                0 => Ok(read_int_field(message, 2)?.into()),
+                _ => Ok(Value::String(decode_string(read_bytes_field(message, 3)?.unwrap_or_default())?)),
             },
-            Shape::Any | Shape::Free => match bytes(message, 1)? {
+            Shape::Any | Shape::Free => match read_bytes_field(message, 1)? {
                 Some(raw) if !raw.is_empty() => match json::parse(raw)? {
                     parsed if parsed.too_deep => Err(decode_error("exceeded max depth")),
                     parsed => Ok(parsed.value),
@@ -169,7 +169,7 @@ impl Reader<'_> {
             },
             Shape::Map { of, .. } => {
                 let Wire::Bytes(entry) = wire else { return Err(decode_error("map entry is not a message")) };
-                let key = decode_string(bytes(entry, 1)?.unwrap_or_default())?;
+                let key = decode_string(read_bytes_field(entry, 1)?.unwrap_or_default())?;
                 let mut value = crate::schema::zero::zero(self.schema, *of);
                 for field in fields(entry) {
                     if let (2, wire) = field? {
@@ -208,7 +208,7 @@ impl Reader<'_> {
         if message.is_empty() {
             return Ok(Value::Null);
         }
-        let (seconds, nanos) = (number(message, 1)?, number(message, 2)?);
+        let (seconds, nanos) = (read_int_field(message, 1)?, read_int_field(message, 2)?);
         let nanos = i32::try_from(nanos).map_err(|_| decode_error("invalid timestamp"))?;
         let at = Timestamp::new(seconds, nanos).map_err(|_| decode_error("invalid timestamp"))?;
         if time::is_zero(at) {

@@ -70,7 +70,7 @@ fn fixed<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Error> {
 }
 
 /// Reads a numeric field of a small message; 0 if it is absent.
-pub(super) fn number(message: &[u8], field_number: u32) -> Result<i64, Error> {
+pub(super) fn read_int_field(message: &[u8], field_number: u32) -> Result<i64, Error> {
     let mut found = 0;
     for field in fields(message) {
         if let (number, Wire::Varint(value)) = field?
@@ -83,7 +83,7 @@ pub(super) fn number(message: &[u8], field_number: u32) -> Result<i64, Error> {
 }
 
 /// Reads a bytes field of a small message.
-pub(super) fn bytes(message: &[u8], field_number: u32) -> Result<Option<&[u8]>, Error> {
+pub(super) fn read_bytes_field(message: &[u8], field_number: u32) -> Result<Option<&[u8]>, Error> {
     let mut found = None;
     for field in fields(message) {
         if let (number, Wire::Bytes(bytes)) = field?

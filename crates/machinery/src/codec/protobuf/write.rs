@@ -2,7 +2,7 @@
 
 use serde::Deserializer;
 
-use super::draft::Draft;
+use super::draft::MessageBuilder;
 use super::{MAGIC, message, put};
 use crate::schema::{Schema, TypeId};
 
@@ -10,7 +10,7 @@ use crate::schema::{Schema, TypeId};
 #[derive(Debug, Default)]
 pub struct Writer {
     out: Vec<u8>,
-    draft: Draft,
+    draft: MessageBuilder,
 }
 
 /// Encodes a complete body: the envelope around the message that `content` writes.

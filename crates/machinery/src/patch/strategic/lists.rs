@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
 
-use super::{DIRECTIVE, Merger, Rule, SET_ORDER, failed, go_type, no_merge_key, unknown_directive};
+use super::{DIRECTIVE, Merger, Rule, SET_ORDER, go_type, no_merge_key, patch_error, unknown_directive};
 use crate::Error;
 use crate::go::sprint;
 
@@ -63,12 +63,12 @@ impl Merger<'_> {
             let mut seen = HashSet::new();
             let merged = original.iter().chain(&patch).filter(|item| seen.insert(*item)).cloned().collect();
             let (listed, others) = split(merged, &patch, None)?;
-            return Ok(arrange(listed, others, &patch, &original, None));
+            return Ok(merge_in_order(listed, others, &patch, &original, None));
         }
         let item_type = rule.ty.and_then(|ty| self.schema.item(ty));
         let Some(key) = rule.key else {
             let name = item_type.map_or("", |ty| self.type_name(ty));
-            return Err(failed(format!("cannot merge lists without merge key for {name}")));
+            return Err(patch_error(format!("cannot merge lists without merge key for {name}")));
         };
         let (original, patch) = apply_directives(original, patch, key)?;
         let mut merged = original.clone();
@@ -91,7 +91,7 @@ impl Merger<'_> {
             }
         }
         let (listed, others) = split(merged, &patch, Some(key))?;
-        Ok(arrange(listed, others, &patch, &original, Some(key)))
+        Ok(merge_in_order(listed, others, &patch, &original, Some(key)))
     }
 }
 
@@ -111,8 +111,8 @@ fn apply_directives(mut original: Vec<Value>, patch: Vec<Value>, key: &str) -> R
                 deleted.insert(map.get(key).ok_or_else(|| no_merge_key(map, key))?.clone());
             }
             Some("replace") => replace = true,
-            Some("merge") => return Err(failed("merging lists cannot yet be specified in the patch".to_owned())),
-            _ => return Err(failed(unknown_directive(directive, map))),
+            Some("merge") => return Err(patch_error("merging lists cannot yet be specified in the patch".to_owned())),
+            _ => return Err(patch_error(unknown_directive(directive, map))),
         }
     }
     original.retain(|item| !item.get(key).is_some_and(|value| deleted.contains(value)));
@@ -128,7 +128,7 @@ fn items_are_maps(original: &[Value], patch: &[Value]) -> Result<bool, Error> {
     }
     if types.any(|other| other != first) {
         let lists = Value::Array(vec![Value::Array(original.to_vec()), Value::Array(patch.to_vec())]);
-        return Err(failed(format!("list element types are not identical: {}", sprint(&lists))));
+        return Err(patch_error(format!("list element types are not identical: {}", sprint(&lists))));
     }
     Ok(first == "map[string]interface {}")
 }
@@ -154,7 +154,7 @@ pub(super) fn split(
 }
 
 /// Recombines the two parts of a list: `listed` in the order of `order`, and `others` in the order of `before`.
-pub(super) fn arrange(
+pub(super) fn merge_in_order(
     mut listed: Vec<Value>,
     mut others: Vec<Value>,
     order: &[Value],
@@ -210,7 +210,7 @@ pub(super) fn check_order(patch: &[Value], order: &[Value], key: Option<&str>) -
     }
     match items.peek() {
         None => Ok(()),
-        Some(_) => Err(failed(format!(
+        Some(_) => Err(patch_error(format!(
             "The order in patch list:\n{}\n doesn't match {SET_ORDER} list:\n{}\n",
             sprint(&Value::Array(patch.to_vec())),
             sprint(&Value::Array(order.to_vec()))
@@ -224,5 +224,5 @@ fn key_of<'v>(item: &'v Value, key: &str) -> Result<&'v Value, Error> {
 }
 
 fn expected_map(found: &Value) -> Error {
-    failed(format!("expected a map[string]interface {{}}, but received a {}", go_type(found)))
+    patch_error(format!("expected a map[string]interface {{}}, but received a {}", go_type(found)))
 }

@@ -62,7 +62,7 @@ impl<'a> Merger<'a> {
                     key: field.patch_merge_key.as_deref(),
                 }),
                 None if object.rest.is_some() => Ok(default_rule(None)),
-                None => Err(failed(format!(
+                None => Err(patch_error(format!(
                     "unable to find api field in struct {} for the json field {}",
                     self.type_name(ty),
                     quote(key)
@@ -90,7 +90,7 @@ impl<'a> Merger<'a> {
                     Ok(patch)
                 }
                 Some("delete") => Ok(Map::new()),
-                _ => Err(failed(unknown_directive(directive, &patch))),
+                _ => Err(patch_error(unknown_directive(directive, &patch))),
             };
         }
         retain_keys(&mut object, &mut patch)?;
@@ -150,7 +150,7 @@ impl<'a> Merger<'a> {
                 (Some(original), Some(patched)) => self.merge_list(original, patched, rule, false)?,
             };
             let (listed, others) = lists::split(merged, &order, rule.key)?;
-            let ordered = lists::arrange(listed, others, &order, &before, rule.key);
+            let ordered = lists::merge_in_order(listed, others, &order, &before, rule.key);
             patch.remove(key);
             object.insert(key.to_owned(), Value::Array(ordered));
         }
@@ -211,7 +211,7 @@ fn after_slash<'t>(rest: &'t str, message: &str) -> Result<&'t str, Error> {
 fn into_list(value: Value) -> Result<Vec<Value>, Error> {
     match value {
         Value::Array(list) => Ok(list),
-        other => Err(failed(format!("expected a []interface {{}}, but received a {}", go_type(&other)))),
+        other => Err(patch_error(format!("expected a []interface {{}}, but received a {}", go_type(&other)))),
     }
 }
 
@@ -225,10 +225,10 @@ fn unknown_directive(directive: &Value, map: &Map<String, Value>) -> String {
 }
 
 fn no_merge_key(map: &Map<String, Value>, key: &str) -> Error {
-    failed(format!("map: {} does not contain declared merge key: {key}", sprint(&Value::Object(map.clone()))))
+    patch_error(format!("map: {} does not contain declared merge key: {key}", sprint(&Value::Object(map.clone()))))
 }
 
-fn failed(message: String) -> Error {
+fn patch_error(message: String) -> Error {
     Error::PatchFailed(message)
 }
 

@@ -46,7 +46,7 @@ impl cel::Authorizer for CelAuthorizer {
             None => auth::Attributes {
                 subresource: &check.subresource,
                 ..auth::Attributes::resource(&check.verb, &check.group, &check.resource)
-                    .named(&check.namespace, &check.name)
+                    .for_object(&check.namespace, &check.name)
                     .with_selectors(&selectors)
             },
         };

@@ -89,8 +89,8 @@ impl Activation {
 
     /// Repeats an evaluation that uses these variables, or a copy of them, until no authorization webhook call is
     /// pending.
-    pub(in crate::admission) async fn resolve<T>(&self, evaluate: impl FnMut() -> T) -> T {
-        self.decider.resolve(self.deadline, evaluate).await
+    pub(in crate::admission) async fn run_with_authz_webhooks<T>(&self, evaluate: impl FnMut() -> T) -> T {
+        self.decider.run_with_webhooks(self.deadline, evaluate).await
     }
 
     /// The cost limit for one expression, bounded by the request's deadline.

@@ -30,7 +30,7 @@ fn activation_of(write: &mut Write) -> Activation {
 }
 
 fn endpoints() -> Write {
-    Write::by_admin(
+    Write::create_as_admin(
         json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "endpoints1"}, "subsets": [{}]}),
     )
 }
@@ -157,7 +157,8 @@ async fn authorizer_checks_reach_the_webhook() {
     };
     let webhook = Webhook::new("judge", &hook, &Clients::new(Objects::new(Vec::new()))).unwrap();
     let authorizer = authorizer(&FakeStore::cached(vec![]));
-    authorizer.replace(vec![NamedAuthorizer { name: "judge".to_owned(), mode: Mode::Webhook(Arc::new(webhook)) }]);
+    authorizer
+        .replace_chain(vec![NamedAuthorizer { name: "judge".to_owned(), mode: Mode::Webhook(Arc::new(webhook)) }]);
     let mut write = endpoints();
     write.context.user = UserInfo::new("alice", &[]);
     let attributes = write.attributes();
@@ -167,7 +168,7 @@ async fn authorizer_checks_reach_the_webhook() {
     let either = format!("{} || {}", check("get"), check("list"));
     let either = Compiled::new(&Environment::new(false).with_authorizer(), &either, &[Type::Bool]);
     let evaluate = || Evaluator::new(activation.clone(), &Arc::default(), Meter::new(limit::REQUEST)).value(&either);
-    let value = activation.resolve(evaluate).await;
+    let value = activation.run_with_authz_webhooks(evaluate).await;
     assert!(matches!(value, Ok(Ok(Value::Bool(true)))), "{value:?}");
     assert_eq!(server.received().len(), 2);
 }

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use trireme_machinery::go;
 
-use super::messages::{bad_field, container_names, containers, plural, quoted, setters, text};
+use super::messages::{
+    container_names, find_forbidden_values, format_containers, format_locations, plural, quoted, text,
+};
 use super::standard::{Pod, Violation};
 use crate::pod::{self, items};
 
@@ -13,9 +15,9 @@ const APP_ARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.
 
 pub(super) fn app_armor(pod: &Pod<'_>) -> Option<Violation> {
     let allowed = |value: &Value| matches!(value.as_str(), Some("RuntimeDefault" | "Localhost"));
-    let (on_pod, names, values) = bad_field(pod.spec, "/appArmorProfile/type", allowed, text);
+    let (on_pod, names, values) = find_forbidden_values(pod.spec, "/appArmorProfile/type", allowed, text);
     let mut values: Vec<String> = values.into_iter().collect();
-    let mut subjects: Vec<String> = setters(on_pod, &names).into_iter().collect();
+    let mut subjects: Vec<String> = format_locations(on_pod, &names).into_iter().collect();
     let annotations = pod.meta["annotations"].as_object().into_iter().flatten();
     let bad: Vec<String> = annotations
         .filter(|(key, _)| key.starts_with(APP_ARMOR_ANNOTATION))
@@ -62,7 +64,8 @@ pub(super) fn capabilities(pod: &Pod<'_>) -> Option<Violation> {
     if names.is_empty() {
         return None;
     }
-    let detail = format!("{} must not include {} in securityContext.capabilities.add", containers(&names), quoted(bad));
+    let detail =
+        format!("{} must not include {} in securityContext.capabilities.add", format_containers(&names), quoted(bad));
     Violation::new("non-default capabilities", detail)
 }
 
@@ -95,11 +98,11 @@ pub(super) fn host_ports(pod: &Pod<'_>) -> Option<Violation> {
     }
     let (uses, noun) = (plural(names.len(), "uses", "use"), plural(ports.len(), "hostPort", "hostPorts"));
     let ports: Vec<String> = ports.into_iter().collect();
-    Violation::new("hostPort", format!("{} {uses} {noun} {}", containers(&names), ports.join(", ")))
+    Violation::new("hostPort", format!("{} {uses} {noun} {}", format_containers(&names), ports.join(", ")))
 }
 
 pub(super) fn host_probes(pod: &Pod<'_>) -> Option<Violation> {
-    if !pod.since(34) {
+    if !pod.policy_at_least(34) {
         return None;
     }
     let mut hosts = BTreeSet::new();
@@ -124,7 +127,8 @@ pub(super) fn host_probes(pod: &Pod<'_>) -> Option<Violation> {
     names.sort_unstable();
     names.dedup();
     let noun = plural(hosts.len(), "probe or lifecycle host", "probe or lifecycle hosts");
-    let detail = format!("{} {} {noun} {}", containers(&names), plural(names.len(), "uses", "use"), quoted(hosts));
+    let detail =
+        format!("{} {} {noun} {}", format_containers(&names), plural(names.len(), "uses", "use"), quoted(hosts));
     Violation::new("probe or lifecycle host", detail)
 }
 
@@ -133,11 +137,11 @@ pub(super) fn privileged(pod: &Pod<'_>) -> Option<Violation> {
     if names.is_empty() {
         return None;
     }
-    Violation::new("privileged", format!("{} must not set securityContext.privileged=true", containers(&names)))
+    Violation::new("privileged", format!("{} must not set securityContext.privileged=true", format_containers(&names)))
 }
 
 pub(super) fn proc_mount(pod: &Pod<'_>) -> Option<Violation> {
-    if pod.since(35) && pod.uses_user_namespace() { None } else { non_default_proc_mount(pod) }
+    if pod.policy_at_least(35) && pod.uses_user_namespace() { None } else { non_default_proc_mount(pod) }
 }
 
 pub(super) fn non_default_proc_mount(pod: &Pod<'_>) -> Option<Violation> {
@@ -154,7 +158,7 @@ pub(super) fn non_default_proc_mount(pod: &Pod<'_>) -> Option<Violation> {
     }
     Violation::new(
         "procMount",
-        format!("{} must not set securityContext.procMount to {}", containers(&names), quoted(types)),
+        format!("{} must not set securityContext.procMount to {}", format_containers(&names), quoted(types)),
     )
 }
 
@@ -166,7 +170,7 @@ pub(super) fn se_linux(pod: &Pod<'_>) -> Option<Violation> {
             return false;
         }
         let ty = pod::text(options, "type");
-        let engine = pod.since(31) && ty == "container_engine_t";
+        let engine = pod.policy_at_least(31) && ty == "container_engine_t";
         let allowed = engine || matches!(ty, "" | "container_t" | "container_init_t" | "container_kvm_t");
         if !allowed {
             types.insert(ty.to_owned());
@@ -178,7 +182,7 @@ pub(super) fn se_linux(pod: &Pod<'_>) -> Option<Violation> {
     };
     let on_pod = is_forbidden(pod.spec);
     let names = container_names(pod.spec, &mut is_forbidden);
-    let subjects = setters(on_pod, &names)?;
+    let subjects = format_locations(on_pod, &names)?;
     let mut details = Vec::new();
     if !types.is_empty() {
         details.push(format!("{} {}", plural(types.len(), "type", "types"), quoted(types)));
@@ -201,11 +205,11 @@ pub(super) fn is_confined(value: &Value) -> bool {
 }
 
 pub(super) fn seccomp(pod: &Pod<'_>) -> Option<Violation> {
-    if !pod.since(19) {
+    if !pod.policy_at_least(19) {
         return seccomp_annotations(pod);
     }
-    let (on_pod, names, values) = bad_field(pod.spec, "/seccompProfile/type", is_confined, text);
-    let subjects = setters(on_pod, &names)?;
+    let (on_pod, names, values) = find_forbidden_values(pod.spec, "/seccompProfile/type", is_confined, text);
+    let subjects = format_locations(on_pod, &names)?;
     Violation::new(
         "seccompProfile",
         format!("{subjects} must not set securityContext.seccompProfile.type to {}", quoted(values)),
@@ -255,7 +259,8 @@ const SAFE_SYSCTLS: [(&str, u32); 14] = [
 ];
 
 pub(super) fn sysctls(pod: &Pod<'_>) -> Option<Violation> {
-    let allowed = |name: &str| SAFE_SYSCTLS.iter().any(|(sysctl, since)| *sysctl == name && pod.since(*since));
+    let allowed =
+        |name: &str| SAFE_SYSCTLS.iter().any(|(sysctl, since)| *sysctl == name && pod.policy_at_least(*since));
     let names = items(&pod.spec["securityContext"]["sysctls"]).map(|sysctl| pod::text(sysctl, "name"));
     let bad: Vec<&str> = names.filter(|name| !allowed(name)).collect();
     if bad.is_empty() { None } else { Violation::new("forbidden sysctls", bad.join(", ")) }
@@ -263,6 +268,6 @@ pub(super) fn sysctls(pod: &Pod<'_>) -> Option<Violation> {
 
 pub(super) fn windows_host_process(pod: &Pod<'_>) -> Option<Violation> {
     let is_host_process = |object: &Value| object["securityContext"]["windowsOptions"]["hostProcess"] == true;
-    let subjects = setters(is_host_process(pod.spec), &container_names(pod.spec, is_host_process))?;
+    let subjects = format_locations(is_host_process(pod.spec), &container_names(pod.spec, is_host_process))?;
     Violation::new("hostProcess", format!("{subjects} must not set securityContext.windowsOptions.hostProcess=true"))
 }

@@ -26,7 +26,7 @@ pub(super) async fn warnings(policy: &Policy, namespace: &str, pods: &[Arc<Store
     let mut violations: BTreeMap<String, (&str, usize)> = BTreeMap::new();
     for pod in pods.iter().take(MAX_PODS) {
         let value = pod.value();
-        let reasons = policy.reasons(&value["metadata"], &value["spec"]);
+        let reasons = policy.violation_reasons(&value["metadata"], &value["spec"]);
         if !reasons.is_empty() {
             violations.entry(reasons).or_insert((&*pod.name, 0)).1 += 1;
         }

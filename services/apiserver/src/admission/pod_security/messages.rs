@@ -18,18 +18,18 @@ pub(super) fn plural(count: usize, singular: &'static str, plural: &'static str)
 }
 
 /// Formats the names as `container "a"` or `containers "a", "b"`.
-pub(super) fn containers(names: &[&str]) -> String {
+pub(super) fn format_containers(names: &[&str]) -> String {
     format!("{} {}", plural(names.len(), "container", "containers"), quoted(names))
 }
 
 /// Formats where a field is set: `pod`, `container "a"`, or both.
-pub(super) fn setters(pod: bool, names: &[&str]) -> Option<String> {
+pub(super) fn format_locations(pod: bool, names: &[&str]) -> Option<String> {
     let mut parts = Vec::new();
     if pod {
         parts.push("pod".to_owned());
     }
     if !names.is_empty() {
-        parts.push(containers(names));
+        parts.push(format_containers(names));
     }
     (!parts.is_empty()).then(|| parts.join(" and "))
 }
@@ -43,7 +43,7 @@ pub(super) fn container_names<'a>(spec: &'a Value, mut predicate: impl FnMut(&'a
 }
 
 /// The forbidden values of one field in the Pod's and containers' security contexts, and where they are set.
-pub(super) fn bad_field<'a>(
+pub(super) fn find_forbidden_values<'a>(
     spec: &'a Value,
     pointer: &str,
     allowed: impl Fn(&Value) -> bool,

@@ -111,7 +111,7 @@ impl Plugin for PodSecurity {
         if !is_write || attributes.object().is_null() {
             return Ok(());
         }
-        if attributes.is("", "namespaces") {
+        if attributes.is_resource("", "namespaces") {
             return self.validate_namespace(attributes).await;
         }
         let subresource = attributes.subresource;
@@ -122,7 +122,7 @@ impl Plugin for PodSecurity {
         }
         let Some((meta, spec)) = template(attributes.kind, attributes.object()) else { return Ok(()) };
         if let Some(reason) = self.settings.exemption(attributes, spec) {
-            attributes.context.annotate("pod-security.kubernetes.io/exempt", reason);
+            attributes.context.add_audit_annotation("pod-security.kubernetes.io/exempt", reason);
             return Ok(());
         }
         let before = attributes.old.and_then(|old| template(attributes.kind, old));
@@ -144,14 +144,14 @@ impl Plugin for PodSecurity {
                 // This path only warns and audits, so ignoring the error bypasses no enforcement.
                 attributes
                     .context
-                    .annotate("pod-security.kubernetes.io/error", format!("{message}: {}", status.message));
+                    .add_audit_annotation("pod-security.kubernetes.io/error", format!("{message}: {}", status.message));
                 return Ok(());
             }
         };
         let mut result = Ok(());
         if is_pod {
             let policy = &policies.enforce;
-            attributes.context.annotate("pod-security.kubernetes.io/enforce-policy", policy.to_string());
+            attributes.context.add_audit_annotation("pod-security.kubernetes.io/enforce-policy", policy.to_string());
             let forbidden =
                 |reason: String| attributes.forbidden(format!("violates PodSecurity \"{policy}\": {reason}"));
             result = policy.check(meta, spec).map_err(forbidden);
@@ -160,7 +160,7 @@ impl Plugin for PodSecurity {
         if let Err(reason) = policies.audit.check(meta, spec) {
             let policy = &policies.audit;
             let text = format!("would violate PodSecurity \"{policy}\": {reason}");
-            attributes.context.annotate("pod-security.kubernetes.io/audit-violations", text);
+            attributes.context.add_audit_annotation("pod-security.kubernetes.io/audit-violations", text);
         }
         result?;
         // Do not warn about a violation that was, or would be, rejected.

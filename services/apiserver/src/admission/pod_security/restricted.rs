@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::baseline::{is_confined, non_default_proc_mount};
-use super::messages::{bad_field, container_names, containers, plural, quoted, setters, text};
+use super::messages::{
+    container_names, find_forbidden_values, format_containers, format_locations, plural, quoted, text,
+};
 use super::standard::{Pod, Violation};
 use crate::pod::{self, items};
 
 pub(super) fn privilege_escalation(pod: &Pod<'_>) -> Option<Violation> {
-    if !pod.since(8) || (pod.since(25) && pod.is_windows()) {
+    if !pod.policy_at_least(8) || (pod.policy_at_least(25) && pod.is_windows()) {
         return None;
     }
     let names =
@@ -18,12 +20,12 @@ pub(super) fn privilege_escalation(pod: &Pod<'_>) -> Option<Violation> {
     if names.is_empty() {
         return None;
     }
-    let detail = format!("{} must set securityContext.allowPrivilegeEscalation=false", containers(&names));
+    let detail = format!("{} must set securityContext.allowPrivilegeEscalation=false", format_containers(&names));
     Violation::new("allowPrivilegeEscalation != false", detail)
 }
 
 pub(super) fn capabilities(pod: &Pod<'_>) -> Option<Violation> {
-    if !pod.since(22) || (pod.since(25) && pod.is_windows()) {
+    if !pod.policy_at_least(22) || (pod.policy_at_least(25) && pod.is_windows()) {
         return None;
     }
     let capability_list = |container: &Value, list: &str| -> Vec<String> {
@@ -45,12 +47,15 @@ pub(super) fn capabilities(pod: &Pod<'_>) -> Option<Violation> {
     });
     let mut details = Vec::new();
     if !missing_drop_all.is_empty() {
-        details.push(format!("{} must set securityContext.capabilities.drop=[\"ALL\"]", containers(&missing_drop_all)));
+        details.push(format!(
+            "{} must set securityContext.capabilities.drop=[\"ALL\"]",
+            format_containers(&missing_drop_all)
+        ));
     }
     if !adds_forbidden.is_empty() {
         details.push(format!(
             "{} must not include {} in securityContext.capabilities.add",
-            containers(&adds_forbidden),
+            format_containers(&adds_forbidden),
             quoted(bad)
         ));
     }
@@ -101,13 +106,13 @@ pub(super) fn volumes(pod: &Pod<'_>) -> Option<Violation> {
 }
 
 pub(super) fn run_as_non_root(pod: &Pod<'_>) -> Option<Violation> {
-    if pod.since(35) && pod.uses_user_namespace() {
+    if pod.policy_at_least(35) && pod.uses_user_namespace() {
         return None;
     }
     let non_root = |object: &Value| object["securityContext"]["runAsNonRoot"].as_bool();
     let on_pod = non_root(pod.spec);
     let roots = container_names(pod.spec, |container| non_root(container) == Some(false));
-    if let Some(subjects) = setters(on_pod == Some(false), &roots) {
+    if let Some(subjects) = format_locations(on_pod == Some(false), &roots) {
         return Violation::new(
             "runAsNonRoot != true",
             format!("{subjects} must not set securityContext.runAsNonRoot=false"),
@@ -117,25 +122,25 @@ pub(super) fn run_as_non_root(pod: &Pod<'_>) -> Option<Violation> {
     if unset.is_empty() {
         return None;
     }
-    let detail = format!("pod or {} must set securityContext.runAsNonRoot=true", containers(&unset));
+    let detail = format!("pod or {} must set securityContext.runAsNonRoot=true", format_containers(&unset));
     Violation::new("runAsNonRoot != true", detail)
 }
 
 pub(super) fn run_as_user(pod: &Pod<'_>) -> Option<Violation> {
-    if !pod.since(23) || (pod.since(35) && pod.uses_user_namespace()) {
+    if !pod.policy_at_least(23) || (pod.policy_at_least(35) && pod.uses_user_namespace()) {
         return None;
     }
     let is_root = |object: &Value| object["securityContext"]["runAsUser"] == 0;
-    let subjects = setters(is_root(pod.spec), &container_names(pod.spec, is_root))?;
+    let subjects = format_locations(is_root(pod.spec), &container_names(pod.spec, is_root))?;
     Violation::new("runAsUser=0", format!("{subjects} must not set runAsUser=0"))
 }
 
 pub(super) fn seccomp(pod: &Pod<'_>) -> Option<Violation> {
-    if !pod.since(19) || (pod.since(25) && pod.is_windows()) {
+    if !pod.policy_at_least(19) || (pod.policy_at_least(25) && pod.is_windows()) {
         return None;
     }
-    let (on_pod, names, values) = bad_field(pod.spec, "/seccompProfile/type", is_confined, text);
-    if let Some(subjects) = setters(on_pod, &names) {
+    let (on_pod, names, values) = find_forbidden_values(pod.spec, "/seccompProfile/type", is_confined, text);
+    if let Some(subjects) = format_locations(on_pod, &names) {
         let detail = format!("{subjects} must not set securityContext.seccompProfile.type to {}", quoted(values));
         return Violation::new("seccompProfile", detail);
     }
@@ -147,7 +152,7 @@ pub(super) fn seccomp(pod: &Pod<'_>) -> Option<Violation> {
     }
     let detail = format!(
         "pod or {} must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\"",
-        containers(&unset)
+        format_containers(&unset)
     );
     Violation::new("seccompProfile", detail)
 }

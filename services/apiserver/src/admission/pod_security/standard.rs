@@ -55,7 +55,7 @@ pub(super) struct Pod<'a> {
 
 impl Pod<'_> {
     /// Whether the policy is of this version or newer.
-    pub(super) fn since(&self, minor: u32) -> bool {
+    pub(super) fn policy_at_least(&self, minor: u32) -> bool {
         self.minor >= minor
     }
 
@@ -92,7 +92,7 @@ impl Policy {
         let pod = Pod { meta, spec, minor: self.minor.unwrap_or(u32::MAX) };
         let baseline: &[(bool, Check)] = &[
             (false, baseline::app_armor),
-            (pod.since(22), baseline::capabilities),
+            (pod.policy_at_least(22), baseline::capabilities),
             (false, baseline::host_namespaces),
             (true, baseline::host_path),
             (false, baseline::host_ports),
@@ -100,7 +100,7 @@ impl Policy {
             (false, baseline::privileged),
             (true, baseline::proc_mount),
             (false, baseline::se_linux),
-            (pod.since(19), baseline::seccomp),
+            (pod.policy_at_least(19), baseline::seccomp),
             (false, baseline::sysctls),
             (false, baseline::windows_host_process),
         ];
@@ -126,7 +126,7 @@ impl Policy {
     }
 
     /// The short reasons for all violations; empty if there are none.
-    pub(super) fn reasons(&self, meta: &Value, spec: &Value) -> String {
+    pub(super) fn violation_reasons(&self, meta: &Value, spec: &Value) -> String {
         let reasons: Vec<&str> = self.violations(meta, spec).iter().map(|violation| violation.reason).collect();
         reasons.join(", ")
     }

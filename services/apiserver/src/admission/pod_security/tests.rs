@@ -99,7 +99,7 @@ async fn audit_annotations_record_policy_and_violations() {
     let pod = json!({"metadata": {"name": "p"}, "spec": {"hostPID": true, "containers": [{"name": "c"}]}});
     let mut write = Write::create("", "pods", pod);
     assert!(plugin.validate(&write.attributes()).await.is_err());
-    let annotations = write.context.annotations();
+    let annotations = write.context.audit_annotations();
     let annotations: Vec<(&str, &str)> =
         annotations.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
     let reason = "would violate PodSecurity \"baseline:latest\": host namespaces (hostPID=true)";

@@ -95,7 +95,7 @@ impl<R: Rules> Policies<R> {
         let mut selected = Vec::new();
         for BoundPolicy { policy, bindings } in bound {
             let misconfigured = |binding: Option<&Binding>, reason: String| {
-                (!policy.fail_open).then(|| Err(policy.misconfigured(binding, &reason)))
+                (!policy.fail_open).then(|| Err(policy.misconfiguration_denial(binding, &reason)))
             };
             let matched = match self.match_criteria(&policy.criteria, attributes).await {
                 Ok(Some(matched)) => matched,
@@ -179,7 +179,7 @@ impl<R: Rules> Policies<R> {
 
 impl<R> Policy<R> {
     /// The denial for a policy that cannot be evaluated.
-    fn misconfigured(&self, binding: Option<&Binding>, reason: &str) -> Denial {
+    fn misconfiguration_denial(&self, binding: Option<&Binding>, reason: &str) -> Denial {
         let subject = if binding.is_some() { "binding" } else { "policy" };
         Denial {
             policy: self.name.clone(),

@@ -43,7 +43,8 @@ impl MutatingAdmissionPolicy {
             }
         };
         let activation = self.policies.activation(attributes, matched).await?.with_params(&param.value);
-        let is_match = activation.resolve(|| policy.conditions.matches(&activation, &policy.variables)).await;
+        let is_match =
+            activation.run_with_authz_webhooks(|| policy.conditions.matches(&activation, &policy.variables)).await;
         match is_match {
             Ok(true) => {}
             Ok(false) => return Ok(()),
@@ -65,7 +66,9 @@ impl MutatingAdmissionPolicy {
             let mut activation = activation.with_object_state(attributes, matched, namespace);
             let mut mutated = false;
             for mutation in &policy.rules.list {
-                let applied = activation.resolve(|| mutation.apply(policy, &kind, &object, activation.clone())).await;
+                let applied = activation
+                    .run_with_authz_webhooks(|| mutation.apply(policy, &kind, &object, activation.clone()))
+                    .await;
                 match applied {
                     Ok(changed) if changed == object => {}
                     Ok(changed) => {
@@ -81,7 +84,7 @@ impl MutatingAdmissionPolicy {
                     let converted = converter.convert(&matched.kind, attributes.kind, object).await;
                     object = converted.map_err(|status| Status::internal(status.message))?;
                 }
-                attributes.replace(object);
+                attributes.replace_object(object);
                 attributes.reinvocation.policies.mark_changed();
                 attributes.reinvocation.should_reinvoke = true;
             }

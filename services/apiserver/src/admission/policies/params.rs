@@ -115,7 +115,7 @@ async fn convert_param(evaluator: &PolicyEvaluator, kind: &Kind, stored: &Stored
         return Ok(object);
     }
     if !uses_webhook(kind) {
-        return Ok(conversion::downgrade(kind, object));
+        return Ok(conversion::from_storage_version(kind, object));
     }
     let mut converted = evaluator.converter.convert_with_webhook(kind, vec![object]).await?;
     converted.pop().ok_or_else(|| Status::internal("conversion returned no object"))

@@ -84,11 +84,11 @@ impl Report {
     /// Writes the audit annotations, and rejects the write if a policy denied it.
     pub(super) fn finish(mut self, attributes: &Attributes<'_>) -> Result<(), Status> {
         for (key, values) in &self.annotations {
-            attributes.context.annotate(key, values.join(", "));
+            attributes.context.add_audit_annotation(key, values.join(", "));
         }
         if !self.failures.is_empty() {
             self.failures.truncate(MAX_FAILURES);
-            attributes.context.annotate(FAILURES_ANNOTATION, go::marshal(&self.failures));
+            attributes.context.add_audit_annotation(FAILURES_ANNOTATION, go::marshal(&self.failures));
         }
         match self.rejection {
             Some(denial) => Err(denial_status(attributes, &denial)),

@@ -70,14 +70,15 @@ impl Plugin for ValidatingAdmissionPolicy {
                     Err(_) if invocation.policy.fail_open => continue,
                     Err(status) => {
                         let reason = format!("failed to convert object version: {}", status.message);
-                        report.deny(invocation.policy.misconfigured(Some(invocation.binding), &reason));
+                        report.deny(invocation.policy.misconfiguration_denial(Some(invocation.binding), &reason));
                         continue;
                     }
                 },
             };
             let activation = activation.with_params(&invocation.param.value);
             let with_state = activation.with_object_state(attributes, matched, &namespace);
-            let evaluation = activation.resolve(|| invocation.policy.evaluate(&activation, &with_state)).await;
+            let evaluation =
+                activation.run_with_authz_webhooks(|| invocation.policy.evaluate(&activation, &with_state)).await;
             report.add(attributes.context, &invocation, evaluation);
         }
         report.finish(attributes)

@@ -13,7 +13,7 @@ use trireme_machinery::status::Status;
 
 use crate::admission::Attributes;
 use crate::admission::configuration::from_value;
-use crate::admission::errors::unclassified;
+use crate::admission::errors::unclassified_error;
 
 /// The configuration's API versions, with its kind in each.
 const KINDS: [(&str, &str); 3] = [
@@ -95,7 +95,7 @@ impl LimitedResources {
         if missing.is_empty() {
             return Ok(());
         }
-        Err(unclassified(format!("insufficient quota to match these scopes: [{}]", missing.join(" "))))
+        Err(unclassified_error(format!("insufficient quota to match these scopes: [{}]", missing.join(" "))))
     }
 }
 

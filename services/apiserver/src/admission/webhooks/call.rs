@@ -63,7 +63,7 @@ impl Call<'_> {
             .verify(version, &uid, self.mutating)
             .map_err(|reason| CallError::CallFailed(format!("received invalid webhook response: {reason}")))?;
         for (key, value) in &verdict.annotations {
-            context.annotate(&format!("{}/{key}", webhook.name), value);
+            context.add_audit_annotation(&format!("{}/{key}", webhook.name), value);
         }
         verdict.warnings.iter().for_each(|warning| context.warn(warning));
         if verdict.allowed { Ok(verdict) } else { Err(CallError::Rejected(denied(&webhook.name, verdict.status))) }

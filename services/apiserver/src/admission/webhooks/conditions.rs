@@ -24,6 +24,6 @@ pub(super) async fn evaluate(
         return Ok(true);
     }
     let activation = Activation::new(attributes, &matched.gvk, objects, authorizer);
-    let result = activation.resolve(|| webhook.conditions.matches(&activation, &Arc::default())).await;
+    let result = activation.run_with_authz_webhooks(|| webhook.conditions.matches(&activation, &Arc::default())).await;
     result.map_err(|reason| Status::forbidden(&attributes.kind.group_resource(), attributes.object_name(), reason))
 }

@@ -149,8 +149,10 @@ impl Plugin for MutatingAdmissionWebhook {
             let suffix = format!("round_{}_index_{index}", u8::from(is_reinvoke));
             let key = format!("{MUTATION_ANNOTATION_PREFIX}{suffix}");
             let context = attributes.context;
-            context
-                .annotate(&key, format!(r#"{{"configuration":{configuration},"webhook":{name},"mutated":{mutated}}}"#));
+            context.add_audit_annotation(
+                &key,
+                format!(r#"{{"configuration":{configuration},"webhook":{name},"mutated":{mutated}}}"#),
+            );
             if mutated {
                 attributes.reinvocation.webhooks.mark_changed();
                 attributes.reinvocation.should_reinvoke = true;
@@ -166,14 +168,14 @@ impl Plugin for MutatingAdmissionWebhook {
                         let value = format!(
                             r#"{{"configuration":{configuration},"webhook":{name},"patch":{patch},"patchType":"JSONPatch"}}"#
                         );
-                        context.annotate(&format!("{PATCH_ANNOTATION_PREFIX}{suffix}"), value);
+                        context.add_audit_annotation(&format!("{PATCH_ANNOTATION_PREFIX}{suffix}"), value);
                     }
-                    attributes.replace(patched.object);
+                    attributes.replace_object(patched.object);
                 }
                 Err(CallError::Rejected(status)) => return Err(status),
                 Err(CallError::CallFailed(reason)) if webhook.fail_open => {
                     tracing::warn!(webhook = webhook.name, %reason, "failed calling webhook; failing open");
-                    context.annotate(&format!("failed-open.{key}"), &webhook.name);
+                    context.add_audit_annotation(&format!("failed-open.{key}"), &webhook.name);
                     if context.deadline <= Instant::now() {
                         return Err(call::deadline_exceeded());
                     }

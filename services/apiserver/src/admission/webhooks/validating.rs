@@ -49,9 +49,10 @@ impl ValidatingAdmissionWebhook {
             Err(CallError::Rejected(status)) => Err(status),
             Err(CallError::CallFailed(reason)) if webhook.fail_open => {
                 tracing::warn!(webhook = webhook.name, %reason, "failed calling webhook; failing open");
-                attributes
-                    .context
-                    .annotate(&format!("{FAILED_OPEN_ANNOTATION_PREFIX}round_0_index_{index}"), &webhook.name);
+                attributes.context.add_audit_annotation(
+                    &format!("{FAILED_OPEN_ANNOTATION_PREFIX}round_0_index_{index}"),
+                    &webhook.name,
+                );
                 Ok(())
             }
             Err(CallError::CallFailed(reason)) => Err(call::call_failed(webhook, &reason)),

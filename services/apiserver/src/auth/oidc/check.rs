@@ -17,7 +17,7 @@ const MATCH_ANY: &str = "MatchAny";
 
 /// Validates the settings and compiles each issuer's rules. `disallowed` lists the server's own issuers, which may not
 /// be used.
-pub(super) fn check(settings: &Settings, disallowed: &[String]) -> Result<Vec<Rules>, String> {
+pub(super) fn validate_and_compile(settings: &Settings, disallowed: &[String]) -> Result<Vec<Rules>, String> {
     let (root, issuers) = (Path::new("jwt"), &settings.jwt);
     if issuers.len() > MAX_ISSUERS {
         return Err(field::too_many(&root, issuers.len(), MAX_ISSUERS).to_string());
@@ -129,7 +129,7 @@ mod tests {
         let document =
             json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": jwt});
         let settings = Settings::parse(document.to_string().as_bytes()).unwrap();
-        check(&settings, &["https://own".to_owned()]).err().unwrap_or_default()
+        validate_and_compile(&settings, &["https://own".to_owned()]).err().unwrap_or_default()
     }
 
     fn jwt(issuer: &Value, mappings: &Value) -> Value {

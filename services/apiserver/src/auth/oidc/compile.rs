@@ -29,7 +29,7 @@ static USER_ENV: LazyLock<Env> = LazyLock::new(|| {
 
 /// Compiles an issuer's rules. The result must not be used if there are errors.
 pub(super) fn compile(jwt: &Jwt, path: &Path, errors: &mut ErrorList) -> Rules {
-    let mut rules = Rules { escaped: uses_escaped_names(jwt), ..Rules::default() };
+    let mut rules = Rules { uses_escaped_names: uses_escaped_names(jwt), ..Rules::default() };
     // Using the email claim as the username requires checking that the address is verified.
     let mut checks_email_verified = false;
     compile_claim_rules(
@@ -95,10 +95,10 @@ fn compile_claim_rules(
                     let reason = "may not be specified when claim is set";
                     errors.push(field::invalid(&path.child("message"), &rule.message, reason));
                 }
-                if rules.required.iter().any(|(name, _)| name == claim) {
+                if rules.required_claims.iter().any(|(name, _)| name == claim) {
                     errors.push(field::duplicate(&path.child("claim"), claim));
                 }
-                rules.required.push((claim.to_owned(), rule.required_value.clone()));
+                rules.required_claims.push((claim.to_owned(), rule.required_value.clone()));
             }
             ("", expression) => {
                 if !rule.required_value.is_empty() {

@@ -14,7 +14,7 @@ use trireme_machinery::go::quote;
 use trireme_service::tls::client_config_with;
 use url::Url;
 
-use crate::outbound::dial::{Endpoint, empty};
+use crate::outbound::dial::{Endpoint, empty_body};
 use crate::outbound::trust;
 
 /// The timeout for fetching a document.
@@ -98,7 +98,7 @@ impl HttpsClient {
             headers.insert(AUTHORIZATION, value(&format!("Bearer {token}"))?);
         }
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let response = endpoint.send(Method::GET, &format!("{}{query}", url.path()), headers, empty()).await;
+        let response = endpoint.send(Method::GET, &format!("{}{query}", url.path()), headers, empty_body()).await;
         response.map_err(|status| status.message)
     }
 }

@@ -62,7 +62,7 @@ pub(crate) fn init(
 }
 
 fn build_issuers(settings: &Settings, server_settings: &ServerSettings) -> Result<Vec<Issuer>, String> {
-    let rules = check::check(settings, &server_settings.issuers)?;
+    let rules = check::validate_and_compile(settings, &server_settings.issuers)?;
     settings.jwt.iter().zip(rules).map(|(jwt, rules)| Issuer::new(jwt, rules, server_settings)).collect()
 }
 

@@ -15,7 +15,7 @@ use trireme_machinery::go::quote;
 use super::https_client::HttpsClient;
 use super::instrumentation::FetchMetrics;
 use super::jwks::{self, Key};
-use super::rules::{Claims, texts};
+use super::rules::{Claims, string_or_list};
 use crate::contract::user::quoted_list;
 use crate::tokens::jwt::{self, UnverifiedToken};
 
@@ -186,7 +186,7 @@ impl TokenRequirements {
             let (expected, found) = (quote(issuer), quote(found));
             return Err(format!("oidc: id token issued by a different provider, expected {expected} got {found}"));
         }
-        let audiences = claims.get("aud").map(texts).transpose();
+        let audiences = claims.get("aud").map(string_or_list).transpose();
         let audiences = audiences.map_err(|reason| format!("oidc: failed to unmarshal claims: {reason}"))?;
         let audiences = audiences.unwrap_or_default();
         if !audiences.iter().any(|audience| self.audiences.contains(audience)) {

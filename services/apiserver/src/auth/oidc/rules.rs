@@ -25,13 +25,13 @@ pub(super) struct Rules {
     pub(super) uid: Source,
     pub(super) extra: Vec<(String, Program)>,
     /// Required claims and their values.
-    pub(super) required: Vec<(String, String)>,
+    pub(super) required_claims: Vec<(String, String)>,
     /// Claim validation rules.
     pub(super) claim_rules: Vec<Condition>,
     /// User validation rules.
     pub(super) user_rules: Vec<Condition>,
     /// Whether expressions name fields in the escaped form, as `a__dot__b`.
-    pub(super) escaped: bool,
+    pub(super) uses_escaped_names: bool,
 }
 
 /// The source of a user attribute.
@@ -62,7 +62,7 @@ impl Rules {
             uid: self.uid(claims, &cel_claims)?,
             extra: self.extra(claims, &cel_claims)?,
         };
-        for (claim, required) in &self.required {
+        for (claim, required) in &self.required_claims {
             if !claims.contains_key(claim) {
                 return Err(format!("oidc: required claim {claim} not present in ID token"));
             }
@@ -117,8 +117,8 @@ impl Rules {
             Source::Unset => Ok(Vec::new()),
             Source::Claim { name, prefix } => {
                 let Some(groups) = claims.get(name) else { return Ok(Vec::new()) };
-                let groups =
-                    texts(groups).map_err(|reason| format!("oidc: parse groups claim {}: {reason}", quote(name)))?;
+                let groups = string_or_list(groups)
+                    .map_err(|reason| format!("oidc: parse groups claim {}: {reason}", quote(name)))?;
                 Ok(groups.into_iter().map(|group| format!("{prefix}{group}")).collect())
             }
             Source::Expression(program) => evaluate(program, "claims", cel_claims)
@@ -174,13 +174,13 @@ impl Rules {
         let mut entries = BTreeMap::new();
         for (name, field) in fields {
             let field = self.to_cel(field);
-            if self.escaped
+            if self.uses_escaped_names
                 && let Some(escaped_name) = escape(name)
             {
                 entries.insert(Key::String(escaped_name.into()), field.clone());
             }
             // An escaped name refers to the unescaped field, even if a field with that literal name exists.
-            if !self.escaped || unescape(name).is_none() {
+            if !self.uses_escaped_names || unescape(name).is_none() {
                 entries.insert(Key::String(name.as_str().into()), field);
             }
         }
@@ -221,7 +221,7 @@ fn text(claim: Option<&Value>) -> Result<String, String> {
 }
 
 /// A string or a list of strings. Some issuers omit the list for a single value.
-pub(super) fn texts(claim: &Value) -> Result<Vec<String>, String> {
+pub(super) fn string_or_list(claim: &Value) -> Result<Vec<String>, String> {
     match claim {
         Value::Null => Ok(Vec::new()),
         Value::Array(items) if items.iter().all(Value::is_string) => {
@@ -248,14 +248,14 @@ fn result_strings(value: &Cel) -> Result<Vec<String>, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::check::check;
+    use super::super::check::validate_and_compile;
     use super::super::settings::{Jwt, Settings};
     use super::*;
 
     fn user(mut jwt: Value, claims: Value) -> Result<UserInfo, String> {
         jwt["issuer"] = json!({"url": "https://issuer", "audiences": ["x"]});
         let jwt: Jwt = serde_json::from_value(jwt).unwrap();
-        let rules = check(&Settings { jwt: vec![jwt], ..Settings::default() }, &[]).unwrap();
+        let rules = validate_and_compile(&Settings { jwt: vec![jwt], ..Settings::default() }, &[]).unwrap();
         let Value::Object(claims) = claims else { panic!("no claims") };
         rules[0].user(&claims)
     }

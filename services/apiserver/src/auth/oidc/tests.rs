@@ -15,7 +15,7 @@ use crate::auth::testing::Objects;
 use crate::auth::{Authenticator, build};
 use crate::config::Config;
 use crate::contract::{Credentials, Reader};
-use crate::tokens::keys::tests::pem_key;
+use crate::tokens::keys::tests::generate_pem_key;
 use crate::tokens::{SigningKey, jwt};
 use crate::webhooks::Clients;
 
@@ -23,7 +23,7 @@ use crate::webhooks::Clients;
 type Keys = Arc<Mutex<Vec<Value>>>;
 
 fn new_key() -> Arc<SigningKey> {
-    Arc::new(SigningKey::from_pem(pem_key().as_bytes()).unwrap())
+    Arc::new(SigningKey::from_pem(generate_pem_key().as_bytes()).unwrap())
 }
 
 /// An issuer that publishes this key and any added later. It also serves groups.

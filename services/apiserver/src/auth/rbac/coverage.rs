@@ -45,7 +45,7 @@ enum RuleField {
 }
 
 /// Checks that `granted` covers `requested`. Each individual permission must be covered by a single rule.
-pub(crate) fn covers(granted: &[PolicyRule], requested: &[PolicyRule]) -> Result<(), Uncovered> {
+pub(crate) fn check_covers(granted: &[PolicyRule], requested: &[PolicyRule]) -> Result<(), Uncovered> {
     use RuleField::{Groups, Names, Resources, Urls, Verbs};
     let granted: Vec<_> = granted.iter().collect();
     let unnamed_rules: Vec<_> = granted.iter().copied().filter(|rule| rule.resource_names.is_empty()).collect();
@@ -193,15 +193,18 @@ mod tests {
     fn granted_permissions_are_covered() {
         let granted = [rule(&["get", "list"], &[""], &["pods", "*/scale"]), rule(&["*"], &["apps"], &["*"])];
         assert_eq!(
-            covers(&granted, &[rule(&["list"], &[""], &["pods"]), rule(&["create"], &["apps"], &["deployments"])]),
+            check_covers(
+                &granted,
+                &[rule(&["list"], &[""], &["pods"]), rule(&["create"], &["apps"], &["deployments"])]
+            ),
             Ok(())
         );
-        assert_eq!(covers(&granted, &[rule(&["get"], &[""], &["replicationcontrollers/scale"])]), Ok(()));
+        assert_eq!(check_covers(&granted, &[rule(&["get"], &[""], &["replicationcontrollers/scale"])]), Ok(()));
     }
 
     #[test]
     fn missing_permissions_match_upstream() {
-        let missing = covers(&[], &[rule(&["get", "list"], &[""], &["secrets"])]).unwrap_err();
+        let missing = check_covers(&[], &[rule(&["get", "list"], &[""], &["secrets"])]).unwrap_err();
         assert_eq!(missing.lines(), [r#"{APIGroups:[""], Resources:["secrets"], Verbs:["get" "list"]}"#]);
     }
 
@@ -209,15 +212,15 @@ mod tests {
     fn resource_names_do_not_cover_all_names() {
         let all = [rule(&["get"], &[""], &["secrets"])];
         let named = |name: &str| [PolicyRule { resource_names: vec![name.to_owned()], ..all[0].clone() }];
-        assert!(covers(&all, &named("a")).is_ok() && covers(&named("a"), &named("a")).is_ok());
-        assert!(covers(&named("a"), &all).is_err() && covers(&named("*"), &named("a")).is_err());
+        assert!(check_covers(&all, &named("a")).is_ok() && check_covers(&named("a"), &named("a")).is_ok());
+        assert!(check_covers(&named("a"), &all).is_err() && check_covers(&named("*"), &named("a")).is_err());
     }
 
     #[test]
     fn huge_rules_are_not_expanded() {
         let values = ["a"; 1000];
         for granted in [vec![], vec![rule(&["*"], &["*"], &["*"])]] {
-            let lines = covers(&granted, &[rule(&values, &values, &values)]).unwrap_err().lines();
+            let lines = check_covers(&granted, &[rule(&values, &values, &values)]).unwrap_err().lines();
             assert_eq!(lines.last().unwrap(), TRUNCATED);
             assert!(lines.concat().len() < MAX_REPORTED_BYTES);
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use trireme_kinds::{Kind, Registry};
 
-pub(crate) use coverage::covers;
+pub(crate) use coverage::check_covers;
 pub(crate) use index::{Index, RoleRef};
 pub(crate) use rule::{PolicyRule, matches_url};
 

@@ -47,7 +47,7 @@ async fn caches_responses_and_retries_failures() {
     let condition = "has(request.resourceAttributes) && request.resourceAttributes.namespace == 'kittens'";
     let condition = MatchCondition { expression: condition.to_owned() };
     let authorizer = authorizer(&server, |hook| hook.match_conditions = Some(vec![condition]));
-    let attributes = Attributes::resource("get", "", "pods").named("kittens", "");
+    let attributes = Attributes::resource("get", "", "pods").for_object("kittens", "");
     let long = "n".repeat(MAX_CACHED_ATTRIBUTE_BYTES);
     let oversized = Attributes { name: &long, ..attributes };
     for (name, user, attributes, allow, status_code, failed, allowed, calls) in [
@@ -60,7 +60,7 @@ async fn caches_responses_and_retries_failures() {
         ("a no-opinion is cached too", "bob", attributes, true, 200, false, false, 0),
         ("oversized attributes are not cached", "alice", oversized, true, 200, false, true, 1),
         ("and are sent again", "alice", oversized, true, 200, false, true, 1),
-        ("other requests skip the webhook", "alice", attributes.named("puppies", ""), true, 200, false, false, 0),
+        ("other requests skip the webhook", "alice", attributes.for_object("puppies", ""), true, 200, false, false, 0),
     ] {
         code.store(status_code, Ordering::Relaxed);
         allows.store(allow, Ordering::Relaxed);
@@ -78,7 +78,7 @@ async fn sends_a_subject_access_review() {
     let server = TestWebhook::start(move |_| (200, response.clone())).await;
     let authorizer = authorizer(&server, |hook| hook.subject_access_review_version = "v1beta1".to_owned());
     let selectors = crate::auth::Selectors::parse("spec.nodeName=n1", "app in (a,b),!old");
-    let list = Attributes::resource("list", "", "pods").named("ns", "").with_selectors(&selectors);
+    let list = Attributes::resource("list", "", "pods").for_object("ns", "").with_selectors(&selectors);
     let decision = authorizer.authorize(&context_for("alice"), &list).await;
     assert_eq!((decision.verdict, decision.reason.as_str()), (Verdict::Deny, "no"));
     let labels = json!([
@@ -125,6 +125,6 @@ async fn work_repeats_until_all_decisions_are_fetched() {
     let decider = authorizer.decider();
     let is_denied = |verb: &&str| !decider.authorize(&alice, &Attributes::resource(verb, "", "pods")).allowed();
     let deadline = Instant::now() + Duration::from_secs(30);
-    let found = decider.resolve(deadline, || verbs.iter().position(is_denied)).await;
+    let found = decider.run_with_webhooks(deadline, || verbs.iter().position(is_denied)).await;
     assert_eq!((found, server.received().len()), (Some(2), 3));
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use trireme_kinds::{CLEANUP, Kind, custom};
+use trireme_kinds::{CLEANUP_FINALIZER, Kind, custom};
 use trireme_machinery::status::Status;
 use trireme_machinery::{conditions, meta, time};
 use trireme_service::Backoff;
@@ -77,7 +77,7 @@ impl Finalizer {
     /// Tries all deletions, then reports the first failure.
     async fn delete(&self, kind: &Arc<Kind>, objects: &[Arc<Stored>]) -> Result<(), Status> {
         let mut outcome = Ok(());
-        for object in objects.iter().filter(|object| object.summary().deletion_timestamp.is_none()) {
+        for object in objects.iter().filter(|object| object.metadata_summary().deletion_timestamp.is_none()) {
             let (context, options) = (Context::internal(CHECK_NAME), json!({"preconditions": {"uid": object.uid}}));
             let deleted = self.objects.delete(&context, kind, &object.namespace, &object.name, &options).await;
             outcome = outcome.and(ignore_not_found(deleted));
@@ -97,7 +97,7 @@ impl Finalizer {
             self.check_uid(definition)?;
             conditions::set(definition, "Terminating", terminating, reason, message, &time::format(context.now));
             if !terminating {
-                meta::remove_finalizer(definition, CLEANUP);
+                meta::remove_finalizer(definition, CLEANUP_FINALIZER);
             }
             Ok(())
         };

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
-use trireme_kinds::{CLEANUP, Kind, custom};
+use trireme_kinds::{CLEANUP_FINALIZER, Kind, custom};
 use trireme_machinery::status::Status;
 use trireme_machinery::{meta, time};
 
@@ -49,7 +49,9 @@ impl Definitions {
     fn sync_finalizers(&self, crds: &[Value]) {
         let mut running = self.finalizers.lock();
         let mut previous = std::mem::take(&mut *running);
-        for definition in crds.iter().filter(|crd| meta::is_deleting(crd) && meta::has_finalizer(crd, CLEANUP)) {
+        for definition in
+            crds.iter().filter(|crd| meta::is_deleting(crd) && meta::has_finalizer(crd, CLEANUP_FINALIZER))
+        {
             let uid = meta::uid(definition);
             let task = previous.remove(uid).filter(|task| !task.is_finished()).unwrap_or_else(|| {
                 let finalizer = Finalizer::new(self.objects.clone(), self.kind.clone(), definition);

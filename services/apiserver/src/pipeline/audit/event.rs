@@ -25,7 +25,7 @@ pub(super) fn received(context: &Context, request: &Request) -> Value {
         "requestURI": uri(request),
         "verb": info.verb,
         "user": context.impersonator.as_ref().map_or(&context.user, |impersonator| &impersonator.user),
-        "sourceIPs": context.source.map(|source| vec![source.to_string()]).unwrap_or_default(),
+        "sourceIPs": context.source_ip.map(|source| vec![source.to_string()]).unwrap_or_default(),
         "userAgent": truncate_user_agent(&context.user_agent),
         "requestReceivedTimestamp": timestamp,
         "stageTimestamp": timestamp,
@@ -49,7 +49,7 @@ pub(super) fn responded(
     event["stageTimestamp"] = json!(time::format_micro(jiff::Timestamp::now()));
     event["responseStatus"] = response_status(outcome, code);
     let mut annotations: Map<String, Value> =
-        context.annotations().into_iter().map(|(key, value)| (key, Value::String(value))).collect();
+        context.audit_annotations().into_iter().map(|(key, value)| (key, Value::String(value))).collect();
     if let Some(trace) = context.trace.trace_parent() {
         annotations.insert("trireme.dev/trace-id".to_owned(), json!(trace.trace_id().to_string()));
     }
@@ -109,7 +109,7 @@ fn uri(request: &Request) -> String {
 fn object_ref(context: &Context) -> Value {
     let info = &context.info;
     let mut object = json!({"resource": info.resource, "apiVersion": info.version});
-    let body = context.object_names();
+    let body = context.object_identity();
     let path_or_body = |path: &str, body: String| if path.is_empty() { body } else { path.to_owned() };
     for (key, value) in [
         ("namespace", path_or_body(&info.namespace, body.namespace)),

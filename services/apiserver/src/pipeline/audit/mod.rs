@@ -70,16 +70,18 @@ impl Audit {
         let policy = args.audit_policy_file.as_deref().map(Policy::load).transpose()?.unwrap_or_default();
         let mut backends = Vec::new();
         if let Some(path) = &args.audit_log_path {
-            let options = args.log().map_err(Error::Flag)?;
-            let log = Log::open(path, args.rotation()).map_err(|source| Error::Read { path: path.clone(), source })?;
+            let options = args.log_options().map_err(Error::InvalidFlag)?;
+            let log =
+                Log::open(path, args.rotation()).map_err(|source| Error::ReadConfig { path: path.clone(), source })?;
             let (backend, queue) = Backend::new(Destination::Log, &options, shutdown.clone());
             tasks.spawn("audit log", OnPanic::Shutdown, log.run(queue));
             backends.push(backend);
         }
         if let Some(path) = &args.audit_webhook_config_file {
-            let options = args.webhook().map_err(Error::Flag)?;
+            let options = args.webhook_options().map_err(Error::InvalidFlag)?;
             let remote = RemoteWebhook::load(clients, path);
-            let remote = remote.map_err(|reason| Error::Flag(format!("initializing audit webhook: {reason}")))?;
+            let remote =
+                remote.map_err(|reason| Error::InvalidFlag(format!("initializing audit webhook: {reason}")))?;
             let (backend, queue) = Backend::new(Destination::Webhook, &options, shutdown.clone());
             let sender = webhook::run(remote, args.audit_webhook_initial_backoff, queue);
             tasks.spawn("audit webhook", OnPanic::Shutdown, sender);
@@ -97,7 +99,7 @@ impl Audit {
 
     /// Records that a request was received. Returns whether it may proceed.
     pub(super) async fn record_received(&self, context: &Context, request: &Request) -> bool {
-        if !context.audit.records(Stage::RequestReceived) || !context.user.is_identified() {
+        if !context.audit.includes_stage(Stage::RequestReceived) || !context.user.is_identified() {
             return true;
         }
         send(&self.backends, &event::received(context, request), context.deadline).await
@@ -106,7 +108,7 @@ impl Audit {
     /// Returns a guard that records the request if its client disconnects before the response. The request may still
     /// take effect.
     pub(super) fn disconnect_guard(&self, context: &Context, request: &Request) -> Option<AuditGuard> {
-        let is_recorded = context.audit.records(Stage::ResponseComplete);
+        let is_recorded = context.audit.includes_stage(Stage::ResponseComplete);
         is_recorded.then(|| completion_guard(event::abandoned(context, request), self.backends.clone()))
     }
 
@@ -127,8 +129,9 @@ impl Audit {
             _ if !is_identified || is_long_running(&context.info) => Stage::ResponseStarted,
             _ => Stage::ResponseComplete,
         };
-        let records_end = is_identified && stage == Stage::ResponseStarted && settings.records(Stage::ResponseComplete);
-        let records_now = settings.records(stage);
+        let records_end =
+            is_identified && stage == Stage::ResponseStarted && settings.includes_stage(Stage::ResponseComplete);
+        let records_now = settings.includes_stage(stage);
         if !records_end && !records_now {
             return None;
         }

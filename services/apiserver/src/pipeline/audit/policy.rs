@@ -81,8 +81,8 @@ impl Default for Policy {
 impl Policy {
     /// Reads the file.
     pub(crate) fn load(path: &FilePath) -> Result<Self, Error> {
-        let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
-        Self::parse(&text).map_err(|reason| Error::File { path: path.to_owned(), reason })
+        let text = std::fs::read(path).map_err(|source| Error::ReadConfig { path: path.to_owned(), source })?;
+        Self::parse(&text).map_err(|reason| Error::InvalidConfig { path: path.to_owned(), reason })
     }
 
     fn parse(text: &[u8]) -> Result<Self, String> {
@@ -306,7 +306,7 @@ mod tests {
         .unwrap();
         let create = policy.settings(None, &request_info("POST", "/api/v1/nodes"));
         assert_eq!((create.level, create.omit_managed_fields), (Level::RequestResponse, false));
-        let stages = |settings: AuditSettings| Stage::ALL.map(|stage| settings.records(stage));
+        let stages = |settings: AuditSettings| Stage::ALL.map(|stage| settings.includes_stage(stage));
         assert_eq!(stages(create), [false, true, true, false]);
         let get = policy.settings(None, &request_info("GET", "/api/v1/nodes/n"));
         assert_eq!(

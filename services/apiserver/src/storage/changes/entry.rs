@@ -119,12 +119,12 @@ impl Decoder<'_> {
     }
 
     fn target<'k>(&self, key: &'k str) -> Option<Target<'k>> {
-        let registered =
-            keys::resources(self.root, key).find_map(|(storage, rest)| Some((self.cache.codec(storage)?, rest)));
+        let registered = keys::resource_candidates(self.root, key)
+            .find_map(|(storage, rest)| Some((self.cache.codec(storage)?, rest)));
         let (resource, codec, rest) = match registered {
             Some((codec, rest)) => (codec.kind.group_resource(), Some(codec), rest),
             None => {
-                let (storage, rest) = keys::resources(self.root, key).next()?;
+                let (storage, rest) = keys::resource_candidates(self.root, key).next()?;
                 let (group, plural) = storage.split_once('/').filter(|(group, _)| group.contains('.'))?;
                 (GroupResource::new(group, plural), None, rest)
             }

@@ -66,7 +66,8 @@ impl Reader<'_> {
         if page.revision < head {
             let mut last = page.revision;
             let (sender, updates) = mpsc::channel(64);
-            let watch = async move { follow::watch(self.client, &mut last, head, Versions::Both, &sender).await };
+            let watch =
+                async move { follow::watch(self.client, &mut last, head, Versions::WithPrevious, &sender).await };
             match tokio::join!(watch, self.fill(&mut page, updates)).0 {
                 // `fill` drops its receiver when the page is full.
                 Ok(()) | Err(Error::Stopped(_)) => {}

@@ -54,8 +54,8 @@ enum Provider {
 impl Encryption {
     /// Reads an EncryptionConfiguration.
     pub(crate) fn load(path: &Path) -> Result<Self, Error> {
-        let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
-        configuration::parse(&text).map_err(|reason| Error::File { path: path.to_owned(), reason })
+        let text = std::fs::read(path).map_err(|source| Error::ReadConfig { path: path.to_owned(), source })?;
+        configuration::parse(&text).map_err(|reason| Error::InvalidConfig { path: path.to_owned(), reason })
     }
 
     /// The KMS plugins. The caller must run [`Kms::poll`] for each.
@@ -107,7 +107,7 @@ impl Encryption {
         }
         let first = self.providers(resource).first().ok_or(ValueError::Unencryptable);
         let encrypted = first.and_then(|provider| provider.encrypt(store_key, value));
-        encrypted.map_err(|source| Error::Value { key: store_key.to_owned(), source })
+        encrypted.map_err(|source| Error::StoredValue { key: store_key.to_owned(), source })
     }
 
     /// Decrypts a store value. If a rule applies, an unencrypted value needs the `identity` provider.
@@ -124,7 +124,7 @@ impl Encryption {
                 None => {}
             }
         }
-        Err(Error::Value { key: store_key.to_owned(), source })
+        Err(Error::StoredValue { key: store_key.to_owned(), source })
     }
 }
 

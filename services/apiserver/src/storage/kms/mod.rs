@@ -122,12 +122,12 @@ impl Kms {
             if self.health().is_err() {
                 sleep(UNHEALTHY_INTERVAL).await;
             }
-            self.check().await;
+            self.refresh_status().await;
         }
     }
 
     /// Checks the plugin's health and key id, and generates a new seed if the key id changed.
-    pub(crate) async fn check(&self) {
+    pub(crate) async fn refresh_status(&self) {
         let outcome = self
             .refresh()
             .await

@@ -37,7 +37,7 @@ pub(super) fn spawn(cluster: &Cluster, provider: Arc<dyn Instances>) {
             _ => Vec::new(),
         })
         .resync(RESYNC_INTERVAL)
-        .quiet();
+        .skip_span_without_cause();
     cluster.tasks.spawn("cloud-node-controller", controller.run(WORKERS, Arc::new(reconciler)));
 }
 
@@ -64,7 +64,7 @@ impl Reconciler for NodeController {
         };
         let params = PatchParams::default();
         let mut node = Node::clone(&node);
-        if let Some(addresses) = plan::addresses(&node, &instance) {
+        if let Some(addresses) = plan::changed_addresses(&node, &instance) {
             let patch = conditional_patch(&node, json!({"status": {"addresses": addresses}}));
             node = self.api.patch_status(&key.name, &params, &patch).await?;
         }

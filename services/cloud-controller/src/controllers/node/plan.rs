@@ -43,7 +43,7 @@ pub(super) fn init_patch(node: &Node, instance: &InstanceMetadata) -> Option<Val
 
 /// The Node's desired addresses, if they differ from the current ones. The kubelet reports them unless it delegates
 /// that to the provider, and its `--node-ip` takes precedence.
-pub(super) fn addresses(node: &Node, instance: &InstanceMetadata) -> Option<Vec<NodeAddress>> {
+pub(super) fn changed_addresses(node: &Node, instance: &InstanceMetadata) -> Option<Vec<NodeAddress>> {
     let address = instance.address.to_string();
     let is_delegated = match annotation(node, PROVIDED_NODE_IP) {
         Some(provided) => provided == address,
@@ -103,7 +103,7 @@ mod tests {
         let desired = |annotations: Value, current: &str| {
             let status = json!({"addresses": [{"type": "InternalIP", "address": current}, hostname]});
             let node = from_json(&json!({"metadata": {"annotations": annotations}, "status": status}));
-            json!(addresses(&node, &instance()))
+            json!(changed_addresses(&node, &instance()))
         };
         let updated = json!([{"type": "InternalIP", "address": "10.0.0.1"}, hostname]);
         assert_eq!(desired(json!({PROVIDED_NODE_IP: "10.0.0.1"}), "10.0.0.2"), updated);

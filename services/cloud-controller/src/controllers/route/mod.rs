@@ -38,8 +38,8 @@ pub(super) fn spawn(cluster: &Cluster, provider: Arc<dyn Routes>, cluster_cidr: 
             Change::Updated { old, new } if plan::route(old, cluster_cidr) == plan::route(new, cluster_cidr) => vec![],
             _ => vec![ObjectKey::cluster(KEY)],
         })
-        .always(ObjectKey::cluster(KEY))
-        .quiet();
+        .initial_key(ObjectKey::cluster(KEY))
+        .skip_span_without_cause();
     cluster.tasks.spawn("route-controller", controller.run(1, Arc::new(reconciler)));
 }
 

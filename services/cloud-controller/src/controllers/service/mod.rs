@@ -30,8 +30,8 @@ pub(super) fn spawn(cluster: &Cluster, provider: Arc<dyn LoadBalancers>) {
         .controller("service")
         .watch_changes(&cluster.services, move |change| plan::keys_for_service(change, &services))
         .depends_on(&cluster.nodes, plan::keys_for_node)
-        .always(ObjectKey::cluster(ORPHANS_KEY))
-        .quiet();
+        .initial_key(ObjectKey::cluster(ORPHANS_KEY))
+        .skip_span_without_cause();
     let reconciler = ServiceController {
         client: cluster.client.clone(),
         services: cluster.services.store(),
@@ -140,7 +140,7 @@ impl ServiceController {
         match self.provider.retain(&services).await {
             Ok(false) => {}
             Ok(true) => {
-                for service in services.iter().filter(|service| plan::is_waiting(service)) {
+                for service in services.iter().filter(|service| plan::needs_address_or_port(service)) {
                     self.queue.add(service.key(), Triggers::default());
                 }
             }

@@ -24,7 +24,7 @@ fn is_managed(service: &Service) -> bool {
 }
 
 /// Whether the Service lacks an address or a port that another may release.
-pub(super) fn is_waiting(service: &Service) -> bool {
+pub(super) fn needs_address_or_port(service: &Service) -> bool {
     let requested = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_ref());
     let lacks_requested =
         requested.is_some() && service.ingress().iter().all(|ingress| ingress.ip.as_ref() != requested);
@@ -47,7 +47,9 @@ pub(super) fn keys_for_service(change: &Change<Service>, services: &Store<Servic
     };
     let mut keys = Vec::from_iter(own_key);
     if may_release {
-        keys.extend(services.list().iter().filter(|service| is_waiting(service)).map(|service| service.key()));
+        keys.extend(
+            services.list().iter().filter(|service| needs_address_or_port(service)).map(|service| service.key()),
+        );
     }
     keys
 }

@@ -80,7 +80,7 @@ impl Handler<Allocate> for Allocator {
         let (pool, table, allocated) = (self.pool, self.table.clone(), self.allocated.clone());
         let (uid, services) = (service.uid().to_owned(), self.services.list());
         let allocate = async move {
-            let current = pool.current(&service, &services);
+            let current = pool.current_address(&service, &services);
             // Skip the database, so that existing load balancers recover from a restart during a database outage.
             if let Some(address) = current.filter(|address| plan::matches_requested_ip(*address, &service)) {
                 return Ok(Allocation { address, unmet_request: None });
@@ -121,7 +121,9 @@ impl Handler<Retain> for Allocator {
         self.allocated.retain(|uid, _| uids.contains(uid));
         let services = self.services.list();
         for service in services.iter().filter(|service| service.wants_load_balancer()) {
-            if let Some(address) = self.pool.current(service, &services).filter(|_| uids.contains(service.uid())) {
+            if let Some(address) =
+                self.pool.current_address(service, &services).filter(|_| uids.contains(service.uid()))
+            {
                 self.allocated.entry(service.uid().to_owned()).or_insert(address);
             }
         }

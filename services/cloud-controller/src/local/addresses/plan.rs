@@ -35,7 +35,7 @@ impl Pool {
 
     /// The address in the Service's status, if it may keep it. Of two Services that were restored with the same
     /// address, the older one does.
-    pub(super) fn current(self, service: &Service, services: &[Arc<Service>]) -> Option<Ipv4Addr> {
+    pub(super) fn current_address(self, service: &Service, services: &[Arc<Service>]) -> Option<Ipv4Addr> {
         let address = service.ingress_addresses().find(|address| self.range().contains(address))?;
         let creation_order = |svc: &Service| (svc.metadata.creation_timestamp.clone(), svc.uid().to_owned());
         let mut sharing = services.iter().filter(|other| other.ingress_addresses().any(|other| other == address));
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn only_one_of_two_services_keeps_a_shared_address() {
         let services = [service("a", "", Some(1)), service("b", "", Some(1)), service("c", "", Some(77))];
-        let current = services.each_ref().map(|service| pool().current(service, &services));
+        let current = services.each_ref().map(|service| pool().current_address(service, &services));
         assert_eq!(current, [Some(address(1)), None, None]);
     }
 

@@ -64,7 +64,7 @@ impl Inventory {
     /// Writes the instances to the database, loads those that exist only there, and schedules the next round.
     fn store(&mut self, context: &mut actix::Context<Self>) {
         let (table, zone, states) = (self.table.clone(), self.zone.clone(), self.presence.states(Instant::now()));
-        let store = async move { table.run(async |db| sql::store(db, &states, &zone).await).await };
+        let store = async move { table.run(async |db| sql::save_states(db, &states, &zone).await).await };
         context.spawn(store.into_actor(self).map(|result, this, context| {
             match result {
                 Ok(names) => names.iter().for_each(|name| this.presence.track(name, Instant::now())),

@@ -14,7 +14,7 @@ const UPSERT: &str = "INSERT INTO cloud_instances (name, address, zone) VALUES (
                       ON CONFLICT (name) DO UPDATE SET address = excluded.address, zone = excluded.zone";
 
 /// Writes what has changed. Returns the names that were stored before.
-pub(super) async fn store(db: &AnyPool, states: &[(String, State)], zone: &str) -> sqlx::Result<Vec<String>> {
+pub(super) async fn save_states(db: &AnyPool, states: &[(String, State)], zone: &str) -> sqlx::Result<Vec<String>> {
     let rows: Vec<(String, String, String)> =
         sqlx::query_as("SELECT name, address, zone FROM cloud_instances").fetch_all(db).await?;
     for (name, state) in states {

@@ -1,7 +1,7 @@
 //! The desired state of a Pod, as the manager publishes it to the Pod's worker.
 
 use super::view;
-use crate::admission::resize::Pending;
+use crate::admission::resize::PendingResize;
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
 use trireme_telemetry::Cause;
@@ -20,7 +20,7 @@ pub struct Desired {
     /// The mirror Pod of a static Pod.
     pub mirror: Option<Arc<Pod>>,
     /// Set while a resize is not granted; `pod` then has the resources from before it.
-    pub resize_pending: Option<Pending>,
+    pub resize_pending: Option<PendingResize>,
     /// Why the kubelet evicts the Pod.
     pub evicted: Option<Eviction>,
 }
@@ -38,7 +38,7 @@ pub struct Eviction {
 
 impl Eviction {
     /// The grace period of an eviction that cannot wait.
-    pub(crate) const IMMEDIATE: i64 = 1;
+    pub(crate) const IMMEDIATE_GRACE_SECONDS: i64 = 1;
 }
 
 impl Desired {

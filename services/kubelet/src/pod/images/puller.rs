@@ -150,7 +150,7 @@ impl Puller {
             Some(available) => available,
             None => self.credentials(pod, image).await,
         };
-        if let Err(error) = self.records.record_intent(requested) {
+        if let Err(error) = self.records.record_pull_intent(requested) {
             let message = format!("Failed to record image pull intent for container image \"{requested}\": {error}");
             return Err(start_error("ErrImagePull", message, RETRY_DELAY));
         }
@@ -179,7 +179,7 @@ impl Puller {
             }
             Err(error) => {
                 self.records.failed(requested);
-                event(true, "Failed", format!("Failed to pull image \"{requested}\": {}", error.with_code()));
+                event(true, "Failed", format!("Failed to pull image \"{requested}\": {}", error.message_with_code()));
                 pulls.backoffs.next(requested, Timestamp::now());
                 let (reason, message) = classify(requested, &error);
                 pulls.last_errors.insert(requested.to_owned(), format!("{reason}: {message}"));
@@ -212,7 +212,7 @@ impl Puller {
             }
         }
         if errors.len() > 1 {
-            let texts: Vec<String> = errors.iter().map(Error::with_code).collect();
+            let texts: Vec<String> = errors.iter().map(Error::message_with_code).collect();
             return Err(Error::Pod(format!("[{}]", texts.join(", "))));
         }
         Err(errors.pop().unwrap_or(Error::Cancelled))
@@ -256,7 +256,7 @@ fn classify(image: &str, error: &Error) -> (&'static str, String) {
             return (prefix, format!("image pull failed for {image} because {description}{rest}"));
         }
     }
-    ("ErrImagePull", error.with_code())
+    ("ErrImagePull", error.message_with_code())
 }
 
 /// A name without tag or digest means `latest`.

@@ -145,7 +145,7 @@ impl Records {
 
     /// Records the images of pulls that a restart interrupted as usable by no Pod, and drops the records of removed
     /// images.
-    pub fn adopt(&self, images: &[pb::Image]) {
+    pub fn recover(&self, images: &[pb::Image]) {
         let _lock = self.in_progress.lock();
         let intents: Vec<PullIntent> = read_all(&self.pulling);
         let names = |image: &pb::Image| -> HashSet<String> {
@@ -170,7 +170,7 @@ impl Records {
     }
 
     /// Records that a pull is about to begin. `image` is the name in the Pod's spec.
-    pub fn record_intent(&self, image: &str) -> Result<()> {
+    pub fn record_pull_intent(&self, image: &str) -> Result<()> {
         let mut in_progress = self.in_progress.lock();
         let intent =
             PullIntent { kind: "ImagePullIntent".into(), api_version: API_VERSION.into(), image: image.to_owned() };
@@ -371,9 +371,17 @@ impl Verification {
 
 impl Records {
     #[doc(hidden)]
-    #[deprecated(note = "renamed to `record_intent`")]
+    #[deprecated(note = "renamed to `record_pull_intent`")]
     pub fn intend(&self, image: &str) -> Result<()> {
-        self.record_intent(image)
+        self.record_pull_intent(image)
+    }
+}
+
+impl Records {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `recover`")]
+    pub fn adopt(&self, images: &[pb::Image]) {
+        self.recover(images)
     }
 }
 
@@ -401,7 +409,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = records(dir.path(), "");
         assert!(!store.must_pull(IMAGE, REF, Vec::new), "preloaded");
-        store.record_intent(IMAGE).unwrap();
+        store.record_pull_intent(IMAGE).unwrap();
         assert!(store.must_pull(IMAGE, REF, Vec::new), "being pulled");
         store.pulled(IMAGE, REF, Some(&credential("a", "p")));
         for records in [&store, &records(dir.path(), "")] {
@@ -422,7 +430,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = records(dir.path(), "");
         store.pulled(IMAGE, REF, Some(&credential("a", "p")));
-        store.record_intent(IMAGE).unwrap();
+        store.record_pull_intent(IMAGE).unwrap();
         store.pulled(IMAGE, REF, None);
         assert!(!store.must_pull(IMAGE, REF, Vec::new));
     }
@@ -431,14 +439,14 @@ mod tests {
     fn an_interrupted_pull_must_be_repeated() {
         let dir = tempfile::tempdir().unwrap();
         let before = records(dir.path(), "");
-        before.record_intent(IMAGE).unwrap();
+        before.record_pull_intent(IMAGE).unwrap();
         before.pulled("gone:1", "sha256:9", None);
         let after = records(dir.path(), "");
-        after.adopt(&[pb::Image { id: REF.into(), repo_tags: vec![IMAGE.into()], ..Default::default() }]);
+        after.recover(&[pb::Image { id: REF.into(), repo_tags: vec![IMAGE.into()], ..Default::default() }]);
         assert!(after.must_pull(IMAGE, REF, || vec![credential("a", "p")]));
         assert_eq!(std::fs::read_dir(&after.pulling).unwrap().count(), 0);
         assert_eq!(std::fs::read_dir(&after.pulled).unwrap().count(), 1, "the record of the removed image was deleted");
-        after.record_intent("failed:1").unwrap();
+        after.record_pull_intent("failed:1").unwrap();
         after.failed("failed:1");
         assert_eq!(std::fs::read_dir(&after.pulling).unwrap().count(), 0);
     }

@@ -133,7 +133,7 @@ pub fn plan(pod: &Pod, state: &PodState, probes: &Results) -> Plan {
                 plan.kill.push(decision.kill);
             }
             latest => {
-                if !restart::is_due(pod, container, state) {
+                if !restart::should_start(pod, container, state) {
                     continue;
                 }
                 plan.start.push(index);
@@ -152,7 +152,7 @@ pub fn plan(pod: &Pod, state: &PodState, probes: &Results) -> Plan {
 
 /// Plans a new sandbox, unless no container is left to run.
 fn plan_new_sandbox(pod: &Pod, state: &PodState, attempt: u32, plan: &mut Plan) {
-    if !restart::on_failure(pod) && attempt != 0 && !state.containers.is_empty() {
+    if !restart::restarts_on_failure(pod) && attempt != 0 && !state.containers.is_empty() {
         return;
     }
     let to_start: Vec<usize> = spec(pod)
@@ -186,7 +186,7 @@ fn check_running(pod: &Pod, container: &Container, latest: &ContainerState, prob
     let name = &container.name;
     let policy_restarts = match container.restart_policy.as_deref() {
         Some(policy) => policy != "Never",
-        None => restart::on_failure(pod),
+        None => restart::restarts_on_failure(pod),
     };
     let (message, reason, restart) = if has_changed(container, latest) {
         (format!("Container {name} definition changed"), KillReason::Other, true)
@@ -289,10 +289,10 @@ fn should_restart_init(pod: &Pod, container: &Container, current: &ContainerStat
     if current.stage == Stage::Unknown {
         return match container.restart_policy.as_deref() {
             Some(policy) => policy != "Never",
-            None => view::is_sidecar(container) || restart::on_failure(pod),
+            None => view::is_sidecar(container) || restart::restarts_on_failure(pod),
         };
     }
-    restart::is_due(pod, container, state)
+    restart::should_start(pod, container, state)
 }
 
 #[allow(clippy::too_many_arguments, reason = "an extracted loop body that shares the loop's state")]

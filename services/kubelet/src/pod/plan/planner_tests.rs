@@ -1,5 +1,5 @@
 use super::*;
-use crate::cri::names::Annotated;
+use crate::cri::names::ContainerAnnotations;
 use crate::cri::state::SandboxState;
 use crate::probe::{Kind, Outcome};
 use serde_json::json;
@@ -38,7 +38,7 @@ fn run(name: &str, stage: Stage, exit_code: i32) -> ContainerState {
         image: "i".into(),
         image_ref: "i@sha256:0".into(),
         log_path: String::new(),
-        annotated: Annotated::default(),
+        annotated: ContainerAnnotations::default(),
         mounts: Vec::new(),
         ..Default::default()
     }
@@ -204,7 +204,8 @@ fn an_unknown_container_is_killed_before_it_is_started_again() {
 #[test]
 fn nothing_is_started_in_a_pod_that_is_being_deleted() {
     let mut pod = two_container_pod("Always");
-    pod.metadata.deletion_timestamp = Some(crate::pod::status::time(k8s_openapi::jiff::Timestamp::UNIX_EPOCH));
+    pod.metadata.deletion_timestamp =
+        Some(crate::pod::status::truncate_to_seconds(k8s_openapi::jiff::Timestamp::UNIX_EPOCH));
     assert!(
         plan_without_probes(&pod, &state(vec![run("a", Stage::Exited, 1), run("b", Stage::Running, 0)]))
             .start

@@ -1,6 +1,6 @@
 //! Plans an in-place resize by comparing the resources allocated to a Pod with those that the runtime enforces.
 
-use crate::cri::state::{ContainerState, Enforced, PodState, Stage};
+use crate::cri::state::{CgroupResources, ContainerState, PodState, Stage};
 use crate::pod::resources;
 use crate::pod::view::{self, spec};
 use k8s_openapi::api::core::v1::{Container, Pod};
@@ -11,14 +11,14 @@ pub(in crate::pod) const PENDING: &str = "PodResizePending";
 pub(in crate::pod) const IN_PROGRESS: &str = "PodResizeInProgress";
 
 /// What the runtime should enforce for a container.
-pub(in crate::pod) fn desired_resources(pod: &Pod, container: &Container) -> Enforced {
+pub(in crate::pod) fn desired_resources(pod: &Pod, container: &Container) -> CgroupResources {
     // The node's memory affects only the OOM score, which a resize leaves alone.
-    Enforced::from(&resources::container_limits(pod, container, 0))
+    CgroupResources::from(&resources::container_limits(pod, container, 0))
 }
 
 /// The resources, by name, in which a running container differs from its spec.
 pub(in crate::pod) fn outdated_resources(pod: &Pod, container: &Container, run: &ContainerState) -> Vec<&'static str> {
-    let Some(actual) = run.enforced.filter(|_| run.stage == Stage::Running) else { return Vec::new() };
+    let Some(actual) = run.resources.filter(|_| run.stage == Stage::Running) else { return Vec::new() };
     let desired = desired_resources(pod, container);
     let cpu = (actual.cpu_shares, actual.cpu_quota) != (desired.cpu_shares, desired.cpu_quota);
     let memory = actual.memory_limit != desired.memory_limit;

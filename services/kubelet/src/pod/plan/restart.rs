@@ -62,12 +62,12 @@ pub(super) fn containers_to_remove(pod: &Pod, state: &PodState) -> Vec<String> {
 }
 
 /// Whether the Pod's restart policy restarts failed containers: `Always` or `OnFailure`.
-pub fn on_failure(pod: &Pod) -> bool {
+pub fn restarts_on_failure(pod: &Pod) -> bool {
     spec(pod).restart_policy.as_deref() != Some("Never")
 }
 
 /// Whether the container should be started now.
-pub fn is_due(pod: &Pod, container: &Container, state: &PodState) -> bool {
+pub fn should_start(pod: &Pod, container: &Container, state: &PodState) -> bool {
     if pod.metadata.deletion_timestamp.is_some() {
         return false;
     }
@@ -103,4 +103,18 @@ pub fn init_has_failed(stage: Stage, exit_code: i32) -> bool {
         Stage::Unknown => true,
         Stage::Created | Stage::Running => false,
     }
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `restarts_on_failure`")]
+pub fn on_failure(pod: &Pod) -> bool {
+    restarts_on_failure(pod)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `should_start`")]
+pub fn is_due(pod: &Pod, container: &Container, state: &PodState) -> bool {
+    should_start(pod, container, state)
 }

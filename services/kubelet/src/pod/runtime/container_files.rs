@@ -65,13 +65,13 @@ pub(in crate::pod) fn remove(files: &[PathBuf]) {
 }
 
 /// The links to the logs of one Pod.
-pub(in crate::pod) fn links_into(links: &Path, logs: &Path) -> Vec<PathBuf> {
+pub(in crate::pod) fn pod_log_links(links: &Path, logs: &Path) -> Vec<PathBuf> {
     list_links(links).into_iter().filter(|(_, target)| target.starts_with(logs)).map(|(link, _)| link).collect()
 }
 
 /// Removes dangling links, left by Pods that were deleted while the kubelet was down. Must not run during log rotation,
 /// which briefly renames logs.
-pub(crate) fn sweep(links: &Path) {
+pub(crate) fn remove_dangling_links(links: &Path) {
     let is_missing = |target: &Path| std::fs::metadata(target).is_err_and(|error| error.kind() == ErrorKind::NotFound);
     remove(
         &list_links(links)
@@ -114,7 +114,7 @@ mod tests {
         for subdir in ["links", "logs/n_a_u/c", "pods/u/containers/c"] {
             fs::create_dir_all(path(subdir)).unwrap();
         }
-        let mut run = termination::terminated(&[]).containers.remove(0);
+        let mut run = termination::failed_pod_state(&[]).containers.remove(0);
         for attempt in ["0", "1"] {
             run.id = attempt.into();
             let log = path("logs/n_a_u/c").join(format!("{attempt}.log"));
@@ -152,14 +152,14 @@ mod tests {
         }
         assert_eq!(names(&links), ["a_n_c-id.log", "b_n_c-id.log"]);
         assert_eq!(fs::read_to_string(links.join("a_n_c-id.log")).unwrap(), "x");
-        remove(&links_into(&links, &dir.path().join("pods/a")));
+        remove(&pod_log_links(&links, &dir.path().join("pods/a")));
         assert_eq!(names(&links), ["b_n_c-id.log"]);
         // Another process's file, and a Pod that was removed without the kubelet noticing.
         fs::write(links.join("mine.log"), "").unwrap();
-        sweep(&links);
+        remove_dangling_links(&links);
         assert_eq!(names(&links), ["b_n_c-id.log", "mine.log"]);
         fs::remove_dir_all(dir.path().join("pods")).unwrap();
-        sweep(&links);
+        remove_dangling_links(&links);
         assert_eq!(names(&links), ["mine.log"]);
     }
 

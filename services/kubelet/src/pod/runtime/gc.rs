@@ -61,7 +61,7 @@ pub(crate) async fn remove_logs(host: &Host, directory: PathBuf) -> Result<()> {
     let links = host.config.container_log_links.clone();
     blocking::run(move || {
         if let Some(links) = links {
-            container_files::remove(&container_files::links_into(&links, &directory));
+            container_files::remove(&container_files::pod_log_links(&links, &directory));
         }
         if let Err(error) = std::fs::remove_dir_all(&directory)
             && error.kind() != ErrorKind::NotFound

@@ -45,7 +45,7 @@ pub(in crate::pod) async fn run(
     }
     if let Some(tcp) = &handler.tcp_socket {
         let host = tcp.host.clone().filter(|host| !host.is_empty()).unwrap_or_else(|| ip.to_owned());
-        let port = crate::probe::port(&tcp.port, container).map_err(|error| error.to_string())?;
+        let port = crate::probe::resolve_port(&tcp.port, container).map_err(|error| error.to_string())?;
         let check = Check::Tcp(host, port);
         return check.run(cri, container_id, CONNECT_TIMEOUT).await.map_err(|failure| format!("{failure:?}"));
     }

@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::Pod;
 use std::path::PathBuf;
 
 /// Kills the containers with these IDs without a grace period, and removes them in the given order.
-pub(in crate::pod) async fn reset(host: &Host, pod: &Pod, state: &PodState, ids: &[String]) -> Result<()> {
+pub(in crate::pod) async fn kill_and_remove(host: &Host, pod: &Pod, state: &PodState, ids: &[String]) -> Result<()> {
     let alive = state.alive().filter(|run| ids.contains(&run.id));
     try_join_all(alive.map(|run| kill::container(host, pod, run, "", None, KillReason::Other, Some(0)))).await?;
     for run in ids.iter().filter_map(|id| state.containers.iter().find(|run| run.id == *id)) {

@@ -29,7 +29,7 @@ pub(in crate::pod) async fn create(host: &Host, pod: &Pod, attempt: u32) -> Resu
         return Err(Error::Pod(message));
     }
     let (id, config) = run(host, pod, attempt).await.inspect_err(|error| {
-        let message = format!("Failed to create pod sandbox: {}", error.with_code());
+        let message = format!("Failed to create pod sandbox: {}", error.message_with_code());
         host.api.events.pod(pod, None, true, "FailedCreatePodSandBox", message);
     })?;
     let status = host.cri.pod_sandbox_status(&id).await?;
@@ -53,7 +53,7 @@ fn blocking_reason(host: &Host, pod: &Pod) -> Option<(&'static str, String)> {
 }
 
 async fn run(host: &Host, pod: &Pod, attempt: u32) -> Result<(String, pb::PodSandboxConfig)> {
-    let handler = sandbox::handler(host, pod).await?;
+    let handler = sandbox::runtime_handler(host, pod).await?;
     let config = config(host, pod, attempt).await?;
     let logs = &config.log_directory;
     std::fs::create_dir_all(logs).map_err(|error| Error::io("create", logs, error))?;
@@ -78,7 +78,7 @@ async fn pod_user_namespace(host: &Host, pod: &Pod) -> Result<Option<pb::UserNam
     if !view::has_user_namespace(pod) {
         return Ok(None);
     }
-    let handler = sandbox::handler(host, pod).await?;
+    let handler = sandbox::runtime_handler(host, pod).await?;
     if !host.features.borrow().user_namespaces.contains(&handler) {
         return Err(user_namespace::unsupported(&handler));
     }

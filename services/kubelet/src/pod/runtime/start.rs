@@ -123,9 +123,9 @@ async fn build_config(
         blocking::run(move || root.mounts(&pod, &container, &volumes, &env)).await?
     };
     for (reference, id) in &images.image_mounts {
-        image_volumes::resolve(&mut mounts, reference, id);
+        image_volumes::set_image_id(&mut mounts, reference, id);
     }
-    let handler = crate::pod::spec::sandbox::handler(host, pod).await?;
+    let handler = crate::pod::spec::sandbox::runtime_handler(host, pod).await?;
     security::apply_recursive_read_only(
         container,
         &mut mounts,
@@ -154,7 +154,7 @@ async fn build_config(
         host.cgroups.apply_node_settings(resources);
     }
     if let Some(context) = config.linux.as_mut().and_then(|linux| linux.security_context.as_mut()) {
-        context.supplemental_groups.extend(volumes.values().filter_map(|volume| volume.claimed.as_ref()?.gid));
+        context.supplemental_groups.extend(volumes.values().filter_map(|volume| volume.claim_ref.as_ref()?.gid));
     }
     Ok(config)
 }

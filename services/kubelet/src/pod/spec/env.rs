@@ -81,7 +81,7 @@ pub async fn make_with_volumes(
 
 /// Prefetches the ConfigMaps and Secrets of all containers. Errors are reported later, when a container needs the
 /// object.
-pub async fn warm(pod: &Pod, objects: &dyn Objects) {
+pub async fn prefetch(pod: &Pod, objects: &dyn Objects) {
     let containers = || view::init_containers(pod).iter().chain(&view::spec(pod).containers);
     let env_from_sources = || containers().flat_map(|container| container.env_from.iter().flatten());
     let value_sources = || {
@@ -96,7 +96,7 @@ pub async fn warm(pod: &Pod, objects: &dyn Objects) {
         .filter_map(|source| Some(source.secret_ref.as_ref()?.name.as_str()))
         .chain(value_sources().filter_map(|source| Some(source.secret_key_ref.as_ref()?.name.as_str())))
         .collect();
-    crate::api::warm(objects, view::namespace(pod), config_maps, secrets).await;
+    crate::api::prefetch(objects, view::namespace(pod), config_maps, secrets).await;
 }
 
 struct Lookups<'a> {
@@ -234,3 +234,11 @@ pub fn expand_all(args: Option<&Vec<String>>, env: &Env) -> Vec<String> {
 #[cfg(test)]
 #[path = "env_tests.rs"]
 mod tests;
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `prefetch`")]
+pub async fn warm(pod: &Pod, objects: &dyn Objects) {
+    prefetch(pod, objects).await
+}

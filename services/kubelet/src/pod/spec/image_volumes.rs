@@ -49,7 +49,7 @@ pub(in crate::pod) fn check_runtime(runtime: &Identity) -> Result<()> {
     Ok(())
 }
 
-/// The CRI mount of an image volume, or `None` for any other volume. [`resolve`] fills in the image ID.
+/// The CRI mount of an image volume, or `None` for any other volume. [`set_image_id`] fills in the image ID.
 pub(crate) fn mount(pod: &Pod, mount: &VolumeMount, env: &Env) -> Result<Option<pb::Mount>> {
     let Some(source) = source(pod, &mount.name) else { return Ok(None) };
     let user_specified_image = source.reference.clone().unwrap_or_default();
@@ -63,7 +63,7 @@ pub(crate) fn mount(pod: &Pod, mount: &VolumeMount, env: &Env) -> Result<Option<
 }
 
 /// Points the mounts of `reference` to the image that was pulled for it.
-pub(in crate::pod) fn resolve(mounts: &mut [pb::Mount], reference: &str, id: &str) {
+pub(in crate::pod) fn set_image_id(mounts: &mut [pb::Mount], reference: &str, id: &str) {
     let images = mounts.iter_mut().filter_map(|mount| mount.image.as_mut());
     for image in images.filter(|image| image.user_specified_image == reference) {
         id.clone_into(&mut image.image);
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn mounts_are_read_only_and_have_no_host_path() {
         let mut mounts = mounts("etc").unwrap();
-        resolve(&mut mounts, "model:1", "sha256:1");
+        set_image_id(&mut mounts, "model:1", "sha256:1");
         let paths: Vec<_> = mounts.iter().map(|mount| (&*mount.container_path, &*mount.image_sub_path)).collect();
         assert_eq!(paths, [("/all", ""), ("/part", "etc")]);
         for mount in mounts {

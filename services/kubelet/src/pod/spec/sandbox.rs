@@ -34,7 +34,7 @@ pub struct NodeSettings {
 }
 
 /// The runtime handler of the Pod's RuntimeClass, or an empty string for the default.
-pub(in crate::pod) async fn handler(host: &Host, pod: &Pod) -> Result<String> {
+pub(in crate::pod) async fn runtime_handler(host: &Host, pod: &Pod) -> Result<String> {
     match spec(pod).runtime_class_name.as_deref().unwrap_or_default() {
         "" => Ok(String::new()),
         class => host.api.objects.runtime_handler(class).await,

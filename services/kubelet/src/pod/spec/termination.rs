@@ -74,7 +74,7 @@ fn read(path: &Path) -> std::io::Result<String> {
 
 /// A Pod state with one failed container.
 #[cfg(test)]
-pub(in crate::pod) fn terminated(mounts: &[&Path]) -> PodState {
+pub(in crate::pod) fn failed_pod_state(mounts: &[&Path]) -> PodState {
     let container_path = "/dev/termination-log";
     let run = ContainerState {
         id: "i".into(),
@@ -90,9 +90,9 @@ pub(in crate::pod) fn terminated(mounts: &[&Path]) -> PodState {
         image: String::new(),
         image_ref: String::new(),
         log_path: String::new(),
-        annotated: crate::cri::names::Annotated {
+        annotated: crate::cri::names::ContainerAnnotations {
             termination_message_path: container_path.into(),
-            ..crate::cri::names::Annotated::default()
+            ..crate::cri::names::ContainerAnnotations::default()
         },
         mounts: mounts.iter().map(|file| (container_path.to_owned(), file.to_string_lossy().into_owned())).collect(),
         ..Default::default()
@@ -106,7 +106,7 @@ mod tests {
     use std::fs;
 
     fn message(mounts: &[&Path], pod_dir: &Path) -> String {
-        let (mut state, pod_dir) = (terminated(mounts), pod_dir.to_owned());
+        let (mut state, pod_dir) = (failed_pod_state(mounts), pod_dir.to_owned());
         let (tx, rx) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             add_messages(&mut state, &pod_dir);

@@ -1,7 +1,7 @@
 //! The conditions of a Pod that its kubelet owns.
 
-use super::generate::{Inputs, time};
-use crate::admission::resize::Pending;
+use super::generate::{Inputs, truncate_to_seconds};
+use crate::admission::resize::PendingResize;
 use crate::pod::plan::{check_sandbox, resize, restart};
 use crate::pod::view::{self, spec};
 use k8s_openapi::api::core::v1::{ContainerStatus, PodCondition, PodStatus};
@@ -109,7 +109,7 @@ pub(super) fn is_kubelet_owned(condition: &PodCondition) -> bool {
 /// The conditions of a resize that is not finished. `error` is why the last attempt to apply it failed.
 pub(in crate::pod) fn resize_conditions(
     inputs: &Inputs<'_>,
-    pending: Option<&Pending>,
+    pending: Option<&PendingResize>,
     error: Option<&str>,
 ) -> Vec<PodCondition> {
     let active =
@@ -136,7 +136,7 @@ fn condition(inputs: &Inputs<'_>, state: ConditionState) -> PodCondition {
         message: (!state.message.is_empty()).then_some(state.message),
         last_transition_time: unchanged
             .and_then(|old| old.last_transition_time.clone())
-            .or_else(|| Some(time(inputs.now))),
+            .or_else(|| Some(truncate_to_seconds(inputs.now))),
         last_probe_time: None,
         observed_generation: inputs.pod.metadata.generation,
     }

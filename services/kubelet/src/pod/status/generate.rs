@@ -41,12 +41,12 @@ pub struct Inputs<'a> {
 }
 
 /// Truncates a time to seconds, the precision of the API.
-pub fn time(at: Timestamp) -> Time {
+pub fn truncate_to_seconds(at: Timestamp) -> Time {
     Time(Timestamp::from_second(at.as_second()).unwrap_or(at))
 }
 
 fn time_from_nanos(at: i64) -> Option<Time> {
-    (at > 0).then(|| Timestamp::from_nanosecond(i128::from(at)).ok()).flatten().map(time)
+    (at > 0).then(|| Timestamp::from_nanosecond(i128::from(at)).ok()).flatten().map(truncate_to_seconds)
 }
 
 /// Computes the status.
@@ -54,7 +54,7 @@ pub fn generate(inputs: &Inputs<'_>) -> PodStatus {
     let Inputs { pod, previous, .. } = *inputs;
     let mut status = PodStatus {
         qos_class: previous.qos_class.clone().or_else(|| Some(crate::pod::qos::class(pod).to_string())),
-        start_time: previous.start_time.clone().or_else(|| Some(time(inputs.now))),
+        start_time: previous.start_time.clone().or_else(|| Some(truncate_to_seconds(inputs.now))),
         observed_generation: pod.metadata.generation,
         ..PodStatus::default()
     };
@@ -181,7 +181,7 @@ fn container_status(
 /// Reports a container that could not be started as waiting, with the reason.
 fn apply_start_failure(inputs: &Inputs<'_>, container: &Container, status: &mut ContainerStatus) {
     let Some(failure) = inputs.failures.get(&container.name) else { return };
-    if !restart::is_due(inputs.pod, container, inputs.state) {
+    if !restart::should_start(inputs.pod, container, inputs.state) {
         return;
     }
     if status.state.as_ref().is_some_and(|state| state.terminated.is_some()) {
@@ -340,7 +340,7 @@ fn actual_resources(
     run: &Observed,
     old: Option<&ContainerStatus>,
 ) -> Option<ResourceRequirements> {
-    if run.stage == Stage::Running && run.enforced.is_none() {
+    if run.stage == Stage::Running && run.resources.is_none() {
         return None;
     }
     let is_ephemeral = || spec(inputs.pod).ephemeral_containers.iter().flatten().any(|c| c.name == container.name);
@@ -541,3 +541,11 @@ fn count_container(
 #[cfg(test)]
 #[path = "generate_tests.rs"]
 mod tests;
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `truncate_to_seconds`")]
+pub fn time(at: Timestamp) -> Time {
+    truncate_to_seconds(at)
+}

@@ -1,5 +1,5 @@
 use super::*;
-use crate::cri::names::Annotated;
+use crate::cri::names::ContainerAnnotations;
 use crate::cri::state::SandboxState;
 use crate::probe::{Kind, Outcome};
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ fn run(name: &str, id: &str, stage: Stage, exit_code: i32) -> Observed {
         image: "docker.io/x:1".into(),
         image_ref: "sha256:0".into(),
         log_path: String::new(),
-        annotated: Annotated::default(),
+        annotated: ContainerAnnotations::default(),
         mounts: Vec::new(),
         ..Default::default()
     }
@@ -210,7 +210,11 @@ fn transition_time_changes_only_with_the_status() {
     let first = Fixture::default().status(&pod, &PodState::default());
     let old = Timestamp::from_second(7).unwrap();
     let mut previous = first;
-    previous.conditions.iter_mut().flatten().for_each(|condition| condition.last_transition_time = Some(time(old)));
+    previous
+        .conditions
+        .iter_mut()
+        .flatten()
+        .for_each(|condition| condition.last_transition_time = Some(truncate_to_seconds(old)));
     let fixture = Fixture { previous, ..Fixture::default() };
     let status = fixture.status(&pod, &state(vec![run("a", "1", Stage::Running, 0)]));
     let transition_time = |type_: &str| {

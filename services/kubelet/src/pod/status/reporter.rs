@@ -89,7 +89,7 @@ impl Reporter {
         let (written, number) = (report.written.clone(), report.number);
         if let Err(error) = address.try_send(report) {
             // The next sync finds that the API server has an older status, and reports again.
-            written.settle(number, None);
+            written.mark_finished(number, None);
             tracing::warn!(%error, "failed to queue status report");
         }
     }
@@ -147,7 +147,7 @@ impl Writer {
 /// Retries until the API server accepts the status or rejects it permanently.
 async fn write_until_done(pods: Arc<dyn Pods>, report: Report) -> String {
     let revision = try_until_done(&*pods, &report).await;
-    report.written.settle(report.number, revision);
+    report.written.mark_finished(report.number, revision);
     report.target.uid
 }
 

@@ -21,7 +21,7 @@ impl WriteTracker {
     }
 
     /// Marks a report as written at a revision, or as abandoned.
-    pub fn settle(&self, number: u64, revision: Option<i64>) {
+    pub fn mark_finished(&self, number: u64, revision: Option<i64>) {
         self.0.revision.fetch_max(revision.unwrap_or_default(), Ordering::Relaxed);
         self.0.settled.fetch_max(number, Ordering::Release);
     }
@@ -53,13 +53,13 @@ mod tests {
         assert!(tracker.is_included_in(5), "nothing was reported");
         let (first, second) = (tracker.next(), tracker.next());
         assert!(!tracker.is_included_in(5));
-        tracker.settle(first, Some(7));
+        tracker.mark_finished(first, Some(7));
         assert!(!tracker.is_included_in(8), "the second report is still in flight");
-        tracker.settle(second, Some(9));
+        tracker.mark_finished(second, Some(9));
         assert_eq!([tracker.is_included_in(8), tracker.is_included_in(9)], [false, true]);
         // A rejected report creates no revision, so the last written one is final.
         let third = tracker.next();
-        tracker.settle(third, None);
+        tracker.mark_finished(third, None);
         assert!(tracker.is_included_in(9));
     }
 
@@ -67,7 +67,7 @@ mod tests {
     fn a_report_settles_those_it_replaced() {
         let tracker = WriteTracker::default();
         tracker.next();
-        tracker.settle(tracker.next(), Some(3));
+        tracker.mark_finished(tracker.next(), Some(3));
         assert!(tracker.is_included_in(3));
     }
 }

@@ -7,7 +7,7 @@
 use super::sync::{Next, PodSyncer};
 use crate::host::Host;
 use crate::pod::desired::Desired;
-use crate::probe::{Outcome, Report, Results};
+use crate::probe::{Outcome, OutcomeCallback, Results};
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, SpawnHandle, WrapFuture as _};
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Actor for Worker {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let syncer = PodSyncer::new(self.host.clone(), self.desired.clone());
-        self.updates = syncer.updates();
+        self.updates = syncer.probe_results_sender();
         self.syncer = Some(Box::new(syncer));
         self.sync(ctx);
     }
@@ -104,7 +104,7 @@ impl Worker {
         }
         let results = self.results.clone();
         let address = ctx.address();
-        let report: Report = Arc::new(move |outcome| {
+        let report: OutcomeCallback = Arc::new(move |outcome| {
             // If this fails the worker has stopped, and its successor starts new probes.
             let _ = address.try_send(outcome);
         });

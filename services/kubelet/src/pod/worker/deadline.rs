@@ -14,7 +14,7 @@ pub(super) fn remaining(pod: &Pod, start: Timestamp) -> Option<Duration> {
 }
 
 /// Completes when the deadline of the Pod's latest version passes, so that a hook or pull that hangs is interrupted.
-pub(super) async fn expiry(mut desired: watch::Receiver<Desired>, start: Timestamp) {
+pub(super) async fn wait_until_exceeded(mut desired: watch::Receiver<Desired>, start: Timestamp) {
     loop {
         let delay = remaining(&desired.borrow_and_update().pod, start).unwrap_or(Duration::MAX);
         tokio::select! {

@@ -1,7 +1,7 @@
 //! Executes a plan: sets up the sandbox, volumes and containers, and applies backoff.
 
 use super::sync::Next;
-use super::tracker::{Failures, observe};
+use super::tracker::{Failures, read_pod_state};
 use crate::blocking;
 use crate::cri::state::{PodState, Stage};
 use crate::error::Result;
@@ -35,7 +35,7 @@ pub(super) struct Executor {
     pulls: Pulls,
     /// Locked during `StartContainer`. If that call is cancelled, the runtime records a failed start with exit code
     /// 128.
-    pub(super) starting: Arc<Mutex<()>>,
+    pub(super) start_lock: Arc<Mutex<()>>,
     pub(super) failures: Failures,
     /// When each container's last back-off event was recorded.
     backoff_events: HashMap<String, Instant>,
@@ -47,7 +47,7 @@ impl Executor {
             restart_backoffs: Backoffs::with_cap(host.config.max_restart_backoff),
             host,
             pulls: Pulls::default(),
-            starting: Arc::default(),
+            start_lock: Arc::default(),
             failures: Failures::new(),
             backoff_events: HashMap::new(),
         }
@@ -85,7 +85,7 @@ impl Executor {
         if !plan.remove.is_empty() {
             self.failures.clear();
             next.requeue_within(Duration::ZERO);
-            restart_all::reset(&host, pod, state, &plan.remove).await?;
+            restart_all::kill_and_remove(&host, pod, state, &plan.remove).await?;
             return Ok(None);
         }
         if plan.kill_pod {
@@ -104,7 +104,7 @@ impl Executor {
             kill::container(&host, pod, run, &ip, Some(to_kill.message.clone()), to_kill.reason, None).await?;
         }
         if !plan.kill.is_empty() {
-            *state = observe(&host, pod).await?;
+            *state = read_pod_state(&host, pod).await?;
             self.apply_backoff(pod, state, plan, next);
         }
         if plan.start.is_empty() && plan.start_init.is_empty() && plan.start_ephemeral.is_empty() {
@@ -113,12 +113,12 @@ impl Executor {
         let prepared = match plan.create_sandbox {
             Some(attempt) => {
                 let prepared = self.create_sandbox(pod, attempt).await?;
-                *state = observe(&host, pod).await?;
+                *state = read_pod_state(&host, pod).await?;
                 prepared
             }
             None => {
                 // Each container needs only the volumes that it mounts.
-                let volumes = host.volume_manager.available(pod).await?;
+                let volumes = host.volume_manager.wait_for_available(pod).await?;
                 let id = plan.sandbox_id.clone().unwrap_or_default();
                 let attempt = state.sandboxes.first().map(|sandbox| sandbox.attempt).unwrap_or_default();
                 let config = sandbox::config(&host, pod, attempt).await?;
@@ -169,7 +169,7 @@ impl Executor {
         if let Some(exited_at) = last_exit(container, state) {
             self.restart_backoffs.next(&backoff_key(container), exited_at);
         }
-        let (pulls, starting) = (&mut self.pulls, &self.starting);
+        let (pulls, starting) = (&mut self.pulls, &self.start_lock);
         match start::start(&self.host, pod, (role, container), sandbox, state, volumes, pulls, starting).await {
             Ok(()) => {
                 self.failures.remove(&container.name);
@@ -227,13 +227,13 @@ impl Executor {
     async fn create_sandbox(&self, pod: &Arc<Pod>, attempt: u32) -> Result<Prepared> {
         let host = &self.host;
         let (task_host, task_pod) = (host.clone(), pod.clone());
-        crate::blocking::run(move || task_host.cgroups.make(&task_pod)).await?;
+        crate::blocking::run(move || task_host.cgroups.ensure_pod_cgroup(&task_pod)).await?;
         let sandbox = async {
             let volumes = host.volume_manager.require_all(pod).await?;
             Ok((sandbox::create(host, pod, attempt).await?, volumes))
         };
         let environment = async {
-            env::warm(pod, &*host.api.objects).await;
+            env::prefetch(pod, &*host.api.objects).await;
             Ok(())
         };
         tokio::try_join!(sandbox, environment).map(|(prepared, ())| prepared)

@@ -1,7 +1,7 @@
 //! Terminates a Pod and removes it from the node.
 
 use super::sync::{Next, PodSyncer, WorkerState};
-use super::tracker::{SyncContext, observe};
+use super::tracker::{SyncContext, read_pod_state};
 use crate::blocking;
 use crate::cri::state::PodState;
 use crate::error::{Error, Result};
@@ -15,24 +15,24 @@ use tracing::Instrument as _;
 
 impl PodSyncer {
     /// Terminates a Pod that was deleted or has finished.
-    pub(super) async fn stop(&mut self, desired: &Desired, on_probe: &probe::Report) -> Result<Next> {
+    pub(super) async fn stop(&mut self, desired: &Desired, on_probe: &probe::OutcomeCallback) -> Result<Next> {
         let pod = &desired.pod;
         let host = self.host.clone();
         if self.state != WorkerState::Stopped {
             self.state = WorkerState::Stopping;
             let ctx = SyncContext { desired, failures: &self.executor.failures, stopping: true, on_probe };
-            let state = observe(&host, pod).await?;
+            let state = read_pod_state(&host, pod).await?;
             if state.alive().next().is_some() || state.sandboxes.iter().any(|sandbox| sandbox.ready) {
                 let span = self.tracker.trace.span(pod);
                 self.tracker.update(ctx, &state);
                 let work = kill_all(&host, self.desired.clone(), desired.clone(), &state).instrument(span);
                 self.tracker.report_during(ctx, &state, work).await?;
             }
-            let state = observe(&host, pod).await?;
+            let state = read_pod_state(&host, pod).await?;
             if state.alive().next().is_some() {
                 return Err(Error::Pod("containers still run after they were stopped".into()));
             }
-            self.tracker.watchers = Watchers::default();
+            self.tracker.probe_watchers = Watchers::default();
             if desired.rejected.is_none() {
                 self.tracker.report(desired, self.tracker.status(ctx, &state));
             }
@@ -44,13 +44,13 @@ impl PodSyncer {
         }
         // A finished Pod keeps its logs until it is deleted, unless it was evicted to free the node's resources.
         if desired.must_stop() || desired.evicted.is_some() {
-            gc::remove_pod(&host, pod, &observe(&host, pod).await?).await?;
+            gc::remove_pod(&host, pod, &read_pod_state(&host, pod).await?).await?;
         }
         if !desired.must_stop() {
             return Ok(Next::default());
         }
         if !desired.gone {
-            self.tracker.report_removal(desired);
+            self.tracker.report_and_delete(desired);
         }
         Ok(Next { after: None, finished: true })
     }

@@ -5,7 +5,7 @@
 
 use super::deadline;
 use super::executor::Executor;
-use super::tracker::{PodFailure, StatusTracker, SyncContext, observe};
+use super::tracker::{PodFailure, StatusTracker, SyncContext, read_pod_state};
 use crate::cri::state::PodState;
 use crate::error::Result;
 use crate::host::Host;
@@ -88,25 +88,25 @@ impl PodSyncer {
     }
 
     /// Where the worker publishes probe results and sync requests that arrive during a sync.
-    pub(super) fn updates(&self) -> watch::Sender<Results> {
+    pub(super) fn probe_results_sender(&self) -> watch::Sender<Results> {
         self.tracker.probes.clone()
     }
 
     /// The probe tasks, for the worker to adjust.
     pub fn watchers(&mut self) -> &mut Watchers {
-        &mut self.tracker.watchers
+        &mut self.tracker.probe_watchers
     }
 
     /// Runs one sync.
-    pub async fn sync(&mut self, results: &Results, on_probe: &probe::Report) -> Next {
+    pub async fn sync(&mut self, results: &Results, on_probe: &probe::OutcomeCallback) -> Next {
         self.tracker.probes.send_replace(results.clone());
         let desired = self.desired.borrow_and_update().clone();
         self.tracker.trace.observe_cause(&desired.cause);
         let outcome = if desired.must_stop() || self.state != WorkerState::Running {
             self.stop(&desired, on_probe).await
         } else {
-            let (mut changes, starting) = (self.desired.clone(), self.executor.starting.clone());
-            let expiry = deadline::expiry(self.desired.clone(), self.start_time());
+            let (mut changes, starting) = (self.desired.clone(), self.executor.start_lock.clone());
+            let expiry = deadline::wait_until_exceeded(self.desired.clone(), self.start_time());
             let interrupt = async move {
                 tokio::select! {
                     _ = changes.wait_for(|newer| newer.must_stop() || newer.evicted.is_some()) => {}
@@ -137,7 +137,7 @@ impl PodSyncer {
     }
 
     /// Syncs a Pod that should be running.
-    async fn run(&mut self, desired: &Desired, on_probe: &probe::Report) -> Result<Next> {
+    async fn run(&mut self, desired: &Desired, on_probe: &probe::OutcomeCallback) -> Result<Next> {
         let pod = &desired.pod;
         let failures = Default::default();
         let ctx = SyncContext { desired, failures: &failures, stopping: false, on_probe };
@@ -155,7 +155,7 @@ impl PodSyncer {
             (self.tracker.failure, self.state) = (Some(failure), WorkerState::Stopping);
             return Ok(Next::IMMEDIATELY);
         }
-        let mut state = observe(&self.host, pod).await?;
+        let mut state = read_pod_state(&self.host, pod).await?;
         let mut next = Next { after: deadline::remaining(pod, self.start_time()), finished: false };
         self.resize(pod, &mut state, &mut next).await?;
         let mut plan = plan::plan(pod, &state, &self.tracker.probes.borrow());
@@ -171,7 +171,7 @@ impl PodSyncer {
         if has_work(&plan, &state) {
             self.tracker.report(desired, status);
             let executed = self.execute(ctx, plan, state, &mut next).await;
-            state = observe(&self.host, pod).await?;
+            state = read_pod_state(&self.host, pod).await?;
             self.tracker.update(SyncContext { failures: &self.executor.failures, ..ctx }, &state);
             gc::remove_old_attempts(&self.host, pod, &state).await?;
             executed?;
@@ -216,7 +216,7 @@ impl PodSyncer {
         }
         self.tracker.resize_error = error;
         if !resize::outdated_containers(pod, state).is_empty() {
-            *state = observe(&self.host, pod).await?;
+            *state = read_pod_state(&self.host, pod).await?;
         }
         Ok(())
     }

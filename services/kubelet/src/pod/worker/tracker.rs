@@ -35,14 +35,14 @@ pub(super) struct SyncContext<'a> {
     pub(super) failures: &'a Failures,
     /// The Pod will not run again.
     pub(super) stopping: bool,
-    pub(super) on_probe: &'a probe::Report,
+    pub(super) on_probe: &'a probe::OutcomeCallback,
 }
 
 pub(super) struct StatusTracker {
     host: Arc<Host>,
     pub(super) previous: PodStatus,
     pub(super) trace: Trace,
-    pub(super) watchers: Watchers,
+    pub(super) probe_watchers: Watchers,
     /// The latest probe results. The worker also signals changes in the runtime through it.
     pub(super) probes: watch::Sender<Results>,
     /// Why the kubelet is stopping the Pod. It then ends as Failed, regardless of its containers' exit codes.
@@ -64,7 +64,7 @@ impl StatusTracker {
         let previous = desired.mirror.as_ref().unwrap_or(&desired.pod).status.clone().unwrap_or_default();
         Self {
             trace: Trace::new(&previous, host.config.trace_window),
-            watchers: Watchers::with_observer(host.stats.probe_observer()),
+            probe_watchers: Watchers::with_observer(host.stats.probe_observer()),
             probes: watch::Sender::default(),
             failure: None,
             reported_to: Target::for_pod(desired),
@@ -117,7 +117,7 @@ impl StatusTracker {
         self.report(ctx.desired, self.status(ctx, state));
         let (cri, events) = (&self.host.cri, &self.host.api.events);
         let results = self.probes.borrow();
-        self.watchers.adjust(&ctx.desired.pod, state, &results, ctx.stopping, cri, events, ctx.on_probe);
+        self.probe_watchers.adjust(&ctx.desired.pod, state, &results, ctx.stopping, cri, events, ctx.on_probe);
     }
 
     /// Like [`Self::update`], for use during a sync: a terminal phase is final, and the sync may be about to restart
@@ -159,7 +159,7 @@ impl StatusTracker {
                     Ok(()) = changes.changed(), if was_alive || is_slow => {}
                     else => return std::future::pending().await,
                 }
-                let Ok(mut state) = observe(&self.host, pod).await else { continue };
+                let Ok(mut state) = read_pod_state(&self.host, pod).await else { continue };
                 state.sandboxes.retain(|sandbox| before.sandboxes.iter().any(|old| old.id == sandbox.id));
                 state.containers.retain(|run| existed_before(run) || is_slow && has_started(run));
                 if was_alive || !state.containers.iter().all(existed_before) {
@@ -188,7 +188,7 @@ impl StatusTracker {
     }
 
     /// Writes the last status once more, and then deletes the Pod from the API.
-    pub(super) fn report_removal(&mut self, desired: &Desired) {
+    pub(super) fn report_and_delete(&mut self, desired: &Desired) {
         let span = self.trace.span(&desired.pod);
         self.send(desired, span, true);
     }
@@ -202,7 +202,7 @@ impl StatusTracker {
 }
 
 /// The Pod's state in the runtime, with the termination messages of its containers.
-pub(super) async fn observe(host: &Host, pod: &Pod) -> Result<PodState> {
+pub(super) async fn read_pod_state(host: &Host, pod: &Pod) -> Result<PodState> {
     let mut state = host.cri.pod_state(view::uid(pod)).await?;
     if !state.containers.iter().any(|run| run.stage == Stage::Exited) {
         return Ok(state);

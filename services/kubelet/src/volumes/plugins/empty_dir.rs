@@ -37,6 +37,6 @@ struct EmptyDirMounter {
 impl Mounter for EmptyDirMounter {
     fn set_up(&self, dir: &Path, _: Sharing) -> Result<Mounted> {
         empty_dir::set_up(dir, &self.pod, &self.source, &self.downward_values)?;
-        Ok(Mounted { path: dir.to_owned(), read_only: false, kind: Kind::EmptyDir, claimed: None })
+        Ok(Mounted { path: dir.to_owned(), read_only: false, kind: Kind::EmptyDir, claim_ref: None })
     }
 }

@@ -24,6 +24,6 @@ impl Plugin for HostPath {
 
 impl Mounter for HostPathVolumeSource {
     fn set_up(&self, _: &Path, _: Sharing) -> Result<Mounted> {
-        Ok(Mounted { path: host_path::set_up(self)?, read_only: false, kind: Kind::HostPath, claimed: None })
+        Ok(Mounted { path: host_path::set_up(self)?, read_only: false, kind: Kind::HostPath, claim_ref: None })
     }
 }

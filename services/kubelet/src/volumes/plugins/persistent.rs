@@ -58,7 +58,7 @@ impl Plugin for NodeLocal {
         let driver_read_only = bound.spec.csi.as_ref().is_some_and(|csi| csi.read_only == Some(true));
         let read_only = bound.read_only || driver_read_only;
         Ok(Some(Box::new(NodeLocalMounter {
-            record: Record { location, claimed: bound.claimed.clone(), read_only },
+            record: Record { location, claimed: bound.claim_ref.clone(), read_only },
             local_path_dir: self.local_path_dir.clone(),
             fs_group: ownership::FsGroup::from_pod(request.pod)?,
         })))
@@ -111,7 +111,7 @@ impl Record {
             }
             Location::HostPath(source) => (host_path::set_up(source)?, Kind::HostPath),
         };
-        Ok(Mounted { path, read_only: self.read_only, kind, claimed: Some(self.claimed.clone()) })
+        Ok(Mounted { path, read_only: self.read_only, kind, claim_ref: Some(self.claimed.clone()) })
     }
 
     /// A record truncated by a crash fails to parse, and the volume is then set up again.

@@ -73,5 +73,5 @@ impl Mounter for FileMounter {
 }
 
 fn mounted(dir: &Path) -> Mounted {
-    Mounted { path: dir.to_owned(), read_only: true, kind: Kind::Projected, claimed: None }
+    Mounted { path: dir.to_owned(), read_only: true, kind: Kind::Projected, claim_ref: None }
 }

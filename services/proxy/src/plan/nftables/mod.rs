@@ -17,7 +17,7 @@ use base::{
 };
 
 use super::routing::{Chain, ChainKind, Frontend, Rejection, Routing, Rule, Source};
-use super::{Options, route};
+use super::{Options, build_routing};
 use crate::ruleset::Ruleset;
 use crate::view::{NodeView, ServicePort};
 
@@ -27,8 +27,8 @@ const MAX_NAME_LENGTH: usize = 120;
 /// The part of the table that depends only on the Node.
 pub(super) fn node_rules(node: &NodeView, options: &Options) -> Ruleset {
     let mut table = Ruleset::default();
-    for address in route([], node, options).node_port_ips {
-        table.set(NODEPORT_IPS, address.to_string());
+    for address in build_routing([], node, options).node_port_ips {
+        table.add_set_element(NODEPORT_IPS, address.to_string());
     }
     table
 }
@@ -42,7 +42,7 @@ pub(super) fn service_rules(
     owns_frontend: impl Fn(&Frontend) -> bool,
 ) -> Ruleset {
     let mut table = Ruleset::default();
-    let routings: Vec<Routing> = ports.iter().map(|port| route([port], node, options)).collect();
+    let routings: Vec<Routing> = ports.iter().map(|port| build_routing([port], node, options)).collect();
     let frontends =
         routings.iter().enumerate().flat_map(|(at, routing)| routing.dispatch.keys().map(move |key| (key, at)));
     let mut last_port = BTreeMap::new();
@@ -60,7 +60,7 @@ pub(super) fn service_rules(
             let shared = shared::Renderer { frontend: *frontend, routing, options };
             let target = if is_shared { shared.add_chain(&mut table, chain) } else { name(chain) };
             let map = if frontend.address.is_some() { SERVICE_IPS } else { SERVICE_NODEPORTS };
-            table.map(map, key(frontend), format!("goto {target}"));
+            table.add_map_element(map, key(frontend), format!("goto {target}"));
         }
     }
     table
@@ -69,16 +69,20 @@ pub(super) fn service_rules(
 /// Adds the elements and chains that reject or drop connections.
 fn add_filters(table: &mut Ruleset, routing: &Routing) {
     for address in &routing.cluster_ips {
-        table.set(CLUSTER_IPS, address.to_string());
+        table.add_set_element(CLUSTER_IPS, address.to_string());
     }
     for (frontend, rejection) in &routing.rejections {
         let map = if frontend.address.is_some() { NO_ENDPOINT_SERVICES } else { NO_ENDPOINT_NODEPORTS };
-        table.map(map, key(frontend), if *rejection == Rejection::Drop { "drop" } else { "goto reject-chain" });
+        table.add_map_element(
+            map,
+            key(frontend),
+            if *rejection == Rejection::Drop { "drop" } else { "goto reject-chain" },
+        );
     }
     for (frontend, firewall) in &routing.firewalls {
         let statements = vec![format!("ip saddr != {} drop", cidr_list(&firewall.sources))];
         let name = add_shared_chain(table, ChainKind::Firewall, statements);
-        table.map(FIREWALL_IPS, key(frontend), format!("goto {name}"));
+        table.add_map_element(FIREWALL_IPS, key(frontend), format!("goto {name}"));
     }
 }
 

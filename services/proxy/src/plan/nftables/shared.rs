@@ -54,8 +54,8 @@ impl Renderer<'_> {
         let offset = if kind == ChainKind::Local { LOCAL_OFFSET } else { 0 };
         for (index, endpoint) in (offset..).zip(endpoints.iter().filter_map(|chain| self.target(chain))) {
             let ip = endpoint.ip();
-            table.map(map, format!("{key} . {index}"), format!("{ip} . {}", endpoint.port()));
-            table.set(HAIRPINS, format!("{ip} . {ip}"));
+            table.add_map_element(map, format!("{key} . {index}"), format!("{ip} . {}", endpoint.port()));
+            table.add_set_element(HAIRPINS, format!("{ip} . {ip}"));
         }
         let pick =
             |modulus| format!("dnat ip to {destination} . numgen random mod {modulus} offset {offset} map @{map}");

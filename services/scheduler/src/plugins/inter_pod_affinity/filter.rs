@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{count_declaring, count_selected};
+use super::{count_pods_with_term, count_selected};
 use crate::framework::{Check, Rejection, SchedulingInput, Violation};
 use crate::model::affinity::{Effect, PodTerm};
 use crate::model::{NodeInfo, PodInfo};
@@ -37,7 +37,7 @@ impl<'a> AffinityCounts<'a> {
             affinity: terms.required.iter().map(count_affinity).collect(),
             selects_itself: terms.required.iter().all(|term| term.matches(pod, snapshot)),
             anti_affinity: terms.required_anti.iter().map(count_anti_affinity).collect(),
-            existing_anti_affinity: existing.map(|declared| count_declaring(snapshot, declared)).collect(),
+            existing_anti_affinity: existing.map(|declared| count_pods_with_term(snapshot, declared)).collect(),
             namespaces: snapshot.namespaces(),
         };
         let groups = [&counts.affinity, &counts.anti_affinity, &counts.existing_anti_affinity];
@@ -64,14 +64,14 @@ impl<'a> AffinityCounts<'a> {
 
 impl Check for AffinityCounts<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        self.check_without(node, &[])
+        self.check_after_eviction(node, &[])
     }
 
     fn passes(&self, node: &NodeInfo) -> bool {
         self.evaluate(node, &[]).is_ok()
     }
 
-    fn check_without(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
+    fn check_after_eviction(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
         Ok(self.evaluate(node, evicted)?)
     }
 }

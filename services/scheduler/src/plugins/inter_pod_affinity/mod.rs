@@ -70,8 +70,8 @@ fn count_selected(snapshot: &Snapshot, terms: &[PodTerm], topology_key: &str) ->
 }
 
 /// The Pods that declare the term, by its topology domains.
-fn count_declaring(snapshot: &Snapshot, declared: &ExistingPodTerm) -> Arc<DomainCounts> {
-    snapshot.count(PodQuery::Declaring(declared.clone()), TopologyGrouping::by_label(&declared.term.topology_key))
+fn count_pods_with_term(snapshot: &Snapshot, declared: &ExistingPodTerm) -> Arc<DomainCounts> {
+    snapshot.count(PodQuery::WithTerm(declared.clone()), TopologyGrouping::by_label(&declared.term.topology_key))
 }
 
 #[cfg(test)]

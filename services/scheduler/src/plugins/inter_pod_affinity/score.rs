@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{count_declaring, count_selected};
+use super::{count_pods_with_term, count_selected};
 use crate::framework::{MAX_SCORE, SchedulingInput, Scorer};
 use crate::model::NodeInfo;
 use crate::model::affinity::Effect;
@@ -19,7 +19,7 @@ impl TopologyScores {
             .preferences()
             .map(|(weight, term)| (weight, count_selected(snapshot, std::slice::from_ref(term), &term.topology_key)));
         let existing = snapshot.terms_selecting(pod).filter_map(|declared| match declared.effect {
-            Effect::Score(weight) => Some((weight, count_declaring(snapshot, declared))),
+            Effect::Score(weight) => Some((weight, count_pods_with_term(snapshot, declared))),
             Effect::Exclude => None,
         });
         let terms: Vec<_> = incoming.chain(existing).filter(|(_, counts)| counts.total() > 0).collect();

@@ -11,11 +11,11 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// How a node that would exceed the skew is treated (`whenUnsatisfiable`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Strength {
+pub(super) enum WhenUnsatisfiable {
     /// It is rejected.
-    Hard,
+    DoNotSchedule,
     /// Its score is lowered.
-    Soft,
+    ScheduleAnyway,
 }
 
 #[derive(Debug, Clone)]
@@ -30,10 +30,10 @@ pub(super) struct Constraint {
 
 impl Constraint {
     /// The Pod's own constraints of this strength.
-    pub(super) fn from_pod(pod: &PodInfo, strength: Strength) -> Vec<Self> {
+    pub(super) fn from_pod(pod: &PodInfo, strength: WhenUnsatisfiable) -> Vec<Self> {
         let when_unsatisfiable = match strength {
-            Strength::Hard => "DoNotSchedule",
-            Strength::Soft => "ScheduleAnyway",
+            WhenUnsatisfiable::DoNotSchedule => "DoNotSchedule",
+            WhenUnsatisfiable::ScheduleAnyway => "ScheduleAnyway",
         };
         explicit_constraints(pod)
             .iter()
@@ -93,7 +93,7 @@ impl Constraint {
     }
 
     /// Its domains. A node is eligible if it has the topology keys of `required` and meets the inclusion policies.
-    pub(super) fn partition(&self, pod: &PodInfo, required: &[Self]) -> TopologyGrouping {
+    pub(super) fn grouping(&self, pod: &PodInfo, required: &[Self]) -> TopologyGrouping {
         TopologyGrouping {
             topology_key: self.topology_key.clone(),
             per_node: false,
@@ -103,7 +103,7 @@ impl Constraint {
         }
     }
 
-    pub(super) fn is_by_node(&self) -> bool {
+    pub(super) fn is_per_node(&self) -> bool {
         self.topology_key == HOSTNAME
     }
 }

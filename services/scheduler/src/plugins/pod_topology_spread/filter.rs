@@ -27,8 +27,7 @@ struct Limit {
 impl<'a> SkewCheck<'a> {
     pub(super) fn new(input: SchedulingInput<'a>, constraints: &[Constraint]) -> Self {
         let limit = |constraint: &Constraint| {
-            let counts =
-                input.snapshot.count(constraint.query(input.pod), constraint.partition(input.pod, constraints));
+            let counts = input.snapshot.count(constraint.query(input.pod), constraint.grouping(input.pod, constraints));
             let too_few_domains = counts.eligible_domains() < constraint.min_domains;
             let min_pods = if too_few_domains { 0 } else { counts.min().unwrap_or(i64::from(i32::MAX)) };
             let self_match = constraint.selector.matches(input.pod.labels());
@@ -52,14 +51,14 @@ impl<'a> SkewCheck<'a> {
 
 impl Check for SkewCheck<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        self.check_without(node, &[])
+        self.check_after_eviction(node, &[])
     }
 
     fn passes(&self, node: &NodeInfo) -> bool {
         self.evaluate(node, &[]).is_ok()
     }
 
-    fn check_without(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
+    fn check_after_eviction(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
         Ok(self.evaluate(node, evicted)?)
     }
 }

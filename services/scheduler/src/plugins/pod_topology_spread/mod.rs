@@ -9,7 +9,7 @@ use crate::framework::{Filter, Prepared, SchedulingInput, Score, Scorer};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo};
 
-use constraint::{Constraint, Strength};
+use constraint::{Constraint, WhenUnsatisfiable};
 
 /// Spreads Pods over topology domains.
 pub(crate) struct PodTopologySpread;
@@ -20,7 +20,7 @@ impl Filter for PodTopologySpread {
     }
 
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
-        let constraints = Constraint::from_pod(input.pod, Strength::Hard);
+        let constraints = Constraint::from_pod(input.pod, WhenUnsatisfiable::DoNotSchedule);
         if constraints.is_empty() {
             Prepared::Skip
         } else {
@@ -29,7 +29,7 @@ impl Filter for PodTopologySpread {
     }
 
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
-        let constraints = Constraint::from_pod(pod, Strength::Hard);
+        let constraints = Constraint::from_pod(pod, WhenUnsatisfiable::DoNotSchedule);
         let is_counted = |other: &PodInfo| {
             other.namespace() == pod.namespace()
                 && constraints.iter().any(|constraint| constraint.selector.matches(other.labels()))
@@ -57,7 +57,7 @@ impl Score for PodTopologySpread {
     }
 
     fn prepare<'a>(&self, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Scorer + 'a>> {
-        let explicit = Constraint::from_pod(input.pod, Strength::Soft);
+        let explicit = Constraint::from_pod(input.pod, WhenUnsatisfiable::ScheduleAnyway);
         // A node that lacks one of the Pod's own topology keys is left out; the default keys are optional.
         let (constraints, require_all_keys) = if Constraint::has_any(input.pod) {
             (explicit, true)

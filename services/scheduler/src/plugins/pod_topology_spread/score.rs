@@ -32,14 +32,14 @@ impl SpreadScores {
     ) -> Self {
         let required = if require_all_keys { constraints } else { &[] };
         let count = |constraint: &Constraint| {
-            let grouping = if constraint.is_by_node() {
+            let grouping = if constraint.is_per_node() {
                 TopologyGrouping {
                     topology_key: constraint.topology_key.clone(),
                     per_node: true,
                     ..TopologyGrouping::default()
                 }
             } else {
-                constraint.partition(input.pod, required)
+                constraint.grouping(input.pod, required)
             };
             input.snapshot.count(constraint.query(input.pod), grouping)
         };
@@ -47,7 +47,7 @@ impl SpreadScores {
         let is_scored =
             |node: &&NodeInfo| !require_all_keys || counts.iter().all(|counts| counts.count_for(node).is_some());
         let weigh = |(constraint, counts): (&Constraint, &Arc<DomainCounts>)| {
-            let domains = counts.domains_of(feasible.iter().copied().filter(is_scored));
+            let domains = counts.count_domains(feasible.iter().copied().filter(is_scored));
             WeightedConstraint {
                 counts: counts.clone(),
                 max_skew: constraint.max_skew,

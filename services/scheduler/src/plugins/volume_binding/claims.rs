@@ -8,7 +8,7 @@ use trireme_client::Object;
 use trireme_client::storage::{self, BIND_COMPLETED, SELECTED_NODE, annotation};
 use trireme_machinery::quantity::Quantity;
 
-use super::is_reachable;
+use super::matches_node_affinity;
 use crate::framework::SchedulingInput;
 use crate::model::{NodeInfo, PodClaim, PodInfo, Storage, selector};
 
@@ -57,13 +57,13 @@ impl<'a> PodClaims<'a> {
             claims.collect::<Result<Vec<_>, _>>()?.into_iter().partition(|claim| is_bound(claim));
         let delayed: Option<Vec<_>> = unbound.into_iter().map(|claim| DelayedClaim::new(claim, storage)).collect();
         let mut delayed = delayed.ok_or("pod has unbound immediate PersistentVolumeClaims")?;
-        delayed.sort_by_cached_key(|delayed| storage::requested(delayed.claim));
+        delayed.sort_by_cached_key(|delayed| storage::requested_size(delayed.claim));
         Ok(Self { storage, bound, delayed })
     }
 
     pub(super) fn check_bound(&self, node: &NodeInfo) -> Result<(), &'static str> {
         self.bound.iter().try_for_each(|claim| match self.storage.volume_of(claim) {
-            Some(volume) if is_reachable(volume, node) => Ok(()),
+            Some(volume) if matches_node_affinity(volume, node) => Ok(()),
             Some(_) => Err(UNREACHABLE),
             None => Err(VOLUME_MISSING),
         })
@@ -74,7 +74,8 @@ impl<'a> PodClaims<'a> {
         let mut assigned = Vec::new();
         let mut assignments = Vec::new();
         for delayed in &self.delayed {
-            let is_free = |volume: &&PersistentVolume| !assigned.contains(&volume.key()) && is_reachable(volume, node);
+            let is_free =
+                |volume: &&PersistentVolume| !assigned.contains(&volume.key()) && matches_node_affinity(volume, node);
             let existing = match annotation(&delayed.claim.metadata, SELECTED_NODE) {
                 Some(selected) if selected != node.name() => return Err(NO_VOLUME),
                 Some(_) => None,
@@ -101,7 +102,7 @@ impl<'a> PodClaims<'a> {
         if driver.is_none_or(|driver| driver.spec.storage_capacity != Some(true)) {
             return Ok(Source::Provisioned(None));
         }
-        let requested = storage::requested(delayed.claim);
+        let requested = storage::requested_size(delayed.claim);
         let is_sufficient = |capacity: &&CSIStorageCapacity| {
             let limit = capacity.maximum_volume_size.as_ref().or(capacity.capacity.as_ref());
             class.metadata.name.as_ref() == Some(&capacity.storage_class_name)
@@ -121,7 +122,7 @@ impl<'a> DelayedClaim<'a> {
             return None;
         }
         let volumes = || storage.volumes.iter().map(Arc::as_ref);
-        let mut candidates: Vec<_> = match volumes().find(|volume| storage::is_reserved_for(volume, claim)) {
+        let mut candidates: Vec<_> = match volumes().find(|volume| storage::is_prebound_to(volume, claim)) {
             Some(reserved) => vec![reserved],
             None => volumes().filter(|volume| storage::is_available_for(volume, claim)).collect(),
         };

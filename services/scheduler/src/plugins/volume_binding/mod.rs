@@ -66,7 +66,7 @@ impl Check for PodClaims<'_> {
 }
 
 /// Whether the volume's node affinity admits the node. As in Kubernetes, only labels count.
-fn is_reachable(volume: &PersistentVolume, node: &NodeInfo) -> bool {
+fn matches_node_affinity(volume: &PersistentVolume, node: &NodeInfo) -> bool {
     let required = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
     required.is_none_or(|required| {
         required.node_selector_terms.iter().any(|term| node_term(term).matches("", node.labels()))

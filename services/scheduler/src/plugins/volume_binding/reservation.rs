@@ -7,7 +7,7 @@ use trireme_client::storage::{self, SELECTED_NODE, annotation};
 use trireme_client::{Client, Object, ObjectKey, PostParams};
 
 use super::claims::{Assignment, Source, is_bound};
-use super::{NAME, is_reachable};
+use super::{NAME, matches_node_affinity};
 use crate::cache::Cache;
 use crate::framework::{Permit, PreBind, Reservation};
 use crate::model::{NodeInfo, Storage};
@@ -103,7 +103,7 @@ fn is_complete(
         _ => {}
     }
     match storage.volume_of(claim) {
-        Some(volume) if is_reachable(volume, node) => Ok(is_bound(claim)),
+        Some(volume) if matches_node_affinity(volume, node) => Ok(is_bound(claim)),
         Some(volume) => Err(format!("pv {:?} node affinity doesn't match node {:?}", volume.key().name, node.name())),
         None => Ok(false),
     }

@@ -54,7 +54,7 @@ fn usage_by_class(assignments: &[Assignment<'_>]) -> Vec<Usage> {
             Source::Provisioned(_) => continue,
         };
         let usage = classes.entry(class).or_default();
-        usage.requested += storage::requested(claim).as_f64();
+        usage.requested += storage::requested_size(claim).as_f64();
         usage.capacity = capacity;
     }
     classes.into_values().collect()

@@ -13,7 +13,7 @@ use super::super::Api;
 use super::watcher::{Watcher, fragments};
 use crate::error::Error;
 use crate::mvcc::Change;
-use crate::raft::{Applied, View};
+use crate::raft::{AppliedRevision, View};
 
 /// The maximum revisions and bytes per response.
 const MAX_BATCH_REVISIONS: usize = 1000;
@@ -31,7 +31,7 @@ pub(super) struct WatchStream {
     api: Api,
     tx: mpsc::Sender<Result<WatchResponse, Status>>,
     views: watch::Receiver<Arc<View>>,
-    recent: broadcast::Receiver<Arc<Applied>>,
+    recent: broadcast::Receiver<Arc<AppliedRevision>>,
     /// All watches have received everything up to this revision.
     position: i64,
     watchers: BTreeMap<i64, Watcher>,
@@ -116,18 +116,18 @@ impl WatchStream {
         }
         let id = if request.watch_id == 0 { self.allocate_id() } else { request.watch_id };
         self.send(WatchResponse { watch_id: id, ..created }).await?;
-        if start_revision < view.state.compacted {
-            return self.send(compacted_response(id, self.response(0), view.state.compacted)).await;
+        if start_revision < view.state.compact_revision {
+            return self.send(compacted_response(id, self.response(0), view.state.compact_revision)).await;
         }
         self.watchers.insert(id, watcher);
         metrics::gauge!("etcd_debugging_mvcc_watcher_total").increment(1.0);
         let mut backlog = Batch::default();
         for (revision, changes) in view.state.changes_from(start_revision) {
             if backlog.add(revision, changes) {
-                self.send_events(id, &backlog.take(), view.state.compacted).await?;
+                self.send_events(id, &backlog.take(), view.state.compact_revision).await?;
             }
         }
-        self.send_events(id, &backlog.take(), view.state.compacted).await
+        self.send_events(id, &backlog.take(), view.state.compact_revision).await
     }
 
     fn allocate_id(&mut self) -> i64 {
@@ -196,7 +196,7 @@ impl WatchStream {
         for id in compacted_ids {
             self.watchers.remove(&id);
             metrics::gauge!("etcd_debugging_mvcc_watcher_total").decrement(1.0);
-            self.send(compacted_response(id, self.response(0), view.state.compacted)).await?;
+            self.send(compacted_response(id, self.response(0), view.state.compact_revision)).await?;
         }
         Ok(())
     }

@@ -58,7 +58,7 @@ impl Node {
         for (id, member) in &config.members {
             if !member.has_started()
                 && progress.get(id).is_some_and(Option::is_some)
-                && let Ok(described) = self.describe(*id, member).await
+                && let Ok(described) = self.fetch_member_info(*id, member).await
                 && described.has_started()
             {
                 started.insert(*id, described);
@@ -83,7 +83,7 @@ impl Node {
                 (false, true) => (Some(LogId::default()), self.0.settings.members.clone()),
                 (false, false) => continue,
             };
-            let reports = self.reports(&members).await;
+            let reports = self.collect_reports(&members).await;
             if reports.iter().any(|report| *report.committed.log_id() > listed_at && !is_listed(&report.committed)) {
                 return;
             }

@@ -51,7 +51,7 @@ impl Node {
     pub(crate) async fn change_members(&self, change: MemberChange) -> Result<ClusterConfig> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
-            let leader = self.leader(deadline).await?;
+            let leader = self.wait_for_leader(deadline).await?;
             let result = if leader == self.id() {
                 let local = tokio::time::timeout_at(deadline, self.change_members_local(&change));
                 local.await.map_err(|_| Error::TimedOut)?

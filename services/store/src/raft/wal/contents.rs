@@ -93,7 +93,7 @@ impl Contents {
 
     /// Recovers from an older snapshot, or from none, because the later ones are damaged. The log must hold all their
     /// entries, including the last one with a matching term, since this member may have acknowledged them.
-    pub(super) fn replace_damaged_snapshots(
+    pub(super) fn recover_from_damaged_snapshots(
         &mut self,
         snapshot: Option<LogId>,
         damaged: &[DamagedSnapshot],

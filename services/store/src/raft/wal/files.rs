@@ -23,7 +23,8 @@ pub(super) fn file_numbers(dir: &Path) -> Result<Vec<u64>> {
         let name = entry?.file_name();
         if let Some(number) = name.to_str().and_then(|n| n.strip_suffix(".wal")) {
             numbers.push(
-                u64::from_str_radix(number, 16).map_err(|_| Error::data(&dir.join(&name), "invalid log file name"))?,
+                u64::from_str_radix(number, 16)
+                    .map_err(|_| Error::invalid_data(&dir.join(&name), "invalid log file name"))?,
             );
         }
     }
@@ -75,14 +76,14 @@ pub(super) fn read_file(
 ) -> Result<()> {
     let bytes = std::fs::read(path)?;
     if bytes.get(..FILE_HEADER_LEN) != Some(&encode_file_header(number)[..]) {
-        return Err(Error::data(path, "not a log file of this format"));
+        return Err(Error::invalid_data(path, "not a log file of this format"));
     }
     let mut at = FILE_HEADER_LEN;
     let end = if is_last { without_padding(&bytes).len() } else { bytes.len() };
     while at < end {
         let Some((frame, length)) = decode_frame(&bytes[at..]) else {
             if !is_last || has_valid_frame(&bytes, at + 1) || !is_torn(&bytes, at) {
-                return Err(Error::data(path, format!("log is damaged at byte {at}")));
+                return Err(Error::invalid_data(path, format!("log is damaged at byte {at}")));
             }
             tracing::warn!(file = %path.display(), at, dropped = end - at, "discarded a torn write");
             return truncate(path, at);
@@ -92,7 +93,7 @@ pub(super) fn read_file(
             return truncate(path, at);
         }
         locations.record(&frame, number, at as u64, length);
-        contents.apply(frame).map_err(|e| Error::data(path, format!("at byte {at}: {e}")))?;
+        contents.apply(frame).map_err(|e| Error::invalid_data(path, format!("at byte {at}: {e}")))?;
         at += length;
     }
     if at < bytes.len() { truncate(path, at) } else { Ok(()) }

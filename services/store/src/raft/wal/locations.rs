@@ -94,7 +94,7 @@ impl OpenFrames {
         for (Location { indexes, offset, length, .. }, file) in self.0 {
             let ((path, file), mut bytes) = (&*file, vec![0; length]);
             file.read_exact_at(&mut bytes, offset).map_err(|e| Error::file(path, e))?;
-            let damaged = || Error::data(path, format!("log is damaged at byte {offset}"));
+            let damaged = || Error::invalid_data(path, format!("log is damaged at byte {offset}"));
             for entry in decode_frame(&bytes).ok_or_else(damaged)?.0.entries {
                 if entry.log_id.is_some_and(|id| indexes.contains(&id.index)) {
                     entries.push(entry_from_proto(entry)?);

@@ -73,12 +73,12 @@ impl Wal {
             _ => None,
         };
         if let Some(gap) = numbers.windows(2).find(|pair| pair[0] + 1 != pair[1]) {
-            return Err(Error::data(&file_path(dir, gap[0] + 1), "log file is missing"));
+            return Err(Error::invalid_data(&file_path(dir, gap[0] + 1), "log file is missing"));
         }
         let snapshot_index = snapshot.map(|id| id.index).max(damaged.first().map(|newest| newest.last.0));
         if let (true, Some(index)) = (numbers.is_empty(), snapshot_index) {
             let reason = format!("the log is missing, but there is a snapshot up to entry {index}");
-            return Err(Error::data(dir, reason));
+            return Err(Error::invalid_data(dir, reason));
         }
         let (mut old, locations) = (VecDeque::new(), Locations::new(dir));
         for (i, number) in numbers.iter().enumerate() {
@@ -87,12 +87,12 @@ impl Wal {
             old.push_back(OldFile { path, last_index: contents.last().map_or(0, |id| id.index) });
         }
         let purged_on_disk = contents.purged;
-        contents.replace_damaged_snapshots(snapshot, damaged)?;
+        contents.recover_from_damaged_snapshots(snapshot, damaged)?;
         if let (Some(first), Some(purged)) = (contents.entries.front(), contents.purged)
             && first.log_id.index > purged.index + 1
         {
             let reason = format!("entries {} to {} are missing", purged.index + 1, first.log_id.index - 1);
-            return Err(Error::data(dir, reason));
+            return Err(Error::invalid_data(dir, reason));
         }
         if let Some(purged) = contents.purged
             && snapshot.is_none_or(|id| id.index < purged.index)
@@ -103,13 +103,13 @@ impl Wal {
                  are healthy, move this member's data directory aside, start it and run `etcdctl move-leader`",
                 purged.index
             );
-            return Err(Error::data(dir, reason));
+            return Err(Error::invalid_data(dir, reason));
         }
         if let (Some(first), None, None) = (contents.entries.front(), contents.purged, snapshot)
             && first.log_id.index > 0
         {
             let reason = format!("the log begins with entry {}, but there is no snapshot", first.log_id.index);
-            return Err(Error::data(dir, reason));
+            return Err(Error::invalid_data(dir, reason));
         }
         if let Some(number) = uninitialized {
             std::fs::remove_file(file_path(dir, number))?;

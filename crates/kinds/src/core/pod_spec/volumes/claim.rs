@@ -3,11 +3,16 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::check::{Node, POSITIVE};
+use crate::check::{JsonField, POSITIVE};
 use crate::core::pod_spec::resources::validate_quantity;
 use crate::metadata;
 
-pub(super) fn validate_ephemeral(source: &Node<'_>, volume: &Node<'_>, pod_name: Option<&str>, errors: &mut ErrorList) {
+pub(super) fn validate_ephemeral(
+    source: &JsonField<'_>,
+    volume: &JsonField<'_>,
+    pod_name: Option<&str>,
+    errors: &mut ErrorList,
+) {
     match source.get_opt("volumeClaimTemplate") {
         None => errors.push(field::required(&source.path.child("volumeClaimTemplate"), "")),
         Some(template) => {
@@ -27,9 +32,9 @@ pub(super) fn validate_ephemeral(source: &Node<'_>, volume: &Node<'_>, pod_name:
 const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
 /// Validates access modes.
-pub(crate) fn validate_access_modes(spec: &Node<'_>, detail: &str, errors: &mut ErrorList) {
+pub(crate) fn validate_access_modes(spec: &JsonField<'_>, detail: &str, errors: &mut ErrorList) {
     spec.required_with_detail("accessModes", detail, errors);
-    let modes: Vec<&str> = spec.list("accessModes").iter().map(Node::text).collect();
+    let modes: Vec<&str> = spec.list("accessModes").iter().map(JsonField::text).collect();
     let path = spec.path.child("accessModes");
     for mode in modes.iter().filter(|m| !ACCESS_MODES.contains(m)) {
         errors.push(field::not_supported(&path, mode, ACCESS_MODES));
@@ -41,14 +46,14 @@ pub(crate) fn validate_access_modes(spec: &Node<'_>, detail: &str, errors: &mut 
 }
 
 /// Validates a claim's spec.
-pub(crate) fn validate_claim_spec(spec: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_claim_spec(spec: &JsonField<'_>, errors: &mut ErrorList) {
     validate_access_modes(spec, "at least 1 access mode is required", errors);
-    spec.selector("selector", errors);
+    spec.validate_selector("selector", errors);
     let path = spec.path.child("resources").key("storage");
     match spec.get("resources").get("requests").get_opt("storage") {
         None => errors.push(field::required(&path, "")),
         Some(storage) => {
-            let storage = Node { value: storage.value, path };
+            let storage = JsonField { value: storage.value, path };
             if storage.quantity().is_some_and(|q| q.is_zero() || q.is_negative()) {
                 errors.push(field::invalid(&storage.path, storage.text(), POSITIVE));
             } else {
@@ -58,7 +63,7 @@ pub(crate) fn validate_claim_spec(spec: &Node<'_>, errors: &mut ErrorList) {
     }
     for key in ["storageClassName", "volumeAttributesClassName"] {
         if !spec.is_empty(key) {
-            spec.check_name(key, names::is_dns1123_subdomain, errors);
+            spec.validate_name(key, names::is_dns1123_subdomain, errors);
         }
     }
     spec.one_of("volumeMode", &["Block", "Filesystem"], errors);
@@ -83,7 +88,7 @@ pub(crate) fn validate_claim_spec(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_data_source(source: &Node<'_>, errors: &mut ErrorList) {
+fn validate_data_source(source: &JsonField<'_>, errors: &mut ErrorList) {
     source.required("name", errors);
     source.required("kind", errors);
     if source.is_empty("apiGroup") {
@@ -92,9 +97,9 @@ fn validate_data_source(source: &Node<'_>, errors: &mut ErrorList) {
             errors.push(field::invalid(&source.path, source.str("kind"), detail));
         }
     } else {
-        source.check_name("apiGroup", names::is_dns1123_subdomain, errors);
+        source.validate_name("apiGroup", names::is_dns1123_subdomain, errors);
     }
     if !source.is_empty("namespace") {
-        source.check_name("namespace", names::is_dns1123_label, errors);
+        source.validate_name("namespace", names::is_dns1123_label, errors);
     }
 }

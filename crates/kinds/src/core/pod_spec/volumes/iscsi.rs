@@ -5,18 +5,18 @@ use std::sync::LazyLock;
 use regex::Regex;
 use trireme_machinery::field::{self, ErrorList};
 
-use crate::check::Node;
+use crate::check::JsonField;
 
 pub(super) const PORTAL_TOO_LONG: &str = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if iscsi.initiatorName is specified.";
 
-pub(super) fn validate_iscsi(source: &Node<'_>, bad_prefix_detail: &str, errors: &mut ErrorList) {
+pub(super) fn validate_iscsi(source: &JsonField<'_>, bad_prefix_detail: &str, errors: &mut ErrorList) {
     source.required("targetPortal", errors);
     if source.required("iqn", errors)
         && let Some(detail) = node_name_error(source.str("iqn"), bad_prefix_detail)
     {
         source.invalid("iqn", detail, errors);
     }
-    source.in_range("lun", 0, 255, errors);
+    source.validate_range("lun", 0, 255, errors);
     if (source.is_true("chapAuthDiscovery") || source.is_true("chapAuthSession")) && !source.has("secretRef") {
         errors.push(field::required(&source.path.child("secretRef"), ""));
     }

@@ -19,7 +19,7 @@ pub(super) use mounts::{validate_devices, validate_mounts};
 pub(crate) use persistent::validate_persistent_sources;
 
 use super::paths::validate_local_path;
-use crate::check::Node;
+use crate::check::JsonField;
 use claim::validate_ephemeral;
 use iscsi::{PORTAL_TOO_LONG, validate_iscsi};
 use projected::{validate_downward_api_file, validate_keys_to_paths, validate_projections};
@@ -28,7 +28,7 @@ use types::{MULTIPLE_TYPES, TYPES};
 
 /// Validates the volumes and returns the valid ones by name.
 pub(super) fn validate<'a>(
-    spec: &Node<'a>,
+    spec: &JsonField<'a>,
     pod_name: Option<&str>,
     errors: &mut ErrorList,
 ) -> HashMap<&'a str, &'a Value> {
@@ -62,7 +62,7 @@ pub(super) fn validate<'a>(
 }
 
 /// Validates a Pod volume's sources, of which there must be exactly one.
-fn validate_sources(volume: &Node<'_>, pod_name: Option<&str>) -> ErrorList {
+fn validate_sources(volume: &JsonField<'_>, pod_name: Option<&str>) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut found = false;
     if let Some(dir) = volume.get_opt("emptyDir") {
@@ -88,7 +88,7 @@ fn validate_sources(volume: &Node<'_>, pod_name: Option<&str>) -> ErrorList {
             continue;
         }
         found = true;
-        let source = Node { value: source.value, path: volume.path.child(error_key) };
+        let source = JsonField { value: source.value, path: volume.path.child(error_key) };
         validate_source(key, &source, volume, pod_name, &mut errors);
     }
     if !found {
@@ -97,7 +97,13 @@ fn validate_sources(volume: &Node<'_>, pod_name: Option<&str>) -> ErrorList {
     errors
 }
 
-fn validate_source(key: &str, source: &Node<'_>, volume: &Node<'_>, pod_name: Option<&str>, errors: &mut ErrorList) {
+fn validate_source(
+    key: &str,
+    source: &JsonField<'_>,
+    volume: &JsonField<'_>,
+    pod_name: Option<&str>,
+    errors: &mut ErrorList,
+) {
     match key {
         "gitRepo" => {
             source.required("repository", errors);
@@ -122,17 +128,17 @@ fn validate_source(key: &str, source: &Node<'_>, volume: &Node<'_>, pod_name: Op
             }
         }
         "downwardAPI" => {
-            source.file_mode("defaultMode", errors);
+            source.validate_file_mode("defaultMode", errors);
             for file in source.list("items") {
                 validate_downward_api_file(&file, &source.path, errors);
             }
         }
         "projected" => {
-            source.file_mode("defaultMode", errors);
+            source.validate_file_mode("defaultMode", errors);
             validate_projections(source, errors);
         }
         "csi" => {
-            source.csi_driver("driver", errors);
+            source.validate_csi_driver("driver", errors);
             if let Some(secret) = source.get_opt("nodePublishSecretRef")
                 && secret.required("name", errors)
             {

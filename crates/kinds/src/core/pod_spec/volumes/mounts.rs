@@ -6,16 +6,16 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::pod_spec::paths::validate_local_path;
 
 /// The values of one field across the items.
-fn field_values<'a>(items: &[Node<'a>], key: &str) -> HashSet<&'a str> {
+fn field_values<'a>(items: &[JsonField<'a>], key: &str) -> HashSet<&'a str> {
     items.iter().map(|item| item.str(key)).collect()
 }
 
 pub(in crate::core::pod_spec) fn validate_mounts(
-    container: &Node<'_>,
+    container: &JsonField<'_>,
     volumes: &HashMap<&str, &Value>,
     errors: &mut ErrorList,
 ) {
@@ -52,7 +52,7 @@ pub(in crate::core::pod_spec) fn validate_mounts(
     }
 }
 
-fn validate_propagation(mount: &Node<'_>, container: &Node<'_>, list_path: &Path, errors: &mut ErrorList) {
+fn validate_propagation(mount: &JsonField<'_>, container: &JsonField<'_>, list_path: &Path, errors: &mut ErrorList) {
     const MODES: [&str; 3] = ["Bidirectional", "HostToContainer", "None"];
     let mode = mount.get_opt("mountPropagation").map(|m| m.text());
     if let Some(mode) = mode {
@@ -86,7 +86,7 @@ fn validate_propagation(mount: &Node<'_>, container: &Node<'_>, list_path: &Path
 }
 
 pub(in crate::core::pod_spec) fn validate_devices(
-    container: &Node<'_>,
+    container: &JsonField<'_>,
     volumes: &HashMap<&str, &Value>,
     errors: &mut ErrorList,
 ) {

@@ -6,7 +6,7 @@ use trireme_machinery::names;
 use super::iscsi::{PORTAL_TOO_LONG, validate_iscsi};
 use super::storage::validate_common_source;
 use super::types::{MULTIPLE_TYPES, TYPES};
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::pod_spec::paths::validate_no_backsteps;
 
 /// The order in which sources are checked, which differs from a Pod's.
@@ -36,7 +36,12 @@ const SOURCE_ORDER: [&str; 22] = [
 ];
 
 /// Validates a PersistentVolume's sources, of which there must be exactly one. `name` is the volume's name.
-pub(crate) fn validate_persistent_sources(spec: &Node<'_>, name: &str, has_affinity: bool, errors: &mut ErrorList) {
+pub(crate) fn validate_persistent_sources(
+    spec: &JsonField<'_>,
+    name: &str,
+    has_affinity: bool,
+    errors: &mut ErrorList,
+) {
     let mut found = false;
     for &(key, error_key, extra_type_key) in SOURCE_ORDER.iter().filter_map(|key| TYPES.iter().find(|ty| ty.0 == *key))
     {
@@ -46,7 +51,7 @@ pub(crate) fn validate_persistent_sources(spec: &Node<'_>, name: &str, has_affin
             continue;
         }
         found = true;
-        let source = Node { value: source.value, path: spec.path.child(error_key) };
+        let source = JsonField { value: source.value, path: spec.path.child(error_key) };
         validate_source(key, &source, name, errors);
         if key == "local" && !has_affinity {
             errors.push(field::required(&spec.path.child("nodeAffinity"), "Local volume requires node affinity"));
@@ -57,7 +62,7 @@ pub(crate) fn validate_persistent_sources(spec: &Node<'_>, name: &str, has_affin
     }
 }
 
-fn validate_source(key: &str, source: &Node<'_>, name: &str, errors: &mut ErrorList) {
+fn validate_source(key: &str, source: &JsonField<'_>, name: &str, errors: &mut ErrorList) {
     match key {
         "glusterfs" => {
             validate_common_source(key, source, errors);
@@ -66,7 +71,7 @@ fn validate_source(key: &str, source: &Node<'_>, name: &str, errors: &mut ErrorL
                     let detail = "if the endpointnamespace is set, it must be a valid namespace name";
                     errors.push(field::invalid(&namespace.path, "", detail));
                 } else {
-                    namespace.check_as_name(names::is_dns1123_label, errors);
+                    namespace.validate_value(names::is_dns1123_label, errors);
                 }
             }
         }
@@ -102,7 +107,7 @@ fn validate_source(key: &str, source: &Node<'_>, name: &str, errors: &mut ErrorL
             }
         }
         "csi" => {
-            source.csi_driver("driver", errors);
+            source.validate_csi_driver("driver", errors);
             source.required("volumeHandle", errors);
             for key in [
                 "controllerPublishSecretRef",

@@ -4,27 +4,27 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::pod_spec::env::{VOLUME_FIELDS, validate_field_ref, validate_resource_ref};
 use crate::core::pod_spec::paths::validate_non_reserved_path;
 use crate::signers;
 
-pub(super) fn validate_keys_to_paths(source: &Node<'_>, errors: &mut ErrorList) {
-    source.file_mode("defaultMode", errors);
+pub(super) fn validate_keys_to_paths(source: &JsonField<'_>, errors: &mut ErrorList) {
+    source.validate_file_mode("defaultMode", errors);
     for item in source.list("items") {
         validate_key_to_path(&item, errors);
     }
 }
 
-fn validate_key_to_path(item: &Node<'_>, errors: &mut ErrorList) {
+fn validate_key_to_path(item: &JsonField<'_>, errors: &mut ErrorList) {
     item.required("key", errors);
     item.required("path", errors);
     validate_non_reserved_path(item.str("path"), &item.path.child("path"), errors);
-    item.file_mode("mode", errors);
+    item.validate_file_mode("mode", errors);
 }
 
-pub(super) fn validate_downward_api_file(file: &Node<'_>, path: &Path, errors: &mut ErrorList) {
-    let file = Node { value: file.value, path: path.clone() };
+pub(super) fn validate_downward_api_file(file: &JsonField<'_>, path: &Path, errors: &mut ErrorList) {
+    let file = JsonField { value: file.value, path: path.clone() };
     file.required("path", errors);
     validate_non_reserved_path(file.str("path"), &path.child("path"), errors);
     if let Some(reference) = file.get_opt("fieldRef") {
@@ -41,10 +41,10 @@ pub(super) fn validate_downward_api_file(file: &Node<'_>, path: &Path, errors: &
     } else {
         errors.push(field::required(path, "one of fieldRef and resourceFieldRef is required"));
     }
-    file.file_mode("mode", errors);
+    file.validate_file_mode("mode", errors);
 }
 
-pub(super) fn validate_projections(projected: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_projections(projected: &JsonField<'_>, errors: &mut ErrorList) {
     let mut paths: Vec<String> = Vec::new();
     let mut check_unique = |path: &str, bad_value: &str, errors: &mut ErrorList| {
         if path.is_empty() {
@@ -111,7 +111,7 @@ pub(super) fn validate_projections(projected: &Node<'_>, errors: &mut ErrorList)
     }
 }
 
-fn validate_trust_bundle(bundle: &Node<'_>, errors: &mut ErrorList) {
+fn validate_trust_bundle(bundle: &JsonField<'_>, errors: &mut ErrorList) {
     match (bundle.get_opt("name"), bundle.get_opt("signerName")) {
         (Some(_), Some(_)) => {
             errors.push(field::invalid(&bundle.path, bundle.value, "only one of name and signerName may be used"))
@@ -133,7 +133,7 @@ fn validate_trust_bundle(bundle: &Node<'_>, errors: &mut ErrorList) {
                 errors.push(field::required(&signer.path, "must be a valid signer name"));
             }
             signers::validate_name(&signer, errors);
-            bundle.selector("labelSelector", errors);
+            bundle.validate_selector("labelSelector", errors);
         }
         (None, None) => errors.push(field::required(&bundle.path, "either name or signerName must be specified")),
     }
@@ -141,11 +141,11 @@ fn validate_trust_bundle(bundle: &Node<'_>, errors: &mut ErrorList) {
     validate_non_reserved_path(bundle.str("path"), &bundle.path.child("path"), errors);
 }
 
-fn validate_pod_certificate(certificate: &Node<'_>, errors: &mut ErrorList) {
+fn validate_pod_certificate(certificate: &JsonField<'_>, errors: &mut ErrorList) {
     const KEY_TYPES: [&str; 6] = ["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"];
     signers::validate_name(&certificate.get("signerName"), errors);
-    signers::annotations(&certificate.get("userAnnotations"), errors);
-    certificate.always_one_of("keyType", &KEY_TYPES, errors);
+    signers::validate_annotations(&certificate.get("userAnnotations"), errors);
+    certificate.one_of_even_if_empty("keyType", &KEY_TYPES, errors);
     if let Some(seconds) = certificate.opt_int("maxExpirationSeconds") {
         let max = signers::max_lifetime(certificate.str("signerName"));
         if seconds < 3600 {

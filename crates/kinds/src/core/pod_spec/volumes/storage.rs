@@ -3,11 +3,11 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::check::Node;
+use crate::check::JsonField;
 use crate::core::pod_spec::paths::validate_no_backsteps;
 
 /// Validates a source common to Pod volumes and PersistentVolumes.
-pub(super) fn validate_common_source(key: &str, source: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_common_source(key: &str, source: &JsonField<'_>, errors: &mut ErrorList) {
     let mut require_all = |keys: &[&str]| {
         for key in keys {
             source.required(key, errors);
@@ -56,7 +56,7 @@ pub(super) fn validate_common_source(key: &str, source: &Node<'_>, errors: &mut 
         "storageos" => {
             source.required_name("volumeName", names::is_dns1123_label, errors);
             if !source.is_empty("volumeNamespace") {
-                source.check_name("volumeNamespace", names::is_dns1123_label, errors);
+                source.validate_name("volumeNamespace", names::is_dns1123_label, errors);
             }
             if let Some(secret) = source.get_opt("secretRef") {
                 secret.required("name", errors);
@@ -70,14 +70,14 @@ pub(super) fn validate_common_source(key: &str, source: &Node<'_>, errors: &mut 
 const HOST_PATH_TYPES: [&str; 8] =
     ["", "BlockDevice", "CharDevice", "Directory", "DirectoryOrCreate", "File", "FileOrCreate", "Socket"];
 
-fn validate_host_path(source: &Node<'_>, errors: &mut ErrorList) {
+fn validate_host_path(source: &JsonField<'_>, errors: &mut ErrorList) {
     if source.required("path", errors) {
         validate_no_backsteps(source.str("path"), &source.path.child("path"), errors);
         source.one_of("type", &HOST_PATH_TYPES, errors);
     }
 }
 
-fn validate_flocker(source: &Node<'_>, errors: &mut ErrorList) {
+fn validate_flocker(source: &JsonField<'_>, errors: &mut ErrorList) {
     match (source.is_empty("datasetName"), source.is_empty("datasetUUID")) {
         (true, true) => errors.push(field::required(&source.path, "one of datasetName and datasetUUID is required")),
         (false, false) => {
@@ -94,7 +94,7 @@ fn validate_flocker(source: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn validate_quobyte(source: &Node<'_>, errors: &mut ErrorList) {
+fn validate_quobyte(source: &JsonField<'_>, errors: &mut ErrorList) {
     let registry_detail = "must be a host:port pair or multiple pairs separated by commas";
     if source.required_with_detail("registry", registry_detail, errors) {
         if source.str("tenant").len() >= 65 {
@@ -115,7 +115,7 @@ fn validate_quobyte(source: &Node<'_>, errors: &mut ErrorList) {
     source.required("volume", errors);
 }
 
-fn validate_fibre_channel(source: &Node<'_>, errors: &mut ErrorList) {
+fn validate_fibre_channel(source: &JsonField<'_>, errors: &mut ErrorList) {
     let (targets, wwids) = (!source.is_empty("targetWWNs"), !source.is_empty("wwids"));
     if !targets && !wwids {
         errors.push(field::required(
@@ -128,14 +128,14 @@ fn validate_fibre_channel(source: &Node<'_>, errors: &mut ErrorList) {
     }
     if targets {
         if source.has("lun") {
-            source.in_range("lun", 0, 255, errors);
+            source.validate_range("lun", 0, 255, errors);
         } else {
             errors.push(field::required(&source.path.child("lun"), "lun is required if targetWWNs is specified"));
         }
     }
 }
 
-fn validate_azure_disk(source: &Node<'_>, errors: &mut ErrorList) {
+fn validate_azure_disk(source: &JsonField<'_>, errors: &mut ErrorList) {
     source.required("diskName", errors);
     source.required("diskURI", errors);
     source.one_of("cachingMode", &["None", "ReadOnly", "ReadWrite"], errors);

@@ -28,7 +28,7 @@ fn json_patch(expression: &str) -> Value {
 /// Applies these mutations to an object.
 async fn mutated(object: &Value, mutations: &[Value]) -> Result<Value, Status> {
     let plugin = plugin(policy("Mutating", "p", json!({"mutations": mutations}), json!({})).to_vec());
-    let mut write = Write::by_admin(object.clone());
+    let mut write = Write::create_as_admin(object.clone());
     plugin.mutate(&mut write.attributes()).await?;
     Ok(write.object)
 }
@@ -164,7 +164,8 @@ async fn denial_names_every_failing_policy() {
     };
     let plugin =
         plugin([failing_policy("a", "Fail"), failing_policy("b", "Ignore"), failing_policy("c", "Fail")].concat());
-    let rejected = plugin.mutate(&mut Write::by_admin(config_map("x", json!({}))).attributes()).await.unwrap_err();
+    let rejected =
+        plugin.mutate(&mut Write::create_as_admin(config_map("x", json!({}))).attributes()).await.unwrap_err();
     let denial = |name: &str| {
         let reason = "expression '[JSONPatch{op: object.nope}]' resulted in error: no such key: nope";
         format!("policy '{name}' with binding '{name}' denied request: {reason}")
@@ -185,7 +186,7 @@ async fn policies_are_reinvoked_if_needed() {
     for (reinvocation, expected) in [("IfNeeded", "after b"), ("Never", "before b")] {
         let plugin =
             plugin([add("a", expression_a, reinvocation), add("b", "Object{data: {'b': 'yes'}}", "Never")].concat());
-        let mut write = Write::by_admin(config_map("x", json!({"own": "1"})));
+        let mut write = Write::create_as_admin(config_map("x", json!({"own": "1"})));
         let mut attributes = write.attributes();
         plugin.mutate(&mut attributes).await.unwrap();
         assert!(attributes.reinvocation.should_reinvoke);
@@ -203,7 +204,7 @@ async fn unmet_conditions_skip_mutation() {
     });
     let plugin = plugin(policy("Mutating", "p", spec, json!({})).to_vec());
     for (name, expected) in [("x", json!({})), ("other", json!({"a": "b"}))] {
-        let mut write = Write::by_admin(config_map(name, json!({})));
+        let mut write = Write::create_as_admin(config_map(name, json!({})));
         plugin.mutate(&mut write.attributes()).await.unwrap();
         let data = write.object.get("data").cloned().unwrap_or(json!({}));
         assert_eq!(data, expected, "{name}");
@@ -215,7 +216,7 @@ async fn policy_is_reinvoked_after_its_own_change() {
     let append = apply_configuration("Object{data: {'a': object.data.a + '+'}}");
     let spec = json!({"mutations": [append], "reinvocationPolicy": "IfNeeded"});
     let plugin = plugin(policy("Mutating", "p", spec, json!({})).to_vec());
-    let mut write = Write::by_admin(config_map("x", json!({"a": "1"})));
+    let mut write = Write::create_as_admin(config_map("x", json!({"a": "1"})));
     let mut attributes = write.attributes();
     plugin.mutate(&mut attributes).await.unwrap();
     attributes.reinvocation.is_reinvoke = true;

@@ -21,7 +21,7 @@ async fn validate_with(
         kind(GROUP, "validatingadmissionpolicies"),
         kind(GROUP, "validatingadmissionpolicybindings"),
     );
-    let mut write = Write::by_admin(object);
+    let mut write = Write::create_as_admin(object);
     let result = plugin.validate(&write.attributes()).await;
     (result, write.context)
 }
@@ -110,7 +110,7 @@ async fn binding_actions_handle_failed_validations() {
     let failures = r#"[{"message":"\u003cno\u003e","policy":"p","binding":"p","expressionIndex":1,"validationActions":["Warn","Audit"]}]"#;
     let annotations = [("p/name", "x"), ("validation.policy.admission.k8s.io/validation_failure", failures)];
     let annotations = annotations.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    assert_eq!(context.annotations(), annotations);
+    assert_eq!(context.audit_annotations(), annotations);
 }
 
 /// The client-visible behavior of `CollectParams`.

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Node};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use std::time::{Duration, Instant};
 use trireme_client::context::untraced;
-use trireme_client::csi::{attachment_name, is_attached, unique_name};
+use trireme_client::csi::{attachment_name, is_attached, unique_volume_name};
 use trireme_service::Backoff;
 
 /// After this the Pod gets an event, and the volume manager starts another wait.
@@ -41,6 +41,6 @@ async fn check(csi: &Csi, source: &CSIPersistentVolumeSource, name: &str) -> Res
     let is_detaching = attachment.metadata.deletion_timestamp.is_some();
     let Some(status) = attachment.status.filter(|status| status.attached && !is_detaching) else { return Ok(None) };
     let node = csi.client.api::<Node>().get(&csi.node_name).await?;
-    let is_listed = is_attached(&node, &unique_name(&source.driver, &source.volume_handle));
+    let is_listed = is_attached(&node, &unique_volume_name(&source.driver, &source.volume_handle));
     Ok(is_listed.then(|| status.attachment_metadata.into_iter().flatten().collect()))
 }

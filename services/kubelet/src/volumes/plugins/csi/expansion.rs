@@ -22,7 +22,7 @@ pub(super) enum ExpansionReason {
     /// The claim waits for a node.
     Requested,
     /// Another node has finished the claim's expansion, but each node that has the volume mounted must expand it too.
-    OnThisNode,
+    PerNodeExpansion,
 }
 
 /// The size of the PersistentVolume in bytes.
@@ -60,7 +60,7 @@ pub(super) fn expansion_reason(bound: &BoundVolume, known_size: i64) -> Option<E
     let is_shared = bound.spec.access_modes.iter().flatten().any(|mode| mode == "ReadWriteMany");
     let is_behind = known_size < size(bound) && size(bound) <= reported_size(bound);
     (is_shared && is_behind && annotation(&bound.claim.metadata, NOT_REQUIRED_ANNOTATION).is_none())
-        .then_some(ExpansionReason::OnThisNode)
+        .then_some(ExpansionReason::PerNodeExpansion)
 }
 
 pub(super) fn mark_started(claim: PersistentVolumeClaim) -> PersistentVolumeClaim {
@@ -115,7 +115,7 @@ mod tests {
 
     fn expanded_volume(access_mode: &str, status: Value) -> BoundVolume {
         BoundVolume {
-            claimed: ClaimRef { namespace: "n".into(), claim: "c".into(), volume: "pv".into(), gid: None },
+            claim_ref: ClaimRef { namespace: "n".into(), claim: "c".into(), volume: "pv".into(), gid: None },
             claim: from_value(json!({"status": status})).unwrap(),
             spec: from_value(json!({"capacity": {"storage": "2Gi"}, "accessModes": [access_mode]})).unwrap(),
             read_only: false,
@@ -144,7 +144,7 @@ mod tests {
         let done = json!(mark_finished(mark_started(bound.claim.clone()), &bound).status);
         assert_eq!(done, json!({"capacity": {"storage": "2Gi"}, "allocatedResourceStatuses": {}, "conditions": []}));
         assert_eq!(reason_for("ReadWriteOnce", done.clone(), OLD_SIZE), None);
-        assert_eq!(reason_for("ReadWriteMany", done.clone(), OLD_SIZE), Some(ExpansionReason::OnThisNode));
+        assert_eq!(reason_for("ReadWriteMany", done.clone(), OLD_SIZE), Some(ExpansionReason::PerNodeExpansion));
         assert_eq!(reason_for("ReadWriteMany", done, 2 * OLD_SIZE), None);
     }
 

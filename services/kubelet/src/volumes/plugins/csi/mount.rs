@@ -86,7 +86,7 @@ impl Mount {
         Record {
             id: self.spec.id(),
             pod_uid: view::uid(&self.pod).to_owned(),
-            claimed: bound.map(|bound| bound.claimed.clone()),
+            claimed: bound.map(|bound| bound.claim_ref.clone()),
             read_only: self.spec.is_read_only(),
             is_block: self.spec.is_block(),
             is_published: false,
@@ -107,7 +107,7 @@ impl Mount {
         if self.publish_context.is_none() {
             return Ok(());
         }
-        let node = self.csi.report_volumes().await?;
+        let node = self.csi.report_volumes_in_use().await?;
         if is_attached(&node, &self.spec.id().unique_name()) {
             return Ok(());
         }
@@ -155,12 +155,12 @@ impl Mount {
         };
         let outcome = match reason {
             ExpansionReason::Requested => self.expand_and_report(bound, request).await,
-            ExpansionReason::OnThisNode if !self.driver.supports(Capability::ExpandVolume) => {
+            ExpansionReason::PerNodeExpansion if !self.driver.supports(Capability::ExpandVolume) => {
                 return expansion::size(bound);
             }
-            ExpansionReason::OnThisNode => self.driver.expand(request).await.map_err(Error::from),
+            ExpansionReason::PerNodeExpansion => self.driver.expand(request).await.map_err(Error::from),
         };
-        let (volume, node) = (&bound.claimed.volume, &self.csi.node_name);
+        let (volume, node) = (&bound.claim_ref.volume, &self.csi.node_name);
         if let Err(error) = outcome {
             let message = format!("NodeExpandVolume.NodeExpandVolume failed for volume {volume:?} : {error}");
             self.csi.events.pod(&self.pod, None, true, "VolumeResizeFailed", message);
@@ -172,7 +172,7 @@ impl Mount {
     }
 
     async fn expand_and_report(&self, bound: &BoundVolume, request: pb::NodeExpandVolumeRequest) -> Result<()> {
-        let claims = self.csi.client.namespaced::<PersistentVolumeClaim>(&bound.claimed.namespace);
+        let claims = self.csi.client.namespaced::<PersistentVolumeClaim>(&bound.claim_ref.namespace);
         let claim = claims.update_status(&PostParams::default(), &expansion::mark_started(bound.claim.clone())).await?;
         let outcome = self.driver.expand(request).await;
         let claim = match &outcome {
@@ -199,7 +199,7 @@ pub(super) fn tear_down(csi: &Csi, dir: &Path) -> Result<()> {
                 driver.unstage(pb::NodeUnstageVolumeRequest { volume_id, staging_target_path }).await?;
             }
             staged.remove()?;
-            if let Err(error) = csi.report_volumes().await {
+            if let Err(error) = csi.report_volumes_in_use().await {
                 tracing::info!(%error, "failed to report a released volume; retrying");
             }
         }

@@ -66,7 +66,7 @@ impl Record {
 
     pub(super) fn mounted(&self, dir: &Path) -> Mounted {
         let kind = if self.is_block { Kind::Block } else { Kind::Persistent };
-        Mounted { path: target_path(dir), read_only: self.read_only, kind, claimed: self.claimed.clone() }
+        Mounted { path: target_path(dir), read_only: self.read_only, kind, claim_ref: self.claimed.clone() }
     }
 
     /// Distinguishes this use of a staged volume from all others; one Pod may have several.
