@@ -180,7 +180,7 @@ mod tests {
         assert!(killed.processes >= 2, "{killed:?}");
         assert_eq!(killed.namespaces, [fs::metadata("/proc/self/ns/net").unwrap().ino()].into());
         assert!(pids_in(&cgroup).iter().all(|pid| !process::is_running(*pid)));
-        assert_eq!(foreign.try_wait().unwrap(), None, "another instance's process must keep running");
+        assert_eq!(foreign.try_wait().unwrap(), None, "another cluster's process must keep running");
         reaped.join().unwrap().unwrap();
         while hierarchy().join(format!("trireme-{id}-n1")).exists() {
             assert!(Instant::now() < deadline);

@@ -445,7 +445,7 @@ mod tests {
         fs::remove_file(pid_file_path(&state, "sleeper")).unwrap();
         assert_eq!(stop_orphans(&state).unwrap(), 1);
         assert_eq!(start_time(orphan_pid), None);
-        assert!(pid(&other, "sleeper").unwrap().is_some(), "another instance's process must keep running");
+        assert!(pid(&other, "sleeper").unwrap().is_some(), "another cluster's process must keep running");
         stop(&other, &names(&other).unwrap()).unwrap();
     }
 

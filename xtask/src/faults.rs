@@ -1,4 +1,4 @@
-//! `cargo xtask faults`: builds and runs the fault test of the store, which is in `tests/faults`.
+//! `cargo xtask faults`: builds and runs the store's fault-injection test, which is in `tests/faults`.
 
 use std::path::PathBuf;
 
@@ -20,7 +20,7 @@ pub(crate) struct Options {
     /// Random seed for the sequence of faults and operations.
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
-    /// Start with the store of this commit, and first upgrade the members one at a time.
+    /// Start with the store binary built from this commit, and first upgrade the members one at a time.
     #[arg(long, value_name = "COMMIT")]
     upgrade_from: Option<String>,
 }

@@ -41,7 +41,7 @@ pub(crate) struct Options {
     /// Client URLs of the store, for a cluster without a state directory.
     #[arg(long, value_name = "URLS", value_delimiter = ',', requires = "pki_dir", conflicts_with = "state_dir")]
     endpoints: Vec<String>,
-    /// The directory of `trireme pki`, for a cluster without a state directory.
+    /// Directory created by `trireme pki`, for a cluster without a state directory.
     #[arg(long, value_name = "DIR", requires = "endpoints")]
     pki_dir: Option<PathBuf>,
     #[command(flatten)]

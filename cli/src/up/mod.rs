@@ -238,7 +238,7 @@ fn update_cluster(
     let stored = state.cluster()?.map(|stored| LocalCluster { id: state.id(), ..stored });
     let store_members = match (&stored, options.store_members) {
         (Some(stored), Some(requested)) if stored.store_members != requested => {
-            bail!("this instance has {} store members: use another --state-dir for {requested}", stored.store_members)
+            bail!("this cluster has {} store members: use another --state-dir for {requested}", stored.store_members)
         }
         (Some(stored), _) => stored.store_members,
         (None, requested) => requested.unwrap_or(1),

@@ -57,15 +57,15 @@ impl<'a> Node<'a> {
     }
 
     fn config(&self) -> anyhow::Result<NodeConfig> {
-        let Plan { state, cluster: instance, pki, .. } = self.plan;
-        let (name, address, host) = (self.name(), self.address(), instance.host_address());
+        let Plan { state, cluster, pki, .. } = self.plan;
+        let (name, address, host) = (self.name(), self.address(), cluster.host_address());
         Ok(NodeConfig {
             directory: state.node_dir(self.n),
             kubelet_dir: state.node_dir(self.n).join("kubelet"),
             socket: self.socket(),
             binaries: self.plan.binaries.clone(),
-            cluster_id: instance.id.clone(),
-            cgroup: instance.cgroup(self.n),
+            cluster_id: cluster.id.clone(),
+            cgroup: cluster.cgroup(self.n),
             health_address: address,
             ports: Ports {
                 stream: self.port("containerd-stream")?,

@@ -20,7 +20,7 @@ pub fn subject(cluster_id: u64) -> String {
 pub struct Head {
     /// The cluster.
     pub cluster_id: u64,
-    /// Changes after a restore.
+    /// Identifies the store's history of revisions. It changes after a restore.
     pub incarnation: String,
     /// The leader's term.
     pub term: u64,

@@ -1,4 +1,4 @@
-//! The handles that the harness passes to a service.
+//! The handles that a service receives when it starts.
 
 use std::net::SocketAddr;
 

@@ -1,8 +1,8 @@
-//! Errors of the harness.
+//! Errors of the shared service runtime.
 
 use std::path::PathBuf;
 
-/// A harness error, with the details needed to fix it.
+/// A startup or runtime error, with the details needed to fix it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A required file cannot be read.

@@ -44,14 +44,14 @@ pub use backoff::Backoff;
 pub use context::Context;
 pub use error::Error;
 pub use host::{hostname, node_name, reachable_address};
-pub use run::{Harness, report_startup_error, run_main};
+pub use run::{Launcher, report_startup_error, run_main};
 pub use serving::ServingArgs;
 pub use tokio_util::sync::CancellationToken;
 
 // === Deprecated aliases ===
 
 #[allow(deprecated)]
-pub use run::complain;
+pub use run::{Harness, complain};
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `endpoints`")]

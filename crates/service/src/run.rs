@@ -11,25 +11,25 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{CommonArgs, Context, Error, stack};
 
-/// Runs a service as this process: see [`Harness`].
+/// Runs a service as this process: see [`Launcher`].
 pub fn run_main<F, Fut>(name: &'static str, args: CommonArgs, service: F) -> ExitCode
 where
     F: FnOnce(Context) -> Fut + Send,
     Fut: Future<Output = anyhow::Result<()>>,
 {
-    Harness::new(name, args).run(service)
+    Launcher::new(name, args).run(service)
 }
 
-/// The process harness of a service.
+/// Starts a service's process: its runtime, telemetry and signal handling.
 #[derive(Debug)]
-pub struct Harness {
+pub struct Launcher {
     name: &'static str,
     instance: Option<String>,
     args: CommonArgs,
 }
 
-impl Harness {
-    /// Creates a harness for the named service.
+impl Launcher {
+    /// Creates a launcher for the named service.
     #[must_use]
     pub fn new(name: &'static str, args: CommonArgs) -> Self {
         Self { name, instance: None, args }
@@ -202,6 +202,10 @@ fn default_instance() -> Result<String, Error> {
 }
 
 // === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `Launcher`")]
+pub type Harness = Launcher;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `report_startup_error`")]

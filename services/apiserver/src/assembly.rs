@@ -10,7 +10,6 @@ use trireme_service::tasks::Tasks;
 use crate::aggregation::Aggregation;
 use crate::allocator::Allocator;
 use crate::config::Config;
-use crate::contract::{Documents, LinkedWrites, Objects, Reader};
 use crate::conversion::Converter;
 use crate::flowcontrol::DebugEndpoints;
 use crate::pipeline::Engine;
@@ -18,6 +17,7 @@ use crate::pipeline::engine::Components;
 use crate::pipeline::limit::Limits;
 use crate::rest::Proxy;
 use crate::subresources::{self, Subresources};
+use crate::types::{Documents, LinkedWrites, Objects, Reader};
 use crate::webhooks::Clients;
 use crate::{admission, advertise, auth, controllers, discovery, openapi, tokens};
 

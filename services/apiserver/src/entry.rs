@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use trireme_service::{Harness, report_startup_error};
+use trireme_service::{Launcher, report_startup_error};
 
 use crate::Config;
 
@@ -12,5 +12,5 @@ pub fn main() -> ExitCode {
         Ok(config) => config,
         Err(error) => return report_startup_error("apiserver", &error.into()),
     };
-    Harness::new("apiserver", config.process_args()).run(|context| crate::run(config, context))
+    Launcher::new("apiserver", config.process_args()).run(|context| crate::run(config, context))
 }

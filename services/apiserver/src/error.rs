@@ -92,7 +92,7 @@ pub(crate) enum Error {
     /// The kubelet client cannot be set up.
     #[error("failed to configure the kubelet client's TLS: {0}")]
     KubeletTls(#[source] trireme_service::Error),
-    /// An error from the host or the service harness.
+    /// An error from the host or the shared service runtime.
     #[error(transparent)]
     Service(#[from] trireme_service::Error),
     /// A part of the server has stopped.

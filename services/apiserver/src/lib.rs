@@ -13,7 +13,7 @@
 //! |---|---|---|
 //! | `error`, `document`, `required_kinds`, `pod` | errors, configuration files, and small helpers | |
 //! | `config`, `advertise`, `handshake` | flags, the advertised address, and TLS settings | |
-//! | `contract` | shared types and traits: requests, users, stored objects | |
+//! | `types` | shared types and traits: requests, users, stored objects | |
 //! | `input` | parsing of options and bodies | |
 //! | `storage` | the store's client: keys, encryption, transactions, fences, compaction | the compactor |
 //! | `cache` | the watch cache: snapshots, history, dispatch to watchers | the writer, an actor, and its feed |
@@ -33,7 +33,7 @@
 //! | `assembly`, `shutdown_delay`, `server` | wiring, startup and graceful shutdown | |
 //!
 //! A module imports only those above it or to its left, except in tests. A lower module reaches a higher one through a
-//! trait in `contract`.
+//! trait in `types`.
 //!
 //! Invariants: objects are served from the cache's bytes without being parsed; the cache has one writer and publishes
 //! immutable snapshots; a write is one store transaction, conditional on the version that was read and on the writer's
@@ -48,7 +48,6 @@ mod auth;
 mod cache;
 mod checks;
 mod config;
-mod contract;
 mod controllers;
 mod conversion;
 mod describe;
@@ -72,6 +71,7 @@ mod storage;
 mod subresources;
 mod tables;
 mod tokens;
+mod types;
 mod webhooks;
 
 pub use config::Config;
@@ -79,6 +79,6 @@ pub use entry::main;
 pub use server::run;
 
 // The input types for fuzzing.
-pub use contract::{Context, Request, RequestInfo, UserInfo};
 pub use input::decode::body as decode_body;
 pub use pipeline::apply_patch;
+pub use types::{Context, Request, RequestInfo, UserInfo};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, Service};
 use trireme_client::{Client, Config, Informer, ShardLease, Store, Tasks, delegation, leases};
 use trireme_service::health::Scope;
-use trireme_service::{Context, Harness, report_startup_error};
+use trireme_service::{Context, Launcher, report_startup_error};
 
 use crate::config::{Args, ProviderName};
 use crate::controllers::{self, Cluster};
@@ -24,7 +24,7 @@ pub fn main() -> ExitCode {
         Ok(args) => args,
         Err(error) => return report_startup_error(SERVICE, &error.into()),
     };
-    Harness::new(SERVICE, args.common.clone()).run(|context| run(args, context))
+    Launcher::new(SERVICE, args.common.clone()).run(|context| run(args, context))
 }
 
 async fn run(args: Args, context: Context) -> anyhow::Result<()> {

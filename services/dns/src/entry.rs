@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use trireme_service::{Harness, report_startup_error};
+use trireme_service::{Launcher, report_startup_error};
 
 use crate::Args;
 
@@ -16,6 +16,6 @@ pub fn main() -> ExitCode {
         Ok(host) => host,
         Err(error) => return report_startup_error("dns", &error.into()),
     };
-    let harness = Harness::new("dns", args.common().clone()).instance(host);
-    harness.run(|context| crate::run(args, context))
+    let launcher = Launcher::new("dns", args.common().clone()).instance(host);
+    launcher.run(|context| crate::run(args, context))
 }

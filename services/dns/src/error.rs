@@ -37,7 +37,7 @@ pub enum Error {
     /// The API server cannot be reached as configured.
     #[error(transparent)]
     Client(#[from] trireme_client::Error),
-    /// The harness failed.
+    /// An error of the shared service runtime.
     #[error(transparent)]
     Service(#[from] trireme_service::Error),
 }

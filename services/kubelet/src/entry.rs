@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use trireme_service::{Harness, report_startup_error};
+use trireme_service::{Launcher, report_startup_error};
 
 use crate::{Config, Flags};
 
@@ -16,6 +16,6 @@ pub fn main() -> ExitCode {
         Ok(config) => config,
         Err(error) => return report_startup_error("kubelet", &error.into()),
     };
-    let harness = Harness::new("kubelet", flags.common).instance(config.node_name.clone());
-    harness.run(|context| async move { Ok(crate::run(context, config).await?) })
+    let launcher = Launcher::new("kubelet", flags.common).instance(config.node_name.clone());
+    launcher.run(|context| async move { Ok(crate::run(context, config).await?) })
 }

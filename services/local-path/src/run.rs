@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use trireme_client::{Client, Clock, Config, EventRecorder, Informer, Tasks};
 use trireme_service::health::{Flag, Scope};
-use trireme_service::{Context, Harness, report_startup_error};
+use trireme_service::{Context, Launcher, report_startup_error};
 
 use crate::config::Args;
 use crate::directories::Directories;
@@ -31,7 +31,7 @@ pub fn main() -> ExitCode {
         Ok(node) => node,
         Err(error) => return report_startup_error(SERVICE, &error.into()),
     };
-    Harness::new(SERVICE, args.common.clone()).instance(&node).run(|context| run(args, node, context))
+    Launcher::new(SERVICE, args.common.clone()).instance(&node).run(|context| run(args, node, context))
 }
 
 async fn run(args: Args, node: String, context: Context) -> anyhow::Result<()> {

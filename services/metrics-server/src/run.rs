@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1 as core;
 use trireme_aggregation::{FrontProxy, Listener};
 use trireme_client::{ApiResource, Client, Config, Informer, Tasks};
 use trireme_service::health::Scope;
-use trireme_service::{Context, Harness, report_startup_error};
+use trireme_service::{Context, Launcher, report_startup_error};
 
 use crate::api::{API_GROUP, Api};
 use crate::config::Args;
@@ -23,7 +23,7 @@ const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
     match trireme_service::parse::<Args>() {
-        Ok(args) => Harness::new(SERVICE, args.common.clone()).run(|context| run(args, context)),
+        Ok(args) => Launcher::new(SERVICE, args.common.clone()).run(|context| run(args, context)),
         Err(error) => report_startup_error(SERVICE, &error.into()),
     }
 }

@@ -67,7 +67,7 @@ pub struct Args {
 }
 
 impl Args {
-    /// The flags that the harness reads.
+    /// The flags common to all services.
     #[must_use]
     pub fn common(&self) -> &CommonArgs {
         &self.common
@@ -90,7 +90,7 @@ impl Args {
         Ok(trireme_service::node_name(self.hostname_override.as_deref())?)
     }
 
-    /// The settings of the planner.
+    /// The settings from which the node's desired network is computed.
     pub(crate) fn settings(&self) -> Result<Settings, Error> {
         let check_name = |flag: &'static str, value: &str, max_len: usize| {
             let valid = value.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');

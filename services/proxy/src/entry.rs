@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use trireme_service::{Harness, report_startup_error};
+use trireme_service::{Launcher, report_startup_error};
 
 use crate::{Args, Error};
 
@@ -16,6 +16,6 @@ pub fn main() -> ExitCode {
         Ok(node) => node,
         Err(error) => return report_startup_error("proxy", &error.into()),
     };
-    let harness = Harness::new("proxy", args.common().clone()).instance(node);
-    harness.run(|context| crate::run(args, context))
+    let launcher = Launcher::new("proxy", args.common().clone()).instance(node);
+    launcher.run(|context| crate::run(args, context))
 }

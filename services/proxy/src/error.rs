@@ -42,7 +42,7 @@ pub enum Error {
     /// The client configuration is invalid.
     #[error(transparent)]
     Client(#[from] trireme_client::Error),
-    /// The harness failed.
+    /// An error of the shared service runtime.
     #[error(transparent)]
     Service(#[from] trireme_service::Error),
 }

@@ -9,7 +9,7 @@ use trireme_client::{Client, Config};
 use trireme_database::Database;
 use trireme_service::health::{Flag, Scope};
 use trireme_service::tls::CaBundle;
-use trireme_service::{Context, Harness, report_startup_error};
+use trireme_service::{Context, Launcher, report_startup_error};
 
 use crate::api::{API_GROUP, Api};
 use crate::config::Args;
@@ -31,7 +31,7 @@ const COUNTERS: [&str; 5] = [
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
     match trireme_service::parse::<Args>() {
-        Ok(args) => Harness::new(SERVICE, args.common.clone()).run(|context| run(args, context)),
+        Ok(args) => Launcher::new(SERVICE, args.common.clone()).run(|context| run(args, context)),
         Err(error) => report_startup_error(SERVICE, &error.into()),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use trireme_service::{Harness, report_startup_error};
+use trireme_service::{Launcher, report_startup_error};
 
 use crate::Config;
 
@@ -12,6 +12,6 @@ pub fn main() -> ExitCode {
         Ok(config) => config,
         Err(error) => return report_startup_error("scheduler", &error.into()),
     };
-    Harness::new("scheduler", config.common.clone())
+    Launcher::new("scheduler", config.common.clone())
         .run(|context| async move { Ok(crate::run(context, config).await?) })
 }

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use trireme_service::{Harness, report_startup_error};
+use trireme_service::{Launcher, report_startup_error};
 
 use crate::Config;
 
@@ -12,6 +12,6 @@ pub fn main() -> ExitCode {
         Ok(config) => config,
         Err(error) => return report_startup_error("store", &error.into()),
     };
-    let harness = Harness::new("store", config.common.clone()).instance(config.name.clone());
-    harness.run(|context| async move { Ok(crate::run(config, context).await?) })
+    let launcher = Launcher::new("store", config.common.clone()).instance(config.name.clone());
+    launcher.run(|context| async move { Ok(crate::run(config, context).await?) })
 }

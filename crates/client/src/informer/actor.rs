@@ -23,10 +23,10 @@ use tokio_util::sync::CancellationToken;
 use trireme_service::actor::{self, ActorError, Address, Limits, Timer};
 use trireme_service::backoff::Backoff;
 
-use super::coverage::{ShardEpoch, UNSYNCED};
 use super::publisher::Publisher;
 use super::reflector::{self, Listing, Reflector, WatchEvent, WatchUpdate};
 use super::replica::Replica;
+use super::shard_revisions::{ShardEpoch, UNSYNCED};
 use super::waiters::{Waiter, Waiters};
 use crate::error::Error;
 use crate::leases::Holdings;
@@ -40,7 +40,7 @@ const PROGRESS_DELAY: Duration = Duration::from_millis(50);
 /// How long it waits before a relist over REST, which has no progress requests.
 const RELIST_DELAY: Duration = Duration::from_secs(1);
 /// The watch is reopened without lost shards once no more have been lost for this long.
-const NARROWING_DELAY: Duration = Duration::from_secs(10);
+const REOPEN_DELAY: Duration = Duration::from_secs(10);
 /// A watch that ends sooner than this counts as failed.
 const MIN_WATCH_DURATION: Duration = Duration::from_secs(1);
 /// How many batches of events may be decoded ahead of the actor.
@@ -52,7 +52,8 @@ pub(super) struct InformerActor<K> {
     replica: Replica<K>,
     waiters: Waiters,
     phase: Phase<K>,
-    /// New shards that are being listed while the watch continues.
+    /// New shards that are being listed while the watch continues, each with the revision at which its lease was
+    /// acquired.
     acquired: Option<(Vec<ShardEpoch>, BoxFuture<'static, Listing<K>>)>,
     backoff: Backoff,
     holdings: BoxStream<'static, Arc<Holdings>>,
@@ -75,7 +76,7 @@ struct Watch<K> {
     /// Runs while there are waiters that no event has released.
     stalled: Timer,
     /// Runs while the watch includes lost shards.
-    narrowing: Timer,
+    reopen_timer: Timer,
 }
 
 #[derive(Clone, Copy)]
@@ -209,13 +210,13 @@ impl<K: Cacheable> InformerActor<K> {
     }
 
     fn revision(&self) -> i64 {
-        self.replica.coverage().revision()
+        self.replica.shard_revisions().revision()
     }
 
     /// Replies to the waiters that can be released, and starts the requests that the current state calls for.
     fn advance(&mut self) {
         let revision = self.revision();
-        if self.replica.coverage().is_empty() {
+        if self.replica.shard_revisions().is_empty() {
             (self.phase, self.acquired) = (Phase::Idle, None);
             return self.waiters.notify_all(revision);
         }
@@ -234,7 +235,7 @@ impl<K: Cacheable> InformerActor<K> {
         let lost = self.replica.set_holdings(holdings);
         // Events of lost shards are harmless for a while.
         if lost && let Phase::Watching(watch) = &mut self.phase {
-            watch.narrowing.set(Some(Instant::now() + NARROWING_DELAY));
+            watch.reopen_timer.set(Some(Instant::now() + REOPEN_DELAY));
         }
     }
 
@@ -256,7 +257,8 @@ impl<K: Cacheable> InformerActor<K> {
         self.acquired = None;
         self.waiters.requests_lost();
         self.waiters.request_sent();
-        self.phase = Phase::Listing(offload(&self.runtime, self.reflector.clone().list(self.replica.coverage())));
+        self.phase =
+            Phase::Listing(offload(&self.runtime, self.reflector.clone().list(self.replica.shard_revisions())));
     }
 
     fn on_listed(&mut self, listing: Listing<K>) {
@@ -268,11 +270,11 @@ impl<K: Cacheable> InformerActor<K> {
     }
 
     fn list_acquired_shards(&mut self) {
-        let missing = self.replica.coverage().unsynced_shards();
+        let missing = self.replica.shard_revisions().unsynced_shards();
         // Shards that were lost again must not delay the others.
         self.acquired.take_if(|(shards, _)| !shards.iter().any(|shard| missing.contains(shard)));
         if self.acquired.is_none() && !missing.is_empty() {
-            let list = self.reflector.clone().list_unsynced_shards(self.replica.coverage());
+            let list = self.reflector.clone().list_unsynced_shards(self.replica.shard_revisions());
             self.acquired = Some((missing, offload(&self.runtime, list)));
         }
     }
@@ -282,15 +284,15 @@ impl<K: Cacheable> InformerActor<K> {
     /// Replaces the current watch, if there is one.
     fn watch(&mut self) {
         self.phase = Phase::Idle;
-        if self.replica.coverage().shards().next().is_none() {
+        if self.replica.shard_revisions().shards().next().is_none() {
             return;
         }
         self.waiters.requests_lost();
         let (sender, updates) = mpsc::channel(DECODE_BUFFER);
-        let task = offload(&self.runtime, self.reflector.clone().watch(self.replica.coverage(), sender));
+        let task = offload(&self.runtime, self.reflector.clone().watch(self.replica.shard_revisions(), sender));
         let updates = ReceiverStream::new(updates).chain(stream::once(task.map(WatchUpdate::Closed))).boxed();
-        let (stalled, narrowing) = (Timer::default(), Timer::default());
-        self.phase = Phase::Watching(Watch { updates, opened: None, progress: None, stalled, narrowing });
+        let (stalled, reopen_timer) = (Timer::default(), Timer::default());
+        self.phase = Phase::Watching(Watch { updates, opened: None, progress: None, stalled, reopen_timer });
     }
 
     fn on_watch_update(&mut self, update: WatchUpdate<K>) {
@@ -318,7 +320,8 @@ impl<K: Cacheable> InformerActor<K> {
 
     // --- waiters
 
-    /// Requests progress immediately for refreshes, and for revision waiters if no event reaches their revision soon.
+    /// Requests progress at once for callers that wait for the server's current revision, and for those that wait for a
+    /// given one if no event reaches it soon.
     fn serve_waiters(&mut self) {
         if self.waiters.needs_request() {
             self.request_progress();
@@ -347,7 +350,7 @@ impl<K: Cacheable> InformerActor<K> {
 
 impl<K> Watch<K> {
     fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input<K>> {
-        if self.narrowing.poll_expired(cx) {
+        if self.reopen_timer.poll_expired(cx) {
             return Poll::Ready(Input::Due(Verb::Watch));
         }
         if self.stalled.poll_expired(cx) {

@@ -9,11 +9,11 @@
 //! lease.
 
 mod actor;
-mod coverage;
 mod event;
 mod publisher;
 mod reflector;
 mod replica;
+mod shard_revisions;
 mod snapshot;
 mod store;
 mod subscription;
@@ -211,7 +211,7 @@ impl<K: Cacheable> Informer<K> {
     /// Whether the first list is in the store.
     #[must_use]
     pub fn has_synced(&self) -> bool {
-        *self.revision.borrow() > coverage::UNSYNCED
+        *self.revision.borrow() > shard_revisions::UNSYNCED
     }
 
     /// The revision up to which everything is in the store.
@@ -222,7 +222,7 @@ impl<K: Cacheable> Informer<K> {
 
     /// Waits until the first list is in the store.
     pub async fn synced(&self) {
-        self.wait_for_revision(coverage::UNSYNCED + 1).await;
+        self.wait_for_revision(shard_revisions::UNSYNCED + 1).await;
     }
 
     /// Waits until everything up to this revision is in the store.

@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use trireme_telemetry::{Cause, Hop};
 
-use super::coverage::UNSYNCED;
 use super::event::{Change, Event};
+use super::shard_revisions::UNSYNCED;
 use super::snapshot::Snapshot;
 use super::store::Store;
 use super::subscription::Subscriber;

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use trireme_service::backoff::Backoff;
 use trireme_telemetry::Cause;
 
-use super::coverage::{Coverage, ShardEpoch};
+use super::shard_revisions::{ShardEpoch, ShardRevisions};
 use super::snapshot::Entry;
 use crate::client::Client;
 use crate::decode::decode;
@@ -69,11 +69,11 @@ pub(super) enum WatchUpdate<K> {
 }
 
 impl<K: Cacheable> Reflector<K> {
-    fn request(&self, verb: &'static str, coverage: &Coverage, shards: &[ShardEpoch]) -> Request {
+    fn request(&self, verb: &'static str, shard_revisions: &ShardRevisions, shards: &[ShardEpoch]) -> Request {
         let mut request = Request::new(verb, &self.resource, &self.namespace, "");
         request.metadata_only = self.metadata_only;
         let mut selection = self.selection.clone();
-        selection.shard_selector = coverage.selector(shards).map(|selector| selector.to_string());
+        selection.shard_selector = shard_revisions.selector(shards).map(|selector| selector.to_string());
         request.options = serde_json::to_value(selection).unwrap_or_default();
         request
     }
@@ -81,20 +81,20 @@ impl<K: Cacheable> Reflector<K> {
     /// Lists all shards.
     pub(super) fn list(
         self: Arc<Self>,
-        coverage: &Coverage,
+        shard_revisions: &ShardRevisions,
     ) -> impl Future<Output = Result<Listing<K>, Error>> + use<K> {
-        let shards = coverage.all();
-        let request = self.request("list", coverage, &shards);
+        let shards = shard_revisions.all();
+        let request = self.request("list", shard_revisions, &shards);
         async move { self.fetch(&request, &shards).await }
     }
 
     /// Lists the shards that have not been listed yet, and retries until that succeeds.
     pub(super) fn list_unsynced_shards(
         self: Arc<Self>,
-        coverage: &Coverage,
+        shard_revisions: &ShardRevisions,
     ) -> impl Future<Output = Listing<K>> + use<K> {
-        let shards = coverage.unsynced_shards();
-        let request = self.request("list", coverage, &shards);
+        let shards = shard_revisions.unsynced_shards();
+        let request = self.request("list", shard_revisions, &shards);
         async move {
             let mut backoff = backoff();
             loop {
@@ -121,13 +121,13 @@ impl<K: Cacheable> Reflector<K> {
     /// Watches the listed shards from their revision, until the watch ends.
     pub(super) fn watch(
         self: Arc<Self>,
-        coverage: &Coverage,
+        shard_revisions: &ShardRevisions,
         updates: mpsc::Sender<WatchUpdate<K>>,
     ) -> impl Future<Output = Result<(), Error>> + use<K> {
-        let shards: Vec<ShardEpoch> = coverage.shards().collect();
-        let mut request = self.request("watch", coverage, &shards);
+        let shards: Vec<ShardEpoch> = shard_revisions.shards().collect();
+        let mut request = self.request("watch", shard_revisions, &shards);
         if let Some(options) = request.options.as_object_mut() {
-            options.insert("resourceVersion".into(), json!(coverage.revision().to_string()));
+            options.insert("resourceVersion".into(), json!(shard_revisions.revision().to_string()));
             options.insert("allowWatchBookmarks".into(), json!(true));
             options.insert("timeoutSeconds".into(), json!(rand::random_range(300..600)));
         }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use trireme_machinery::gvk::GroupResource;
 use trireme_telemetry::Cause;
 
-use super::coverage::Coverage;
 use super::event::Change;
 use super::publisher::{Origin, Publisher, Update};
 use super::reflector::{Decoded, Listing, WatchEvent};
+use super::shard_revisions::ShardRevisions;
 use super::snapshot::{Entry, Snapshot};
 use crate::key::ObjectKey;
 use crate::leases::Holdings;
@@ -19,29 +19,31 @@ pub(super) struct Replica<K> {
     /// Needed to compute an object's shard.
     resource: GroupResource,
     snapshot: Snapshot<K>,
-    coverage: Coverage,
+    shard_revisions: ShardRevisions,
     publisher: Arc<Publisher<K>>,
 }
 
 impl<K: Cacheable> Replica<K> {
     /// Starts from the last published state, so that after a restart a list yields only the differences.
     pub(super) fn resume(resource: &ApiResource, publisher: Arc<Publisher<K>>) -> Self {
-        let coverage = Coverage::resume(publisher.synced_shards.borrow().clone(), *publisher.revision.borrow());
+        let shard_revisions =
+            ShardRevisions::resume(publisher.synced_shards.borrow().clone(), *publisher.revision.borrow());
         let snapshot = Snapshot::clone(&publisher.store.snapshot());
-        Self { resource: GroupResource::new(&resource.group, &resource.plural), snapshot, coverage, publisher }
+        Self { resource: GroupResource::new(&resource.group, &resource.plural), snapshot, shard_revisions, publisher }
     }
 
-    pub(super) fn coverage(&self) -> &Coverage {
-        &self.coverage
+    pub(super) fn shard_revisions(&self) -> &ShardRevisions {
+        &self.shard_revisions
     }
 
     /// Applies new holdings, and drops the objects of lost shards. Returns whether any shard was lost.
     pub(super) fn set_holdings(&mut self, holdings: &Holdings) -> bool {
-        if !self.coverage.set_holdings(Arc::new(holdings.shards_to_cache())) {
+        if !self.shard_revisions.set_holdings(Arc::new(holdings.shards_to_cache())) {
             return false;
         }
         self.publish_coverage();
-        let lost = self.snapshot.iter().filter(|(_, entry)| !self.coverage.contains(self.shard_of(&*entry.object)));
+        let lost =
+            self.snapshot.iter().filter(|(_, entry)| !self.shard_revisions.contains(self.shard_of(&*entry.object)));
         let lost: Vec<ObjectKey> = lost.map(|(key, _)| key.clone()).collect();
         let mut updates = Vec::new();
         for old in lost.iter().filter_map(|key| self.snapshot.remove(key, &self.publisher.store.indexes)) {
@@ -54,23 +56,23 @@ impl<K: Cacheable> Replica<K> {
     }
 
     fn publish_coverage(&self) {
-        self.publisher.synced_shards.send_replace(Arc::new(self.coverage.holdings()));
+        self.publisher.synced_shards.send_replace(Arc::new(self.shard_revisions.holdings()));
     }
 
     /// Notifies even if the revision is unchanged, so that waiters for an object check again.
     fn publish_revision(&self) {
-        self.publisher.revision.send_replace(self.coverage.revision());
+        self.publisher.revision.send_replace(self.shard_revisions.revision());
     }
 
     fn shard_of(&self, object: &impl Cacheable) -> u32 {
-        self.coverage.shard_of(object.identity().shard_key(&self.resource))
+        self.shard_revisions.shard_of(object.identity().shard_key(&self.resource))
     }
 
     // --- lists
 
     /// Replaces the contents of the listed shards that are still held, and publishes the differences.
     pub(super) fn apply_list(&mut self, Listing { mut shards, revision, objects }: Listing<K>) {
-        shards.retain(|shard| self.coverage.is_held(shard));
+        shards.retain(|shard| self.shard_revisions.is_held(shard));
         let is_listed = |shard: u32| shards.iter().any(|(number, _)| *number == shard);
         let entries = objects.into_iter().filter_map(|object| match object {
             Decoded::Object(entry) => Some(entry),
@@ -81,11 +83,11 @@ impl<K: Cacheable> Replica<K> {
         let entries = entries.filter(|entry| is_listed(self.shard_of(&*entry.object)));
         let listed = entries.map(|entry| (entry.object.key(), entry)).collect();
         let changes = self.replace(listed, revision, &is_listed).into_iter().map(|(change, cause, revision)| {
-            let was_watched = self.coverage.contains(self.shard_of(&**change.object()));
+            let was_watched = self.shard_revisions.contains(self.shard_of(&**change.object()));
             Update { change, cause, revision, origin: if was_watched { Origin::Write } else { Origin::Shard } }
         });
         let updates = changes.collect();
-        self.coverage.mark_listed(&shards, revision);
+        self.shard_revisions.mark_listed(&shards, revision);
         self.publisher.publish(&self.snapshot, updates);
         self.publish_coverage();
         self.publish_revision();
@@ -100,7 +102,7 @@ impl<K: Cacheable> Replica<K> {
     ) -> Vec<(Change<K>, Cause, i64)> {
         let mut events = Vec::new();
         // New shards have no objects to replace.
-        let has_cached = self.coverage.shards().any(|(shard, _)| is_listed(shard));
+        let has_cached = self.shard_revisions.shards().any(|(shard, _)| is_listed(shard));
         let cached = self.snapshot.iter().filter(|_| has_cached);
         let deleted: Vec<ObjectKey> = cached
             .filter(|(key, entry)| !listed.contains_key(key) && is_listed(self.shard_of(&*entry.object)))
@@ -151,7 +153,7 @@ impl<K: Cacheable> Replica<K> {
                 WatchEvent::Bookmark(revision) | WatchEvent::Progress(revision) => (None, Cause::default(), revision),
             };
             updates.extend(change.map(|change| Update { change, cause, revision, origin: Origin::Write }));
-            self.coverage.advance(revision);
+            self.shard_revisions.advance(revision);
         }
         self.publisher.publish(&self.snapshot, updates);
         self.publish_revision();
@@ -177,7 +179,7 @@ impl<K: Cacheable> Replica<K> {
     }
 
     fn is_new(&self, object: &impl Cacheable, revision: i64) -> bool {
-        let is_new = self.coverage.is_new_event(self.shard_of(object), revision);
+        let is_new = self.shard_revisions.is_new_event(self.shard_of(object), revision);
         if !is_new {
             tracing::debug!(key = %object.key(), revision, "ignoring a duplicate event or one of an unwatched shard");
         }

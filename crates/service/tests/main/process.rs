@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use trireme_service::tasks::OnPanic;
-use trireme_service::{CommonArgs, Context, Harness};
+use trireme_service::{CommonArgs, Context, Launcher};
 use trireme_testkit::poll::{self, TIMEOUT};
 
 const CHILD_ENV: &str = "TRIREME_SERVICE_TEST";
@@ -60,7 +60,7 @@ fn child() {
     let shutdown_timeout = if kind == "stubborn" { SHUTDOWN_TIMEOUT } else { TIMEOUT * 10 };
     let args = CommonArgs { shutdown_timeout, ..CommonArgs::default() };
     let should_fail = matches!(kind.as_str(), "failing" | "panicking");
-    let code = Harness::new("test", args).run(|context: Context| async move {
+    let code = Launcher::new("test", args).run(|context: Context| async move {
         std::fs::write(&ready, "").unwrap();
         match kind.as_str() {
             "orderly" => {

@@ -11,7 +11,7 @@ use trireme_machinery::status::Status;
 use super::managed_fields;
 use super::reinvocation::Reinvocation;
 use super::versioned::Versions;
-use crate::contract::Context;
+use crate::types::Context;
 
 /// The operation being admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,8 +13,8 @@ use x509_parser::prelude::FromDer;
 use super::{Attributes, Operation, Plugin};
 use crate::auth::escalation::only_changes_gc_fields;
 use crate::auth::{self, Authorizer};
-use crate::contract::Context;
-use crate::contract::user::MASTERS;
+use crate::types::Context;
+use crate::types::user::MASTERS;
 
 const GROUP: &str = "certificates.k8s.io";
 const REQUESTS: &str = "certificatesigningrequests";
@@ -208,7 +208,7 @@ mod tests {
 
     use super::*;
     use crate::admission::testing::{self, FakeStore, Write};
-    use crate::contract::UserInfo;
+    use crate::types::UserInfo;
 
     #[tokio::test]
     async fn pod_certificate_status_requires_sign_permission() {

@@ -24,10 +24,10 @@ use super::{
 };
 use crate::auth::Authorizer;
 use crate::config::Config;
-use crate::contract::Objects;
 use crate::conversion::Converter;
 use crate::error::{Error, timed_out};
 use crate::required_kinds;
+use crate::types::Objects;
 use crate::webhooks::Clients;
 
 /// Mutates or rejects writes. Both phases are called for every write and ignore most of them.

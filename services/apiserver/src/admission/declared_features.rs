@@ -11,8 +11,8 @@ use trireme_machinery::status::Status;
 
 use super::pod_resize::node_of_updated_pod;
 use super::{Attributes, Operation, Plugin};
-use crate::contract::Objects;
 use crate::pod::items;
+use crate::types::Objects;
 
 /// Whether an update requires the feature.
 type RequiresFeature = fn(new: &Value, old: &Value) -> bool;

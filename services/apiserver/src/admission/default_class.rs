@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use trireme_machinery::meta;
 
-use crate::contract::Stored;
+use crate::types::Stored;
 
 /// The name of the newest of `classes` that one of these annotations marks as the default. On a tie the first wins.
 pub(super) fn select(classes: &[Arc<Stored>], annotations: &[&str]) -> Option<String> {

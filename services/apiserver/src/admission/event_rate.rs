@@ -153,7 +153,7 @@ mod tests {
 
     use super::*;
     use crate::admission::testing::Write;
-    use crate::contract::UserInfo;
+    use crate::types::UserInfo;
 
     fn plugin(limits: Value) -> Result<EventRateLimit, String> {
         let mut plugin = EventRateLimit::default();

@@ -9,7 +9,7 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
 use super::{Attributes, Operation, Plugin, default_class};
-use crate::contract::Objects;
+use crate::types::Objects;
 
 const DEFAULT_CLASS_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
 const LEGACY_CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";

@@ -12,8 +12,8 @@ use trireme_machinery::{field, meta};
 
 use super::limits::Limits;
 use super::{Attributes, Operation, Plugin};
-use crate::contract::Objects;
 use crate::pod::{items, text};
+use crate::types::Objects;
 
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 

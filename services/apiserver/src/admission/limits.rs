@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
 
-use crate::contract::{Objects, Stored};
+use crate::types::{Objects, Stored};
 
 /// How stale the cache may be when it reports that a namespace has no limits. Upstream caches that result for 30
 /// seconds because its reads are expensive.

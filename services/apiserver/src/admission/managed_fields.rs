@@ -5,7 +5,7 @@
 use serde_json::Value;
 use trireme_machinery::{meta, ownership};
 
-use crate::contract::Context;
+use crate::types::Context;
 
 /// Restores the previous managed fields if those in `changed` are invalid.
 pub(super) fn restore_if_invalid(context: &Context, before: &Value, changed: &mut Value) {
@@ -27,7 +27,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::contract::{RequestInfo, UserInfo};
+    use crate::types::{RequestInfo, UserInfo};
 
     #[test]
     fn restores_invalid_managed_fields() {

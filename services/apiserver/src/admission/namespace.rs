@@ -9,7 +9,7 @@ use trireme_kinds::Kind;
 use trireme_machinery::status::{Status, cause};
 
 use super::{Attributes, Operation, Plugin};
-use crate::contract::{Context, Objects, Stored};
+use crate::types::{Context, Objects, Stored};
 
 /// Namespaces that cannot be deleted.
 pub(crate) const IMMORTAL_NAMESPACES: [&str; 3] = ["default", "kube-system", "kube-public"];

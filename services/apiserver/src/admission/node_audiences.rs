@@ -13,8 +13,8 @@ use trireme_machinery::meta;
 
 use super::Attributes;
 use crate::auth::{self, Authorizer};
-use crate::contract::Objects;
 use crate::pod::{items, text};
+use crate::types::Objects;
 
 const VERB: &str = "request-serviceaccounts-token-audience";
 
@@ -135,7 +135,7 @@ mod tests {
     use crate::admission::node_certificates::PodCertificates;
     use crate::admission::testing::{FakeStore, authorizer, node_user};
     use crate::admission::{Operation, Plugin as _, node_restriction::NodeRestriction};
-    use crate::contract::Context;
+    use crate::types::Context;
     use serde_json::json;
     use trireme_kinds::Registry;
 
@@ -162,7 +162,7 @@ mod tests {
             kind("serviceaccounts"),
         );
         let plugin = NodeRestriction::new(store.clone(), pods, nodes, validator, certificates);
-        let context = Context::new(crate::contract::RequestInfo::default(), node_user("n1"));
+        let context = Context::new(crate::types::RequestInfo::default(), node_user("n1"));
         let mut request = json!({"spec": {"audiences": audiences, "boundObjectRef": {"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u"}}});
         let mut attributes = Attributes {
             context: &context,

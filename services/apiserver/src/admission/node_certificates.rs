@@ -14,8 +14,8 @@ use trireme_machinery::status::Status;
 
 use super::{Attributes, Operation};
 use crate::auth::{self, Authorizer};
-use crate::contract::Objects;
 use crate::pod::{self, items, text};
+use crate::types::Objects;
 
 const VERB: &str = "request-serviceaccounts-podcertificate-signer";
 

@@ -17,9 +17,9 @@ use super::node_labels::forbidden_labels;
 use super::node_mirror::first_referenced_resource;
 use super::{Attributes, Operation, Plugin};
 use crate::auth::node::LEASE_NAMESPACE;
-use crate::contract::Objects;
-use crate::contract::user::NODE_PREFIX;
 use crate::pod::{self, text};
+use crate::types::Objects;
+use crate::types::user::NODE_PREFIX;
 
 /// The Pod status fields that name claims (and so grant the node read access), with upstream's wording for errors.
 const CLAIM_STATUSES: [(&str, &str); 3] = [

@@ -123,7 +123,7 @@ mod tests {
 
     use super::*;
     use crate::admission::testing::{self, FakeStore, Write};
-    use crate::contract::UserInfo;
+    use crate::types::UserInfo;
 
     /// A plugin for which alice has these rules in the namespace `new`.
     fn plugin(rules: &Value) -> OwnerReferencesPermissionEnforcement {

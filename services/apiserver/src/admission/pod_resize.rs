@@ -10,8 +10,8 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{meta, resources};
 
 use super::{Attributes, Operation, Plugin};
-use crate::contract::{Objects, Stored};
 use crate::pod::text;
+use crate::types::{Objects, Stored};
 
 const OS_LABEL: &str = "kubernetes.io/os";
 

@@ -9,8 +9,8 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
 use super::{Attributes, Operation, Plugin};
-use crate::contract::{Derived, Objects};
 use crate::pod::text;
+use crate::types::{Derived, Objects};
 
 /// The `Priority` admission plugin.
 pub(crate) struct Priority {

@@ -21,7 +21,7 @@ use trireme_machinery::status::Status;
 
 use super::limits::Limits;
 use super::{Attributes, Operation, Plugin};
-use crate::contract::Objects;
+use crate::types::Objects;
 use limited::LimitedResources;
 
 /// The `ResourceQuota` admission plugin.

@@ -8,7 +8,7 @@ use trireme_kinds::Kind;
 use trireme_machinery::gvk::GroupVersionKind;
 
 use super::Attributes;
-use crate::contract::UserInfo;
+use crate::types::UserInfo;
 
 /// The user, operation and target of an admission request.
 #[derive(Serialize)]

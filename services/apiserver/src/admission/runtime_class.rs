@@ -11,8 +11,8 @@ use trireme_machinery::status::Status;
 
 use super::toleration_restriction::merge_tolerations;
 use super::{Attributes, Operation, Plugin};
-use crate::contract::Objects;
 use crate::pod::items;
+use crate::types::Objects;
 
 /// The `RuntimeClass` admission plugin.
 pub(crate) struct RuntimeClass {

@@ -10,8 +10,8 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{meta, names, tree};
 
 use super::{Attributes, Operation, Plugin};
-use crate::contract::{Objects, Stored};
 use crate::pod::{self, items, text};
+use crate::types::{Objects, Stored};
 
 const DEFAULT_ACCOUNT: &str = "default";
 const VOLUME_PREFIX: &str = "kube-api-access-";

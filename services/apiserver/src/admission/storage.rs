@@ -10,8 +10,8 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{meta, resources};
 
 use super::{Attributes, Operation, Plugin, default_class};
-use crate::contract::Objects;
 use crate::pod::text;
+use crate::types::Objects;
 
 const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
 const BETA_DEFAULT_CLASS_ANNOTATION: &str = "storageclass.beta.kubernetes.io/is-default-class";

@@ -38,7 +38,7 @@ mod tests {
 
     use super::*;
     use crate::admission::Operation;
-    use crate::contract::{Context, RequestInfo, UserInfo};
+    use crate::types::{Context, RequestInfo, UserInfo};
 
     #[tokio::test]
     async fn node_agents_may_not_write_shard_leases() {

@@ -15,9 +15,9 @@ use crate::auth::authorizer::{Mode, NamedAuthorizer};
 use crate::auth::node::NodeAuthorizer;
 use crate::auth::rbac::Rbac;
 use crate::auth::{Authorizer, policy, testing};
-use crate::contract::user::MASTERS;
-use crate::contract::{Context, Objects, Reader, RequestInfo, Stored, UserInfo};
 use crate::storage::codec::Codec;
+use crate::types::user::MASTERS;
+use crate::types::{Context, Objects, Reader, RequestInfo, Stored, UserInfo};
 
 /// A store and its possibly stale cache.
 pub(crate) struct FakeStore {

@@ -8,7 +8,7 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
 use super::{Attributes, Operation, Plugin};
-use crate::contract::Objects;
+use crate::types::Objects;
 
 const LABELS: [&str; 2] = ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"];
 

@@ -26,13 +26,13 @@ use trireme_service::tls::Identity;
 pub(crate) use server::Server;
 
 use crate::config::Config;
-use crate::contract::user::MASTERS;
-use crate::contract::{Derived, Reader, UserInfo};
 use crate::error::Error;
 use crate::openapi::RemoteApis;
 use crate::outbound::dial::{Body, Endpoint, authority, empty_body};
 use crate::outbound::service::Routing;
 use crate::required_kinds;
+use crate::types::user::MASTERS;
+use crate::types::{Derived, Reader, UserInfo};
 
 /// The connection timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

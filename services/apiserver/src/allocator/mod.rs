@@ -26,9 +26,9 @@ pub(crate) use ports::{PortRange, allocated_ports as ports_of, reservation, rese
 pub(crate) use range::AddressRange;
 
 use crate::config::Config;
-use crate::contract::{Context, LinkedWrite, LinkedWrites, Objects};
 use crate::error::Error;
 use crate::required_kinds;
+use crate::types::{Context, LinkedWrite, LinkedWrites, Objects};
 use spec::{
     cluster_ips, has_cluster_ip, is_headless, needs_health_check_port, needs_node_ports, node_ports, set_cluster_ips,
 };

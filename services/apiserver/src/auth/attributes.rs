@@ -2,7 +2,7 @@
 
 use trireme_machinery::{fields, labels};
 
-use crate::contract::RequestInfo;
+use crate::types::RequestInfo;
 
 /// A selector requirement, in the format used by access reviews.
 #[derive(Debug, Clone, PartialEq, Eq)]

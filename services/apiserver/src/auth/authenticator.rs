@@ -12,10 +12,10 @@ use super::front_proxy::FrontProxy;
 use super::remote::CachedAuthenticator;
 use super::token_file::TokenFile;
 use super::websocket;
-use crate::contract::credentials::INVALID_TOKEN;
-use crate::contract::user::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED};
-use crate::contract::{Authenticated, Credentials, UserInfo};
 use crate::tokens::ServiceAccountTokens;
+use crate::types::credentials::INVALID_TOKEN;
+use crate::types::user::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED};
+use crate::types::{Authenticated, Credentials, UserInfo};
 
 /// Authenticates credentials in upstream's order: front proxy, certificate, token, anonymous.
 #[derive(Clone, Default)]

@@ -21,7 +21,7 @@ use super::escalation::full_authority_rules;
 use super::node::NodeAuthorizer;
 use super::rbac::{PolicyRule, Rbac};
 use super::webhook::{ReviewRequest, Webhook};
-use crate::contract::{Context, UserInfo};
+use crate::types::{Context, UserInfo};
 use trireme_service::cache::Digest;
 
 /// An authorization mode, as in `--authorization-mode`.

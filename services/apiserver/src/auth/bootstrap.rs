@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::{meta, time};
 
-use crate::contract::{Reader, UserInfo};
+use crate::types::{Reader, UserInfo};
 
 const NAMESPACE: &str = "kube-system";
 const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";

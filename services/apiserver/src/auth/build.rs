@@ -22,10 +22,10 @@ use super::remote::CachedAuthenticator;
 use super::token_file::TokenFile;
 use super::token_webhook::TokenWebhook;
 use crate::config::Config;
-use crate::contract::Reader;
 use crate::error::Error;
 use crate::tokens::ServiceAccountTokens;
 use crate::tokens::flags::{audiences, verifying_keys};
+use crate::types::Reader;
 use crate::webhooks::{Clients, RemoteWebhook};
 
 /// How long the result for an issuer's token is cached.

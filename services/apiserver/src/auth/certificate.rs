@@ -19,8 +19,8 @@ use sha2::{Digest as _, Sha256};
 use trireme_service::Error;
 use trireme_service::tls::{Peer, Reloading};
 
-use crate::contract::UserInfo;
-use crate::contract::user::extra;
+use crate::types::UserInfo;
+use crate::types::user::extra;
 use trireme_service::cache::LookupCache;
 
 /// The number of verified chains to cache, which exceeds the node count of a large cluster.

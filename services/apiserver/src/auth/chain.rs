@@ -151,7 +151,7 @@ mod tests {
     use super::*;
     use crate::auth::testing::Objects;
     use crate::auth::{Attributes, policy};
-    use crate::contract::{Reader, UserInfo};
+    use crate::types::{Reader, UserInfo};
 
     fn file(types: &[&str]) -> Vec<u8> {
         let entries: Vec<_> = types.iter().map(|kind| json!({"type": kind, "name": kind.to_lowercase()})).collect();

@@ -10,8 +10,8 @@ use serde::{Deserialize, Deserializer};
 use trireme_machinery::{duration, field};
 
 use crate::config::AuthorizationArgs;
-use crate::contract::user::quoted_list;
 use crate::document::parse_strict;
+use crate::types::user::quoted_list;
 
 /// Newest first.
 const VERSIONS: [&str; 3] =

@@ -16,8 +16,8 @@ use trireme_machinery::tree::items;
 
 use super::authorizer::forbidden;
 use super::{Attributes, Authorizer};
-use crate::contract::user::extra;
-use crate::contract::{Context, Objects, UserInfo};
+use crate::types::user::extra;
+use crate::types::{Context, Objects, UserInfo};
 
 const GROUP: &str = "resource.k8s.io";
 const ADMIN_LABEL: &str = "resource.kubernetes.io/admin-access";

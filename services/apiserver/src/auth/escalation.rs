@@ -12,8 +12,8 @@ use trireme_machinery::status::{Reason, Status};
 use super::attributes::Attributes;
 use super::authorizer::Decider;
 use super::rbac::{GROUP, PolicyRule, RoleRef, check_covers};
-use crate::contract::UserInfo;
-use crate::contract::user::quoted_list;
+use crate::types::UserInfo;
+use crate::types::user::quoted_list;
 
 /// A write to an object in the RBAC API group.
 pub(crate) struct Write<'a> {

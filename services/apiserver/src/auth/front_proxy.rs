@@ -4,7 +4,7 @@ use rustls_pki_types::CertificateDer;
 use trireme_service::access::{Caller, IdentityHeaders};
 
 use super::certificate::CertificateAuthority;
-use crate::contract::UserInfo;
+use crate::types::UserInfo;
 
 /// The `--requestheader-*` settings.
 #[derive(Clone)]

@@ -14,8 +14,8 @@ use trireme_service::access::{decode_extra_key, strip_prefix_ignore_case};
 
 use super::attributes::Attributes;
 use super::authorizer::{Decider, forbidden};
-use crate::contract::UserInfo;
-use crate::contract::user::{
+use crate::types::UserInfo;
+use crate::types::user::{
     ANONYMOUS, AUTHENTICATED, MASTERS, NODE_PREFIX, NODES, UNAUTHENTICATED, extra, quoted_list, service_account_groups,
     split_service_account,
 };

@@ -1,6 +1,6 @@
 //! Authentication and authorization.
 //!
-//! Authentication turns a request's credentials into a [`UserInfo`](crate::contract::UserInfo). It tries a front
+//! Authentication turns a request's credentials into a [`UserInfo`](crate::types::UserInfo). It tries a front
 //! proxy's headers, a client certificate, and a bearer token (static file, bootstrap token, service account, OpenID
 //! Connect, webhook). Invalid credentials get 401; only a request without any is anonymous. Service account tokens are
 //! in [`crate::tokens`].

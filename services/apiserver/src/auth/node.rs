@@ -14,7 +14,7 @@ use trireme_machinery::go::quote;
 
 use super::attributes::{Attributes, Decision};
 use super::rbac::PolicyRule;
-use crate::contract::{Reader, Stored, UserInfo};
+use crate::types::{Reader, Stored, UserInfo};
 use references::Reference;
 
 /// The namespace of the nodes' Leases.

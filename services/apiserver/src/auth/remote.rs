@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
 
-use crate::contract::Authenticated;
+use crate::types::Authenticated;
 use trireme_service::cache::{Digest, LookupCache};
 
 /// The timeout for a remote authenticator.
@@ -133,7 +133,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::contract::UserInfo;
+    use crate::types::UserInfo;
 
     /// Accepts the token "good", does not know "bad", and fails for anything else.
     #[derive(Default)]

@@ -14,8 +14,8 @@ use super::attributes::{Attributes, Selectors, Verdict};
 use super::authenticator::{Authenticator, add_authenticated_group};
 use super::authorizer::{Authorizer, Rules};
 use super::review_selectors;
-use crate::contract::{Context, UserInfo};
 use crate::input::text::OrderedJson;
+use crate::types::{Context, UserInfo};
 
 /// The review kinds.
 const KINDS: [&str; 6] = [

@@ -9,8 +9,8 @@ use serde_json::Value;
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::meta;
 
-use crate::contract::{Reader, Stored};
 use crate::storage::codec::Codec;
+use crate::types::{Reader, Stored};
 
 /// A reader over objects supplied by tests.
 #[derive(Default)]

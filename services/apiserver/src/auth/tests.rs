@@ -10,7 +10,7 @@ use super::node::NodeAuthorizer;
 use super::rbac::{GROUP, Rbac};
 use super::testing::Objects;
 use super::{Attributes, Authorizer, escalation, impersonation, policy};
-use crate::contract::{Reader, UserInfo};
+use crate::types::{Reader, UserInfo};
 
 fn authorizer(objects: &Arc<Objects>) -> Decider {
     let reader: Arc<dyn Reader> = objects.clone();

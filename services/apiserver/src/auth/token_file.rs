@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use crate::contract::UserInfo;
+use crate::types::UserInfo;
 
 /// The tokens of a file, read once at start.
 #[derive(Default)]

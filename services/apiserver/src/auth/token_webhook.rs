@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::remote::{AuthResult, RemoteAuthenticator};
-use crate::contract::{Authenticated, UserInfo};
+use crate::types::{Authenticated, UserInfo};
 use crate::webhooks::client::TIMEOUT;
 use crate::webhooks::{RemoteWebhook, RetryPolicy, review_status};
 

@@ -14,7 +14,7 @@ use trireme_machinery::path::Path;
 
 use super::attributes::{Attributes, Decision, Verdict};
 use super::configuration::WebhookConfiguration;
-use crate::contract::UserInfo;
+use crate::types::UserInfo;
 use crate::webhooks::{Clients, RemoteWebhook, RetryPolicy, review_status};
 use trireme_service::cache::{Digest, LookupCache, digest};
 

@@ -14,8 +14,8 @@ use trireme_machinery::meta;
 use trireme_proto::mvccpb::KeyValue;
 
 use super::{Slot, Slots};
-use crate::contract::Stored;
 use crate::storage::codec::Codec;
+use crate::types::Stored;
 
 /// The key prefix of CRDs.
 pub(super) const RESOURCE: &str = "apiextensions.k8s.io/customresourcedefinitions";

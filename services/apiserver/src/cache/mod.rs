@@ -50,10 +50,10 @@ use self::pending_writes::{MAX_VALUE_BYTES, PendingWrite};
 use self::slice_index::SliceIndex;
 use self::state::Shared;
 use self::writer::{Subscribe, SubscribeError, Writer};
-use crate::contract::Stored;
 use crate::error::Error;
 use crate::storage::Encryption;
 use crate::storage::codec::{self, Codec};
+use crate::types::Stored;
 
 /// How long a new watch waits for the cache to be refilled.
 const REFILL_TIMEOUT: Duration = Duration::from_secs(60);

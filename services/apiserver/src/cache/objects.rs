@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use crate::contract::Stored;
+use crate::types::Stored;
 
 /// The field by which kubelets select their Pods.
 pub(super) const NODE_NAME: &str = "spec.nodeName";

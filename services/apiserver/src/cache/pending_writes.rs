@@ -10,9 +10,9 @@ use tokio::sync::mpsc;
 use trireme_proto::mvccpb::KeyValue;
 use trireme_telemetry::Cause;
 
-use crate::contract::Stored;
 use crate::storage::codec;
 use crate::storage::follow::key_of;
+use crate::types::Stored;
 
 /// The capacity of the announcement queue to the actor.
 const QUEUE_CAPACITY: usize = 256;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use trireme_kinds::{Kind, Registry};
 
 use super::Cache;
-use crate::contract::{Reader, Stored};
 use crate::storage::keys;
+use crate::types::{Reader, Stored};
 
 /// Reads the cache's current state.
 #[derive(Clone)]

@@ -11,8 +11,8 @@ use super::objects::{NODE_NAME, NodeIndex};
 use super::slice_index::SliceIndex;
 use super::watchers::{Delivery, Watcher, Watchers};
 use super::{Event, Objects, Selection, Slot, Snapshot, Subscription, TooOld, Unreadable, WatchStart, queue};
-use crate::contract::Stored;
 use crate::storage::codec;
+use crate::types::Stored;
 
 /// Numbers all snapshots, so that an ID is not reused after a CRD is recreated or the writer restarts.
 static NEXT_SNAPSHOT_ID: AtomicU64 = AtomicU64::new(1);

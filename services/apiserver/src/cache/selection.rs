@@ -8,7 +8,7 @@ use trireme_machinery::shard::{self, Identity};
 use trireme_machinery::{fields, labels};
 
 use super::{Event, NODE_NAME};
-use crate::contract::Stored;
+use crate::types::Stored;
 
 /// A selection of one kind's objects.
 #[derive(Debug, Clone)]

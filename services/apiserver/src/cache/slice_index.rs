@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-use crate::contract::Stored;
+use crate::types::Stored;
 
 /// The label that names the Service.
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";

@@ -17,11 +17,11 @@ use super::pending_writes::{PendingWriteQueue, PendingWrites};
 use super::resource::Resource;
 use super::slice_index::SliceIndex;
 use super::{Head, Selection, Slot, Slots, Subscription, TooOld, Unreadable, WatchStart};
-use crate::contract::Stored;
 use crate::error::Error;
 use crate::storage::codec::{self, Codec};
 use crate::storage::follow::{Feed, key_of};
 use crate::storage::{Encryption, causes, keys};
+use crate::types::Stored;
 
 /// The settings and the published data, which outlive a restart of the writer.
 #[derive(Clone)]

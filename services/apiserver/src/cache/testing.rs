@@ -10,10 +10,10 @@ use trireme_kinds::Registry;
 
 use super::writer::Feeds;
 use super::{BuiltinKinds, Cache, Slot};
-use crate::contract::Stored;
 use crate::storage::Encryption;
 use crate::storage::codec::Codec;
 use crate::storage::follow::Feed;
+use crate::types::Stored;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 

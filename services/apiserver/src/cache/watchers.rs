@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc::error::TrySendError;
 
 use super::{Dispatch, Event, NODE_NAME, Selection, queue};
-use crate::contract::Stored;
+use crate::types::Stored;
 
 const NAME: &str = "metadata.name";
 /// The fields by whose value watchers are indexed, most selective first.

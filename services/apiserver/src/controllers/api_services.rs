@@ -17,8 +17,8 @@ use super::ensure::{ensure_all, remove};
 use super::{BootstrapController, ControllerContext};
 use crate::aggregation::priorities;
 use crate::cache::Cache;
-use crate::contract::{Context, Objects, Stored};
 use crate::error::Error;
+use crate::types::{Context, Objects, Stored};
 
 /// The label that specifies how an APIService is managed.
 const AUTOMANAGED_LABEL: &str = "kube-aggregator.kubernetes.io/automanaged";

@@ -12,8 +12,8 @@ use trireme_machinery::status::Status;
 use super::ensure::ensure;
 use super::{BootstrapController, ControllerContext};
 use crate::config::Config;
-use crate::contract::Objects;
 use crate::error::Error;
+use crate::types::Objects;
 
 /// The controller that publishes the authentication configuration.
 pub(crate) struct AuthenticationConfig {

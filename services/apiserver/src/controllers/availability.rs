@@ -18,9 +18,9 @@ use trireme_machinery::{conditions, time};
 use super::ensure::ignore_not_found;
 use super::{BootstrapController, ControllerContext};
 use crate::aggregation::{Aggregation, Server};
-use crate::contract::{Context, Objects};
 use crate::error::Error;
 use crate::outbound::service::{Routing, ready_endpoints};
+use crate::types::{Context, Objects};
 
 /// The number of concurrent probes of a server. One success is enough.
 const CONCURRENT_PROBES: usize = 5;

@@ -9,7 +9,7 @@ use trireme_kinds::Kind;
 use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
-use crate::contract::{Context, Objects, Stored};
+use crate::types::{Context, Objects, Stored};
 
 /// The number of concurrent writes: enough for the store to commit them together.
 const MAX_CONCURRENT_WRITES: usize = 16;

@@ -14,9 +14,9 @@ use trireme_machinery::status::Status;
 
 use super::ensure::ensure_all;
 use super::{BootstrapController, ControllerContext};
-use crate::contract::Objects;
 use crate::error::Error;
 use crate::flowcontrol::bootstrap::{self, AUTOUPDATE, GROUP, is_mandatory};
+use crate::types::Objects;
 
 /// The controller that maintains the default priority levels and FlowSchemas.
 pub(crate) struct FlowControl {

@@ -17,8 +17,8 @@ use uuid::Uuid;
 use super::ensure::remove;
 use super::{BootstrapController, ControllerContext};
 use crate::config::EndpointReconciler;
-use crate::contract::{Context, Objects, Reader, Stored};
 use crate::error::Error;
+use crate::types::{Context, Objects, Reader, Stored};
 
 const NAMESPACE: &str = "kube-system";
 const IDENTITY_LABEL: &str = "apiserver.kubernetes.io/identity";

@@ -18,8 +18,8 @@ use super::identity;
 use super::{BootstrapController, ControllerContext};
 use crate::allocator::Allocator;
 use crate::config::EndpointReconciler;
-use crate::contract::Objects;
 use crate::error::Error;
+use crate::types::Objects;
 
 const NAMESPACE: &str = "default";
 const NAME: &str = "kubernetes";

@@ -35,9 +35,9 @@ use crate::allocator::Allocator;
 use crate::cache::Cache;
 use crate::checks;
 use crate::config::Config;
-use crate::contract::Objects;
 use crate::error::Error;
 use crate::required_kinds;
+use crate::types::Objects;
 
 /// The initial retry delay of a failed controller. It doubles up to the controller's interval.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(200);

@@ -10,8 +10,8 @@ use trireme_machinery::status::Status;
 
 use super::ensure::ensure_all;
 use super::{BootstrapController, ControllerContext};
-use crate::contract::Objects;
 use crate::error::Error;
+use crate::types::Objects;
 
 const NAMESPACES: [&str; 4] = ["kube-system", "kube-public", "kube-node-lease", "default"];
 

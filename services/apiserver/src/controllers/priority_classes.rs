@@ -10,8 +10,8 @@ use trireme_machinery::status::Status;
 
 use super::ensure::ensure_all;
 use super::{BootstrapController, ControllerContext};
-use crate::contract::Objects;
 use crate::error::Error;
+use crate::types::Objects;
 
 const CLASSES: [(&str, i64, &str); 2] = [
     (

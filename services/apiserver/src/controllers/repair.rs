@@ -17,8 +17,8 @@ use trireme_machinery::status::Status;
 use super::ensure::remove;
 use super::{BootstrapController, ControllerContext};
 use crate::allocator::{self, Allocator, MANAGED_BY, MANAGER};
-use crate::contract::{Context, Objects, Stored};
 use crate::error::Error;
+use crate::types::{Context, Objects, Stored};
 
 /// The minimum age of an orphaned record before it is deleted, since its Service may not be cached yet.
 const GRACE_SECONDS: i64 = 60;

@@ -17,8 +17,8 @@ use super::ensure::{ensure_all, merge_map, remove};
 use super::{BootstrapController, ControllerContext};
 use crate::auth::policy;
 use crate::auth::rbac::{GROUP, PolicyRule, check_covers};
-use crate::contract::{Context, Objects};
 use crate::error::Error;
+use crate::types::{Context, Objects};
 
 const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 

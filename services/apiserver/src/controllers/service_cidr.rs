@@ -12,8 +12,8 @@ use trireme_machinery::{conditions, time};
 use super::ensure::ensure;
 use super::{BootstrapController, ControllerContext};
 use crate::allocator::Allocator;
-use crate::contract::{Context, Objects};
 use crate::error::Error;
+use crate::types::{Context, Objects};
 
 const NAME: &str = "kubernetes";
 

@@ -7,8 +7,8 @@ use trireme_kinds::Registry;
 
 use super::Discovery;
 use crate::cache::Cache;
-use crate::contract::{DocumentResponse, Documents, Request};
 use crate::openapi::RemoteApis;
+use crate::types::{DocumentResponse, Documents, Request};
 
 /// Rebuilds the documents whenever CRDs change the kinds, or an aggregated server's discovery changes.
 pub(crate) struct DiscoveryCache {

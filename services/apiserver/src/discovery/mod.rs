@@ -23,10 +23,10 @@ pub(crate) use latest::DiscoveryCache;
 pub(crate) use paths::all as paths;
 pub(crate) use version::version;
 
-use crate::contract::{Body, DocumentResponse, RawResponse, Request};
 use crate::openapi::RemoteApis;
 use crate::rest;
 use crate::rest::accept::{self, Encoding, Format};
+use crate::types::{Body, DocumentResponse, RawResponse, Request};
 
 /// All discovery documents of a set of kinds.
 pub(crate) struct Discovery {

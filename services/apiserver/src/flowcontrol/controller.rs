@@ -19,11 +19,11 @@ use super::levels::Levels;
 use super::schema::{Schema, SchemaMetrics};
 use super::specs::{LevelSpec, Object, SchemaSpec};
 use crate::cache::{CacheReader, Dispatch, Selection, Subscription, WatchStart};
-use crate::contract::context::FlowIds;
-use crate::contract::{Context, Objects, Reader as _, Stored};
 use crate::error::Error;
 use crate::required_kinds;
 use crate::storage::keys;
+use crate::types::context::FlowIds;
+use crate::types::{Context, Objects, Reader as _, Stored};
 
 /// How often seats are reallocated.
 const ADJUST_INTERVAL: Duration = Duration::from_secs(10);
@@ -217,7 +217,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::contract::{RequestInfo, UserInfo};
+    use crate::types::{RequestInfo, UserInfo};
 
     #[tokio::test]
     async fn initial_configuration_exempts_masters_and_shares_seats() {

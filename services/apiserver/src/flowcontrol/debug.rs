@@ -10,7 +10,7 @@ use trireme_machinery::gvk::api_version;
 use super::FlowControl;
 use super::level::{Level, WaitHandle, WaitingRequest};
 use super::queue::{Cost, Queue, Work};
-use crate::contract::{Body, DocumentResponse, Documents, RawResponse, Request, RequestInfo};
+use crate::types::{Body, DocumentResponse, Documents, RawResponse, Request, RequestInfo};
 
 const PATH_PREFIX: &str = "/debug/api_priority_and_fairness/";
 /// The minimum column width, including padding.

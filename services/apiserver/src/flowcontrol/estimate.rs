@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::queue::Cost;
-use crate::contract::Request;
 use crate::input::options::bool_param;
+use crate::types::Request;
 
 /// The maximum seats for a list and for a write.
 const MAX_LIST_SEATS: usize = 100;
@@ -94,7 +94,7 @@ fn write_cost(watchers: usize, max: usize) -> Cost {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::contract::RequestInfo;
+    use crate::types::RequestInfo;
 
     fn request(method: &str, path: &str, query: &str) -> Request {
         let query: Vec<(String, String)> = url::form_urlencoded::parse(query.as_bytes()).into_owned().collect();

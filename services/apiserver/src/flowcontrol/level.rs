@@ -14,7 +14,7 @@ use super::demand::PeriodStats;
 use super::queue::Cost;
 use super::queues::{Arrival, Queues, QueuingPolicy, Seat, Ticket, Waiter};
 use super::retry::RetryAfter;
-use crate::contract::RequestInfo;
+use crate::types::RequestInfo;
 
 /// The queues and seats of a priority level, which survive changes to its object.
 pub(super) struct Level {

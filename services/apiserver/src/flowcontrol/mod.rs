@@ -38,7 +38,7 @@ pub(crate) use schema::{Schema, Seats};
 pub(crate) use watches::WatchGuard;
 
 use crate::cache::Cache;
-use crate::contract::{Request, RequestInfo, UserInfo};
+use crate::types::{Request, RequestInfo, UserInfo};
 use debug::LevelStatus;
 use estimate::StorageStats;
 use queue::Cost;

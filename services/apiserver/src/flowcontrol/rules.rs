@@ -2,8 +2,8 @@
 
 use serde::Deserialize;
 
-use crate::contract::user::SERVICE_ACCOUNT_PREFIX;
-use crate::contract::{RequestInfo, UserInfo};
+use crate::types::user::SERVICE_ACCOUNT_PREFIX;
+use crate::types::{RequestInfo, UserInfo};
 
 /// The wildcard, which matches everything if it is a list's only entry.
 const WILDCARD: &str = "*";

@@ -14,8 +14,8 @@ use super::queue::Cost;
 use super::queues::Seat;
 use super::rules::Rule;
 use super::specs::DistinguisherMethod;
-use crate::contract::context::FlowIds;
-use crate::contract::{RequestInfo, UserInfo};
+use crate::types::context::FlowIds;
+use crate::types::{RequestInfo, UserInfo};
 
 /// A FlowSchema with its priority level. Immutable: a change creates a new one.
 pub(crate) struct Schema {

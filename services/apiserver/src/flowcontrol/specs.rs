@@ -8,7 +8,7 @@ use trireme_machinery::meta;
 use super::deck::Deck;
 use super::queues::QueuingPolicy;
 use super::rules;
-use crate::contract::Stored;
+use crate::types::Stored;
 
 /// The largest fraction of a level's seats that one request may take.
 const MAX_SEAT_FRACTION: f64 = 0.15;

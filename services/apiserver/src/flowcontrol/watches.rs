@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use trireme_machinery::fields;
 
-use crate::contract::{Request, RequestInfo};
+use crate::types::{Request, RequestInfo};
 
 /// The watches of this server, counted by what they watch.
 #[derive(Debug, Default)]

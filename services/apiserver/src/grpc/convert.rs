@@ -13,9 +13,9 @@ use trireme_proto::resources::v1 as api;
 use trireme_service::tls::ConnectInfo;
 use trireme_telemetry::{Hop, TraceParent};
 
-use crate::contract::{Credentials, Request, RequestInfo, Stored};
 use crate::pipeline::{Engine, ObjectBody, response_object};
 use crate::storage::causes;
+use crate::types::{Credentials, Request, RequestInfo, Stored};
 
 /// The attributes of a call that are not in its message.
 #[derive(Debug, Clone, Default)]

@@ -23,8 +23,8 @@ use trireme_service::tls;
 
 use super::convert::{self, Caller};
 use super::{body_limit, watch};
-use crate::contract::Body;
 use crate::pipeline::{ApiResponse, Completion, Engine, ListResponse, PANIC_MESSAGE};
+use crate::types::Body;
 
 /// The maximum size of a client's message: a body and its options.
 const MAX_REQUEST_BYTES: usize = 4 << 20;

@@ -139,7 +139,7 @@ async fn forward_events(
                 None => return true,
                 Some(()) => {
                     // Linearizable as of the progress request, because the read starts after it arrived.
-                    match read_index.get(tokio::time::Instant::now() + crate::contract::context::DEFAULT_TIMEOUT).await {
+                    match read_index.get(tokio::time::Instant::now() + crate::types::context::DEFAULT_TIMEOUT).await {
                         Ok(revision) => watcher.request_progress(revision),
                         Err(reason) => {
                             let _ = out.send(Ok(event(&watcher, &WatchItem::Error(Box::new(reason.status()))))).await;

@@ -11,7 +11,7 @@ use trireme_machinery::codec::deep;
 use trireme_machinery::field;
 use trireme_machinery::path::Path;
 
-use crate::contract::{Context, Stored};
+use crate::types::{Context, Stored};
 
 /// The field whose original text is preserved.
 pub(crate) const DATA: &str = "data";

@@ -10,7 +10,7 @@ use trireme_machinery::{Error, go, tree};
 
 use super::options::{FieldValidation, WriteOptions, media_type};
 use super::{controller_revision, limits, text};
-use crate::contract::{Context, Request};
+use crate::types::{Context, Request};
 
 /// The accepted content types of an object body.
 const ACCEPTED_MEDIA_TYPES: [&str; 3] = ["application/json", "application/yaml", PROTOBUF];

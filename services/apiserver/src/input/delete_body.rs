@@ -10,7 +10,7 @@ use trireme_machinery::{Error, go};
 
 use super::decode::{PROTOBUF, body_format};
 use super::options::media_type;
-use crate::contract::Request;
+use crate::types::Request;
 
 const KIND: &str = "DeleteOptions";
 const TYPE_NAME: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";

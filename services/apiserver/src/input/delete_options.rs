@@ -8,7 +8,7 @@ use trireme_machinery::tree;
 
 use super::delete_body;
 use super::options::{bool_param, check_dry_run, int_param, reject_invalid_options};
-use crate::contract::Request;
+use crate::types::Request;
 
 /// The option that deletes an unreadable object.
 pub(crate) const UNSAFE_DELETE_OPTION: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";

@@ -10,7 +10,7 @@ use trireme_machinery::path::Path;
 use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::{Reason, Status};
 
-use crate::contract::Request;
+use crate::types::Request;
 
 /// The `resourceVersionMatch` of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use futures::stream;
 use serde::Serialize;
 use sha2::{Digest, Sha512};
 
-use crate::contract::Body;
+use crate::types::Body;
 
 /// The chunk size for decompressing for a client that does not accept gzip.
 const CHUNK_BYTES: usize = 64 << 10;

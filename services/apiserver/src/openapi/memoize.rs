@@ -9,9 +9,9 @@ use trireme_kinds::{Kind, Registry};
 use trireme_machinery::gvk::GroupVersionResource;
 
 use crate::cache::CacheReader;
-use crate::contract::{Reader as _, Stored};
 use crate::error::Error;
 use crate::openapi::RemoteApis;
+use crate::types::{Reader as _, Stored};
 
 /// The inputs of the documents: the served kinds, the CustomResourceDefinitions, and the aggregated API servers.
 pub(super) struct Sources {

@@ -29,9 +29,9 @@ use trireme_kinds::Registry;
 use trireme_machinery::status::Status;
 
 use crate::cache::CacheReader;
-use crate::contract::{Body, DocumentResponse, Documents, RawResponse, Request};
 use crate::error::Error;
 use crate::input::options::media_type;
+use crate::types::{Body, DocumentResponse, Documents, RawResponse, Request};
 use compressed::CompressedDocument;
 use memoize::{Entry, Memoized, Sources};
 pub(crate) use remotes::{RemoteApi, RemoteApis};

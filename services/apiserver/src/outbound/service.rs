@@ -10,7 +10,7 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::Status;
 use trireme_machinery::tree;
 
-use crate::contract::{Reader, Stored};
+use crate::types::{Reader, Stored};
 
 /// The port of a Service reference that specifies none.
 const DEFAULT_PORT: u16 = 443;

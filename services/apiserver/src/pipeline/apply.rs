@@ -13,9 +13,9 @@ use trireme_machinery::status::Status;
 use super::engine::{Engine, Target};
 use super::ownership::FieldManager;
 use super::update::Change;
-use crate::contract::{Context, Request};
 use crate::input::options::{FieldValidation, WriteOptions};
 use crate::input::{decode, limits};
+use crate::types::{Context, Request};
 
 /// The content type of an apply request.
 pub(crate) const APPLY_MEDIA_TYPE: &str = "application/apply-patch+yaml";

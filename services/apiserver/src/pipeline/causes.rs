@@ -7,8 +7,8 @@ use trireme_machinery::{meta, tree};
 use trireme_telemetry::Cause;
 
 use super::engine::Engine;
-use crate::contract::trace::Origin;
-use crate::contract::{Context, Stored, UserInfo};
+use crate::types::trace::Origin;
+use crate::types::{Context, Stored, UserInfo};
 
 impl Engine {
     /// Returns the cause stored with the version that `context` writes. `old` is the previous version (`None` for a

@@ -7,9 +7,9 @@ use trireme_telemetry::Cause;
 
 use super::ApiResponse;
 use super::engine::{Engine, method_not_allowed};
-use crate::contract::{Body, Context, RawResponse, Request};
 use crate::storage::changes::{Decoder, Reader};
 use crate::storage::{Transaction, author};
+use crate::types::{Body, Context, RawResponse, Request};
 
 pub(super) const GROUP: &str = "feed.trireme.dev";
 

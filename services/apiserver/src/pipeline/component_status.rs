@@ -13,10 +13,10 @@ use trireme_machinery::{fields, labels, meta, time, tree};
 
 use super::engine::{Engine, Target};
 use super::{ApiResponse, ListResponse, ObjectBody, ObjectResponse};
-use crate::contract::{Context, Request};
 use crate::input::options::ListOptions;
 use crate::storage::codec::Codec;
 use crate::storage::compactor;
+use crate::types::{Context, Request};
 
 /// The label that names the group of a Trireme worker's Lease. Kubernetes' components have one Lease, named after them.
 const GROUP_LABEL: &str = "trireme.dev/claims";

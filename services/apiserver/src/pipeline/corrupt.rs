@@ -9,9 +9,9 @@ use super::ApiResponse;
 use super::engine::{Engine, Target};
 use super::update::invalid_object_message;
 use crate::auth::Attributes;
-use crate::contract::Context;
 use crate::storage::txn::Change;
 use crate::storage::{Outcome, Transaction};
+use crate::types::Context;
 
 /// The verb that the caller needs in addition to `delete`.
 const UNSAFE_DELETE_VERB: &str = "unsafe-delete-ignore-read-errors";

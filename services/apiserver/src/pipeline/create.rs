@@ -14,8 +14,8 @@ use super::versions::dry_run_result;
 use super::write_op::WriteOp;
 use crate::admission::Operation;
 use crate::auth::Attributes;
-use crate::contract::{Context, LinkedWrites};
 use crate::input::options::WriteOptions;
+use crate::types::{Context, LinkedWrites};
 
 /// The maximum number of attempts when a generated name or a linked write's allocation conflicts.
 const MAX_ATTEMPTS: usize = 8;

@@ -17,10 +17,10 @@ use super::mutation::RunAdmission;
 use super::read::ListResponse;
 use super::write_op::{AttemptResult, BaseVersion, OldObject, WriteOp};
 use crate::admission::Operation;
-use crate::contract::{Context, Stored};
 use crate::error::timed_out;
 use crate::input::delete_options::DeleteOptions;
 use crate::input::options::ListOptions;
+use crate::types::{Context, Stored};
 
 /// The response to a deletion.
 #[derive(Debug)]

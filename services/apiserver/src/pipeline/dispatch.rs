@@ -20,10 +20,10 @@ use super::scale::{self, SCALE};
 use super::update::{Change, Put, check_identity};
 use super::{ApiResponse, ObjectBody, ObjectResponse};
 use super::{change_feed, component_status};
-use crate::contract::{Body, Context, RawResponse, Request};
 use crate::input::decode;
 use crate::input::delete_options::DeleteOptions;
 use crate::input::options::{self, ListOptions, WriteOptions};
+use crate::types::{Body, Context, RawResponse, Request};
 
 // === impl Engine ===
 

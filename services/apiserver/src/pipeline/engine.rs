@@ -17,12 +17,12 @@ use super::startup::RolesReady;
 use crate::admission;
 use crate::auth::{Authenticator, Authorizer};
 use crate::cache::{Cache, CacheReader};
-use crate::contract::{Context, Documents, LinkedWrites, RequestInfo};
 use crate::conversion::Converter;
 use crate::storage::codec::Codec;
 use crate::storage::leases::Leases;
 use crate::storage::read_index::ReadIndex;
 use crate::storage::{Client, Encryption, keys};
+use crate::types::{Context, Documents, LinkedWrites, RequestInfo};
 
 /// Serves requests. Cheap to clone.
 #[derive(Clone)]

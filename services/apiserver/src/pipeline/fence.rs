@@ -13,8 +13,8 @@ use trireme_proto::resources::v1::Fence;
 
 use super::engine::Engine;
 use super::persist::Write;
-use crate::contract::{Context, Stored};
 use crate::storage::keys;
+use crate::types::{Context, Stored};
 
 /// The namespace of shard leases.
 const NAMESPACE: &str = "kube-system";

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 use trireme_machinery::status::Status;
 
 use super::Engine;
-use crate::contract::{Context, Request, RequestInfo};
 use crate::flowcontrol::{Flow, FlowControl, Seats, WatchGuard};
+use crate::types::{Context, Request, RequestInfo};
 
 /// The message for requests that are rejected before they are processed. The REST endpoint sends it as plain text.
 pub(crate) const TOO_MANY_REQUESTS: &str = "Too many requests, please try again later.";
@@ -119,7 +119,7 @@ fn too_many_requests(info: &RequestInfo, retry_after: i32) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::contract::UserInfo;
+    use crate::types::UserInfo;
 
     #[test]
     fn full_pool_rejects_all_but_masters() {

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::{ListResponse, response_object};
-use crate::contract::Stored;
+use crate::types::Stored;
 
 // === impl ListResponse ===
 

@@ -1,6 +1,6 @@
 //! The request pipeline, shared by REST and gRPC.
 //!
-//! A listener turns its input into a [`Request`](crate::contract::Request). The pipeline authenticates, authorizes,
+//! A listener turns its input into a [`Request`](crate::types::Request). The pipeline authenticates, authorizes,
 //! decodes, mutates, validates, admits, persists and audits it, and the listener encodes the [`ApiResponse`]. Nothing
 //! here depends on HTTP or gRPC.
 

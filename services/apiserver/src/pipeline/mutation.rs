@@ -10,8 +10,8 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
 use super::ObjectBody;
-use crate::contract::{Context, Stored};
 use crate::conversion;
+use crate::types::{Context, Stored};
 
 /// Whether admission runs. It does not for the API server's own writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -123,7 +123,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::contract::{RequestInfo, UserInfo};
+    use crate::types::{RequestInfo, UserInfo};
 
     #[test]
     fn deduplicates_owner_references() {

@@ -14,9 +14,9 @@ use super::delete::Deleted;
 use super::engine::{Engine, Target};
 use super::mutation::RunAdmission;
 use super::update::{Change, Updated};
-use crate::contract::{Context, Objects, Reader, Stored};
 use crate::input::delete_options::DeleteOptions;
 use crate::input::options::{ListOptions, WriteOptions};
+use crate::types::{Context, Objects, Reader, Stored};
 
 /// A change computed by a closure.
 struct ClosureChange<'c, 'k> {

@@ -14,7 +14,7 @@ use trireme_machinery::status::Status;
 
 use super::ApiResponse;
 use super::engine::Engine;
-use crate::contract::{Context, Request};
+use crate::types::{Context, Request};
 
 /// The size above which an object is costly to write.
 const LARGE_OBJECT_BYTES: usize = 64 << 10;

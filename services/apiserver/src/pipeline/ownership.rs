@@ -10,9 +10,9 @@ use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::{Cause, Reason, Status, cause};
 
 use super::engine::Engine;
-use crate::contract::{Context, Request};
 use crate::conversion::uses_webhook;
 use crate::input::options::WriteOptions;
+use crate::types::{Context, Request};
 
 /// The maximum length of a field manager's name.
 const MAX_MANAGER_LEN: usize = 128;

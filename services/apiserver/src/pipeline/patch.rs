@@ -14,10 +14,10 @@ use trireme_machinery::status::{Details, Reason, Status};
 
 use super::apply;
 use super::update::Change;
-use crate::contract::{Context, Request};
 use crate::input::options::{FieldValidation, WriteOptions, media_type};
 use crate::input::text::{self, OrderedJson};
 use crate::input::{decode, limits};
+use crate::types::{Context, Request};
 
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
 /// The accepted content types of patches.

@@ -16,11 +16,11 @@ use uuid::Uuid;
 
 use super::engine::Engine;
 use super::fence::{epoch_changed_message, object_name, shard_lease_lost};
-use crate::contract::{Context, LinkedWrite, Stored};
 use crate::error::Error;
 use crate::input::{controller_revision, decode};
 use crate::storage::txn::Change;
 use crate::storage::{Outcome, Transaction, causes, codec};
+use crate::types::{Context, LinkedWrite, Stored};
 
 /// A write of one object.
 pub(crate) struct Write<'a> {

@@ -16,11 +16,11 @@ use trireme_machinery::{fields, labels, shard};
 use super::converted_selection;
 use super::engine::{Engine, Target};
 use crate::cache::{Selection, Shards, Snapshot};
-use crate::contract::{Context, Stored};
 use crate::conversion::uses_webhook;
 use crate::error::Error;
 use crate::input::options::{ListOptions, RevisionMatch};
 use crate::storage::client::{self, PageRequest};
+use crate::types::{Context, Stored};
 
 /// Go-compatible base64: trailing bits are not an error.
 const BASE64: GeneralPurpose = GeneralPurpose::new(

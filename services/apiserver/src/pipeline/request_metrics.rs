@@ -8,8 +8,8 @@ use metrics::Label;
 use trireme_kinds::Registry;
 
 use super::apply;
-use crate::contract::{Request, RequestInfo};
 use crate::input::options::media_type;
+use crate::types::{Request, RequestInfo};
 
 /// Records a response with this code.
 pub(super) fn record(kinds: &Registry, request: &Request, code: u16, elapsed: Duration) {

@@ -14,8 +14,8 @@ use trireme_telemetry::TraceParent;
 
 use super::read::ListResponse;
 use super::watch::Watcher;
-use crate::contract::audit::AuditGuard;
-use crate::contract::{Body, Context, DocumentResponse, RawResponse, Request, Stored};
+use crate::types::audit::AuditGuard;
+use crate::types::{Body, Context, DocumentResponse, RawResponse, Request, Stored};
 
 /// A response.
 pub(crate) enum ApiResponse {

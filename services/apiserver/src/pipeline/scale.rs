@@ -21,9 +21,9 @@ use super::ownership::FieldManager;
 use super::update::{Change, check_identity};
 use super::write_op::WriteOp;
 use super::{ApiResponse, ObjectBody, ObjectResponse};
-use crate::contract::Context;
 use crate::input::bodies;
 use crate::input::options::WriteOptions;
+use crate::types::Context;
 
 /// The name of the subresource.
 pub(super) const SCALE: &str = "scale";

@@ -12,8 +12,8 @@ use super::ApiResponse;
 use super::engine::Engine;
 use super::limit::Permit;
 use super::stages::Call;
-use crate::contract::audit::AuditGuard;
-use crate::contract::{Context, Request};
+use crate::types::audit::AuditGuard;
+use crate::types::{Context, Request};
 
 /// The result for the REST or gRPC endpoint to send.
 pub(crate) struct Completion {

@@ -20,12 +20,12 @@ use super::engine::Engine;
 use super::limit::{Permit, is_long_running};
 use super::{ApiResponse, audit, request_metrics};
 use crate::auth::{Attributes, Selectors, impersonation};
-use crate::contract::audit::{AuditGuard, AuditSettings};
-use crate::contract::context::Impersonator;
-use crate::contract::user::ANONYMOUS;
-use crate::contract::{Context, Credentials, Request, UserInfo};
 use crate::error::timed_out;
 use crate::flowcontrol::Flow;
+use crate::types::audit::{AuditGuard, AuditSettings};
+use crate::types::context::Impersonator;
+use crate::types::user::ANONYMOUS;
+use crate::types::{Context, Credentials, Request, UserInfo};
 
 /// The extra time after the client's timeout in which a request may report that it timed out.
 const TIMEOUT_GRACE: Duration = Duration::from_millis(200);

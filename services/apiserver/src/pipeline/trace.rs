@@ -15,9 +15,9 @@ use trireme_telemetry::{Cause, Hop, Kind, Parent, SpanExt as _, TraceParent};
 
 use super::causes::{is_component, may_be_controller};
 use super::engine::Engine;
-use crate::contract::trace::Origin;
-use crate::contract::user::MONITORING;
-use crate::contract::{Context, Request, Stored};
+use crate::types::trace::Origin;
+use crate::types::user::MONITORING;
+use crate::types::{Context, Request, Stored};
 
 /// One in this many reads that belong to no trace starts its own.
 const READ_SAMPLE_RATE: u32 = 100;
@@ -156,7 +156,7 @@ fn http_method(verb: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::contract::RequestInfo;
+    use crate::types::RequestInfo;
 
     #[test]
     fn untraced_reads_need_no_span() {

@@ -16,10 +16,10 @@ use super::engine::{Engine, Target};
 use super::mutation::{self, RunAdmission};
 use super::write_op::{AttemptResult, BaseVersion, OldObject, WriteOp};
 use crate::admission::Operation;
-use crate::contract::{Context, LinkedWrite, Stored};
 use crate::error::timed_out;
 use crate::input::controller_revision;
 use crate::input::options::{WriteOptions, parse_unsigned};
+use crate::types::{Context, LinkedWrite, Stored};
 
 const OPTIMISTIC_LOCK_MESSAGE: &str =
     "the object has been modified; please apply your changes to the latest version and try again";

@@ -12,9 +12,9 @@ use trireme_machinery::status::Status;
 
 use super::engine::Engine;
 use super::{ListResponse, ObjectBody, mutation};
-use crate::contract::Stored;
 use crate::conversion::{Converter, uses_webhook};
 use crate::storage::codec::{self, Codec};
+use crate::types::Stored;
 
 impl Engine {
     /// A kind in one of its versions, served or not; None if it has no such version.

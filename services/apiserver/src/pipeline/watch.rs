@@ -18,11 +18,11 @@ use super::limit::Permit;
 use super::read::Freshness;
 use super::versions;
 use crate::cache::{Cache, Change, Dispatch, Event, Head, Selection, Subscription, WatchStart, queue};
-use crate::contract::audit::AuditGuard;
-use crate::contract::{Context, Stored};
 use crate::conversion::{Converter, uses_webhook};
 use crate::flowcontrol::WatchGuard;
 use crate::input::options::ListOptions;
+use crate::types::audit::AuditGuard;
+use crate::types::{Context, Stored};
 
 /// How often a watcher that wants bookmarks gets one.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);

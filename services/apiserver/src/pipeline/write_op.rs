@@ -26,9 +26,9 @@ use super::persist::{CommitOutcome, Write};
 use super::update;
 use crate::admission::{Attributes, Operation, Reinvocation, Versions};
 use crate::auth::{devices, escalation};
-use crate::contract::{Context, LinkedWrite, Stored};
 use crate::error::Error;
 use crate::input::options::WriteOptions;
+use crate::types::{Context, LinkedWrite, Stored};
 
 /// One write, and the state shared by its attempts.
 pub(super) struct WriteOp<'a> {

@@ -4,8 +4,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::contract::Request;
 use crate::pipeline::limit::is_long_running;
+use crate::types::Request;
 
 /// Health and metrics endpoints are served until the end, and so are requests with an API server's user agent.
 const EXEMPT_PATHS: [&str; 4] = ["/readyz", "/livez", "/healthz", "/metrics"];
@@ -54,7 +54,7 @@ mod tests {
     use std::pin::pin;
 
     use super::*;
-    use crate::contract::RequestInfo;
+    use crate::types::RequestInfo;
 
     #[tokio::test]
     async fn waits_for_requests_in_flight() {

@@ -10,10 +10,10 @@ use trireme_machinery::codec::deep;
 
 use super::accept::{Encoding, Format, Representation};
 use super::protobuf;
-use crate::contract::Stored;
 use crate::input::limits;
 use crate::pipeline::{ListResponse, ObjectBody, ObjectResponse, response_object};
 use crate::tables::{self, IncludeObject};
+use crate::types::Stored;
 
 /// Values nested this deeply are not indented: a wide one would produce gigabytes of spaces.
 const MAX_PRETTY_DEPTH: usize = 64;

@@ -13,7 +13,7 @@ use trireme_kinds::Kind;
 
 use super::accept::{Encoding, Representation};
 use crate::cache::Change;
-use crate::contract::Stored;
+use crate::types::Stored;
 
 /// How many events are cached, so that slightly lagging watchers also get hits.
 const CAPACITY: usize = 8;

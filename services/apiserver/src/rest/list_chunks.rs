@@ -9,8 +9,8 @@ use bytes::Bytes;
 use serde_json::Value;
 use trireme_kinds::Kind;
 
-use crate::contract::Stored;
 use crate::pipeline::{ListResponse, response_object};
+use crate::types::Stored;
 
 /// The chunk size. With smaller chunks, each object would become its own HTTP/2 frame.
 const CHUNK_SIZE: usize = 64 << 10;

@@ -7,7 +7,7 @@ use regex::Regex;
 
 use super::draining::{ActiveRequest, Drain};
 use crate::config::ListenerArgs;
-use crate::contract::Request;
+use crate::types::Request;
 
 /// The allowed CORS methods, allowed headers and exposed headers: upstream's defaults.
 const ALLOWED_METHODS: &str = "POST, GET, OPTIONS, PUT, DELETE, PATCH";

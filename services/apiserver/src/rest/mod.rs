@@ -1,6 +1,6 @@
 //! The REST endpoint: HTTP/1.1 and HTTP/2 over TLS, with client certificates and bearer tokens.
 //!
-//! It turns HTTP into a [`Request`](crate::contract::Request), passes that to the pipeline, and encodes the response as
+//! It turns HTTP into a [`Request`](crate::types::Request), passes that to the pipeline, and encodes the response as
 //! JSON, YAML, protobuf, a Table or metadata ([`accept`]). Whatever it shares with gRPC is in the pipeline.
 
 pub(crate) mod accept;

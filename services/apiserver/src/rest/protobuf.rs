@@ -10,8 +10,8 @@ use trireme_machinery::codec::protobuf::{Writer, body};
 use trireme_machinery::schema::TypeId;
 
 use super::encode::{self, versioned_body};
-use crate::contract::Stored;
 use crate::pipeline::{ListResponse, ObjectBody};
+use crate::types::Stored;
 
 /// Encodes an object as the type it declares.
 pub(super) fn value(value: &Value) -> Vec<u8> {

@@ -11,9 +11,9 @@ use trireme_https::Upgrade;
 use trireme_machinery::status::Status;
 
 use super::server::Peer;
-use crate::contract::{Credentials, Request, RequestInfo};
 use crate::input::options::bool_param;
 use crate::pipeline::Engine;
+use crate::types::{Credentials, Request, RequestInfo};
 
 /// The maximum body size.
 const MAX_BODY_BYTES: usize = 3 << 20;

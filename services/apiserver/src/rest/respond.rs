@@ -16,9 +16,9 @@ use super::encode::{self, EncodeOptions};
 use super::gzip::compress;
 use super::list_chunks::ListChunks;
 use super::{stream, websocket};
-use crate::contract::{Body, Context, RawResponse, Request};
 use crate::pipeline::limit::TOO_MANY_REQUESTS;
 use crate::pipeline::{ApiResponse, Completion};
+use crate::types::{Body, Context, RawResponse, Request};
 
 /// Smaller responses are not worth compressing.
 const MIN_GZIP_BYTES: usize = 128 << 10;

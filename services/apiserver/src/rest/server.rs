@@ -26,9 +26,9 @@ use super::hold_until_sent;
 use super::middleware::Middleware;
 use super::request::{is_too_large, read_body, read_head};
 use super::{respond, websocket};
-use crate::contract::{Context, Request, UserInfo};
 use crate::pipeline::{Completion, Engine, PANIC_MESSAGE};
 use crate::tables::IncludeObject;
+use crate::types::{Context, Request, UserInfo};
 
 /// Proxies requests: streams to a Pod (exec, attach, port-forward, proxy), and requests for aggregated API servers.
 pub(crate) trait Proxy: Send + Sync {

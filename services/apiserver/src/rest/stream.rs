@@ -15,8 +15,8 @@ use super::accept::Format;
 use super::encode::{self, EncodeOptions};
 use super::{event_cache, protobuf, stall};
 use crate::cache::Change;
-use crate::contract::Context;
 use crate::pipeline::{ObjectBody, WatchItem, Watcher};
+use crate::types::Context;
 
 /// Lines that are ready together are sent in one chunk, up to this size.
 const CHUNK_BYTES: usize = 64 << 10;

@@ -13,7 +13,7 @@ use trireme_machinery::status::{Reason, Status};
 
 use super::accept::Format;
 use crate::auth::websocket::is_token;
-use crate::contract::RequestInfo;
+use crate::types::RequestInfo;
 
 /// The subprotocols for logs: raw bytes, or text.
 const BINARY: &str = "binary.k8s.io";

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::txn::Change;
-use crate::contract::Context;
+use crate::types::Context;
 
 /// The key that every attributed transaction overwrites. Its versions last until compaction, like those of the objects.
 pub(crate) const KEY: &str = "trireme_author_key";

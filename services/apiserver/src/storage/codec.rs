@@ -17,8 +17,8 @@ use trireme_telemetry::Cause;
 
 use super::raw_object::RawObject;
 use super::serialized::Serialized;
-use crate::contract::{Pairs, Stored, TypeMeta};
 use crate::error::{Error, ValueError};
+use crate::types::{Pairs, Stored, TypeMeta};
 
 /// The prefix of every [`Stored`] body, which the revision follows.
 const BODY_PREFIX: &str = r#"{"metadata":{"resourceVersion":""#;

@@ -17,8 +17,8 @@ use trireme_machinery::status::Status;
 use super::Subresources;
 use super::reverse_proxy::{ProxyTarget, UnreadBody, forward_request, forwarded_headers, query};
 use crate::aggregation::{Server, identity_headers};
-use crate::contract::Context;
 use crate::rest::hold_until_sent;
+use crate::types::Context;
 
 impl Subresources {
     /// Proxies a request to its aggregated server.

@@ -12,9 +12,9 @@ use trireme_machinery::status::{Reason, Status};
 use trireme_machinery::{meta, names, time};
 
 use super::{Subresources, created_status, is_dry_run};
-use crate::contract::{Context, Request};
 use crate::input::decode;
 use crate::pipeline::{ApiResponse, ensure_namespace_matches, precondition_failed_message};
+use crate::types::{Context, Request};
 
 impl Subresources {
     pub(super) async fn bind(

@@ -10,8 +10,8 @@ use trireme_machinery::status::Status;
 
 use super::{Subresources, is_dry_run};
 use crate::admission::{Attributes, Chain, Operation, Reinvocation, Versions};
-use crate::contract::{Context, Request};
 use crate::input::options::WriteOptions;
+use crate::types::{Context, Request};
 
 /// The admission of one request body.
 pub(super) struct Admission<'a> {

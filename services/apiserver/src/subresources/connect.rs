@@ -18,9 +18,9 @@ use super::Subresources;
 use super::logs::resolve_container;
 use crate::auth::Attributes;
 use crate::auth::websocket::strip_token;
-use crate::contract::{Context, Request, RequestInfo};
 use crate::outbound::dial::empty_body;
 use crate::rest::Proxy;
+use crate::types::{Context, Request, RequestInfo};
 
 /// The names of a container's streams in this API and in the kubelet's.
 const STREAMS: [(&str, &str); 4] = [("stdin", "input"), ("stdout", "output"), ("stderr", "error"), ("tty", "tty")];

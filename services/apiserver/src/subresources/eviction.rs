@@ -12,10 +12,10 @@ use trireme_machinery::{conditions, field, meta, time, tree};
 
 use super::binding::set_condition;
 use super::{Subresources, created_status};
-use crate::contract::{Context, Request};
 use crate::input::decode;
 use crate::input::delete_options::{DeleteOptions, UNSAFE_DELETE_OPTION};
 use crate::pipeline::{ApiResponse, check_preconditions, ensure_namespace_matches};
+use crate::types::{Context, Request};
 
 /// How many times a conflicting write is attempted.
 const MAX_ATTEMPTS: usize = 20;

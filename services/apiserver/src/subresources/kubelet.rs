@@ -13,10 +13,10 @@ use trireme_machinery::status::Status;
 use trireme_service::tls::{self, CaBundle, Identity};
 
 use crate::config::Config;
-use crate::contract::Objects;
 use crate::error::Error;
 use crate::outbound::dial::{Body, Endpoint, authority};
 use crate::required_kinds;
+use crate::types::Objects;
 
 /// Connects to kubelets.
 pub(crate) struct Kubelets {

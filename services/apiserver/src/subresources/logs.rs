@@ -11,10 +11,10 @@ use trireme_machinery::path::Path;
 use trireme_machinery::status::Status;
 
 use super::Subresources;
-use crate::contract::{Body, RawResponse, Request};
 use crate::input::options::bool_param;
 use crate::outbound::dial::empty_body;
 use crate::pipeline::ApiResponse;
+use crate::types::{Body, RawResponse, Request};
 
 /// Parameters that are forwarded to the kubelet unchanged.
 const FORWARDED_PARAMS: [&str; 8] =

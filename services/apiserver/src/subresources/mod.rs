@@ -29,7 +29,6 @@ use crate::auth::reviews::Reviews;
 use crate::auth::{self, Authenticator, Authorizer};
 use crate::cache::Cache;
 use crate::config::Config;
-use crate::contract::{Context, Objects, Request};
 use crate::error::Error;
 use crate::input::bodies::BodyKinds;
 use crate::input::decode;
@@ -40,6 +39,7 @@ use crate::pipeline::{
 use crate::required_kinds;
 use crate::tokens::issue::IssuerSettings;
 use crate::tokens::{Issuer, flags};
+use crate::types::{Context, Objects, Request};
 use kubelet::Kubelets;
 
 /// Serves all subresources.

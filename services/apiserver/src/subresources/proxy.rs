@@ -20,10 +20,10 @@ use super::Subresources;
 use super::connect::{error_response, request_with_query};
 use super::kubelet::{Kubelets, Location};
 use super::reverse_proxy::{ProxyTarget, UnreadBody, forward_request, forwarded_headers, query};
-use crate::contract::{Context, RequestInfo};
 use crate::outbound::dial::is_global_unicast;
 use crate::outbound::service::ready_endpoints;
 use crate::rest::hold_until_sent;
+use crate::types::{Context, RequestInfo};
 
 /// The characters that are percent-encoded in a path, as in upstream.
 const PATH_ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC

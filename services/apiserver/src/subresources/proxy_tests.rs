@@ -16,8 +16,8 @@ use trireme_service::tls::{self, ClientAuth};
 use super::*;
 use crate::admission::testing::FakeStore;
 use crate::config::Config;
-use crate::contract::UserInfo;
 use crate::subresources::streams::subpath;
+use crate::types::UserInfo;
 
 /// Whether the connection's client presented a certificate.
 #[derive(Clone, Copy)]

@@ -22,8 +22,8 @@ use trireme_machinery::status::Status;
 
 use super::links::HtmlRewriter;
 use crate::auth::websocket::strip_token;
-use crate::contract::Context;
 use crate::outbound::dial::{Body, empty_body};
+use crate::types::Context;
 
 /// The hop-by-hop headers.
 const HOP_BY_HOP: [&str; 9] = [

@@ -11,8 +11,8 @@ use trireme_machinery::status::Status;
 
 use super::Subresources;
 use crate::admission::{self, Operation};
-use crate::contract::{Context, Request, RequestInfo};
 use crate::input::options::bool_param;
+use crate::types::{Context, Request, RequestInfo};
 
 impl Subresources {
     /// Runs admission for a stream. Plugins see its options as an object, and the result is the admitted options.

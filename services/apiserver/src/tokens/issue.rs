@@ -15,8 +15,8 @@ use uuid::Uuid;
 use super::claims::{Binding, Claims, Reference};
 use super::jwt;
 use super::keys::SigningKey;
-use crate::contract::user::service_account_name;
-use crate::contract::{Context, Objects, Stored};
+use crate::types::user::service_account_name;
+use crate::types::{Context, Objects, Stored};
 
 /// The minimum lifetime of a token.
 const MIN_LIFETIME: i64 = 10 * 60;

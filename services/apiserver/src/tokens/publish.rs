@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::flags::verifying_keys;
 use super::keys::VerifyingKey;
 use crate::config::Config;
-use crate::contract::{Body, DocumentResponse, Documents, RawResponse, Request};
+use crate::types::{Body, DocumentResponse, Documents, RawResponse, Request};
 
 /// Where the keys are served.
 const JWKS_PATH: &str = "/openid/v1/jwks";

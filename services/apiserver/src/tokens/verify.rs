@@ -11,9 +11,9 @@ use super::claims::{Claims, Reference};
 use super::jwt;
 use super::keys::VerifyingKey;
 use super::legacy::{self, LegacyClaims};
-use crate::contract::credentials::INVALID_TOKEN;
-use crate::contract::user::{extra, quoted_list, service_account_groups, service_account_name};
-use crate::contract::{Authenticated, Reader, UserInfo};
+use crate::types::credentials::INVALID_TOKEN;
+use crate::types::user::{extra, quoted_list, service_account_groups, service_account_name};
+use crate::types::{Authenticated, Reader, UserInfo};
 use trireme_service::cache::LookupCache;
 
 /// The allowed clock skew, and how long a token stays valid while its object is being deleted.

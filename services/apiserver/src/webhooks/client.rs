@@ -18,9 +18,9 @@ use trireme_telemetry::Hop;
 
 use super::identity::ClientCredentials;
 use super::{Identities, Target, errors};
-use crate::contract::Reader;
 use crate::outbound::dial::authority;
 use crate::outbound::trust;
+use crate::types::Reader;
 use trireme_service::cache::LookupCache;
 
 /// The default webhook timeout.

@@ -7,7 +7,7 @@ use trireme_client::{
     Action, Change, Client, Controller, ListParams, Object, ObjectKey, ReconcileError, Reconciler, Store,
 };
 
-use super::{Step, needs_update, plan, write};
+use super::{FinalizerAction, needs_update, plan, write};
 use crate::cluster::{Cluster, PODS_BY_CLAIM};
 use crate::common::{owner, pods};
 use crate::slim::Pod;
@@ -66,10 +66,10 @@ impl Reconciler for Claims {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(claim) = self.claims.get(key) else { return Ok(Action::Done) };
         let cached_pods = self.pods.by_index(PODS_BY_CLAIM, &key.to_string());
-        let Some(step) = plan(&*claim, FINALIZER, || cached_pods.iter().any(|pod| uses(pod, &claim))) else {
+        let Some(action) = plan(&*claim, FINALIZER, || cached_pods.iter().any(|pod| uses(pod, &claim))) else {
             return Ok(Action::Done);
         };
-        if step == Step::RemoveFinalizer {
+        if action == FinalizerAction::Remove {
             // The informer may lack a Pod that was just scheduled, so confirm with the API server.
             let live_pods = self.client.namespaced::<Pod>(&key.namespace).list(&ListParams::default()).await?;
             if live_pods.items.iter().any(|pod| uses(pod, &claim)) {
@@ -77,7 +77,7 @@ impl Reconciler for Claims {
                 return Ok(Action::Done);
             }
         }
-        write(&self.client.namespaced(&key.namespace), &*claim, FINALIZER, step).await?;
+        write(&self.client.namespaced(&key.namespace), &*claim, FINALIZER, action).await?;
         Ok(Action::Done)
     }
 }

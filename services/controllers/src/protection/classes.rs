@@ -69,8 +69,8 @@ impl Reconciler for Classes {
             self.volumes.list().iter().any(|volume| volume_classes(volume).contains(&name))
                 || self.claims.list().iter().any(|claim| claim_classes(claim).contains(&name))
         };
-        if let Some(step) = plan(&*class, FINALIZER, is_used) {
-            write(&self.client.api(), &*class, FINALIZER, step).await?;
+        if let Some(action) = plan(&*class, FINALIZER, is_used) {
+            write(&self.client.api(), &*class, FINALIZER, action).await?;
         }
         Ok(Action::Done)
     }

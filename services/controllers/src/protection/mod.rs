@@ -11,11 +11,11 @@ use trireme_client::{Api, Error, Object, PostParams, TypedResource};
 
 /// What to do with an object's finalizer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum FinalizerAction {
     /// The object was created without the admission plugin.
     Add,
     /// The object is deleted and unused.
-    RemoveFinalizer,
+    Remove,
 }
 
 fn has_finalizer(meta: &ObjectMeta, finalizer: &str) -> bool {
@@ -28,28 +28,33 @@ fn needs_update(object: &impl Object, finalizer: &str) -> bool {
 }
 
 /// Decides whether to add or remove the finalizer. Calls `is_used` only if the decision depends on it.
-fn plan(object: &impl Object, finalizer: &str, is_used: impl FnOnce() -> bool) -> Option<Step> {
+fn plan(object: &impl Object, finalizer: &str, is_used: impl FnOnce() -> bool) -> Option<FinalizerAction> {
     match (needs_update(object, finalizer), object.is_deleting()) {
-        (true, true) => (!is_used()).then_some(Step::RemoveFinalizer),
-        (true, false) => Some(Step::Add),
+        (true, true) => (!is_used()).then_some(FinalizerAction::Remove),
+        (true, false) => Some(FinalizerAction::Add),
         (false, _) => None,
     }
 }
 
 /// A copy of the object with the finalizer added or removed.
-fn with_step<K: Object>(object: &K, finalizer: &str, step: Step) -> K {
+fn apply_action<K: Object>(object: &K, finalizer: &str, action: FinalizerAction) -> K {
     let mut next = object.clone();
     let finalizers = next.meta_mut().finalizers.get_or_insert_default();
-    match step {
-        Step::Add => finalizers.push(finalizer.to_owned()),
-        Step::RemoveFinalizer => finalizers.retain(|name| name != finalizer),
+    match action {
+        FinalizerAction::Add => finalizers.push(finalizer.to_owned()),
+        FinalizerAction::Remove => finalizers.retain(|name| name != finalizer),
     }
     next
 }
 
-async fn write<K: TypedResource>(api: &Api<K>, object: &K, finalizer: &str, step: Step) -> Result<(), Error> {
+async fn write<K: TypedResource>(
+    api: &Api<K>,
+    object: &K,
+    finalizer: &str,
+    action: FinalizerAction,
+) -> Result<(), Error> {
     // The update is conditional on the cached version.
-    match api.update(&PostParams::default(), &with_step(object, finalizer, step)).await {
+    match api.update(&PostParams::default(), &apply_action(object, finalizer, action)).await {
         Err(error) if error.is_not_found() => Ok(()),
         other => other.map(drop),
     }
@@ -73,20 +78,23 @@ mod tests {
 
     #[test]
     fn the_finalizer_is_added_to_live_and_removed_from_unused_deleted_objects() {
-        let step = |deleted, finalizers: &[&str], used| plan(&volume(deleted, finalizers), FINALIZER, || used);
-        assert_eq!(step(true, &[FINALIZER], false), Some(Step::RemoveFinalizer));
-        assert_eq!(step(true, &[FINALIZER], true), None);
-        assert_eq!(step(true, &["example.com/mine"], false), None, "only another finalizer remains");
-        assert_eq!(step(false, &[FINALIZER], false), None);
-        assert_eq!(step(false, &[], true), Some(Step::Add));
+        let action = |deleted, finalizers: &[&str], used| plan(&volume(deleted, finalizers), FINALIZER, || used);
+        assert_eq!(action(true, &[FINALIZER], false), Some(FinalizerAction::Remove));
+        assert_eq!(action(true, &[FINALIZER], true), None);
+        assert_eq!(action(true, &["example.com/mine"], false), None, "only another finalizer remains");
+        assert_eq!(action(false, &[FINALIZER], false), None);
+        assert_eq!(action(false, &[], true), Some(FinalizerAction::Add));
     }
 
     #[test]
     fn other_finalizers_are_preserved() {
         let finalizers_of = |volume: PersistentVolume| volume.metadata.finalizers.unwrap();
         let both = volume(true, &["example.com/mine", FINALIZER]);
-        assert_eq!(finalizers_of(with_step(&both, FINALIZER, Step::RemoveFinalizer)), ["example.com/mine"]);
+        assert_eq!(finalizers_of(apply_action(&both, FINALIZER, FinalizerAction::Remove)), ["example.com/mine"]);
         let foreign_only = volume(false, &["example.com/mine"]);
-        assert_eq!(finalizers_of(with_step(&foreign_only, FINALIZER, Step::Add)), ["example.com/mine", FINALIZER]);
+        assert_eq!(
+            finalizers_of(apply_action(&foreign_only, FINALIZER, FinalizerAction::Add)),
+            ["example.com/mine", FINALIZER]
+        );
     }
 }

@@ -35,8 +35,8 @@ fn is_bound(volume: &PersistentVolume) -> bool {
 impl Reconciler for Volumes {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(volume) = self.volumes.get(key) else { return Ok(Action::Done) };
-        if let Some(step) = plan(&*volume, FINALIZER, || is_bound(&volume)) {
-            write(&self.client.api(), &*volume, FINALIZER, step).await?;
+        if let Some(action) = plan(&*volume, FINALIZER, || is_bound(&volume)) {
+            write(&self.client.api(), &*volume, FINALIZER, action).await?;
         }
         Ok(Action::Done)
     }
@@ -45,12 +45,12 @@ impl Reconciler for Volumes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protection::Step;
+    use crate::protection::FinalizerAction;
     use serde_json::json;
 
     #[test]
     fn only_a_bound_volume_is_protected() {
-        let step = |phase: Option<&str>| {
+        let action = |phase: Option<&str>| {
             let volume: PersistentVolume = serde_json::from_value(json!({
                 "metadata": {"name": "v", "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": [FINALIZER]},
                 "status": {"phase": phase},
@@ -58,9 +58,9 @@ mod tests {
             .unwrap();
             plan(&volume, FINALIZER, || is_bound(&volume))
         };
-        assert_eq!(step(Some("Bound")), None);
+        assert_eq!(action(Some("Bound")), None);
         for phase in [None, Some("Available"), Some("Released"), Some("Failed")] {
-            assert_eq!(step(phase), Some(Step::RemoveFinalizer), "{phase:?}");
+            assert_eq!(action(phase), Some(FinalizerAction::Remove), "{phase:?}");
         }
     }
 }

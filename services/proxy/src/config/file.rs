@@ -72,7 +72,7 @@ impl Args {
         let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
         let document: Value = serde_saphyr::from_str(&text).map_err(|error| invalid(error.to_string()))?;
         if document.get("kind").is_none() {
-            // A file without a kind holds flags, which the harness has already read.
+            // A file without a kind holds flags, which have been parsed already.
             return Ok(self);
         }
         let file: ConfigFile = serde_json::from_value(document.clone()).map_err(|error| invalid(error.to_string()))?;

@@ -8,8 +8,8 @@ use trireme_cel::authorizer::{self as cel, AccessDecision, AccessRequest};
 
 use crate::admission::Attributes;
 use crate::auth::{self, Decider, Selectors};
-use crate::contract::UserInfo;
-use crate::contract::user::{service_account_groups, service_account_name};
+use crate::types::UserInfo;
+use crate::types::user::{service_account_groups, service_account_name};
 
 /// The authorizer that expressions query.
 struct CelAuthorizer {

@@ -11,7 +11,7 @@ use crate::auth::authorizer::{Mode, NamedAuthorizer};
 use crate::auth::configuration::{ConnectionInfo, WebhookConfiguration};
 use crate::auth::testing::Objects;
 use crate::auth::webhook::Webhook;
-use crate::contract::UserInfo;
+use crate::types::UserInfo;
 use crate::webhooks::Clients;
 use crate::webhooks::testing::TestWebhook;
 

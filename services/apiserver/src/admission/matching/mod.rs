@@ -17,8 +17,8 @@ use trireme_machinery::status::Status;
 
 use super::namespace::Namespaces;
 use super::{Attributes, Operation};
-use crate::contract::{Objects, Stored};
 use crate::input::bodies;
+use crate::types::{Objects, Stored};
 pub(crate) use rule::Rule;
 
 /// The resources that configure admission. They are exempt, so that a broken configuration can always be fixed.

@@ -3,7 +3,7 @@ use serde_json::json;
 use super::super::testing::FakeStore;
 use super::super::{Reinvocation, Versions};
 use super::*;
-use crate::contract::{Context, RequestInfo, UserInfo};
+use crate::types::{Context, RequestInfo, UserInfo};
 
 /// A write under test.
 struct Write {

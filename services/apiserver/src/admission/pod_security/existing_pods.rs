@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use trireme_machinery::go::quote;
 
 use super::standard::Policy;
-use crate::contract::Stored;
+use crate::types::Stored;
 
 /// The maximum number of Pods to check, and the time limit.
 const MAX_PODS: usize = 3000;

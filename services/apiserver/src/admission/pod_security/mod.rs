@@ -21,8 +21,8 @@ use trireme_machinery::{meta, tree};
 
 use super::namespace::Namespaces;
 use super::{Attributes, Operation, Plugin};
-use crate::contract::Objects;
 use crate::pod::{self, items};
+use crate::types::Objects;
 use policies::Policies;
 use settings::Settings;
 use standard::Level;

@@ -150,7 +150,7 @@ async fn configuration_sets_defaults_and_exemptions() {
     });
     plugin.configure(Some(configuration)).unwrap();
     assert!(validate_pod(&plugin, pod()).await.is_err());
-    let create_as = |name: &str| Write::create("", "pods", pod()).with_user(crate::contract::UserInfo::new(name, &[]));
+    let create_as = |name: &str| Write::create("", "pods", pod()).with_user(crate::types::UserInfo::new(name, &[]));
     assert!(create_as("alice").validate(&plugin).await.is_ok());
     assert!(create_as("bob").validate(&plugin).await.is_err());
     let mut sandboxed = pod();

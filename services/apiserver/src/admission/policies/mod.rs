@@ -24,8 +24,8 @@ use super::expressions::Activation;
 use super::matching::{self, Criteria, Matched, Matcher};
 use super::versioned::VersionedObjects;
 use crate::auth::Authorizer;
-use crate::contract::Objects;
 use crate::conversion::Converter;
+use crate::types::Objects;
 use params::Param;
 use source::{Binding, BoundPolicy, Policy, PolicySource, Rules};
 

@@ -10,8 +10,8 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
 use super::PolicyEvaluator;
-use crate::contract::Stored;
 use crate::conversion::{self, uses_webhook};
+use crate::types::Stored;
 
 /// A binding's `paramRef`.
 #[derive(Debug)]

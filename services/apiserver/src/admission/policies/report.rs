@@ -9,7 +9,7 @@ use trireme_machinery::status::{Reason, Status};
 use super::validations::{Evaluation, Validations};
 use super::{Denial, Invocation};
 use crate::admission::Attributes;
-use crate::contract::Context;
+use crate::types::Context;
 
 /// The audit annotation that records failures.
 const FAILURES_ANNOTATION: &str = "validation.policy.admission.k8s.io/validation_failure";

@@ -12,7 +12,7 @@ use trireme_machinery::{meta, tree};
 use super::params::ParamRef;
 use crate::admission::expressions::{Conditions, Variable};
 use crate::admission::matching::Criteria;
-use crate::contract::{Derived, Objects, Stored};
+use crate::types::{Derived, Objects, Stored};
 
 /// The part specific to a policy kind: validations or mutations.
 pub(super) trait Rules: Send + Sync + 'static {

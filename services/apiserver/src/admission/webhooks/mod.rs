@@ -24,8 +24,8 @@ use super::matching::{Matched, Matcher, is_exempt};
 use super::versioned::VersionedObjects;
 use super::{Attributes, configuration};
 use crate::auth::Authorizer;
-use crate::contract::Objects;
 use crate::conversion::Converter;
+use crate::types::Objects;
 use crate::webhooks::{Clients, Identities};
 use source::{Webhook, WebhookSource};
 

@@ -23,9 +23,9 @@ use super::call::{self, Call, CallError};
 use super::review::Verdict;
 use super::source::Webhook;
 use super::{WebhookDispatcher, Webhooks};
-use crate::contract::Objects;
-use crate::contract::audit::Level;
 use crate::input::decode;
+use crate::types::Objects;
+use crate::types::audit::Level;
 
 /// The key prefixes of the audit annotations that record whether the object was mutated, and the patch.
 const MUTATION_ANNOTATION_PREFIX: &str = "mutation.webhook.admission.k8s.io/";

@@ -4,7 +4,7 @@ use trireme_kinds::Registry;
 use super::*;
 use crate::admission::versioned::VersionedObject;
 use crate::admission::{Operation, Reinvocation, Versions};
-use crate::contract::{Context, RequestInfo, UserInfo};
+use crate::types::{Context, RequestInfo, UserInfo};
 
 const UID: &str = "u-1";
 

@@ -11,7 +11,7 @@ use trireme_machinery::{meta, tree};
 
 use super::super::expressions::Conditions;
 use super::super::matching::Criteria;
-use crate::contract::{Derived, Objects};
+use crate::types::{Derived, Objects};
 use crate::webhooks::Target;
 
 /// A webhook.

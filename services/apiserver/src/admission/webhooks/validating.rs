@@ -15,7 +15,7 @@ use super::super::{Attributes, Operation, Plugin};
 use super::call::{self, Call, CallError};
 use super::source::Webhook;
 use super::{WebhookDispatcher, Webhooks};
-use crate::contract::Objects;
+use crate::types::Objects;
 
 /// The prefix of audit annotation keys.
 const FAILED_OPEN_ANNOTATION_PREFIX: &str = "failed-open.validating.webhook.admission.k8s.io/";

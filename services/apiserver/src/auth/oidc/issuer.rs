@@ -9,7 +9,7 @@ use super::instrumentation::{self, FetchMetrics};
 use super::provider::{Provider, TokenRequirements, issuer_of};
 use super::rules::Rules;
 use super::settings::Jwt;
-use crate::contract::UserInfo;
+use crate::types::UserInfo;
 
 /// A trusted issuer.
 pub(super) struct Issuer {

@@ -23,7 +23,7 @@ use async_trait::async_trait;
 use futures::future::join_all;
 
 use super::remote::{AuthResult, RemoteAuthenticator};
-use crate::contract::Authenticated;
+use crate::types::Authenticated;
 use issuer::Issuer;
 pub(crate) use jwks::ALGORITHMS;
 pub(crate) use reloader::Reloader;

@@ -16,8 +16,8 @@ use super::https_client::HttpsClient;
 use super::instrumentation::FetchMetrics;
 use super::jwks::{self, Key};
 use super::rules::{Claims, string_or_list};
-use crate::contract::user::quoted_list;
 use crate::tokens::jwt::{self, UnverifiedToken};
+use crate::types::user::quoted_list;
 
 /// The delay before retrying a failed discovery.
 const DISCOVERY_BACKOFF: Duration = Duration::from_secs(10);

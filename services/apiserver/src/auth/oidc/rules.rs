@@ -8,8 +8,8 @@ use trireme_machinery::codec::json::kind_of;
 use trireme_machinery::go::quote;
 
 use crate::auth::EVALUATION_TIMEOUT;
-use crate::contract::UserInfo;
-use crate::contract::user::extra;
+use crate::types::UserInfo;
+use crate::types::user::extra;
 
 /// A token's claims.
 pub(super) type Claims = Object<String, Value>;

@@ -14,9 +14,9 @@ use crate::auth::test_server::TestServer;
 use crate::auth::testing::Objects;
 use crate::auth::{Authenticator, build};
 use crate::config::Config;
-use crate::contract::{Credentials, Reader};
 use crate::tokens::keys::tests::generate_pem_key;
 use crate::tokens::{SigningKey, jwt};
+use crate::types::{Credentials, Reader};
 use crate::webhooks::Clients;
 
 /// The keys that an issuer publishes.

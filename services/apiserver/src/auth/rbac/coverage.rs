@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::rule::{PolicyRule, matches_url};
-use crate::contract::user::quoted_list;
+use crate::types::user::quoted_list;
 
 /// The maximum number of short-string comparisons in one check.
 const MAX_COMPARISONS: usize = 10_000_000;

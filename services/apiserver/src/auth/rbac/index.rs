@@ -9,8 +9,8 @@ use trireme_machinery::go::quote;
 use trireme_machinery::labels::Selector;
 
 use super::rule::PolicyRule;
-use crate::contract::user::service_account_name;
-use crate::contract::{Stored, UserInfo};
+use crate::types::user::service_account_name;
+use crate::types::{Stored, UserInfo};
 
 /// The role that a binding grants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]

@@ -13,7 +13,7 @@ pub(crate) use index::{Index, RoleRef};
 pub(crate) use rule::{PolicyRule, matches_url};
 
 use super::attributes::{Attributes, Decision};
-use crate::contract::{Derived, Reader, UserInfo};
+use crate::types::{Derived, Reader, UserInfo};
 
 /// The API group of roles and bindings.
 pub(crate) const GROUP: &str = "rbac.authorization.k8s.io";

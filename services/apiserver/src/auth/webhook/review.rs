@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::auth::attributes::{Attributes, Decision, Requirement};
-use crate::contract::UserInfo;
+use crate::types::UserInfo;
 
 /// A SubjectAccessReview version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

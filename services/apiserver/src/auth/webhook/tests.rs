@@ -11,7 +11,7 @@ use crate::auth::authorizer::{Authorizer, Mode, NamedAuthorizer};
 use crate::auth::configuration::MatchCondition;
 use crate::auth::rbac::Rbac;
 use crate::auth::testing::Objects;
-use crate::contract::{Context, Reader, RequestInfo};
+use crate::types::{Context, Reader, RequestInfo};
 use crate::webhooks::testing::TestWebhook;
 
 /// A chain of one webhook at this server, with a short timeout.

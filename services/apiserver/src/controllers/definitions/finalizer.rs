@@ -11,8 +11,8 @@ use trireme_machinery::{conditions, meta, time};
 use trireme_service::Backoff;
 
 use super::CHECK_NAME;
-use crate::contract::{Context, Objects, Stored};
 use crate::controllers::ensure::ignore_not_found;
+use crate::types::{Context, Objects, Stored};
 
 /// The initial delay between checks while objects remain. It doubles up to the maximum.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);

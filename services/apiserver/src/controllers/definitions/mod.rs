@@ -17,8 +17,8 @@ use trireme_machinery::{meta, time};
 
 use super::ensure::ignore_not_found;
 use super::{BootstrapController, ControllerContext};
-use crate::contract::{Context, Objects};
 use crate::error::Error;
+use crate::types::{Context, Objects};
 use finalizer::Finalizer;
 
 const CHECK_NAME: &str = "poststarthook/start-apiextensions-controllers";

@@ -5,9 +5,9 @@ use trireme_machinery::codec::{self, Format};
 use trireme_machinery::status::Status;
 use trireme_machinery::time;
 
-use crate::contract::audit::{Level, Stage};
-use crate::contract::{Context, Request};
 use crate::pipeline::ApiResponse;
+use crate::types::audit::{Level, Stage};
+use crate::types::{Context, Request};
 
 /// The maximum length of the recorded user agent.
 const MAX_USER_AGENT_LEN: usize = 1024;
@@ -186,10 +186,10 @@ fn remove_managed_fields(object: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::contract::audit::AuditSettings;
-    use crate::contract::{RequestInfo, UserInfo};
     use crate::pipeline::audit::Policy;
     use crate::pipeline::{ObjectBody, ObjectResponse};
+    use crate::types::audit::AuditSettings;
+    use crate::types::{RequestInfo, UserInfo};
 
     fn settings_for(level: &str, omit: bool) -> AuditSettings {
         let text = format!(

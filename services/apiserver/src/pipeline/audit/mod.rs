@@ -28,9 +28,9 @@ use super::ApiResponse;
 use super::limit::is_long_running;
 use super::stages::PANIC_MESSAGE;
 use crate::config::AuditArgs;
-use crate::contract::audit::{AuditGuard, AuditSettings, Stage};
-use crate::contract::{Context, Request, RequestInfo, UserInfo};
 use crate::error::Error;
+use crate::types::audit::{AuditGuard, AuditSettings, Stage};
+use crate::types::{Context, Request, RequestInfo, UserInfo};
 use crate::webhooks::{Clients, RemoteWebhook};
 use backend::{Backend, Destination};
 

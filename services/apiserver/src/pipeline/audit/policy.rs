@@ -10,9 +10,9 @@ use trireme_machinery::path::Path;
 use trireme_machinery::{meta, names};
 
 use crate::auth::rbac::matches_url;
-use crate::contract::audit::{AuditSettings, Level, Stage};
-use crate::contract::{RequestInfo, UserInfo};
 use crate::error::Error;
+use crate::types::audit::{AuditSettings, Level, Stage};
+use crate::types::{RequestInfo, UserInfo};
 
 const VERSION: &str = "audit.k8s.io/v1";
 const KIND: &str = "Policy";

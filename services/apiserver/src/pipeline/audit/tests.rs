@@ -12,7 +12,7 @@ use super::log::Log;
 use super::{Audit, Policy, Record, record_response, webhook};
 use crate::auth::testing::Objects;
 use crate::config::{AuditMode, BackendOptions, Rotation};
-use crate::contract::{Context, Request, RequestInfo, UserInfo};
+use crate::types::{Context, Request, RequestInfo, UserInfo};
 use crate::webhooks::testing::TestWebhook;
 use crate::webhooks::{Clients, RemoteWebhook};
 

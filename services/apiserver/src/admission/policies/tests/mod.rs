@@ -12,8 +12,8 @@ use super::PolicyEvaluator;
 use crate::admission::matching::Matcher;
 use crate::admission::namespace::Namespaces;
 use crate::admission::testing::{FakeStore, authorizer};
-use crate::contract::Objects;
 use crate::conversion::Converter;
+use crate::types::Objects;
 use crate::webhooks::Clients;
 
 const GROUP: &str = "admissionregistration.k8s.io";

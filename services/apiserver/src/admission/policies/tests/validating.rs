@@ -5,7 +5,7 @@ use super::{GROUP, config_map, evaluator, kind, policy};
 use crate::admission::Plugin as _;
 use crate::admission::policies::validating::ValidatingAdmissionPolicy;
 use crate::admission::testing::Write;
-use crate::contract::Context;
+use crate::types::Context;
 
 /// One policy's result for a write, and the request context with its warnings and annotations.
 async fn validate_with(

@@ -13,12 +13,12 @@ use crate::leases::Holdings;
 /// The revision of an informer that has not listed yet.
 pub(super) const UNSYNCED: i64 = -1;
 
-/// A shard and its epoch.
+/// A shard and its epoch: the revision at which its lease was acquired.
 pub(super) type ShardEpoch = (u32, i64);
 
 /// The shards that an informer has listed, and their revisions.
 #[derive(Debug)]
-pub(super) struct Coverage {
+pub(super) struct ShardRevisions {
     /// The holdings that the shards belong to.
     holdings: Arc<Holdings>,
     shards: BTreeMap<u32, ListedShard>,
@@ -33,17 +33,17 @@ struct ListedShard {
     revision: i64,
 }
 
-impl Coverage {
+impl ShardRevisions {
     pub(super) fn new(holdings: Arc<Holdings>) -> Self {
         Self { holdings, shards: BTreeMap::new(), revision: UNSYNCED }
     }
 
-    /// The coverage of an informer that has listed the `covered` shards and watched them up to `revision`.
+    /// The state of an informer that has listed the `covered` shards and watched them up to `revision`.
     pub(super) fn resume(covered: Arc<Holdings>, revision: i64) -> Self {
         let shards: Vec<ShardEpoch> = covered.iter().collect();
-        let mut coverage = Self::new(covered);
-        coverage.mark_listed(&shards, revision);
-        coverage
+        let mut shard_revisions = Self::new(covered);
+        shard_revisions.mark_listed(&shards, revision);
+        shard_revisions
     }
 
     /// Whether there is no shard to list or watch.
@@ -134,40 +134,48 @@ mod tests {
 
     #[test]
     fn a_new_shard_has_its_own_revision() {
-        let mut coverage = Coverage::new(holdings(&[(0, 5)]));
-        assert_eq!((coverage.unsynced_shards(), coverage.revision()), (vec![(0, 5)], UNSYNCED));
-        coverage.mark_listed(&[(0, 5)], 10);
-        coverage.advance(20);
-        assert!(!coverage.set_holdings(holdings(&[(0, 5), (2, 12)])));
-        assert_eq!(coverage.unsynced_shards(), [(2, 12)]);
+        let mut shard_revisions = ShardRevisions::new(holdings(&[(0, 5)]));
+        assert_eq!((shard_revisions.unsynced_shards(), shard_revisions.revision()), (vec![(0, 5)], UNSYNCED));
+        shard_revisions.mark_listed(&[(0, 5)], 10);
+        shard_revisions.advance(20);
+        assert!(!shard_revisions.set_holdings(holdings(&[(0, 5), (2, 12)])));
+        assert_eq!(shard_revisions.unsynced_shards(), [(2, 12)]);
         // The watch advanced during the list.
-        coverage.advance(30);
-        coverage.mark_listed(&[(2, 12)], 15);
-        assert_eq!(coverage.revision(), 15, "the next watch starts at the new shard's revision");
-        assert!(!coverage.is_new_event(0, 25) && !coverage.is_new_event(0, 30) && coverage.is_new_event(0, 31));
-        assert!(!coverage.is_new_event(2, 15) && coverage.is_new_event(2, 16) && !coverage.is_new_event(3, 99));
-        coverage.advance(40);
-        coverage.mark_listed(&[(1, 13)], 50);
-        assert_eq!(coverage.revision(), 40);
-        assert!(!coverage.is_new_event(2, 40) && coverage.is_new_event(2, 41));
+        shard_revisions.advance(30);
+        shard_revisions.mark_listed(&[(2, 12)], 15);
+        assert_eq!(shard_revisions.revision(), 15, "the next watch starts at the new shard's revision");
+        assert!(
+            !shard_revisions.is_new_event(0, 25)
+                && !shard_revisions.is_new_event(0, 30)
+                && shard_revisions.is_new_event(0, 31)
+        );
+        assert!(
+            !shard_revisions.is_new_event(2, 15)
+                && shard_revisions.is_new_event(2, 16)
+                && !shard_revisions.is_new_event(3, 99)
+        );
+        shard_revisions.advance(40);
+        shard_revisions.mark_listed(&[(1, 13)], 50);
+        assert_eq!(shard_revisions.revision(), 40);
+        assert!(!shard_revisions.is_new_event(2, 40) && shard_revisions.is_new_event(2, 41));
     }
 
     #[test]
     fn a_reacquired_shard_is_relisted() {
-        let mut coverage = Coverage::new(holdings(&[(0, 5), (1, 6)]));
-        coverage.mark_listed(&[(0, 5), (1, 6)], 10);
-        assert!(coverage.set_holdings(holdings(&[(0, 11), (1, 6)])));
-        assert_eq!((coverage.unsynced_shards(), coverage.all()), (vec![(0, 11)], vec![(1, 6), (0, 11)]));
+        let mut shard_revisions = ShardRevisions::new(holdings(&[(0, 5), (1, 6)]));
+        shard_revisions.mark_listed(&[(0, 5), (1, 6)], 10);
+        assert!(shard_revisions.set_holdings(holdings(&[(0, 11), (1, 6)])));
+        assert_eq!((shard_revisions.unsynced_shards(), shard_revisions.all()), (vec![(0, 11)], vec![(1, 6), (0, 11)]));
         // With another shard count, the same number covers different keys.
-        assert!(coverage.set_holdings(Arc::new(Holdings::new(8, [(1, 6)]))));
-        assert_eq!((coverage.contains(1), coverage.unsynced_shards()), (false, vec![(1, 6)]));
+        assert!(shard_revisions.set_holdings(Arc::new(Holdings::new(8, [(1, 6)]))));
+        assert_eq!((shard_revisions.contains(1), shard_revisions.unsynced_shards()), (false, vec![(1, 6)]));
     }
 
     #[test]
     fn a_selector_is_used_only_for_a_subset_of_shards() {
-        let coverage = Coverage::new(holdings(&[]));
-        assert!(coverage.selector(&[(0, 1), (1, 1), (2, 1), (3, 1)]).is_none());
-        assert!(coverage.selector(&[(2, 1)]).is_some_and(|selector| !selector.contains_key("")));
-        assert!(Coverage::new(Arc::new(Holdings::new(1, []))).selector(&[(0, 1)]).is_none());
+        let shard_revisions = ShardRevisions::new(holdings(&[]));
+        assert!(shard_revisions.selector(&[(0, 1), (1, 1), (2, 1), (3, 1)]).is_none());
+        assert!(shard_revisions.selector(&[(2, 1)]).is_some_and(|selector| !selector.contains_key("")));
+        assert!(ShardRevisions::new(Arc::new(Holdings::new(1, []))).selector(&[(0, 1)]).is_none());
     }
 }
