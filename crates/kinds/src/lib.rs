@@ -96,7 +96,6 @@ pub enum Error {
 
 // === Deprecated aliases ===
 
-#[allow(deprecated)]
 pub use table::About;
 
 #[allow(deprecated)]

@@ -135,5 +135,4 @@ impl TableColumn {
 // === Deprecated aliases ===
 
 #[doc(hidden)]
-#[deprecated(note = "renamed to `Description`")]
-pub type About = Description;
+pub use self::Description as About;

@@ -272,5 +272,4 @@ impl Identity {
 // === Deprecated aliases ===
 
 #[doc(hidden)]
-#[deprecated(note = "renamed to `CaName`")]
-pub type AuthorityName = CaName;
+pub use self::CaName as AuthorityName;

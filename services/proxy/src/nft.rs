@@ -164,8 +164,7 @@ fn touches(line: &str, table: &str) -> bool {
 // === Deprecated aliases ===
 
 #[doc(hidden)]
-#[deprecated(note = "renamed to `MonitorEvent`")]
-pub type Seen = MonitorEvent;
+pub use self::MonitorEvent as Seen;
 
 #[cfg(test)]
 mod tests {

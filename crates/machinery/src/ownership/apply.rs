@@ -120,5 +120,4 @@ fn take_fields(managers: &mut [Manager], effects: &Effects<'_>) -> Vec<Conflict>
 // === Deprecated aliases ===
 
 #[doc(hidden)]
-#[deprecated(note = "renamed to `ApplyError`")]
-pub type Refusal = ApplyError;
+pub use self::ApplyError as Refusal;

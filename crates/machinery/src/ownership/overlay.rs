@@ -67,5 +67,4 @@ fn find_atomic(ty: TypeRef<'_>, value: &Value, path: &str, found: &mut Vec<Strin
 // === Deprecated aliases ===
 
 #[doc(hidden)]
-#[deprecated(note = "renamed to `OverlayError`")]
-pub type Unfit = OverlayError;
+pub use self::OverlayError as Unfit;

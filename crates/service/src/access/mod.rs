@@ -212,8 +212,7 @@ async fn with_timeout<T>(review: ReviewFuture<'_, T>) -> Result<T, String> {
 // === Deprecated aliases ===
 
 #[doc(hidden)]
-#[deprecated(note = "renamed to `RequestAttributes`")]
-pub type Wish = RequestAttributes;
+pub use self::RequestAttributes as Wish;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ReviewFuture`")]
