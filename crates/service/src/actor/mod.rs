@@ -10,6 +10,7 @@
 //! Actors run on dedicated threads, each with a tokio runtime, so they can be started from anywhere. An actor must not
 //! block its thread.
 
+mod faults;
 mod inputs;
 mod mailbox;
 mod supervisor;
@@ -24,6 +25,8 @@ use actix::{Actor, Context, Handler, Message};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use self::faults::InjectedPanic;
+pub use self::faults::inject_panics;
 pub use self::inputs::{Timer, poll_inputs};
 use self::supervisor::{State, Supervisor};
 use self::threads::Pool;
@@ -165,7 +168,7 @@ where
 
     /// Makes the actor panic, and waits until it has been recreated or has stopped. Tests of recovery use this.
     pub async fn inject_panic(&self) {
-        let Ok(panicked) = self.enqueue(Envelope::with_proxy(Box::new(InjectedPanic))).await else { return };
+        let Ok(panicked) = self.enqueue(Envelope::with_proxy(Box::new(InjectedPanic(None)))).await else { return };
         let replaced = |state: &State<A>| match state {
             State::Running { generation, .. } => *generation > panicked,
             State::Restarting => false,
@@ -250,13 +253,5 @@ where
                 drop(slot);
             });
         }
-    }
-}
-
-struct InjectedPanic;
-
-impl<A: Actor> EnvelopeProxy<A> for InjectedPanic {
-    fn handle(&mut self, _: &mut A, _: &mut A::Context) {
-        panic!("injected panic");
     }
 }

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{mailbox, timing};
+use super::{faults, mailbox, timing};
 use crate::run::panic_message;
 use crate::tasks::RestartDelay;
 
@@ -58,7 +58,13 @@ impl<A: Actor<Context = Context<A>>, F: Fn() -> A> Supervisor<A, F> {
         self.state.send_replace(State::Running { generation, mailbox: sender });
         // Use a separate task, so that tokio catches its panics.
         let mut task = tokio::task::spawn_local(timing::scope(&self.kind, context.into_future(actor)));
+        let deliver = |envelope| {
+            if let State::Running { mailbox, .. } = &*self.state.borrow() {
+                mailbox.push(envelope);
+            }
+        };
         tokio::select! {
+            never = faults::listen(&self.kind, deliver) => match never {},
             result = &mut task => match result {
                 Err(error) if error.is_panic() => Err(panic_message(&*error.into_panic())),
                 _ => Ok(()),
