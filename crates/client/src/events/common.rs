@@ -14,8 +14,6 @@ use crate::object::TypedResource;
 
 /// The annotation with an event's trace ID, if that is enabled.
 const TRACE_ID_ANNOTATION: &str = "trireme.dev/trace-id";
-/// The queue's capacity. Further events are dropped.
-pub(super) const QUEUE_CAPACITY: usize = 1000;
 /// How long an event that fails with a server error may block the queue. The cause is probably that event, and the next
 /// one may succeed.
 const SERVER_ERROR_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,16 +7,19 @@
 mod common;
 mod correlate;
 mod name;
+mod queue;
 mod series;
 
 use std::sync::LazyLock;
 
+use actix::{Actor, ActorContext as _, ActorFutureExt as _, AsyncContext as _, Context, Handler, WrapFuture as _};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tracing::Instrument as _;
+use trireme_service::actor;
 use trireme_telemetry::TraceParent;
 
 use crate::client::Client;
@@ -28,8 +31,9 @@ use crate::tasks::Tasks;
 pub use common::{EventType, reference};
 pub use series::SeriesRecorder;
 
-use common::{QUEUE_CAPACITY, Retries, count_dropped, event_span, log_rejection, namespace_of, trace_annotations};
+use common::{Retries, count_dropped, event_span, log_rejection, namespace_of, trace_annotations};
 use correlate::{Correlation, Correlator};
+use queue::Queue;
 
 #[derive(Debug)]
 struct Message {
@@ -54,16 +58,15 @@ impl EventRecorder {
     /// A recorder of `component` ("deployment-controller") on `host` (empty if it does not run on a node).
     #[must_use]
     pub fn new(client: &Client, component: &str, host: &str, clock: &Clock, tasks: &Tasks) -> Self {
-        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        let writer = Writer {
+        let sink = Sink {
             client: client.clone(),
             source: EventSource {
                 component: Some(component.to_owned()),
                 host: Some(host.to_owned()).filter(|h| !h.is_empty()),
             },
-            correlator: LazyLock::new(Correlator::default),
         };
-        tasks.spawn("events", writer.run(receiver));
+        let create = move |queue| Writer { queue, sink: sink.clone(), correlator: LazyLock::new(Correlator::default) };
+        let sender = queue::spawn_writer(tasks, create);
         Self { sender, clock: clock.clone() }
     }
 
@@ -89,43 +92,70 @@ impl EventRecorder {
     }
 }
 
+/// The actor that correlates events and writes them, one at a time.
 struct Writer {
-    client: Client,
-    source: EventSource,
+    queue: Queue<Message>,
+    sink: Sink,
     /// Most recorders never record an event, and so never allocate its caches.
     correlator: LazyLock<Correlator>,
 }
 
-impl Writer {
-    async fn run(mut self, mut messages: mpsc::Receiver<Message>) {
-        while let Some(message) = messages.recv().await {
-            let span = event_span(message.span);
-            self.write(message).instrument(span).await;
-        }
-    }
+/// The next event, or `None` after the last.
+#[derive(actix::Message)]
+#[rtype(result = "()")]
+struct Dequeued(Option<Message>);
 
-    async fn write(&mut self, message: Message) {
+impl Actor for Writer {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        actor::poll_inputs(context, |writer, cx| writer.queue.poll_next(cx).map(Dequeued));
+    }
+}
+
+impl Handler<Dequeued> for Writer {
+    type Result = ();
+
+    fn handle(&mut self, Dequeued(message): Dequeued, context: &mut Context<Self>) {
+        let Some(message) = message else { return context.stop() };
         let key = correlate::key(&message.object, message.kind.as_str(), &message.reason);
         let Some(correlation) = self.correlator.correlate(&key, &message.text, message.time) else { return };
+        let (sink, span) = (self.sink.clone(), event_span(message.span));
+        let write = async move { (sink.write(&message, &correlation).await, correlation) };
+        context.wait(write.instrument(span).into_actor(self).map(move |(name, correlation), writer, _| {
+            if let Some(name) = name {
+                writer.correlator.record_written(&key, &correlation, name);
+            }
+        }));
+    }
+}
+
+/// Sends events to the API server.
+#[derive(Clone)]
+struct Sink {
+    client: Client,
+    source: EventSource,
+}
+
+impl Sink {
+    /// Returns the name of the Event that was written, or `None` if the event was dropped.
+    async fn write(&self, message: &Message, correlation: &Correlation) -> Option<String> {
         let name = name::generate(message.object.name.as_deref().unwrap_or_default(), message.unique_nanos);
         let mut retries = Retries::new();
         loop {
-            match retries.with_timeout(self.try_write(&message, &correlation, &name)).await {
-                Ok(written) => {
-                    self.correlator.record_written(&key, &correlation, written.metadata.name.unwrap_or_default());
-                    return;
-                }
+            match retries.with_timeout(self.try_write(message, correlation, &name)).await {
+                Ok(written) => return written.metadata.name,
                 Err(error) if error.is_outcome_unknown() => {
                     if !retries.wait_for_retry(&error, &message.reason).await {
-                        return;
+                        return None;
                     }
                 }
                 // The name is unique, so an earlier attempt succeeded and only its response was lost.
-                Err(error) if retries.attempts > 0 && error.is_already_exists() => {
-                    self.correlator.record_written(&key, &correlation, name);
-                    return;
+                Err(error) if retries.attempts > 0 && error.is_already_exists() => return Some(name),
+                Err(error) => {
+                    log_rejection(&error, &message.reason);
+                    return None;
                 }
-                Err(error) => return log_rejection(&error, &message.reason),
             }
         }
     }

@@ -3,9 +3,12 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::task::{self, Poll};
 use std::time::Duration;
 
+use actix::{Actor, ActorContext as _, AsyncContext as _, Context, Handler, Message};
 use futures::StreamExt as _;
+use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -14,13 +17,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tracing::Instrument as _;
+use trireme_service::actor;
 use trireme_telemetry::TraceParent;
 
 use super::common::{
-    EventType, QUEUE_CAPACITY, Retries, count_dropped, event_span, log_rejection, namespace_of, reference,
-    trace_annotations,
+    EventType, Retries, count_dropped, event_span, log_rejection, namespace_of, reference, trace_annotations,
 };
 use super::name;
+use super::queue::{self, Queue};
 use crate::client::Client;
 use crate::clock::Clock;
 use crate::error::Error;
@@ -58,9 +62,15 @@ impl SeriesRecorder {
     /// A recorder of `controller` ("default-scheduler"), which runs as `instance` ("default-scheduler-host").
     #[must_use]
     pub fn new(client: &Client, controller: &str, instance: &str, clock: &Clock, tasks: &Tasks) -> Self {
-        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        let writer = Writer { client: client.clone(), clock: clock.clone() };
-        tasks.spawn("events", writer.run(receiver));
+        let (client, writer_clock) = (client.clone(), clock.clone());
+        let sender = queue::spawn_writer(tasks, move |queue| Writer {
+            client: client.clone(),
+            clock: writer_clock.clone(),
+            queue,
+            recent: RecentSeries::default(),
+            due: Vec::new(),
+            writes: FuturesUnordered::new(),
+        });
         Self { sender, clock: clock.clone(), controller: controller.into(), instance: instance.into() }
     }
 
@@ -178,71 +188,110 @@ fn series_key(event: &Event) -> String {
     json!([event.type_, event.action, event.reason, event.regarding, event.related]).to_string()
 }
 
+/// The actor that tracks series and writes events.
 struct Writer {
     client: Client,
     clock: Clock,
+    queue: Queue<Box<QueuedEvent>>,
+    recent: RecentSeries,
+    /// The series whose counts wait to be written.
+    due: Vec<Event>,
+    writes: FuturesUnordered<LocalBoxFuture<'static, ()>>,
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+enum Input {
+    Recorded(Box<QueuedEvent>),
+    SeriesDue(Box<Event>),
+    /// The recorder has been dropped, and all of its events are written.
+    Drained,
 }
 
 impl Writer {
-    async fn run(self, mut queue: mpsc::Receiver<Box<QueuedEvent>>) {
-        let start = tokio::time::Instant::now();
-        let mut finish = tokio::time::interval_at(start + FINISH_TIMEOUT.unsigned_abs(), FINISH_TIMEOUT.unsigned_abs());
-        let mut refresh = tokio::time::interval_at(start + REFRESH_INTERVAL, REFRESH_INTERVAL);
-        let (mut recent, mut writes) = (RecentSeries::default(), FuturesUnordered::new());
-        // The series that wait for a slot.
-        let mut due = Vec::new();
-        loop {
-            let has_slot = writes.len() < MAX_CONCURRENT_WRITES;
-            if has_slot && let Some(event) = due.pop() {
-                writes.push(self.write(event).instrument(tracing::Span::none()));
-                continue;
-            }
-            tokio::select! {
-                queued = queue.recv(), if has_slot => {
-                    let Some(QueuedEvent { mut event, parent, may_repeat }) = queued.map(|boxed| *boxed) else { break };
-                    event.metadata.annotations = Some(trace_annotations(&self.client, parent)).filter(|map| !map.is_empty());
-                    let event = if may_repeat { recent.observe(event, self.clock.now()) } else { Some(event) };
-                    writes.extend(event.map(|event| self.write(event).instrument(event_span(parent))));
-                    due.extend(recent.make_room());
-                }
-                Some(()) = writes.next() => {}
-                _ = finish.tick() => due.extend(recent.take_finished(self.clock.now())),
-                _ = refresh.tick() => due.extend(recent.ongoing()),
-            }
+    fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input> {
+        while self.writes.poll_next_unpin(cx) == Poll::Ready(Some(())) {}
+        if self.writes.len() >= MAX_CONCURRENT_WRITES {
+            return Poll::Pending;
         }
-        writes.collect::<()>().await;
-    }
-
-    async fn write(&self, event: Event) {
-        let (mut retries, reason) = (Retries::new(), event.reason.as_deref().unwrap_or_default());
-        loop {
-            match retries.with_timeout(self.try_write(&event)).await {
-                Ok(_) => return,
-                Err(error) if should_retry(&error, &event) => {
-                    if !retries.wait_for_retry(&error, reason).await {
-                        return;
-                    }
-                }
-                // The name is unique, so it has been written already.
-                Err(error) if error.is_already_exists() => return,
-                Err(error) => return log_rejection(&error, reason),
-            }
+        if let Some(event) = self.due.pop() {
+            return Poll::Ready(Input::SeriesDue(Box::new(event)));
+        }
+        match task::ready!(self.queue.poll_next(cx)) {
+            Some(queued) => Poll::Ready(Input::Recorded(queued)),
+            None if self.writes.is_empty() => Poll::Ready(Input::Drained),
+            None => Poll::Pending,
         }
     }
 
-    async fn try_write(&self, event: &Event) -> Result<Event, Error> {
-        let events = self.client.namespaced::<Event>(event.metadata.namespace.as_deref().unwrap_or_default());
-        if let Some(series) = &event.series {
-            let patch = Patch::Strategic(json!({ "series": series }));
-            let name = event.metadata.name.as_deref().unwrap_or_default();
-            match events.patch(name, &PatchParams::default(), &patch).await {
-                // It has expired, so create a new one.
-                Err(error) if error.is_not_found() => {}
-                other => return other,
-            }
-        }
-        events.create(&PostParams::default(), event).await
+    fn start_write(&mut self, event: Event, parent: Option<TraceParent>) {
+        self.writes.push(Box::pin(write(self.client.clone(), event).instrument(event_span(parent))));
     }
+}
+
+impl Actor for Writer {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        context.run_interval(FINISH_TIMEOUT.unsigned_abs(), |writer, _| {
+            writer.due.extend(writer.recent.take_finished(writer.clock.now()));
+        });
+        context.run_interval(REFRESH_INTERVAL, |writer, _| writer.due.extend(writer.recent.ongoing()));
+        // Spawned last, so that it is polled after the intervals have added to `due`.
+        actor::poll_inputs(context, Self::poll_input);
+    }
+}
+
+impl Handler<Input> for Writer {
+    type Result = ();
+
+    fn handle(&mut self, input: Input, context: &mut Context<Self>) {
+        match input {
+            Input::Recorded(queued) => {
+                let QueuedEvent { mut event, parent, may_repeat } = *queued;
+                event.metadata.annotations =
+                    Some(trace_annotations(&self.client, parent)).filter(|map| !map.is_empty());
+                let event = if may_repeat { self.recent.observe(event, self.clock.now()) } else { Some(event) };
+                if let Some(event) = event {
+                    self.start_write(event, parent);
+                }
+                self.due.extend(self.recent.make_room());
+            }
+            Input::SeriesDue(event) => self.start_write(*event, None),
+            Input::Drained => context.stop(),
+        }
+    }
+}
+
+async fn write(client: Client, event: Event) {
+    let (mut retries, reason) = (Retries::new(), event.reason.as_deref().unwrap_or_default());
+    loop {
+        match retries.with_timeout(try_write(&client, &event)).await {
+            Ok(_) => return,
+            Err(error) if should_retry(&error, &event) => {
+                if !retries.wait_for_retry(&error, reason).await {
+                    return;
+                }
+            }
+            // The name is unique, so it has been written already.
+            Err(error) if error.is_already_exists() => return,
+            Err(error) => return log_rejection(&error, reason),
+        }
+    }
+}
+
+async fn try_write(client: &Client, event: &Event) -> Result<Event, Error> {
+    let events = client.namespaced::<Event>(event.metadata.namespace.as_deref().unwrap_or_default());
+    if let Some(series) = &event.series {
+        let patch = Patch::Strategic(json!({ "series": series }));
+        let name = event.metadata.name.as_deref().unwrap_or_default();
+        match events.patch(name, &PatchParams::default(), &patch).await {
+            // It has expired, so create a new one.
+            Err(error) if error.is_not_found() => {}
+            other => return other,
+        }
+    }
+    events.create(&PostParams::default(), event).await
 }
 
 fn should_retry(error: &Error, event: &Event) -> bool {
