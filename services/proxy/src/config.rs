@@ -100,6 +100,10 @@ impl Args {
             let value = self.nftables_masquerade_bit.to_string();
             return Err(Error::Flag { flag: "nftables-masquerade-bit", value, reason: "must be 0 to 31".to_owned() });
         }
+        if self.nftables_sync_period.is_zero() {
+            let reason = "must be greater than 0".to_owned();
+            return Err(Error::Flag { flag: "nftables-sync-period", value: "0s".to_owned(), reason });
+        }
         if !self.table_suffix.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_') {
             let reason = "must contain only letters, digits, - and _".to_owned();
             return Err(Error::Flag { flag: "table-suffix", value: self.table_suffix.clone(), reason });
@@ -163,6 +167,7 @@ mod tests {
         assert!(error.starts_with("--proxy-mode=ipvs is not available"), "{error}");
         assert!(options(&["--cluster-cidr=10.244.0.0"]).is_err());
         assert!(options(&["--nftables-masquerade-bit=32"]).is_err());
+        assert!(options(&["--nftables-sync-period=0s"]).is_err());
         assert!(options(&["--table-suffix=a b"]).is_err());
     }
 }

@@ -6,19 +6,25 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use actix::{Actor, AsyncContext as _, Context, StreamHandler};
 use k8s_openapi::api::core::v1::Service;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
+use tokio_stream::wrappers::WatchStream;
 use trireme_client::{Object as _, ObjectKey};
+use trireme_service::Backoff;
+use trireme_service::actor::{self, Address, Limits};
 
 use crate::plan::NodePorts;
 use crate::sync::Progress;
 use crate::view::{NodeView, ServicePort};
 
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REQUEST_BYTES: u64 = 16 * 1024;
 
@@ -66,29 +72,56 @@ pub(crate) struct Server {
     pub(crate) max_lag: Duration,
 }
 
-impl Server {
-    /// Opens and closes listeners as the checks change.
-    pub(crate) async fn run(mut self) {
-        let mut tasks = JoinSet::new();
-        let mut listeners: BTreeMap<SocketAddr, AbortHandle> = BTreeMap::new();
-        loop {
-            let desired = self.checks.borrow_and_update().clone();
-            listeners.extract_if(.., |address, _| !desired.contains_key(address)).for_each(|(_, task)| task.abort());
+/// The actor that opens and closes listeners as the checks change.
+pub(crate) struct Listeners {
+    server: Server,
+    /// Serves the requests, which would wait for a long sync on an actor's thread.
+    runtime: Handle,
+    tasks: JoinSet<()>,
+    by_address: BTreeMap<SocketAddr, AbortHandle>,
+}
+
+impl Listeners {
+    pub(crate) fn spawn(server: Server) -> Address<Self> {
+        let runtime = Handle::current();
+        let create = move || Self {
+            server: server.clone(),
+            runtime: runtime.clone(),
+            tasks: JoinSet::new(),
+            by_address: BTreeMap::new(),
+        };
+        actor::spawn("health check listeners", create, Limits::default())
+    }
+}
+
+impl Actor for Listeners {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        context.add_stream(WatchStream::new(self.server.checks.clone()));
+    }
+}
+
+impl StreamHandler<HealthChecks> for Listeners {
+    fn handle(&mut self, desired: HealthChecks, _: &mut Context<Self>) {
+        let Self { server, runtime, tasks, by_address } = self;
+        actor::timed(|| {
+            by_address.extract_if(.., |address, _| !desired.contains_key(address)).for_each(|(_, task)| task.abort());
             for address in desired.into_keys() {
-                listeners.entry(address).or_insert_with(|| tasks.spawn(self.clone().listen(address)));
+                by_address.entry(address).or_insert_with(|| tasks.spawn_on(server.clone().listen(address), runtime));
             }
             while tasks.try_join_next().is_some() {}
-            if self.checks.changed().await.is_err() {
-                return;
-            }
-        }
+        });
     }
+}
 
+impl Server {
     async fn listen(self, address: SocketAddr) {
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let Err(error) = self.accept(address).await;
             tracing::warn!(%address, %error, "failed to serve a health check node port; retrying");
-            tokio::time::sleep(RETRY_INTERVAL).await;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

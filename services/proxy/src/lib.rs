@@ -4,7 +4,7 @@
 //! rules of either [`Mode`]. Both are pure. [`sync`] applies the difference to the kernel's rules, and [`conntrack`]
 //! removes stale UDP entries. Only the Services that have changed are planned again.
 //!
-//! One supervised actor owns the [`sync::Syncer`]. A scheduler runs it after each change, at most once per
+//! One supervised actor owns the [`sync::Syncer`]. Another runs it after each change, at most once per
 //! `--nftables-min-sync-period`, and has it compare the kernel's rules with its own every `--nftables-sync-period`.
 //!
 //! Invariants:

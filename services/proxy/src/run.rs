@@ -1,19 +1,18 @@
-//! Starts the informers, the sync actor and the health endpoints.
+//! Starts the informers, the actors and the health endpoints.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{SetOnce, oneshot, watch};
 use trireme_client::{Client, Clock, Config, Informer, SyncReporter, Tasks, synced};
 use trireme_service::Context;
+use trireme_service::actor::Address;
 use trireme_service::health::Scope;
 
-use crate::actor::SyncActor;
-use crate::catalog::Catalog;
-use crate::schedule::{Events, Scheduler};
+use crate::schedule::{Barrier, Dependencies, Scheduler};
 use crate::sync::{Progress, Stores, Syncer};
-use crate::tamper::TamperWatch;
 use crate::{Args, Mode, health_check, nft};
 
 /// Selects the Services and EndpointSlices that this proxy handles.
@@ -54,35 +53,30 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let (health_checks, checks) = watch::channel(health_check::HealthChecks::new());
     let node_ports = options.node_ports.clone();
     let server = health_check::Server { checks, node_ports, progress: progress.clone(), max_lag };
-    tasks.spawn("health-check-node-ports", server.run());
+    let _listeners = health_check::Listeners::spawn(server);
 
     tracing::info!(%mode, table = options.table, "waiting for Services and EndpointSlices");
-    let (lease, barriers) = publish_revision(&client, &stores, &services, &slices, &tasks);
-    let catalog = Catalog::default();
-    let scheduler = Scheduler {
-        events: Events {
-            services: services.subscribe(),
-            slices: slices.subscribe(),
-            nodes: nodes.subscribe(),
-            catalog: catalog.clone(),
-        },
-        tamper: TamperWatch::new((mode == Mode::Nftables).then(|| options.table.clone())),
-        barriers,
-        lease,
+    // The Lease's task and the scheduler each need the other.
+    let scheduler_address = Arc::new(SetOnce::new());
+    let dependencies = Dependencies {
+        lease: publish_revision(&client, &stores, &services, &slices, &tasks, scheduler_address.clone()),
+        services,
+        slices,
+        nodes,
+        table: (mode == Mode::Nftables).then(|| options.table.clone()),
         progress: progress.clone(),
         min_sync_period: args.nftables_min_sync_period,
         sync_period: args.nftables_sync_period,
-        actor: SyncActor::spawn(move || {
-            let syncer = Syncer::new(options.clone(), stores.clone(), args.trace_window, progress.clone());
-            syncer.with_mode(mode).with_catalog(catalog.clone()).with_health_checks(health_checks.clone())
-        }),
     };
-    // The task also keeps the informers alive.
-    tasks.spawn("sync scheduler", async move {
-        tokio::join!(services.synced(), slices.synced(), nodes.synced());
-        scheduler.run().await;
+    let scheduler = Scheduler::spawn(dependencies, move || {
+        let syncer = Syncer::new(options.clone(), stores.clone(), args.trace_window, progress.clone());
+        syncer.with_mode(mode).with_health_checks(health_checks.clone())
     });
+    scheduler_address.set(scheduler.clone())?;
     context.shutdown.cancelled().await;
+    // Its `nft monitor` process must not outlive the proxy.
+    scheduler.stop();
+    scheduler.stopped().await;
     Ok(())
 }
 
@@ -100,30 +94,30 @@ fn add_health_checks(context: &Context, progress: &Progress, stores: &Stores, ma
 }
 
 /// Publishes in a Lease the revision that the rules reflect. That is the informers' revision, once the scheduler has
-/// acknowledged a barrier from the returned channel.
+/// acknowledged a barrier.
 fn publish_revision(
     client: &Client,
     stores: &Stores,
     services: &Informer<Service>,
     slices: &Informer<EndpointSlice>,
     tasks: &Tasks,
-) -> (SyncReporter, mpsc::Receiver<oneshot::Sender<()>>) {
-    let (sender, barriers) = mpsc::channel(1);
+    scheduler: Arc<SetOnce<Address<Scheduler>>>,
+) -> SyncReporter {
     let (host, nodes) = (stores.node_name.clone(), Some(stores.nodes.clone()));
     let settings = synced::Settings { role: "proxy", host, nodes, clock: Clock::system() };
     let (reader, services, slices) = (client.clone(), services.clone(), slices.clone());
-    let lease = SyncReporter::start(client, settings, tasks, move || {
-        let (reader, services, slices, sender) = (reader.clone(), services.clone(), slices.clone(), sender.clone());
+    SyncReporter::start(client, settings, tasks, move || {
+        let (reader, services, slices, scheduler) =
+            (reader.clone(), services.clone(), slices.clone(), scheduler.clone());
         async move {
             let (services, slices) =
                 tokio::join!(synced::synced_revision(&reader, &services), synced::synced_revision(&reader, &slices));
             let (barrier, acknowledged) = oneshot::channel();
-            match sender.send(barrier).await {
+            match scheduler.wait().await.send(Barrier(barrier)).await {
                 Ok(()) if acknowledged.await.is_ok() => services.min(slices),
-                // The scheduler has stopped, so the process is shutting down.
+                // The scheduler has panicked or stopped. This attempt times out, and the Lease keeps its revision.
                 _ => std::future::pending().await,
             }
         }
-    });
-    (lease, barriers)
+    })
 }

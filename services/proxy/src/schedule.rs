@@ -1,167 +1,235 @@
-//! Decides when the sync actor runs: after a change, after a failure, and periodically.
+//! The actor that decides when the rules are synced: after a change, after a failure, and periodically.
+//!
+//! It owns the [`Catalog`] and the [`SyncActor`]. After a panic both are rebuilt from the informers, and all rules are
+//! rewritten.
 
+use std::task::{self, Poll};
 use std::time::Duration;
 
+use actix::{
+    Actor, ActorContext as _, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, WrapFuture as _,
+};
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, MissedTickBehavior};
-use trireme_client::{Event, Subscription, SyncReporter, Triggers};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use trireme_client::{Informer, SyncReporter, Triggers};
 use trireme_service::Backoff;
-use trireme_service::actor::Address;
+use trireme_service::actor::{self, Address, Limits, Timer};
 
 use crate::actor::{SyncActor, SyncRules, VerifyRules};
 use crate::catalog::Catalog;
-use crate::sync::{Progress, retry_backoff};
+use crate::sync::{Progress, Syncer, retry_backoff};
 use crate::tamper::TamperWatch;
 
 /// Keeps the proxy from fighting at full speed with a process that keeps changing the rules.
 const MIN_REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The informers' events, which are recorded in the catalog as they are received.
-pub(crate) struct Events {
-    pub(crate) services: Subscription<Service>,
-    pub(crate) slices: Subscription<EndpointSlice>,
-    pub(crate) nodes: Subscription<Node>,
-    pub(crate) catalog: Catalog,
-}
-
-impl Events {
-    /// Waits for an event, and returns the causes of all that have arrived. `None` when the informers have stopped.
-    async fn next(&mut self) -> Option<Triggers> {
-        let mut triggers = tokio::select! {
-            event = self.services.recv() => self.record_service(event?),
-            event = self.slices.recv() => self.record_slice(event?),
-            // The Node's addresses serve the node ports, but its heartbeats are not the cause of a sync.
-            event = self.nodes.recv() => { event?; Triggers::default() }
-        };
-        triggers.merge(self.drain().unwrap_or_default());
-        Some(triggers)
-    }
-
-    /// The causes of the events that have arrived; `None` if there are none.
-    fn drain(&mut self) -> Option<Triggers> {
-        let mut triggers = None;
-        while let Ok(event) = self.services.try_recv() {
-            triggers.get_or_insert_with(Triggers::default).merge(self.record_service(event));
-        }
-        while let Ok(event) = self.slices.try_recv() {
-            triggers.get_or_insert_with(Triggers::default).merge(self.record_slice(event));
-        }
-        while self.nodes.try_recv().is_ok() {
-            triggers.get_or_insert_with(Triggers::default);
-        }
-        triggers
-    }
-
-    fn record_service(&self, event: Event<Service>) -> Triggers {
-        self.catalog.record_service(event.change);
-        Triggers::from(event.cause)
-    }
-
-    fn record_slice(&self, event: Event<EndpointSlice>) -> Triggers {
-        self.catalog.record_slice(event.change);
-        Triggers::from(event.cause)
-    }
-}
-
-pub(crate) struct Scheduler {
-    pub(crate) actor: Address<SyncActor>,
-    pub(crate) events: Events,
-    pub(crate) tamper: TamperWatch,
-    /// Each is acknowledged once the rules reflect all events that arrived before it.
-    pub(crate) barriers: mpsc::Receiver<oneshot::Sender<()>>,
+#[derive(Clone)]
+pub(crate) struct Dependencies {
+    pub(crate) services: Informer<Service>,
+    pub(crate) slices: Informer<EndpointSlice>,
+    pub(crate) nodes: Informer<Node>,
+    /// The nftables table to monitor; `None` in iptables mode.
+    pub(crate) table: Option<String>,
     pub(crate) lease: SyncReporter,
     pub(crate) progress: Progress,
     pub(crate) min_sync_period: Duration,
     pub(crate) sync_period: Duration,
 }
 
+/// Acknowledged once the rules reflect all events that arrived before it.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct Barrier(pub(crate) oneshot::Sender<()>);
+
+#[derive(Message)]
+#[rtype(result = "()")]
+enum Input {
+    Changed(Triggers),
+    InformerStopped,
+    ForeignChange,
+    SyncDue,
+    BarriersReached,
+    VerifyDue,
+}
+
+pub(crate) struct Scheduler {
+    dependencies: Dependencies,
+    syncer: Address<SyncActor>,
+    events: BoxStream<'static, Option<Triggers>>,
+    tamper: TamperWatch,
+    barriers: Vec<oneshot::Sender<()>>,
+    pending: Option<Pending>,
+    sync_timer: Timer,
+    verify_timer: Timer,
+    last_sync: Instant,
+}
+
 /// A sync that has not succeeded yet.
 struct Pending {
-    due: Instant,
     triggers: Triggers,
     rewrite: bool,
     backoff: Backoff,
 }
 
+impl Dependencies {
+    /// The causes of the informers' events, each of which is first recorded in the catalog. An item is `None` when
+    /// one of the informers has stopped.
+    fn subscribe(&self, catalog: &Catalog) -> BoxStream<'static, Option<Triggers>> {
+        let (service_catalog, slice_catalog) = (catalog.clone(), catalog.clone());
+        let services = self.services.subscribe().into_stream().map(move |event| {
+            service_catalog.record_service(event.change);
+            Triggers::from(event.cause)
+        });
+        let slices = self.slices.subscribe().into_stream().map(move |event| {
+            slice_catalog.record_slice(event.change);
+            Triggers::from(event.cause)
+        });
+        // The Node's addresses serve the node ports, but its heartbeats are not the cause of a sync.
+        let nodes = self.nodes.subscribe().into_stream().map(|_| Triggers::default());
+        let with_end = |events: BoxStream<'static, Triggers>| events.map(Some).chain(stream::iter([None]));
+        // Unlike `select_all`, `select` is pending only if no event is queued.
+        stream::select(stream::select(with_end(services.boxed()), with_end(slices.boxed())), with_end(nodes.boxed()))
+            .boxed()
+    }
+}
+
 impl Scheduler {
-    /// Runs until the informers stop.
-    pub(crate) async fn run(mut self) {
-        let mut verify = tokio::time::interval(self.sync_period);
-        verify.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        verify.reset();
-        let mut last_sync = Instant::now();
-        let mut pending = None;
-        let mut barriers: Vec<oneshot::Sender<()>> = Vec::new();
-        self.queue(&mut pending, Instant::now());
-        loop {
-            if pending.is_none() {
-                for barrier in barriers.drain(..) {
-                    // The requester may have stopped waiting.
-                    let _ = barrier.send(());
-                }
+    pub(crate) fn spawn(
+        dependencies: Dependencies,
+        create_syncer: impl Fn() -> Syncer + Clone + Send + 'static,
+    ) -> Address<Self> {
+        let create = move || {
+            let (catalog, create_syncer) = (Catalog::default(), create_syncer.clone());
+            Self {
+                events: dependencies.subscribe(&catalog),
+                syncer: SyncActor::spawn(move || create_syncer().with_catalog(catalog.clone())),
+                tamper: TamperWatch::new(dependencies.table.clone()),
+                barriers: Vec::new(),
+                pending: None,
+                sync_timer: Timer::default(),
+                verify_timer: Timer::default(),
+                last_sync: Instant::now(),
+                dependencies: dependencies.clone(),
             }
-            let due = pending.as_ref().map(|pending| pending.due);
-            tokio::select! {
-                triggers = self.events.next() => {
-                    let Some(triggers) = triggers else { return };
-                    self.queue(&mut pending, last_sync + self.min_sync_period).triggers.merge(triggers);
-                }
-                Some(barrier) = self.barriers.recv() => {
-                    barriers.retain(|barrier| !barrier.is_closed());
-                    barriers.push(barrier);
-                    if let Some(triggers) = self.events.drain() {
-                        self.queue(&mut pending, last_sync + self.min_sync_period).triggers.merge(triggers);
-                    }
-                }
-                () = tokio::time::sleep_until(due.unwrap_or(last_sync)), if due.is_some() => {
-                    pending = self.sync(pending).await;
-                    last_sync = Instant::now();
-                }
-                () = self.tamper.foreign_change() => {
-                    tracing::warn!("another process changed the rules; rewriting them");
-                    metrics::counter!("trireme_proxy_foreign_changes_total").increment(1);
-                    self.queue(&mut pending, last_sync + self.min_sync_period.max(MIN_REPAIR_INTERVAL)).rewrite = true;
-                }
-                _ = verify.tick(), if due.is_none() => if self.actor.send(VerifyRules).await != Ok(true) {
-                    tracing::warn!("the rules have drifted; rewriting them");
-                    self.queue(&mut pending, Instant::now()).rewrite = true;
-                },
-            }
+        };
+        actor::spawn("sync scheduler", create, Limits::default())
+    }
+
+    fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input> {
+        // Verification goes before the events, which could starve it. A barrier must not overtake them, nor must the
+        // first sync, which replaces all rules.
+        let is_idle = self.pending.is_none();
+        if is_idle && self.verify_timer.poll_expired(cx) {
+            Poll::Ready(Input::VerifyDue)
+        } else if let Poll::Ready(triggers) = self.events.poll_next_unpin(cx) {
+            Poll::Ready(triggers.flatten().map_or(Input::InformerStopped, Input::Changed))
+        } else if self.tamper.poll_foreign_change(cx).is_ready() {
+            Poll::Ready(Input::ForeignChange)
+        } else if self.sync_timer.poll_expired(cx) {
+            Poll::Ready(Input::SyncDue)
+        } else if is_idle && !self.barriers.is_empty() {
+            Poll::Ready(Input::BarriersReached)
+        } else {
+            Poll::Pending
         }
     }
 
-    /// Schedules a sync for `due`, unless one is scheduled already.
-    fn queue<'a>(&self, pending: &'a mut Option<Pending>, due: Instant) -> &'a mut Pending {
-        self.progress.mark_queued();
-        pending.get_or_insert_with(|| Pending {
-            due,
-            triggers: Triggers::default(),
-            rewrite: false,
-            backoff: retry_backoff(),
+    fn acknowledge_barriers(&mut self) {
+        for barrier in self.barriers.drain(..) {
+            // The requester may have stopped waiting.
+            let _ = barrier.send(());
+        }
+    }
+
+    /// Schedules a sync for `delay` after the last one, unless one is scheduled already.
+    fn queue(&mut self, delay: Duration) -> &mut Pending {
+        self.dependencies.progress.mark_queued();
+        self.pending.get_or_insert_with(|| {
+            self.sync_timer.set(Some(self.last_sync + delay));
+            Pending { triggers: Triggers::default(), rewrite: false, backoff: retry_backoff() }
         })
     }
 
-    /// Runs the pending sync, and returns its retry if it failed.
-    async fn sync(&mut self, pending: Option<Pending>) -> Option<Pending> {
-        let mut pending = pending?;
-        // The first sync replaces all rules, so the catalog must be complete by then.
-        pending.triggers.merge(self.events.drain().unwrap_or_default());
-        let result = self.actor.send(SyncRules { triggers: pending.triggers.clone(), rewrite: pending.rewrite }).await;
-        match result.map_err(anyhow::Error::from).and_then(|result| Ok(result?)) {
-            Ok(transactions) => {
-                self.tamper.record_own_transactions(transactions);
-                if transactions > 0 {
-                    self.lease.changed();
+    /// Runs the pending sync, and schedules a retry if it fails.
+    fn sync(&mut self, context: &mut Context<Self>) {
+        let Some(mut pending) = self.pending.take() else { return };
+        let request = SyncRules { triggers: pending.triggers.clone(), rewrite: pending.rewrite };
+        let syncer = self.syncer.clone();
+        let sync = async move { anyhow::Ok(syncer.send(request).await??) };
+        context.wait(sync.into_actor(self).map(|result, this, _| {
+            this.last_sync = Instant::now();
+            match result {
+                Ok(transactions) => {
+                    this.tamper.record_own_transactions(transactions);
+                    this.acknowledge_barriers();
+                    if transactions > 0 {
+                        this.dependencies.lease.changed();
+                    }
                 }
-                None
+                Err(error) => {
+                    let backoff = pending.backoff.next_delay();
+                    tracing::error!(%error, ?backoff, "failed to write rules");
+                    *this.queue(backoff) = pending;
+                }
             }
-            Err(error) => {
-                let backoff = pending.backoff.next_delay();
-                tracing::error!(%error, ?backoff, "failed to write rules");
-                Some(Pending { due: Instant::now() + backoff, ..pending })
+        }));
+    }
+
+    fn verify(&mut self, context: &mut Context<Self>) {
+        let syncer = self.syncer.clone();
+        context.wait(async move { syncer.send(VerifyRules).await }.into_actor(self).map(|is_intact, this, _| {
+            this.verify_timer.start(this.dependencies.sync_period);
+            if is_intact != Ok(true) {
+                tracing::warn!("the rules have drifted; rewriting them");
+                this.queue(Duration::ZERO).rewrite = true;
             }
+        }));
+    }
+}
+
+impl Actor for Scheduler {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        let Dependencies { services, slices, nodes, .. } = self.dependencies.clone();
+        let synced = async move { tokio::join!(services.synced(), slices.synced(), nodes.synced()) };
+        context.wait(synced.into_actor(self).map(|_, this, _| {
+            this.verify_timer.start(this.dependencies.sync_period);
+            this.queue(Duration::ZERO);
+        }));
+        actor::poll_inputs(context, Self::poll_input);
+    }
+}
+
+impl Handler<Barrier> for Scheduler {
+    type Result = ();
+
+    fn handle(&mut self, Barrier(barrier): Barrier, _: &mut Context<Self>) {
+        self.barriers.retain(|barrier| !barrier.is_closed());
+        self.barriers.push(barrier);
+    }
+}
+
+impl Handler<Input> for Scheduler {
+    type Result = ();
+
+    fn handle(&mut self, input: Input, context: &mut Context<Self>) {
+        let min_sync_period = self.dependencies.min_sync_period;
+        match input {
+            Input::Changed(triggers) => self.queue(min_sync_period).triggers.merge(triggers),
+            Input::InformerStopped => context.stop(),
+            Input::ForeignChange => {
+                tracing::warn!("another process changed the rules; rewriting them");
+                metrics::counter!("trireme_proxy_foreign_changes_total").increment(1);
+                self.queue(min_sync_period.max(MIN_REPAIR_INTERVAL)).rewrite = true;
+            }
+            Input::SyncDue => self.sync(context),
+            Input::BarriersReached => self.acknowledge_barriers(),
+            Input::VerifyDue => self.verify(context),
         }
     }
 }

@@ -1,8 +1,11 @@
 //! Detects other processes' changes to the nftables table as they happen.
 
+use std::pin::pin;
+use std::task::{self, Poll};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use trireme_service::actor::Timer;
 
 use crate::nft::{Monitor, MonitorEvent};
 
@@ -19,12 +22,14 @@ pub(crate) struct TamperWatch {
     /// The proxy's transactions that the monitor has yet to report.
     expected: usize,
     last_transaction: Instant,
-    next_start: Instant,
+    next_start: Timer,
 }
 
 impl TamperWatch {
     pub(crate) fn new(table: Option<String>) -> Self {
-        Self { table, monitor: None, expected: 0, last_transaction: Instant::now(), next_start: Instant::now() }
+        let mut next_start = Timer::default();
+        next_start.start(Duration::ZERO);
+        Self { table, monitor: None, expected: 0, last_transaction: Instant::now(), next_start }
     }
 
     /// Records transactions of the proxy itself.
@@ -35,12 +40,14 @@ impl TamperWatch {
         }
     }
 
-    /// Waits for a foreign transaction, or until one may have been missed. Cancel-safe.
-    pub(crate) async fn foreign_change(&mut self) {
-        let Some(table) = &self.table else { return std::future::pending().await };
+    /// Ready after a foreign transaction, or if one may have been missed.
+    pub(crate) fn poll_foreign_change(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
+        let Some(table) = &self.table else { return Poll::Pending };
         loop {
             let Some(monitor) = &mut self.monitor else {
-                tokio::time::sleep_until(self.next_start).await;
+                if !self.next_start.poll_expired(cx) {
+                    return Poll::Pending;
+                }
                 match Monitor::start(table) {
                     Ok(monitor) => {
                         self.monitor = Some(monitor);
@@ -48,23 +55,25 @@ impl TamperWatch {
                     }
                     Err(error) => {
                         tracing::warn!(%error, "cannot monitor nftables; external changes are noticed only at the next resync");
-                        self.next_start = Instant::now() + RETRY_INTERVAL;
+                        self.next_start.start(RETRY_INTERVAL);
                     }
                 }
                 continue;
             };
-            match monitor.next().await {
+            // The pipe retains the waker when this future is dropped.
+            let event = task::ready!(pin!(monitor.next()).poll(cx));
+            match event {
                 MonitorEvent::Transaction if self.expected > 0 && self.last_transaction.elapsed() < REPORT_TIMEOUT => {
                     self.expected -= 1;
                 }
                 MonitorEvent::Transaction => {
                     self.expected = 0;
-                    return;
+                    return Poll::Ready(());
                 }
                 MonitorEvent::Lost => {
                     self.monitor = None;
-                    self.next_start = Instant::now() + RESTART_DELAY;
-                    return;
+                    self.next_start.start(RESTART_DELAY);
+                    return Poll::Ready(());
                 }
             }
         }

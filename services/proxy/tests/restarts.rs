@@ -1,0 +1,65 @@
+//! Panics in the actors of a whole proxy.
+//!
+//! This test needs a binary of its own, because the actors' threads inherit the network namespace of the test that starts
+//! them.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use clap::Parser as _;
+use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use trireme_proxy::{Args, nft};
+use trireme_service::{Context, actor};
+use trireme_testkit::MockApi;
+use trireme_testkit::netns::{self, Namespace};
+use trireme_testkit::poll::{self, TIMEOUT};
+
+fn add_service(api: &MockApi, number: u16) {
+    let spec = json!({
+        "type": "LoadBalancer",
+        "externalTrafficPolicy": "Local",
+        "clusterIP": format!("10.96.0.{number}"),
+        "healthCheckNodePort": 30000 + number,
+        "ports": [{"port": 80}],
+    });
+    api.put("services", json!({"metadata": {"name": format!("web-{number}"), "namespace": "default"}, "spec": spec}));
+}
+
+/// Waits until the Service has its rules and its health check.
+async fn wait_until_served(number: u16) {
+    let check = || async move {
+        let mut stream = TcpStream::connect(("127.0.0.1", 30000 + number)).await.ok()?;
+        stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.ok()?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.ok()?;
+        let rules = nft::listing("kube-proxy").await.ok()?;
+        (response.contains(&format!("web-{number}")) && rules.contains(&format!("10.96.0.{number}"))).then_some(())
+    };
+    poll::until_some(&format!("Service {number} is served"), TIMEOUT, check).await.unwrap();
+}
+
+#[tokio::test]
+async fn services_are_served_after_a_panic_in_each_actor() {
+    let namespace = Namespace::new("restarts").unwrap();
+    netns::enter(&namespace.path());
+    let api = MockApi::start().await.unwrap();
+    add_service(&api, 1);
+    let kubeconfig = format!("--kubeconfig={}", api.kubeconfig().display());
+    let args = Args::parse_from(["proxy", "--hostname-override=node", "--nodeport-addresses=all", &kubeconfig]);
+    let context = Context::new("proxy", args.common().clone());
+    let proxy = tokio::spawn(trireme_proxy::run(args, context.clone()));
+    wait_until_served(1).await;
+
+    for (newest, kind) in (2..).zip(["sync scheduler", "proxy sync", "health check listeners", "informer"]) {
+        let panics = tokio::time::timeout(TIMEOUT, actor::inject_panics(kind)).await.unwrap();
+        assert_ne!(panics, 0, "{kind} is not running");
+        add_service(&api, newest);
+        for number in (1..=newest).rev() {
+            wait_until_served(number).await;
+        }
+    }
+
+    context.shutdown.cancel();
+    proxy.await.unwrap().unwrap();
+    poll::until_true("nft monitor exits", || !namespace.has_nft_monitor().unwrap()).await.unwrap();
+}
