@@ -4,14 +4,19 @@
 use crate::cri::{Cri, names};
 use crate::error::{Error, Result};
 use crate::node::runtime::Condition;
+use actix::{
+    Actor, ActorContext as _, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, WrapFuture as _,
+};
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
+use tokio::time::{Interval, MissedTickBehavior};
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Status};
 use trireme_proto::runtime::v1::ContainerEventResponse;
+use trireme_service::actor::{self, Limits};
 
 /// The UIDs of Pods that changed.
 pub type ChangedPods = BTreeSet<String>;
@@ -29,27 +34,67 @@ pub type LastLook = LastRelist;
 
 /// Relists the runtime periodically.
 pub async fn relist(cri: Cri, changed: mpsc::Sender<ChangedPods>, last_relist: watch::Sender<Option<Instant>>) {
-    let mut previous: Option<HashMap<String, (String, i32)>> = None;
-    let mut ticks = tokio::time::interval(RELIST_INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        match snapshot(&cri).await {
-            Ok(current) => {
-                last_relist.send_replace(Some(Instant::now()));
-                let changes = previous.as_ref().map(|previous| difference(previous, &current)).unwrap_or_default();
-                previous = Some(current);
-                if !changes.is_empty() && changed.send(changes).await.is_err() {
-                    return;
-                }
-            }
-            Err(error) => tracing::warn!(%error, "failed to relist containers"),
+    let create = move || {
+        let mut ticks = tokio::time::interval(RELIST_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Relister {
+            cri: cri.clone(),
+            changed: changed.clone(),
+            last_relist: last_relist.clone(),
+            previous: Snapshot::new(),
+            ticks,
         }
-    }
+    };
+    actor::spawn("pleg", create, Limits::default()).stopped().await;
 }
 
 /// The Pod UID and the state of each sandbox and container, by ID.
-async fn snapshot(cri: &Cri) -> Result<HashMap<String, (String, i32)>> {
+type Snapshot = HashMap<String, (String, i32)>;
+
+/// The actor that compares each relist with the previous one. Its first relist reports every Pod, which covers the
+/// containers that exited while it was restarting.
+struct Relister {
+    cri: Cri,
+    changed: mpsc::Sender<ChangedPods>,
+    last_relist: watch::Sender<Option<Instant>>,
+    previous: Snapshot,
+    ticks: Interval,
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Relist;
+
+impl Actor for Relister {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        actor::poll_inputs(ctx, |relister, cx| relister.ticks.poll_tick(cx).map(|_| Relist));
+    }
+}
+
+impl Handler<Relist> for Relister {
+    type Result = ();
+
+    fn handle(&mut self, _: Relist, ctx: &mut Context<Self>) {
+        let (cri, changed) = (self.cri.clone(), self.changed.clone());
+        let relist = async move { (snapshot(&cri).await, changed.reserve_owned().await) };
+        ctx.wait(relist.into_actor(self).map(|outcome, relister, ctx| match outcome {
+            (Ok(current), Ok(permit)) => {
+                relister.last_relist.send_replace(Some(Instant::now()));
+                let changes = difference(&relister.previous, &current);
+                relister.previous = current;
+                if !changes.is_empty() {
+                    permit.send(changes);
+                }
+            }
+            (Err(error), Ok(_)) => tracing::warn!(%error, "failed to relist containers"),
+            (_, Err(_closed)) => ctx.stop(),
+        }));
+    }
+}
+
+async fn snapshot(cri: &Cri) -> Result<Snapshot> {
     let (sandboxes, containers) = tokio::try_join!(cri.list_pod_sandboxes(None), cri.list_containers(None))?;
     let pod_uid = |labels: HashMap<String, String>| labels.get(names::POD_UID).cloned().unwrap_or_default();
     let sandboxes = sandboxes.into_iter().map(|item| (item.id, (pod_uid(item.labels), item.state)));
@@ -57,7 +102,7 @@ async fn snapshot(cri: &Cri) -> Result<HashMap<String, (String, i32)>> {
     Ok(sandboxes.chain(containers).collect())
 }
 
-fn difference(before: &HashMap<String, (String, i32)>, after: &HashMap<String, (String, i32)>) -> ChangedPods {
+fn difference(before: &Snapshot, after: &Snapshot) -> ChangedPods {
     let new = after.iter().filter(|(id, state)| before.get(*id) != Some(*state));
     let removed = before.iter().filter(|(id, _)| !after.contains_key(*id));
     new.chain(removed).map(|(_, (uid, _))| uid.clone()).filter(|uid| !uid.is_empty()).collect()

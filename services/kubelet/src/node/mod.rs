@@ -9,6 +9,7 @@ mod register;
 pub mod runtime;
 mod status;
 mod transitions;
+mod updater;
 
 pub use machine::discover;
 pub use register::Registration;

@@ -16,12 +16,11 @@ use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::sync::watch;
 use trireme_client::context::untraced;
-use trireme_service::Backoff;
 
-/// The task that maintains the Node, with the inputs of its status.
+/// The inputs of the Node's status, and the clients that write it.
 pub struct Registration {
     /// The kubelet's configuration.
     pub config: Config,
@@ -43,81 +42,55 @@ pub struct Registration {
     pub events: Arc<dyn Events>,
 }
 
+/// The state that one sync passes to the next.
+#[derive(Default)]
+pub(super) struct SyncState {
+    registered: bool,
+    last_written: Option<(NodeStatus, Instant)>,
+    runtime_ready_since: Option<Instant>,
+}
+
 impl Registration {
-    /// Registers the Node, then updates its status until cancelled.
-    pub async fn run(mut self) {
-        self.events.node(false, "Starting", "Starting kubelet.".to_owned());
-        let mut last: Option<(NodeStatus, Instant)> = None;
-        let mut registered = false;
-        let mut runtime_ready_since = None;
-        let mut backoff = Backoff::new(Duration::from_millis(100), self.config.status_frequency);
-        // Waiting briefly for the runtime's first status avoids registering as NotReady.
-        let runtime_ready = self.runtime.wait_for(|condition| condition.runtime.is_ok() && condition.network.is_ok());
-        if tokio::time::timeout(Duration::from_millis(300), runtime_ready).await.is_err() {
-            tracing::info!("the runtime or its network is not ready yet");
+    /// Registers the Node if necessary, and writes its status if that has changed or is due.
+    pub(super) async fn sync(&self, state: &mut SyncState) -> Result<()> {
+        let (condition, last_relist) = (self.runtime.borrow().clone(), *self.last_look.borrow());
+        let stored = untraced(self.stored_status()).await?;
+        // A deleted Node is registered again.
+        state.registered &= stored.is_some();
+        let stored = stored.unwrap_or_default();
+        let previous = stored.conditions.unwrap_or_default();
+        let pressure = *self.pressure.borrow();
+        state.runtime_ready_since =
+            condition.runtime.is_ok().then(|| state.runtime_ready_since.unwrap_or_else(Instant::now));
+        let mut status = status::generate(Inputs {
+            config: &self.config,
+            machine: &self.machine,
+            port: self.port,
+            runtime: &condition,
+            identity: self.cri.identity(),
+            // A runtime that has just become ready has not been relisted yet, so the threshold counts from then.
+            last_relist: last_relist.or(state.runtime_ready_since.filter(|_| state.registered)),
+            images: status::images(&self.cri, self.config.status_max_images).await,
+            pressure,
+            previous: &previous,
+            now: Timestamp::now(),
+        });
+        super::capabilities::set_node_features(&mut status, &self.cri).await;
+        if cloud::provider_owns_addresses(&self.config, &stored.addresses.unwrap_or_default()) {
+            status.addresses = None;
         }
-        loop {
-            let (condition, last_relist) = (self.runtime.borrow_and_update().clone(), *self.last_look.borrow());
-            let stored = match untraced(self.stored_status()).await {
-                Ok(stored) => stored,
-                Err(error) => {
-                    tracing::info!(%error, "failed to get the Node");
-                    tokio::time::sleep(backoff.next_delay()).await;
-                    continue;
-                }
-            };
-            // A deleted Node is registered again.
-            registered &= stored.is_some();
-            let stored = stored.unwrap_or_default();
-            let previous = stored.conditions.unwrap_or_default();
-            let pressure = *self.pressure.borrow_and_update();
-            runtime_ready_since = condition.runtime.is_ok().then(|| runtime_ready_since.unwrap_or_else(Instant::now));
-            let mut status = status::generate(Inputs {
-                config: &self.config,
-                machine: &self.machine,
-                port: self.port,
-                runtime: &condition,
-                identity: self.cri.identity(),
-                // A runtime that has just become ready has not been relisted yet, so the threshold counts from then.
-                last_relist: last_relist.or(runtime_ready_since.filter(|_| registered)),
-                images: status::images(&self.cri, self.config.status_max_images).await,
-                pressure,
-                previous: &previous,
-                now: Timestamp::now(),
-            });
-            super::capabilities::set_node_features(&mut status, &self.cri).await;
-            if cloud::provider_owns_addresses(&self.config, &stored.addresses.unwrap_or_default()) {
-                status.addresses = None;
-            }
-            let outcome = if registered {
-                self.update(&status, &previous, last.as_ref()).await
-            } else {
-                untraced(self.register(&status)).await.map(|()| true)
-            };
-            match outcome {
-                Ok(written) => {
-                    registered = true;
-                    backoff.reset();
-                    if written {
-                        self.record_transitions(&previous, &status);
-                        last = Some((status, Instant::now()));
-                    }
-                }
-                Err(error) => {
-                    tracing::info!(%error, "failed to update the Node's status");
-                    registered &= !error.is_not_found();
-                    tokio::time::sleep(backoff.next_delay()).await;
-                    continue;
-                }
-            }
-            tokio::select! {
-                () = tokio::time::sleep(self.config.status_frequency) => {}
-                Ok(()) = self.pressure.changed() => {}
-                changed = self.runtime.changed() => {
-                    if changed.is_err() { return }
-                }
-            }
+        let outcome = if state.registered {
+            self.update(&status, &previous, state.last_written.as_ref()).await
+        } else {
+            untraced(self.register(&status)).await.map(|()| true)
+        };
+        let written = outcome.inspect_err(|error| state.registered &= !error.is_not_found())?;
+        state.registered = true;
+        if written {
+            self.record_transitions(&previous, &status);
+            state.last_written = Some((status, Instant::now()));
         }
+        Ok(())
     }
 
     /// The Node's stored status, which includes what other clients have written; none if the Node does not exist.

@@ -1,8 +1,11 @@
 use super::*;
+use crate::node::updater::Updater;
 use clap::Parser as _;
 use k8s_openapi::api::coordination::v1::Lease;
 use parking_lot::Mutex;
+use std::time::Duration;
 use tokio::sync::mpsc;
+use trireme_service::actor::Address;
 
 const OLD_TIMESTAMP: &str = "2026-01-01T00:00:00Z";
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -68,7 +71,7 @@ struct Fixture {
     recorded: Arc<RecordedEvents>,
     requests: mpsc::UnboundedReceiver<Request>,
     _senders: (watch::Sender<Condition>, watch::Sender<Option<Instant>>),
-    task: tokio::task::JoinHandle<()>,
+    task: tokio::task::JoinHandle<Address<Updater>>,
 }
 
 impl Fixture {
@@ -91,7 +94,7 @@ impl Fixture {
             nodes: nodes.clone(),
             events: recorded.clone(),
         };
-        let task = tokio::spawn(registration.run());
+        let task = tokio::spawn(registration.start());
         Self { nodes, recorded, requests: received, _senders: (runtime_tx, relist_tx), task }
     }
 
@@ -194,4 +197,19 @@ async fn transitions_are_recorded_as_events() {
     fixture.next_write().await;
     fixture.assert_no_writes().await;
     assert_eq!(fixture.events(), ["NodeReady"]);
+}
+
+#[tokio::test]
+async fn the_status_converges_after_a_panic() {
+    let mut fixture = Fixture::new(&[("Ready", "True")]);
+    let updater = (&mut fixture.task).await.unwrap();
+    fixture.next_write().await;
+    fixture.assert_no_writes().await;
+    fixture.events();
+
+    updater.inject_panic().await;
+    let conditions = fixture.next_write().await;
+    assert_eq!(find_condition(&conditions, "Ready")["lastTransitionTime"], OLD_TIMESTAMP);
+    fixture.assert_no_writes().await;
+    assert!(fixture.events().is_empty(), "neither the kubelet nor its conditions have changed");
 }

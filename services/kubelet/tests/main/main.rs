@@ -5,4 +5,5 @@
 mod cri;
 mod node;
 mod rejected;
+mod restarts;
 mod standalone;

@@ -108,25 +108,30 @@ conf_dir = "{cni}"
         Command::new("ctr").arg("-a").arg(socket).args(["-n", "k8s.io"]).args(arguments).output().unwrap()
     }
 
-    /// Starts the kubelet binary, without a kubeconfig.
+    /// The flags of a kubelet without a kubeconfig.
+    pub(crate) fn kubelet_flags(&self) -> Vec<String> {
+        let flag = |name: &str, value: &Path| format!("--{name}={}", value.display());
+        vec![
+            "--hostname-override=node".to_owned(),
+            "--node-ip=127.0.0.1".to_owned(),
+            "--address=127.0.0.1".to_owned(),
+            "--port=0".to_owned(),
+            "--shared-disk".to_owned(),
+            format!("--healthz-port={}", self.healthz_port),
+            "-v=4".to_owned(),
+            format!("--container-runtime-endpoint={}", self.endpoint()),
+            format!("--cgroup-root={}", self.id),
+            flag("root-dir", &self.path("kubelet")),
+            flag("pod-log-dir", &self.path("logs")),
+            flag("pod-manifest-path", &self.path("manifests")),
+        ]
+    }
+
+    /// Starts the kubelet binary.
     pub(crate) fn start_kubelet(&mut self) {
         let log = std::fs::OpenOptions::new().create(true).append(true).open(self.path("kubelet.log")).unwrap();
-        let flag = |name: &str, value: &Path| format!("--{name}={}", value.display());
         let child = Command::new(env!("CARGO_BIN_EXE_trireme-kubelet"))
-            .args([
-                "--hostname-override=node".to_owned(),
-                "--node-ip=127.0.0.1".to_owned(),
-                "--address=127.0.0.1".to_owned(),
-                "--port=0".to_owned(),
-                "--shared-disk".to_owned(),
-                format!("--healthz-port={}", self.healthz_port),
-                "-v=4".to_owned(),
-                format!("--container-runtime-endpoint={}", self.endpoint()),
-                format!("--cgroup-root={}", self.id),
-                flag("root-dir", &self.path("kubelet")),
-                flag("pod-log-dir", &self.path("logs")),
-                flag("pod-manifest-path", &self.path("manifests")),
-            ])
+            .args(self.kubelet_flags())
             .stdout(log.try_clone().unwrap())
             .stderr(log)
             .spawn()

@@ -8,7 +8,7 @@ use trireme_kubelet::cri::Cri;
 use trireme_kubelet::cri::state::{ContainerState, PodState, Stage};
 
 /// The runtime's state of the Pod with this name.
-async fn pod(cri: &Cri, name: &str) -> Option<(String, PodState)> {
+pub(crate) async fn pod(cri: &Cri, name: &str) -> Option<(String, PodState)> {
     let sandboxes = cri.list_pod_sandboxes(None).await.unwrap();
     let sandbox =
         sandboxes.into_iter().find(|sandbox| sandbox.metadata.as_ref().is_some_and(|meta| meta.name == name))?;
@@ -17,7 +17,12 @@ async fn pod(cri: &Cri, name: &str) -> Option<(String, PodState)> {
     Some((uid, state))
 }
 
-async fn wait_for_running(cri: &Cri, name: &str, container: &str, restarts: u32) -> (String, ContainerState, PodState) {
+pub(crate) async fn wait_for_running(
+    cri: &Cri,
+    name: &str,
+    container: &str,
+    restarts: u32,
+) -> (String, ContainerState, PodState) {
     wait_until(&format!("{container} of {name} runs (restart {restarts})"), 40, || async {
         let (uid, state) = pod(cri, name).await?;
         let run = state.latest(container).filter(|run| run.stage == Stage::Running)?.clone();
