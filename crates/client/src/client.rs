@@ -54,7 +54,8 @@ impl Client {
         let rest = Rest::new(&config, bearer.clone())?;
         let endpoint = config.resources_endpoint.as_deref();
         let grpc = endpoint.map(|endpoint| Grpc::new(&config, endpoint, bearer.clone())).transpose()?;
-        let limiter = config.qps.map(|qps| Arc::new(TokenBucket::new(qps, config.burst).into()));
+        let limiter =
+            config.qps.filter(|qps| *qps > 0.0).map(|qps| Arc::new(TokenBucket::new(qps, config.burst).into()));
         let aggregated = RwLock::default();
         Ok(Self { inner: Arc::new(Inner { rest, grpc, bearer, limiter, config, aggregated }) })
     }
