@@ -72,9 +72,9 @@ mod tests {
         let service = service::Tasks::new(CancellationToken::new());
         let tasks = Tasks::from(service.clone());
         tasks.spawn("waits", std::future::pending());
-        tasks.spawn("falls", async { panic!("so it is") });
+        tasks.spawn("failing", async { panic!("expected") });
         service.shutdown().cancelled().await;
         assert!(service.finish(Duration::from_secs(10)).await.is_empty());
-        assert_eq!(service.failure().as_deref(), Some("task falls panicked: so it is"));
+        assert_eq!(service.failure().as_deref(), Some("task failing panicked: expected"));
     }
 }

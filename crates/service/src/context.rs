@@ -54,7 +54,7 @@ impl Context {
         let listener = TcpListener::bind(address).await.map_err(listen_error)?;
         let local = listener.local_addr().map_err(listen_error)?;
         let server = endpoints::serve(listener, tls, self.health.clone(), self.pages.clone(), self.shutdown.clone());
-        self.tasks.spawn("pages", OnPanic::Log, server);
+        self.tasks.spawn("endpoints", OnPanic::Log, server);
         Ok(Some(local))
     }
 }

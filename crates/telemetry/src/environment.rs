@@ -2,7 +2,7 @@
 
 use crate::Settings;
 
-/// Applies the variables to `settings`. Returns a warning for each unsupported value: the specification requires such
+/// Applies the variables to `settings`. Returns a warning for each unsupported value: OpenTelemetry requires such
 /// values to be logged and ignored, since they may be meant for another process.
 pub(crate) fn apply(settings: &mut Settings) -> Vec<String> {
     apply_from(settings, &env_var)

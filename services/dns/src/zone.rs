@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::Service;
 
 use crate::view::{self, ClusterState, Port, Target};
 
-/// The specification's version, served at `dns-version.<domain>`.
+/// The version of Kubernetes' DNS schema, served at `dns-version.<domain>`.
 const SCHEMA_VERSION: &str = "1.1.0";
 /// The TTL of that record, in seconds.
 const SCHEMA_TTL: u32 = 28_800;

@@ -24,8 +24,8 @@ pub(crate) async fn bootstrap(config: &Config) -> Result<()> {
         return Ok(());
     };
     let certificate = client_certificate(config)?;
-    let is_rotated = config.rotate_certificates && kubeconfig.exists() && certificate.is_valid();
-    if is_rotated || has_valid_certificate(kubeconfig) {
+    let has_rotated_certificate = config.rotate_certificates && kubeconfig.exists() && certificate.is_valid();
+    if has_rotated_certificate || has_valid_certificate(kubeconfig) {
         return Ok(());
     }
     tracing::info!(kubeconfig = %kubeconfig.display(), "no valid node certificate; requesting one");

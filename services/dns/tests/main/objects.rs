@@ -1,4 +1,4 @@
-//! The test fixtures: the specification's examples, and other cases that its text describes.
+//! The test fixtures: the examples of Kubernetes' DNS specification, and other cases that it describes.
 
 use hickory_proto::rr::Name;
 use k8s_openapi::api::core::v1::{Namespace, Pod, Service};

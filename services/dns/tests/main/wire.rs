@@ -184,7 +184,7 @@ async fn external_names_are_forwarded_and_cached() {
     let missing = fixture.query("gone.example.com.", RecordType::A).await;
     assert_eq!(missing.metadata.response_code, ResponseCode::NXDomain);
     assert_eq!(missing.authorities[0].name.to_ascii(), "example.com.");
-    // Section 2.5 of the specification: a CNAME comes with its target's records.
+    // A CNAME comes with its target's records.
     let alias = fixture.query("foo.default.svc.cluster.local.", RecordType::A).await;
     assert_eq!(addresses(&alias), ["192.0.2.53", "www.example.com."]);
     assert_eq!(alias.answers[0].record_type(), RecordType::CNAME);

@@ -12,7 +12,7 @@ use trireme_telemetry::{Kind, SpanExt as _};
 
 pub(crate) use pb::node_service_capability::rpc::Type as Capability;
 
-/// As upstream. A call that exceeds it is repeated, which the specification requires drivers to tolerate.
+/// As upstream. A call that exceeds it is repeated, which CSI requires drivers to tolerate.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A failed call, formatted like the errors of Go's gRPC client.

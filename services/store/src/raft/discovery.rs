@@ -32,7 +32,7 @@ pub(super) struct MembershipReport {
 /// The result of querying a member.
 pub(super) enum Probe {
     Reported(Box<MembershipReport>),
-    /// It runs a version that has no membership changes.
+    /// It runs a version that does not support membership changes.
     Legacy,
     Unreachable(Error),
 }

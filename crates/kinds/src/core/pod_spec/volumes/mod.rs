@@ -81,10 +81,10 @@ fn validate_sources(volume: &JsonField<'_>, pod_name: Option<&str>) -> ErrorList
             ));
         }
     }
-    for (key, error_key, extra_type_key) in TYPES {
+    for (key, error_key, multiple_types_key) in TYPES {
         let Some(source) = volume.get_opt(key) else { continue };
         if found {
-            errors.push(field::forbidden(&volume.path.child(extra_type_key), MULTIPLE_TYPES));
+            errors.push(field::forbidden(&volume.path.child(multiple_types_key), MULTIPLE_TYPES));
             continue;
         }
         found = true;

@@ -43,11 +43,12 @@ pub(crate) fn validate_persistent_sources(
     errors: &mut ErrorList,
 ) {
     let mut found = false;
-    for &(key, error_key, extra_type_key) in SOURCE_ORDER.iter().filter_map(|key| TYPES.iter().find(|ty| ty.0 == *key))
+    for &(key, error_key, multiple_types_key) in
+        SOURCE_ORDER.iter().filter_map(|key| TYPES.iter().find(|ty| ty.0 == *key))
     {
         let Some(source) = spec.get_opt(key) else { continue };
         if found && key != "flexVolume" {
-            errors.push(field::forbidden(&spec.path.child(extra_type_key), MULTIPLE_TYPES));
+            errors.push(field::forbidden(&spec.path.child(multiple_types_key), MULTIPLE_TYPES));
             continue;
         }
         found = true;
