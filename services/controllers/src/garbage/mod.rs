@@ -35,7 +35,7 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 /// The sync timeout after a restart with warm informers. A new resource may already be removed or broken, and must not
 /// delay the collection of other objects.
-const RESYNC_TIMEOUT: Duration = Duration::from_secs(3);
+const RESTART_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs until dropped.
 pub(crate) async fn run(cluster: Cluster, workers: usize) {
@@ -44,7 +44,7 @@ pub(crate) async fn run(cluster: Cluster, workers: usize) {
     let mut served = discovery::discover_with_retry(&cluster.client, "garbage collector").await.resources;
     loop {
         let next = Graph::new(&cluster, &served, graph.as_ref());
-        let timeout = if graph.is_none() { SYNC_TIMEOUT } else { RESYNC_TIMEOUT };
+        let timeout = if graph.is_none() { SYNC_TIMEOUT } else { RESTART_SYNC_TIMEOUT };
         let (controller, collector) = controller(&cluster, &next, &events, timeout);
         graph = Some(next);
         tokio::select! {
@@ -194,6 +194,9 @@ impl Collector {
         let Some(resource) = self.graph.resource_of(reference) else { return Ok(OwnerState::Unknown) };
         if resource.namespaced && namespace.is_empty() {
             // A cluster-scoped object cannot have a namespaced owner, so the reference cannot be resolved.
+            if self.graph.is_in_other_namespace(reference) {
+                self.report_invalid_namespace(item, reference, namespace);
+            }
             return Ok(OwnerState::Unknown);
         }
         let namespace = if resource.namespaced { namespace } else { "" };
