@@ -19,7 +19,7 @@ const REQUESTS_PER_TRIAL: usize = 1_000_000;
 /// Namespaces and how many Pods each has.
 const SEED_PODS: [(&str, usize); 3] = [("few", 500), ("many", 5000), ("watched", 1)];
 /// The namespace in which Pods are created.
-const CREATE_NAMESPACE: &str = "nursery";
+const CREATE_NAMESPACE: &str = "created";
 
 /// The Pod that is watched.
 pub(super) const WATCHED_POD: &str = "/api/v1/namespaces/watched/pods/pod-0";

@@ -57,12 +57,15 @@ pub(crate) struct Options {
     /// Number of rounds with watchers.
     #[arg(long, default_value_t = 3)]
     watcher_rounds: usize,
+    /// Compare with the build of Trireme in this directory instead of Kubernetes.
+    #[arg(long, value_name = "DIR")]
+    baseline: Option<PathBuf>,
     /// Path of the etcd binary to compare with.
     #[arg(long, env = "ETCD")]
-    etcd: PathBuf,
+    etcd: Option<PathBuf>,
     /// Path of the kube-apiserver binary to compare with.
     #[arg(long, env = "KUBE_APISERVER")]
-    kube_apiserver: PathBuf,
+    kube_apiserver: Option<PathBuf>,
 }
 
 /// One of the two servers, with its clients.
@@ -80,15 +83,21 @@ struct Comparison {
 
 /// Prints the machine's load and the results table.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
+    let baseline = match options {
+        Options { baseline: Some(directory), .. } => {
+            println!("The upstream column is the build in {}.", directory.display());
+            Binaries::trireme(directory)
+        }
+        Options { etcd: Some(etcd), kube_apiserver: Some(api), .. } => Binaries::upstream(etcd, api),
+        _ => bail!("specify --baseline, or both --etcd and --kube-apiserver"),
+    };
     // Each watcher is a connection.
     let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?;
     let machine = Machine::sample().await?;
     let dir = tempfile::tempdir()?;
     let pki = Pki::open(dir.path())?;
-    let mut comparison =
-        Comparison::start(&Binaries::trireme_and_upstream(&options.etcd, &options.kube_apiserver)?, &pki, machine)
-            .await?;
+    let mut comparison = Comparison::start(&[Binaries::current()?, baseline], &pki, machine).await?;
     tokio::time::sleep(IDLE_TIME).await;
     comparison.record_memory("idle", resident)?;
     for side in &comparison.sides {

@@ -58,19 +58,24 @@ pub(crate) struct Process {
 // === impl Binaries ===
 
 impl Binaries {
-    /// Trireme's binaries, then those of Kubernetes.
-    pub(crate) fn trireme_and_upstream(etcd: &Path, kube_apiserver: &Path) -> anyhow::Result<[Self; 2]> {
-        let trireme = trireme_testkit::trireme_binary()?;
-        let trireme_binaries = Self {
-            store: trireme.with_file_name("trireme-store"),
+    /// The build under test.
+    pub(crate) fn current() -> anyhow::Result<Self> {
+        Ok(Self::trireme(&trireme_testkit::trireme_binary()?.with_file_name("")))
+    }
+
+    /// The build of Trireme in this directory.
+    pub(crate) fn trireme(directory: &Path) -> Self {
+        Self {
+            store: directory.join("trireme-store"),
             store_health: "/readyz",
-            api: trireme.with_file_name("trireme-apiserver"),
+            api: directory.join("trireme-apiserver"),
             // The OS picks a free port.
             api_flags: &["--resources-port=0"],
-        };
-        let upstream_binaries =
-            Self { store: etcd.to_owned(), store_health: "/health", api: kube_apiserver.to_owned(), api_flags: &[] };
-        Ok([trireme_binaries, upstream_binaries])
+        }
+    }
+
+    pub(crate) fn upstream(etcd: &Path, kube_apiserver: &Path) -> Self {
+        Self { store: etcd.to_owned(), store_health: "/health", api: kube_apiserver.to_owned(), api_flags: &[] }
     }
 }
 

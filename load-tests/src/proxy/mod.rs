@@ -7,7 +7,7 @@ mod process;
 mod services;
 
 use std::{
-    path::{Path, PathBuf},
+    path::PathBuf,
     time::{Duration, Instant},
 };
 
@@ -62,7 +62,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
 async fn compare(options: &Options) -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let pki = Pki::open(dir.path())?;
-    let [trireme, _] = Binaries::trireme_and_upstream(Path::new(""), Path::new(""))?;
+    let trireme = Binaries::current()?;
     let server = Server::start(&trireme, &pki).await?;
     let kubeconfig = dir.path().join("kubeconfig");
     server.write_kubeconfig(&kubeconfig, &pki, &Identity::user("proxy", Some("system:masters")))?;
