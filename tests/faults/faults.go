@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"os"
 	"syscall"
 	"time"
 )
@@ -21,11 +20,13 @@ var faults = []fault{
 	{"kill -9 of one member", func(c *cluster, _ *load) error { return kill(c, 1) }},
 	{"kill -9 of two members", func(c *cluster, _ *load) error { return kill(c, 2) }},
 	{"kill -9 of all members", func(c *cluster, _ *load) error { return kill(c, 3) }},
+	{"power failure of two members", func(c *cluster, _ *load) error { return cutPower(c, 2) }},
+	{"power failure of all members", func(c *cluster, _ *load) error { return cutPower(c, 3) }},
 	{"SIGSTOP", freeze},
 	{"isolated member", isolate},
 	{"one cut link", cutLink},
 	{"full disk", fullDisk},
-	{"kill -9 around a snapshot transfer", interruptTransfer},
+	{"power failure around a snapshot transfer", interruptTransfer},
 	{"replacement of a dead member", replaceDead},
 	{"fourth member added, another removed", rotateMember},
 }
@@ -38,6 +39,22 @@ func kill(c *cluster, count int) (err error) {
 	c.sleepUpTo(maxFaultDuration)
 	for _, m := range victims {
 		<-m.exited
+		err = errors.Join(err, m.start())
+	}
+	return err
+}
+
+// cutPower kills members, and drops the writes that they had not synced.
+func cutPower(c *cluster, count int) (err error) {
+	victims := c.shuffled()[:count]
+	for _, m := range victims {
+		m.signal(syscall.SIGKILL)
+	}
+	for _, m := range victims {
+		<-m.exited
+		err = errors.Join(err, m.disk.cutPower())
+	}
+	for _, m := range victims {
 		err = errors.Join(err, m.start())
 	}
 	return err
@@ -70,11 +87,10 @@ func fullDisk(c *cluster, l *load) error {
 	members := c.shuffled()
 	m := members[0]
 	failures := c.countLogged(diskFull)
-	ballast, err := m.fillDisk()
-	if err != nil {
+	if err := m.disk.fill("ballast"); err != nil {
 		return err
 	}
-	err = eventually(m.name()+" to exit on a full disk", func(ctx context.Context) error {
+	err := eventually(m.name()+" to exit on a full disk", func(ctx context.Context) error {
 		if m.running() {
 			return errors.Join(errors.New("it is still running"), l.writeLarge(ctx, members[1]))
 		}
@@ -83,10 +99,10 @@ func fullDisk(c *cluster, l *load) error {
 	if err == nil && c.countLogged(diskFull) == failures {
 		err = errors.New(m.name() + " exited without naming the cause")
 	}
-	return errors.Join(err, os.Remove(ballast), m.start())
+	return errors.Join(err, m.disk.remove("ballast"), m.start())
 }
 
-// interruptTransfer lets a member fall behind the leader's log, and kills it again while it catches up.
+// interruptTransfer lets a member fall behind the leader's log, and cuts its power while it catches up.
 func interruptTransfer(c *cluster, l *load) error {
 	members := c.shuffled()
 	m := members[0]
@@ -104,7 +120,7 @@ func interruptTransfer(c *cluster, l *load) error {
 	}
 	c.sleepUpTo(1500 * time.Millisecond)
 	m.stop(syscall.SIGKILL)
-	return m.start()
+	return errors.Join(m.disk.cutPower(), m.start())
 }
 
 func replaceDead(c *cluster, _ *load) error {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -21,7 +20,7 @@ type member struct {
 	// The flags that name its cluster, as at its first start.
 	initial []string
 	binary  string
-	disk    string
+	disk    disk
 	log     string
 	process *exec.Cmd
 	exited  chan struct{}
@@ -35,13 +34,11 @@ type member struct {
 
 func newMember(host int, binary, logs string) (*member, error) {
 	m := &member{host: host, binary: binary}
-	m.disk, m.log = filepath.Join(logs, m.name()), filepath.Join(logs, m.name()+".log")
-	if err := os.MkdirAll(m.disk, 0o700); err != nil {
+	disk, err := newDisk(filepath.Join(logs, m.name()))
+	if err != nil {
 		return nil, err
 	}
-	if err := syscall.Mount("tmpfs", m.disk, "tmpfs", 0, "size=192m"); err != nil {
-		return nil, err
-	}
+	m.disk, m.log = disk, filepath.Join(logs, m.name()+".log")
 	retry := backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1, MaxDelay: 50 * time.Millisecond}
 	connection, err := grpc.NewClient("passthrough:///"+address(host)+":2379", grpc.WithNoProxy(),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDisableRetry(),
@@ -67,7 +64,7 @@ func (m *member) start() error {
 	client := "http://" + address(m.host) + ":2379"
 	m.process = exec.Command("nsenter", append([]string{
 		"--net=/run/netns/" + namespace(m.host), m.binary,
-		"--name=" + m.name(), "--data-dir=" + filepath.Join(m.disk, "data"), "--snapshot-count=100",
+		"--name=" + m.name(), "--data-dir=" + m.disk.path("data"), "--snapshot-count=100",
 		"--listen-client-urls=" + client, "--advertise-client-urls=" + client,
 		"--listen-peer-urls=" + m.peerURL(), "--initial-advertise-peer-urls=" + m.peerURL(),
 	}, m.initial...)...)
@@ -106,27 +103,11 @@ func (m *member) stop(signal syscall.Signal) {
 }
 
 func (m *member) wipe() error {
-	return os.RemoveAll(filepath.Join(m.disk, "data"))
-}
-
-// fillDisk takes all free space, and returns the file that holds it.
-func (m *member) fillDisk() (string, error) {
-	file, err := os.Create(filepath.Join(m.disk, "ballast"))
-	if err != nil {
-		return "", err
-	}
-	defer file.Close()
-	for chunk := make([]byte, 1<<20); err == nil; {
-		_, err = file.Write(chunk)
-	}
-	if !errors.Is(err, syscall.ENOSPC) {
-		return "", err
-	}
-	return file.Name(), nil
+	return m.disk.remove("data")
 }
 
 func (m *member) close() {
 	m.stop(syscall.SIGKILL)
 	_ = m.connection.Close()
-	_ = syscall.Unmount(m.disk, syscall.MNT_DETACH)
+	m.disk.close()
 }

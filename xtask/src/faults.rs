@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// The number of faults in CI: one of each kind.
-const CI_FAULT_COUNT: u32 = 10;
+const CI_FAULT_COUNT: u32 = 12;
 
 /// Options of `cargo xtask faults`.
 #[derive(clap::Args)]
@@ -35,7 +35,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 pub(crate) fn prepare() -> anyhow::Result<()> {
     setup::require(host::is_root(), "needs root")?;
     tools::require_go("the fault test")?;
-    setup::binaries(&[("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")])?;
+    setup::binaries(&[("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux"), ("mkfs.ext4", "e2fsprogs")])?;
     let go = |arguments: &[&str]| {
         let mut go = command("go");
         go.args(arguments).current_dir(paths::root().join("tests/faults")).env("CGO_ENABLED", "0");
