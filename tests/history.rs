@@ -160,15 +160,6 @@ impl History {
         verify(&outcomes, &seen, &present)?;
         Ok(outcomes.values().flatten().filter(|outcome| **outcome != WriteOutcome::Unknown).count())
     }
-
-    /// The former name of [`Self::verify`].
-    ///
-    /// # Errors
-    /// As for [`Self::verify`].
-    #[deprecated(note = "renamed to `verify`")]
-    pub fn judge(self) -> anyhow::Result<usize> {
-        self.verify()
-    }
 }
 
 fn verify(
@@ -344,22 +335,6 @@ fn version(object: &ConfigMap) -> anyhow::Result<u64> {
 
 fn counter(object: &ConfigMap) -> u64 {
     object.data.as_ref().and_then(|d| d.get("counter")?.parse().ok()).unwrap_or_default()
-}
-
-// === Deprecated aliases ===
-
-impl History {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `wait_for_writes`")]
-    pub fn more_writes(&self) -> anyhow::Result<()> {
-        self.wait_for_writes()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `wait_for_watcher`")]
-    pub fn watched(&self) -> anyhow::Result<()> {
-        self.wait_for_watcher()
-    }
 }
 
 /// The checker must detect each kind of violation.

@@ -4,5 +4,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests fail by panicking")]
 
 pub mod certificates;
+mod compat;
 pub mod history;
 pub mod trace;

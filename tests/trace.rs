@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, bail};
 use trireme_testkit::Span;
 
+pub use crate::compat::trace::*;
+
 /// The services that take part in an apply.
 const SERVICES: [&str; 6] = ["apiserver", "store", "controllers", "scheduler", "kubelet", "proxy"];
 
@@ -87,30 +89,4 @@ pub fn check_spans(spans: &[Span], expected: &[(&str, &str, usize)]) -> anyhow::
         }
     }
     Ok(())
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `find_apply_trace`")]
-pub fn of_apply(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
-    find_apply_trace(spans)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `require_complete_trace`")]
-pub fn whole(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
-    require_complete_trace(spans)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `check_no_orphans`")]
-pub fn no_orphans(trace: &[Span]) -> anyhow::Result<()> {
-    check_no_orphans(trace)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `check_spans`")]
-pub fn has_all(spans: &[Span], expected: &[(&str, &str, usize)]) -> anyhow::Result<()> {
-    check_spans(spans, expected)
 }

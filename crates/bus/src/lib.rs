@@ -17,6 +17,7 @@
 
 mod address;
 mod args;
+mod compat;
 mod error;
 mod message;
 mod publisher;
@@ -24,6 +25,7 @@ pub mod sequence;
 mod subscriber;
 mod transport;
 
+pub use crate::compat::root::*;
 pub use args::BusArgs;
 pub use error::Error;
 pub use message::{Head, Hint, MAX_MESSAGE_BYTES, subject};
@@ -32,8 +34,3 @@ pub use sequence::{Missing, Position, Sequence, Verdict};
 pub use subscriber::Subscriber;
 pub use transport::{Bus, NatsOptions};
 pub use trireme_proto::store::v1::BusMessage;
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use {message::LARGEST, publisher::HEAD_EVERY};

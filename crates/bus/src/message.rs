@@ -151,12 +151,6 @@ fn head_hint(message: BusMessage) -> Hint {
     })
 }
 
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MAX_MESSAGE_BYTES`")]
-pub const LARGEST: usize = MAX_MESSAGE_BYTES;
-
 #[cfg(test)]
 mod tests {
     use super::*;

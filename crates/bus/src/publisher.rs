@@ -101,9 +101,3 @@ impl Bus {
         }
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `HEAD_INTERVAL`")]
-pub const HEAD_EVERY: Duration = HEAD_INTERVAL;

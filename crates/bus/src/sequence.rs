@@ -11,6 +11,8 @@ use trireme_proto::store::v1::BusMessage;
 
 use crate::Head;
 
+pub use crate::compat::sequence::*;
+
 /// How long a subscriber may lag a head or a read index before it reads the rest from the store.
 pub const MAX_LAG: Duration = Duration::from_millis(100);
 /// How long heads may be absent before the subscriber falls back to the store's watch.
@@ -224,24 +226,6 @@ impl<'a> From<&'a BusMessage> for Position<'a> {
             previous: message.previous_revision,
             headers_only: message.headers_only,
         }
-    }
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MAX_LAG`")]
-pub const BEHIND: Duration = MAX_LAG;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `HEAD_TIMEOUT`")]
-pub const SILENCE: Duration = HEAD_TIMEOUT;
-
-impl Sequence {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `is_head_overdue`")]
-    pub fn silent(&self, now: Instant) -> bool {
-        self.is_head_overdue(now)
     }
 }
 

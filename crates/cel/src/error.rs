@@ -54,13 +54,3 @@ impl Error {
         Self::evaluate(format!("type conversion error from '{from}' to '{to}'"))
     }
 }
-
-// === Deprecated aliases ===
-
-impl Error {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `rejection_message`")]
-    pub fn refusal(&self) -> String {
-        self.rejection_message()
-    }
-}

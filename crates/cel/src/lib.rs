@@ -31,6 +31,7 @@
 
 mod ast;
 mod check;
+mod compat;
 mod env;
 mod error;
 mod estimate;

@@ -327,13 +327,3 @@ fn options(params: &impl Serialize) -> Result<Value, Error> {
 fn to_bytes(value: &impl Serialize) -> Result<Bytes, Error> {
     trireme_codecs::encode(value).map(Bytes::from).map_err(|e| Error::encode("body", e))
 }
-
-// === Deprecated aliases ===
-
-impl<K: Object> Api<K> {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `create_with_retry`")]
-    pub async fn create_certainly(&self, object: &K) -> Result<K, Error> {
-        self.create_with_retry(object).await
-    }
-}

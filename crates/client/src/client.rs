@@ -269,16 +269,6 @@ fn record_write(request: &Request, response: &Response) {
     });
 }
 
-// === Deprecated aliases ===
-
-impl Client {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `supports_fencing`")]
-    pub fn fences(&self) -> bool {
-        self.supports_fencing()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

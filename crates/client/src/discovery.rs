@@ -113,21 +113,3 @@ fn add_resources(discovery: &mut Discovery, group: &str, version: &str, resource
         });
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ServedResource`")]
-pub type Served = ServedResource;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Discovery`")]
-pub type Discovered = Discovery;
-
-impl ServedResource {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `supports`")]
-    pub fn takes(&self, verbs: &[&str]) -> bool {
-        self.supports(verbs)
-    }
-}

@@ -180,16 +180,6 @@ pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-// === Deprecated aliases ===
-
-impl Error {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `is_lease_lost`")]
-    pub fn is_claim_lost(&self) -> bool {
-        self.is_lease_lost()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::error::Error as _;

@@ -24,6 +24,7 @@
 mod api;
 mod client;
 pub mod clock;
+mod compat;
 mod config;
 pub mod context;
 mod controller;
@@ -52,12 +53,7 @@ mod token;
 pub mod transport;
 pub mod trigger;
 
-/// The former name of [`leases`].
-#[deprecated(note = "renamed to `leases`")]
-pub mod claims {
-    pub use crate::leases::*;
-}
-
+pub use crate::compat::root::*;
 pub use api::{Api, DynApi, List};
 pub use client::Client;
 pub use clock::Clock;
@@ -70,8 +66,6 @@ pub use events::{EventRecorder, EventType, SeriesRecorder};
 pub use fence::Fence;
 pub use informer::{Change, Event, Informer, Store, Subscription};
 pub use key::ObjectKey;
-#[allow(deprecated, reason = "a released name")]
-pub use leases::Claim;
 pub use leases::ShardLease;
 pub use object::{ApiResource, Cacheable, DynObject, MetaObject, Object, ScopeKind, TypedResource, parse_revision};
 pub use params::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions, Propagation};
@@ -81,14 +75,3 @@ pub use synced::SyncReporter;
 pub use tasks::Tasks;
 pub use trigger::Triggers;
 pub use trireme_service::backoff;
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use {discovery::Discovered, discovery::Served, object::Kept, object::Known, synced::Synced, trigger::Wakes};
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `trigger`")]
-pub mod wake {
-    pub use super::trigger::*;
-}

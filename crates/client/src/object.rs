@@ -256,14 +256,6 @@ pub fn parse_revision(text: Option<&str>) -> i64 {
     text.and_then(|t| t.parse().ok()).unwrap_or(0)
 }
 
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-pub use self::Cacheable as Kept;
-
-#[doc(hidden)]
-pub use self::TypedResource as Known;
-
 #[cfg(test)]
 mod tests {
     use super::*;

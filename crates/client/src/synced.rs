@@ -26,6 +26,8 @@ use crate::object::Cacheable;
 use crate::params::PostParams;
 use crate::tasks::Tasks;
 
+pub use crate::compat::synced::*;
+
 /// The annotation that holds the revision.
 pub const REVISION: &str = "trireme.dev/synced-revision";
 /// The label with the Lease's role: `proxy` or `dns`.
@@ -200,15 +202,3 @@ impl Writer {
         Ok(())
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `synced_revision`")]
-pub async fn seen<K: Cacheable>(client: &Client, informer: &Informer<K>) -> i64 {
-    synced_revision(client, informer).await
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SyncReporter`")]
-pub type Synced = SyncReporter;

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use trireme_telemetry::{Cause, Parent, TraceParent};
 
+pub use crate::compat::trigger::*;
+
 /// The number of causes kept per key. The newest are kept.
 const MAX_CAUSES: usize = 16;
 
@@ -99,32 +101,6 @@ pub fn parent(triggers: &Triggers, handled: &HandledIntents, now: i64, window: D
         }
     }
     (chosen.into(), links)
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Triggers`")]
-pub type Wakes = Triggers;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `HandledIntents`")]
-pub type Reacted = HandledIntents;
-
-impl Triggers {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `for_requeue`")]
-    pub fn aftermath(&self) -> Triggers {
-        self.for_requeue()
-    }
-}
-
-impl HandledIntents {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `record`")]
-    pub fn note(&mut self, triggers: &Triggers) {
-        self.record(triggers)
-    }
 }
 
 #[cfg(test)]

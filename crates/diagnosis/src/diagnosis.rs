@@ -165,9 +165,3 @@ impl fmt::Display for Component {
         self.serialize(f)
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Diagnosis`")]
-pub type Answer = Diagnosis;

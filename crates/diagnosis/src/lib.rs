@@ -25,6 +25,7 @@ mod budget;
 mod calls;
 mod changes;
 mod claim;
+mod compat;
 mod cronjob;
 mod deletion;
 mod denial;
@@ -45,6 +46,7 @@ mod text;
 mod volume;
 mod workload;
 
+pub use crate::compat::root::*;
 pub use changes::{Change, cite_change, related_objects};
 pub use diagnosis::{Component, Diagnosis, Evidence, Source};
 pub use facts::{Call, Facts, Outcome, Purpose, Subject};
@@ -96,8 +98,3 @@ fn diagnose_unscheduled_consumer(facts: &Facts, claim: &Object) -> Option<Diagno
     let cause = pod::diagnose(facts, claim::awaited_consumer(facts, claim)?)?;
     Some(cause.field(claim, "status.phase", "Pending: it gets its volume when its Pod has a node"))
 }
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use {diagnosis::Answer, store::is_of_store};

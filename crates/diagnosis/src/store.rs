@@ -44,11 +44,3 @@ fn unavailable() -> Diagnosis {
         .next("restart store members until a majority is running")
         .next("check the logs and `/readyz` of each member")
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `is_store_check`")]
-pub fn is_of_store(check: &str) -> bool {
-    is_store_check(check)
-}

@@ -195,14 +195,6 @@ impl Position {
     }
 }
 
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `send_goaway`")]
-pub fn retire(http: &HttpRequest) {
-    send_goaway(http)
-}
-
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;

@@ -7,20 +7,14 @@
 //!
 //! [`send_goaway`] sends a GOAWAY that makes an HTTP/2 client reconnect, which actix cannot do either (`frames`).
 
+mod compat;
 mod frames;
 mod inspect;
 mod linger;
 mod server;
 mod upgrade;
 
+pub use crate::compat::root::*;
 pub use frames::send_goaway;
 pub use server::{Settings, serve};
 pub use upgrade::{BandwidthLimit, Error, PROTOCOL_VERSION, Upgrade, join, relay};
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use {upgrade::Pace, upgrade::follow};
-
-#[allow(deprecated)]
-pub use frames::retire;

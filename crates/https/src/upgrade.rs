@@ -222,29 +222,6 @@ fn copy_headers(from: &HeaderMap, names: &[&str], mut append: impl FnMut(&str, &
     }
 }
 
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-pub use self::BandwidthLimit as Pace;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `relay`")]
-pub async fn follow(
-    backend_response: http::Response<Incoming>,
-    payload: Payload,
-    limit: BandwidthLimit,
-) -> Result<HttpResponse, Error> {
-    relay(backend_response, payload, limit).await
-}
-
-impl Upgrade {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `requested`")]
-    pub fn asked(http: &HttpRequest) -> Option<Self> {
-        Self::requested(http)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::pin::pin;

@@ -56,21 +56,3 @@ impl Kind {
         self.cannot_be_handled(&DecodeError(format!("strict decoding error: {}", errors.join(", "))))
     }
 }
-
-// === Deprecated aliases ===
-
-impl Kind {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `strict_decoding_error`")]
-    pub fn strict_refusal(&self, errors: &[String]) -> Status {
-        self.strict_decoding_error(errors)
-    }
-}
-
-impl Kind {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `decode_merged`")]
-    pub fn restore(&self, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
-        self.decode_merged(value, strictness)
-    }
-}

@@ -111,16 +111,6 @@ fn prefixed(segment: impl Display, found: Vec<(String, Value)>) -> Vec<(String, 
     found.into_iter().map(|(path, empty)| (format!("/{segment}{path}"), empty)).collect()
 }
 
-// === Deprecated aliases ===
-
-impl Empties {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `restored`")]
-    pub fn within<'a>(&self, object: &'a Value) -> Cow<'a, Value> {
-        self.restored(object)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

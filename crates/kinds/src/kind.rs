@@ -304,13 +304,3 @@ fn normalize_top_level(schema: &Schema, ty: TypeId, map: &mut Map<String, Value>
         zero::normalize_keys(schema, ty, map);
     }
 }
-
-// === Deprecated aliases ===
-
-impl Kind {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `normalize_for_storage`")]
-    pub fn settle_stored(&self, obj: &mut Value) {
-        self.normalize_for_storage(obj)
-    }
-}

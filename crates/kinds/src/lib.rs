@@ -14,6 +14,7 @@
 mod builtin;
 mod cells;
 mod check;
+mod compat;
 mod conditions;
 pub mod connect;
 mod declarative;
@@ -64,6 +65,7 @@ mod scheduling;
 mod storage;
 mod storagemigration;
 
+pub use crate::compat::root::*;
 pub use admissionregistration::{expressions as admission, typing};
 pub use apiextensions::CLEANUP_FINALIZER;
 pub use empties::Empties;
@@ -93,10 +95,3 @@ pub enum Error {
         name: &'static str,
     },
 }
-
-// === Deprecated aliases ===
-
-pub use table::About;
-
-#[allow(deprecated)]
-pub use apiextensions::CLEANUP;

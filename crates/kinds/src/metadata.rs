@@ -11,6 +11,8 @@ use trireme_machinery::path::Path;
 use crate::Kind;
 use crate::check::JsonField;
 
+pub use crate::compat::metadata::*;
+
 /// The maximum total size of an object's annotations.
 pub(crate) const MAX_ANNOTATIONS_BYTES: usize = 256 * 1024;
 const MAX_FIELD_MANAGER_LEN: usize = 128;
@@ -299,12 +301,4 @@ fn strings(list: &Value) -> Vec<&str> {
 /// The entries of a string map, sorted by key.
 fn pairs(map: &Value) -> BTreeMap<&str, &str> {
     map.as_object().into_iter().flatten().map(|(k, v)| (k.as_str(), v.as_str().unwrap_or_default())).collect()
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `validate_field_manager`")]
-pub fn field_manager(name: &str, path: &Path) -> ErrorList {
-    validate_field_manager(name, path)
 }

@@ -131,8 +131,3 @@ impl TableColumn {
         (self.cell)(obj, now)
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-pub use self::Description as About;

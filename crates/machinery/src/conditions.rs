@@ -4,6 +4,8 @@ use serde_json::{Value, json};
 
 use crate::tree;
 
+pub use crate::compat::conditions::*;
+
 fn all(object: &Value) -> &[Value] {
     tree::list(object, &["status", "conditions"])
 }
@@ -32,14 +34,6 @@ pub fn set(object: &mut Value, ty: &str, value: bool, reason: &str, message: &st
         None => conditions.push(entry),
     }
     tree::set(object, &["status", "conditions"], conditions);
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `is_true`")]
-pub fn holds(object: &Value, ty: &str) -> bool {
-    is_true(object, ty)
 }
 
 #[cfg(test)]

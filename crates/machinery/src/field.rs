@@ -253,16 +253,6 @@ fn plural(count: usize, word: &str) -> String {
     if count == 1 { word.to_owned() } else { format!("{word}s") }
 }
 
-// === Deprecated aliases ===
-
-impl Error {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `with_formatted_value`")]
-    pub fn showing(self, text: impl Into<String>) -> Self {
-        self.with_formatted_value(text)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -18,6 +18,7 @@
 
 pub mod cidr;
 pub mod codec;
+mod compat;
 pub mod conditions;
 pub mod cron;
 pub mod diff;

@@ -142,16 +142,6 @@ fn requirement(expression: Expression<'_>) -> Option<Requirement> {
     Requirement::new(expression.key, operator, expression.values.to_vec(), &Path::nil()).ok()
 }
 
-// === Deprecated aliases ===
-
-impl NodeTerm {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `node_names`")]
-    pub fn named(&self) -> Option<BTreeSet<String>> {
-        self.node_names()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,6 +7,8 @@ use crate::quantity::Quantity;
 use crate::tree::items;
 use serde_json::{Map, Value};
 
+pub use crate::compat::resources::*;
+
 /// Amounts by name.
 pub type Resources = BTreeMap<String, Quantity>;
 
@@ -122,14 +124,6 @@ fn with_overhead(mut total: Resources, spec: &Value, field: &str) -> Resources {
         }
     }
     total
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `effective_for_pod`")]
-pub fn taken_by_pod(pod: &Value, field: &str) -> Resources {
-    effective_for_pod(pod, field)
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use crate::Error;
 use crate::gvk::GroupResource;
 use crate::meta;
 
+pub use crate::compat::shard::*;
 pub use selector::Selector;
 
 /// The annotation of a shard lease that holds its key range, as a [`Range`].
@@ -147,46 +148,6 @@ impl FromStr for Range {
     fn from_str(text: &str) -> Result<Self, Error> {
         let selector: Selector = text.parse()?;
         selector.range().ok_or_else(|| Error::Selector(format!("{text:?} does not select exactly one shard")))
-    }
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `shard_key`")]
-pub fn place<'a>(resource: &GroupResource, object: &'a Value) -> &'a str {
-    shard_key(resource, object)
-}
-
-impl<'a> Identity<'a> {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `shard_key`")]
-    pub fn place(self, resource: &GroupResource) -> &'a str {
-        self.shard_key(resource)
-    }
-}
-
-impl Range {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `contains_key`")]
-    pub fn holds(&self, key: &str) -> bool {
-        self.contains_key(key)
-    }
-}
-
-impl<'a> Identity<'a> {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `from_object`")]
-    pub fn of(object: &'a Value) -> Self {
-        Self::from_object(object)
-    }
-}
-
-impl Range {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `for_shard`")]
-    pub fn of(shard: u32, shards: u32) -> Option<Self> {
-        Self::for_shard(shard, shards)
     }
 }
 

@@ -217,12 +217,6 @@ fn address_of(name: &x509_parser::extensions::GeneralName<'_>) -> Option<String>
     }
 }
 
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Ca`")]
-pub type Authority = Ca;
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -268,8 +268,3 @@ impl Identity {
         Self::client(&format!("user-{name}"), CaName::Cluster, name, group)
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-pub use self::CaName as AuthorityName;

@@ -148,28 +148,6 @@ fn random_secret() -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
-// === Deprecated aliases ===
-
-impl Pki {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `ca`")]
-    pub fn authority(&self, name: CaName) -> &Ca {
-        self.ca(name)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `ca_file`")]
-    pub fn authority_file(&self, name: CaName) -> PathBuf {
-        self.ca_file(name)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `ca_key_file`")]
-    pub fn authority_key(&self, name: CaName) -> PathBuf {
-        self.ca_key_file(name)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

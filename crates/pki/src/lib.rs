@@ -15,6 +15,7 @@
 //! Invariants: private keys are written with mode 0600, each file atomically; this crate makes no network calls.
 
 mod ca;
+mod compat;
 mod encryption;
 mod error;
 mod files;
@@ -25,6 +26,7 @@ mod kubeconfig;
 mod layout;
 mod request;
 
+pub use crate::compat::root::*;
 pub use ca::Ca;
 pub use error::Error;
 pub use identity::{CaName, Identity, Usage};
@@ -32,8 +34,3 @@ pub use keys::private_key;
 pub use kubeconfig::{Credentials, Kubeconfig};
 pub use layout::{Pair, Pki};
 pub use request::{Name, Request, SigningOptions};
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use {ca::Authority, identity::AuthorityName, request::Terms};

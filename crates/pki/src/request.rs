@@ -287,12 +287,6 @@ fn encode_pem(certificate: &[u8]) -> String {
     pem + "\n-----END CERTIFICATE-----\n"
 }
 
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SigningOptions`")]
-pub type Terms = SigningOptions;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -64,16 +64,6 @@ fn round_to_millis(delay: Duration) -> Duration {
     if millis == 0 { delay } else { u64::try_from(millis).map_or(delay, Duration::from_millis) }
 }
 
-// === Deprecated aliases ===
-
-impl Backoff {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `next_delay`")]
-    pub fn wait(&mut self) -> Duration {
-        self.next_delay()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -58,13 +58,3 @@ impl Context {
         Ok(Some(local))
     }
 }
-
-// === Deprecated aliases ===
-
-impl Context {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `serve_endpoints`")]
-    pub async fn serve_pages(&self, address: &str, tls: Option<endpoints::Tls>) -> Result<Option<SocketAddr>, Error> {
-        self.serve_endpoints(address, tls).await
-    }
-}

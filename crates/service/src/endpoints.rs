@@ -28,6 +28,8 @@ use crate::health::Health;
 use crate::process;
 use crate::tls::CertificateDer;
 
+pub use crate::compat::endpoints::*;
+
 /// The maximum number of connections; beyond it, the oldest is closed.
 const MAX_CONNECTIONS: usize = 256;
 /// The maximum number of concurrent readers of metrics and spans, which are large. Health checks need no slot.
@@ -269,22 +271,6 @@ impl ConnectionState {
         let Ok(slot) = Arc::clone(&self.readers).try_acquire_owned() else { return false };
         self.slot.set(slot).is_ok()
     }
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `EndpointResponse`")]
-pub type Page = EndpointResponse;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DebugEndpoints`")]
-pub type Own = DebugEndpoints;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `handle`")]
-pub async fn answer(health: &Health, path: &str, query: &str) -> Option<EndpointResponse> {
-    handle(health, path, query).await
 }
 
 #[cfg(test)]

@@ -202,24 +202,6 @@ impl std::fmt::Debug for Health {
     }
 }
 
-// === Deprecated aliases ===
-
-impl Health {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `handle`")]
-    pub async fn answer(&self, path: &str, query: &str) -> Option<EndpointResponse> {
-        self.handle(path, query).await
-    }
-}
-
-impl Health {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `add_manual_check`")]
-    pub fn flag(&self, name: impl Into<String>, scope: Scope) -> Flag {
-        self.add_manual_check(name, scope)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

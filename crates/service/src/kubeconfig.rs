@@ -7,6 +7,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::Value;
 
+pub use crate::compat::kubeconfig::*;
+
 /// A kubeconfig. Omitted fields are empty.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
@@ -163,14 +165,6 @@ pub fn load_data_or_file(data: &str, file: &str, base: &Path) -> Result<Option<V
     }
     let path = base.join(file);
     std::fs::read(&path).map(Some).map_err(|error| format!("{}: {error}", path.display()))
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `load_data_or_file`")]
-pub fn either(data: &str, file: &str, base: &Path) -> Result<Option<Vec<u8>>, String> {
-    load_data_or_file(data, file, base)
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ pub mod actor;
 pub mod args;
 pub mod backoff;
 pub mod cache;
+mod compat;
 mod context;
 pub mod endpoints;
 mod error;
@@ -39,6 +40,7 @@ mod stack;
 pub mod tasks;
 pub mod tls;
 
+pub use crate::compat::root::*;
 pub use args::{CommonArgs, parse};
 pub use backoff::Backoff;
 pub use context::Context;
@@ -47,14 +49,3 @@ pub use host::{hostname, node_name, reachable_address};
 pub use run::{Launcher, report_startup_error, run_main};
 pub use serving::ServingArgs;
 pub use tokio_util::sync::CancellationToken;
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use run::{Harness, complain};
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `endpoints`")]
-pub mod pages {
-    pub use super::endpoints::*;
-}

@@ -200,15 +200,3 @@ pub fn report_startup_error(name: &str, error: &anyhow::Error) -> ExitCode {
 fn default_instance() -> Result<String, Error> {
     Ok(format!("{}-{}", crate::hostname()?, std::process::id()))
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Launcher`")]
-pub type Harness = Launcher;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `report_startup_error`")]
-pub fn complain(name: &str, error: &anyhow::Error) -> ExitCode {
-    report_startup_error(name, error)
-}

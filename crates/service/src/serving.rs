@@ -91,21 +91,6 @@ impl Context {
     }
 }
 
-// === Deprecated aliases ===
-
-impl Context {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `serve_secure_endpoints`")]
-    pub async fn serve_secure_pages(
-        &self,
-        args: &ServingArgs,
-        port: u16,
-        guard: Option<Guard>,
-    ) -> Result<Option<SocketAddr>, Error> {
-        self.serve_secure_endpoints(args, port, guard).await
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -43,13 +43,3 @@ impl Cause {
         if hop.is_cut() { Self::default() } else { self }
     }
 }
-
-// === Deprecated aliases ===
-
-impl Cause {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `after_hop`")]
-    pub fn over(self, hop: Hop) -> Self {
-        self.after_hop(hop)
-    }
-}

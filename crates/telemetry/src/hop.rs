@@ -61,16 +61,6 @@ fn parse(list: &str) -> BTreeSet<String> {
     list.split(',').map(str::trim).filter(|hop| !hop.is_empty()).map(str::to_owned).collect()
 }
 
-// === Deprecated aliases ===
-
-impl Hop {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `propagate`")]
-    pub fn carry(self, parent: Option<TraceParent>) -> Option<TraceParent> {
-        self.propagate(parent)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,6 +12,8 @@ use tracing::Instrument as _;
 use crate::attributes::{ERROR_TYPE, HTTP_METHOD, HTTP_ROUTE, HTTP_STATUS, URL_PATH};
 use crate::{Hop, Kind, Parent, SpanExt as _, TraceParent, current, span};
 
+pub use crate::compat::http::*;
+
 /// The header's name.
 pub const TRACEPARENT: &str = "traceparent";
 
@@ -124,12 +126,4 @@ where
             result
         })
     }
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `set_traceparent`")]
-pub fn set(headers: &mut ::http::HeaderMap, parent: TraceParent) {
-    set_traceparent(headers, parent)
 }

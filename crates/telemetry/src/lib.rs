@@ -17,6 +17,7 @@
 
 pub mod attributes;
 mod cause;
+mod compat;
 mod environment;
 mod export;
 pub mod grpc;

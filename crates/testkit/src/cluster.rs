@@ -231,11 +231,3 @@ pub fn trireme_binary() -> anyhow::Result<PathBuf> {
         .find(|path| path.exists())
         .context("the trireme binary was not found: run `cargo xtask build`")
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `trireme_binary`")]
-pub fn program() -> anyhow::Result<PathBuf> {
-    trireme_binary()
-}

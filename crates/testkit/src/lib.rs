@@ -13,6 +13,7 @@
 
 mod cluster;
 mod collector;
+mod compat;
 mod golden;
 mod installed;
 pub mod kubectl;
@@ -21,14 +22,10 @@ pub mod netns;
 pub mod poll;
 pub mod ports;
 
+pub use crate::compat::root::*;
 pub use cluster::{Cluster, Options, trireme_binary};
 pub use collector::{Collector, Span};
 pub use golden::golden;
 pub use installed::installed;
 pub use kubectl::Output;
 pub use mock_api::MockApi;
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use cluster::program;

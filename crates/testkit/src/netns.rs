@@ -15,6 +15,8 @@ use nix::sched::{CloneFlags, setns};
 
 use crate::poll::TIMEOUT;
 
+pub use crate::compat::netns::*;
+
 /// Moves the current thread into the namespace with this [path](Namespace::path). An actor's factory calls this to move
 /// the thread that its actor runs on.
 ///
@@ -195,32 +197,4 @@ fn ip(arguments: &[&str]) -> anyhow::Result<String> {
         bail!("ip {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr));
     }
     Ok(String::from_utf8(output.stdout)?)
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `fetch`")]
-pub fn ask(address: Ipv4Addr, port: u16) -> std::io::Result<String> {
-    fetch(address, port)
-}
-
-impl Namespace {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `fetch`")]
-    pub fn ask(&self, address: Ipv4Addr, port: u16) -> std::io::Result<String> {
-        self.fetch(address, port)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `is_blackholed`")]
-    pub fn is_ignored_by(&self, address: Ipv4Addr, port: u16, arg3: (Ipv4Addr, u16)) -> std::io::Result<bool> {
-        self.is_blackholed(address, port, arg3)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `has_nft_monitor`")]
-    pub fn hears_of_rules(&self) -> std::io::Result<bool> {
-        self.has_nft_monitor()
-    }
 }

@@ -4,11 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
+pub use crate::compat::poll::*;
+
 /// The timeout for waits whose duration a test does not measure. It is generous, to allow for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
-/// The former name of [`TIMEOUT`].
-#[deprecated(note = "renamed to `TIMEOUT`")]
-pub const PATIENCE: Duration = TIMEOUT;
 
 /// The polling interval.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -62,23 +61,6 @@ where
 /// The deadline has passed.
 pub async fn until_true(description: &str, mut condition: impl FnMut() -> bool) -> anyhow::Result<()> {
     until_some(description, TIMEOUT, || std::future::ready(condition().then_some(()))).await
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `until_some`")]
-pub async fn found<T, F>(description: &str, timeout: Duration, check: impl FnMut() -> F) -> anyhow::Result<T>
-where
-    F: Future<Output = Option<T>>,
-{
-    until_some::<T, F>(description, timeout, check).await
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `until_true`")]
-pub async fn holds(description: &str, condition: impl FnMut() -> bool) -> anyhow::Result<()> {
-    until_true(description, condition).await
 }
 
 #[cfg(test)]

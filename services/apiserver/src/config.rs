@@ -311,16 +311,6 @@ impl Config {
     }
 }
 
-// === Deprecated aliases ===
-
-impl Config {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `process_args`")]
-    pub fn process(&self) -> CommonArgs {
-        self.process_args()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

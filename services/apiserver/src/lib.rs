@@ -47,6 +47,7 @@ mod assembly;
 mod auth;
 mod cache;
 mod checks;
+mod compat;
 mod config;
 mod controllers;
 mod conversion;

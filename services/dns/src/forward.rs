@@ -18,6 +18,8 @@ use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::system_conf::parse_resolv_conf;
 use tokio::sync::Semaphore;
 
+pub use crate::compat::forward::*;
+
 /// A Pod's resolver gives up after five seconds, so the next upstream must be tried before then.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of forwarded queries in flight; further ones are refused immediately.
@@ -35,10 +37,6 @@ pub enum Upstreams {
     /// An explicit list.
     Named(Vec<SocketAddr>),
 }
-
-/// The former name of [`Response`].
-#[deprecated(note = "renamed to `Response`")]
-pub type Told = Response;
 
 /// An upstream response.
 #[derive(Debug, Default, PartialEq)]
@@ -164,20 +162,4 @@ fn build_resolver(servers: &[NameServerConfig]) -> Result<TokioResolver, NetErro
     // The client has read its own hosts file, and must not get this host's entries.
     options.use_hosts_file = ResolveHosts::Never;
     builder.build()
-}
-
-// === Deprecated aliases ===
-
-impl Forwarder {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `watch_resolv_conf`")]
-    pub async fn follow(&self) {
-        self.watch_resolv_conf().await
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `lookup`")]
-    pub async fn ask(&self, name: &Name, kind: RecordType) -> Response {
-        self.lookup(name, kind).await
-    }
 }

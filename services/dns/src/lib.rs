@@ -12,6 +12,7 @@
 //! - Until the informers have synced, cluster names get SERVFAIL and not NXDOMAIN, so that clients retry.
 //! - An unknown name in the cluster's domain is never forwarded.
 
+mod compat;
 mod config;
 mod entry;
 mod error;

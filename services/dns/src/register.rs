@@ -18,6 +18,8 @@ use trireme_service::health::Flag;
 use crate::Error;
 use crate::view::{ClusterState, SERVICE_NAME};
 
+pub use crate::compat::register::*;
+
 /// The Service's namespace.
 const NAMESPACE: &str = "kube-system";
 /// The Service's conventional name.
@@ -43,10 +45,6 @@ pub struct Instance {
     /// The Service's cluster IP.
     pub cluster_ip: IpAddr,
 }
-
-/// The former name of [`Instance`].
-#[deprecated(note = "renamed to `Instance`")]
-pub type Place = Instance;
 
 /// Maintains the Service and this instance's slice.
 pub struct Registrar {
@@ -302,28 +300,6 @@ impl LeaseTracker {
         }
         self.0 = seen;
         expired
-    }
-}
-
-// === Deprecated aliases ===
-
-impl Registrar {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `run`")]
-    pub async fn keep(&mut self, registered: &Flag) {
-        self.run(registered).await
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `reconcile`")]
-    pub async fn round(&mut self) -> Result<(), Error> {
-        self.reconcile().await
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `deregister`")]
-    pub async fn leave(&self) -> Result<(), Error> {
-        self.deregister().await
     }
 }
 

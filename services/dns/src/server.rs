@@ -20,6 +20,8 @@ use crate::Error;
 use crate::forward::Forwarder;
 use crate::zone::Zone;
 
+pub use crate::compat::server::*;
+
 /// The largest UDP response that crosses any network unfragmented, whatever size the client advertises.
 const MAX_UDP_PAYLOAD: u16 = 1232;
 /// The idle timeout of a TCP client.
@@ -189,9 +191,3 @@ impl RequestHandler for DnsHandler {
         })
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DnsHandler`")]
-pub type Names = DnsHandler;

@@ -10,6 +10,8 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use trireme_client::informer::IndexFn;
 use trireme_client::{Client, Informer, Store, Tasks, synced};
 
+pub use crate::compat::view::*;
+
 /// Label of an EndpointSlice that names its Service.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// The index of slices by `namespace/name` of their Service.
@@ -336,34 +338,6 @@ fn pod_addresses(pod: &Pod) -> Vec<String> {
     let status = pod.status.iter();
     let pod_ips = status.flat_map(|status| status.pod_ips.iter().flatten());
     pod_ips.filter_map(|ip| ip.ip.parse::<IpAddr>().ok()).map(|ip| ip.to_string()).collect()
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ClusterState`")]
-pub type World = ClusterState;
-
-impl Informers {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `state`")]
-    pub fn world(&self) -> ClusterState {
-        self.state()
-    }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `parse_address_label`")]
-pub fn labelled_address(label: &str) -> Option<IpAddr> {
-    parse_address_label(label)
-}
-
-impl Informers {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `sync_to_latest`")]
-    pub async fn seen(&self, client: &Client) -> i64 {
-        self.sync_to_latest(client).await
-    }
 }
 
 #[cfg(test)]

@@ -100,13 +100,3 @@ impl Error {
         }
     }
 }
-
-// === Deprecated aliases ===
-
-impl Error {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `message_with_code`")]
-    pub fn with_code(&self) -> String {
-        self.message_with_code()
-    }
-}

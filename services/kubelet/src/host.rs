@@ -5,10 +5,10 @@ use crate::api::Api;
 use crate::cgroup::Cgroups;
 use crate::config::Config;
 use crate::cri::Cri;
-use crate::pod::dns::Resolver;
-use crate::pod::fields::DownwardValues;
 use crate::pod::images::Puller;
-use crate::pod::report::Reporter;
+use crate::pod::spec::dns::Resolver;
+use crate::pod::spec::downward::DownwardValues;
+use crate::pod::status::reporter::Reporter;
 use crate::pressure::Pressure;
 use crate::stats::StatsProvider;
 use crate::volumes::{VolumeManager, VolumeRoot};
@@ -142,29 +142,5 @@ impl Host {
 impl std::fmt::Debug for Host {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Host").field("machine", &self.machine).finish_non_exhaustive()
-    }
-}
-
-// === Deprecated aliases ===
-
-impl Machine {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `downward_values`")]
-    pub fn surroundings(&self, pod_ips: &[String]) -> DownwardValues {
-        self.downward_values(pod_ips)
-    }
-}
-
-impl Host {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `capabilities`")]
-    pub fn place(&self) -> admission::NodeCapabilities<'_> {
-        self.capabilities()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `downward_values`")]
-    pub fn surroundings(&self, pod_ips: &[String]) -> DownwardValues {
-        self.downward_values(pod_ips)
     }
 }

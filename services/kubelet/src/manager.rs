@@ -22,6 +22,8 @@ use tokio::sync::watch;
 use trireme_service::actor::{self, Address, Limits};
 use trireme_telemetry::Cause;
 
+pub use crate::compat::manager::*;
+
 /// How often the manager looks for orphans and retries resizes.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(2);
 /// If a terminated Pod is still in the API after this time, its deletion is retried.
@@ -129,10 +131,6 @@ pub struct Manager {
 
 /// Counts the manager's starts. A restarted manager knows no Pods, so its sources send all of them again.
 pub type StartCount = watch::Receiver<u64>;
-
-/// The former name of [`StartCount`].
-#[deprecated(note = "renamed to `StartCount`")]
-pub type Births = StartCount;
 
 /// Starts the manager. `sources` specifies which sources exist: (the API server, manifests).
 pub fn start(host: Arc<Host>, sources: (bool, bool)) -> (Address<Manager>, StartCount) {

@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use crate::compat::mirror::*;
+
 /// Namespace and name.
 pub type Key = (String, String);
 /// Mirrors by namespace and name.
@@ -29,10 +31,6 @@ pub struct MirrorManager {
     /// Pods with a request in flight, and whether to check them again afterwards.
     in_flight: BTreeMap<Key, bool>,
 }
-
-/// The former name of [`MirrorManager`].
-#[deprecated(note = "renamed to `MirrorManager`")]
-pub type Keeper = MirrorManager;
 
 /// The work for one Pod. Failures are logged, and retried by the next check.
 pub type Work = BoxFuture<'static, Key>;
@@ -149,13 +147,3 @@ impl std::fmt::Debug for MirrorManager {
 #[cfg(test)]
 #[path = "mirror_tests.rs"]
 mod tests;
-
-// === Deprecated aliases ===
-
-impl MirrorManager {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `plan`")]
-    pub fn look(&mut self, static_pods: &[Arc<Pod>], mirrors: &Mirrors) -> Vec<Work> {
-        self.plan(static_pods, mirrors)
-    }
-}

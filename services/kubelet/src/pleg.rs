@@ -18,6 +18,8 @@ use tonic::{Code, Status};
 use trireme_proto::runtime::v1::ContainerEventResponse;
 use trireme_service::actor::{self, Limits};
 
+pub use crate::compat::pleg::*;
+
 /// The UIDs of Pods that changed.
 pub type ChangedPods = BTreeSet<String>;
 
@@ -27,10 +29,6 @@ const EVENT_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The time of the last successful relist.
 pub type LastRelist = watch::Receiver<Option<Instant>>;
-
-/// The former name of [`LastRelist`].
-#[deprecated(note = "renamed to `LastRelist`")]
-pub type LastLook = LastRelist;
 
 /// Relists the runtime periodically.
 pub async fn relist(cri: Cri, changed: mpsc::Sender<ChangedPods>, last_relist: watch::Sender<Option<Instant>>) {
@@ -117,10 +115,6 @@ pub trait EventSource: Send + Sync {
     async fn events(&self) -> Result<BoxStream<'static, Result<ContainerEventResponse>>>;
 }
 
-// The name in the first release.
-#[doc(hidden)]
-pub use EventSource as Teller;
-
 #[async_trait]
 impl EventSource for Cri {
     async fn may_tell(&self) -> Result<bool> {
@@ -184,12 +178,6 @@ async fn forward_events(runtime: &impl EventSource, changed: &mpsc::Sender<Chang
     }
     Ok(())
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ChangedPods`")]
-pub type Changed = ChangedPods;
 
 #[cfg(test)]
 mod tests {

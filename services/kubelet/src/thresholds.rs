@@ -213,16 +213,6 @@ pub(crate) fn split_pairs(flag: &str, text: &str, separator: char) -> Result<BTr
     text.split(',').filter(|pair| !pair.is_empty()).map(split).collect()
 }
 
-// === Deprecated aliases ===
-
-impl Thresholds {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `from_map`")]
-    pub fn of(amounts: BTreeMap<String, String>) -> Result<Self> {
-        Self::from_map(amounts)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

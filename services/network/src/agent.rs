@@ -161,13 +161,3 @@ pub fn check_plugins(dir: &Path) -> Result<(), Error> {
         None => Ok(()),
     }
 }
-
-// === Deprecated aliases ===
-
-impl Agent {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `with_nodes`")]
-    pub fn seeing(self, nodes: Store<Node>) -> Self {
-        self.with_nodes(nodes)
-    }
-}

@@ -17,6 +17,8 @@ use crate::plan::Settings;
 use crate::system::{self, COMMAND_TIMEOUT, IP, IPTABLES, NFT, RULE_COMMENT, link_exists, run};
 use crate::{Error, policy, vxlan};
 
+pub use crate::compat::cleanup::*;
+
 /// libcni's cache of results.
 pub const RESULTS: &str = "/var/lib/cni/results";
 /// The name of an agent's table, before any instance suffix.
@@ -217,12 +219,6 @@ fn ignore_not_found(path: &Path, result: std::io::Result<()>) -> Result<(), Erro
         _ => Ok(()),
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CniDirs`")]
-pub type Places = CniDirs;
 
 #[cfg(test)]
 mod tests {

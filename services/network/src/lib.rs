@@ -17,6 +17,7 @@
 pub mod actor;
 pub mod agent;
 pub mod cleanup;
+mod compat;
 mod config;
 mod entry;
 mod error;

@@ -14,6 +14,7 @@
 
 pub mod actor;
 mod catalog;
+mod compat;
 mod config;
 pub mod conntrack;
 mod entry;

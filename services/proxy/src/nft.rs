@@ -7,6 +7,8 @@ use tokio::process::{Child, Command};
 
 use crate::{Error, tool};
 
+pub use crate::compat::nft::*;
+
 /// Runs a script as one transaction.
 ///
 /// # Errors
@@ -160,11 +162,6 @@ fn touches(line: &str, table: &str) -> bool {
     let (Some("ip"), Some(name)) = (words.next(), words.next()) else { return false };
     name == table && !(kind == "element" && words.next().is_some_and(|set| set.starts_with("affinity-")))
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-pub use self::MonitorEvent as Seen;
 
 #[cfg(test)]
 mod tests {

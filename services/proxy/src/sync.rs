@@ -21,6 +21,8 @@ use crate::plan::{self, Options, Plan};
 use crate::view::NodeView;
 use crate::{Error, Mode, conntrack, nft};
 
+pub use crate::compat::sync::*;
+
 const MIN_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
@@ -106,9 +108,6 @@ pub struct Syncer {
     handled: HandledIntents,
     backoff: Backoff,
 }
-
-/// The former name of [`Syncer`].
-pub type Keeper = Syncer;
 
 impl Syncer {
     /// A syncer in nftables mode, whose first sync replaces whatever rules it finds.
@@ -284,30 +283,4 @@ impl Syncer {
 /// The delays between failed syncs.
 pub(crate) fn retry_backoff() -> Backoff {
     Backoff::new(MIN_BACKOFF, MAX_BACKOFF).with_jitter(0.0)
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Stores`")]
-pub type World = Stores;
-
-impl Syncer {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `with_stores`")]
-    pub fn seeing(self, stores: Stores) -> Self {
-        self.with_stores(stores)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `force_rewrite`")]
-    pub fn distrust(&mut self) {
-        self.force_rewrite();
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `next_delay`")]
-    pub fn next_pause(&mut self) -> Duration {
-        self.next_delay()
-    }
 }

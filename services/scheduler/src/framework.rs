@@ -16,6 +16,8 @@ use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::{NodeInfo, PodInfo};
 use crate::snapshot::Snapshot;
 
+pub use crate::compat::framework::*;
+
 /// The highest normalized score.
 pub const MAX_SCORE: i64 = 100;
 
@@ -30,10 +32,6 @@ pub struct SchedulingInput<'a> {
     pub replicas: &'a Selector,
 }
 
-/// The former name of [`SchedulingInput`].
-#[deprecated(note = "renamed to `SchedulingInput`")]
-pub type Ask<'a> = SchedulingInput<'a>;
-
 /// Why a pod can't run on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejection {
@@ -47,12 +45,6 @@ impl Rejection {
     /// A rejection that preemption cannot resolve.
     pub fn unresolvable(reason: impl Into<String>) -> Self {
         Self { reasons: vec![reason.into()], preemptible: false }
-    }
-
-    /// The former name of [`Self::unresolvable`].
-    #[deprecated(note = "renamed to `unresolvable`")]
-    pub fn lasting(reason: impl Into<String>) -> Self {
-        Self::unresolvable(reason)
     }
 
     /// A rejection that preemption may resolve.
@@ -204,11 +196,6 @@ pub fn normalize_to_max(scores: &mut [i64], reversed: bool) {
         *score = if reversed { MAX_SCORE - scaled } else { scaled };
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-pub use self::Scorer as Rate;
 
 #[cfg(test)]
 mod tests {

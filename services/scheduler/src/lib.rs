@@ -21,6 +21,7 @@
 
 pub mod algorithm;
 pub mod cache;
+mod compat;
 mod config;
 pub mod diagnosis;
 mod driver;

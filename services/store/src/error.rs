@@ -308,16 +308,6 @@ impl From<tokio::task::JoinError> for Error {
     }
 }
 
-// === Deprecated aliases ===
-
-impl Error {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `invalid_data`")]
-    pub fn data(path: &Path, reason: impl ToString) -> Self {
-        Self::invalid_data(path, reason)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::error::Error as _;

@@ -33,6 +33,7 @@
 mod api;
 pub mod backup;
 mod bootstrap;
+mod compat;
 mod config;
 mod data_dir;
 mod entry;

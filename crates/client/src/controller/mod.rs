@@ -141,13 +141,6 @@ impl Controller {
         self
     }
 
-    /// The former name of [`Self::lease`].
-    #[deprecated(note = "renamed to `lease`")]
-    #[must_use]
-    pub fn claim(self, lease: &ShardLease) -> Self {
-        self.lease(lease)
-    }
-
     /// Sets the clock.
     #[must_use]
     pub fn clock(mut self, clock: &Clock) -> Self {
@@ -182,13 +175,6 @@ impl Controller {
     pub fn sync_timeout(mut self, timeout: Duration) -> Self {
         self.sync_timeout = Some(timeout);
         self
-    }
-
-    /// The former name of [`Self::sync_timeout`].
-    #[deprecated(note = "renamed to `sync_timeout`")]
-    #[must_use]
-    pub fn patience(self, timeout: Duration) -> Self {
-        self.sync_timeout(timeout)
     }
 
     /// Queues this key whenever work begins, for a periodic controller.
@@ -261,21 +247,5 @@ impl ControllerHandle {
     /// Makes the controller's actor panic, and waits until it has been restarted. Tests of recovery use this.
     pub async fn inject_panic(&self) {
         self.dispatcher.inject_panic().await;
-    }
-}
-
-// === Deprecated aliases ===
-
-impl Controller {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `skip_span_without_cause`")]
-    pub fn quiet(self) -> Self {
-        self.skip_span_without_cause()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `initial_key`")]
-    pub fn always(self, key: ObjectKey) -> Self {
-        self.initial_key(key)
     }
 }

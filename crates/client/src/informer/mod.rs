@@ -310,29 +310,3 @@ impl<K: Cacheable> Informer<K> {
         }
     }
 }
-
-// === Deprecated aliases ===
-
-impl<K: Cacheable> Builder<K> {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `tolerate_forbidden`")]
-    pub fn fleeting(self) -> Self {
-        self.tolerate_forbidden()
-    }
-}
-
-impl<K: Cacheable> Informer<K> {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `watches_partition`")]
-    pub fn looks_at(&self, partition_key: &str) -> bool {
-        self.watches_partition(partition_key)
-    }
-}
-
-impl<K: Cacheable> Builder<K> {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `sharded_by`")]
-    pub fn within(self, lease: &ShardLease) -> Self {
-        self.sharded_by(lease)
-    }
-}

@@ -246,12 +246,6 @@ impl LeaseGuard {
     }
 }
 
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `LeaseGuard`")]
-pub type Hold = LeaseGuard;
-
 #[cfg(test)]
 mod tests {
     use super::*;

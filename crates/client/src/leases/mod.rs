@@ -65,6 +65,7 @@ use crate::key::ObjectKey;
 use crate::runtime::StopOnDrop;
 use crate::tasks::Tasks;
 
+pub use crate::compat::leases::*;
 pub(crate) use holdings::Grant;
 pub use holdings::{Holdings, LeaseGuard};
 pub(crate) use id::LeaseId;
@@ -85,10 +86,6 @@ pub struct ShardLease {
     /// `None` if a test controls the holdings.
     actor: Option<Address<LeaseActor>>,
 }
-
-/// The former name of [`ShardLease`].
-#[deprecated(note = "renamed to `ShardLease`")]
-pub type Claim = ShardLease;
 
 impl ShardLease {
     /// Starts acquiring shards. They are released when the tasks shut down.
@@ -219,18 +216,6 @@ impl ShardLease {
         }
     }
 
-    /// The former name of [`Self::report_fenced_write`].
-    #[deprecated(note = "renamed to `report_fenced_write`")]
-    pub fn doubt(&self) {
-        self.report_fenced_write();
-    }
-
-    /// The former name of [`Self::report_key_counts`].
-    #[deprecated(note = "renamed to `report_key_counts`")]
-    pub fn weigh(&self, keys: BTreeMap<u32, u64>) {
-        self.report_key_counts(keys);
-    }
-
     /// The assignment of shards, as last read.
     #[must_use]
     pub fn overview(&self) -> Overview {
@@ -251,8 +236,3 @@ impl ShardLease {
         }
     }
 }
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use holdings::Hold;

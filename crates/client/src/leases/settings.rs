@@ -112,20 +112,6 @@ impl Settings {
         self
     }
 
-    /// The former name of [`Self::controller_set`].
-    #[deprecated(note = "renamed to `controller_set`")]
-    #[must_use]
-    pub fn doing(self, controllers: &str) -> Self {
-        self.controller_set(controllers)
-    }
-
-    /// The former name of [`Self::exclusive`].
-    #[deprecated(note = "renamed to `exclusive`")]
-    #[must_use]
-    pub fn alone(self) -> Self {
-        self.exclusive()
-    }
-
     /// Sets the lease duration.
     #[must_use]
     pub fn duration(mut self, duration: Duration) -> Self {

@@ -166,29 +166,3 @@ pub(crate) trait Transport: Send + Sync + std::fmt::Debug {
     /// Whether writes are fenced and causes are stored, which only Trireme's gRPC endpoint supports.
     fn supports_fences(&self) -> bool;
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Response`")]
-pub type Answer = Response;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ListResponse`")]
-pub type Listed = ListResponse;
-
-impl WatchStream {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `request_progress`")]
-    pub fn ask_progress(&self) -> bool {
-        self.request_progress()
-    }
-}
-
-impl Request {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `is_write`")]
-    pub fn writes(&self) -> bool {
-        self.is_write()
-    }
-}

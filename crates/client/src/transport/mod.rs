@@ -7,10 +7,6 @@ mod interface;
 mod json_lines;
 pub(crate) mod rest;
 
+pub use crate::compat::transport::*;
 pub use interface::{Item, ListResponse, RawEvent, RawObject, Request, Response, WatchStream};
 pub(crate) use interface::{ProgressRequester, Transport};
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use {interface::Answer, interface::Listed};

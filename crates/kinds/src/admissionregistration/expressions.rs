@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use trireme_cel::{Env, Error, Expression, ObjectType, Type, authorizer};
 
+pub use crate::compat::admission::*;
+
 /// The variables that expressions can use.
 #[derive(Debug, Clone)]
 pub struct Environment {
@@ -240,26 +242,6 @@ fn namespace_type() -> Type {
     let status = object_type("kubernetes.NamespaceStatus", &[("conditions", Type::list(condition)), ("phase", string)]);
     let spec = object_type("kubernetes.NamespaceSpec", &[("finalizers", strings)]);
     object_type("kubernetes.Namespace", &[("metadata", metadata), ("spec", spec), ("status", status)])
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Environment`")]
-pub type Names = Environment;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `patch_object_type`")]
-pub fn made(name: &str) -> Option<Arc<ObjectType>> {
-    patch_object_type(name)
-}
-
-impl Environment {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `for_authorization`")]
-    pub fn of_access() -> Self {
-        Self::for_authorization()
-    }
 }
 
 #[cfg(test)]

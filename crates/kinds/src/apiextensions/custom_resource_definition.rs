@@ -108,9 +108,3 @@ fn schema_warnings(definition: &Value) -> Vec<String> {
     set_warnings.dedup();
     format_warnings.into_iter().chain(set_warnings).collect()
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CLEANUP_FINALIZER`")]
-pub const CLEANUP: &str = CLEANUP_FINALIZER;

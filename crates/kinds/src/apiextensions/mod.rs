@@ -36,11 +36,3 @@ use crate::definition::Definition;
 pub(crate) fn definitions() -> Vec<Definition> {
     vec![custom_resource_definition::definition()]
 }
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use status::settle;
-
-#[allow(deprecated)]
-pub use custom_resource_definition::CLEANUP;

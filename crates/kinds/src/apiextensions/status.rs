@@ -70,14 +70,6 @@ fn name_list(names: &Value) -> impl Iterator<Item = &str> {
     tree::items(names).chain([names]).filter_map(Value::as_str)
 }
 
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `compute_status`")]
-pub fn settle(definition: &mut Value, all: &[Value], now: &str) {
-    compute_status(definition, all, now)
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -28,6 +28,7 @@ use crate::apiextensions::Props;
 pub use crate::apiextensions::{compute_status, is_established};
 use crate::check::JsonField;
 use crate::compare_versions;
+pub use crate::compat::custom::*;
 use crate::{Kind, Registry, Rules, Subresource};
 pub use conversion::Conversion;
 
@@ -185,19 +186,6 @@ impl CrdVersion {
         decode::Decoder::new(schema, self.metadata, strictness).decode(&self.props, value, nulls)
     }
 }
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use crate::apiextensions::settle;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CrdKinds`")]
-pub type Defined = CrdKinds;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CrdVersion`")]
-pub type Custom = CrdVersion;
 
 #[cfg(test)]
 mod tests {

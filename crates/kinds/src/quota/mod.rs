@@ -15,6 +15,7 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::quantity::{Format, Quantity};
 use trireme_machinery::resources::{self, Resources};
 
+pub use crate::compat::quota::*;
 pub use pods::{is_best_effort, is_terminating};
 use scopes::Scope;
 
@@ -193,28 +194,3 @@ fn amount(amounts: &Value, name: &str) -> Option<Quantity> {
 
 #[cfg(test)]
 mod tests;
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-pub use self::EvaluatorContext as Surroundings;
-
-impl Evaluator {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `matches_limit`")]
-    pub fn looks_at(&self, limit: &str) -> bool {
-        self.matches_limit(limit)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `usage`")]
-    pub fn cost(&self, object: &Value, ctx: &dyn EvaluatorContext) -> Resources {
-        self.usage(object, ctx)
-    }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `counted_resources`")]
-pub fn counted(limit: &str) -> Vec<GroupResource> {
-    counted_resources(limit)
-}

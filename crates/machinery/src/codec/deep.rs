@@ -9,6 +9,8 @@ use serde_json::de::SliceRead;
 
 use super::MAX_RETAINED_DEPTH;
 
+pub use crate::compat::codec_deep::*;
+
 /// The depth limit for parsing: an object plus its wrapper (a list, a Table row in a watch event, or a review).
 const MAX_READ_DEPTH: usize = MAX_RETAINED_DEPTH + 16;
 
@@ -57,14 +59,6 @@ fn nests_within(text: &[u8], max_depth: usize) -> bool {
         }
     }
     true
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `is_within_depth_limit`")]
-pub fn can_be_kept(text: &[u8]) -> bool {
-    is_within_depth_limit(text)
 }
 
 #[cfg(test)]

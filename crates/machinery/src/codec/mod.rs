@@ -10,6 +10,7 @@ mod trimmed;
 pub mod yaml;
 mod yaml_writer;
 
+pub use crate::compat::codec::*;
 pub use trimmed::Trimmed;
 
 use serde_json::Value;
@@ -110,12 +111,6 @@ fn summary(body: &[u8]) -> String {
         Some(_) => format!("{}{ellipsis}", start.iter().map(|b| format!("{b:02x}")).collect::<String>()),
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MAX_RETAINED_DEPTH`")]
-pub const KEPT_DEPTH: usize = MAX_RETAINED_DEPTH;
 
 #[cfg(test)]
 mod tests {

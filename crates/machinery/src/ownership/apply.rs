@@ -116,8 +116,3 @@ fn take_fields(managers: &mut [Manager], effects: &Effects<'_>) -> Vec<Conflict>
     }
     conflicts
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-pub use self::ApplyError as Refusal;

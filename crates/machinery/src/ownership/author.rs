@@ -130,9 +130,3 @@ pub(super) static SYSTEM_FIELDS: LazyLock<Set> = LazyLock::new(|| {
     }
     set
 });
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `FieldWriter`")]
-pub type Author<'a> = FieldWriter<'a>;

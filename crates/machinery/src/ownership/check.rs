@@ -98,11 +98,3 @@ pub(super) fn items_have_identity(ty: TypeRef<'_>, value: &Value) -> bool {
         _ => true,
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `format_violations`")]
-pub fn told(violations: &[String]) -> String {
-    format_violations(violations)
-}

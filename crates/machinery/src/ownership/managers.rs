@@ -185,11 +185,3 @@ fn eq_except(a: Option<&Map<String, Value>>, b: Option<&Map<String, Value>>, ign
     let b = b.into_iter().flatten().filter(|(key, _)| *key != ignored_key);
     a.into_iter().flatten().filter(|(key, _)| *key != ignored_key).eq(b)
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `eq_ignoring_timestamps`")]
-pub fn same_but_times(a: &Value, b: &Value) -> bool {
-    eq_ignoring_timestamps(a, b)
-}

@@ -21,6 +21,7 @@ mod set;
 mod typed;
 mod versions;
 
+pub use crate::compat::ownership::*;
 pub use apply::{ApplyError, Conflict};
 pub use author::FieldWriter;
 pub use check::format_violations;
@@ -28,11 +29,3 @@ pub use managers::{check_managers, eq_ignoring_timestamps};
 pub use overlay::{OverlayError, overlay};
 pub use set::{Element, Set};
 pub use versions::{ConversionError, OneVersion, Version, Versions};
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use {apply::Refusal, check::told, managers::same_but_times, overlay::Unfit};
-
-#[allow(deprecated)]
-pub use author::Author;

@@ -63,8 +63,3 @@ fn find_atomic(ty: TypeRef<'_>, value: &Value, path: &str, found: &mut Vec<Strin
         _ => {}
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-pub use self::OverlayError as Unfit;

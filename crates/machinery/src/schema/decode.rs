@@ -13,6 +13,8 @@ use super::zero::{fill_always_present, is_omitted, zero};
 use super::{Field, Object, Schema, Shape, TypeId};
 use crate::{Error, duration, go, time};
 
+pub use crate::compat::schema_decode::*;
+
 /// How unknown fields are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strictness {
@@ -382,17 +384,4 @@ fn restore_error(shape: &Shape, found: &str, expected: &str) -> String {
         _ => false,
     };
     if convertible { format!("cannot convert {found} to {expected}") } else { format!("unrecognized type: {basic}") }
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `decode_merged`")]
-pub fn restore(
-    schema: &Schema,
-    ty: TypeId,
-    value: Value,
-    strictness: Strictness,
-) -> Result<(Value, Vec<String>), DecodeError> {
-    decode_merged(schema, ty, value, strictness)
 }

@@ -402,13 +402,3 @@ impl SchemaBuilder {
         self.schema
     }
 }
-
-// === Deprecated aliases ===
-
-impl Object {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `always_present`")]
-    pub fn standing(&self) -> impl Iterator<Item = &Field> {
-        self.always_present()
-    }
-}

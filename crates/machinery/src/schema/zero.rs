@@ -4,6 +4,8 @@ use serde_json::{Map, Value};
 
 use super::{Field, Object, Presence, Schema, Shape, TypeId};
 
+pub use crate::compat::schema_zero::*;
+
 /// A type's zero value.
 pub fn zero(schema: &Schema, ty: TypeId) -> Value {
     match schema.shape(ty) {
@@ -133,24 +135,4 @@ pub fn normalize_stored(schema: &Schema, ty: TypeId, value: &mut Value) {
         }
         _ => {}
     }
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `normalize_keys`")]
-pub fn settle(schema: &Schema, ty: TypeId, map: &mut Map<String, Value>) {
-    normalize_keys(schema, ty, map)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `normalize_keys_recursive`")]
-pub fn settle_all(schema: &Schema, ty: TypeId, value: &mut Value) {
-    normalize_keys_recursive(schema, ty, value)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `normalize_stored`")]
-pub fn settle_stored(schema: &Schema, ty: TypeId, value: &mut Value) {
-    normalize_stored(schema, ty, value)
 }

@@ -202,16 +202,6 @@ fn parse_bound(literal: &str, name: &str) -> Result<u128, String> {
     }
 }
 
-// === Deprecated aliases ===
-
-impl Selector {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `contains_key`")]
-    pub fn holds(&self, key: &str) -> bool {
-        self.contains_key(key)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

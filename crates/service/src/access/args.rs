@@ -56,13 +56,3 @@ fn parse_path(text: &str) -> Result<String, String> {
         false => Ok(text.to_owned()),
     }
 }
-
-// === Deprecated aliases ===
-
-impl DelegationArgs {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `is_configured`")]
-    pub fn is_asked_for(&self) -> bool {
-        self.is_configured()
-    }
-}

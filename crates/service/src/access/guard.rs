@@ -258,22 +258,6 @@ fn status_response(code: u16, reason: &str, message: &str) -> EndpointResponse {
     EndpointResponse { status: code, ..EndpointResponse::json(&status) }
 }
 
-// === Deprecated aliases ===
-
-impl Guard {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `needs_cluster_config`")]
-    pub fn learns(&self) -> bool {
-        self.needs_cluster_config()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `apply_cluster_config`")]
-    pub fn learn(&self, data: &BTreeMap<String, String>) {
-        self.apply_cluster_config(data)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -71,16 +71,6 @@ pub fn decode_extra_key(encoded: &str) -> String {
     decoded.unwrap_or(lower)
 }
 
-// === Deprecated aliases ===
-
-impl IdentityHeaders {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `is_identity_header`")]
-    pub fn reads(&self, header: &str) -> bool {
-        self.is_identity_header(header)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

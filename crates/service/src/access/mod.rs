@@ -16,6 +16,7 @@ use futures::future::BoxFuture;
 use crate::cache::{LookupCache, digest};
 use crate::tls::Peer;
 
+pub use crate::compat::access::*;
 pub use args::DelegationArgs;
 pub use guard::Guard;
 pub use headers::{IdentityHeaders, decode_extra_key, strip_prefix_ignore_case};
@@ -207,35 +208,6 @@ impl Access {
 async fn with_timeout<T>(review: ReviewFuture<'_, T>) -> Result<T, String> {
     let timed_out = |_| Err(format!("the API server did not respond within {REVIEW_TIMEOUT:?}"));
     tokio::time::timeout(REVIEW_TIMEOUT, review).await.unwrap_or_else(timed_out)
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-pub use self::RequestAttributes as Wish;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ReviewFuture`")]
-pub type Answer<'a, T> = ReviewFuture<'a, T>;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CacheTtls`")]
-pub type Lives = CacheTtls;
-
-impl Caller {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `from_peer`")]
-    pub fn of(peer: &Peer) -> Option<Self> {
-        Self::from_peer(peer)
-    }
-}
-
-impl Access {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `authenticate_token`")]
-    pub async fn caller(&self, token: &str) -> Result<Option<Caller>, String> {
-        self.authenticate_token(token).await
-    }
 }
 
 #[cfg(test)]

@@ -183,21 +183,3 @@ impl ServerTrustPolicy for TrustAll {
         Ok(())
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CaBundle`")]
-pub type Authorities = CaBundle;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `accept_any_client`")]
-pub fn any_client() -> Arc<dyn ClientCertVerifier> {
-    accept_any_client()
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `accept_any_server`")]
-pub fn any_server() -> Arc<dyn ServerCertVerifier> {
-    accept_any_server()
-}

@@ -14,6 +14,7 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::{ClientConfig, ServerConfig};
 
+pub use crate::compat::tls::*;
 pub use ca_bundle::{CaBundle, accept_any_client, accept_any_server};
 pub use connection::{ConnectInfo, Connection, Incoming, channel, incoming};
 pub use https::{Https, HttpsConnector};
@@ -110,11 +111,3 @@ pub fn provider() -> Arc<CryptoProvider> {
 fn protocols(alpn: &[&str]) -> Vec<Vec<u8>> {
     alpn.iter().map(|name| name.as_bytes().to_vec()).collect()
 }
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use {ca_bundle::Authorities, verify::ServerJudge};
-
-#[allow(deprecated)]
-pub use {ca_bundle::any_client, ca_bundle::any_server};

@@ -165,8 +165,3 @@ impl<P> fmt::Debug for Verifier<P> {
         f.write_str("Verifier")
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-pub use self::ServerTrustPolicy as ServerJudge;

@@ -3,6 +3,8 @@
 use crate::pod::view::{self, spec};
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod};
 
+pub use crate::compat::admission_apparmor::*;
+
 /// The deprecated annotation, which static Pods may still use.
 const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
@@ -53,14 +55,6 @@ pub fn rejection_message(pod: &Pod, is_enabled: bool) -> Option<String> {
         let name = profile.localhost_profile.as_deref().unwrap_or_default();
         format!("Cannot enforce AppArmor: invalid empty AppArmor profile name: \"{name}\"")
     })
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `rejection_message`")]
-pub fn complaint(pod: &Pod, is_enabled: bool) -> Option<String> {
-    rejection_message(pod, is_enabled)
 }
 
 #[cfg(test)]

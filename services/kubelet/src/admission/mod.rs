@@ -17,8 +17,7 @@ use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
 use trireme_proto::runtime::v1::SupplementalGroupsPolicy;
 
-#[doc(hidden)]
-pub use NodeCapabilities as Place;
+pub use crate::compat::admission::*;
 
 const OS: &str = "linux";
 
@@ -114,14 +113,6 @@ fn insufficient_resource(resource: &str, requested: i64, used: i64, capacity: i6
 
 fn predicate_failed(predicate: &str, detail: &str) -> Rejection {
     (predicate.to_owned(), format!("Predicate {predicate} failed: {detail}"))
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `check_pod`")]
-pub fn verdict(pod: &Pod, others: &[Arc<Pod>], node: NodeCapabilities<'_>) -> Option<Rejection> {
-    check_pod(pod, others, node)
 }
 
 #[cfg(test)]

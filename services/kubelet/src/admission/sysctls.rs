@@ -144,16 +144,6 @@ fn kernel_version(release: &str) -> (u32, u32) {
     (numbers.next().unwrap_or_default(), numbers.next().unwrap_or_default())
 }
 
-// === Deprecated aliases ===
-
-impl Allowlist {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `rejection_message`")]
-    pub fn complaint(&self, pod: &Pod) -> Option<String> {
-        self.rejection_message(pod)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

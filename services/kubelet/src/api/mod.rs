@@ -4,6 +4,7 @@ mod live;
 mod object_cache;
 mod standalone;
 
+pub use crate::compat::api::*;
 pub use live::Live;
 pub use standalone::Standalone;
 
@@ -133,12 +134,4 @@ pub struct Api {
     pub reviews: Option<Arc<dyn Reviews>>,
     /// See [`Events`].
     pub events: Arc<dyn Events>,
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `prefetch`")]
-pub async fn warm(objects: &dyn Objects, namespace: &str, config_maps: BTreeSet<&str>, secrets: BTreeSet<&str>) {
-    prefetch(objects, namespace, config_maps, secrets).await
 }

@@ -213,21 +213,3 @@ impl std::fmt::Debug for Cgroups {
         f.debug_struct("Cgroups").field("root", &self.root).field("driver", &self.driver).finish_non_exhaustive()
     }
 }
-
-// === Deprecated aliases ===
-
-impl Cgroups {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `set_burstable_weight`")]
-    pub fn weigh_burstable(&self, milli_cpu: i64) -> Result<()> {
-        self.set_burstable_weight(milli_cpu)
-    }
-}
-
-impl Cgroups {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `ensure_pod_cgroup`")]
-    pub fn make(&self, pod: &Pod) -> Result<()> {
-        self.ensure_pod_cgroup(pod)
-    }
-}

@@ -397,16 +397,6 @@ impl std::fmt::Debug for Cri {
     }
 }
 
-// === Deprecated aliases ===
-
-impl Identity {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `may_support_events`")]
-    pub fn may_tell_events(&self) -> bool {
-        self.may_support_events()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,6 +4,8 @@
 use k8s_openapi::api::core::v1::{Container, ContainerPort, LifecycleHandler, Pod};
 use std::collections::HashMap;
 
+pub use crate::compat::cri_names::*;
+
 /// Label: the Pod's name.
 pub const POD_NAME: &str = "io.kubernetes.pod.name";
 /// Label: the Pod's namespace.
@@ -128,26 +130,6 @@ pub fn container_hash(container: &Container) -> u64 {
     }
     u64::from(hash)
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `pod_selector`")]
-pub fn of_pod(uid: &str) -> HashMap<String, String> {
-    pod_selector(uid)
-}
-
-impl ContainerAnnotations {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `parsed`")]
-    pub fn read(annotations: &HashMap<String, String>) -> Self {
-        Self::parsed(annotations)
-    }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ContainerAnnotations`")]
-pub type Annotated = ContainerAnnotations;
 
 #[cfg(test)]
 mod tests {

@@ -10,6 +10,8 @@ use std::time::Duration;
 use trireme_client::context::untraced;
 use trireme_service::Backoff;
 
+pub use crate::compat::node_lease::*;
+
 /// Renews the Lease four times within its duration, until cancelled. Pods keep running if that fails.
 pub async fn run(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
     let period = Duration::from_secs(seconds.unsigned_abs().into()) / 4;
@@ -84,12 +86,4 @@ async fn owner_references(nodes: &dyn Nodes, node: &str) -> Option<Vec<OwnerRefe
         uid: object.metadata.uid?,
         ..OwnerReference::default()
     }])
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `run`")]
-pub async fn keep(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
-    run(nodes, node, seconds).await
 }

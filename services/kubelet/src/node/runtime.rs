@@ -6,6 +6,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use trireme_proto::runtime::v1 as pb;
 
+pub use crate::compat::node_runtime::*;
+
 const HEALTHY_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const UNHEALTHY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -90,17 +92,4 @@ fn parse_condition(status: &pb::RuntimeStatus) -> Condition {
         runtime: find("RuntimeReady").map_err(|reason| format!("container runtime not ready: {reason}")),
         network: find("NetworkReady").map_err(|reason| format!("container runtime network not ready: {reason}")),
     }
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `poll_status`")]
-pub async fn ask(
-    cri: Cri,
-    health: watch::Sender<Condition>,
-    network: watch::Sender<Network>,
-    features_tx: watch::Sender<Features>,
-) {
-    poll_status(cri, health, network, features_tx).await
 }

@@ -18,17 +18,8 @@ pub mod spec;
 pub mod status;
 pub mod worker;
 
+pub use crate::compat::pod::*;
 pub use helpers::{backoff, desired, expand, failure, qos, resources, view};
-
-// Module paths from the first release, re-exported for compatibility.
-#[doc(hidden)]
-pub use {
-    images::{keyring, records as pulled},
-    plan::restart,
-    spec::{container, dns, downward as fields, env, sandbox, security},
-    status::{conditions, reporter as report},
-    worker::sync,
-};
 
 /// The shortest time between SIGTERM and SIGKILL.
 pub const MINIMUM_GRACE_SECONDS: i64 = 2;

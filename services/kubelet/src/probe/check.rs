@@ -158,13 +158,3 @@ async fn grpc(host: &str, port: u16, service: &str, timeout: Duration) -> Result
     };
     tokio::time::timeout(timeout, call).await.unwrap_or_else(|_| Err(timed_out()))
 }
-
-// === Deprecated aliases ===
-
-impl Check {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `from_probe`")]
-    pub fn of(probe: &Probe, container: &Container, ip: &str) -> Result<Self, Failure> {
-        Self::from_probe(probe, container, ip)
-    }
-}

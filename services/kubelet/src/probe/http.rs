@@ -140,16 +140,6 @@ where
     Ok(Response { status, location, body: body.unwrap_or_default() })
 }
 
-// === Deprecated aliases ===
-
-impl Target {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `from_action`")]
-    pub fn of(get: &HTTPGetAction, container: &Container, ip: &str) -> Result<Self> {
-        Self::from_action(get, container, ip)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,6 +8,7 @@ pub mod http;
 mod tls;
 mod watcher;
 
+pub use crate::compat::probe::*;
 pub(crate) use check::resolve_port;
 pub use check::{Check, Failure};
 pub use watcher::{OutcomeCallback, Watchers};
@@ -100,8 +101,3 @@ impl Results {
         self.get(id, Kind::Liveness)
     }
 }
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use watcher::Report;

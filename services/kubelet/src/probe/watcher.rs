@@ -275,9 +275,3 @@ impl Watcher {
 #[cfg(test)]
 #[path = "watcher_tests.rs"]
 mod tests;
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `OutcomeCallback`")]
-pub type Report = OutcomeCallback;

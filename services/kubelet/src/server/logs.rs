@@ -13,6 +13,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncBufReadExt as _, AsyncSeekExt as _, BufReader};
 
+pub use crate::compat::server_logs::*;
+
 const BLOCK_SIZE: u64 = 64 << 10;
 /// Lines are collected up to this size before they are sent.
 const CHUNK_SIZE: usize = 32 << 10;
@@ -347,20 +349,6 @@ pub fn last_lines(path: &Path, lines: usize, bytes: usize) -> String {
         Ok(String::from_utf8_lossy(&text[text.len().saturating_sub(bytes)..]).into_owned())
     };
     read().unwrap_or_else(|error| format!("Error on reading termination message from logs: {error}"))
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `LogFile`")]
-pub type Window = LogFile;
-
-impl Options {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `from_parameters`")]
-    pub fn of(parameters: &Parameters) -> Result<Self, String> {
-        Self::from_parameters(parameters)
-    }
 }
 
 #[cfg(test)]

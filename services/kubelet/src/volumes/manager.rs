@@ -13,7 +13,7 @@ use crate::api::{Events, Objects};
 use crate::blocking;
 use crate::csi::Csi;
 use crate::error::{Error, Result};
-use crate::pod::fields::DownwardValues;
+use crate::pod::spec::downward::DownwardValues;
 use crate::pod::view;
 use actix::{
     Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, MessageResult, SpawnHandle,

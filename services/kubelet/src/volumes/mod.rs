@@ -30,13 +30,14 @@ mod token;
 mod trust;
 mod volume;
 
+pub use crate::compat::volumes::*;
 pub use credentials::Credentials;
 pub use devices::devices;
 pub use manager::{Dependencies, VolumeManager};
 pub use needs::warm;
 pub use root::VolumeRoot;
 pub(crate) use root::create_private_dir;
-pub use volume::{ClaimRef, Kind, Mounted, Standing, Volumes};
+pub use volume::{ClaimRef, Kind, Mounted, Volumes};
 
 #[cfg(test)]
 mod identity_tests;

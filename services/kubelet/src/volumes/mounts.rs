@@ -2,8 +2,8 @@
 
 use super::{Kind, Mounted, VolumeRoot, Volumes, nested, subpath};
 use crate::error::{Error, Result};
-use crate::pod::env::Env;
 use crate::pod::expand::expand;
+use crate::pod::spec::env::Env;
 use crate::pod::view;
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
 use std::path::Path;

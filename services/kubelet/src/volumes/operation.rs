@@ -5,7 +5,7 @@ use super::volume::{Mounted, Volumes};
 use super::{Credentials, VolumeRoot, claim, needs, plugins};
 use crate::api::Objects;
 use crate::error::{Error, Result};
-use crate::pod::fields::DownwardValues;
+use crate::pod::spec::downward::DownwardValues;
 use crate::pod::view;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use serde_json::Value;

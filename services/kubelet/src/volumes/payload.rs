@@ -5,7 +5,7 @@ use super::credentials::Credentials;
 use super::trust;
 use crate::api::Objects;
 use crate::error::{Error, Result};
-use crate::pod::fields::{self, DownwardValues};
+use crate::pod::spec::downward::{self, DownwardValues};
 use crate::pod::view::spec;
 use k8s_openapi::api::core::v1::{
     ConfigMap, ConfigMapVolumeSource, Container, DownwardAPIVolumeFile, DownwardAPIVolumeSource, KeyToPath, Pod,
@@ -79,9 +79,9 @@ impl Sources<'_> {
         let mut payload = Payload::new();
         for item in items {
             let text = if let Some(selector) = &item.field_ref {
-                fields::field(self.pod, selector, self.downward_values)?
+                downward::field(self.pod, selector, self.downward_values)?
             } else if let Some(selector) = &item.resource_field_ref {
-                fields::resource(self.pod, &Container::default(), selector, self.downward_values)?
+                downward::resource(self.pod, &Container::default(), selector, self.downward_values)?
             } else {
                 String::new()
             };

@@ -17,9 +17,6 @@ pub struct Mounted {
     pub claim_ref: Option<ClaimRef>,
 }
 
-/// The former name of [`Mounted`].
-pub type Standing = Mounted;
-
 /// The volumes of one Pod, by their name in its spec.
 pub type Volumes = BTreeMap<String, Mounted>;
 

@@ -141,16 +141,6 @@ fn is_unset(value: &Value) -> bool {
     }
 }
 
-// === Deprecated aliases ===
-
-impl Args {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `with_config_file`")]
-    pub fn completed(self) -> Result<Self, Error> {
-        self.with_config_file()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

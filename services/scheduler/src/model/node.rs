@@ -138,13 +138,3 @@ impl NodeInfo {
         Some(pod)
     }
 }
-
-// === Deprecated aliases ===
-
-impl NodeInfo {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `has_port_conflict`")]
-    pub fn takes_port(&self, requested: &[HostPort]) -> bool {
-        self.has_port_conflict(requested)
-    }
-}

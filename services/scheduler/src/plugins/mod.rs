@@ -84,16 +84,6 @@ impl Default for Profile {
     }
 }
 
-// === Deprecated aliases ===
-
-impl Profile {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `queueing_hint`")]
-    pub fn helps(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &ClusterEvent) -> bool {
-        self.queueing_hint(plugins, pod, event)
-    }
-}
-
 #[cfg(test)]
 mod testing {
     use std::sync::Arc;

@@ -18,6 +18,8 @@ use trireme_client::{Triggers, trigger::HandledIntents};
 
 use crate::model::PodInfo;
 
+pub use crate::compat::queue::*;
+
 /// Pods whose backoff ends within the same window are ordered by priority.
 const BACKOFF_WINDOW: Duration = Duration::from_secs(1);
 /// The initial backoff.
@@ -47,10 +49,6 @@ pub struct QueuedPod {
     last_attempt: Option<Instant>,
     queued_at: Instant,
 }
-
-/// The former name of [`QueuedPod`].
-#[deprecated(note = "renamed to `QueuedPod`")]
-pub type Waiting = QueuedPod;
 
 type ActiveKey = (Reverse<i32>, Instant, u64);
 /// A time, with priority and sequence number as tie-breakers.
@@ -375,44 +373,3 @@ impl Queue {
 
 #[cfg(test)]
 mod tests;
-
-// === Deprecated aliases ===
-
-impl Queue {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `requeue_on_event`")]
-    pub fn happened(
-        &mut self,
-        triggers: &Triggers,
-        now: Instant,
-        should_requeue: impl Fn(&BTreeSet<&'static str>, &PodInfo) -> bool,
-    ) {
-        self.requeue_on_event(triggers, now, should_requeue)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `retry_after_backoff`")]
-    pub fn look_again(&mut self, now: Instant, predicate: impl Fn(&PodInfo) -> bool) {
-        self.retry_after_backoff(now, predicate)
-    }
-}
-
-impl Queue {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `update_in_flight`")]
-    pub fn changed_in_flight(&mut self, pod: &Arc<PodInfo>) -> bool {
-        self.update_in_flight(pod)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `add_unschedulable`")]
-    pub fn failed(&mut self, queued: QueuedPod, plugins: BTreeSet<&'static str>, now: Instant) {
-        self.add_unschedulable(queued, plugins, now)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `requeue_after_error`")]
-    pub fn errored(&mut self, queued: QueuedPod, now: Instant) -> Option<Arc<PodInfo>> {
-        self.requeue_after_error(queued, now)
-    }
-}

@@ -20,6 +20,8 @@ const GROUP: &str = "kubernetes.authorization.GroupCheck";
 const RESOURCE: &str = "kubernetes.authorization.ResourceCheck";
 const DECISION: &str = "kubernetes.authorization.Decision";
 
+pub use crate::compat::authorizer::*;
+
 /// Authorizes on behalf of the requesting user.
 pub trait Authorizer: Debug + Send + Sync {
     /// Whether the user, or the service account in the request, is authorized.
@@ -218,13 +220,3 @@ fn decision_field(args: &[Value], field: fn(&AccessDecision) -> Value) -> Result
         _ => Err(Error::no_such_overload()),
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `AccessRequest`")]
-pub type Question = AccessRequest;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `AccessDecision`")]
-pub type Answer = AccessDecision;

@@ -15,13 +15,9 @@ mod scalar;
 mod wire;
 mod write;
 
+pub use crate::compat::codec_protobuf::*;
 pub use read::{Unknown, decode, decode_envelope};
 pub use write::{Writer, body};
 
 /// The prefix of a body.
 pub const MAGIC: &[u8] = b"k8s\0";
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use read::open;

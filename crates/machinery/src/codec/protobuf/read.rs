@@ -238,14 +238,6 @@ fn decode_string(bytes: &[u8]) -> Result<String, Error> {
     Ok(String::from_utf8_lossy(bytes).into_owned())
 }
 
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `decode_envelope`")]
-pub fn open(body: &[u8]) -> Result<Unknown<'_>, Error> {
-    decode_envelope(body)
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

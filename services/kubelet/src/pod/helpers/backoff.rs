@@ -5,6 +5,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 use trireme_service::backoff::exponential;
 
+pub use crate::compat::pod_backoff::*;
+
 const INITIAL_DELAY: Duration = Duration::from_secs(10);
 /// The maximum delay (upstream's `maxContainerBackOff`).
 pub const MAX_DELAY: Duration = Duration::from_secs(300);
@@ -103,16 +105,6 @@ pub fn go_duration(duration: Duration) -> String {
         (hours, minutes) => format!("{hours}h{minutes}m{seconds}s"),
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MAX_DELAY`")]
-pub const LONGEST: Duration = MAX_DELAY;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ActiveBackoff`")]
-pub type NotYet = ActiveBackoff;
 
 #[cfg(test)]
 mod tests {

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use trireme_machinery::quantity::Quantity;
 use trireme_proto::runtime::v1 as pb;
 
+pub use crate::compat::pod_resources::*;
+
 /// A cgroup's CPU period, in microseconds.
 pub const CPU_PERIOD: i64 = 100_000;
 const MIN_SHARES: i64 = 2;
@@ -184,14 +186,6 @@ pub fn pod_limits(pod: &Pod) -> PodLimits {
         return PodLimits { shares: MIN_SHARES, ..PodLimits::default() };
     }
     PodLimits { shares: shares(pod_request(pod, true)), quota: limit(true).and_then(quota), memory: limit(false) }
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `whole_units`")]
-pub fn whole(map: Option<&Resources>, name: &str) -> Option<i64> {
-    whole_units(map, name)
 }
 
 #[cfg(test)]

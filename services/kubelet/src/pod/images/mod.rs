@@ -4,6 +4,5 @@ pub mod keyring;
 mod puller;
 pub mod records;
 
-#[doc(hidden)]
-pub use super::failure::StartError as Refused;
+pub use crate::compat::pod_images::*;
 pub use puller::{Puller, Pulls};

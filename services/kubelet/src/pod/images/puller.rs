@@ -289,16 +289,6 @@ impl std::fmt::Debug for Puller {
     }
 }
 
-// === Deprecated aliases ===
-
-impl Puller {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `check_backoff`")]
-    pub fn pause(&self, pod: &Pod, container: &Container, pulls: &Pulls, is_reported: bool) -> Option<StartError> {
-        self.check_backoff(pod, container, pulls, is_reported)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -359,32 +359,6 @@ fn log_failure(outcome: Result<()>, image: &str) {
     }
 }
 
-// === Deprecated aliases ===
-
-impl Verification {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `parse`")]
-    pub fn of(name: &str, list: &[String]) -> Result<Self> {
-        Self::parse(name, list)
-    }
-}
-
-impl Records {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `record_pull_intent`")]
-    pub fn intend(&self, image: &str) -> Result<()> {
-        self.record_pull_intent(image)
-    }
-}
-
-impl Records {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `recover`")]
-    pub fn adopt(&self, images: &[pb::Image]) {
-        self.recover(images)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::keyring::{Keyring, tests::secret};

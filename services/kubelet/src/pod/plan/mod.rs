@@ -4,4 +4,5 @@ mod planner;
 pub(super) mod resize;
 pub mod restart;
 
+pub use crate::compat::pod_plan::*;
 pub use planner::*;

@@ -90,12 +90,6 @@ pub fn check_sandbox(pod: &Pod, state: &PodState) -> SandboxVerdict {
     SandboxVerdict { changed: false, attempt: newest.attempt, id: Some(newest.id.clone()), message: "" }
 }
 
-/// The former name of [`check_sandbox`].
-#[deprecated(note = "renamed to `check_sandbox`")]
-pub fn judge_sandbox(pod: &Pod, state: &PodState) -> SandboxVerdict {
-    check_sandbox(pod, state)
-}
-
 /// Plans the next actions for a Pod that should be running.
 pub fn plan(pod: &Pod, state: &PodState, probes: &Results) -> Plan {
     let verdict = check_sandbox(pod, state);

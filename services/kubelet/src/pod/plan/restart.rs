@@ -4,6 +4,8 @@ use crate::cri::state::{ContainerState, PodState, Stage};
 use crate::pod::view::{self, spec};
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, Pod, PodSpec};
 
+pub use crate::compat::pod_plan_restart::*;
+
 const RESTART_ALL: &str = "RestartAllContainers";
 
 /// Whether this exit code leads to a restart: by the container's rules, then its policy, then the Pod's policy.
@@ -103,18 +105,4 @@ pub fn init_has_failed(stage: Stage, exit_code: i32) -> bool {
         Stage::Unknown => true,
         Stage::Created | Stage::Running => false,
     }
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `restarts_on_failure`")]
-pub fn on_failure(pod: &Pod) -> bool {
-    restarts_on_failure(pod)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `should_start`")]
-pub fn is_due(pod: &Pod, container: &Container, state: &PodState) -> bool {
-    should_start(pod, container, state)
 }

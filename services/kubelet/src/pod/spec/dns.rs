@@ -163,16 +163,6 @@ pub fn write_hosts(path: &Path, pod: &Pod, ips: &[String], hostname: &str, domai
     std::fs::write(path, text).map_err(|error| Error::io("write", path, error))
 }
 
-// === Deprecated aliases ===
-
-impl Resolver {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `pod_config`")]
-    pub fn of_pod(&self, pod: &Pod) -> Result<DnsConfig> {
-        self.pod_config(pod)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use trireme_machinery::go::quote;
 use trireme_machinery::quantity::Quantity;
 
+pub use crate::compat::pod_spec_downward::*;
+
 /// The values of the downward API that are not in the Pod's spec.
 #[derive(Debug, Clone, Default)]
 pub struct DownwardValues {
@@ -126,12 +128,6 @@ fn divisor(selector: &ResourceFieldSelector) -> Result<Quantity> {
         _ => parse("1"),
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DownwardValues`")]
-pub type Surroundings = DownwardValues;
 
 #[cfg(test)]
 mod tests {

@@ -12,6 +12,8 @@ use k8s_openapi::api::core::v1::{ConfigMap, Container, EnvVarSource, Pod, Secret
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+pub use crate::compat::pod_spec_env::*;
+
 /// Environment variables, sorted by name.
 pub type Env = BTreeMap<String, String>;
 
@@ -234,11 +236,3 @@ pub fn expand_all(args: Option<&Vec<String>>, env: &Env) -> Vec<String> {
 #[cfg(test)]
 #[path = "env_tests.rs"]
 mod tests;
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `prefetch`")]
-pub async fn warm(pod: &Pod, objects: &dyn Objects) {
-    prefetch(pod, objects).await
-}

@@ -10,8 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use std::path::PathBuf;
 use trireme_proto::runtime::v1 as pb;
 
-#[doc(hidden)]
-pub use NodeSettings as Place;
+pub use crate::compat::pod_spec_sandbox::*;
 
 /// The kernel's limit for a host name.
 const MAX_HOSTNAME_LEN: usize = 64;

@@ -8,6 +8,8 @@ use k8s_openapi::api::core::v1::{Container, Pod, SELinuxOptions, SeccompProfile}
 use std::path::Path;
 use trireme_proto::runtime::v1 as pb;
 
+pub use crate::compat::pod_spec_security::*;
+
 /// The default user of an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImageUser {
@@ -250,22 +252,6 @@ fn verify_non_root(
             "container has runAsNonRoot and image has non-numeric user ({}), cannot verify user is non-root {location}",
             user.name
         ))),
-    }
-}
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `apply_recursive_read_only`")]
-pub fn read_only_below(container: &Container, mounts: &mut [pb::Mount], is_supported: bool) -> Result<()> {
-    apply_recursive_read_only(container, mounts, is_supported)
-}
-
-impl ImageUser {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `from_image`")]
-    pub fn of(image: Option<&pb::Image>) -> Self {
-        Self::from_image(image)
     }
 }
 

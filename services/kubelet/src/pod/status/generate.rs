@@ -541,11 +541,3 @@ fn count_container(
 #[cfg(test)]
 #[path = "generate_tests.rs"]
 mod tests;
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `truncate_to_seconds`")]
-pub fn time(at: Timestamp) -> Time {
-    truncate_to_seconds(at)
-}

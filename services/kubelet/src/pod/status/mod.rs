@@ -3,7 +3,8 @@
 pub mod conditions;
 mod generate;
 pub mod reporter;
-pub(super) mod write_tracker;
+pub(crate) mod write_tracker;
 
 pub use super::failure::StartFailure;
+pub use crate::compat::pod_status::*;
 pub use generate::*;

@@ -242,13 +242,3 @@ impl std::fmt::Debug for Reporter {
         f.debug_struct("Reporter").field("address", &self.address).finish()
     }
 }
-
-// === Deprecated aliases ===
-
-impl Target {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `for_pod`")]
-    pub fn of(desired: &Desired) -> Option<Self> {
-        Self::for_pod(desired)
-    }
-}

@@ -33,22 +33,6 @@ impl WriteTracker {
     }
 }
 
-// === Deprecated aliases ===
-
-impl WriteTracker {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `is_included_in`")]
-    pub fn is_in(&self, revision: i64) -> bool {
-        self.is_included_in(revision)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `mark_finished`")]
-    pub fn settle(&self, number: u64, revision: Option<i64>) {
-        self.mark_finished(number, revision);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

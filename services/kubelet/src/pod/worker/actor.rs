@@ -132,8 +132,3 @@ impl Worker {
         }
     }
 }
-
-// === Deprecated aliases ===
-
-#[doc(hidden)]
-pub use self::SyncRequest as Wake;

@@ -8,11 +8,5 @@ pub mod sync;
 mod trace;
 mod tracker;
 
-#[doc(hidden)]
-pub use actor::OnTerminated as Farewell;
+pub use crate::compat::pod_worker::*;
 pub use actor::{OnTerminated, SyncRequest, Worker, spawn};
-
-// === Deprecated aliases ===
-
-#[allow(deprecated)]
-pub use actor::Wake;

@@ -25,8 +25,9 @@ use tokio::sync::watch;
 use tracing::Instrument as _;
 use trireme_service::backoff::exponential;
 
+pub use crate::compat::pod_worker_sync::*;
 #[doc(hidden)]
-pub use {crate::pod::desired::Desired, PodSyncer as Life};
+pub use crate::pod::desired::Desired;
 
 /// The lifecycle stage of a Pod on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
