@@ -3,6 +3,7 @@
 //! Any value is accepted here; [`crate::schema`] checks it against a kind.
 
 pub mod deep;
+pub mod footprint;
 pub mod json;
 pub mod protobuf;
 mod resolve;

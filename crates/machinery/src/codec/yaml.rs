@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use granit_parser::{ErrorKind, Event, Options, Parser, ScalarStyle, ScanError, Tag};
+use granit_parser::{ErrorKind, Event, Options, Parser, ScalarStyle, ScanError, StrInput, Tag};
 use serde_json::{Map, Value};
 
 use super::resolve::{self, Scalar};
@@ -15,6 +15,8 @@ pub use super::yaml_writer::write;
 
 /// The total size in bytes of the copies for anchors and aliases, so that a small body cannot expand without bound.
 const MAX_COPIED_BYTES: usize = 32 << 20;
+/// The maximum number of duplicate keys to report.
+const MAX_DUPLICATES: usize = 100;
 /// A value's approximate overhead, excluding its text.
 const VALUE_BYTES: usize = 64;
 
@@ -29,6 +31,20 @@ pub fn parse(body: &[u8]) -> Result<Parsed, Error> {
     }
     let text = std::str::from_utf8(body).map_err(|_| Error::Yaml("yaml: invalid leading UTF-8 octet".to_owned()))?;
     Composer::default().run(text)
+}
+
+/// Returns the event parser for a text.
+pub(super) fn events(text: &str) -> Parser<'_, StrInput<'_>> {
+    let mut options = Options::default();
+    // `Composer::open` enforces the depth limit, with Kubernetes' message.
+    (options.flow_nesting_limit, options.block_nesting_limit) = (2 * MAX_DEPTH, 2 * MAX_DEPTH);
+    options.block_scalar_eof_without_line_feed = true;
+    options.set_emit_comments(false);
+    Parser::new_from_str_with_options(text, options)
+}
+
+pub(super) fn excessive_aliasing() -> Error {
+    Error::Yaml("yaml: document contains excessive aliasing".to_owned())
 }
 
 /// An unclosed list or map.
@@ -61,12 +77,7 @@ struct Composer {
 
 impl Composer {
     fn run(mut self, text: &str) -> Result<Parsed, Error> {
-        let mut options = Options::default();
-        // `open` enforces the depth limit, with Kubernetes' message.
-        (options.flow_nesting_limit, options.block_nesting_limit) = (2 * MAX_DEPTH, 2 * MAX_DEPTH);
-        options.block_scalar_eof_without_line_feed = true;
-        options.set_emit_comments(false);
-        let mut parser = Parser::new_from_str_with_options(text, options);
+        let mut parser = events(text);
         let mut root = Value::Null;
         while let Some(next) = parser.next_event() {
             let (event, span) = next.map_err(|error| scan_error(&error))?;
@@ -165,7 +176,7 @@ impl Composer {
                 None => *key = Some(Key::Name(key_name(&value)?)),
                 Some(Key::Merge) => merge(merged, value)?,
                 Some(Key::Name(name)) => {
-                    if map.contains_key(&name) {
+                    if self.duplicates.len() < MAX_DUPLICATES && map.contains_key(&name) {
                         self.duplicates.push(format!("line {line}: key {} already set in map", quote(&name)));
                     }
                     map.insert(name, value);
@@ -191,7 +202,7 @@ impl Composer {
 fn charge(copied_bytes: &mut usize, extent: Extent) -> Result<(), Error> {
     *copied_bytes += extent.bytes;
     if *copied_bytes > MAX_COPIED_BYTES {
-        return Err(Error::Yaml("yaml: document contains excessive aliasing".to_owned()));
+        return Err(excessive_aliasing());
     }
     Ok(())
 }

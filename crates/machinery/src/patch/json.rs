@@ -3,14 +3,16 @@
 use serde_json::Value;
 
 use crate::Error;
-use crate::codec::MAX_RETAINED_DEPTH;
 use crate::codec::json::kind_of;
+use crate::codec::{MAX_RETAINED_DEPTH, footprint};
 use crate::go::quote;
 
 /// The maximum number of operations in a patch.
-const MAX_OPERATIONS: usize = 10_000;
+pub const MAX_OPERATIONS: usize = 10_000;
 /// The maximum number of bytes that a patch's `copy` operations may copy in total.
 const MAX_COPIED_BYTES: usize = 3 << 20;
+/// The maximum memory that those copies may take in total.
+pub const MAX_COPIED_MEMORY: usize = 64 << 20;
 
 /// The suffix of errors about a missing value.
 const MISSING: &str = "missing value";
@@ -32,6 +34,38 @@ struct Operation {
     path: Option<String>,
     from: Option<String>,
     value: Option<Value>,
+}
+
+/// The total size of a patch's copies.
+#[derive(Default)]
+struct Copied {
+    text: usize,
+    memory: usize,
+}
+
+/// The error for a patch of more than [`MAX_OPERATIONS`].
+#[must_use]
+pub fn too_many_operations(count: usize) -> Error {
+    Error::PatchTooLarge(format!("The allowed maximum operations in a JSON patch is {MAX_OPERATIONS}, got {count}"))
+}
+
+// === impl Copied ===
+
+impl Copied {
+    /// Counts a copy that is about to be made.
+    fn add(&mut self, value: &Value) -> Result<(), String> {
+        let text = value.to_string();
+        self.text += text.len();
+        self.memory += footprint::json(text.as_bytes()).bytes;
+        for (size, limit) in [(self.text, MAX_COPIED_BYTES), (self.memory, MAX_COPIED_MEMORY)] {
+            if size > limit {
+                return Err(format!(
+                    "Unable to complete the copy, the accumulated size increase of copy is {size}, exceeding the limit {limit}"
+                ));
+            }
+        }
+        Ok(())
+    }
 }
 
 // === impl Patch ===
@@ -72,10 +106,7 @@ impl Patch {
             violations.extend(unknown.map(|key| format!("json patch unknown field \"[{i}].{key}\"")));
         }
         if list.len() > MAX_OPERATIONS {
-            return Err(Error::PatchTooLarge(format!(
-                "The allowed maximum operations in a JSON patch is {MAX_OPERATIONS}, got {}",
-                list.len()
-            )));
+            return Err(too_many_operations(list.len()));
         }
         Ok(Self { operations, complaints: violations })
     }
@@ -83,7 +114,7 @@ impl Patch {
     /// Applies all operations to a copy of the object.
     pub fn apply(&self, object: &Value) -> Result<Value, Error> {
         let mut object = object.clone();
-        let mut copied = 0;
+        let mut copied = Copied::default();
         let mut depth = Depth::new(&object);
         for operation in &self.operations {
             depth.check(operation, &object).map_err(Error::PatchApply)?;
@@ -96,7 +127,7 @@ impl Patch {
 // === impl Operation ===
 
 impl Operation {
-    fn apply(&self, object: &mut Value, copied: &mut usize) -> Result<(), Error> {
+    fn apply(&self, object: &mut Value, copied: &mut Copied) -> Result<(), Error> {
         match self.op.as_deref().unwrap_or("unknown") {
             "test" => self.test(object),
             op => self.change(op, object, copied).map_err(Error::PatchApply),
@@ -117,7 +148,7 @@ impl Operation {
         if matches { Ok(()) } else { Err(Error::PatchTest(format!("testing value {path} failed: test failed"))) }
     }
 
-    fn change(&self, op: &str, object: &mut Value, copied: &mut usize) -> Result<(), String> {
+    fn change(&self, op: &str, object: &mut Value, copied: &mut Copied) -> Result<(), String> {
         let missing =
             |kind: &str, path: &str| format!("{op} operation does not apply: doc is missing {kind}: {path}: {MISSING}");
         match op {
@@ -150,17 +181,11 @@ impl Operation {
             "copy" => {
                 let from = self.from(op)?;
                 let location = Location::find(object, from).ok_or_else(|| missing("from path", from))?;
-                let copy =
-                    location.get().map_err(|error| format!("error in copy for from: '{from}': {error}"))?.clone();
+                let source = location.get().map_err(|error| format!("error in copy for from: '{from}': {error}"))?;
+                let copy = copied.add(source).map(|()| source.clone());
                 let path = self.path(op)?;
                 let location = Location::find(object, path).ok_or_else(|| missing("destination path", path))?;
-                *copied += copy.to_string().len();
-                if *copied > MAX_COPIED_BYTES {
-                    return Err(format!(
-                        "Unable to complete the copy, the accumulated size increase of copy is {copied}, exceeding the limit {MAX_COPIED_BYTES}"
-                    ));
-                }
-                location.add(copy).map_err(|error| format!("error while adding value during copy: {error}"))
+                location.add(copy?).map_err(|error| format!("error while adding value during copy: {error}"))
             }
             other => Err(format!("Unexpected kind: {other}")),
         }

@@ -86,10 +86,18 @@ impl Status {
         Self::failure(409, Reason::Conflict, message).with_details(Details { causes, ..Details::default() })
     }
 
-    /// 422: the object failed validation.
-    pub fn invalid(kind: &GroupVersionKind, name: &str, errors: ErrorList) -> Self {
+    /// 422: the object failed validation. Of a very long list of errors, the rest is only counted.
+    pub fn invalid(kind: &GroupVersionKind, name: &str, mut errors: ErrorList) -> Self {
+        /// A body can have a million errors, which would take gigabytes to encode.
+        const MAX_ERRORS: usize = 2_000;
+        let omitted = errors.len().saturating_sub(MAX_ERRORS);
+        errors.truncate(MAX_ERRORS);
         let summary = format!("{} {} is invalid", kind.group_kind(), go::quote(name));
-        let message = if errors.is_empty() { summary } else { format!("{summary}: {}", field::aggregate(&errors)) };
+        let message = match (errors.len(), omitted) {
+            (0, _) => summary,
+            (_, 0) => format!("{summary}: {}", field::aggregate(&errors)),
+            _ => format!("{summary}: {}, and {omitted} more errors", field::aggregate(&errors)),
+        };
         let causes = errors
             .iter()
             .map(|error| Cause {

@@ -12,12 +12,15 @@ mod pieces;
 mod put;
 mod read;
 mod scalar;
-mod wire;
+pub(super) mod wire;
 mod write;
 
 pub use crate::compat::codec_protobuf::*;
 pub use read::{Unknown, decode, decode_envelope};
 pub use write::{Writer, body};
+
+/// The maximum nesting depth of messages.
+pub(super) const MAX_MESSAGE_DEPTH: usize = 128;
 
 /// The prefix of a body.
 pub const MAGIC: &[u8] = b"k8s\0";

@@ -5,14 +5,11 @@ use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use serde_json::{Map, Number, Value};
 
-use super::MAGIC;
 use super::wire::{Wire, decode_error, fields, read_bytes_field, read_int_field, varint};
+use super::{MAGIC, MAX_MESSAGE_DEPTH};
 use crate::codec::json;
 use crate::schema::{Object, Schema, Shape, TypeId};
 use crate::{Error, time, tree};
-
-/// The maximum nesting depth of messages.
-const MAX_DEPTH: usize = 128;
 
 /// The envelope of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,7 +62,7 @@ struct Reader<'a> {
 impl Reader<'_> {
     /// Decodes a value that has its own message.
     fn message(&self, ty: TypeId, message: &[u8], depth: usize) -> Result<Value, Error> {
-        if depth > MAX_DEPTH {
+        if depth > MAX_MESSAGE_DEPTH {
             return Err(decode_error("exceeded max depth"));
         }
         match self.schema.shape(ty) {
@@ -127,7 +124,7 @@ impl Reader<'_> {
         depth: usize,
         out: &mut Map<String, Value>,
     ) -> Result<(), Error> {
-        if depth > MAX_DEPTH {
+        if depth > MAX_MESSAGE_DEPTH {
             return Err(decode_error("exceeded max depth"));
         }
         for field in fields(message) {

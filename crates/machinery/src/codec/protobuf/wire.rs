@@ -4,7 +4,7 @@ use crate::Error;
 
 /// A field's content.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Wire<'a> {
+pub(crate) enum Wire<'a> {
     Varint(u64),
     Fixed64(u64),
     Fixed32(u32),
@@ -18,7 +18,7 @@ pub(super) const BYTES: u32 = 2;
 const FIXED32: u32 = 5;
 
 /// Iterates over a message's fields.
-pub(super) fn fields(mut rest: &[u8]) -> impl Iterator<Item = Result<(u32, Wire<'_>), Error>> {
+pub(crate) fn fields(mut rest: &[u8]) -> impl Iterator<Item = Result<(u32, Wire<'_>), Error>> {
     std::iter::from_fn(move || {
         if rest.is_empty() {
             return None;
@@ -83,7 +83,7 @@ pub(super) fn read_int_field(message: &[u8], field_number: u32) -> Result<i64, E
 }
 
 /// Reads a bytes field of a small message.
-pub(super) fn read_bytes_field(message: &[u8], field_number: u32) -> Result<Option<&[u8]>, Error> {
+pub(crate) fn read_bytes_field(message: &[u8], field_number: u32) -> Result<Option<&[u8]>, Error> {
     let mut found = None;
     for field in fields(message) {
         if let (number, Wire::Bytes(bytes)) = field?
