@@ -13,7 +13,7 @@ use actix_web::HttpRequest;
 use tokio::io::AsyncWrite;
 
 /// The length of a frame header.
-const FRAME_HEADER_LEN: usize = 9;
+pub(crate) const FRAME_HEADER_LEN: usize = 9;
 /// A GOAWAY (RFC 9113, 6.8) with no error and the maximum stream ID, so that open streams continue.
 const GOAWAY: &[u8] = &[0, 0, 8, 7, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0];
 /// The frames whose header block may continue in the next frame: HEADERS, PUSH_PROMISE, CONTINUATION.
@@ -47,9 +47,16 @@ pub(crate) struct FrameWriter {
     position: Position,
 }
 
-/// The writer's position in the frame sequence.
+/// The fields of a frame's header.
+pub(crate) struct FrameHeader {
+    pub(crate) kind: u8,
+    pub(crate) flags: u8,
+    pub(crate) stream: u32,
+}
+
+/// A position in a sequence of frames.
 #[derive(Debug, Clone, Copy, Default)]
-struct Position {
+pub(crate) struct Position {
     header: [u8; FRAME_HEADER_LEN],
     /// The number of frame header bytes written.
     header_len: usize,
@@ -71,7 +78,7 @@ pub(crate) struct HeaderLimit(Position);
 
 impl HeaderLimit {
     pub(crate) fn new() -> Self {
-        Self(Position { payload_remaining: PREFACE_LEN, ..Position::default() })
+        Self(Position::before_preface())
     }
 
     /// Checks the next bytes from the client.
@@ -150,6 +157,25 @@ impl FrameWriter {
 // === impl Position ===
 
 impl Position {
+    /// The start of a client's input.
+    pub(crate) fn before_preface() -> Self {
+        Self { payload_remaining: PREFACE_LEN, ..Self::default() }
+    }
+
+    /// Consumes bytes up to the end of the next frame header. Returns `None` if they end first.
+    pub(crate) fn next_frame(&mut self, bytes: &mut &[u8]) -> Option<FrameHeader> {
+        while !bytes.is_empty() {
+            let is_in_header = self.payload_remaining == 0;
+            *bytes = &bytes[self.step(bytes)..];
+            if is_in_header && self.header_len == 0 {
+                let [_, _, _, kind, flags, stream @ ..] = self.header;
+                // The first bit is reserved.
+                return Some(FrameHeader { kind, flags, stream: u32::from_be_bytes(stream) & (u32::MAX >> 1) });
+            }
+        }
+        None
+    }
+
     fn at_boundary(&self) -> bool {
         self.has_started && self.header_len == 0 && self.payload_remaining == 0 && !self.in_header_block
     }

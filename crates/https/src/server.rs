@@ -8,20 +8,25 @@ use std::time::Duration;
 
 use actix_http::{HttpService, Protocol, Request, Response};
 use actix_server::{Server, ServerBuilder};
-use actix_service::{IntoServiceFactory, Service, ServiceFactory, ServiceFactoryExt as _, map_config};
+use actix_service::{
+    IntoServiceFactory, Service, ServiceFactory, ServiceFactoryExt as _, apply_fn_factory, map_config,
+};
 use actix_tls::accept::rustls_0_23::{Acceptor, TlsStream};
 use actix_tls::accept::{TlsError, max_concurrent_tls_connect};
 use actix_web::body::MessageBody;
 use actix_web::dev::{AppConfig, Extensions};
 use actix_web::rt::net::TcpStream;
+use futures::TryFutureExt as _;
 use rustls::ServerConfig;
 
 use crate::frames::FrameWriter;
+use crate::head_timeout::{HeadTimeout, Requests, TrackedBody};
 use crate::inspect::InspectedStream;
 use crate::linger::Linger;
+use crate::stream_limit::StreamLimit;
 
 /// A connection after its TLS handshake.
-type AcceptedStream = InspectedStream<Linger<TlsStream<TcpStream>>>;
+type AcceptedStream = InspectedStream<HeadTimeout<StreamLimit<Linger<TlsStream<TcpStream>>>>>;
 
 /// The maximum concurrent handshakes per thread, equal to actix's connection limit. With actix's lower default, idle
 /// clients soon use up all slots and block new connections.
@@ -38,7 +43,7 @@ pub struct Settings {
     pub workers: usize,
     /// How long an idle connection stays open.
     pub keep_alive: Duration,
-    /// The timeout for reading the head of a connection's first request. actix sets no limit for later ones.
+    /// The timeout for reading the head of an HTTP/1.1 request.
     pub head: Duration,
     /// The graceful shutdown timeout, in seconds.
     pub shutdown: u64,
@@ -80,6 +85,13 @@ where
             let error: actix_web::Error = error.into();
             error.error_response()
         });
+        let app = apply_fn_factory(app, |request: Request, app: &_| {
+            let in_progress = request.conn_data::<Requests>().map(Requests::start);
+            Service::call(app, request).map_ok(move |response: S::Response| {
+                let response: Response<B> = response.into();
+                response.map_body(|_, body| TrackedBody { body: body.boxed(), _request: in_progress })
+            })
+        });
         let http = HttpService::build()
             .graceful_shutdown_signal(move || {
                 let shutdown_signal = shutdown_signal.clone();
@@ -93,26 +105,31 @@ where
                 if let Some(goaway_handle) = io.goaway_handle() {
                     data.insert(goaway_handle);
                 }
-                if let Some(tls) = io.stream().get_ref() {
+                if let Some(requests) = io.stream().requests() {
+                    data.insert(requests);
+                }
+                if let Some(tls) = io.stream().get_ref().get_ref().get_ref() {
                     on_connect(tls, data);
                 }
             })
             .finish(map_config(app, |()| AppConfig::default()));
         Acceptor::new(tls.clone())
             .map_err(TlsError::into_service_error)
-            .map(move |io| wrap_connection(io, settings.retires))
+            .map(move |io| wrap_connection(io, settings))
             .and_then(http.map_err(TlsError::Service))
     })?;
     Ok(builder.run())
 }
 
 /// Wraps a connection after its handshake.
-fn wrap_connection(io: TlsStream<TcpStream>, allows_goaway: bool) -> (AcceptedStream, Protocol, Option<SocketAddr>) {
+fn wrap_connection(io: TlsStream<TcpStream>, settings: Settings) -> (AcceptedStream, Protocol, Option<SocketAddr>) {
     let (tcp, session) = io.get_ref();
     let http2 = session.alpn_protocol() == Some(b"h2".as_slice());
     // A failure only makes the connection slower.
     let _ = tcp.set_nodelay(true);
     let peer = tcp.peer_addr().ok();
     let protocol = if http2 { Protocol::Http2 } else { Protocol::Http1 };
-    (InspectedStream::new(Linger::new(io), !http2, (http2 && allows_goaway).then(FrameWriter::new)), protocol, peer)
+    let head = if http2 { Duration::ZERO } else { settings.head };
+    let io = HeadTimeout::new(StreamLimit::new(Linger::new(io), http2), head, settings.keep_alive);
+    (InspectedStream::new(io, !http2, (http2 && settings.retires).then(FrameWriter::new)), protocol, peer)
 }

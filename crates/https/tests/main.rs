@@ -26,6 +26,7 @@ struct Port(u16);
 async fn app(http: HttpRequest, body: web::Payload) -> HttpResponse {
     match Upgrade::requested(&http) {
         Some(upgrade) => HttpResponse::SwitchingProtocols().upgrade(upgrade.name()).streaming(body),
+        None if http.path() == "/" => std::future::pending().await,
         None => {
             let port = http.conn_data::<Port>().map_or(0, |port| port.0);
             HttpResponse::Ok().body(format!("{} {} {port}", http.method(), http.path()))
@@ -35,6 +36,10 @@ async fn app(http: HttpRequest, body: web::Payload) -> HttpResponse {
 
 /// Runs a test with the port of a running server.
 fn with_server(test: impl AsyncFnOnce(u16)) {
+    with_head_timeout(TIMEOUT, test);
+}
+
+fn with_head_timeout(head: Duration, test: impl AsyncFnOnce(u16)) {
     System::new().block_on(async {
         let certified_key = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
         let key = certified_key.signing_key.serialize_pem();
@@ -42,7 +47,7 @@ fn with_server(test: impl AsyncFnOnce(u16)) {
         let tls = tls::server_config(&identity, &ClientAuth::None, tls::ALPN_HTTP).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let settings = Settings { workers: 1, keep_alive: TIMEOUT, head: TIMEOUT, shutdown: 0, retires: false };
+        let settings = Settings { workers: 1, keep_alive: TIMEOUT, head, shutdown: 0, retires: false };
         let server = serve(
             listener,
             &tls,
@@ -61,7 +66,11 @@ fn with_server(test: impl AsyncFnOnce(u16)) {
 }
 
 async fn connect(port: u16) -> TlsStream<TcpStream> {
-    let config = tls::insecure_client_config(None, &["http/1.1"]).unwrap();
+    connect_with(port, "http/1.1").await
+}
+
+async fn connect_with(port: u16, protocol: &str) -> TlsStream<TcpStream> {
+    let config = tls::insecure_client_config(None, &[protocol]).unwrap();
     let tcp = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     TlsConnector::from(config).connect(ServerName::try_from("localhost").unwrap(), tcp).await.unwrap()
 }
@@ -126,5 +135,52 @@ fn idle_connections_do_not_block_others() {
         assert!(read_until(&mut client, "\r\n\r\n").await.starts_with("HTTP/1.1 200 "));
         // None of them had to be dropped to make room.
         assert_eq!(idle[0].try_read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+    });
+}
+
+#[test]
+fn a_later_request_has_a_head_timeout_but_an_upgraded_connection_has_none() {
+    with_head_timeout(Duration::from_secs(2), async |port| {
+        let mut upgraded = connect(port).await;
+        let head = b"GET /exec HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\nfirst";
+        upgraded.write_all(head).await.unwrap();
+        read_until(&mut upgraded, "first").await;
+
+        let mut client = connect(port).await;
+        client.write_all(b"GET /a HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+        read_until(&mut client, "GET /a").await;
+        client.write_all(b"GET /b HTTP/1.1\r\nX: ").await.unwrap();
+        // Further bytes do not extend the timeout.
+        while client.write_all(b"x").await.is_ok() && client.flush().await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+
+        upgraded.write_all(b"second").await.unwrap();
+        assert_eq!(read_until(&mut upgraded, "second").await, "second");
+    });
+}
+
+#[test]
+fn http2_announces_and_enforces_a_stream_limit() {
+    with_server(async |port| {
+        let mut client = connect_with(port, "h2").await;
+        client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
+        let mut header = [0; 9];
+        client.read_exact(&mut header).await.unwrap();
+        let mut settings = vec![0; header[2].into()];
+        client.read_exact(&mut settings).await.unwrap();
+        assert!(settings.chunks(6).any(|setting| setting == [0, 3, 0, 0, 0x03, 0xe8]), "{settings:?}");
+
+        // `GET https://a/`, to which the server never responds.
+        let get = |n: u32| [&[0, 0, 6, 1, 5][..], &(2 * n + 1).to_be_bytes(), b"\x82\x87\x84\x01\x01a"].concat();
+        let ping = b"\0\0\x08\x06\0\0\0\0\0the ping";
+        client.write_all(&(0..1000).flat_map(get).chain(*ping).collect::<Vec<u8>>()).await.unwrap();
+        let mut received = Vec::new();
+        while !received.ends_with(b"the ping") {
+            received.push(client.read_u8().await.unwrap());
+        }
+        client.write_all(&get(1000)).await.unwrap();
+        // This returns only if the server closes the connection, cleanly or not.
+        let _ = client.read_to_end(&mut received).await;
     });
 }

@@ -1,0 +1,191 @@
+//! Limits the concurrent streams of an HTTP/2 connection, for which actix has no setting.
+//!
+//! The limit is added to the server's first SETTINGS frame, so that clients wait or open another connection. A client
+//! that exceeds it anyway is disconnected.
+
+use std::collections::BTreeSet;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::frames::{FRAME_HEADER_LEN, Position};
+
+/// The default of kube-apiserver's `--http2-max-streams-per-connection`.
+const MAX_STREAMS: u32 = 1000;
+/// The identifier of `SETTINGS_MAX_CONCURRENT_STREAMS` (RFC 9113, 6.5.2).
+const MAX_CONCURRENT_STREAMS: [u8; 2] = [0, 3];
+const SETTING_LEN: u32 = 6;
+
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const END_STREAM: u8 = 1;
+
+/// A connection whose streams are limited, if it uses HTTP/2.
+#[derive(Debug)]
+pub(crate) struct StreamLimit<S> {
+    stream: S,
+    state: Option<Box<State>>,
+}
+
+#[derive(Debug)]
+struct State {
+    input: Position,
+    output: Position,
+    /// How much of the rewritten start of the SETTINGS frame is written. `None` once all of it is.
+    settings_written: Option<usize>,
+    /// The streams that were neither reset nor completely responded to.
+    open: BTreeSet<u32>,
+    last_stream: u32,
+}
+
+// === impl StreamLimit ===
+
+impl<S> StreamLimit<S> {
+    pub(crate) fn new(stream: S, is_http2: bool) -> Self {
+        let state = || State {
+            input: Position::before_preface(),
+            output: Position::default(),
+            settings_written: Some(0),
+            open: BTreeSet::new(),
+            last_stream: 0,
+        };
+        Self { stream, state: is_http2.then(state).map(Box::new) }
+    }
+
+    pub(crate) fn get_ref(&self) -> &S {
+        &self.stream
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for StreamLimit<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buf.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+        let outcome = self.state.as_mut().map_or(Ok(()), |state| state.on_read(&buf.filled()[before..]));
+        if outcome.is_err() {
+            buf.set_filled(before);
+        }
+        Poll::Ready(outcome)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for StreamLimit<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        let Self { stream, state } = &mut *self;
+        let Some(state) = state else { return Pin::new(stream).poll_write(cx, buf) };
+        // The server's first write is its whole SETTINGS frame.
+        let start = state.settings_written.and(buf.first_chunk()).and_then(settings_with_limit);
+        let written = match (&mut state.settings_written, start) {
+            (Some(written), Some(start)) => {
+                while *written < start.len() {
+                    match ready!(Pin::new(&mut *stream).poll_write(cx, &start[*written..]))? {
+                        0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                        len => *written += len,
+                    }
+                }
+                FRAME_HEADER_LEN
+            }
+            _ => ready!(Pin::new(stream).poll_write(cx, buf))?,
+        };
+        state.settings_written = None;
+        state.on_written(&buf[..written]);
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        if self.state.as_ref().is_some_and(|state| state.settings_written.is_some()) {
+            let first = bufs.iter().find(|buf| !buf.is_empty());
+            return self.poll_write(cx, first.map_or(&[][..], |buf| &buf[..]));
+        }
+        let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, bufs))?;
+        if let Some(state) = &mut self.state {
+            let mut remaining = written;
+            for buf in bufs {
+                let len = remaining.min(buf.len());
+                state.on_written(&buf[..len]);
+                remaining -= len;
+            }
+        }
+        Poll::Ready(Ok(written))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+/// Returns a SETTINGS frame's header with a greater length, followed by the limit as its first setting.
+fn settings_with_limit(header: &[u8; FRAME_HEADER_LEN]) -> Option<Vec<u8>> {
+    let [high, middle, low, SETTINGS, 0, ..] = *header else { return None };
+    let length = (u32::from_be_bytes([0, high, middle, low]) + SETTING_LEN).to_be_bytes();
+    Some([&length[1..], &header[3..], &MAX_CONCURRENT_STREAMS, &MAX_STREAMS.to_be_bytes()].concat())
+}
+
+// === impl State ===
+
+impl State {
+    fn on_read(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while let Some(frame) = self.input.next_frame(&mut bytes) {
+            match frame.kind {
+                // HEADERS with an earlier ID are trailers.
+                HEADERS if frame.stream > self.last_stream => {
+                    self.last_stream = frame.stream;
+                    self.open.insert(frame.stream);
+                }
+                RST_STREAM => _ = self.open.remove(&frame.stream),
+                _ => {}
+            }
+            if self.open.len() > MAX_STREAMS as usize {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "too many concurrent streams"));
+            }
+        }
+        Ok(())
+    }
+
+    fn on_written(&mut self, mut bytes: &[u8]) {
+        while let Some(frame) = self.output.next_frame(&mut bytes) {
+            if frame.kind == RST_STREAM || (matches!(frame.kind, DATA | HEADERS) && frame.flags & END_STREAM != 0) {
+                self.open.remove(&frame.stream);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn frame(kind: u8, flags: u8, stream: u32) -> Vec<u8> {
+        [&[0, 0, 1, kind, flags][..], &stream.to_be_bytes(), &[0]].concat()
+    }
+
+    #[test]
+    fn finished_and_reset_streams_make_room() {
+        let mut state = StreamLimit::new((), true).state.unwrap();
+        state.on_read(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+        let mut requests = (0..).map(|n| frame(HEADERS, END_STREAM, 2 * n + 1));
+        let all: Vec<u8> = requests.by_ref().take(MAX_STREAMS as usize).flatten().collect();
+        all.chunks(7).for_each(|bytes| state.on_read(bytes).unwrap());
+
+        state.on_read(&[frame(HEADERS, END_STREAM, 1), frame(RST_STREAM, 0, 1)].concat()).unwrap();
+        state.on_written(&[frame(DATA, END_STREAM, 3), frame(RST_STREAM, 0, 5), frame(HEADERS, 0, 7)].concat());
+        requests.by_ref().take(3).for_each(|request| state.on_read(&request).unwrap());
+        assert!(state.on_read(&requests.next().unwrap()).is_err());
+    }
+}
