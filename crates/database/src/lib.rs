@@ -5,6 +5,7 @@
 //! migrations.
 
 mod location;
+mod pooler;
 
 use std::time::Duration;
 
@@ -85,8 +86,13 @@ impl Database {
     /// Applies the migrations that are missing, each in a transaction.
     ///
     /// # Errors
-    /// The database is unavailable, a statement fails, or a later release has already migrated the database.
+    /// The database is unavailable or behind an incompatible pooler, a statement fails, or a later release has already
+    /// migrated the database.
     pub async fn migrate(&self, migrations: &[Migration]) -> anyhow::Result<()> {
+        let context = || format!("failed to migrate the database {}", self.location);
+        if self.dialect() == Dialect::Postgres {
+            pooler::check(&self.pool).await.with_context(context)?;
+        }
         let steps = migrations.iter().map(|migration| {
             let sql = match self.dialect() {
                 Dialect::Sqlite => migration.sqlite,
@@ -103,7 +109,7 @@ impl Database {
             }
             result => result.map_err(anyhow::Error::from),
         };
-        result.with_context(|| format!("failed to migrate the database {}", self.location))
+        result.with_context(context)
     }
 }
 
