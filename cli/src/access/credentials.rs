@@ -58,7 +58,7 @@ impl Credentials {
 /// A readable `tokenFile` wins over `load_token`, and both win over an auth provider.
 fn load_token(user: &Section) -> anyhow::Result<Option<String>> {
     let from_file = user.read_file("tokenFile").and_then(|file| {
-        let token = file.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
+        let token = file.map(|bytes| crate::manifests::decode(&bytes).trim().to_owned());
         ensure!(token.as_deref() != Some(""), "the file named by tokenFile is empty");
         Ok(token)
     });

@@ -1,26 +1,49 @@
-//! The hash that pins a cluster's CA: SHA-256 of its public key, as kubeadm prints it.
+//! A cluster's CA, and the hash that pins it: SHA-256 of its public key, as kubeadm prints it.
 
 use std::{fmt, str::FromStr};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use sha2::{Digest as _, Sha256};
 use x509_parser::pem::Pem;
 
 const PREFIX: &str = "sha256:";
+const PEM_LINE_LENGTH: usize = 64;
+
+/// One certificate and its hash.
+pub(super) struct ClusterCa {
+    /// Encoded anew. PEM parsers disagree, on line endings for one, so the original text may hold further certificates
+    /// that were not hashed.
+    pub(super) pem: String,
+    pub(super) hash: CaHash,
+}
+
+impl ClusterCa {
+    /// Parses a bundle's only certificate. A second one would be trusted without being pinned.
+    pub(super) fn parse(bundle: &str) -> anyhow::Result<Self> {
+        let blocks = Pem::iter_from_buffer(bundle.as_bytes()).collect::<Result<Vec<_>, _>>();
+        let blocks = blocks.context("the CA is not valid PEM")?;
+        let [block] = blocks.as_slice() else { anyhow::bail!("expected one CA certificate, found {}", blocks.len()) };
+        let certificate = block.parse_x509().context("the CA is not a certificate")?;
+        let key = certificate.public_key().raw;
+        // TLS has its own DER parser. The key that it will trust, which lacks the outer tag, must be the hashed one.
+        let mut trusted = rustls::RootCertStore::empty();
+        trusted.add(block.contents.as_slice().into()).context("the CA is not a certificate")?;
+        let is_hashed = trusted.roots.iter().all(|root| key.ends_with(&root.subject_public_key_info));
+        ensure!(is_hashed, "the CA's certificate is malformed");
+
+        let base64 = STANDARD.encode(&block.contents);
+        let lines: Vec<_> = base64.as_bytes().chunks(PEM_LINE_LENGTH).map(String::from_utf8_lossy).collect();
+        Ok(Self {
+            pem: format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n")),
+            hash: CaHash(format!("{:x}", Sha256::digest(key))),
+        })
+    }
+}
 
 /// In lowercase hexadecimal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CaHash(String);
-
-impl CaHash {
-    /// The hash of a bundle's only certificate. A second one would be trusted without being pinned.
-    pub(super) fn of(bundle: &[u8]) -> anyhow::Result<Self> {
-        let blocks = Pem::iter_from_buffer(bundle).collect::<Result<Vec<_>, _>>().context("the CA is not valid PEM")?;
-        let [block] = blocks.as_slice() else { anyhow::bail!("expected one CA certificate, found {}", blocks.len()) };
-        let certificate = block.parse_x509().context("the CA is not a certificate")?;
-        Ok(Self(Sha256::digest(certificate.public_key().raw).iter().map(|byte| format!("{byte:02x}")).collect()))
-    }
-}
 
 impl FromStr for CaHash {
     type Err = &'static str;
@@ -40,6 +63,8 @@ impl fmt::Display for CaHash {
 
 #[cfg(test)]
 mod tests {
+    use rustls_pki_types::{CertificateDer, pem::PemObject as _};
+
     use super::*;
 
     const CERTIFICATE: &str = include_str!("../../../crates/pki/testdata/rsa.crt");
@@ -48,8 +73,19 @@ mod tests {
     #[test]
     fn hash_matches_kubeadm() {
         let expected = "sha256:47b9c4887491044e25f68c5ae8056f81442192c55a53eff4b2dcbadeebd81735";
-        assert_eq!(CaHash::of(CERTIFICATE.as_bytes()).unwrap(), expected.parse().unwrap());
-        assert!(CaHash::of(CERTIFICATE.repeat(2).as_bytes()).is_err());
+        assert_eq!(ClusterCa::parse(CERTIFICATE).unwrap().hash, expected.parse().unwrap());
+        assert!(ClusterCa::parse(&CERTIFICATE.repeat(2)).is_err());
         assert!(expected[..70].parse::<CaHash>().is_err());
+    }
+
+    #[test]
+    fn a_certificate_that_only_tls_would_read_is_not_trusted() {
+        let directory = tempfile::tempdir().unwrap();
+        let other = trireme_pki::Ca::open(directory.path(), trireme_pki::CaName::Cluster).unwrap();
+        let hidden = format!("\r{}\n", other.certificate().replace('\n', "\r"));
+        for bundle in [format!("{CERTIFICATE}{hidden}"), format!("{hidden}{CERTIFICATE}")] {
+            assert_eq!(CertificateDer::pem_slice_iter(bundle.as_bytes()).flatten().count(), 2);
+            assert_eq!(ClusterCa::parse(&bundle).unwrap().pem, CERTIFICATE);
+        }
     }
 }

@@ -10,7 +10,7 @@ use trireme_service::kubeconfig;
 
 use super::{
     address,
-    ca_hash::CaHash,
+    ca_hash::{CaHash, ClusterCa},
     settings::{CONFIG_KEY, CONFIG_MAP, ClusterSettings, SERVER_NAME},
     token::Token,
 };
@@ -37,7 +37,7 @@ pub(super) async fn discover(server: &Uri, token: &Token, pinned: &CaHash) -> an
         error => anyhow!("failed to reach the API server at {name}: {error}"),
     })?;
     let ca = inline_ca(&cluster_info).with_context(|| format!("{name} publishes no valid CA"))?;
-    let hash = CaHash::of(ca.as_bytes())?;
+    let ClusterCa { pem: ca, hash } = ClusterCa::parse(&ca)?;
     ensure!(
         hash == *pinned,
         "the CA of {name} does not match --ca-hash, so this is another cluster or the connection is intercepted. The token was \

@@ -25,9 +25,9 @@ use http::Uri;
 use k8s_openapi::api::core::v1::Node;
 use trireme_client::Client;
 
-pub(crate) use self::settings::{is_joined_node, kubelet_dir};
+pub(crate) use self::settings::{has_node_settings, is_joined_node, kubelet_dir};
 use self::{
-    ca_hash::CaHash,
+    ca_hash::{CaHash, ClusterCa},
     discovery::Cluster,
     settings::{NodeSettings, STATE_DIR},
     token::Token,
@@ -78,6 +78,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let state = StateDir::open(&options.state_dir)?;
     let as_service = !options.foreground && service::is_available();
     let settings = node_settings(options, &state, &cluster)?;
+    state.protect_contents()?;
     agent::validate_options(&state, &settings)?;
     let is_new = NodeSettings::read(&state)?.is_none_or(|previous| previous.name != settings.name);
     ensure!(
@@ -122,8 +123,11 @@ fn node_settings(options: &Options, state: &StateDir, cluster: &Cluster) -> anyh
     ensure!(state.cluster()?.is_none(), "{root} holds a cluster of `trireme up`; use another --state-dir");
     let previous = NodeSettings::read(state)?;
     if let Some(previous) = &previous {
-        let is_same_cluster = CaHash::of(previous.ca.as_bytes())? == options.ca_hash;
+        let is_same_cluster = ClusterCa::parse(&previous.ca)?.hash == options.ca_hash;
         ensure!(is_same_cluster, "{root} holds a node of another cluster; stop it and delete that directory first");
+    }
+    if let Some(directory) = options.kubelet_dir.as_ref().filter(|_| previous.is_none()) {
+        crate::foreign::check_kubelet_dir(directory)?;
     }
     let (previous_name, previous_dir) = previous.map(|previous| (previous.name, previous.kubelet_dir)).unzip();
     let name = trireme_service::node_name(options.node_name.as_deref().or(previous_name.as_deref()))?;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use trireme_certificates::Certificate;
 use trireme_pki::Identity;
 
+use super::ca_hash::ClusterCa;
 use crate::state::{self, StateDir};
 
 /// The ConfigMap in `kube-system` with the [`ClusterSettings`], and their key.
@@ -57,7 +58,11 @@ impl NodeSettings {
         let settings: Option<Self> = state::read_json(&settings_file(state))?;
         let is_newer = settings.as_ref().is_some_and(|settings| settings.version > VERSION);
         anyhow::ensure!(!is_newer, "{} was written by a newer version of Trireme", settings_file(state).display());
-        Ok(settings)
+        // Earlier versions stored the text that the server sent, with anything that it held besides the pinned CA.
+        Ok(settings.map(|settings| match ClusterCa::parse(&settings.ca) {
+            Ok(ca) => Self { ca: ca.pem, ..settings },
+            Err(_) => settings,
+        }))
     }
 
     pub(super) fn write(&self, state: &StateDir) -> anyhow::Result<()> {
@@ -107,6 +112,11 @@ fn settings_file(state: &StateDir) -> PathBuf {
 /// The kubelet's root directory, which may be outside the state directory.
 pub(crate) fn kubelet_dir(state: &StateDir) -> anyhow::Result<Option<PathBuf>> {
     Ok(NodeSettings::read(state)?.map(|settings| settings.kubelet_dir))
+}
+
+/// Whether the directory has a `node.json` that `join` wrote.
+pub(crate) fn has_node_settings(directory: &Path) -> bool {
+    StateDir::existing(directory).is_some_and(|state| matches!(NodeSettings::read(&state), Ok(Some(_))))
 }
 
 /// Whether the directory belongs to a joined node.

@@ -38,7 +38,7 @@ impl FromStr for Token {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        match text.trim().split_once('.') {
+        match text.trim_start_matches('\u{feff}').trim().split_once('.') {
             Some((id, secret)) if is_valid_part(id, ID_LENGTH) && is_valid_part(secret, SECRET_LENGTH) => {
                 Ok(Self { id: id.to_owned(), secret: secret.to_owned() })
             }
@@ -61,6 +61,7 @@ mod tests {
     fn generated_token_parses_and_errors_do_not_leak_input() {
         let token = Token::generate().to_string();
         assert_eq!(token.parse::<Token>().unwrap().to_string(), token);
+        assert_eq!(format!("\u{feff}{token}\r").parse::<Token>().unwrap().to_string(), token);
         assert_eq!(parse_id(&token).unwrap(), &token[..6]);
         for text in ["abcdef.s3cret", "ABCDEF.s3cret0123456789", "s3cret"] {
             assert!(!text.parse::<Token>().err().unwrap().to_string().contains("s3cret"), "{text}");

@@ -16,7 +16,7 @@ use trireme_service::args::parse_duration;
 
 use super::{
     address,
-    ca_hash::CaHash,
+    ca_hash::ClusterCa,
     prepare::{self, Overrides},
     token::{self, Token},
 };
@@ -138,7 +138,7 @@ async fn create(options: &Create) -> anyhow::Result<()> {
             .as_ref()
             .map(|url| format!("https://{}", address::authority(url))),
     };
-    let hash = CaHash::of(prepare::prepare_cluster(&api, &server, local.as_ref(), overrides).await?.as_bytes())?;
+    let hash = ClusterCa::parse(&prepare::prepare_cluster(&api, &server, local.as_ref(), overrides).await?)?.hash;
 
     for (id, _) in fetch_tokens(&api).await?.iter().filter(|(_, expiry)| expiry.is_some_and(|at| at < Timestamp::now()))
     {
