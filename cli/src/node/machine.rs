@@ -36,8 +36,14 @@ pub(crate) fn bind_mount(source: &Path, target: &Path) -> anyhow::Result<()> {
 /// processes into a leaf, so that Pods can be limited.
 pub(crate) fn delegate_cgroups() -> anyhow::Result<()> {
     let root = Path::new(CGROUP_MOUNT);
-    let is_root = fs::read_to_string("/proc/self/cgroup").is_ok_and(|cgroup| cgroup.trim_end() == "0::/");
+    let is_root = fs::read_to_string("/proc/self/cgroup").is_ok_and(|cgroup| is_unified_root(&cgroup));
     if is_root && root.join("cgroup.controllers").exists() { delegate(root) } else { Ok(()) }
+}
+
+/// Whether `/proc/self/cgroup` shows the root of cgroup v2. It has another line for each v1 hierarchy, such as the
+/// `net_cls` that VPN clients mount.
+fn is_unified_root(cgroups: &str) -> bool {
+    cgroups.lines().any(|line| line == "0::/")
 }
 
 /// Until the controllers are enabled, new processes such as health checks may enter the cgroup.
@@ -149,6 +155,12 @@ mod tests {
             let _busy = fs::remove_dir(root.join("init")).and_then(|()| fs::remove_dir(&root));
             std::thread::sleep(POLL_INTERVAL);
         }
+    }
+
+    #[test]
+    fn the_unified_root_is_found_beside_v1_hierarchies() {
+        assert!(is_unified_root("0::/\n") && is_unified_root("1:net_cls:/\n0::/\n"));
+        assert!(!is_unified_root("10::/\n1:net_cls:/\n0::/init\n"));
     }
 
     #[test]
