@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use http::{Request, header};
 use serde_json::Value;
-use trireme_pki::{CaName, Pki};
+use trireme_pki::CaName;
 
 use crate::{request, state::StateDir};
 
@@ -21,11 +21,13 @@ pub(crate) struct AdminClient {
 }
 
 impl AdminClient {
-    /// Reads the port and the credentials from the state directory.
+    /// Reads the port and the credentials from the state directory. Writes nothing, so it works on a full disk.
     pub(crate) fn open(state: &StateDir) -> anyhow::Result<Self> {
         let port = *state.ports()?.get("apiserver").context("ports.json lacks the API server's port")?;
-        let pki = Pki::open(&state.pki_dir())?;
-        Ok(Self { port, ca: pki.ca_file(CaName::Cluster), token: pki.admin_token()? })
+        let file = state.pki_dir().join("tokens.csv");
+        let tokens = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
+        let token = tokens.split(',').next().unwrap_or_default().to_owned();
+        Ok(Self { port, ca: state.pki_dir().join(format!("{}.crt", CaName::Cluster.file())), token })
     }
 
     pub(crate) async fn get(&self, path: &str) -> anyhow::Result<Value> {

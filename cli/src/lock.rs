@@ -48,7 +48,8 @@ pub(crate) fn try_acquire(directory: &Path) -> anyhow::Result<Option<Lock>> {
 fn open(directory: &Path) -> anyhow::Result<(File, bool)> {
     fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
     let path = directory.join("lock");
-    let file = File::create(&path).with_context(|| path.display().to_string())?;
+    let file = File::options().write(true).create(true).truncate(false).open(&path);
+    let file = file.with_context(|| path.display().to_string())?;
     match file.try_lock() {
         Ok(()) => Ok((file, true)),
         Err(TryLockError::WouldBlock) => Ok((file, false)),

@@ -30,6 +30,7 @@ mod completions;
 mod cri;
 mod down;
 mod errors;
+mod foreign;
 mod history;
 mod host;
 mod images;
@@ -51,13 +52,14 @@ mod stages;
 mod state;
 mod status;
 mod terminal;
+mod tilde;
 mod trace;
 mod up;
 mod why;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 /// A Kubernetes-compatible cluster on this machine.
 #[derive(Parser)]
@@ -114,13 +116,16 @@ fn main() -> ExitCode {
     if let Some(service) = multicall::invoked_service() {
         return service();
     }
-    let result = match Cli::parse_from(plugins::rewrite_arguments(std::env::args_os())).command {
+    trireme_service::list_flags_if_requested(<Cli as clap::CommandFactory>::command);
+    let arguments = plugins::rewrite_arguments(std::env::args_os());
+    let matches = tilde::expand_arguments(Cli::command()).get_matches_from(arguments);
+    let result = match Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command {
         Command::Up(options) => up::run(&options),
         Command::Status(options) => match status::run(&options) {
             Ok(code) => return code,
             Err(error) => Err(error),
         },
-        Command::Completions(options) => completions::run(&options, &<Cli as clap::CommandFactory>::command()),
+        Command::Completions(options) => completions::run(&options, &Cli::command()),
         Command::Relay(options) => relay::run(&options),
         Command::Down(options) => down::run(&options),
         Command::Token(command) => join::tokens::run(&command),

@@ -18,6 +18,7 @@ use crate::{
         PassphraseOptions,
         format::{self, Manifest},
         keys,
+        snapshot::Inspector,
     },
     lock, process, shell,
     state::{STATE_DIR, StateDir},
@@ -58,6 +59,8 @@ struct Backup {
     seed: Seed,
     /// The revision at which it was taken.
     revision: i64,
+    /// The bridge's network under `trireme up`.
+    network: Option<[u8; 3]>,
 }
 
 /// Restores a backup.
@@ -88,7 +91,7 @@ fn restore_state_directory(options: &Options) -> anyhow::Result<()> {
     let members: Vec<_> = (1..=options.store_members).map(|n| state.data_dir(&format!("store-{n}"))).collect();
     populate(&[dir], || {
         backup.write(&state.pki_dir(), &members)?;
-        up::record_restored(&state, options.store_members)
+        up::record_restored(&state, options.store_members, backup.network)
     })?;
     let nodes = backup.manifest.nodes.filter(|nodes| *nodes != 1).map(|nodes| format!(" --nodes {nodes}"));
     terminal::line(format_args!("restored {backup}\nstart it with: trireme up {flag}{}", nodes.unwrap_or_default()))
@@ -112,12 +115,16 @@ impl Backup {
         let read = || {
             let load = |manifest: &Manifest, snapshot: &mut dyn Read| {
                 keys::validate(&manifest.pki)?;
-                Ok(Seed::read(snapshot, revision_bump(manifest.created, now))?)
+                let mut snapshot = Inspector::new(snapshot);
+                let seed = Seed::read(&mut snapshot, revision_bump(manifest.created, now))?;
+                // Earlier versions did not record the network.
+                Ok((seed, manifest.network.or_else(|| up::network_of(snapshot.load_balancer_addresses()))))
             };
             format::read(open(&options.file)?, passphrase.as_ref(), load)
         };
-        let (manifest, seed) = read().with_context(|| format!("cannot restore {}", options.file.display()))?;
-        Ok(Self { revision: seed.revision() - revision_bump(manifest.created, now), manifest, seed })
+        let (manifest, (seed, network)) =
+            read().with_context(|| format!("cannot restore {}", options.file.display()))?;
+        Ok(Self { revision: seed.revision() - revision_bump(manifest.created, now), manifest, seed, network })
     }
 
     fn write(&self, pki: &Path, members: &[PathBuf]) -> anyhow::Result<()> {

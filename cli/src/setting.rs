@@ -25,7 +25,11 @@ impl FromStr for Setting {
             return Err(usage());
         }
         let flag = flag.trim_start_matches('-').to_owned();
-        Ok(Self { service: service.to_owned(), flag, value: value.to_owned() })
+        let value = match value.starts_with("~/") {
+            true => crate::tilde::expand(value.as_ref()).display().to_string(),
+            false => value.to_owned(),
+        };
+        Ok(Self { service: service.to_owned(), flag, value })
     }
 }
 

@@ -4,7 +4,7 @@
 //! kubeconfig          the administrator's credentials
 //! ports.json          port assignments
 //! instance.json       id, network, nodes
-//! store.json          the store's cluster token and peer URLs
+//! store.json          the store's cluster token and peer URLs, and whether it has had data
 //! join-address        where other machines reach this host
 //! pki/                keys, certificates, kubeconfigs of components
 //! data/<service>/     each service's data directory
@@ -29,6 +29,8 @@ use std::{
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+
+use crate::foreign;
 
 /// The default state directory.
 pub(crate) const STATE_DIR: &str = ".trireme";
@@ -97,15 +99,34 @@ impl LocalCluster {
 }
 
 impl StateDir {
-    /// Opens the state directory at `root`, creating it if needed.
+    /// Opens the state directory at `root`, creating it if needed, and makes it private unless it has other uses.
+    ///
+    /// # Errors
+    /// It has files of another program that would be overwritten.
     pub(crate) fn open(root: &Path) -> anyhow::Result<Self> {
-        let create = || -> io::Result<()> {
-            fs::create_dir_all(root)?;
-            // Other users must not read the store's data or the Pods' volumes.
-            fs::set_permissions(root, fs::Permissions::from_mode(0o700))
-        };
-        create().with_context(|| format!("failed to create the state directory {}", root.display()))?;
+        let create_error = || format!("failed to create the state directory {}", root.display());
+        fs::create_dir_all(root).with_context(create_error)?;
+        if foreign::check_state_dir(root)? {
+            fs::set_permissions(root, fs::Permissions::from_mode(0o700)).with_context(create_error)?;
+        }
         Ok(Self { root: root.canonicalize().with_context(|| root.display().to_string())? })
+    }
+
+    /// Keeps other users from reading the data, volumes, logs and images in a directory that is not private itself.
+    pub(crate) fn protect_contents(&self) -> anyhow::Result<()> {
+        let mode = fs::metadata(&self.root).with_context(|| self.root.display().to_string())?.permissions().mode();
+        if mode & foreign::WORLD_WRITABLE != 0 {
+            eprintln!("warning: other users can write to {}; restrict it with chmod 700", self.root.display());
+        }
+        for name in foreign::STATE_DIRECTORIES.into_iter().filter(|_| mode & 0o077 != 0) {
+            let directory = self.root.join(name);
+            let protect = || {
+                fs::create_dir_all(&directory)?;
+                fs::set_permissions(&directory, fs::Permissions::from_mode(0o700))
+            };
+            protect().with_context(|| directory.display().to_string())?;
+        }
+        Ok(())
     }
 
     /// The state directory at `root`, or `None` if there is none.

@@ -24,6 +24,8 @@ fn a_backup_is_restored_into_new_volumes() -> anyhow::Result<()> {
     let before = stack.items("secrets --namespace backup")?;
     let file = tempfile::NamedTempFile::new()?;
     ensure!(compose_run("backup").stdout(File::create(&file)?).status()?.success(), "the backup failed");
+    let verified = compose_run("restore").arg("--verify-only").stdin(File::open(&file)?).status()?;
+    ensure!(verified.success(), "the backup is not intact");
 
     stack.compose(&["down", "--volumes", "--timeout=0"])?;
     ensure!(compose_run("restore").stdin(File::open(&file)?).status()?.success(), "the restore failed");

@@ -1,6 +1,6 @@
 //! `trireme backup` and `trireme restore`.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, os::unix::fs::MetadataExt as _, path::Path, process::Command};
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
@@ -42,6 +42,10 @@ fn objects(cluster: &Cluster, query: &str) -> anyhow::Result<Vec<Value>> {
     COLLECTIONS.into_iter().map(list).collect()
 }
 
+fn network(cluster: &Cluster) -> anyhow::Result<Value> {
+    Ok(serde_json::from_slice::<Value>(&fs::read(cluster.state().join("instance.json"))?)?["network"].take())
+}
+
 #[test]
 fn a_backup_under_load_is_restored_elsewhere() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
@@ -60,6 +64,7 @@ fn a_backup_under_load_is_restored_elsewhere() -> anyhow::Result<()> {
     let expected = objects(&original, &format!("?resourceVersion={revision}&resourceVersionMatch=Exact"))?;
     assert!(run("backup", &file, &original, &[]).unwrap_err().to_string().contains("already exists"));
     assert!(run("restore", &file, &original, &[]).unwrap_err().to_string().contains("is not empty"));
+    let original_network = network(&original)?;
     drop(original);
 
     let restored = Cluster::new(Options::default())?;
@@ -78,6 +83,7 @@ fn a_backup_under_load_is_restored_elsewhere() -> anyhow::Result<()> {
     assert_eq!(restored.kubectl(&watch)?.json()?["object"]["code"], 410);
 
     restored.start()?;
+    assert_eq!(network(&restored)?, original_network, "it holds the addresses of load balancers");
     poll::until("a Pod serves again", LONG_TIMEOUT, || {
         let response = restored.kubectl("exec deployment/web -- /echo get web/")?.ok()?;
         ensure!(response.contains("pod: web-"), "{response}");
@@ -93,18 +99,57 @@ fn a_format_1_backup_is_restored_and_backed_up_on_a_schedule() -> anyhow::Result
     let password = cluster.kubectl("get secret in-log -n released -o jsonpath={.data.password}")?.ok()?;
     assert_eq!(password, "dGhyb3dhd2F5");
 
+    // A command that only reads must work on a full disk.
+    let inode = || fs::metadata(cluster.state().join("pki/sa.pub")).map(|file| file.ino());
+    let before = inode()?;
+    assert_eq!(crate::host::status(&cluster.state())?.0, 0);
+    assert_eq!(inode()?, before);
+
+    // The fixture has the same keys and passphrase, but is from the store before the restore.
     let dir = tempfile::tempdir()?;
-    let [oldest, older] = ["2001", "2002"].map(|year| dir.path().join(format!("trireme-{year}0101T000000Z.backup")));
+    let [foreign, own] = ["2001", "2002"].map(|year| dir.path().join(format!("trireme-{year}0101T000000Z.backup")));
     let unrelated = dir.path().join("notes.txt");
-    [&oldest, &older, &unrelated].into_iter().try_for_each(|file| fs::write(file, ""))?;
+    fs::write(&unrelated, "")?;
+    fs::copy(FIXTURE, &foreign)?;
+    run("backup", &own, &cluster, &[])?;
     let schedule = KillOnDrop(trireme("backup", dir.path(), &cluster, &["--every=1s", "--keep=2"])?.spawn()?);
-    poll::until("two new backups replace the old ones", LONG_TIMEOUT, || {
-        ensure!(!older.exists(), "not yet");
+    poll::until("two new backups replace the old one", LONG_TIMEOUT, || {
+        ensure!(!own.exists(), "not yet");
         Ok(())
     })?;
     drop(schedule);
-    assert!(unrelated.exists() && !oldest.exists());
+    assert!(unrelated.exists() && foreign.exists());
     let files = fs::read_dir(dir.path())?.flatten().map(|entry| entry.path());
     let latest = files.filter(|file| file.extension().is_some_and(|e| e == "backup")).max().context("no backup")?;
     run("restore", &latest, &cluster, &["--verify-only"]).map(drop)
+}
+
+#[test]
+fn lost_store_data_is_recovered_or_reported_but_never_replaced() -> anyhow::Result<()> {
+    let cluster = Cluster::new(Options::new("--nodes=0 --store-members=3"))?;
+    cluster.start_only("store,apiserver")?;
+    cluster.kubectl("create configmap precious")?.ok()?;
+    let lose = |members: &[u8]| {
+        cluster.stop()?;
+        members.iter().try_for_each(|n| fs::remove_dir_all(cluster.state().join(format!("data/store-{n}"))))?;
+        anyhow::Ok(())
+    };
+
+    lose(&[1])?;
+    assert!(cluster.start_only("store,apiserver")?.contains("warning: the store's data is missing"));
+    cluster.kubectl("get configmap precious")?.ok()?;
+
+    lose(&[1, 2])?;
+    assert!(cluster.start().unwrap_err().to_string().contains("--allow-stale"));
+    cluster.start_only("store")?;
+    let (dir, restored) = (tempfile::tempdir()?, Cluster::new(Options::new("--only store,apiserver"))?);
+    let file = dir.path().join("survivor.backup");
+    poll::until("a backup of the survivor", LONG_TIMEOUT, || run("backup", &file, &cluster, &["--allow-stale"]))?;
+    run("restore", &file, &restored, &[])?;
+    restored.start()?;
+    restored.kubectl("get configmap precious")?.ok()?;
+
+    lose(&[3])?;
+    assert!(cluster.start().unwrap_err().to_string().contains("refusing to start an empty cluster"));
+    Ok(())
 }

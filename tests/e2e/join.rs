@@ -1,10 +1,10 @@
 //! Machines in other subnets join with the command that `trireme token create` prints.
 
-use std::{collections::BTreeSet, fs, time::Duration};
+use std::{collections::BTreeSet, fs, process::Command, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use nix::sys::signal::Signal;
-use trireme_testkit::{Cluster, Options, poll};
+use trireme_testkit::{Cluster, Options, kubectl, poll, trireme_binary};
 
 use crate::{
     machines::{self, HOST_IP, MTU, Machine, Router, check_connectivity, deploy_echo_on},
@@ -49,6 +49,7 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
     ensure!(mtu.trim() == (MTU - 50).to_string(), "{mtu}");
 
     check_provisioner_is_confined(&cluster)?;
+    check_image_load_reports_joined_nodes(&cluster)?;
 
     ensure!(machine.stop(Signal::SIGTERM)?, "the agent failed");
     let links = machine.namespace.ip(&["-brief", "link"])?;
@@ -56,6 +57,19 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
     ensure!(
         !fs::read_to_string(machine.state_dir().join("node.json"))?.contains(secret) && !machine.log().contains(secret)
     );
+    Ok(())
+}
+
+fn check_image_load_reports_joined_nodes(cluster: &Cluster) -> anyhow::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let image = |arguments: &[&str]| {
+        let mut command = Command::new(trireme_binary()?);
+        command.arg("image").args(arguments).current_dir(&directory);
+        kubectl::run(command, "")
+    };
+    image(&["export", "."])?.ok()?;
+    let output = image(&["load", "echo.tar", &format!("--state-dir={}", cluster.state().display())])?;
+    ensure!(output.code == 0 && output.stderr.contains("not loaded on the joined nodes east;"), "{output:?}");
     Ok(())
 }
 

@@ -1,15 +1,36 @@
-//! A state directory written by the first release opens at another path with all its data.
+//! The directories and backups that releases wrote open at another path with all their data.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
+use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use trireme_testkit::netns::Namespace;
 use trireme_testkit::poll::{self, TIMEOUT};
-use trireme_testkit::{Cluster, Options};
+use trireme_testkit::{Cluster, Options, kubectl, trireme_binary};
+
+use crate::host::isolate;
+use crate::machines::Router;
+use crate::support::{LONG_TIMEOUT, http_get};
 
 /// See `fixtures/state-4a31a68.md`.
 const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/state-4a31a68.tar.gz");
+/// See the files of the same names that end in `.md`.
+const FULL_STATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/state-1e9fc20.tar.gz");
+const JOINED_NODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/node-1e9fc20.tar.gz");
+const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/backup-1e9fc20.backup");
+/// The query that `objects.json` of [`FULL_STATE`] records.
+const LIST: &str = "get configmaps,secrets,services,persistentvolumeclaims -n released --show-managed-fields -o json";
+
+fn extract(archive: &str, directory: &Path) -> anyhow::Result<()> {
+    ensure!(Command::new("tar").args(["-xzf", archive, "-C"]).arg(directory).status()?.success(), "{archive}");
+    Ok(())
+}
+
+fn read_json(file: &Path) -> anyhow::Result<Value> {
+    Ok(serde_json::from_slice(&fs::read(file)?)?)
+}
 
 #[test]
 fn a_released_state_directory_opens_at_another_path() -> anyhow::Result<()> {
@@ -20,8 +41,8 @@ fn a_released_state_directory_opens_at_another_path() -> anyhow::Result<()> {
 fn read_and_write() -> anyhow::Result<()> {
     let cluster = Cluster::new(Options::new("--only store,apiserver"))?;
     let parent = cluster.state().parent().unwrap().to_owned();
-    assert!(Command::new("tar").args(["-xzf", ARCHIVE, "-C"]).arg(&parent).status()?.success());
-    let recorded: Value = serde_json::from_slice(&fs::read(parent.join("objects.json"))?)?;
+    extract(ARCHIVE, &parent)?;
+    let recorded = read_json(&parent.join("objects.json"))?;
 
     cluster.start()?;
     assert_eq!(objects(&cluster)?, recorded["items"]);
@@ -47,4 +68,75 @@ fn read_and_write() -> anyhow::Result<()> {
 fn objects(cluster: &Cluster) -> anyhow::Result<Value> {
     let list = || cluster.kubectl("get configmaps,secrets,ships -n released --show-managed-fields -o json")?.json();
     Ok(poll::until("the custom resource is served", TIMEOUT, list)?["items"].take())
+}
+
+#[test]
+fn a_released_cluster_and_its_joined_node_return_with_their_data() -> anyhow::Result<()> {
+    // The recorded ports, and the host's network, are free.
+    isolate()?;
+    let router = Router::new()?;
+    let cluster = Cluster::new(Options::new("--no-metrics-server --set recorder.retention=876000h"))?;
+    let mut machine = router.add_machine("east", 81)?;
+    let parent = cluster.state().parent().unwrap().to_owned();
+    extract(FULL_STATE, &parent)?;
+    extract(JOINED_NODE, machine.state_dir().parent().unwrap())?;
+    // Unlike a cluster's directory, a joined node's is not meant to move.
+    let settings_file = machine.state_dir().join("node.json");
+    let settings = fs::read_to_string(&settings_file)?;
+    fs::write(&settings_file, settings.replace("/tmp/format-2/node", machine.state_dir().to_str().unwrap()))?;
+
+    cluster.start()?;
+    machine.start("trireme agent")?;
+    let recorded = read_json(&parent.join("objects.json"))?;
+    assert_eq!(cluster.kubectl(LIST)?.json()?, recorded);
+    for (arguments, file) in [("history configmap/settings -n released", "history"), ("audit --user ann", "audit")] {
+        let output = poll::until(arguments, LONG_TIMEOUT, || {
+            let mut command = Command::new(trireme_binary()?);
+            command.args(arguments.split(' ')).args(["-o", "json", "--kubeconfig"]).arg(cluster.kubeconfig());
+            kubectl::run(command, "")?.json()
+        })?;
+        let expected = read_json(&parent.join(format!("{file}.json")))?;
+        let key = if file == "history" { "changes" } else { "records" };
+        assert!(expected[key].as_array().is_some_and(|records| records.len() >= 2));
+        assert_eq!(output[key], expected[key]);
+    }
+    for node in ["node-1", "east"] {
+        let read = || cluster.kubectl(&format!("exec -n released deployment/on-{node} -- /echo cat /data/file"))?.ok();
+        assert_eq!(poll::until("the volume", LONG_TIMEOUT * 2, read)?, format!("written on {node}\n"));
+    }
+
+    // A new address shows that the cloud-controller has taken over, and that it can write to its database.
+    cluster.kubectl("create service loadbalancer new --tcp=80")?.ok()?;
+    cluster.kubectl("wait service/new --for=jsonpath={.status.loadBalancer.ingress} --timeout=60s")?.ok()?;
+    let address = load_balancer_address(&recorded)?;
+    assert_ne!(cluster.kubectl("get service new -o jsonpath={.status.loadBalancer.ingress[0].ip}")?.ok()?, address);
+    assert_eq!(load_balancer_address(&cluster.kubectl(LIST)?.json()?)?, address);
+    poll::until("the load balancer", LONG_TIMEOUT, || http_get(&address, 80, "/")).map(drop)
+}
+
+fn load_balancer_address(list: &Value) -> anyhow::Result<String> {
+    let mut objects = list["items"].as_array().into_iter().flatten();
+    let address = objects.find_map(|object| object["status"]["loadBalancer"]["ingress"][0]["ip"].as_str());
+    address.map(str::to_owned).context("no load balancer")
+}
+
+#[test]
+fn a_released_backup_opens_with_or_without_the_byte_order_mark_and_keeps_its_addresses() -> anyhow::Result<()> {
+    let (cluster, directory) = (Cluster::new(Options::new("--only store,apiserver"))?, tempfile::tempdir()?);
+    extract(FULL_STATE, directory.path())?;
+    let recorded = read_json(&directory.path().join("objects.json"))?;
+    let restore = |passphrase: &[u8], flags: &[&str]| {
+        let file = directory.path().join("passphrase");
+        fs::write(&file, passphrase)?;
+        let mut command = Command::new(trireme_binary()?);
+        command.args(["restore", BACKUP]).args(flags).arg("--passphrase-file").arg(file);
+        command.arg("--state-dir").arg(cluster.state());
+        kubectl::run(command, "")?.ok()
+    };
+    restore(&Vec::from_iter("\u{feff}throwaway\r\n".encode_utf16().flat_map(u16::to_le_bytes)), &[])?;
+    cluster.start()?;
+    assert_eq!(cluster.kubectl(LIST)?.json()?, recorded);
+    let network = read_json(&cluster.state().join("instance.json"))?["network"].take();
+    assert_eq!(format!("{}.{}.{}.129", network[0], network[1], network[2]), load_balancer_address(&recorded)?);
+    restore(b"throwaway", &["--verify-only"]).map(drop)
 }

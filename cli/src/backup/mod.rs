@@ -4,6 +4,7 @@ mod directory;
 pub(crate) mod format;
 pub(crate) mod keys;
 mod passphrase;
+pub(crate) mod snapshot;
 mod source;
 
 use std::{
@@ -20,9 +21,9 @@ use indicatif::HumanBytes;
 use jiff::Timestamp;
 
 pub(crate) use self::passphrase::{Passphrase, PassphraseOptions};
-use self::{format::Manifest, source::Source};
+use self::{directory::Retention, format::Manifest, source::Source};
 use crate::{
-    state::{STATE_DIR, StateDir},
+    state::{LocalCluster, STATE_DIR, StateDir},
     terminal,
 };
 
@@ -49,7 +50,7 @@ pub(crate) struct Options {
     /// Keep running, and take a backup at this interval, such as 1h. TARGET is a directory.
     #[arg(long, value_name = "DURATION", value_parser = parse_interval)]
     every: Option<Duration>,
-    /// After each backup, delete all but this many of the latest. TARGET is a directory [default: delete none].
+    /// After each backup, delete all but this many of this cluster's latest. TARGET is a directory [default: delete none].
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
     /// Do not require a quorum: use the member with the most data, which may lack the latest writes.
@@ -65,6 +66,7 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
 /// Takes one backup, or runs the schedule until the process is stopped.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let backup = Backup { options, passphrase: options.passphrase.read()? };
+    backup.passphrase.as_ref().map(Passphrase::for_encryption).transpose()?;
     let target = &options.target;
     let needs_directory = options.every.is_some() || options.keep.is_some();
     // Report a wrong path at once, rather than in a schedule's log.
@@ -78,10 +80,11 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
     let created = DirBuilder::new().recursive(true).mode(0o700).create(target);
     created.with_context(|| format!("failed to create the directory {}", target.display()))?;
-    let Some(interval) = options.every else { return backup.save_to_directory(target) };
+    let mut retention = options.keep.map(|keep| Retention::new(keep.get(), backup.passphrase.as_ref()));
+    let Some(interval) = options.every else { return backup.save_to_directory(target, retention.as_mut()) };
     loop {
         let started = Instant::now();
-        let delay = match backup.save_to_directory(target) {
+        let delay = match backup.save_to_directory(target, retention.as_mut()) {
             // File names have a resolution of one second.
             Ok(()) => interval.saturating_sub(started.elapsed()).max(Duration::from_secs(1)),
             Err(error) => {
@@ -97,7 +100,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 struct Cluster {
     endpoints: Vec<String>,
     pki: PathBuf,
-    nodes: Option<usize>,
+    /// The settings of a cluster of `trireme up`.
+    local: Option<LocalCluster>,
     /// Whether the API server was given an encryption configuration other than the one in `pki`.
     has_external_keys: bool,
 }
@@ -105,7 +109,7 @@ struct Cluster {
 impl Cluster {
     fn locate(options: &Options) -> anyhow::Result<Self> {
         if let Some(pki) = options.pki_dir.clone() {
-            return Ok(Self { endpoints: options.endpoints.clone(), pki, nodes: None, has_external_keys: false });
+            return Ok(Self { endpoints: options.endpoints.clone(), pki, local: None, has_external_keys: false });
         }
         let not_found = || format!("there is no cluster in {}; use --state-dir", options.state_dir.display());
         let state = StateDir::existing(&options.state_dir).with_context(not_found)?;
@@ -116,7 +120,7 @@ impl Cluster {
         Ok(Self {
             endpoints: client_ports.map(|port| format!("https://127.0.0.1:{port}")).collect(),
             pki: state.pki_dir(),
-            nodes: Some(cluster.nodes.len()),
+            local: Some(cluster),
             has_external_keys: settings.contains("apiserver.encryption-provider-config"),
         })
     }
@@ -135,10 +139,10 @@ impl Backup<'_> {
         Ok(())
     }
 
-    fn save_to_directory(&self, dir: &Path) -> anyhow::Result<()> {
+    fn save_to_directory(&self, dir: &Path, retention: Option<&mut Retention<'_>>) -> anyhow::Result<()> {
         let name = directory::name(Timestamp::now());
         self.save_to_file(&dir.join(&name))?;
-        self.options.keep.map_or(Ok(()), |keep| directory::prune(dir, &name, keep.get()))
+        retention.map_or(Ok(()), |retention| retention.prune(dir, &name))
     }
 
     /// The file appears only when it is complete and on disk, and never replaces another.
@@ -150,6 +154,8 @@ impl Backup<'_> {
         prefix.push(".");
         let partial = tempfile::Builder::new().prefix(&prefix).suffix(directory::PARTIAL_SUFFIX).tempfile_in(dir);
         let mut partial = partial.with_context(write_error)?;
+        // Keeps another schedule's retention from deleting it. Some network filesystems have no locks.
+        let _unsupported = partial.as_file().try_lock();
         let revision = self.write(partial.as_file_mut())?;
         let persist = || -> io::Result<u64> {
             partial.as_file().sync_all()?;
@@ -174,7 +180,9 @@ impl Backup<'_> {
         let manifest = Manifest {
             created: Timestamp::now(),
             trireme: env!("CARGO_PKG_VERSION").to_owned(),
-            nodes: cluster.nodes,
+            nodes: cluster.local.as_ref().map(|local| local.nodes.len()),
+            instance: cluster.local.as_ref().map(|local| local.id.clone()),
+            network: cluster.local.as_ref().map(|local| local.network),
             pki: keys::read(&cluster.pki)?,
         };
         format::write(output, self.passphrase.as_ref(), &manifest, |snapshot| source.download(snapshot))

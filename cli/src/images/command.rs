@@ -10,12 +10,12 @@ use std::{
 use anyhow::{Context as _, ensure};
 
 use super::{LoadedImages, builtin, docker, pool};
-use crate::{state::StateDir, terminal};
+use crate::{admin::AdminClient, ready, state::StateDir, terminal, tilde};
 
 /// The subcommands of `trireme image`.
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
-    /// Loads local images onto every node, including nodes that start later.
+    /// Loads local images onto every node, including nodes that start later, except for joined machines.
     ///
     /// The target is the cluster running in ./.trireme, or else the Docker Compose cluster.
     Load(Load),
@@ -48,10 +48,13 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<()> {
         Command::Export { directory } => export(directory).with_context(|| directory.display().to_string()),
         Command::Load(options) => {
             let target = Target::find(options)?;
-            options
-                .images
-                .iter()
-                .try_for_each(|image| load(image, &target).with_context(|| format!("failed to load {image}")))
+            for image in &options.images {
+                load(image, &target).with_context(|| format!("failed to load {image}"))?;
+            }
+            if let Target::Local(state, _) = &target {
+                warn_about_joined_nodes(state);
+            }
+            Ok(())
         }
     }
 }
@@ -68,11 +71,37 @@ fn export(directory: &Path) -> anyhow::Result<()> {
 
 fn load(image: &str, target: &Target) -> anyhow::Result<()> {
     // A directory is often named like the image that is built from it.
-    match fs::metadata(image) {
+    let path = tilde::expand(image.as_ref());
+    match fs::metadata(&path) {
         _ if image == "-" => target.load(&mut io::stdin()),
-        Ok(metadata) if !metadata.is_dir() => target.load(&mut File::open(image)?),
+        Ok(metadata) if !metadata.is_dir() => target.load(&mut File::open(&path)?),
         _ => docker::save(image, |archive| target.load(archive)),
     }
+}
+
+fn warn_about_joined_nodes(state: &StateDir) {
+    let nodes = match joined_nodes(state) {
+        Ok(nodes) if !nodes.is_empty() => format!("the joined nodes {}", nodes.join(", ")),
+        Err(_) if state.join_address_file().exists() => "joined nodes".to_owned(),
+        _ => return,
+    };
+    eprintln!(
+        "warning: not loaded on {}; use a registry, or put the archive into the directory of `trireme join --images`",
+        terminal::sanitize(&nodes)
+    );
+}
+
+/// The Nodes that `trireme up` does not run.
+fn joined_nodes(state: &StateDir) -> anyhow::Result<Vec<String>> {
+    let (api, runtime) =
+        (AdminClient::open(state)?, tokio::runtime::Builder::new_current_thread().enable_all().build()?);
+    let list = runtime
+        .block_on(async { tokio::time::timeout(ready::CHECK_TIMEOUT * 2, api.get("/api/v1/nodes")).await })??;
+    let names = list["items"].as_array().into_iter().flatten().filter_map(|node| node["metadata"]["name"].as_str());
+    let is_local = |name: &str| {
+        name.strip_prefix("node-").and_then(|n| n.parse().ok()).is_some_and(|n| state.node_dir(n).exists())
+    };
+    Ok(names.filter(|name| !is_local(name)).map(str::to_owned).collect())
 }
 
 /// The cluster that receives the images.

@@ -1,6 +1,7 @@
 //! Importing an archive into containerd.
 
 use std::{
+    fs::File,
     io::{self, Read},
     path::Path,
     process::Stdio,
@@ -8,7 +9,16 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
+use super::archive::{self, Contents};
 use crate::binaries;
+
+/// Imports an archive under the names that Pods use. containerd decides about a file that cannot be inspected.
+pub(super) fn import_file(socket: &Path, path: &Path) -> anyhow::Result<()> {
+    let Ok(contents) = Contents::of_file(path) else { return import(socket, File::open(path)?) };
+    let imported = import(socket, contents.for_import(archive::decompressed(File::open(path)?)?)?);
+    // containerd's own error does not name the platform.
+    imported.map_err(|error| contents.check_platform().err().unwrap_or(error))
+}
 
 /// Imports an uncompressed archive into the namespace that CRI uses. CRI unpacks an image on first use, with the node's
 /// own snapshotter.

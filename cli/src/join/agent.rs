@@ -42,7 +42,7 @@ pub(super) struct Flags {
     /// OTLP/gRPC endpoint for traces, such as `http://192.0.2.1:4317`.
     #[arg(long, value_name = "URL", value_parser = up::parse_otlp_endpoint)]
     otlp: Option<String>,
-    /// Directory of image archives (*.tar) to import at each start, in addition to the built-in images.
+    /// Directory of image archives (*.tar, *.tar.gz) to import at each start, in addition to the built-in images.
     #[arg(long, value_name = "DIR")]
     images: Option<PathBuf>,
     #[command(flatten)]
@@ -122,7 +122,8 @@ pub(super) fn serve(state: &StateDir) -> anyhow::Result<()> {
             tokio::spawn(certificate.clone().keep_renewed(client.clone()));
         }
         let prepare = async {
-            images::import(&config.socket, &archives)?;
+            images::Catalog::open(&images::LoadedImages::new(state.root()), &archives)?
+                .import(&config.directory, &config.socket)?;
             while !certificates.iter().all(Certificate::is_valid) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

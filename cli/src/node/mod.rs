@@ -63,7 +63,7 @@ pub(crate) struct Options {
     /// Mount the kubelet's root directory at this path. CSI drivers expect it at /var/lib/kubelet.
     #[arg(long, value_name = "DIR")]
     kubelet_dir: Option<PathBuf>,
-    /// Directory of image archives (*.tar) to import, in addition to the built-in images.
+    /// Directory of image archives (*.tar, *.tar.gz) to import, in addition to the built-in images.
     #[arg(long)]
     images: Option<PathBuf>,
     #[command(flatten)]
@@ -87,15 +87,16 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     if let Some(directory) = &options.instances_dir {
         inventory::register(directory, &name, inventory::Entry { address, proxy_health_port: config.ports.proxy })?;
     }
-    let archives = images::archives(options.images.as_deref())?;
+    let archives = images::archives_or_default(options.images.as_deref())?;
     let kubelet = config.kubelet(options.instances_dir.is_some());
     let mut processes = [config.containerd()?, config.network(), kubelet, config.proxy(), config.local_path()];
     setting::apply(&options.set, &mut processes)?;
     let [containerd, others @ ..] = processes;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let prepare = async {
-        images::import(&config.socket, &archives)?;
-        images::pool::serve(images::LoadedImages::new(&options.dir), &config.directory, &config.socket)
+        let loaded = images::LoadedImages::new(&options.dir);
+        images::Catalog::open(&loaded, &archives)?.import(&config.directory, &config.socket)?;
+        images::pool::serve(loaded, &config.directory, &config.socket)
     };
     runtime.block_on(supervise(containerd, &config.socket, prepare, others.into()))?;
     // Only after an orderly stop: a node that crashed has not been removed.

@@ -44,6 +44,7 @@ impl NodePool {
     /// All nodes are taken, or the directory cannot be created.
     pub(crate) fn acquire(self, directory: &Path) -> anyhow::Result<(String, Ipv4Addr, Lock)> {
         for (name, address) in self.nodes() {
+            crate::foreign::check_node_dir(&directory.join(&name))?;
             if let Some(lock) = lock::try_acquire(&directory.join(&name))? {
                 return Ok((name, address, lock));
             }

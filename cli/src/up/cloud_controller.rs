@@ -1,7 +1,7 @@
 //! The cloud-controller's process. Its load balancers use the upper half of the bridge's network, so clusters that run
 //! side by side never share an address, and the routes disappear with the bridge.
 
-use std::net::Ipv4Addr;
+use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use trireme_pki::Identity;
 
@@ -10,6 +10,17 @@ use crate::process::{Process, ReadinessCheck};
 
 /// The name of the process and of its port.
 pub(super) const NAME: &str = "cloud-controller";
+
+/// The bridge network whose pool holds most of these load balancer addresses.
+pub(crate) fn network_of(addresses: impl Iterator<Item = Ipv4Addr>) -> Option<[u8; 3]> {
+    let mut counts = BTreeMap::new();
+    for address in addresses {
+        if let [10, b @ 200..=207, c, 129..=254] = address.octets() {
+            *counts.entry([10, b, c]).or_insert(0_usize) += 1;
+        }
+    }
+    counts.into_iter().max_by_key(|(_, count)| *count).map(|(network, _)| network)
+}
 
 impl Plan<'_> {
     /// Also registers the nodes as instances.

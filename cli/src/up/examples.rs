@@ -1,4 +1,4 @@
-//! Applies the built-in example, or the manifests given with `--examples`.
+//! Applies `./examples` or the built-in example, or the manifests given with `--examples`.
 
 use std::{
     path::Path,
@@ -14,6 +14,7 @@ use crate::{
     admin::{self, AdminClient},
     manifests,
     process::POLL_INTERVAL,
+    terminal,
 };
 
 const WEB_EXAMPLE: &[u8] = include_bytes!("../../../examples/web.yaml");
@@ -23,25 +24,50 @@ const APPLY_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The characters to escape in a path segment.
 const PATH_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
 
-/// Loads the objects to apply. By default the built-in example is applied only on the first full start, so that later
-/// changes to it are preserved.
-pub(super) fn load(options: &Options, is_first_start: bool) -> anyhow::Result<Vec<Value>> {
+/// The objects to apply.
+#[derive(Default)]
+pub(super) struct Examples {
+    pub(super) objects: Vec<Value>,
+    /// Whether they were only found in the current directory. They may have another purpose, and must not fail `up`.
+    pub(super) are_optional: bool,
+}
+
+/// Loads the objects to apply. By default that happens only on the first full start, so that later changes to them are
+/// preserved.
+pub(super) fn load(options: &Options, is_first_start: bool) -> anyhow::Result<Examples> {
+    load_from(Path::new("examples"), options, is_first_start)
+}
+
+fn load_from(local: &Path, options: &Options, is_first_start: bool) -> anyhow::Result<Examples> {
     let has_api = options.components().contains(&Component::Apiserver);
     ensure!(options.examples.is_none() || has_api, "--examples needs the API server; add it to --only");
-    let local = Path::new("examples");
+    let builtin = || manifests::parse("examples/web.yaml", WEB_EXAMPLE);
     let objects = match &options.examples {
-        Some(Some(path)) => manifests::read(path).context("--examples")?,
-        Some(None) if local.is_dir() => manifests::read(local).context("--examples")?,
-        None if options.no_examples || !is_first_start => return Ok(Vec::new()),
-        _ => manifests::parse("examples/web.yaml", WEB_EXAMPLE)?,
+        Some(Some(path)) => read(path).context("--examples")?,
+        Some(None) if local.is_dir() => read(local).context("--examples")?,
+        None if options.no_examples || !is_first_start => return Ok(Examples::default()),
+        None if local.is_dir() => match read(local) {
+            Ok(objects) => return Ok(Examples { objects, are_optional: true }),
+            Err(error) => {
+                let error = terminal::sanitize(&format!("{error:#}"));
+                eprintln!("warning: applying the built-in example instead of ./examples: {error}");
+                builtin()?
+            }
+        },
+        _ => builtin()?,
     };
-    ensure!(!objects.is_empty(), "--examples: the manifests contain no objects");
+    Ok(Examples { objects, are_optional: false })
+}
+
+fn read(path: &Path) -> anyhow::Result<Vec<Value>> {
+    let objects = manifests::read(path)?;
+    ensure!(!objects.is_empty(), "the manifests contain no objects");
     for object in &objects {
         let metadata = &object["metadata"];
-        ensure!(!text(&metadata["name"]).is_empty(), "--examples: a {} has no metadata.name", text(&object["kind"]));
+        ensure!(!text(&metadata["name"]).is_empty(), "a {} has no metadata.name", text(&object["kind"]));
         let is_valid = matches!(metadata["annotations"], Value::Null | Value::Object(_))
             && matches!(metadata["namespace"], Value::Null | Value::String(_));
-        ensure!(is_valid, "--examples: {}: the namespace must be a string and annotations a map", display_name(object));
+        ensure!(is_valid, "{}: the namespace must be a string and annotations a map", display_name(object));
     }
     Ok(objects)
 }
@@ -134,12 +160,25 @@ mod tests {
     #[test]
     fn the_example_is_applied_once_and_later_only_on_request() {
         let names = |args: &[&str], is_first_start| {
-            load(&options(args), is_first_start).unwrap().iter().map(display_name).collect::<Vec<_>>()
+            load(&options(args), is_first_start).unwrap().objects.iter().map(display_name).collect::<Vec<_>>()
         };
         assert_eq!(names(&[], true), ["deployment/web", "service/web"]);
         assert_eq!(names(&["--examples"], false), ["deployment/web", "service/web"]);
         assert!(names(&[], false).is_empty());
         assert!(names(&["--no-examples"], true).is_empty());
+    }
+
+    #[test]
+    fn a_first_start_prefers_usable_local_examples() {
+        let local = tempfile::tempdir().unwrap();
+        let first = |manifest: &str| {
+            std::fs::write(local.path().join("a.yaml"), manifest).unwrap();
+            let examples = load_from(local.path(), &options(&[]), true).unwrap();
+            (display_name(&examples.objects[0]), examples.are_optional)
+        };
+        assert_eq!(first("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}"), ("configmap/a".to_owned(), true));
+        assert!(load_from(local.path(), &options(&[]), false).unwrap().objects.is_empty());
+        assert_eq!(first("["), ("deployment/web".to_owned(), false));
     }
 
     #[test]

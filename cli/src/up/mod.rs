@@ -20,6 +20,7 @@ mod previous_options;
 mod relocate;
 mod screen;
 mod services;
+mod store_data;
 mod store_identity;
 
 use std::{
@@ -38,9 +39,11 @@ use self::{
     ports::Ports,
     screen::Screen,
     services::Plan,
+    store_data::StoreData,
     store_identity::StoreIdentity,
 };
 pub(crate) use self::{
+    cloud_controller::network_of,
     host_network::release_host_network,
     loopback::resolves_through_loopback,
     node::cleanup_commands,
@@ -89,22 +92,33 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     preflight::check(&components, nodes)?;
     preflight::check_store(&components, options, existing.as_ref())?;
     let archives = match has_node_components && components.contains(&Component::Containerd) {
-        true => images::archives(options.images.as_deref())?,
+        true => images::archives_or_default(options.images.as_deref())?,
         false => Vec::new(),
     };
     let is_full_cluster = options.only.is_empty() && nodes > 0;
-    let examples = examples::load(options, is_full_cluster && !stored.is_some_and(|stored| stored.was_up))?;
+    let examples = examples::load(options, is_full_cluster && !stored.as_ref().is_some_and(|stored| stored.was_up))?;
     let state = StateDir::open(&options.state_dir)?;
     let _lock = lock::acquire(state.root())?;
+    let store_data = StoreData::check(&state, options)?;
+    state.protect_contents()?;
     let screen = Screen::new();
     screen.progress(&format!("Starting the cluster in {}", state.root().display()));
     if let Some(warning) = previous_options::check(&state, options)? {
         screen.progress(&warning);
     }
+    if let Some(warning) = store_data.warning() {
+        screen.progress(&format!("warning: {warning}"));
+    }
     relocate::adopt(&state, database.as_ref(), &screen)?;
     // Subnets and the host network are allocated under a host-wide lock, which is held until the allocation is visible.
     let host_lock = has_node_components.then(|| lock::acquire(Path::new(RUN_DIR))).transpose()?;
     let mut cluster = update_cluster(&state, options, has_node_components, Path::new(host_network::OWNER_FILE))?;
+    if let Some([a, b, c]) = stored.map(|stored| stored.network).filter(|network| *network != cluster.network) {
+        screen.progress(&format!(
+            "warning: the cluster's network {a}.{b}.{c}.0/24 is in use on this host; load balancers get new addresses, \
+             and each loadBalancerIP must be changed"
+        ));
+    }
     let names = services::port_names(cluster.store_members, options.controllers, cluster.nodes.keys().copied());
     let ports = Ports::choose(&state, &names, &cluster.nodes, options)?;
     let pki = Pki::open(&state.pki_dir())?;
@@ -130,7 +144,8 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     crate::pki::issue_control_plane(&pki, &[cluster.host_address().to_string()])?;
     let server = plan.server_url(std::net::Ipv4Addr::LOCALHOST)?;
     crate::pki::admin_kubeconfig(&pki, &server)?.write(&state.kubeconfig())?;
-    let processes = plan_processes(&plan, &components, options)?;
+    let mut processes = plan_processes(&plan, &components, options)?;
+    store_data.restrict(&mut processes, &ports)?;
     preflight::check_flags(&processes, &plan.binaries, &options.set)?;
     previous_options::save(&state, options)?;
     prepare_host(&state, &cluster, &screen)?;
@@ -157,13 +172,15 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     runtime.block_on(async {
         start_processes(&state, &processes, &screen).await?;
         drop(host_lock);
-        wait_until_ready(&state, &processes, &screen).await?;
-        if components.contains(&Component::Containerd) {
+        let ready = wait_until_ready(&state, &processes, &screen).await;
+        ready.and(store_data::record(&state, options, cluster.store_members))?;
+        if components.contains(&Component::Containerd) && !cluster.nodes.is_empty() {
+            let loaded = images::LoadedImages::new(state.root());
+            let catalog = images::Catalog::open(&loaded, &archives)?;
             for n in cluster.nodes.keys() {
                 let node = Node::new(&plan, *n);
-                let sync_loaded =
-                    |()| images::LoadedImages::new(state.root()).sync(&state.node_dir(*n), &node.socket());
-                let imported = images::import(&node.socket(), &archives).and_then(sync_loaded);
+                let (directory, socket) = (state.node_dir(*n), node.socket());
+                let imported = catalog.import(&directory, &socket).and_then(|()| loaded.sync(&directory, &socket));
                 screen.step(&format!("images of {}", node.name()), imported)?;
             }
         }
@@ -180,12 +197,22 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
                 server.wait_or_clean_up(&api, &process_refs, &state, &screen).await?;
             }
         }
-        // In a partial cluster Deployments may never become available.
-        for (name, path) in examples::apply(&api, &examples).await?.iter().filter(|_| is_full_cluster) {
-            let check = async || examples::check_available(&api, path).await;
-            screen.step_async(name, ready::poll_until(name, &process_refs, &state, ROLLOUT_TIMEOUT, check)).await?;
+        let applied = async {
+            // In a partial cluster Deployments may never become available.
+            for (name, path) in examples::apply(&api, &examples.objects).await?.iter().filter(|_| is_full_cluster) {
+                let check = async || examples::check_available(&api, path).await;
+                let available = ready::poll_until(name, &process_refs, &state, ROLLOUT_TIMEOUT, check);
+                screen.step_async(name, available).await?;
+            }
+            anyhow::Ok(())
+        };
+        match applied.await {
+            Err(error) if examples.are_optional => {
+                screen.progress(&format!("warning: ./examples: {error:#}"));
+                Ok(())
+            }
+            result => result,
         }
-        anyhow::Ok(())
     })?;
     ready::ensure_running(&process_refs, &state)?;
     let network_summary = if options.only.is_empty() { host_network::summary(&cluster) } else { String::new() };
@@ -270,10 +297,11 @@ fn update_cluster(
     Ok(cluster)
 }
 
-/// Records a restored cluster. It counts as having been up, so that no examples are applied to it.
-pub(crate) fn record_restored(state: &StateDir, store_members: u8) -> anyhow::Result<()> {
+/// Records a restored cluster. It counts as having been up, so that no examples are applied to it. `network` is
+/// the original's; whether it is free is decided by `up`, as the original may be stopped until then.
+pub(crate) fn record_restored(state: &StateDir, store_members: u8, network: Option<[u8; 3]>) -> anyhow::Result<()> {
     let (id, nodes) = (state.id(), BTreeMap::new());
-    let network = find_free_network(&id, None)?;
+    let network = network.map_or_else(|| find_free_network(&id, None), Ok)?;
     state.write_cluster(&LocalCluster {
         version: CLUSTER_FILE_VERSION,
         id,

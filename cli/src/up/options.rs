@@ -47,7 +47,7 @@ pub(crate) struct Options {
     /// Set a flag of a service, such as controllers.node-monitor-grace-period=20s. Repeatable.
     #[arg(long, value_name = "SERVICE.FLAG=VALUE")]
     pub(crate) set: Vec<Setting>,
-    /// Do not apply the built-in example to a new cluster.
+    /// Do not apply ./examples or the built-in example to a new cluster.
     #[arg(long, conflicts_with = "examples")]
     pub(crate) no_examples: bool,
     /// Do not install the default StorageClass, local-path, and remove it if it was installed. Volumes are not
@@ -65,7 +65,8 @@ pub(crate) struct Options {
     // Parsed later, because clap would print a value that it rejects.
     #[arg(long, value_name = "URL", env = "TRIREME_DATABASE_URL", hide_env_values = true)]
     pub(crate) database_url: Option<String>,
-    /// Directory of image archives (*.tar) to import, in addition to the built-in images.
+    /// Directory of image archives (*.tar, *.tar.gz) to import, in addition to the built-in images [default: images
+    /// beside the binary's directory, such as target/images, if it exists].
     #[arg(long, value_name = "DIR")]
     pub(crate) images: Option<PathBuf>,
     #[command(flatten)]

@@ -153,7 +153,7 @@ impl Plan<'_> {
         let pair = self.pki.issue(&Identity::store_member(&format!("store-{n}"), &[]))?;
         let Pair { cert, key } = &pair;
         let ca = self.pki.ca_file(CaName::Store);
-        let StoreIdentity { token, peer_urls } = self.store;
+        let StoreIdentity { token, peer_urls, .. } = self.store;
         let members: Vec<_> = peer_urls.iter().zip(1..).map(|(url, member)| format!("store-{member}={url}")).collect();
         // Nothing dials a single member, so it can listen on a port other than the advertised one.
         let advertised = peer_urls.get(usize::from(n) - 1).context("store.json lacks a member")?;

@@ -15,6 +15,8 @@ pub(super) struct StoreIdentity {
     pub(super) token: String,
     /// The advertised peer URL of each member, in order.
     pub(super) peer_urls: Vec<String>,
+    /// Whether the members have ever had data. Earlier versions did not record it.
+    pub(super) had_data: Option<bool>,
 }
 
 /// The part of a store's `member` file that is needed to check a token.
@@ -26,7 +28,7 @@ struct Member {
 impl StoreIdentity {
     /// Reads the recorded identity, or records the one that follows from the cluster's ports and data.
     pub(super) fn open(state: &StateDir, cluster: &LocalCluster) -> anyhow::Result<Self> {
-        let file = state.root().join("store.json");
+        let file = file(state);
         if let Some(recorded) = state::read_json(&file)? {
             return Ok(recorded);
         }
@@ -45,10 +47,27 @@ impl StoreIdentity {
             // If none matches, the token was specified with --set, which also overrides this one.
             token = recover_token(url, id).unwrap_or(token);
         }
-        let identity = Self { token, peer_urls };
+        let identity = Self { token, peer_urls, had_data: Some(false) };
         state::write_json(&file, &identity)?;
         Ok(identity)
     }
+
+    pub(super) fn had_data(state: &StateDir) -> anyhow::Result<Option<bool>> {
+        Ok(state::read_json::<Self>(&file(state))?.and_then(|identity| identity.had_data))
+    }
+
+    pub(super) fn record_data(state: &StateDir) -> anyhow::Result<()> {
+        match state::read_json::<Self>(&file(state))? {
+            Some(identity) if identity.had_data != Some(true) => {
+                state::write_json(&file(state), &Self { had_data: Some(true), ..identity })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn file(state: &StateDir) -> std::path::PathBuf {
+    state.root().join("store.json")
 }
 
 /// The member ID as the store's data format 1 defines it.

@@ -39,13 +39,16 @@ impl Pki {
     /// A file cannot be read or written, or has invalid contents.
     pub fn open(dir: &Path) -> Result<Self, Error> {
         fs::create_dir_all(dir).map_err(|e| Error::file(dir, e))?;
-        fs::set_permissions(dir, fs::Permissions::from_mode(0o700)).map_err(|e| Error::file(dir, e))?;
+        make_private_if_unused(dir).map_err(|e| Error::file(dir, e))?;
         let dir = dir.canonicalize().map_err(|e| Error::file(dir, e))?;
         let [cluster, store, front_proxy] = CaName::ALL;
         let cas = [Ca::open(&dir, cluster)?, Ca::open(&dir, store)?, Ca::open(&dir, front_proxy)?];
         let pki = Self { dir, cas };
         let signing_key = load_or_generate_key(&pki.service_account_key())?;
-        files::write(&pki.service_account_public_key(), signing_key.public_key_pem().as_bytes(), Visibility::Public)?;
+        let (file, public_key) = (pki.service_account_public_key(), signing_key.public_key_pem());
+        if !fs::read(&file).is_ok_and(|stored| stored == public_key.as_bytes()) {
+            files::write(&file, public_key.as_bytes(), Visibility::Public)?;
+        }
         encryption::ensure_config(&pki.encryption_config())?;
         pki.ensure_admin_token()?;
         Ok(pki)
@@ -142,6 +145,16 @@ impl Pki {
     }
 }
 
+/// A directory with other files, or with the sticky bit, may be shared and keeps its mode. Secrets have mode 0600 anyway.
+fn make_private_if_unused(dir: &Path) -> std::io::Result<()> {
+    const STICKY: u32 = 0o1000;
+    let is_empty = fs::read_dir(dir)?.flatten().all(|entry| entry.file_name() == "lost+found");
+    if is_empty && fs::metadata(dir)?.permissions().mode() & STICKY == 0 {
+        fs::set_permissions(dir, fs::Permissions::from_mode(0o700))?;
+    }
+    Ok(())
+}
+
 fn random_secret() -> String {
     let mut bytes = [0_u8; 24];
     rand::rng().fill_bytes(&mut bytes);
@@ -162,6 +175,16 @@ mod tests {
         Pki::open(dir.path()).unwrap().issue(&member).unwrap();
         let after: Vec<_> = ["ca.crt", "sa.key", "tokens.csv", "encryption.yaml", "store-s1.crt"].map(read).into();
         assert_eq!(before, after);
+    }
+
+    #[test]
+    fn only_an_unused_directory_is_made_private() {
+        let parent = tempfile::tempdir().unwrap();
+        fs::set_permissions(&parent, fs::Permissions::from_mode(0o755)).unwrap();
+        for (dir, mode) in [(parent.path().join("new"), 0o700), (parent.path().to_owned(), 0o755)] {
+            Pki::open(&dir).unwrap();
+            assert_eq!(fs::metadata(&dir).unwrap().permissions().mode() & 0o777, mode);
+        }
     }
 
     #[test]

@@ -9,11 +9,10 @@ use anyhow::anyhow;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use ring::{pbkdf2, rand};
 
-use crate::backup::Passphrase;
-
 /// The bytes of plaintext in a full chunk.
 pub(super) const CHUNK_SIZE: usize = 64 << 10;
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).unwrap();
+const WRONG_PASSPHRASE: &str = "the passphrase is wrong, or the file was modified";
 
 pub(super) type Salt = [u8; 16];
 
@@ -29,11 +28,22 @@ pub(super) struct Key {
 }
 
 impl Key {
-    pub(super) fn derive(passphrase: &Passphrase, salt: &Salt) -> anyhow::Result<Self> {
+    pub(super) fn derive(passphrase: &[u8], salt: &Salt) -> anyhow::Result<Self> {
         let mut bytes = [0; 32];
-        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, salt, passphrase.as_bytes(), &mut bytes);
+        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, salt, passphrase, &mut bytes);
         let key = UnboundKey::new(&CHACHA20_POLY1305, &bytes).map_err(|_| anyhow!("failed to derive a key"))?;
         Ok(Self { key: LessSafeKey::new(key), next_chunk: 0 })
+    }
+
+    /// Derives the key from the first passphrase that decrypts the body's first chunk.
+    fn find(passphrases: &[Vec<u8>], salt: &Salt, first_chunk: &[u8]) -> anyhow::Result<Self> {
+        for passphrase in passphrases {
+            let mut key = Self::derive(passphrase, salt)?;
+            if key.decrypt(&mut first_chunk.to_vec()).is_ok() {
+                return Ok(Self { next_chunk: 0, ..key });
+            }
+        }
+        Err(anyhow!(WRONG_PASSPHRASE))
     }
 
     fn next_nonce(&mut self) -> Nonce {
@@ -51,8 +61,7 @@ impl Key {
     fn decrypt(&mut self, chunk: &mut Vec<u8>) -> io::Result<()> {
         let nonce = self.next_nonce();
         let plaintext = self.key.open_in_place(nonce, Aad::empty(), chunk);
-        let length =
-            plaintext.map_err(|_| io::Error::other("the passphrase is wrong, or the file was modified"))?.len();
+        let length = plaintext.map_err(|_| io::Error::other(WRONG_PASSPHRASE))?.len();
         chunk.truncate(length);
         Ok(())
     }
@@ -104,16 +113,25 @@ pub(super) struct Decryptor<R> {
 }
 
 impl<R: Read> Decryptor<R> {
-    pub(super) fn new(key: Key, input: R) -> Self {
-        Self { key, input, chunk: Cursor::default(), is_last: false }
+    /// Decrypts with whichever of the passphrases is right.
+    pub(super) fn open(passphrases: &[Vec<u8>], salt: &Salt, mut input: R) -> anyhow::Result<Self> {
+        let mut chunk = read_chunk(&mut input)?;
+        let mut key = Key::find(passphrases, salt, &chunk)?;
+        key.decrypt(&mut chunk)?;
+        Ok(Self { key, input, is_last: chunk.len() < CHUNK_SIZE, chunk: Cursor::new(chunk) })
     }
+}
+
+fn read_chunk(input: impl Read) -> io::Result<Vec<u8>> {
+    let mut chunk = Vec::new();
+    input.take((CHUNK_SIZE + MAX_TAG_LEN) as u64).read_to_end(&mut chunk)?;
+    Ok(chunk)
 }
 
 impl<R: Read> Read for Decryptor<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.chunk.position() == self.chunk.get_ref().len() as u64 && !self.is_last {
-            let mut chunk = Vec::new();
-            self.input.by_ref().take((CHUNK_SIZE + MAX_TAG_LEN) as u64).read_to_end(&mut chunk)?;
+            let mut chunk = read_chunk(&mut self.input)?;
             self.key.decrypt(&mut chunk)?;
             self.is_last = chunk.len() < CHUNK_SIZE;
             self.chunk = Cursor::new(chunk);

@@ -27,13 +27,17 @@ const VERSION: u16 = 1;
 const MAX_MANIFEST_BYTES: u32 = 16 << 20;
 
 /// Everything in a backup except the store's snapshot.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     pub(crate) created: jiff::Timestamp,
     /// The version of Trireme that wrote the backup.
     pub(crate) trireme: String,
     /// The number of nodes under `trireme up`.
     pub(crate) nodes: Option<usize>,
+    /// The ID of a cluster of `trireme up`.
+    pub(crate) instance: Option<String>,
+    /// The first three octets of its bridge's network, which holds the load balancers' addresses.
+    pub(crate) network: Option<[u8; 3]>,
     /// Files of the PKI directory, by name.
     pub(crate) pki: BTreeMap<String, String>,
 }
@@ -50,11 +54,15 @@ impl Header {
     }
 
     fn read(input: &mut impl Read) -> anyhow::Result<Self> {
-        let is_backup = match read_array(input) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => false,
-            magic => &magic? == MAGIC,
+        let magic: [u8; MAGIC.len()] = match read_array(input) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Default::default(),
+            magic => magic?,
         };
-        ensure!(is_backup, "it is not a Trireme backup");
+        ensure!(
+            !magic.starts_with(b"\xff\xfet\0r\0i\0"),
+            "it is not a Trireme backup any more: PowerShell's > has re-encoded it as text, which cannot be undone"
+        );
+        ensure!(&magic == MAGIC, "it is not a Trireme backup");
         let mut fields =
             || io::Result::Ok((u16::from_be_bytes(read_array(input)?), read_array(input)?, read_array(input)?));
         match fields().context("the file is damaged")? {
@@ -78,7 +86,7 @@ pub(super) fn write<T>(
     output.write_all(&header.encode())?;
     let result = match passphrase.zip(header.salt) {
         Some((passphrase, salt)) => {
-            let mut encryptor = Encryptor::new(Key::derive(passphrase, &salt)?, &mut output);
+            let mut encryptor = Encryptor::new(Key::derive(passphrase.for_encryption()?, &salt)?, &mut output);
             let result = write_contents(&mut encryptor, manifest, write_snapshot)?;
             encryptor.finish()?;
             result
@@ -114,9 +122,8 @@ pub(crate) fn read<T>(
     let header = Header::read(&mut input)?;
     let mut body = ChecksumReader::new(&header.encode(), input).context("the file is damaged")?;
     let contents = match (header.salt, passphrase) {
-        (Some(salt), Some(passphrase)) => {
-            read_contents(&mut Decryptor::new(Key::derive(passphrase, &salt)?, &mut body), read_snapshot)
-        }
+        (Some(salt), Some(passphrase)) => Decryptor::open(&passphrase.all_encodings(), &salt, &mut body)
+            .and_then(|mut body| read_contents(&mut body, read_snapshot)),
         (None, None) => read_contents(&mut body, read_snapshot),
         (Some(_), None) => Err(anyhow!("it is encrypted; use --passphrase-file")),
         // Only encryption authenticates a backup, so this may not be the file that the user expects.
@@ -127,20 +134,40 @@ pub(crate) fn read<T>(
     contents
 }
 
+/// Reads a backup's manifest, and as much of its snapshot as `read_snapshot` does. The checksum is not verified.
+pub(super) fn peek<T>(
+    input: impl Read,
+    passphrase: Option<&Passphrase>,
+    read_snapshot: impl FnOnce(&mut dyn Read) -> anyhow::Result<T>,
+) -> anyhow::Result<(Manifest, T)> {
+    let mut input = BufReader::new(input);
+    let header = Header::read(&mut input)?;
+    let mut body: Box<dyn Read + '_> = Box::new(ChecksumReader::new(&header.encode(), input)?);
+    if let Some(salt) = header.salt {
+        body = Box::new(Decryptor::open(&passphrase.context("it is encrypted")?.candidates(), &salt, body)?);
+    }
+    let mut contents = GzDecoder::new(body);
+    Ok((read_manifest(&mut contents)?, read_snapshot(&mut contents)?))
+}
+
 fn read_contents<T>(
     body: &mut dyn Read,
     read_snapshot: impl FnOnce(&Manifest, &mut dyn Read) -> anyhow::Result<T>,
 ) -> anyhow::Result<(Manifest, T)> {
     let mut contents = BufReader::new(GzDecoder::new(body));
-    let length = u32::from_be_bytes(read_array(&mut contents)?);
+    let manifest = read_manifest(&mut contents)?;
+    let result = read_snapshot(&manifest, &mut contents)?;
+    ensure!(contents.read(&mut [0])? == 0, "it has data after the snapshot");
+    Ok((manifest, result))
+}
+
+fn read_manifest(contents: &mut impl Read) -> anyhow::Result<Manifest> {
+    let length = u32::from_be_bytes(read_array(contents)?);
     ensure!(length <= MAX_MANIFEST_BYTES, "its manifest is too large");
     let mut manifest = vec![0; length as usize];
     contents.read_exact(&mut manifest)?;
     // The parser's error could quote a key.
-    let manifest = serde_json::from_slice(&manifest).map_err(|_| anyhow!("its manifest is invalid"))?;
-    let result = read_snapshot(&manifest, &mut contents)?;
-    ensure!(contents.read(&mut [0])? == 0, "it has data after the snapshot");
-    Ok((manifest, result))
+    serde_json::from_slice(&manifest).map_err(|_| anyhow!("its manifest is invalid"))
 }
 
 fn read_array<const N: usize>(input: &mut impl Read) -> io::Result<[u8; N]> {

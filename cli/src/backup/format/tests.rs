@@ -4,7 +4,7 @@ use super::*;
 
 fn backup(passphrase: Option<&Passphrase>, snapshot: &[u8]) -> Vec<u8> {
     let pki = [("encryption.yaml".to_owned(), "key".to_owned())].into();
-    let manifest = Manifest { created: jiff::Timestamp::UNIX_EPOCH, trireme: String::new(), nodes: None, pki };
+    let manifest = Manifest { pki, ..Manifest::default() };
     let mut file = Vec::new();
     write(&mut file, passphrase, &manifest, |output| Ok(output.write_all(snapshot)?)).unwrap();
     file
@@ -29,6 +29,13 @@ fn every_changed_missing_or_added_byte_is_detected() {
         }
     }
     assert!(snapshot_of(&[&file[..], &[0]].concat(), None).unwrap_err().contains("damaged"));
+}
+
+#[test]
+fn a_backup_that_powershell_has_re_encoded_is_recognized() {
+    let text = String::from_utf8_lossy(&backup(None, b"snapshot")).into_owned();
+    let file: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert!(snapshot_of(&file, None).unwrap_err().contains("PowerShell"));
 }
 
 #[test]

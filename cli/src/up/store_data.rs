@@ -1,0 +1,169 @@
+//! Keeps a store that has lost its data from starting as a new, empty cluster.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::bail;
+
+use super::{
+    options::{Component, Options, state_dir_flag},
+    ports::Ports,
+    services::store_port_name,
+    store_identity::StoreIdentity,
+};
+use crate::{
+    process::{Process, ReadinessCheck},
+    shell,
+    state::StateDir,
+};
+
+/// What is left of the store's data.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum StoreData {
+    /// Every member has its data, or the store is new.
+    Complete,
+    /// A minority has lost its data, and gets it from the others.
+    Degraded { warning: String },
+    /// Only these members may start, so that their data can be saved. The others could form a quorum without it.
+    Survivors { members: Vec<u8>, warning: String },
+}
+
+impl StoreData {
+    /// Fails if starting the requested components could create an empty store in place of one that had data.
+    pub(super) fn check(state: &StateDir, options: &Options) -> anyhow::Result<Self> {
+        let Some(cluster) = state.cluster()? else { return Ok(Self::Complete) };
+        let components = options.components();
+        // Earlier versions recorded nothing, but a member that was started has a log.
+        let had_data =
+            cluster.was_up || StoreIdentity::had_data(state)?.unwrap_or_else(|| state.log_file("store-1").exists());
+        let (members, lost): (Vec<u8>, Vec<u8>) =
+            (1..=cluster.store_members).partition(|n| has_data(&data_dir(state, options, *n)));
+        if !had_data || lost.is_empty() || !components.contains(&Component::Store) {
+            return Ok(Self::Complete);
+        }
+        let directories: Vec<_> = lost.iter().map(|n| data_dir(state, options, *n).display().to_string()).collect();
+        let (missing, flag) =
+            (format!("the store's data is missing from {}", directories.join(", ")), state_dir_flag(state));
+        if members.len() > lost.len() {
+            let remedy = format!("if the member does not become ready, run `trireme down{flag}` and `up` again");
+            return Ok(Self::Degraded { warning: format!("{missing}; it is copied from the other members; {remedy}") });
+        }
+        let restore = format!(
+            "run `trireme down{flag}`, move {} aside, and run `trireme restore FILE{flag}`",
+            shell::quoted(state.root())
+        );
+        if members.is_empty() {
+            bail!(
+                "{missing}; refusing to start an empty cluster in its place.\n\
+                 Put the data back, or restore a backup: {restore}.\n\
+                 To start afresh, run `trireme down{flag}` and delete the state directory."
+            );
+        }
+        let save = format!("`trireme backup FILE --allow-stale{flag}`");
+        if components != [Component::Store].into() {
+            bail!(
+                "{missing}, and the other members are not a quorum.\n\
+                 Put the data back, or save what is left with `trireme up --only store{flag}` and {save}. Then {restore}."
+            );
+        }
+        Ok(Self::Survivors { members, warning: format!("{missing}; starting only the other members, for {save}") })
+    }
+
+    pub(super) fn warning(&self) -> Option<&str> {
+        match self {
+            Self::Complete => None,
+            Self::Degraded { warning } | Self::Survivors { warning, .. } => Some(warning),
+        }
+    }
+
+    /// Leaves only the survivors, if there is no quorum. They never report that they are ready.
+    pub(super) fn restrict(&self, processes: &mut Vec<Process>, ports: &Ports) -> anyhow::Result<()> {
+        let Self::Survivors { members, .. } = self else { return Ok(()) };
+        for mut process in std::mem::take(processes) {
+            if let Some(n) = members.iter().find(|n| process.name == format!("store-{n}")) {
+                process.ready = ReadinessCheck::Tcp(ports.get(&store_port_name(*n, ""))?);
+                processes.push(process);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Records that the store has data, once a quorum of its members does.
+pub(super) fn record(state: &StateDir, options: &Options, members: u8) -> anyhow::Result<()> {
+    let with_data = (1..=members).filter(|n| has_data(&data_dir(state, options, *n))).count();
+    if with_data > usize::from(members / 2) { StoreIdentity::record_data(state) } else { Ok(()) }
+}
+
+fn data_dir(state: &StateDir, options: &Options, n: u8) -> PathBuf {
+    let setting = options.set.iter().rfind(|setting| setting.service == "store" && setting.flag == "data-dir");
+    // Services run in the root directory.
+    setting.map_or_else(|| state.data_dir(&format!("store-{n}")), |setting| Path::new("/").join(&setting.value))
+}
+
+/// Whether a member has a log, a snapshot or the data of a restore. An unreadable directory is left for the store to
+/// report.
+fn has_data(dir: &Path) -> bool {
+    let has_files = |name: &str| match fs::read_dir(dir.join(name)) {
+        Ok(entries) => entries.flatten().any(|entry| entry.metadata().is_ok_and(|metadata| metadata.len() > 0)),
+        Err(error) => error.kind() != std::io::ErrorKind::NotFound,
+    };
+    dir.join("restore.seed").exists() || has_files("wal") || has_files("snap")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{state::LocalCluster, up::options::options};
+
+    /// A cluster that was never fully up, whose listed members have data.
+    fn cluster(root: &Path, store_members: u8, with_data: &[u8]) -> StateDir {
+        let state = StateDir::open(root).unwrap();
+        let (id, nodes) = (state.id(), [].into());
+        let cluster = LocalCluster { version: 1, id, network: [10, 200, 0], store_members, nodes, was_up: false };
+        state.write_cluster(&cluster).unwrap();
+        for wal in with_data.iter().map(|n| state.data_dir(&format!("store-{n}")).join("wal")) {
+            fs::create_dir_all(&wal).unwrap();
+            fs::write(wal.join("1.wal"), "entries").unwrap();
+        }
+        state
+    }
+
+    fn write_log(state: &StateDir) {
+        fs::create_dir_all(state.log_dir()).unwrap();
+        fs::write(state.log_file("store-1"), "").unwrap();
+    }
+
+    #[test]
+    fn a_failed_first_start_is_retried_but_an_emptied_store_is_refused() {
+        let root = tempfile::tempdir().unwrap();
+        let (state, options) = (cluster(root.path(), 1, &[]), options(&[]));
+        state.write_ports(&[("store-peer".to_owned(), 1)].into()).unwrap();
+        StoreIdentity::open(&state, &state.cluster().unwrap().unwrap()).unwrap();
+        write_log(&state);
+        record(&state, &options, 1).unwrap();
+        assert_eq!(StoreData::check(&state, &options).unwrap(), StoreData::Complete);
+
+        record(&cluster(root.path(), 1, &[1]), &options, 1).unwrap();
+        assert_eq!(StoreData::check(&state, &options).unwrap(), StoreData::Complete);
+        fs::remove_dir_all(state.log_dir()).unwrap();
+        fs::write(state.data_dir("store-1").join("wal/1.wal"), "").unwrap();
+        assert!(StoreData::check(&state, &options).unwrap_err().to_string().contains("trireme restore"));
+    }
+
+    #[test]
+    fn a_lost_minority_recovers_and_a_lost_majority_starts_only_for_a_backup() {
+        let check = |with_data: &[u8], args: &[&str]| {
+            let root = tempfile::tempdir().unwrap();
+            let state = cluster(root.path(), 3, with_data);
+            write_log(&state);
+            StoreData::check(&state, &options(args)).map_err(|error| error.to_string())
+        };
+        assert!(matches!(check(&[1, 3], &[]), Ok(StoreData::Degraded { .. })));
+        assert!(check(&[2], &[]).unwrap_err().contains("--allow-stale"));
+        assert!(matches!(check(&[2], &["--only=store"]), Ok(StoreData::Survivors { members, .. }) if members == [2]));
+        assert!(check(&[], &["--only=store"]).unwrap_err().contains("refusing to start an empty cluster"));
+    }
+}
