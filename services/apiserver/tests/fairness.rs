@@ -172,3 +172,14 @@ async fn without_fairness_excess_requests_are_rejected() {
     assert_eq!(slow.await.unwrap(), 504);
     assert_eq!(read(&cluster, "bob", FAST_PATH).await.status, 200);
 }
+
+#[tokio::test]
+async fn unused_queues_take_no_memory() {
+    let cluster = Cluster::start().await;
+    let baseline = cluster.peak_memory();
+    let queuing = json!({"type": "Queue", "queuing": {"queues": 10_000_000, "handSize": 1, "queueLengthLimit": 1}});
+    let uids = create_level(&cluster, "wide", &queuing, &["ann"]).await;
+    cluster.wait_for("the level is used", async || (matched_uids(&cluster, "ann").await == uids).then_some(())).await;
+    assert!(cluster.get("/debug/api_priority_and_fairness/dump_queues").await.text.contains("wide"));
+    assert!(cluster.peak_memory() < baseline + 100, "from {baseline} MiB to {} MiB", cluster.peak_memory());
+}

@@ -90,7 +90,7 @@ impl Documents for DebugEndpoints {
 
 fn level_row(LevelStatus { level, quiescing }: &LevelStatus) -> Row {
     let (active, waiting, running) = level.inspect(|queues| {
-        let active = queues.queues().iter().filter(|queue| !queue.waiting.is_empty()).count();
+        let active = queues.busy_queues().values().filter(|queue| !queue.waiting.is_empty()).count();
         (active, queues.waiting(), queues.running())
     });
     let idle = waiting == 0 && running == 0;
@@ -99,6 +99,9 @@ fn level_row(LevelStatus { level, quiescing }: &LevelStatus) -> Row {
     row.extend(level.request_counts(waiting).map(|count| count.to_string()));
     row
 }
+
+/// Idle queues with a higher index are not listed.
+const MAX_IDLE_ROWS: usize = 1024;
 
 fn queue_rows(LevelStatus { level, .. }: &LevelStatus) -> Vec<Row> {
     let row = |(index, queue): (usize, &Queue<WaitHandle>)| {
@@ -115,12 +118,17 @@ fn queue_rows(LevelStatus { level, .. }: &LevelStatus) -> Vec<Row> {
             seat_seconds(queue.waiting_work),
         ]
     };
-    level.inspect(|queues| queues.queues().iter().enumerate().map(row).collect())
+    level.inspect(|queues| {
+        let (busy, idle) = (queues.busy_queues(), Queue::new(0));
+        let first = 0..queues.specified_queues().min(MAX_IDLE_ROWS);
+        let indices = first.clone().chain(busy.range(first.end..).map(|(index, _)| *index));
+        indices.map(|index| row((index, busy.get(&index).unwrap_or(&idle)))).collect()
+    })
 }
 
 fn request_rows(LevelStatus { level, .. }: &LevelStatus, include_details: bool) -> Vec<Row> {
     level.inspect(|queues| {
-        let waiting = queues.queues().iter().enumerate();
+        let waiting = queues.busy_queues().iter();
         let waiting = waiting
             .flat_map(|(index, queue)| queue.waiting.iter().enumerate().map(move |(at, entry)| (index, at, entry)));
         waiting

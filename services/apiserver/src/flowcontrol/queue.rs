@@ -85,8 +85,9 @@ pub(super) fn to_work(number: impl TryInto<Work>) -> Work {
 // === impl Queue ===
 
 impl<W> Queue<W> {
-    pub(super) fn new() -> Self {
-        Self { waiting: VecDeque::new(), running: 0, seats: 0, waiting_work: 0, next_dispatch: 0 }
+    /// An empty queue whose first request starts at this virtual time.
+    pub(super) fn new(next_dispatch: Work) -> Self {
+        Self { waiting: VecDeque::new(), running: 0, seats: 0, waiting_work: 0, next_dispatch }
     }
 
     pub(super) fn is_busy(&self) -> bool {

@@ -10,7 +10,7 @@
 //! - the next request never waits while there are enough seats for it.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 
 use super::deck::Deck;
@@ -68,9 +68,9 @@ pub(super) struct Queues<W> {
     policy: QueuingPolicy,
     /// The seat limit.
     limit: usize,
-    queues: Vec<Queue<W>>,
-    /// The number of queues with waiting or executing requests.
-    busy_queues: usize,
+    /// The queues with waiting or executing requests, by index. An idle queue has no state, and a level may specify
+    /// millions of them.
+    queues: BTreeMap<usize, Queue<W>>,
     /// The virtual time: each busy queue's progress.
     virtual_time: Work,
     now: Duration,
@@ -107,11 +107,10 @@ impl Seat {
 
 impl<W: Waiter> Queues<W> {
     pub(super) fn new(policy: QueuingPolicy, limit: usize) -> Self {
-        let mut queues = Self {
+        Self {
             policy,
             limit,
-            queues: Vec::new(),
-            busy_queues: 0,
+            queues: BTreeMap::new(),
             virtual_time: 0,
             now: Duration::ZERO,
             last_dispatched: 0,
@@ -123,16 +122,13 @@ impl<W: Waiter> Queues<W> {
             seats_in_use: 0,
             lingering: BinaryHeap::new(),
             demand: Demand::default(),
-        };
-        queues.resize();
-        queues
+        }
     }
 
     /// Updates the queuing policy and the seat limit. Waiting and executing requests are unaffected.
     pub(super) fn configure(&mut self, now: Duration, policy: QueuingPolicy, limit: usize) {
         self.advance(now);
         (self.policy, self.limit) = (policy, limit);
-        self.resize();
         self.dispatch();
     }
 
@@ -146,17 +142,14 @@ impl<W: Waiter> Queues<W> {
             return Arrival::Dispatched(self.take_seats(None, cost));
         };
         let index = self.choose_queue(deck, hash);
-        if self.seats_in_use >= self.limit && self.queues[index].waiting.len() >= max_length {
+        let length = self.queues.get(&index).map_or(0, |queue| queue.waiting.len());
+        if self.seats_in_use >= self.limit && length >= max_length {
             return Arrival::QueueFull;
         }
         let arrived_at = self.virtual_time;
-        if !self.queues[index].is_busy() {
-            self.queues[index].next_dispatch = arrived_at;
-        }
         if self.waiting == 0 && self.seats_in_use < self.limit && self.has_seats_for(cost) {
             // The request passes through its queue without waiting.
-            let queue = &mut self.queues[index];
-            queue.next_dispatch = queue.next_dispatch.max(arrived_at);
+            self.modify_queue(index, |queue| queue.next_dispatch = queue.next_dispatch.max(arrived_at));
             self.last_dispatched = index;
             return Arrival::Dispatched(self.start_from_queue(index, cost.capped(self.limit)));
         }
@@ -177,13 +170,13 @@ impl<W: Waiter> Queues<W> {
     /// Removes a waiting request. Returns false if it was already dispatched.
     pub(super) fn cancel(&mut self, now: Duration, ticket: Ticket) -> bool {
         self.advance(now);
-        let waiting = self.queues.get(ticket.queue).map(|queue| &queue.waiting);
+        let waiting = self.queues.get(&ticket.queue).map(|queue| &queue.waiting);
         let at = waiting.and_then(|waiting| waiting.iter().position(|entry| entry.number == ticket.number));
         let Some(at) = at else { return false };
         self.dequeue(ticket.queue, at);
         self.modify_queue(ticket.queue, Queue::clamp_next_dispatch);
+        self.remove_if_idle(ticket.queue);
         self.update_demand();
-        self.resize();
         // The request behind it may be small enough to fit.
         self.dispatch();
         true
@@ -202,6 +195,7 @@ impl<W: Waiter> Queues<W> {
                 queue.next_dispatch += work(cost.seats, elapsed) - work(cost.seats, ESTIMATED_DURATION);
                 queue.clamp_next_dispatch();
             });
+            self.remove_if_idle(index);
         }
         if cost.additional_latency.is_zero() {
             self.seats_in_use -= cost.max_seats();
@@ -209,7 +203,6 @@ impl<W: Waiter> Queues<W> {
         } else {
             self.lingering.push(Reverse((now + cost.additional_latency, cost.max_seats())));
         }
-        self.resize();
         self.dispatch();
     }
 
@@ -225,9 +218,14 @@ impl<W: Waiter> Queues<W> {
         (self.waiting > 0).then_some(*expiry)
     }
 
-    /// The queues themselves.
-    pub(super) fn queues(&self) -> &[Queue<W>] {
+    /// The queues with waiting or executing requests, by index.
+    pub(super) fn busy_queues(&self) -> &BTreeMap<usize, Queue<W>> {
         &self.queues
+    }
+
+    /// The number of queues that the policy specifies.
+    pub(super) fn specified_queues(&self) -> usize {
+        if let QueuingPolicy::Queue(deck, _) = self.policy { deck.size() } else { 0 }
     }
 
     /// The number of waiting requests.
@@ -257,7 +255,8 @@ impl<W: Waiter> Queues<W> {
         self.arrivals = self.arrivals.wrapping_add(1);
         // Ties go to the first queue, and the starting point rotates, so that overlapping hands do not favour one
         // queue.
-        deck.deal(hash).iter_from(first).min_by_key(|index| self.queues[*index].waiting_work).unwrap_or_default()
+        let waiting_work = |index: &usize| self.queues.get(index).map_or(0, |queue| queue.waiting_work);
+        deck.deal(hash).iter_from(first).min_by_key(waiting_work).unwrap_or_default()
     }
 
     /// Whether there are enough free seats for the request. One that is wider than the level's limit may run alone.
@@ -274,7 +273,7 @@ impl<W: Waiter> Queues<W> {
     fn dispatch(&mut self) {
         while self.waiting > 0 && self.seats_in_use < self.limit {
             let Some(index) = self.next_queue() else { return };
-            let Some(cost) = self.queues[index].waiting.front().map(|next| next.cost) else { return };
+            let Some(cost) = self.queues[&index].waiting.front().map(|next| next.cost) else { return };
             if !self.has_seats_for(cost) {
                 return;
             }
@@ -288,12 +287,9 @@ impl<W: Waiter> Queues<W> {
     /// The queue whose first request has the earliest virtual finish time. Ties go to the first queue after the one
     /// served last.
     fn next_queue(&self) -> Option<usize> {
-        let count = self.queues.len();
-        let indices = (1..=count).map(|step| (self.last_dispatched + step) % count);
-        let finish_times = indices.filter_map(|index| {
-            let queue = &self.queues[index];
-            Some((index, queue.next_dispatch + queue.waiting.front()?.cost.work()))
-        });
+        let in_turn = self.queues.range(self.last_dispatched + 1..).chain(self.queues.range(..=self.last_dispatched));
+        let finish_times = in_turn
+            .filter_map(|(index, queue)| Some((*index, queue.next_dispatch + queue.waiting.front()?.cost.work())));
         finish_times.min_by_key(|(_, finish_time)| *finish_time).map(|(index, _)| index)
     }
 
@@ -324,24 +320,14 @@ impl<W: Waiter> Queues<W> {
         Seat { queue, cost, started_at: self.now }
     }
 
-    /// Modifies a queue and maintains the count of busy queues.
+    /// Modifies a queue. One that was idle starts at the current virtual time.
     fn modify_queue<R>(&mut self, index: usize, f: impl FnOnce(&mut Queue<W>) -> R) -> R {
-        let queue = &mut self.queues[index];
-        let was_busy = queue.is_busy();
-        let result = f(queue);
-        let is_busy = queue.is_busy();
-        self.busy_queues = self.busy_queues + usize::from(is_busy) - usize::from(was_busy);
-        result
+        f(self.queues.entry(index).or_insert_with(|| Queue::new(self.virtual_time)))
     }
 
-    /// Adjusts the number of queues. Surplus queues are removed from the end once they are empty.
-    fn resize(&mut self) {
-        let desired = if let QueuingPolicy::Queue(deck, _) = self.policy { deck.size() } else { 0 };
-        while self.queues.len() > desired && self.queues.last().is_some_and(|queue| !queue.is_busy()) {
-            self.queues.pop();
-        }
-        while self.queues.len() < desired {
-            self.queues.push(Queue::new());
+    fn remove_if_idle(&mut self, index: usize) {
+        if self.queues.get(&index).is_some_and(|queue| !queue.is_busy()) {
+            self.queues.remove(&index);
         }
     }
 
@@ -364,9 +350,9 @@ impl<W: Waiter> Queues<W> {
 
     fn advance_virtual_time(&mut self, now: Duration) {
         let elapsed = now.saturating_sub(self.now);
-        if self.busy_queues > 0 && !elapsed.is_zero() {
+        if !self.queues.is_empty() && !elapsed.is_zero() {
             let seats = (self.seats_in_use + self.waiting_seats).min(self.limit);
-            self.virtual_time += work(seats, elapsed) / to_work(self.busy_queues);
+            self.virtual_time += work(seats, elapsed) / to_work(self.queues.len());
         }
         self.now = self.now.max(now);
     }
