@@ -10,9 +10,11 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::{Mutex as AsyncMutex, OnceCell};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 use trireme_machinery::go::quote;
+use trireme_service::rate_limit::TokenBucket;
 
-use super::https_client::HttpsClient;
+use super::https_client::{Document, HttpsClient};
 use super::instrumentation::FetchMetrics;
 use super::jwks::{self, Key};
 use super::rules::{Claims, string_or_list};
@@ -21,6 +23,9 @@ use crate::types::user::quoted_list;
 
 /// The delay before retrying a failed discovery.
 const DISCOVERY_BACKOFF: Duration = Duration::from_secs(10);
+/// The rate limit of key fetches, which anyone can cause with a forged token.
+const FETCHES_PER_SECOND: f64 = 0.1;
+const FETCH_BURST: u32 = 3;
 /// Keys count as stale this long before they expire.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(30);
 /// The allowed clock skew for tokens that are not valid yet, in seconds.
@@ -39,9 +44,13 @@ pub(super) struct Provider {
     /// When discovery last failed.
     last_failure: Mutex<Option<Instant>>,
     keys: ArcSwap<Keys>,
-    refresh_lock: AsyncMutex<()>,
+    /// The fetch in progress. It outlives a cancelled request, which could otherwise use up the rate limit.
+    refresh_lock: AsyncMutex<Option<Fetch>>,
+    fetch_limit: TokenBucket,
     fetch_metrics: Option<FetchMetrics>,
 }
+
+type Fetch = AbortOnDropHandle<Result<Document, String>>;
 
 #[derive(Clone, Default)]
 struct Keys {
@@ -77,6 +86,7 @@ impl Provider {
             last_failure: Mutex::new(None),
             keys: ArcSwap::default(),
             refresh_lock: AsyncMutex::default(),
+            fetch_limit: TokenBucket::new(FETCHES_PER_SECOND, FETCH_BURST),
             fetch_metrics,
         }
     }
@@ -144,12 +154,12 @@ impl Provider {
         if cached.expires_at.is_some_and(|expires_at| Instant::now() + EXPIRY_MARGIN <= expires_at) {
             return no_matching_key();
         }
-        let guard = self.refresh_lock.lock().await;
+        let mut guard = self.refresh_lock.lock().await;
         let mut keys = self.keys.load_full();
         // If the keys have changed, another task has fetched them in the meantime. Its result is used even if it
         // failed.
-        if Arc::ptr_eq(&keys, &cached) {
-            let fetched = self.fetch().await;
+        if Arc::ptr_eq(&keys, &cached) && (guard.is_some() || self.fetch_limit.try_take()) {
+            let fetched = self.fetch(&mut guard).await;
             keys = Arc::new(fetched.unwrap_or_else(|reason| Keys { failure: Some(reason), ..Keys::clone(&cached) }));
             self.keys.store(keys.clone());
         }
@@ -161,10 +171,13 @@ impl Provider {
         }
     }
 
-    async fn fetch(&self) -> Result<Keys, String> {
-        let jwks_url = self.ensure_discovered().await?;
-        let fetched =
-            self.client.get(jwks_url, "").await.and_then(|document| Ok((jwks::parse(&document.body)?, document)));
+    /// Completes the fetch in progress, or else a new one.
+    async fn fetch(&self, in_progress: &mut Option<Fetch>) -> Result<Keys, String> {
+        let (client, jwks_url) = (self.client.clone(), self.ensure_discovered().await?.to_owned());
+        let start = || AbortOnDropHandle::new(tokio::spawn(async move { client.get(&jwks_url, "").await }));
+        let response = in_progress.get_or_insert_with(start).await.unwrap_or_else(|error| Err(error.to_string()));
+        *in_progress = None;
+        let fetched = response.and_then(|document| Ok((jwks::parse(&document.body)?, document)));
         if let Some(fetch_metrics) = &self.fetch_metrics {
             fetch_metrics.record(fetched.as_ref().ok().map(|(_, document)| &*document.body));
         }

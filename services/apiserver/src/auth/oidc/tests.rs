@@ -102,6 +102,14 @@ async fn trusts_the_issuer_from_flags() {
     assert_eq!(user_of(signed.clone()).await.unwrap_err(), reason);
     published.lock().push(new.verifying_key().jwk().unwrap());
     assert!(user_of(signed).await.is_ok(), "an unknown key triggers a refresh");
+
+    let (forger, started) = (new_key(), std::time::Instant::now());
+    let fetches = || server.requests().iter().filter(|request| request.path == "/keys").count() as u64;
+    let before = fetches();
+    for id in 0..50 {
+        assert_eq!(user_of(token(&forger, url, &json!({"jti": id}))).await.unwrap_err(), reason);
+    }
+    assert!(fetches() - before <= 3 + started.elapsed().as_secs() / 10, "forged tokens caused {} fetches", fetches());
 }
 
 /// As in go-oidc, callers share an in-flight fetch whether it succeeds or fails.
