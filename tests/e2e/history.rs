@@ -40,8 +40,10 @@ fn changes_are_recorded_with_their_users() -> anyhow::Result<()> {
         cluster.kubectl(command)?.ok()?;
     }
     a_broken_deployment_is_traced_to_its_change(&cluster).context("broken Deployment")?;
+    crate::released_json::check(&cluster)?;
     access_follows_rbac(&cluster).context("access")?;
     a_deleted_object_has_a_history(&cluster).context("deleted object")?;
+    a_recreated_namespace_hides_its_predecessor(&cluster).context("recreated namespace")?;
     secret_values_are_not_stored(&cluster).context("Secret")?;
     audit_records_are_filtered(&cluster).context("audit")?;
     the_cluster_works_without_the_recorder(&cluster).context("outage")
@@ -129,6 +131,26 @@ fn a_deleted_object_has_a_history(cluster: &Cluster) -> anyhow::Result<()> {
     assert_eq!(at(&changes[1])?.json()?["size"], 2);
     assert!(at(&changes[2])?.stderr.contains("had been deleted"));
     assert!(at(&json!({"time": "1d"}))?.stderr.contains("there is no record"));
+    Ok(())
+}
+
+fn a_recreated_namespace_hides_its_predecessor(cluster: &Cluster) -> anyhow::Result<()> {
+    for command in [
+        "create namespace shop",
+        "create configmap settings -n shop --from-literal=owner=first",
+        "delete namespace shop",
+        "create namespace shop",
+        "create configmap settings -n shop --from-literal=owner=second",
+        "create rolebinding viewer -n shop --clusterrole=view --user=next",
+    ] {
+        cluster.kubectl(command)?.ok()?;
+    }
+    let all = wait_for_changes(cluster, "cm/settings -n shop", 3)?;
+    assert_eq!(wait_for_changes(cluster, "cm/settings -n shop --as next", 1)?, all[2..]);
+    assert_eq!(changes(cluster, "namespace/shop --as next")?.len(), 1);
+    let time = all[0]["time"].as_str().context("no time")?;
+    let earlier = trireme(cluster, &format!("history cm/settings -n shop --as next --at {time}"))?;
+    assert!(earlier.code == 1 && !earlier.stdout.contains("first"), "{earlier:?}");
     Ok(())
 }
 

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Namespace;
 use serde::Deserialize;
 use serde_json::Value;
 use tracing::Instrument as _;
@@ -13,7 +15,7 @@ use trireme_telemetry::span;
 
 use super::Api;
 use super::request::HistoryQuery;
-use crate::db::{self, ChangeRow, EventTarget, Key, Table};
+use crate::db::{self, ChangeFilter, ChangeRow, EventTarget, Key, Table};
 use crate::diff;
 use crate::follower::SyncUntil;
 use crate::model::{Action, Change, Event, History};
@@ -23,7 +25,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Api {
     pub(super) async fn history(&self, caller: &Caller, query: &HistoryQuery) -> Result<History, Status> {
-        self.authorize_object(caller, query).await?;
+        // A Namespace counts as being in itself, as it does in the API server.
+        let namespace = if query.resource == "namespaces" { &query.name } else { &query.namespace };
+        self.authorize_object(caller, query, namespace).await?;
         let catch_up = tokio::time::timeout(CATCH_UP_TIMEOUT, self.follower.send(SyncUntil(Instant::now())));
         let mut history = History::default();
         if catch_up.instrument(span("catch up").start()).await != Ok(Ok(true)) {
@@ -31,7 +35,10 @@ impl Api {
         }
 
         let key = Key::new(&query.resource, &query.namespace, &query.name);
-        let changes = self.db.changes(&key, query.filter, self.jaeger_url.as_deref());
+        let is_cluster_wide = namespace.is_empty() || self.authorize_object(caller, query, "").await.is_ok();
+        let visible_since = if is_cluster_wide { None } else { Some(self.namespace_created_at(namespace).await?) };
+        let filter = ChangeFilter { since: visible_since, ..query.filter };
+        let changes = self.db.changes(&key, filter, self.jaeger_url.as_deref());
         let (rows, more) = changes.instrument(span("query changes").start()).await?;
         history.pruned_until = self.db.pruned_until(Table::Changes).await?;
         if let Some(at) = query.filter.until {
@@ -45,7 +52,7 @@ impl Api {
             history.gaps = self.db.gaps(Table::Changes, since, None).await?;
             history.events = self.events(caller, query, &rows).await?;
             if let Some(events) = &mut history.events {
-                events.retain(|event| since.is_none_or(|since| event.origin.time >= since));
+                events.retain(|event| since.max(visible_since).is_none_or(|since| event.origin.time >= since));
             }
         }
         let changes = tokio::task::spawn_blocking(|| rows.into_iter().rev().map(to_change).collect());
@@ -53,14 +60,24 @@ impl Api {
         Ok(history)
     }
 
-    /// Either `get` or `list` lets a user read an object.
-    async fn authorize_object(&self, caller: &Caller, query: &HistoryQuery) -> Result<(), Status> {
+    /// When the current namespace of this name was created. A permission in it does not extend to its predecessors.
+    async fn namespace_created_at(&self, name: &str) -> Result<Timestamp, Status> {
+        // The recorded history may lag behind.
+        let current = self.client.api::<Namespace>().get_opt(name).await.map_err(Status::internal)?;
+        let Some(metadata) = current.map(|namespace| namespace.metadata) else { return Ok(Timestamp::MAX) };
+        let key = Key::new("namespaces", "", name);
+        let recorded = self.db.created_at(&key, &metadata.uid.unwrap_or_default()).await?;
+        // The record's time is more precise than the object's.
+        Ok(recorded.or(metadata.creation_timestamp.map(|time| time.0)).unwrap_or(Timestamp::MAX))
+    }
+
+    /// Either `get` or `list` in `namespace` lets a user read an object. An empty one stands for the whole cluster.
+    async fn authorize_object(&self, caller: &Caller, query: &HistoryQuery, namespace: &str) -> Result<(), Status> {
         let (resource, group) = split_resource(&query.resource);
-        // A Namespace counts as being in itself, as it does in the API server.
-        let namespace = if query.resource == "namespaces" { &query.name } else { &query.namespace };
         let get = ResourceAccess { verb: "get", group, version: "*", resource, namespace, name: &query.name };
         let Err(denial) = authorize(&self.client, caller, &Access::Resource(get)).await else { return Ok(()) };
-        let list = ResourceAccess { verb: "list", namespace: &query.namespace, ..get };
+        let namespace = if query.namespace.is_empty() { "" } else { namespace };
+        let list = ResourceAccess { verb: "list", namespace, ..get };
         authorize(&self.client, caller, &Access::Resource(list)).await.map_err(|_| denial)
     }
 

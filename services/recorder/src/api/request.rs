@@ -72,6 +72,7 @@ fn history_query(request: &Parts, namespace: String, name: &str) -> Result<Histo
             limit: limit(request, MAX_CHANGES)?,
             before_seq: parse_param(request, "continue")?,
             skip_status: parse_param(request, "skipStatus")?.unwrap_or(false),
+            since: None,
             until: None,
         },
     };

@@ -25,6 +25,8 @@ const MAX_GAPS: i64 = 100;
 pub(crate) struct ChangeFilter {
     pub(crate) limit: usize,
     pub(crate) before_seq: Option<i64>,
+    /// Earlier versions are hidden, also as the predecessor of a later one.
+    pub(crate) since: Option<Timestamp>,
     pub(crate) until: Option<Timestamp>,
     pub(crate) skip_status: bool,
 }
@@ -95,12 +97,13 @@ impl Db {
     ) -> Result<(Vec<ChangeRow>, bool), Error> {
         let mut statement = Statement::new(
             "SELECT c.*, COALESCE((SELECT p.object FROM recorder_changes p \
-                WHERE p.resource = c.resource AND p.namespace = c.namespace AND p.name = c.name AND p.seq < c.seq \
-                ORDER BY p.seq DESC LIMIT 1), '') AS previous \
-             FROM recorder_changes c",
+                WHERE p.resource = c.resource AND p.namespace = c.namespace AND p.name = c.name AND p.seq < c.seq",
         );
+        let since = filter.since.map_or(i64::MIN, Timestamp::as_microsecond);
         statement
-            .push("WHERE c.resource = ?", object.resource.as_str())
+            .push("AND p.time_us >= ? ORDER BY p.seq DESC LIMIT 1), '') AS previous", since)
+            .push("FROM recorder_changes c WHERE c.time_us >= ?", since)
+            .push("AND c.resource = ?", object.resource.as_str())
             .push("AND c.namespace = ?", object.namespace.as_str())
             .push("AND c.name = ?", object.name.as_str())
             .push_opt("AND c.seq < ?", filter.before_seq)
@@ -118,6 +121,19 @@ impl Db {
             changes.push(change);
         }
         Ok((changes, false))
+    }
+
+    /// When the object with this uid was created, if that is recorded.
+    pub(crate) async fn created_at(&self, object: &Key, uid: &str) -> Result<Option<Timestamp>, Error> {
+        let mut statement = Statement::new("SELECT time_us FROM recorder_changes");
+        statement
+            .push("WHERE resource = ?", object.resource.as_str())
+            .push("AND namespace = ?", object.namespace.as_str())
+            .push("AND name = ?", object.name.as_str())
+            .push("AND uid = ?", uid)
+            .push("AND action = ?", action_name(Action::Created));
+        let rows = statement.fetch_all(self.0.pool()).await?;
+        Ok(rows.first().map(|row| row.try_get("time_us")).transpose()?.map(timestamp))
     }
 
     /// The latest version of each Event about an object, oldest first.

@@ -126,6 +126,12 @@ async fn changes_are_selected_by_time_page_and_status() {
     assert_eq!((rows[0].revision, rows[0].previous.as_str()), (4, r#"{"data":{"n":3}}"#));
     assert_eq!(rows[0].origin.trace_url, format!("http://jaeger/trace/{TRACE}"));
     assert_eq!(fixture.revisions("a", ChangeFilter { before_seq: Some(rows[0].seq), ..filter }).await, [1]);
+
+    let since = ChangeFilter { since: Some(timestamp(4 * SECOND)), ..all_changes() };
+    let (rows, _) = fixture.db.changes(&key, since, None).await.unwrap();
+    assert_eq!(rows.iter().map(|row| (row.revision, row.previous.as_str())).collect::<Vec<_>>(), [(4, "")]);
+    assert_eq!(fixture.db.created_at(&key, "u").await.unwrap(), Some(timestamp(SECOND)));
+    assert_eq!(fixture.db.created_at(&key, "another").await.unwrap(), None);
 }
 
 #[tokio::test]

@@ -250,6 +250,30 @@ mod tests {
         RequestInfo::parse(method, path, false, None)
     }
 
+    #[test]
+    fn the_recorders_policy_omits_only_routine_reads_of_the_control_plane() {
+        let policy = Policy::parse(include_bytes!("../../../../recorder/src/audit-policy.yaml")).unwrap();
+        let is_recorded = |user: &UserInfo, path: &str| {
+            policy.settings(Some(user), &request_info("GET", &format!("/api/v1/namespaces/a/{path}"))).level
+                != Level::None
+        };
+        let account = |name: &str| {
+            let groups = ["system:serviceaccounts", "system:serviceaccounts:kube-system"];
+            UserInfo::new(format!("system:serviceaccount:kube-system:{name}"), &groups)
+        };
+        assert!(is_recorded(&account("add-on"), "pods"));
+        assert!(!is_recorded(&UserInfo::new("trireme:network", &[]), "pods"));
+        let subjects = include_str!("../../auth/policy/cluster-role-bindings.txt").split_whitespace();
+        for name in subjects.filter_map(|subject| subject.strip_prefix("sa:kube-system/")) {
+            assert_eq!(is_recorded(&account(name), "pods"), name == "kube-dns", "{name}");
+            for path in
+                ["secrets", "secrets/s", "pods/p/exec", "pods/p/attach", "pods/p/portforward", "services/s/proxy"]
+            {
+                assert!(is_recorded(&account(name), path), "{name}: {path}");
+            }
+        }
+    }
+
     /// Based on upstream's `TestChecker`.
     #[test]
     fn rules_match_like_upstream() {
