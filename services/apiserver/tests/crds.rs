@@ -350,3 +350,36 @@ async fn dry_run_response_matches_the_write() {
         assert!(created.text.contains(r#""spec":{"replicas":10}"#), "{}", created.text);
     }
 }
+
+/// The finalizer lists the objects once the deletion has started, so it can miss one that is created later.
+#[tokio::test]
+async fn no_object_is_created_after_its_definition_starts_terminating() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    let revision = |version: String| version.parse::<i64>().unwrap();
+    for _ in 0..3 {
+        assert_eq!(cluster.post(CRDS, &crd(&json!({"type": "integer"}))).await.status, 201);
+        wait_until_served(&cluster).await;
+        let object =
+            json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"generateName": "c"}});
+        let create_until_rejected = async |_| {
+            let mut last = 0;
+            loop {
+                let created = cluster.post(CRONTABS, &object).await;
+                if created.status != 201 {
+                    assert!([403, 404].contains(&created.status), "{}", created.text);
+                    return last;
+                }
+                last = revision(created.version());
+            }
+        };
+        let delete = async {
+            // Any other change of the definition only makes a create retry.
+            assert_eq!(cluster.merge_patch(CRD, &json!({"metadata": {"labels": {"a": "b"}}})).await.status, 200);
+            revision(cluster.delete(CRD).await.version())
+        };
+        let (created, deleted) = tokio::join!(futures::future::join_all((0..16).map(create_until_rejected)), delete);
+        assert!(created.iter().all(|created| *created < deleted), "{created:?} after {deleted}");
+        wait_until_deleted(&cluster, CRD).await;
+    }
+}

@@ -285,3 +285,60 @@ async fn front_proxy_uses_the_configured_headers() {
     let rejected = grpc.r#do(call).await.unwrap_err();
     assert!(rejected.message().contains("User \"carol\" cannot get resource \"nodes\""), "{rejected:?}");
 }
+
+#[tokio::test]
+async fn the_provisioner_creates_only_its_own_class_and_driver() {
+    let cluster = Cluster::start().await;
+    let driver = "local-path.trireme.io";
+    let class = |name: &str, provisioner: &str| json!({"metadata": {"name": name}, "provisioner": provisioner});
+    let spec = json!({"attachRequired": false, "fsGroupPolicy": "File", "volumeLifecycleModes": ["Persistent"]});
+    let mut with_tokens = spec.clone();
+    with_tokens["tokenRequests"] = json!([{"audience": ""}]);
+    for (resource, object, status) in [
+        ("storageclasses", class("other", driver), 403),
+        ("storageclasses", class("local-path", "example.com/other"), 403),
+        ("storageclasses", class("local-path", driver), 201),
+        ("csidrivers", json!({"metadata": {"name": "example.com"}, "spec": spec}), 403),
+        ("csidrivers", json!({"metadata": {"name": driver}, "spec": with_tokens}), 403),
+        ("csidrivers", json!({"metadata": {"name": driver}, "spec": spec}), 201),
+    ] {
+        let (path, user) =
+            (format!("/apis/storage.k8s.io/v1/{resource}"), [("impersonate-user", "trireme:local-path")]);
+        let response = cluster.send("POST", &path, &user, object.to_string()).await;
+        assert_eq!(response.status, status, "{object}: {}", response.text);
+    }
+}
+
+#[tokio::test]
+async fn names_of_the_api_server_need_manual_approval() {
+    const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+    let mut cluster = Cluster::new();
+    let names = ["api.example.com", "demo-apiserver", "192.0.2.7"].map(str::to_owned);
+    Pki::open(&cluster.pki_path(""))
+        .unwrap()
+        .issue(&Identity::apiserver(&names, "10.96.0.1", "cluster.local"))
+        .unwrap();
+    cluster.start_store();
+    cluster.start_api(&[]);
+    cluster.wait_until_ready().await;
+    for (host, reason, status) in [
+        ("api.example.com", "AutoApproved", 403),
+        ("DEMO-apiserver", "AutoApproved", 403),
+        ("192.0.2.7", "AutoApproved", 403),
+        ("::ffff:192.0.2.7", "AutoApproved", 403),
+        ("node.example.com", "AutoApproved", 200),
+        ("192.0.2.8", "AutoApproved", 200),
+        ("api.example.com", "KubectlApprove", 200),
+    ] {
+        let params = rcgen::CertificateParams::new(["node".to_owned(), host.to_owned()]).unwrap();
+        let pem = params.serialize_request(&rcgen::KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+        let request = BASE64_STANDARD.encode(pem);
+        let spec =
+            json!({"request": request, "signerName": "kubernetes.io/kubelet-serving", "usages": ["server auth"]});
+        let mut csr = cluster.post(REQUESTS, &json!({"metadata": {"generateName": "r"}, "spec": spec})).await.json();
+        csr["status"] = json!({"conditions": [{"type": "Approved", "status": "True", "reason": reason}]});
+        let path = format!("{REQUESTS}/{}/approval", csr["metadata"]["name"].as_str().unwrap());
+        let response = cluster.put(&path, &csr).await;
+        assert_eq!(response.status, status, "{host}: {}", response.text);
+    }
+}

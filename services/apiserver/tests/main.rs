@@ -21,6 +21,7 @@ mod hook;
 mod inferred_causes;
 mod kms;
 mod lists;
+mod memory;
 mod migration;
 mod nesting;
 mod objects;

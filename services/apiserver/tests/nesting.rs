@@ -9,6 +9,7 @@ const NESTS: &str = "/apis/example.com/v1/nests";
 const FREEFORM_SCHEMA: &str = r#"{"type":"object","x-kubernetes-preserve-unknown-fields":true}"#;
 const APPLY: &str = "application/apply-patch+yaml";
 const MERGE: &str = "application/merge-patch+json";
+const JSON_PATCH: &str = "application/json-patch+json";
 /// Close to the maximum depth that can be stored.
 const DEPTH: usize = 990;
 
@@ -80,11 +81,22 @@ async fn every_verb_rejects_excessive_depth() {
     create_crd(&cluster, FREEFORM_SCHEMA).await;
     assert_status(201, &cluster.send("POST", NESTS, &[], nest_object("x", "{}")).await);
     let before = cluster.get(NESTS).await.json()["items"].take();
+    let version = cluster.get(&format!("{NESTS}/x")).await.version();
     // The first depth exceeds the limit only with its managed fields.
     for depth in [997, 1001, 9_000, 100_000] {
         let spec = nested_maps("1", depth);
         let yaml = format!("---\n{}", nest_object("y", &spec));
+        let current = format!(r#""name":"x","resourceVersion":"{version}""#);
+        let replacement = nest_object("x", &spec).replace(r#""name":"x""#, &current);
+        let put = async |content_type, body: &str| {
+            cluster.send("PUT", &format!("{NESTS}/x"), &[("content-type", content_type)], body).await
+        };
+        let operation = |op: &str| format!(r#"[{{"op":"{op}","path":"/spec","value":{spec}}}]"#);
         for rejected in [
+            put("application/json", &replacement).await,
+            put("application/yaml", &format!("---\n{replacement}")).await,
+            patch(&cluster, "x", JSON_PATCH, &operation("add")).await,
+            patch(&cluster, "x", JSON_PATCH, &operation("replace")).await,
             cluster.send("POST", NESTS, &[], nest_object("y", &spec)).await,
             cluster.send("POST", NESTS, &[("content-type", "application/yaml")], &yaml).await,
             patch(&cluster, "y", APPLY, &yaml).await,
@@ -95,6 +107,11 @@ async fn every_verb_rejects_excessive_depth() {
         }
     }
     assert_eq!(cluster.get(NESTS).await.json()["items"], before);
+
+    // The requests above were rejected only for their depth.
+    let shallow = json!([{"op": "replace", "path": "/spec", "value": {"a": 1}}]).to_string();
+    assert_status(200, &cluster.put(&format!("{NESTS}/x"), &before[0]).await);
+    assert_status(200, &patch(&cluster, "x", JSON_PATCH, &shallow).await);
 }
 
 #[tokio::test]

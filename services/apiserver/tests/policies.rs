@@ -157,3 +157,23 @@ async fn match_conditions_skip_the_webhook() {
     assert_eq!((rejected.status, rejected.message()), (403, reason.to_owned()));
     assert_eq!(hook.requests("/").len(), calls, "the webhook was not called again");
 }
+
+#[tokio::test]
+async fn only_writes_that_a_policy_can_match_leave_the_io_threads() {
+    let cluster = Cluster::start().await;
+    let maps = cluster.namespace("a").await;
+    let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["*"], "resources": ["configmaps"]});
+    let spec = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": "false"}]});
+    enforce(&cluster, "validating", "none", spec, json!({})).await;
+    let object = json!({"metadata": {"name": "x"}});
+    create_until(&cluster, &maps, &object, 422).await;
+    let offloaded = async || {
+        let metrics = cluster.get("/metrics").await.text;
+        metrics.lines().find_map(|line| line.strip_prefix("apiserver_offloaded_writes_total ")?.parse::<u32>().ok())
+    };
+    let before = offloaded().await.unwrap_or_default();
+    assert_eq!(cluster.post(&maps, &object).await.status, 422);
+    assert_eq!(offloaded().await, Some(before + 1));
+    assert_eq!(cluster.post("/api/v1/namespaces/a/secrets", &object).await.status, 201);
+    assert_eq!(offloaded().await, Some(before + 1));
+}

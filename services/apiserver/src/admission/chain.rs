@@ -18,9 +18,9 @@ use super::webhooks::mutating::MutatingAdmissionWebhook;
 use super::webhooks::validating::ValidatingAdmissionWebhook;
 use super::{
     always, anti_affinity, certificates, declared_features, event_rate, external_ips, image_policy, ingress_class,
-    limit_ranger, namespace, node_audiences, node_certificates, node_restriction, node_selector, node_taint, owners,
-    pod_group, pod_resize, pod_security, priority, privileged, pull_images, quota, runtime_class, service_account,
-    storage, synced_lease, toleration_restriction, tolerations, topology,
+    limit_ranger, local_path, namespace, node_audiences, node_certificates, node_restriction, node_selector,
+    node_taint, owners, pod_group, pod_resize, pod_security, priority, privileged, pull_images, quota, runtime_class,
+    service_account, serving_certificates, storage, synced_lease, toleration_restriction, tolerations, topology,
 };
 use crate::auth::Authorizer;
 use crate::config::Config;
@@ -45,6 +45,11 @@ pub(crate) trait Plugin: Send + Sync {
     /// plugins.
     fn configure(&mut self, configuration: Option<Value>) -> Result<(), String> {
         configuration.map_or(Ok(()), |_| Err("the plugin takes no configuration".to_owned()))
+    }
+
+    /// Whether the plugin may compile or evaluate expressions for a write of a resource with this plural name.
+    fn is_costly(&self, _resource: &str) -> bool {
+        false
     }
 
     /// Mutates the object before it is validated.
@@ -128,6 +133,8 @@ impl Chain {
                 certificates,
             )),
             Arc::new(synced_lease::SyncedLease),
+            Arc::new(local_path::LocalPathRestriction),
+            Arc::new(serving_certificates::ServingCertificateRestriction::new(config)),
             Arc::new(node_taint::TaintNodesByCondition),
             Arc::new(pull_images::AlwaysPullImages),
             Arc::new(image_policy::ImagePolicyWebhook::new(clients.clone())),
@@ -205,6 +212,11 @@ impl Chain {
             plugins.insert(0, Arc::new(privileged::NoPrivileged));
         }
         Ok(Self { plugins: plugins.into() })
+    }
+
+    /// Whether admission may take long for a write of a resource with this plural name.
+    pub(crate) fn is_costly(&self, resource: &str) -> bool {
+        self.plugins.iter().any(|plugin| plugin.is_costly(resource))
     }
 
     /// Runs every plugin's mutating phase, and runs it again if a webhook or policy changed the object.
@@ -378,7 +390,8 @@ mod tests {
             "ResourceQuota",
         ];
         let mut enabled = chain(&[]).unwrap();
-        enabled.retain(|name| !["NodeRestriction", "SyncedLease"].contains(name));
+        let added = ["NodeRestriction", "SyncedLease", "LocalPathRestriction", "ServingCertificateRestriction"];
+        enabled.retain(|name| !added.contains(name));
         assert_eq!(enabled, upstream);
     }
 

@@ -17,6 +17,11 @@ use crate::pipeline::{Engine, ObjectBody, response_object};
 use crate::storage::causes;
 use crate::types::{Credentials, Request, RequestInfo, Stored};
 
+/// The maximum size of a request's options, like that of a REST request's head.
+const MAX_OPTIONS_BYTES: usize = 128 << 10;
+/// No option has a longer name. It is copied for each of the option's values.
+const MAX_OPTION_NAME_LEN: usize = 128;
+
 /// The attributes of a call that are not in its message.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Caller {
@@ -64,6 +69,9 @@ impl Caller {
         // one that is authorized and admitted.
         if let Some(part) = [&message.namespace, &message.name].into_iter().find(|part| part.contains('/')) {
             return Err(Status::bad_request(format!("Name parameter invalid: {part:?}: may not contain '/'")));
+        }
+        if message.options.len() > MAX_OPTIONS_BYTES {
+            return Err(Status::request_entity_too_large(format!("limit for the options is {MAX_OPTIONS_BYTES}")));
         }
         let mut info = RequestInfo::resource(&message.verb, &message.group, &message.version, &message.resource);
         info.namespace = message.namespace;
@@ -122,7 +130,7 @@ fn query(options: &Value) -> Vec<(String, String)> {
             _ => {}
         };
         match value {
-            _ if matches!(name.as_str(), "kind" | "apiVersion") => {}
+            _ if matches!(name.as_str(), "kind" | "apiVersion") || name.len() > MAX_OPTION_NAME_LEN => {}
             Value::Array(items) => items.iter().for_each(&mut push),
             other => push(other),
         }

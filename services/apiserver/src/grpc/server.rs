@@ -117,6 +117,7 @@ type Reply<T> = Result<Response<T>, tonic::Status>;
 impl Resources for Service {
     async fn r#do(&self, call: Request<api::Request>) -> Reply<api::Answer> {
         let caller = Caller::new(call.metadata(), call.extensions(), &self.engine);
+        let _buffer = call.extensions().get::<body_limit::Buffer>().cloned();
         let Completion { context, outcome } = self.serve(&caller, call.into_inner()).await?;
         let mut response = api::Answer { warnings: context.warnings(), code: 200, ..api::Answer::default() };
         match outcome.map_err(|rejection| convert::grpc_status(&rejection))? {
@@ -154,6 +155,7 @@ impl Resources for Service {
 
     async fn list(&self, call: Request<api::Request>) -> Reply<Self::ListStream> {
         let caller = Caller::new(call.metadata(), call.extensions(), &self.engine);
+        let _buffer = call.extensions().get::<body_limit::Buffer>().cloned();
         let mut message = call.into_inner();
         message.verb = "list".to_owned();
         let metadata_only = message.metadata_only;

@@ -13,7 +13,7 @@ use super::options::media_type;
 use crate::types::Request;
 
 const KIND: &str = "DeleteOptions";
-const TYPE_NAME: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
+pub(super) const TYPE_NAME: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
 /// The default API version of a body.
 const DEFAULT_API_VERSION: &str = "meta.k8s.io/v1";
 /// Upstream's name for the scheme in which it looks up the kind.

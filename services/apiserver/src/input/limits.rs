@@ -4,13 +4,11 @@
 //! gigabytes of messages. Upstream has no such limit.
 
 use serde_json::Value;
+use trireme_machinery::codec::footprint::Footprint;
 use trireme_machinery::status::Status;
 
 /// The maximum total length of all paths in an object. 200,000 values at 300-byte paths fit within it.
 const MAX_PATH_BYTES: usize = 64 << 20;
-/// The maximum number of objects in lists. An empty one takes two bytes in a body, but hundreds once its always-present
-/// fields are added.
-const MAX_ITEMS: usize = 100_000;
 /// The bytes counted per path segment in addition to its key.
 const SEGMENT_BYTES: usize = 2;
 
@@ -35,7 +33,7 @@ pub(crate) fn validate_size(new: &Value, old: Option<&Value>) -> Result<(), Stat
         Err(Status::request_entity_too_large(format!("{size} {unit}, limit is {max}")))
     };
     check_limit("bytes in the paths of all fields", MAX_PATH_BYTES, |value| path_bytes(value, 0))?;
-    check_limit("objects in lists", MAX_ITEMS, count_items)
+    check_limit("objects in lists", Footprint::LIMIT.items, count_items)
 }
 
 /// Counts the objects in lists. A null among them is decoded as an empty object.

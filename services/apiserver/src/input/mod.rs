@@ -6,5 +6,6 @@ pub(crate) mod decode;
 mod delete_body;
 pub(crate) mod delete_options;
 pub(crate) mod limits;
+pub(crate) mod measure;
 pub(crate) mod options;
 pub(crate) mod text;

@@ -6,12 +6,12 @@ use serde_json::Value;
 use trireme_machinery::status::{Reason, Status};
 use trireme_machinery::{meta, names};
 
-use super::ObjectBody;
 use super::engine::{Engine, Target};
 use super::mutation::{self, RunAdmission};
 use super::persist::{CommitOutcome, fill_system_fields};
 use super::versions::dry_run_result;
 use super::write_op::WriteOp;
+use super::{ObjectBody, definition_guard};
 use crate::admission::Operation;
 use crate::auth::Attributes;
 use crate::input::options::WriteOptions;
@@ -91,8 +91,6 @@ impl Engine {
             let reason = "resourceVersion should not be set on objects to be created";
             return Err(Status::failure(500, Reason::Unknown, reason));
         }
-        // The CRD may have been finalized during admission, which can take seconds.
-        self.check_crd_active(target, &name)?;
         match write.persist(&key, None, Some(object), linked_writes).await? {
             CommitOutcome::Done(stored) => Ok(Ok(self.response_object(&target.kind, stored).await?)),
             CommitOutcome::Conflict(_) if generated => Ok(Err(already_exists(target, &name, generated))),
@@ -104,7 +102,7 @@ impl Engine {
         }
     }
 
-    /// Rejects a new object whose CRD is terminating or deleted.
+    /// Rejects a new object whose CRD is terminating or deleted. Its transaction checks that again.
     fn check_crd_active(&self, target: &Target, name: &str) -> Result<(), Status> {
         let kind = &target.kind;
         if kind.custom.is_none() {
@@ -112,8 +110,7 @@ impl Engine {
         }
         let current = self.kinds().by_resource(&kind.group, &kind.version, &kind.plural);
         if current.ok_or_else(Status::unknown_resource)?.is_terminating() {
-            let reason = "create not allowed while custom resource definition is terminating";
-            return Err(Status::forbidden(&target.resource(), name, reason));
+            return Err(definition_guard::terminating(kind, name));
         }
         Ok(())
     }

@@ -19,6 +19,7 @@ use super::write_op::{AttemptResult, BaseVersion, OldObject, WriteOp};
 use crate::admission::Operation;
 use crate::error::timed_out;
 use crate::input::delete_options::DeleteOptions;
+use crate::input::measure::weigh_stored;
 use crate::input::options::ListOptions;
 use crate::types::{Context, Stored};
 
@@ -155,7 +156,10 @@ impl Engine {
                     namespace: item.namespace.to_string(),
                     name: item.name.to_string(),
                 };
-                in_flight.push(async move { self.delete_object(context, &item_target, options, admit).await });
+                in_flight.push(async move {
+                    let _reservation = self.memory.reserve(weigh_stored(item)).await?;
+                    self.delete_object(context, &item_target, options, admit).await
+                });
             }
             match in_flight.next().await {
                 None => break,
@@ -163,6 +167,7 @@ impl Engine {
                 Some(_) => {}
             }
         }
+        drop(in_flight);
         failure.map_or(Ok(response), Err)
     }
 }

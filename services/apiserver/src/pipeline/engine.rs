@@ -13,6 +13,7 @@ use trireme_service::health::Health;
 use super::Handler;
 use super::audit::Audit;
 use super::limit::Limits;
+use super::memory::MemoryBudget;
 use super::startup::RolesReady;
 use crate::admission;
 use crate::auth::{Authenticator, Authorizer};
@@ -54,6 +55,8 @@ pub(crate) struct Inner {
     pub(crate) request_timeout: Duration,
     /// The limits on concurrent requests.
     pub(crate) limits: Limits,
+    /// The memory that large writes share.
+    pub(crate) memory: MemoryBudget,
     /// The audit policy and backends.
     pub(crate) audit: Option<Audit>,
     /// The server's health checks.
@@ -153,6 +156,7 @@ impl Engine {
                 min_watch_timeout: config.min_watch_timeout,
                 request_timeout: config.request_timeout,
                 limits: config.limits,
+                memory: MemoryBudget::default(),
                 audit: config.audit,
                 health: config.health,
                 delete_workers: config.delete_workers.max(1),

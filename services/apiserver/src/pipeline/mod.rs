@@ -12,6 +12,7 @@ mod component_status;
 mod converted_selection;
 mod corrupt;
 mod create;
+mod definition_guard;
 mod delete;
 mod deletion_plan;
 mod dispatch;
@@ -20,6 +21,7 @@ mod fence;
 pub(crate) mod limit;
 mod list_response;
 mod livez_grace;
+mod memory;
 mod mutation;
 mod objects;
 mod offload;
@@ -41,6 +43,9 @@ mod write_op;
 
 pub(crate) use delete::check_preconditions;
 pub(crate) use engine::Engine;
+pub(crate) use memory::BodyReservation;
+#[cfg(test)]
+pub(crate) use memory::MemoryBudget;
 pub(crate) use mutation::{dedup_owners, ensure_namespace_matches, response_object};
 pub(crate) use ownership::set_unstored_managed_fields;
 pub use patch::apply_patch;

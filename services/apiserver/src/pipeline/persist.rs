@@ -64,11 +64,17 @@ impl Engine {
         let encoded = self.encode_write(context, &write)?;
         let encrypt = |json: &Bytes| self.encryption.encrypt(&write.kind.group_resource(), write.key, json.clone());
         let value = encoded.json.as_ref().map(encrypt).transpose()?;
-        let transaction = self.build_transaction(context, &write, value.clone(), encoded.cause).await?;
+        let mut transaction = self.build_transaction(context, &write, value.clone(), encoded.cause).await?;
         if let Some((value, object)) = value.zip(encoded.pending_object.clone()) {
             self.cache.register_pending_write(value, object);
         }
-        match self.transact(context, &transaction).await? {
+        let mut outcome = self.transact(context, &transaction).await?;
+        while let Outcome::GuardChanged { current } = outcome {
+            transaction.guard = Some(self.renew_definition_guard(&write, current).await?);
+            outcome = self.transact(context, &transaction).await?;
+        }
+        match outcome {
+            Outcome::GuardChanged { .. } => Err(Error::UnexplainedTxnFailure.into()),
             Outcome::Written(revision) => {
                 self.on_written(context, &write, &encoded, revision).await.map(CommitOutcome::Done)
             }
@@ -114,6 +120,12 @@ impl Engine {
         let lease = if write.new.is_some() { self.event_lease(context, write.kind).await? } else { 0 };
         let change = Change { key: write.key.to_owned(), expected_revision: Some(expected), value, lease, cause };
         let mut transaction = Transaction::new(change);
+        transaction.guard = self.definition_guard(write)?;
+        // Graceful deletion and finalizers take updates, and the controllers that make them need their Leases and
+        // their ServiceAccounts, which they create on first use.
+        let is_terminating = write.new.is_some_and(|new| !new["metadata"]["deletionTimestamp"].is_null());
+        let is_account = write.key.contains("/serviceaccounts/kube-system/");
+        transaction.is_needed_to_free_space = is_terminating || is_account || self.is_lease(write.key);
         for linked_write in write.linked_writes {
             transaction.changes.push(self.linked_change(context, linked_write, cause.as_ref())?);
         }

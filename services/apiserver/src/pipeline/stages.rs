@@ -266,11 +266,7 @@ impl Engine {
     pub(super) async fn execute(&self, call: &Call, request: &Request) -> Result<ApiResponse, Status> {
         let context = &call.context;
         let mut in_flight = InFlight { engine: self, context, request, is_done: false };
-        let outcome = if self.is_costly(request) {
-            self.dispatch_on_worker(context, request).await
-        } else {
-            self.dispatch(context, request).await
-        };
+        let outcome = self.dispatch_within_limits(context, request).await;
         in_flight.is_done = true;
         outcome
     }

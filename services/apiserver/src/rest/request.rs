@@ -4,7 +4,7 @@ use actix_web::HttpRequest;
 use actix_web::http::Method;
 use actix_web::http::header::{self, HeaderMap};
 use actix_web::web::Payload;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::StreamExt as _;
 use percent_encoding::percent_decode_str;
 use trireme_https::Upgrade;
@@ -12,7 +12,7 @@ use trireme_machinery::status::Status;
 
 use super::server::Peer;
 use crate::input::options::bool_param;
-use crate::pipeline::Engine;
+use crate::pipeline::{BodyReservation, Engine};
 use crate::types::{Credentials, Request, RequestInfo};
 
 /// The maximum body size.
@@ -57,23 +57,42 @@ pub(super) fn read_head(http: &HttpRequest, engine: &Engine) -> Request {
     request
 }
 
-/// Reads the body, unless it is too large.
-pub(super) async fn read_body(http: &HttpRequest, payload: &mut Payload) -> Result<Bytes, Status> {
+/// A body that keeps its room in the memory budget for as long as it is referenced.
+struct ReservedBody {
+    bytes: Vec<u8>,
+    reservation: BodyReservation,
+}
+
+impl AsRef<[u8]> for ReservedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Reads the body, unless it is too large or the memory budget is taken.
+pub(super) async fn read_body(engine: &Engine, http: &HttpRequest, payload: &mut Payload) -> Result<Bytes, Status> {
     let too_large = || Status::request_entity_too_large(format!("limit is {MAX_BODY_BYTES}"));
     let content_length =
         http.headers().get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
     if content_length.is_some_and(|length| length > MAX_BODY_BYTES) {
         return Err(too_large());
     }
-    let mut body = BytesMut::with_capacity(content_length.unwrap_or(0));
+    let bytes = Vec::with_capacity(content_length.unwrap_or(0));
+    let (mut body, mut length) = (Ok(ReservedBody { bytes, reservation: engine.memory.for_body() }), 0);
+    // The rest of a rejected body is discarded, so that a client that is still sending gets the response.
     while let Some(chunk) = payload.next().await {
         let chunk = chunk.map_err(|error| Status::bad_request(format!("failed to read the request body: {error}")))?;
-        if body.len() + chunk.len() > MAX_BODY_BYTES {
+        length += chunk.len();
+        if length > MAX_BODY_BYTES {
             return Err(too_large());
         }
-        body.extend_from_slice(&chunk);
+        body = body.and_then(|mut body| {
+            body.reservation.grow_to(length)?;
+            body.bytes.extend_from_slice(&chunk);
+            Ok(body)
+        });
     }
-    Ok(body.freeze())
+    body.map(Bytes::from_owner)
 }
 
 fn credentials(http: &HttpRequest, peer: Option<&Peer>, engine: &Engine) -> Credentials {

@@ -178,7 +178,7 @@ async fn serve(state: &State, http: HttpRequest, mut payload: Payload, mut reque
         Err(rejection) => return reject(request, rejection, options, payload).await,
     };
     let has_body = uses_body(&request);
-    let body = async { if has_body { read_body(&http, &mut payload).await } else { Ok(Bytes::new()) } };
+    let body = async { if has_body { read_body(&state.engine, &http, &mut payload).await } else { Ok(Bytes::new()) } };
     let completion = state.engine.serve_with_body(&mut request, body).await;
     options.now = completion.context.now;
     match socket {

@@ -8,7 +8,7 @@ use trireme_proto::etcdserverpb::response_op::Response as OpResponse;
 use trireme_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use trireme_proto::mvccpb::KeyValue;
 use trireme_proto::resources::v1::Fence;
-use trireme_proto::store::v1 as store;
+use trireme_proto::store::v1::{self as store, QUOTA_EXEMPT, QUOTA_METADATA, QUOTA_RESERVE};
 use trireme_telemetry::Cause;
 
 use super::{Client, causes};
@@ -29,6 +29,13 @@ pub(crate) struct Change {
     pub(crate) cause: Option<Cause>,
 }
 
+/// A key that a transaction does not change, but requires to be unchanged.
+#[derive(Debug, Clone)]
+pub(crate) struct Guard {
+    pub(crate) key: String,
+    pub(crate) revision: i64,
+}
+
 /// Changes that are applied atomically.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Transaction {
@@ -38,6 +45,10 @@ pub(crate) struct Transaction {
     pub(crate) fence: Option<Fence>,
     /// The key of that shard lease.
     pub(crate) fence_key: String,
+    /// It may use the store's reserve, because space could not be freed without it.
+    pub(crate) is_needed_to_free_space: bool,
+    /// A further condition.
+    pub(crate) guard: Option<Guard>,
     /// The creation time, in Unix nanoseconds.
     time: i64,
 }
@@ -54,11 +65,25 @@ pub(crate) enum Outcome {
         /// The key's current value.
         current: Option<Box<KeyValue>>,
     },
+    /// The guard's key has changed.
+    GuardChanged {
+        /// Its current value.
+        current: Option<Box<KeyValue>>,
+    },
     /// The writer no longer holds the shard lease at the epoch it specified.
     ShardLeaseLost {
         /// The lease's current revision; 0 if it was deleted.
         epoch: i64,
     },
+}
+
+/// Adds the metadata that lets a request exceed the store's quota.
+pub(super) fn with_quota(request: TxnRequest, quota: Option<&'static str>) -> tonic::Request<TxnRequest> {
+    let mut request = tonic::Request::new(request);
+    if let Some(quota) = quota {
+        request.metadata_mut().insert(QUOTA_METADATA, tonic::metadata::MetadataValue::from_static(quota));
+    }
+    request
 }
 
 // === impl Transaction ===
@@ -74,9 +99,11 @@ impl Transaction {
     /// version in place, the write counts as successful.
     pub(crate) async fn run(&self, client: &Client, deadline: Instant) -> Result<Outcome, Error> {
         let request = self.request();
+        let is_delete = self.changes.first().is_some_and(|change| change.value.is_none());
+        let quota = if is_delete { Some(QUOTA_EXEMPT) } else { self.is_needed_to_free_space.then_some(QUOTA_RESERVE) };
         let result = client
             .call(deadline, |mut member| {
-                let request = request.clone();
+                let request = with_quota(request.clone(), quota);
                 async move { member.kv.txn(request).await }
             })
             .await?;
@@ -107,6 +134,12 @@ impl Transaction {
             let epoch = ranges.next().flatten().map_or(0, |kv| kv.mod_revision);
             if epoch != fence.epoch {
                 return Ok(Outcome::ShardLeaseLost { epoch });
+            }
+        }
+        if let Some(guard) = &self.guard {
+            let current = ranges.next().flatten();
+            if current.as_ref().map_or(0, |kv| kv.mod_revision) != guard.revision {
+                return Ok(Outcome::GuardChanged { current: current.map(Box::new) });
             }
         }
         for ((index, change), current) in self.compared_count().zip(current) {
@@ -189,6 +222,10 @@ impl Transaction {
         if let Some(fence) = &self.fence {
             request.compare.push(mod_revision_equals(&self.fence_key, fence.epoch));
             request.failure.push(range_op(&self.fence_key));
+        }
+        if let Some(guard) = &self.guard {
+            request.compare.push(mod_revision_equals(&guard.key, guard.revision));
+            request.failure.push(range_op(&guard.key));
         }
         for change in &self.changes {
             let key = Bytes::copy_from_slice(change.key.as_bytes());

@@ -35,6 +35,12 @@ impl<T: Clone, const N: usize> Derived<T, N> {
         self.entry.store(Arc::new(Entry { snapshot_ids, value: value.clone() }));
         value
     }
+
+    /// Inspects the value without rebuilding it. Returns `None` if it is outdated.
+    pub(crate) fn peek<R>(&self, reader: &dyn Reader, kinds: [&Kind; N], inspect: impl FnOnce(&T) -> R) -> Option<R> {
+        let entry = self.entry.load();
+        (entry.snapshot_ids == kinds.map(|kind| reader.snapshot_id(kind))).then(|| inspect(&entry.value))
+    }
 }
 
 impl<T: Default, const N: usize> Default for Derived<T, N> {

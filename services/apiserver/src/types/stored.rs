@@ -88,6 +88,16 @@ impl Stored {
         serde_json::from_slice::<Object>(&self.body).unwrap_or_default().metadata
     }
 
+    /// Whether its deletion was requested. Reads only the metadata.
+    pub(crate) fn is_deleting(&self) -> bool {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Metadata {
+            deletion_timestamp: Option<Timestamp>,
+        }
+        serde_json::from_slice::<Metadata>(self.metadata()).is_ok_and(|metadata| metadata.deletion_timestamp.is_some())
+    }
+
     /// The value of one of its kind's selectable fields.
     pub(crate) fn field(&self, name: &str) -> &str {
         self.fields.iter().find_map(|(field, value)| (field == name).then_some(value)).unwrap_or_default()

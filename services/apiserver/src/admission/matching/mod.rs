@@ -103,6 +103,11 @@ impl Criteria {
         })
     }
 
+    /// Whether any write of a resource with this plural name, in any group, can match.
+    pub(crate) fn may_match(&self, resource: &str) -> bool {
+        (self.rules.is_empty() && self.empty_matches_all) || self.rules.iter().any(|rule| rule.covers(resource))
+    }
+
     /// The resource that the write matches, if any.
     fn matched_resource(&self, attributes: &Attributes<'_>, kinds: &Registry) -> Option<Arc<Kind>> {
         if self.find(&self.excluded, attributes, kinds).is_some() {

@@ -62,6 +62,11 @@ impl Rule {
             && (self.names.is_empty() || self.names.iter().any(|allowed| allowed == name))
     }
 
+    /// Whether the rule covers a resource with this plural name, or one of its subresources.
+    pub(super) fn covers(&self, resource: &str) -> bool {
+        self.resources.iter().filter_map(|entry| entry.split('/').next()).any(|name| name == "*" || name == resource)
+    }
+
     fn matches_scope(&self, attributes: &Attributes<'_>) -> bool {
         let in_namespace = !attributes.namespace.is_empty() && !attributes.is_namespaces();
         match self.scope {

@@ -102,6 +102,10 @@ impl Plugin for MutatingAdmissionPolicy {
         "MutatingAdmissionPolicy"
     }
 
+    fn is_costly(&self, resource: &str) -> bool {
+        self.policies.source.is_costly(resource)
+    }
+
     fn handles(&self, operation: Operation) -> bool {
         operation != Operation::Delete
     }

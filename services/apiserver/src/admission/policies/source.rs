@@ -67,6 +67,15 @@ impl<R: Rules> PolicySource<R> {
         Self { objects, policies, bindings, cache: Derived::default() }
     }
 
+    /// Whether a policy may match the resource, or the policies have yet to be compiled.
+    pub(super) fn is_costly(&self, resource: &str) -> bool {
+        let reader = self.objects.reader();
+        let may_match =
+            |bound: &BoundPolicy<R>| bound.policy.criteria.as_ref().is_ok_and(|criteria| criteria.may_match(resource));
+        let matched = self.cache.peek(reader, [&self.policies, &self.bindings], |bound| bound.iter().any(may_match));
+        matched.unwrap_or_else(|| !reader.list(&self.bindings, None).is_empty())
+    }
+
     /// The current policies that have bindings, sorted by name. Unchanged policies are not recompiled.
     pub(super) fn current(&self) -> Arc<[BoundPolicy<R>]> {
         let reader = self.objects.reader();

@@ -34,6 +34,10 @@ impl Plugin for ValidatingAdmissionPolicy {
         "ValidatingAdmissionPolicy"
     }
 
+    fn is_costly(&self, resource: &str) -> bool {
+        self.policies.source.is_costly(resource)
+    }
+
     fn handles(&self, _: Operation) -> bool {
         true
     }

@@ -123,6 +123,10 @@ impl Plugin for MutatingAdmissionWebhook {
         self.webhooks.configure(configuration)
     }
 
+    fn is_costly(&self, resource: &str) -> bool {
+        self.webhooks.source.is_costly(resource)
+    }
+
     fn handles(&self, _: super::super::Operation) -> bool {
         true
     }

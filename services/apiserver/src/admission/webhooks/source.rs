@@ -55,6 +55,16 @@ impl WebhookSource {
         Self { objects, kind, cache: Derived::default() }
     }
 
+    /// Whether match conditions may be evaluated for the resource, or have yet to be compiled.
+    pub(super) fn is_costly(&self, resource: &str) -> bool {
+        let reader = self.objects.reader();
+        let may_evaluate = |webhook: &Webhook| {
+            !webhook.conditions.is_empty() && webhook.criteria.as_ref().is_ok_and(|rules| rules.may_match(resource))
+        };
+        let matched = self.cache.peek(reader, [&self.kind], |webhooks| webhooks.iter().any(may_evaluate));
+        matched.unwrap_or_else(|| !reader.list(&self.kind, None).is_empty())
+    }
+
     /// The current webhooks, ordered by configuration name and then by position in the configuration.
     pub(super) fn current(&self) -> Arc<[Webhook]> {
         let reader = self.objects.reader();

@@ -70,6 +70,10 @@ impl Plugin for ValidatingAdmissionWebhook {
         self.webhooks.configure(configuration)
     }
 
+    fn is_costly(&self, resource: &str) -> bool {
+        self.webhooks.source.is_costly(resource)
+    }
+
     fn handles(&self, _: Operation) -> bool {
         true
     }

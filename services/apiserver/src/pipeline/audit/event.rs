@@ -1,6 +1,7 @@
 //! Events in the format of `audit.k8s.io/v1`.
 
 use serde_json::{Map, Value, json};
+use trireme_machinery::codec::footprint::{self, Footprint};
 use trireme_machinery::codec::{self, Format};
 use trireme_machinery::status::Status;
 use trireme_machinery::time;
@@ -143,12 +144,22 @@ fn response_status(outcome: &Result<ApiResponse, Status>, code: u16) -> Value {
     value
 }
 
+/// A patch or options that take more memory when parsed are left out.
+const MAX_PARSED_BODY_BYTES: usize = 16 << 20;
+
 /// The request body: the decoded object, the patch or the options.
 fn request_object(context: &Context, request: &Request) -> Option<Value> {
     if let Some(object) = context.request_object() {
         return Some(object);
     }
     if request.body.is_empty() || !matches!(request.info.verb.as_str(), "patch" | "delete" | "deletecollection") {
+        return None;
+    }
+    // The body may have been rejected for its size, and its memory is no longer reserved.
+    let is_small = |size: Footprint| size.bytes <= MAX_PARSED_BODY_BYTES;
+    let mut limit = Footprint::LIMIT;
+    limit.bytes = MAX_PARSED_BODY_BYTES;
+    if !is_small(footprint::json(&request.body)) || !footprint::yaml(&request.body, &limit).is_ok_and(is_small) {
         return None;
     }
     // An apply patch may be YAML. JSON is valid YAML, but the JSON parser is faster.
