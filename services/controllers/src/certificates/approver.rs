@@ -69,7 +69,7 @@ impl Reconciler for Approver {
                 permissions.extend(is_self_request.then_some(("selfnodeclient", None, "self kubelet client")));
                 permissions.push(("nodeclient", None, "kubelet client"));
             }
-            Signer::KubeletServing if is_self_request => {
+            Signer::KubeletServing if is_self_request && node_requests::has_one_common_name(&spec.request.0) => {
                 if !node_requests::has_only_node_names(&csr, &self.nodes.list()) {
                     return Ok(Action::RequeueAfter(NODE_ADDRESS_DELAY));
                 }
@@ -86,8 +86,14 @@ impl Reconciler for Approver {
                 let approved = with_condition(&request, APPROVED, "AutoApproved", message, self.clock.now_seconds());
                 let body = serde_json::to_value(&approved).map_err(ReconcileError::other)?;
                 let api = self.client.api::<CertificateSigningRequest>();
-                api.update_subresource(&key.name, "approval", &body).await?;
-                return Ok(Action::Done);
+                match api.update_subresource(&key.name, "approval", &body).await {
+                    Ok(_) => return Ok(Action::Done),
+                    Err(error) if error.is_forbidden() => {
+                        tracing::warn!(request = %key.name, %error, "failed to approve a certificate signing request");
+                        break;
+                    }
+                    Err(error) => return Err(error.into()),
+                }
             }
         }
         // It may be authorized later, or approved manually.

@@ -4,7 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
+use trireme_machinery::names;
 use trireme_pki::{Identity, Name, Request};
+use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
 
 /// Whether the subject is exactly that of a service that runs on every node.
 pub(super) fn is_for_agent(request: &Request) -> bool {
@@ -14,12 +16,16 @@ pub(super) fn is_for_agent(request: &Request) -> bool {
     request.names.is_empty() && Identity::node_agents().iter().any(matches)
 }
 
-/// Whether a serving certificate is only for its Node's name and for addresses that no other Node reports.
+/// Whether a serving certificate is only for the name of an existing Node, and for addresses that only that Node reports.
+/// The API server also rejects the approval of any name in its own certificates.
 pub(super) fn has_only_node_names(request: &Request, nodes: &[Arc<Node>]) -> bool {
     let node_name = request.common_name.strip_prefix("system:node:").unwrap_or_default();
+    if !nodes.iter().any(|node| node.metadata.name.as_deref() == Some(node_name)) {
+        return false;
+    }
     request.names.iter().all(|name| match name {
-        Name::Dns(name) => name == node_name && !is_reserved(name),
-        Name::Address(bytes) => ip(bytes).filter(|ip| !ip.is_loopback()).is_some_and(|ip| {
+        Name::Dns(name) => name == node_name && is_host_name(name) && !is_reserved(name),
+        Name::Address(bytes) => ip(bytes).filter(|ip| !ip.is_loopback() && !ip.is_unspecified()).is_some_and(|ip| {
             let holders = nodes.iter().filter(|node| reports_address(node, ip));
             holders.map(|node| node.metadata.name.as_deref()).eq([Some(node_name)])
         }),
@@ -27,10 +33,23 @@ pub(super) fn has_only_node_names(request: &Request, nodes: &[Arc<Node>]) -> boo
     })
 }
 
+/// Whether a request's subject has only the common name that was validated. The signer copies the whole subject, and
+/// some clients accept any common name as a host name.
+pub(super) fn has_one_common_name(pem: &[u8]) -> bool {
+    let Ok((_, block)) = x509_parser::pem::parse_x509_pem(pem) else { return false };
+    X509CertificationRequest::from_der(&block.contents)
+        .is_ok_and(|(_, request)| request.certification_request_info.subject.iter_common_name().count() == 1)
+}
+
 /// Whether the request includes this IP address.
 pub(super) fn has_address(request: &Request, address: &str) -> bool {
     let address = address.parse().ok();
     request.names.iter().any(|name| matches!(name, Name::Address(bytes) if ip(bytes) == address))
+}
+
+/// Whether a name matches only itself: it is in lower case, and has no wildcard or trailing dot.
+fn is_host_name(name: &str) -> bool {
+    names::is_dns1123_subdomain(name).is_empty() && name.parse::<IpAddr>().is_err()
 }
 
 /// Whether clients verify this name when they connect to the API server or to another Service.
@@ -89,8 +108,27 @@ mod tests {
         for name in ["b", "192.0.2.2", "192.0.2.3", "192.0.2.9", "127.0.0.1"] {
             assert!(!allows("a", &["a", name]), "{name}");
         }
-        for node in ["kubernetes", "kubernetes.default", "localhost", "trireme-recorder.kube-system.svc"] {
-            assert!(!allows(node, &[node]), "{node}");
+        assert!(!allows("c", &["c"]), "there is no such Node");
+        for name in [
+            "kubernetes",
+            "kubernetes.default",
+            "localhost",
+            "trireme-recorder.kube-system.svc",
+            "KUBERNETES.DEFAULT.SVC",
+            "*.example.com",
+            "api.example.com.",
+        ] {
+            let request = request(&format!("system:node:{name}"), Some("system:nodes"), &[name]);
+            assert!(!has_only_node_names(&request, &[node((name, &[]))]), "{name}");
         }
+    }
+
+    #[test]
+    fn a_second_common_name_is_detected() {
+        let mut params = CertificateParams::default();
+        let pem = |params: &CertificateParams| params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem();
+        assert!(has_one_common_name(pem(&params).unwrap().as_bytes()));
+        params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "system:node:a");
+        assert!(!has_one_common_name(pem(&params).unwrap().as_bytes()));
     }
 }
