@@ -72,6 +72,7 @@ pub struct CycleState<'a> {
 struct PluginCheck<'a> {
     plugin: &'static str,
     is_node_local: bool,
+    discounts_evicted_pods: bool,
     check: Box<dyn Check + 'a>,
 }
 
@@ -93,11 +94,16 @@ impl<'a> CycleState<'a> {
                     check
                 }
                 Prepared::Refuse(reason) => {
-                    let nodes = snapshot.nodes().len();
+                    let nodes = snapshot.iter_nodes().len();
                     return Err(Box::new(Unschedulable::rejected_in_pre_filter(nodes, reason, filter.name())));
                 }
             };
-            state.checks.push(PluginCheck { plugin: filter.name(), is_node_local: filter.is_node_local(), check });
+            state.checks.push(PluginCheck {
+                plugin: filter.name(),
+                is_node_local: filter.is_node_local(),
+                discounts_evicted_pods: filter.discounts_evicted_pods(),
+                check,
+            });
         }
         Ok(state)
     }
@@ -114,7 +120,7 @@ impl<'a> CycleState<'a> {
         start: &mut usize,
     ) -> Result<Feasible<'a>, Box<Unschedulable>> {
         match &self.node_names {
-            None => self.search(self.snapshot.nodes().iter(), results, start),
+            None => self.search(self.snapshot.iter_nodes(), results, start),
             Some(names) => {
                 let nodes: Vec<_> = names.iter().filter_map(|name| self.snapshot.node(name)).collect();
                 self.search(nodes.iter().copied(), results, start)
@@ -153,12 +159,17 @@ impl<'a> CycleState<'a> {
                 self.checks.iter().find_map(|entry| Some((entry.plugin, entry.check.check(node).err()?)))?;
             Some((node.name().to_owned(), rejection))
         });
-        Box::new(Unschedulable::no_feasible_node(self.snapshot.nodes().len(), rejected.collect(), &self.narrowed_by))
+        Box::new(Unschedulable::no_feasible_node(
+            self.snapshot.iter_nodes().len(),
+            rejected.collect(),
+            &self.narrowed_by,
+        ))
     }
 
-    /// Runs Filter on a copy of a node from which these Pods were removed.
+    /// Runs the filters that discount evicted Pods, on a copy of a node from which these Pods were removed.
     pub(crate) fn check_after_eviction(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
-        self.checks.iter().try_for_each(|entry| entry.check.check_after_eviction(node, evicted))
+        let mut checks = self.checks.iter().filter(|entry| entry.discounts_evicted_pods);
+        checks.try_for_each(|entry| entry.check.check_after_eviction(node, evicted))
     }
 
     /// The reservations that the plugins need on the chosen node.

@@ -198,6 +198,22 @@ mod tests {
     use crate::testing::{node, pod};
 
     #[test]
+    fn nodes_are_listed_by_name_through_every_change() {
+        let mut cache = Cache::default();
+        let listed = |snapshot: &Snapshot| -> Vec<String> {
+            snapshot.nodes().iter().map(|node| format!("{}{}", node.name(), node.pods().len())).collect()
+        };
+        ["c", "d", "a", "b"].into_iter().for_each(|name| cache.set_node(node(name).build()));
+        assert_eq!(listed(&cache.snapshot()), ["a0", "b0", "c0", "d0"]);
+        cache.remove_node("c");
+        assert_eq!(listed(&cache.snapshot()), ["a0", "b0", "d0"]);
+        cache.set_pod(pod("p").on_node("b").info());
+        assert_eq!(listed(&cache.snapshot()), ["a0", "b1", "d0"]);
+        let reversed = cache.snapshot().nodes().iter().rev().cloned().collect();
+        assert_eq!(listed(&Snapshot::new(reversed, Arc::default())), ["d0", "b1", "a0"]);
+    }
+
+    #[test]
     fn an_assumed_pod_counts_until_forgotten() {
         let mut cache = Cache::default();
         cache.set_node(node("n1").build());

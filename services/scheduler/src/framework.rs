@@ -99,7 +99,8 @@ pub trait Check {
     }
 
     /// Like [`Self::check`], for a copy of a node from which preemption has removed these Pods. A check whose state
-    /// was computed from the snapshot's Pods must discount them (Kubernetes' RemovePod).
+    /// was computed from the snapshot's Pods can discount them here (Kubernetes' RemovePod); see
+    /// [`Filter::discounts_evicted_pods`].
     fn check_after_eviction(&self, node: &NodeInfo, _evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
         self.check(node)
     }
@@ -151,6 +152,12 @@ pub trait Filter: Send + Sync {
     /// images, tolerations and choice of nodes. Such results are reused until the node changes.
     fn is_node_local(&self) -> bool {
         false
+    }
+
+    /// Whether its [`Check::check_after_eviction`] is exact. Otherwise preemption prepares the plugin again for each
+    /// set of victims, on a copy of the snapshot without them, which is slow in a large cluster.
+    fn discounts_evicted_pods(&self) -> bool {
+        self.is_node_local()
     }
 
     /// Computes the cycle state (PreFilter).

@@ -12,7 +12,7 @@ use trireme_machinery::labels::Selector;
 
 use crate::algorithm::CycleState;
 use crate::diagnosis::Unschedulable;
-use crate::framework::{Rejection, SchedulingInput};
+use crate::framework::{Filter, Prepared, Rejection, SchedulingInput};
 use crate::model::{NodeInfo, PodInfo};
 use crate::plugins::Profile;
 
@@ -60,11 +60,16 @@ pub fn find(profile: &Profile, input: SchedulingInput<'_>, diagnosis: &Unschedul
         Ok(state) => state,
         Err(rejected) => return no_victims(rejected.to_string()),
     };
+    let prepared_again: Vec<_> = profile.filters.iter().filter(|filter| !filter.discounts_evicted_pods()).collect();
+    let fits = |node: &NodeInfo, evicted: &[Arc<PodInfo>]| {
+        state.check_after_eviction(node, evicted)?;
+        if prepared_again.is_empty() { Ok(()) } else { prepare_and_check(prepared_again.iter().copied(), input, node) }
+    };
     let mut candidates = Vec::new();
     let mut failures = BTreeMap::new();
     for (name, rejection) in &diagnosis.rejections {
         let Some(node) = input.snapshot.node(name).filter(|_| rejection.preemptible) else { continue };
-        match victims_on(&state, input, node, budgets) {
+        match victims_on(fits, input, node, budgets) {
             Ok(victims) => candidates.push(victims),
             Err(rejection) => {
                 failures.insert(name.clone(), rejection);
@@ -100,8 +105,22 @@ fn is_waiting_for_victims(input: SchedulingInput<'_>, diagnosis: &Unschedulable)
     node.pods().iter().any(|pod| pod.priority() < input.pod.priority() && pod.is_preempted())
 }
 
+/// Runs these filters from scratch, on a copy of the snapshot that has this node instead.
+pub(crate) fn prepare_and_check<'a>(
+    filters: impl IntoIterator<Item = &'a Box<dyn Filter>>,
+    input: SchedulingInput<'_>,
+    node: &NodeInfo,
+) -> Result<(), Rejection> {
+    let snapshot = &input.snapshot.with_node(node.clone());
+    filters.into_iter().try_for_each(|filter| match filter.prepare(SchedulingInput { snapshot, ..input }) {
+        Prepared::Skip => Ok(()),
+        Prepared::Check(check) | Prepared::Only(_, check) => check.check(node),
+        Prepared::Refuse(reason) => Err(Rejection::unresolvable(reason)),
+    })
+}
+
 fn victims_on(
-    state: &CycleState<'_>,
+    fits: impl Fn(&NodeInfo, &[Arc<PodInfo>]) -> Result<(), Rejection>,
     input: SchedulingInput<'_>,
     node: &NodeInfo,
     budgets: &[Budget],
@@ -118,7 +137,7 @@ fn victims_on(
         reduced.remove_pod(pod.uid());
     }
     let mut evicted = lower_priority.clone();
-    state.check_after_eviction(&reduced, &evicted)?;
+    fits(&reduced, &evicted)?;
     lower_priority.sort_by_key(|pod| importance(pod));
     let (protected, unprotected) = partition_by_budget(lower_priority, budgets);
     let mut violations = 0;
@@ -127,7 +146,7 @@ fn victims_on(
     {
         reduced.add_pod(pod.clone());
         evicted.retain(|other| !Arc::ptr_eq(other, &pod));
-        if state.check_after_eviction(&reduced, &evicted).is_err() {
+        if fits(&reduced, &evicted).is_err() {
             reduced.remove_pod(pod.uid());
             evicted.push(pod);
             violations += usize::from(is_protected);
@@ -198,6 +217,47 @@ mod tests {
         unschedulable.preemption = outcome.message;
         let victims = outcome.victims.map_or(Vec::new(), |v| v.pods.iter().map(|pod| pod.name().to_owned()).collect());
         (unschedulable.to_string(), victims)
+    }
+
+    /// Allows two Pods in the cluster. It counts them while it prepares, and knows nothing of evictions.
+    struct PodQuota;
+
+    struct PodCount(usize);
+
+    impl Filter for PodQuota {
+        fn name(&self) -> &'static str {
+            "PodQuota"
+        }
+
+        fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
+            Prepared::Check(Box::new(PodCount(input.snapshot.nodes().iter().map(|node| node.pods().len()).sum())))
+        }
+
+        fn helps(&self, _: &PodInfo, _: &crate::hints::ClusterEvent) -> bool {
+            true
+        }
+    }
+
+    impl crate::framework::Check for PodCount {
+        fn check(&self, _: &NodeInfo) -> Result<(), Rejection> {
+            if self.0 < 2 { Ok(()) } else { Err(Rejection::preemptible("too many Pods")) }
+        }
+    }
+
+    #[test]
+    fn a_plugin_that_counts_pods_is_prepared_again_without_the_victims() {
+        let mut cache = crate::cache::Cache::default();
+        cache.set_node(node("n1").build());
+        cache.set_pod(pod("low").priority(1).on_node("n1").info());
+        cache.set_pod(pod("high").priority(2).on_node("n1").info());
+        let (snapshot, preemptor, replicas) = (cache.snapshot(), pod("p").priority(9).info(), Selector::everything());
+        let input = SchedulingInput { pod: &preemptor, snapshot: &snapshot, replicas: &replicas };
+        let mut profile = Profile::default();
+        assert!(profile.filters.iter().all(|filter| filter.discounts_evicted_pods()), "a built-in plugin is slow");
+        profile.filters.push(Box::new(PodQuota));
+        let unschedulable = algorithm::filter(&profile, input, &mut 0).unwrap_err();
+        let victims = find(&profile, input, &unschedulable, &[]).victims.unwrap();
+        assert_eq!(victims.pods.iter().map(|pod| pod.name()).collect::<Vec<_>>(), ["low"]);
     }
 
     #[test]

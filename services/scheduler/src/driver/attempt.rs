@@ -74,7 +74,7 @@ impl Scheduler {
             let mut unshared = NodeResults::default();
             let results = equivalence.results(input).unwrap_or(&mut unshared);
             let filter_span =
-                trireme_telemetry::span("filter").attribute("nodes", snapshot.nodes().len() as i64).start();
+                trireme_telemetry::span("filter").attribute("nodes", snapshot.iter_nodes().len() as i64).start();
             let filtered = filter_span.in_scope(|| {
                 let state = CycleState::new(profile, input)?;
                 state.filter_with_cache(results, start).map(|feasible| (state, feasible.nodes))

@@ -199,10 +199,9 @@ fn excluding_victims_equals_removing_them() {
                 let victims: Vec<_> = node.pods().iter().filter(|_| rng.random_ratio(2, 3)).cloned().collect();
                 let mut reduced = NodeInfo::clone(node);
                 victims.iter().for_each(|victim| drop(reduced.remove_pod(victim.uid())));
-                let snapshot = &rebuilt.snapshot.with_node(reduced.clone());
-                let expected = CycleState::new(&reference, SchedulingInput { snapshot, ..rebuilt }).unwrap();
+                let expected = crate::preemption::prepare_and_check(&reference.filters, rebuilt, &reduced);
                 let found = state.check_after_eviction(&reduced, &victims);
-                assert_eq!(found, expected.check_after_eviction(&reduced, &[]), "{context}, node {}", node.name());
+                assert_eq!(found, expected, "{context}, node {}", node.name());
                 helped += usize::from(found.is_ok() && state.check_after_eviction(node, &[]).is_err());
             }
         });

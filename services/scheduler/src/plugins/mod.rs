@@ -47,7 +47,7 @@ impl Profile {
         self.filters.iter().any(|filter| plugins.contains(filter.name()) && filter.helps(pod, event))
     }
 
-    /// Like [`Self::helps`], for a change of a storage object.
+    /// Like [`Self::queueing_hint`], for a change of a storage object.
     pub fn storage_queueing_hint(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &StorageEvent) -> bool {
         self.filters.iter().any(|filter| plugins.contains(filter.name()) && filter.storage_helps(pod, event))
     }

@@ -29,6 +29,10 @@ impl Filter for NodeVolumeLimits {
         "NodeVolumeLimits"
     }
 
+    fn discounts_evicted_pods(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         let storage = input.snapshot.storage();
         let volumes: BTreeSet<_> = volumes_of(input.pod, storage).collect();

@@ -22,6 +22,10 @@ impl Filter for VolumeRestrictions {
         "VolumeRestrictions"
     }
 
+    fn discounts_evicted_pods(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         let mut claims = Vec::new();
         for pod_claim in input.pod.claims.iter().filter(|pod_claim| !pod_claim.ephemeral) {

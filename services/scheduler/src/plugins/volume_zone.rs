@@ -30,6 +30,10 @@ impl Filter for VolumeZone {
         "VolumeZone"
     }
 
+    fn discounts_evicted_pods(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         let storage = input.snapshot.storage();
         let mut topologies = Vec::new();

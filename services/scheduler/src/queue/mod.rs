@@ -178,8 +178,8 @@ impl Queue {
         }
     }
 
-    /// Takes the next Pod. The caller must follow up with [`Queue::add_unschedulable`], [`Queue::errored`] or
-    /// [`Queue::done`].
+    /// Takes the next Pod. The caller must follow up with [`Queue::add_unschedulable`], [`Queue::requeue_after_error`]
+    /// or [`Queue::done`].
     pub fn pop(&mut self, now: Instant) -> Option<QueuedPod> {
         self.flush_due(now);
         let uid = self.active.values().next().or_else(|| self.backoff.values().next())?.clone();

@@ -1,7 +1,7 @@
 //! The nodes and their Pods. Every change goes through here, so that the indexes and counts stay consistent with them.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::Namespaces;
 use super::counts::{Counters, DomainCounts, PodQuery};
@@ -15,6 +15,10 @@ pub(super) struct Cluster {
     /// A node's position here is its *slot*, which indexes all per-node tables.
     nodes: Vec<Arc<NodeInfo>>,
     slots: HashMap<String, usize>,
+    /// The slots in the order in which nodes are listed: by name, unless [`Self::list_by_slot`] was called.
+    order: Vec<usize>,
+    /// The nodes in that order. Built on demand, and cleared before any node changes.
+    listed: OnceLock<Vec<Arc<NodeInfo>>>,
     /// The number of nodes that have each image.
     images: BTreeMap<String, usize>,
     pub(super) pods: PodIndex,
@@ -24,7 +28,17 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn nodes(&self) -> &[Arc<NodeInfo>] {
-        &self.nodes
+        self.listed.get_or_init(|| self.iter_nodes().cloned().collect())
+    }
+
+    pub(super) fn iter_nodes(&self) -> impl ExactSizeIterator<Item = &Arc<NodeInfo>> + Clone {
+        self.order.iter().map(|slot| &self.nodes[*slot])
+    }
+
+    /// Lists the nodes in the order in which they were added.
+    pub(super) fn list_by_slot(&mut self) {
+        self.listed.take();
+        self.order.sort_unstable();
     }
 
     pub(super) fn node(&self, name: &str) -> Option<&Arc<NodeInfo>> {
@@ -58,12 +72,15 @@ impl Cluster {
     }
 
     pub(super) fn set_node(&mut self, mut node: NodeInfo, namespaces: &Namespaces) {
+        self.listed.take();
         node.slot = *self.slots.entry(node.name().to_owned()).or_insert(self.nodes.len());
         let node = Arc::new(node);
         let Some(existing) = self.nodes.get_mut(node.slot) else {
             self.counters = Counters::default();
             self.add_images(&node);
             self.index_pods(&node, namespaces);
+            let position = self.order.partition_point(|slot| self.nodes[*slot].name() < node.name());
+            self.order.insert(position, node.slot);
             return self.nodes.push(node);
         };
         let old = std::mem::replace(existing, node.clone());
@@ -84,6 +101,11 @@ impl Cluster {
     pub(super) fn remove_node(&mut self, name: &str, namespaces: &Namespaces) -> Option<Arc<NodeInfo>> {
         let slot = self.slots.remove(name)?;
         let removed = self.nodes.swap_remove(slot);
+        self.listed.take();
+        self.order.retain(|other| *other != slot);
+        if let Some(moved) = self.order.iter_mut().find(|other| **other == self.nodes.len()) {
+            *moved = slot;
+        }
         self.counters = Counters::default();
         self.remove_images(&removed);
         self.unindex_pods(&removed, namespaces);
@@ -100,6 +122,7 @@ impl Cluster {
 
     pub(super) fn add_pod(&mut self, node: &str, pod: &Arc<PodInfo>, namespaces: &Namespaces) -> bool {
         let Some(&slot) = self.slots.get(node) else { return false };
+        self.listed.take();
         Arc::make_mut(&mut self.nodes[slot]).add_pod(pod.clone());
         self.index((slot, pod), namespaces);
         true
@@ -107,6 +130,7 @@ impl Cluster {
 
     pub(super) fn remove_pod(&mut self, node: &str, pod: &Arc<PodInfo>, namespaces: &Namespaces) -> bool {
         let Some(&slot) = self.slots.get(node) else { return false };
+        self.listed.take();
         if Arc::make_mut(&mut self.nodes[slot]).remove_pod_where(|other| Arc::ptr_eq(other, pod)).is_some() {
             self.unindex((slot, pod), namespaces);
         }

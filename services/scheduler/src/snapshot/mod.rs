@@ -37,6 +37,7 @@ impl Snapshot {
     pub fn new(nodes: Vec<Arc<NodeInfo>>, namespaces: Arc<BTreeMap<String, LabelMap>>) -> Self {
         let mut snapshot = Self { namespaces, ..Self::default() };
         nodes.into_iter().for_each(|node| snapshot.set_node(Arc::unwrap_or_clone(node)));
+        Arc::make_mut(&mut snapshot.cluster).list_by_slot();
         snapshot
     }
 
@@ -61,9 +62,14 @@ impl Snapshot {
         &self.storage
     }
 
-    /// The nodes, in a fixed order.
+    /// The nodes: sorted by name if the snapshot is the cache's, else in the order given to [`Self::new`].
     pub fn nodes(&self) -> &[Arc<NodeInfo>] {
         self.cluster.nodes()
+    }
+
+    /// Like [`Self::nodes`], without building the list.
+    pub(crate) fn iter_nodes(&self) -> impl ExactSizeIterator<Item = &Arc<NodeInfo>> + Clone {
+        self.cluster.iter_nodes()
     }
 
     /// The node with this name.
@@ -104,7 +110,7 @@ impl Snapshot {
     /// The Pod's images, each with the fraction of nodes that have it; empty if no node has any of them.
     pub(crate) fn image_spread(&self, pod: &PodInfo) -> Vec<(String, f64)> {
         let with_fraction = |name: String| {
-            let fraction = self.cluster.nodes_with_image(&name) as f64 / self.nodes().len().max(1) as f64;
+            let fraction = self.cluster.nodes_with_image(&name) as f64 / self.iter_nodes().len().max(1) as f64;
             (name, fraction)
         };
         let spread: Vec<_> = pod.tagged_images().map(with_fraction).collect();

@@ -20,6 +20,10 @@ impl Filter for InterPodAffinity {
         "InterPodAffinity"
     }
 
+    fn discounts_evicted_pods(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         match filter::AffinityCounts::new(input) {
             Some(counts) => Prepared::Check(Box::new(counts)),

@@ -19,6 +19,10 @@ impl Filter for PodTopologySpread {
         "PodTopologySpread"
     }
 
+    fn discounts_evicted_pods(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         let constraints = Constraint::from_pod(input.pod, WhenUnsatisfiable::DoNotSchedule);
         if constraints.is_empty() {

@@ -24,6 +24,10 @@ impl Filter for VolumeBinding {
         NAME
     }
 
+    fn discounts_evicted_pods(&self) -> bool {
+        true
+    }
+
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         if input.pod.claims.is_empty() {
             return Prepared::Skip;
