@@ -1,6 +1,8 @@
 //! Compiles every `.proto` file in this directory with protox, so that protoc is not needed.
 use std::path::{Path, PathBuf};
 
+use protox::prost::Message as _;
+
 fn proto_files(dir: &Path, out: &mut Vec<PathBuf>) -> std::io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
@@ -25,6 +27,16 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     files.sort();
     let descriptors = protox::compile(&files, [&root])?;
-    tonic_prost_build::configure().bytes(".").build_transport(true).compile_fds(descriptors)?;
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
+    let builder = || tonic_prost_build::configure().bytes(".").build_transport(true);
+    builder().compile_fds(descriptors.clone())?;
+
+    // The Raft service has gained methods since its first release, so they need default implementations. The option
+    // applies to every service and changes the signatures of streaming methods, so only this file is used.
+    let (with_stubs, raft) = (out.join("stubs"), "trireme.raft.v1.rs");
+    std::fs::create_dir_all(&with_stubs)?;
+    builder().generate_default_stubs(true).out_dir(&with_stubs).compile_fds(descriptors)?;
+    std::fs::copy(with_stubs.join(raft), out.join(raft))?;
     Ok(())
 }

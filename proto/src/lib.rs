@@ -4,6 +4,9 @@
 //! numbers come from the protocol; the comments are original.
 #![allow(missing_docs, clippy::large_enum_variant, clippy::doc_markdown)]
 
+/// The encoded `FileDescriptorSet` of all protocols.
+pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
 /// The API server's gRPC endpoint.
 pub mod resources {
     /// Version 1.
@@ -29,6 +32,13 @@ pub mod trireme {
         /// Version 1.
         pub mod v1 {
             tonic::include_proto!("trireme.store.v1");
+
+            /// The metadata key with which a transaction may exceed the store's quota. etcd ignores it.
+            pub const QUOTA_METADATA: &str = "trireme-quota";
+            /// The transaction is needed to free space, and may use the reserve above the quota.
+            pub const QUOTA_RESERVE: &str = "reserve";
+            /// The transaction itself frees space, and is always accepted.
+            pub const QUOTA_EXEMPT: &str = "exempt";
         }
     }
     /// The forwarding of writes from store members to their leader.
