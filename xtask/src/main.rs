@@ -17,6 +17,7 @@ mod lint;
 mod netns;
 mod pass_list;
 mod paths;
+mod release;
 mod run;
 mod setup;
 mod test;
@@ -104,6 +105,8 @@ enum Command {
     Fuzz(fuzz::Options),
     /// Regenerate the built-in kinds' schema table, crates/kinds/facts.txt, from the Kubernetes Go modules.
     Facts,
+    /// Record the Rust API, flags, protos, metrics, JSON keys and Compose names that later builds must keep (root).
+    RecordRelease(release::Options),
     /// Build the release archive and print its path.
     Dist,
     /// Install from the archive and with `cargo install --git`, and run a Deployment with each (root).
@@ -149,6 +152,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Bench { arguments } => bench::run(&arguments),
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Facts => facts::run(),
+        Command::RecordRelease(options) => release::record(&options),
         Command::Dist => dist::archive().map(|path| println!("{}", path.display())),
         Command::InstallTest => dist::install_test(),
         Command::Dockerfile => docker::compile::run(),

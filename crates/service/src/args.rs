@@ -93,6 +93,7 @@ fn threads_for(cores: usize) -> usize {
 /// # Errors
 /// The configuration file cannot be read or is not a mapping of flags.
 pub fn parse<A: Parser>() -> Result<A, Error> {
+    crate::list_flags_if_requested(A::command);
     let argv: Vec<OsString> = std::env::args_os().collect();
     let mut command = A::command().args_override_self(true);
     let mut matches = command.try_get_matches_from_mut(with_config(argv)?).unwrap_or_else(|error| error.exit());

@@ -10,6 +10,7 @@
 //! - [`netns`]: network namespaces that simulate nodes, Pods and external hosts.
 //! - [`poll`]: waits for a condition with a deadline. Nothing here sleeps instead of polling.
 //! - [`ports`]: reserves ports for processes before they start.
+//! - [`released`]: compares an interface with the list that releases have recorded.
 
 mod cluster;
 mod collector;
@@ -21,6 +22,7 @@ mod mock_api;
 pub mod netns;
 pub mod poll;
 pub mod ports;
+pub mod released;
 
 pub use crate::compat::root::*;
 pub use cluster::{Cluster, Options, trireme_binary};
