@@ -12,13 +12,19 @@ use crate::leases::{Holdings, ShardLease};
 #[derive(Debug, Clone)]
 pub(crate) struct Scope {
     state: watch::Receiver<Arc<Holdings>>,
+    is_sharded: bool,
 }
 
 impl Scope {
     /// The lease's shards or, without one, everything.
     pub(crate) fn new(lease: Option<&ShardLease>) -> Self {
         let everything = || watch::channel(Arc::new(Holdings::new(1, [(0, 0)]))).1;
-        Self { state: lease.map_or_else(everything, ShardLease::watch) }
+        Self { state: lease.map_or_else(everything, ShardLease::watch), is_sharded: lease.is_some() }
+    }
+
+    /// Whether it follows a lease.
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.is_sharded
     }
 
     /// The current holdings.

@@ -154,6 +154,40 @@ async fn many_selections_share_a_stream() {
 }
 
 #[tokio::test]
+async fn progress_requests_that_wait_for_the_store_block_no_watch() {
+    const REQUESTS: usize = 200;
+    let mut cluster = Cluster::start().await;
+    let path = cluster.namespace("a").await;
+    cluster.post(&path, &json!({"metadata": {"name": "x"}})).await;
+    let mut grpc = cluster.grpc_client("user-root").await;
+    cluster.kill_store();
+
+    let open = |id: u64| {
+        let options = json!({"resourceVersion": "0"}).to_string().into();
+        WatchCommand::Open(Open { id, selection: Some(Request { options, ..config_map_request("watch", "") }) })
+    };
+    let progress = std::iter::repeat_n(WatchCommand::Progress(Progress { id: 1 }), REQUESTS);
+    let commands: Vec<_> = [open(1)].into_iter().chain(progress).chain([open(2)]).collect();
+    let requests = futures::stream::iter(commands).map(|command| WatchRequest { request: Some(command) });
+    let mut events = grpc.watch(requests.chain(futures::stream::pending())).await.unwrap().into_inner();
+    let mut next = async || {
+        let event = tokio::time::timeout(TIMEOUT, events.next()).await.unwrap().unwrap().unwrap();
+        (event.id, event.r#type())
+    };
+    let mut from_cache = [next().await, next().await];
+    from_cache.sort_unstable();
+    assert_eq!(from_cache, [(1, Type::Added), (2, Type::Added)]);
+
+    // Released clients count the responses.
+    cluster.start_store();
+    for _ in 0..REQUESTS {
+        assert_eq!(next().await, (1, Type::Progress));
+    }
+    cluster.post(&path, &json!({"metadata": {"name": "y"}})).await;
+    assert_eq!([next().await.1, next().await.1], [Type::Added; 2]);
+}
+
+#[tokio::test]
 async fn rejects_a_writer_that_lost_its_shard_lease() {
     let cluster = Cluster::start().await;
     let path = cluster.namespace("a").await;

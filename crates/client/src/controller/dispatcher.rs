@@ -25,6 +25,7 @@ use super::terms::{Term, Terms};
 use crate::key::ObjectKey;
 use crate::leases::{Grant, Holdings};
 use crate::queue::Work;
+use crate::stall::StallDetector;
 use crate::trigger::Triggers;
 
 /// How often the age of unfinished work is exported, as in Kubernetes.
@@ -44,6 +45,9 @@ pub(super) struct Dispatcher {
     metrics: QueueMetrics,
     next_due: Timer,
     next_sample: Timer,
+    /// A held shard has no term, because the informers have not synced.
+    is_syncing: bool,
+    stall: StallDetector,
 }
 
 /// Queues keys. Those of a shard without a term are dropped, since a new term queues all keys.
@@ -124,9 +128,11 @@ impl Handler<SetHoldings> for Dispatcher {
             if terms.len() == 0 {
                 tracing::info!(controller = self.executor.name, "paused: no shard is held");
             }
-            self.dispatch();
         }
-        self.backlog.terms.pending_grants()
+        let pending = terms.pending_grants();
+        self.is_syncing = !pending.is_empty();
+        self.dispatch();
+        pending
     }
 }
 
@@ -142,6 +148,7 @@ impl Handler<BeginTerms> for Dispatcher {
         } else {
             tracing::debug!(controller, shards = terms.len(), "reconciling more shards");
         }
+        self.stall.advanced();
         started
     }
 }
@@ -177,11 +184,14 @@ impl Dispatcher {
             metrics: QueueMetrics::new(name),
             next_due: Timer::default(),
             next_sample: Timer::default(),
+            is_syncing: false,
+            stall: StallDetector::new("queue", name.to_owned()),
         };
         actor::spawn(format!("controller {name}"), factory, Limits::default())
     }
 
     fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input> {
+        self.stall.poll_stalled(cx);
         if self.next_due.poll_expired(cx) {
             return Poll::Ready(Input::KeysDue);
         }
@@ -222,6 +232,9 @@ impl Dispatcher {
         if !self.backlog.in_flight.is_empty() {
             self.next_sample.start(SAMPLE_PERIOD);
         }
+        // One long reconciliation is no stall, unless other keys wait for its worker.
+        let awaits_informers = self.is_syncing || self.backlog.in_flight.len() > self.busy_workers;
+        self.stall.set_waiting(awaits_informers || self.backlog.queue.ready_count() > 0);
     }
 
     fn start_task(&mut self, work: Work<ObjectKey>, term: Term) {
@@ -269,6 +282,7 @@ impl Dispatcher {
             self.metrics.work_duration.record(entry.started.elapsed());
         }
         self.backlog.queue.done(key);
+        self.stall.advanced();
     }
 
     fn sample(&self) {

@@ -33,12 +33,17 @@ use crate::leases::Holdings;
 use crate::object::Cacheable;
 use crate::runtime::offload;
 use crate::scope::Scope;
+use crate::stall::StallDetector;
 use crate::transport::ProgressRequester;
 
 /// How long a waiter waits for an event to reach its revision before progress is requested.
 const PROGRESS_DELAY: Duration = Duration::from_millis(50);
 /// How long it waits before a relist over REST, which has no progress requests.
 const RELIST_DELAY: Duration = Duration::from_secs(1);
+/// A watch of some shards that has been quiet for this long is checked with a progress request. Other watches rely on
+/// the server's bookmarks, which arrive once a minute.
+const SHARDED_PROBE_DELAY: Duration = Duration::from_secs(20);
+const PROBE_DELAY: Duration = Duration::from_secs(75);
 /// The watch is reopened without lost shards once no more have been lost for this long.
 const REOPEN_DELAY: Duration = Duration::from_secs(10);
 /// A watch that ends sooner than this counts as failed.
@@ -56,6 +61,10 @@ pub(super) struct InformerActor<K> {
     /// acquired.
     acquired: Option<(Vec<ShardEpoch>, BoxFuture<'static, Listing<K>>)>,
     backoff: Backoff,
+    /// The last list or watch failed, and nothing has been received since.
+    is_failing: bool,
+    probe_delay: Duration,
+    stall: StallDetector,
     holdings: BoxStream<'static, Arc<Holdings>>,
     shutdown: BoxFuture<'static, ()>,
 }
@@ -74,7 +83,9 @@ struct Watch<K> {
     opened: Option<Instant>,
     progress: Option<Box<dyn ProgressRequester>>,
     /// Runs while there are waiters that no event has released.
-    stalled: Timer,
+    progress_timer: Timer,
+    /// Runs while nothing is received.
+    probe_timer: Timer,
     /// Runs while the watch includes lost shards.
     reopen_timer: Timer,
 }
@@ -93,7 +104,8 @@ enum Input<K> {
     Listed(Result<Listing<K>, Error>),
     AcquiredShardsListed(Listing<K>),
     Watched(WatchUpdate<K>),
-    WaitersStalled,
+    ProgressDue,
+    Stalled,
     Due(Verb),
 }
 
@@ -147,10 +159,14 @@ impl<K: Cacheable> Handler<Input<K>> for InformerActor<K> {
             Input::AcquiredShardsListed(listing) => {
                 self.acquired = None;
                 self.replica.apply_list(listing);
+                self.stall.advanced();
                 self.watch();
             }
             Input::Watched(update) => self.on_watch_update(update),
-            Input::WaitersStalled => self.request_progress(),
+            Input::ProgressDue => self.request_progress(),
+            // The watch may be stuck on the server, and a new one costs little.
+            Input::Stalled if matches!(self.phase, Phase::Watching(_)) => self.back_off(Verb::Watch),
+            Input::Stalled => {}
             Input::Due(Verb::List) => self.list(),
             Input::Due(Verb::Watch) => self.watch(),
         }
@@ -178,6 +194,9 @@ impl<K: Cacheable> InformerActor<K> {
                 phase: Phase::Idle,
                 acquired: None,
                 backoff: reflector::backoff(),
+                is_failing: false,
+                probe_delay: if scope.is_sharded() { SHARDED_PROBE_DELAY } else { PROBE_DELAY },
+                stall: StallDetector::new("cache", reflector.resource.group_resource()),
                 holdings: scope.changes(),
                 shutdown: shutdown.clone().cancelled_owned().boxed(),
             }
@@ -191,6 +210,9 @@ impl<K: Cacheable> InformerActor<K> {
         }
         if let Poll::Ready(Some(holdings)) = self.holdings.poll_next_unpin(cx) {
             return Poll::Ready(Input::HoldingsChanged(holdings));
+        }
+        if self.stall.poll_stalled(cx) {
+            return Poll::Ready(Input::Stalled);
         }
         match &mut self.phase {
             Phase::Idle => Poll::Pending,
@@ -218,6 +240,7 @@ impl<K: Cacheable> InformerActor<K> {
         let revision = self.revision();
         if self.replica.shard_revisions().is_empty() {
             (self.phase, self.acquired) = (Phase::Idle, None);
+            self.stall.set_waiting(false);
             return self.waiters.notify_all(revision);
         }
         self.waiters.notify_up_to(revision);
@@ -229,6 +252,9 @@ impl<K: Cacheable> InformerActor<K> {
             }
             Phase::Watching(_) | Phase::Listing(_) | Phase::BackingOff(..) => {}
         }
+        let is_failing = self.is_failing && !self.reflector.tolerate_forbidden;
+        let is_opening = matches!(self.phase, Phase::Watching(Watch { opened: None, .. }));
+        self.stall.set_waiting(is_failing || is_opening || self.waiters.is_requesting() || self.acquired.is_some());
     }
 
     fn set_holdings(&mut self, holdings: &Holdings) {
@@ -249,13 +275,14 @@ impl<K: Cacheable> InformerActor<K> {
         let mut timer = Timer::default();
         timer.start(self.backoff.next_delay());
         self.phase = Phase::BackingOff(timer, next);
+        self.is_failing = true;
+        self.waiters.request_lost();
     }
 
     // --- lists
 
     fn list(&mut self) {
         self.acquired = None;
-        self.waiters.requests_lost();
         self.waiters.request_sent();
         self.phase =
             Phase::Listing(offload(&self.runtime, self.reflector.clone().list(self.replica.shard_revisions())));
@@ -265,7 +292,7 @@ impl<K: Cacheable> InformerActor<K> {
         let revision = listing.revision;
         self.replica.apply_list(listing);
         self.waiters.request_finished(revision);
-        self.backoff.reset();
+        self.on_received();
         self.watch();
     }
 
@@ -287,20 +314,29 @@ impl<K: Cacheable> InformerActor<K> {
         if self.replica.shard_revisions().shards().next().is_none() {
             return;
         }
-        self.waiters.requests_lost();
+        self.waiters.request_lost();
         let (sender, updates) = mpsc::channel(DECODE_BUFFER);
         let task = offload(&self.runtime, self.reflector.clone().watch(self.replica.shard_revisions(), sender));
         let updates = ReceiverStream::new(updates).chain(stream::once(task.map(WatchUpdate::Closed))).boxed();
-        let (stalled, reopen_timer) = (Timer::default(), Timer::default());
-        self.phase = Phase::Watching(Watch { updates, opened: None, progress: None, stalled, reopen_timer });
+        let [progress_timer, probe_timer, reopen_timer] = Default::default();
+        self.phase =
+            Phase::Watching(Watch { updates, opened: None, progress: None, progress_timer, probe_timer, reopen_timer });
     }
 
     fn on_watch_update(&mut self, update: WatchUpdate<K>) {
         let Phase::Watching(watch) = &mut self.phase else { return };
         let ended_early = watch.opened.is_none_or(|opened| opened.elapsed() < MIN_WATCH_DURATION);
         match update {
-            WatchUpdate::Opened(progress) => (watch.opened, watch.progress) = (Some(Instant::now()), progress),
-            WatchUpdate::Events(events) => self.apply(events),
+            WatchUpdate::Opened(progress) => {
+                (watch.opened, watch.progress) = (Some(Instant::now()), progress);
+                // Over REST the server has accepted it. Over gRPC only a response shows that it works.
+                self.is_failing &= watch.progress.is_some();
+                watch.probe_after(if self.is_failing { Duration::ZERO } else { self.probe_delay });
+            }
+            WatchUpdate::Events(events) => {
+                watch.probe_after(self.probe_delay);
+                self.apply(events);
+            }
             WatchUpdate::Closed(Ok(())) if ended_early => self.back_off(Verb::Watch),
             WatchUpdate::Closed(Ok(())) => self.watch(),
             WatchUpdate::Closed(Err(error)) => self.on_error(Verb::Watch, &error),
@@ -315,7 +351,16 @@ impl<K: Cacheable> InformerActor<K> {
         let progress: Vec<i64> = progress.collect();
         self.replica.apply(events);
         progress.into_iter().for_each(|revision| self.waiters.request_finished(revision));
+        self.on_received();
+    }
+
+    fn on_received(&mut self) {
         self.backoff.reset();
+        self.is_failing = false;
+        // Events of the other shards do not bring an acquired one closer.
+        if self.acquired.is_none() {
+            self.stall.advanced();
+        }
     }
 
     // --- waiters
@@ -323,23 +368,26 @@ impl<K: Cacheable> InformerActor<K> {
     /// Requests progress at once for callers that wait for the server's current revision, and for those that wait for a
     /// given one if no event reaches it soon.
     fn serve_waiters(&mut self) {
-        if self.waiters.needs_request() {
+        if self.waiters.has_refreshes() {
             self.request_progress();
         }
         let Phase::Watching(watch) = &mut self.phase else { return };
-        if self.waiters.all_requested() {
-            watch.stalled.set(None);
+        if self.waiters.is_empty() || self.waiters.is_requesting() {
+            watch.progress_timer.set(None);
         } else {
-            watch.stalled.start(if watch.progress.is_some() { PROGRESS_DELAY } else { RELIST_DELAY });
+            watch.progress_timer.start(if watch.progress.is_some() { PROGRESS_DELAY } else { RELIST_DELAY });
         }
     }
 
     fn request_progress(&mut self) {
-        let Phase::Watching(watch) = &self.phase else { return };
+        let Phase::Watching(watch) = &mut self.phase else { return };
+        if self.waiters.is_requesting() {
+            return;
+        }
         match watch.progress.as_ref().map(|progress| progress.request()) {
             Some(true) => self.waiters.request_sent(),
-            // The transport is congested or the watch is ending. The stall timer tries again.
-            Some(false) => {}
+            // The transport is congested or the watch is ending.
+            Some(false) => watch.probe_after(PROGRESS_DELAY),
             // Over REST, only a list reveals the server's revision.
             None => self.list(),
         }
@@ -349,12 +397,17 @@ impl<K: Cacheable> InformerActor<K> {
 // === impl Watch ===
 
 impl<K> Watch<K> {
+    /// Requests progress unless something is received within `delay`. Over REST that would take a list.
+    fn probe_after(&mut self, delay: Duration) {
+        self.probe_timer.set(self.progress.as_ref().map(|_| Instant::now() + delay));
+    }
+
     fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input<K>> {
         if self.reopen_timer.poll_expired(cx) {
             return Poll::Ready(Input::Due(Verb::Watch));
         }
-        if self.stalled.poll_expired(cx) {
-            return Poll::Ready(Input::WaitersStalled);
+        if self.progress_timer.poll_expired(cx) || self.probe_timer.poll_expired(cx) {
+            return Poll::Ready(Input::ProgressDue);
         }
         self.updates.poll_next_unpin(cx).map(|update| Input::Watched(update.unwrap_or(WatchUpdate::Closed(Ok(())))))
     }

@@ -1,7 +1,5 @@
 //! The callers that wait for an informer to reach a revision. No I/O.
 
-use std::collections::VecDeque;
-
 use tokio::sync::oneshot;
 
 /// A request to be notified.
@@ -19,8 +17,8 @@ pub(super) struct Waiters {
     revisions: Vec<(i64, oneshot::Sender<()>)>,
     /// The refreshes for which no request has been sent. An earlier request cannot serve them.
     refreshes: Vec<oneshot::Sender<i64>>,
-    /// The lists and progress requests in flight, in order, each with its refreshes.
-    requested: VecDeque<Vec<oneshot::Sender<i64>>>,
+    /// The refreshes of the list or progress request in flight. There is at most one, however slow the server is.
+    requested: Option<Vec<oneshot::Sender<i64>>>,
 }
 
 impl Waiters {
@@ -31,29 +29,34 @@ impl Waiters {
         }
     }
 
+    /// Whether a request awaits its response.
+    pub(super) fn is_requesting(&self) -> bool {
+        self.requested.is_some()
+    }
+
     /// Whether a refresh needs a request.
-    pub(super) fn needs_request(&self) -> bool {
+    pub(super) fn has_refreshes(&self) -> bool {
         !self.refreshes.is_empty()
     }
 
-    /// Whether every waiter is covered by a request in flight.
-    pub(super) fn all_requested(&self) -> bool {
+    /// Whether nothing but the request in flight is awaited.
+    pub(super) fn is_empty(&self) -> bool {
         self.revisions.is_empty() && self.refreshes.is_empty()
     }
 
-    /// Records that a list or a progress request was sent.
+    /// Records that a list or a progress request was sent. It replaces one in flight.
     pub(super) fn request_sent(&mut self) {
-        self.requested.push_back(std::mem::take(&mut self.refreshes));
+        self.requested.get_or_insert_default().append(&mut self.refreshes);
     }
 
-    /// Records that the requests in flight will get no response.
-    pub(super) fn requests_lost(&mut self) {
-        self.refreshes.extend(self.requested.drain(..).flatten());
+    /// Records that the request in flight will get no response.
+    pub(super) fn request_lost(&mut self) {
+        self.refreshes.extend(self.requested.take().into_iter().flatten());
     }
 
-    /// Replies to the refreshes of the oldest request, whose response had this revision.
+    /// Replies to the refreshes of the request in flight, whose response had this revision.
     pub(super) fn request_finished(&mut self, revision: i64) {
-        for reply in self.requested.pop_front().into_iter().flatten() {
+        for reply in self.requested.take().into_iter().flatten() {
             let _ = reply.send(revision);
         }
     }
@@ -67,7 +70,6 @@ impl Waiters {
 
     /// Replies to all waiters, because an informer without shards has nothing to catch up with.
     pub(super) fn notify_all(&mut self, revision: i64) {
-        self.requests_lost();
         self.request_sent();
         self.request_finished(revision);
         self.notify_up_to(i64::MAX);

@@ -1,7 +1,8 @@
 //! Multiplexes a client's watches on one stream.
 //!
 //! One task opens the stream on demand and reopens it with backoff. When the stream breaks or the task panics, every
-//! watch fails, and its informer resumes from the last revision that it saw.
+//! watch fails, and its informer resumes from the last revision that it saw. The task never waits for a reader, so that
+//! no watch can block another.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,8 +23,8 @@ use super::grpc_stub::{Stub, decode_cause, status_to_error};
 use super::interface::{self, RawEvent, RawObject, WatchStream};
 use crate::error::Error;
 
-/// The events buffered for a slow reader before the stream is paused.
-const BUFFERED_EVENTS: usize = 1024;
+/// The events buffered for a slow reader. Beyond that its watch is closed, as the server closes a slow watcher's.
+const BUFFERED_EVENTS: usize = 8192;
 /// The capacity of the command queue. When it is full, an open waits, a progress request is repeated later, and a close
 /// is left to [`SWEEP_INTERVAL`].
 const COMMAND_CAPACITY: usize = 256;
@@ -122,7 +123,7 @@ impl Multiplexer {
                     match self.serve(events, &requests, commands).await {
                         StreamEnd::Broken(error) => {
                             tracing::info!(%error, watches = self.listeners.0.len(), "the watch stream failed; reconnecting");
-                            self.listeners.fail_all(&error).await;
+                            self.listeners.fail_all(&error);
                         }
                         StreamEnd::ClientDropped => return,
                     }
@@ -133,7 +134,7 @@ impl Multiplexer {
                         let _ = self.listeners.handle(command, &requests);
                     }
                     tracing::info!(%error, "failed to open the watch stream");
-                    self.listeners.fail_all(&error).await;
+                    self.listeners.fail_all(&error);
                     tokio::time::sleep(backoff.next_delay()).await;
                 }
             }
@@ -158,7 +159,9 @@ impl Multiplexer {
                     None => return StreamEnd::ClientDropped,
                 },
                 event = events.message() => match event {
-                    Ok(Some(event)) => self.listeners.deliver(event).await,
+                    Ok(Some(event)) => if let Err(error) = self.listeners.deliver(event, requests) {
+                        return StreamEnd::Broken(error);
+                    },
                     Ok(None) => return StreamEnd::Broken(Error::disconnected("the server closed it")),
                     Err(status) => return StreamEnd::Broken(status_to_error("the watch stream", &status)),
                 },
@@ -198,9 +201,9 @@ impl Listeners {
         }
     }
 
-    async fn deliver(&mut self, event: proto::WatchEvent) {
+    fn deliver(&mut self, event: proto::WatchEvent, requests: &mpsc::Sender<proto::WatchRequest>) -> Result<(), Error> {
         let id = event.id;
-        let Some(listener) = self.0.get(&id) else { return };
+        let Some(listener) = self.0.get(&id) else { return Ok(()) };
         let object = |event: proto::WatchEvent| RawObject {
             object: event.object,
             revision: event.revision,
@@ -218,21 +221,24 @@ impl Listeners {
             }),
             Type::Closed => {
                 self.0.remove(&id);
-                return;
+                return Ok(());
             }
-            Type::Unknown => return,
+            Type::Unknown => return Ok(()),
         };
         let is_last = message.is_err();
-        // A listener that was dropped stays registered, so that its `Close` or the sweep ends the watch on the server.
-        let _ = listener.send(message).await;
+        let is_delivered = listener.try_send(message).is_ok();
         if is_last {
             self.0.remove(&id);
+        } else if !is_delivered {
+            // A slow reader gets the buffered events and then the end of its watch, and resumes from there.
+            self.handle(Command::Close { id }, requests)?;
         }
+        Ok(())
     }
 
-    async fn fail_all(&mut self, error: &Error) {
+    fn fail_all(&mut self, error: &Error) {
         for (_, listener) in self.0.drain() {
-            let _ = listener.send(Err(error.clone())).await;
+            let _ = listener.try_send(Err(error.clone()));
         }
     }
 }
@@ -241,16 +247,33 @@ impl Listeners {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn a_watch_is_closed_although_an_event_arrived_after_its_listener_was_dropped() {
+    fn progress(id: u64, revision: i64) -> proto::WatchEvent {
+        proto::WatchEvent { id, revision, r#type: Type::Progress.into(), ..Default::default() }
+    }
+
+    #[test]
+    fn a_watch_that_is_not_read_is_closed_and_blocks_no_other() {
         let (requests, mut sent) = mpsc::channel(REQUEST_CAPACITY);
         let mut listeners = Listeners::default();
-        let (listener, _) = mpsc::channel(1);
-        listeners.handle(Command::Open { id: 7, selection: Box::default(), listener }, &requests).unwrap();
-        assert!(matches!(sent.try_recv().unwrap().request, Some(WatchCommand::Open(_))));
+        let [mut slow, dropped, mut other] = [1, 2, 3].map(|id| {
+            let (listener, events) = mpsc::channel(1);
+            listeners.handle(Command::Open { id, selection: Box::default(), listener }, &requests).unwrap();
+            assert!(matches!(sent.try_recv().unwrap().request, Some(WatchCommand::Open(_))));
+            events
+        });
+        drop(dropped);
 
-        listeners.deliver(proto::WatchEvent { id: 7, r#type: Type::Added.into(), ..Default::default() }).await;
-        listeners.handle(Command::Close { id: 7 }, &requests).unwrap();
-        assert_eq!(sent.try_recv().unwrap().request, Some(WatchCommand::Close(Close { id: 7 })));
+        for event in [progress(1, 10), progress(1, 11), progress(2, 11), progress(3, 12)] {
+            listeners.deliver(event, &requests).unwrap();
+        }
+
+        assert!(matches!(other.try_recv(), Ok(Ok(RawEvent::Progress(12)))));
+        for id in [1, 2] {
+            assert_eq!(sent.try_recv().unwrap().request, Some(WatchCommand::Close(Close { id })));
+        }
+        // No later event may follow the one that was dropped.
+        assert!(matches!(slow.try_recv(), Ok(Ok(RawEvent::Progress(10)))));
+        listeners.deliver(progress(1, 13), &requests).unwrap();
+        assert_eq!(slow.try_recv().unwrap_err(), mpsc::error::TryRecvError::Disconnected);
     }
 }

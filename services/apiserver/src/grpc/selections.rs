@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{oneshot, watch};
 use tokio::task::{self, JoinSet};
 use trireme_machinery::status::Status;
 
-/// The maximum number of queued progress requests.
-const MAX_PROGRESS_REQUESTS: usize = 16;
+/// The number of progress requests that a selection has received. It is a count and not a queue, so that a selection
+/// that is busy never blocks the stream. The channel closes when the selection is closed.
+pub(super) type ProgressRequests = watch::Receiver<u64>;
 
 /// Runs each selection as a task. The tasks end when this is dropped.
 pub(super) struct Selections {
@@ -20,7 +21,7 @@ pub(super) struct Selections {
 struct Selection {
     task: task::Id,
     /// Dropped to close the selection.
-    progress_requests: Option<mpsc::Sender<()>>,
+    progress_requests: Option<watch::Sender<u64>>,
     /// Ready once it has sent its last event.
     done: oneshot::Receiver<()>,
 }
@@ -33,7 +34,7 @@ impl Selections {
 
     /// Starts `work`, which receives the progress requests and ends when their channel closes. An existing selection
     /// with the same id is closed, and sends its last event before the new one starts.
-    pub(super) fn open<F>(&mut self, id: u64, work: impl FnOnce(mpsc::Receiver<()>) -> F) -> Result<(), Status>
+    pub(super) fn open<F>(&mut self, id: u64, work: impl FnOnce(ProgressRequests) -> F) -> Result<(), Status>
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -46,8 +47,7 @@ impl Selections {
             ));
         }
         let previous = self.latest.remove(&id);
-        let ((progress_requests, progress_rx), (done_tx, done)) =
-            (mpsc::channel(MAX_PROGRESS_REQUESTS), oneshot::channel());
+        let ((progress_requests, progress_rx), (done_tx, done)) = (watch::channel(0), oneshot::channel());
         // Boxed, because the task would otherwise reserve space for it twice.
         let work = Box::pin(work(progress_rx));
         let task = self.running.spawn(async move {
@@ -70,9 +70,9 @@ impl Selections {
     }
 
     /// Requests progress from a selection.
-    pub(super) async fn request_progress(&self, id: u64) {
+    pub(super) fn request_progress(&self, id: u64) {
         if let Some(Selection { progress_requests: Some(progress_requests), .. }) = self.latest.get(&id) {
-            let _ = progress_requests.send(()).await;
+            progress_requests.send_modify(|count| *count += 1);
         }
     }
 
@@ -93,11 +93,11 @@ mod tests {
 
     #[tokio::test]
     async fn reuses_ids_in_order_and_limits_selections() {
-        let (log, mut log_rx) = mpsc::unbounded_channel();
+        let (log, mut log_rx) = tokio::sync::mpsc::unbounded_channel();
         let work = |name: &'static str| {
             let log = log.clone();
-            move |mut progress_requests: mpsc::Receiver<()>| async move {
-                while progress_requests.recv().await.is_some() {
+            move |mut progress_requests: ProgressRequests| async move {
+                while progress_requests.changed().await.is_ok() {
                     log.send((name, "progress")).unwrap();
                 }
                 task::yield_now().await;
@@ -108,11 +108,11 @@ mod tests {
         selections.open(1, work("old")).unwrap();
         selections.open(1, work("new")).unwrap();
         assert_eq!(selections.open(2, work("other")).unwrap_err().code, 429);
-        selections.request_progress(1).await;
+        selections.request_progress(1);
         assert_eq!([log_rx.recv().await, log_rx.recv().await], [Some(("old", "closed")), Some(("new", "progress"))]);
         // The old selection frees its slot when it ends, without affecting the new one.
         selections.open(2, work("other")).unwrap();
-        selections.request_progress(1).await;
+        selections.request_progress(1);
         assert_eq!(log_rx.recv().await, Some(("new", "progress")));
     }
 }

@@ -3,20 +3,22 @@
 use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
+use futures::future::{Fuse, FusedFuture as _};
 use futures::{FutureExt as _, StreamExt as _};
 use prost::Message as _;
 use tokio::sync::mpsc;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 use trireme_machinery::status::Status;
 use trireme_proto::resources::v1 as api;
 use trireme_proto::resources::v1::watch_event::Type;
 use trireme_proto::resources::v1::watch_request::Request as WatchCommand;
 
 use super::convert::{self, Caller};
-use super::selections::Selections;
+use super::selections::{ProgressRequests, Selections};
 use crate::cache::Change;
 use crate::pipeline::{ApiResponse, Engine, WatchItem, Watcher};
 use crate::storage::read_index::ReadIndex;
+use crate::types::context::DEFAULT_TIMEOUT;
 
 /// The maximum number of events queued for the connection.
 const MAX_QUEUED_EVENTS: usize = 64;
@@ -73,7 +75,7 @@ pub(super) fn serve(engine: Engine, caller: Caller, mut requests: tonic::Streami
                     }
                 }
                 Some(WatchCommand::Close(close)) => selections.close(close.id),
-                Some(WatchCommand::Progress(progress)) => selections.request_progress(progress.id).await,
+                Some(WatchCommand::Progress(progress)) => selections.request_progress(progress.id),
                 None => {}
             }
         }
@@ -97,7 +99,7 @@ async fn run_selection(
     caller: Caller,
     id: u64,
     mut selection: api::Request,
-    mut progress_requests: mpsc::Receiver<()>,
+    progress_requests: ProgressRequests,
     out: EventSender,
 ) {
     selection.verb = "watch".to_owned();
@@ -113,7 +115,7 @@ async fn run_selection(
         Err(rejection) => return reject(&out, id, &rejection).await,
     };
     let event = |watcher: &Watcher, item: &WatchItem| event(watcher, id, item, metadata_only);
-    let notify_closed = forward_events(&engine.read_index, watcher, event, &mut progress_requests, &out).await;
+    let notify_closed = forward_events(&engine.read_index, watcher, event, progress_requests, &out).await;
     if notify_closed {
         let closed = api::WatchEvent { id, r#type: Type::Closed.into(), ..api::WatchEvent::default() };
         let _ = out.send(Ok(closed)).await;
@@ -125,29 +127,37 @@ async fn reject(out: &EventSender, id: u64, rejection: &Status) {
 }
 
 /// Forwards events. Returns whether the client should be notified that the watch ended.
+///
+/// One read of the store's revision serves all progress requests that arrived before it, and events continue meanwhile.
 async fn forward_events(
     read_index: &ReadIndex,
     mut watcher: Watcher,
     event: impl Fn(&Watcher, &WatchItem) -> api::WatchEvent,
-    progress_requests: &mut mpsc::Receiver<()>,
+    mut progress_requests: ProgressRequests,
     out: &EventSender,
 ) -> bool {
+    let mut served = 0;
+    let mut read = std::pin::pin!(Fuse::terminated());
     loop {
+        let requested = *progress_requests.borrow();
+        if requested > served && read.is_terminated() && !watcher.has_progress_requests() {
+            let count = requested - std::mem::replace(&mut served, requested);
+            // Linearizable as of these requests, because it starts after they arrived.
+            let revision = read_index.get(Instant::now() + DEFAULT_TIMEOUT);
+            read.set(revision.map(move |revision| (revision, count)).boxed().fuse());
+        }
         let item = tokio::select! {
             item = watcher.next() => item,
-            request = progress_requests.recv() => match request {
-                None => return true,
-                Some(()) => {
-                    // Linearizable as of the progress request, because the read starts after it arrived.
-                    match read_index.get(tokio::time::Instant::now() + crate::types::context::DEFAULT_TIMEOUT).await {
-                        Ok(revision) => watcher.request_progress(revision),
-                        Err(reason) => {
-                            let _ = out.send(Ok(event(&watcher, &WatchItem::Error(Box::new(reason.status()))))).await;
-                            return false;
-                        }
-                    }
+            changed = progress_requests.changed() => match changed {
+                Ok(()) => continue,
+                Err(_) => return true,
+            },
+            (revision, count) = &mut read => match revision {
+                Ok(revision) => {
+                    watcher.request_progress(revision, count);
                     continue;
                 }
+                Err(reason) => Some(WatchItem::Error(Box::new(reason.status()))),
             },
         };
         let Some(item) = item else { return true };

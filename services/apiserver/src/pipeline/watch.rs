@@ -61,8 +61,9 @@ pub(crate) struct Watcher {
     bookmark_at: Option<Instant>,
     /// The timer for the end or the next bookmark. It is reused so that an event does not create a timer per watcher.
     timer: Pin<Box<Sleep>>,
-    /// The revisions of pending progress requests, in order. Each gets its own response.
-    progress_requests: VecDeque<i64>,
+    /// The number of unanswered progress requests, and the revision that they wait for.
+    progress_requests: u64,
+    progress_revision: i64,
     ended: bool,
     /// Set if a webhook converts the objects.
     converter: Option<Converter>,
@@ -143,7 +144,8 @@ impl Watcher {
             deadline,
             bookmark_at: None,
             timer: Box::pin(sleep_until(deadline)),
-            progress_requests: VecDeque::new(),
+            progress_requests: 0,
+            progress_revision: 0,
             ended: false,
             converter: None,
             unfiltered: None,
@@ -193,10 +195,16 @@ impl Watcher {
         self.ended = true;
     }
 
-    /// Requests a progress notification once everything up to `revision` is delivered. Each request gets its own
+    /// Requests `count` progress notifications once everything up to `revision` is delivered. Each request gets its own
     /// response, because clients count them.
-    pub(crate) fn request_progress(&mut self, revision: i64) {
-        self.progress_requests.push_back(revision);
+    pub(crate) fn request_progress(&mut self, revision: i64, count: u64) {
+        self.progress_requests += count;
+        self.progress_revision = self.progress_revision.max(revision);
+    }
+
+    /// Whether a progress notification is outstanding.
+    pub(crate) fn has_progress_requests(&self) -> bool {
+        self.progress_requests > 0
     }
 
     /// Holds the request's slot until the initial events are delivered, unless the client does not read them in time.
@@ -242,7 +250,8 @@ impl Watcher {
                 Err(TryRecvError::Empty) => {}
             }
             self.revision = self.revision.max(head);
-            if self.progress_requests.pop_front_if(|requested| *requested <= self.revision).is_some() {
+            if self.has_progress_requests() && self.progress_revision <= self.revision {
+                self.progress_requests -= 1;
                 return Some(WatchItem::Progress(self.revision));
             }
             if self.bookmark_at.is_some_and(|due| due <= now) {
@@ -260,7 +269,7 @@ impl Watcher {
                     None => self.ended = true,
                 },
                 () = &mut self.timer => {}
-                changed = self.head_rx.changed(), if !self.progress_requests.is_empty() => self.ended |= changed.is_err(),
+                changed = self.head_rx.changed(), if self.progress_requests > 0 => self.ended |= changed.is_err(),
             }
         }
     }
@@ -366,7 +375,7 @@ mod tests {
         drop(sender);
         let mut watcher = watcher(&cache, events, 3);
         watcher.bookmark_at = Some(Instant::now());
-        watcher.request_progress(4);
+        watcher.request_progress(4, 1);
         let item = watcher.next().await;
         assert!(item.is_none(), "{item:?}");
     }
@@ -377,9 +386,8 @@ mod tests {
         let selection = Arc::new(Selection::all("/registry/configmaps/"));
         let subscribed = cache.subscribe("configmaps", selection, WatchStart::Now).await.unwrap().unwrap();
         let mut watcher = watcher(&cache, subscribed.events, subscribed.revision);
-        for revision in [7, 7, 8] {
-            watcher.request_progress(revision);
-        }
+        watcher.request_progress(7, 2);
+        watcher.request_progress(8, 1);
         for revision in [7, 8] {
             feed.send(Feed::Progress(revision)).await.unwrap();
         }

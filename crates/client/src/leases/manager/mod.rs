@@ -188,6 +188,8 @@ impl<R: RecordStore> LeaseManager<R> {
 
     /// Publishes the held leases to this process. There are none while it is paused.
     fn publish(&mut self) {
+        let is_stalled = self.is_paused() && self.older_incompatible.is_none();
+        crate::stall::gauge("lease", self.group.clone()).set(u8::from(is_stalled));
         if self.is_paused() && !self.terms.is_empty() {
             tracing::warn!(group = self.group, "failed to renew lease; pausing reconciliation");
             self.abort_all();
