@@ -42,6 +42,7 @@ mod lease;
 mod metrics_task;
 mod mvcc;
 mod publish;
+mod quota;
 mod raft;
 mod serve;
 mod trace;

@@ -16,6 +16,7 @@ pub(crate) async fn run(node: Node, quota: usize) {
         metrics::gauge!("etcd_server_proposals_applied_total").set(view.applied_index as f64);
         metrics::gauge!("etcd_server_proposals_committed_total").set(node.commit_index() as f64);
         metrics::gauge!("etcd_server_quota_backend_bytes").set(quota as f64);
+        metrics::gauge!("trireme_store_quota_exceeded").set(flag(crate::quota::is_exceeded(&node, quota)));
         metrics::gauge!("etcd_mvcc_db_total_size_in_bytes").set((state.size() + node.log_bytes()) as f64);
         metrics::gauge!("etcd_mvcc_db_total_size_in_use_in_bytes").set(state.live_size() as f64);
         metrics::gauge!("etcd_debugging_mvcc_keys_total").set(state.key_count() as f64);

@@ -65,7 +65,7 @@ impl Engine {
         }
     }
 
-    fn is_lease(&self, key: &str) -> bool {
+    pub(super) fn is_lease(&self, key: &str) -> bool {
         key.strip_prefix(&*self.root).is_some_and(|rest| rest.starts_with("/leases/"))
     }
 }

@@ -11,8 +11,10 @@ use trireme_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetU
 use trireme_proto::etcdserverpb::request_op::Request as Op;
 use trireme_proto::etcdserverpb::response_op::Response as OpResponse;
 use trireme_proto::etcdserverpb::{CompactionRequest, Compare, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use trireme_proto::store::v1::QUOTA_EXEMPT;
 
 use super::Client;
+use super::txn::with_quota;
 use crate::error::Error;
 
 /// Upstream's key.
@@ -67,7 +69,7 @@ async fn compact_once(client: &Client, version: i64, revision: i64) -> Result<(i
     };
     let txn_response = client
         .call(Instant::now() + TIMEOUT, |mut member| {
-            let request = request.clone();
+            let request = with_quota(request.clone(), Some(QUOTA_EXEMPT));
             async move { member.kv.txn(request).await }
         })
         .await?

@@ -7,9 +7,8 @@ use tonic::{Request, Response, Status};
 use trireme_proto::etcdserverpb::kv_server::Kv;
 use trireme_proto::etcdserverpb::request_op::Request as OpRequest;
 use trireme_proto::etcdserverpb::{
-    AlarmRequest, AlarmType, CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
-    PutRequest, PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, ResponseHeader, TxnRequest,
-    TxnResponse, alarm_request::AlarmAction,
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
 };
 use trireme_proto::raft::v1::Reply;
 use trireme_proto::raft::v1::command::Op;
@@ -18,32 +17,24 @@ use trireme_proto::raft::v1::reply::Answer;
 use super::{Api, ETCD_MAX_MESSAGE_BYTES, MAX_REQUEST_BYTES};
 use crate::error::{Error, Result};
 use crate::mvcc::{self, RangeQuery, State};
+use crate::quota;
 
 /// Approximate size in bytes of one chunk of a streamed range.
 const STREAM_CHUNK_BYTES: usize = 1 << 20;
 
 impl Api {
-    async fn write(&self, op: Op, size: usize, needs_space: bool) -> Result<Reply> {
+    /// Proposes a write of `size` bytes, unless the data is larger than `limit`.
+    async fn write(&self, op: Op, size: usize, limit: usize) -> Result<Reply> {
         if size > ETCD_MAX_MESSAGE_BYTES {
             return Err(Error::MessageTooLarge(size, ETCD_MAX_MESSAGE_BYTES));
         }
         if size > MAX_REQUEST_BYTES {
             return Err(Error::RequestTooLarge);
         }
-        if needs_space && self.node.view().state.size() > self.settings.quota {
-            self.raise_no_space().await?;
+        if self.node.view().state.size() > limit {
+            return Err(Error::NoSpace);
         }
         self.node.propose(op).await
-    }
-
-    /// Raises the NOSPACE alarm. Writes that need space are rejected until it is cleared.
-    async fn raise_no_space(&self) -> Result<()> {
-        let alarm = (self.node.id(), AlarmType::Nospace as i32);
-        if !self.node.view().state.alarms.contains(&alarm) {
-            let request = AlarmRequest { action: AlarmAction::Activate as i32, member_id: alarm.0, alarm: alarm.1 };
-            self.node.propose(Op::Alarm(request)).await?;
-        }
-        Err(Error::NoSpace)
     }
 
     fn fill_header(&self, header: Option<ResponseHeader>) -> Option<ResponseHeader> {
@@ -90,7 +81,7 @@ impl Kv for Api {
         let request = request.into_inner();
         mvcc::check_put(&request)?;
         let size = request.encoded_len();
-        match self.write(Op::Put(request), size, true).await?.answer {
+        match self.write(Op::Put(request), size, self.settings.quota).await?.answer {
             Some(Answer::Put(mut response)) => {
                 response.header = self.fill_header(response.header);
                 Ok(Response::new(response))
@@ -108,7 +99,7 @@ impl Kv for Api {
             return Err(Error::EmptyKey.into());
         }
         let size = request.encoded_len();
-        match self.write(Op::DeleteRange(request), size, false).await?.answer {
+        match self.write(Op::DeleteRange(request), size, usize::MAX).await?.answer {
             Some(Answer::DeleteRange(mut response)) => {
                 response.header = self.fill_header(response.header);
                 Ok(Response::new(response))
@@ -118,6 +109,7 @@ impl Kv for Api {
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
+        let limit = quota::limit(self.settings.quota, request.metadata());
         let request = request.into_inner();
         mvcc::check_txn(&request)?;
         let mut response = if mvcc::is_read_only(&request) {
@@ -126,8 +118,8 @@ impl Kv for Api {
             state.txn(&request)?.0
         } else {
             // A delete-only transaction must be accepted over quota, since it is how space is freed.
-            let (size, needs_space) = (request.encoded_len(), mvcc::has_put(&request));
-            match self.write(Op::Txn(request), size, needs_space).await?.answer {
+            let (size, limit) = (request.encoded_len(), if mvcc::has_put(&request) { limit } else { usize::MAX });
+            match self.write(Op::Txn(request), size, limit).await?.answer {
                 Some(Answer::Txn(response)) => response,
                 other => return Err(unexpected_reply(other).into()),
             }

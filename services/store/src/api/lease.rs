@@ -26,6 +26,9 @@ impl Lease for Api {
         if request.ttl > MAX_TTL {
             return Err(Error::LeaseTtlTooLarge.into());
         }
+        if self.node.view().state.size() > self.settings.quota {
+            return Err(Error::NoSpace.into());
+        }
         request.ttl = request.ttl.max(self.settings.min_ttl);
         while request.id == 0 {
             request.id = rand::rng().random_range(1..i64::MAX);

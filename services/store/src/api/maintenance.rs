@@ -27,7 +27,8 @@ impl Maintenance for Api {
         if request.action() == AlarmAction::Get {
             let view = self.view(false).await?;
             let is_selected = |kind: i32| request.alarm == pb::AlarmType::None as i32 || request.alarm == kind;
-            let alarms = view.state.alarms.iter().filter(|(_, kind)| is_selected(*kind));
+            let alarms = crate::quota::alarms(&self.node, self.settings.quota);
+            let alarms = alarms.iter().filter(|(_, kind)| is_selected(*kind));
             let alarms = alarms.map(|(member, alarm)| pb::AlarmMember { member_id: *member, alarm: *alarm }).collect();
             return Ok(Response::new(pb::AlarmResponse { header: self.header(view.state.revision), alarms }));
         }
@@ -38,9 +39,7 @@ impl Maintenance for Api {
 
     async fn status(&self, _request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
         let (view, cluster_status) = (self.node.view(), self.node.cluster_status());
-        let mut errors: Vec<String> = view
-            .state
-            .alarms
+        let mut errors: Vec<String> = crate::quota::alarms(&self.node, self.settings.quota)
             .iter()
             .map(|(member, kind)| {
                 let kind = pb::AlarmType::try_from(*kind).map_or("UNKNOWN", |k| k.as_str_name());

@@ -216,4 +216,9 @@ async fn a_full_store_accepts_deletions_and_reports_no_space() {
     let in_txn = pb::RequestOp { request: Some(Request::RequestDeleteRange(delete)) };
     client.kv().txn(pb::TxnRequest { success: vec![in_txn], ..Default::default() }).await.unwrap();
     assert!(client.status().await.unwrap().errors[0].contains("NOSPACE"));
+
+    let revision = client.status().await.unwrap().header.unwrap().revision;
+    client.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    poll::until_some("writes to resume", TIMEOUT, async || client.put("fill", vec![b'x']).await.ok()).await.unwrap();
+    assert_eq!(client.status().await.unwrap().errors, [""; 0]);
 }
