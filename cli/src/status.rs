@@ -1,6 +1,8 @@
 //! `trireme status`: the processes, controller workers, nodes and endpoints of a cluster, and whether they are
 //! healthy.
 
+mod gauges;
+
 use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::Context as _;
@@ -108,8 +110,8 @@ async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
         report.problems.push("the state directory was moved while running; run `trireme up` again".to_owned());
     }
     let checks = process::names(state)?.into_iter().map(|name| inspect_process(state, name));
-    for (process, problem) in futures::future::try_join_all(checks).await? {
-        report.problems.extend(problem.map(|problem| format!("{}: {problem}", process.name)));
+    for (process, problems) in futures::future::try_join_all(checks).await? {
+        report.problems.extend(problems.iter().map(|problem| format!("{}: {problem}", process.name)));
         report.processes.push(process);
     }
     if process::pid(state, "apiserver")?.is_some() {
@@ -142,7 +144,7 @@ async fn worker_shares(admin: &AdminClient) -> anyhow::Result<Vec<WorkerLoad>> {
     Ok(leases::worker_loads(WORKER_GROUP, &items))
 }
 
-async fn inspect_process(state: &StateDir, name: String) -> anyhow::Result<(ProcessStatus, Option<String>)> {
+async fn inspect_process(state: &StateDir, name: String) -> anyhow::Result<(ProcessStatus, Vec<String>)> {
     let (pid, check, log) = (process::pid(state, &name)?, process::readiness(state, &name), state.log_file(&name));
     let (status, problem) = match (pid, &check) {
         (None, _) => (Health::Exited, Some(format!("exited; see {}", log.display()))),
@@ -152,7 +154,11 @@ async fn inspect_process(state: &StateDir, name: String) -> anyhow::Result<(Proc
             Err(error) => (Health::NotReady, Some(format!("{error:#}"))),
         },
     };
-    Ok((ProcessStatus { name, status, pid, endpoint: check.map(|check| check.to_string()), log }, problem))
+    let mut problems = Vec::from_iter(problem);
+    if let Some(check) = check.as_ref().filter(|_| status == Health::Ready) {
+        problems.extend(gauges::problems(process::service_name(&name), check).await);
+    }
+    Ok((ProcessStatus { name, status, pid, endpoint: check.map(|check| check.to_string()), log }, problems))
 }
 
 fn add_nodes(report: &mut Report, list: &Value) {
