@@ -40,6 +40,12 @@ jobs:
           cache: false
       - uses: mamba-org/setup-micromamba@v2
         if: matrix.name == 'compose' || matrix.name == 'slow'
+      # The conformance images are built from Debian 12 and 13. Debian 12's keyring has the keys of both; Ubuntu's does not.
+      - name: Install Debian's keyring
+        if: matrix.name == 'conformance'
+        run: >-
+          docker run --rm debian:bookworm cat /usr/share/keyrings/debian-archive-keyring.gpg
+          | sudo tee /usr/share/keyrings/debian-archive-keyring.gpg >/dev/null
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@v2
         with:

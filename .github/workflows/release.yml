@@ -19,11 +19,12 @@ jobs:
   binaries:
     strategy:
       matrix:
-        # The oldest runners, so that the binaries also work with Debian 12's glibc.
         include:
-          - { arch: amd64, runner: ubuntu-22.04 }
-          - { arch: arm64, runner: ubuntu-22.04-arm }
+          - { arch: amd64, runner: ubuntu-24.04 }
+          - { arch: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
+    # Debian 12, so that the binaries work with its glibc.
+    container: rust:1.95.0-bookworm
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5

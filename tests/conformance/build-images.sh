@@ -43,12 +43,17 @@ if missing bin/pause; then
 fi
 
 mirror=$(awk '/^URIs:/ && $2 !~ /security/ {print $2; exit}' /etc/apt/sources.list.d/debian.sources 2>/dev/null || true)
-[ -n "$mirror" ] || mirror=$(awk '/^deb / {print $2; exit}' /etc/apt/sources.list)
+if [ -z "$mirror" ] && grep -qx ID=debian /etc/os-release; then
+    mirror=$(awk '/^deb [^[]/ {print $2; exit}' /etc/apt/sources.list 2>/dev/null || true)
+fi
+mirror=${mirror:-http://deb.debian.org/debian}
+keyring=/usr/share/keyrings/debian-archive-keyring.gpg
+[ -e "$keyring" ] || { echo "$keyring is missing: install debian-archive-keyring" >&2; exit 1; }
 
 if missing img/base; then
     packages=bash,curl,wget,procps,bind9-dnsutils,netcat-openbsd,iproute2,iperf,socat,util-linux,perl
     packages+=,nginx-light,stress,ca-certificates,iputils-ping
-    debootstrap --variant=minbase --include="$packages" bookworm "$dir/img/base.tmp" "$mirror" >/dev/null
+    debootstrap --keyring="$keyring" --variant=minbase --include="$packages" bookworm "$dir/img/base.tmp" "$mirror" >/dev/null
     rm -rf "$dir"/img/base.tmp/{var/cache/apt/{*.bin,archives/*.deb},var/lib/apt/lists/*,usr/share/{doc,man,locale}}
     mv "$dir/img/base.tmp" "$dir/img/base"
 fi
@@ -57,7 +62,7 @@ fi
 if missing bin/busybox; then
     mkdir -p "$dir/src/apt/lists/partial"
     cd "$dir/src"
-    echo "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >apt/sources.list
+    echo "deb-src [signed-by=$keyring] $mirror trixie main" >apt/sources.list
     private=(-o "Dir::Etc::sourcelist=$PWD/apt/sources.list" -o Dir::Etc::sourceparts=/dev/null)
     private+=(-o "Dir::State::Lists=$PWD/apt/lists")
     apt-get "${private[@]}" update -qq

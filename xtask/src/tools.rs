@@ -43,7 +43,7 @@ const CONTAINERD_VERSION: &str = "v2.4.2";
 /// The CLI for inspecting a container runtime.
 pub(crate) const CRICTL: GoBinary = GoBinary::new("crictl", "v1.37.0", "sigs.k8s.io/cri-tools/cmd/crictl");
 /// Stores and serves traces. The module includes the API but not the UI.
-pub(crate) const JAEGER: GoBinary = GoBinary::new("jaeger", "v1.76.0", "github.com/jaegertracing/jaeger/cmd/jaeger");
+pub(crate) const JAEGER: GoBinary = GoBinary::new("jaeger", "v1.75.0", "github.com/jaegertracing/jaeger/cmd/jaeger");
 /// The baseline for benchmarks of Trireme's store.
 pub(crate) const ETCD: GoBinary = GoBinary::new("etcd", "v3.7.3", "go.etcd.io/etcd/server/v3");
 /// The baseline for benchmarks of Trireme's API server.

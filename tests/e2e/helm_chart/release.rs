@@ -54,7 +54,7 @@ impl<'a> Release<'a> {
         let archive = self.directory.path().join("image.tar");
         let mut build = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/helm_chart/build-image.sh"));
         build.arg(&archive).arg(installed("images/debian-apps-1.tar")).arg(trireme_binary()?);
-        build.args([installed("bin/kubectl"), installed("tools/jaeger-v1.76.0/jaeger")]).args(names);
+        build.args([installed("bin/kubectl"), installed("tools/jaeger-v1.75.0/jaeger")]).args(names);
         kubectl::run(build, "")?.ok()?;
         let mut load = Command::new(trireme_binary()?);
         load.args(["image", "load", "--state-dir"]).arg(self.host.state()).arg(archive);

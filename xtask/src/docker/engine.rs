@@ -57,12 +57,14 @@ impl Engine {
         let log = fs::File::create(path("log"))?;
         let mut command = command("unshare");
         command.args(["--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]);
-        let isolated_args =
-            ["--net", "--", "docker-init", "--", "sh", "-c", "ip link set lo up && exec dockerd \"$@\"", "dockerd"];
-        match network {
-            Network::Isolated => command.args(isolated_args),
-            Network::Host => command.args(["--", "docker-init", "--", "dockerd", "--bridge=none", "--iptables=false"]),
+        // dockerd would adopt the host's containerd, which cannot see this engine's mounts.
+        let hide_containerd = "mkdir -p /run/containerd && mount -t tmpfs tmpfs /run/containerd";
+        let (namespace, start) = match network {
+            Network::Isolated => (Some("--net"), "ip link set lo up && exec dockerd"),
+            Network::Host => (None, "exec dockerd --bridge=none --iptables=false"),
         };
+        let script = format!("{hide_containerd} && {start} \"$@\"");
+        command.args(namespace).args(["--", "docker-init", "--", "sh", "-c", &script, "dockerd"]);
         command
             .arg(format!("--host={}", address(directory.path())))
             .arg(format!("--data-root={}", paths::cache().join("docker").display()))
@@ -151,19 +153,19 @@ fn address(directory: &Path) -> String {
     format!("unix://{}", directory.join("docker.sock").display())
 }
 
-/// The engine's PATH, including the sbin directories. Where root may not raise resource limits, it starts with a `runc`
+/// The engine's PATH, including the system directories. Where root may not raise resource limits, it starts with a `runc`
 /// wrapper that does not raise them.
-fn search_path(directory: &Path) -> anyhow::Result<String> {
-    let mut directories = vec![std::env::var("PATH").unwrap_or_default(), "/usr/sbin:/sbin".to_owned()];
+fn search_path(directory: &Path) -> anyhow::Result<std::ffi::OsString> {
+    let mut directories = crate::host::search_path();
     if !can_raise_limits()? {
         let bin_dir = directory.join("bin");
         fs::create_dir(&bin_dir)?;
         let runc: PathBuf = bin_dir.join("runc");
         fs::write(&runc, include_str!("runc.sh"))?;
         fs::set_permissions(&runc, fs::Permissions::from_mode(0o755))?;
-        directories.insert(0, bin_dir.display().to_string());
+        directories.insert(0, bin_dir);
     }
-    Ok(directories.join(":"))
+    Ok(std::env::join_paths(directories)?)
 }
 
 fn can_raise_limits() -> anyhow::Result<bool> {
