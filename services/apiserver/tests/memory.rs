@@ -108,7 +108,7 @@ async fn dense_objects_within_the_limits_are_served() {
     cluster.namespace("a").await;
     cluster.post(CRDS, &crd(&json!({"x-kubernetes-preserve-unknown-fields": true}))).await;
     wait_until_served(&cluster).await;
-    let spec = json!({"replicas": vec![json!({"a": "b"}); 100_000]});
+    let spec = json!({"replicas": vec![json!({"a": "b"}); 60_000]});
     let object =
         json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"name": "x"}, "spec": spec});
     assert_eq!(cluster.post(CRONTABS, &object).await.status, 201);

@@ -21,6 +21,12 @@ const SMALL_BYTES: usize = 4 << 10;
 const ERROR_BYTES: usize = 256;
 const FEW_STRINGS: usize = 10_000;
 
+/// A body's memory, apart from an allowance for each object in a list. Maps outside lists cost several times more,
+/// because field ownership tracks each of them, and most of all in an apply.
+const MAX_BASE_BYTES: usize = 96 << 20;
+const MAX_APPLIED_BYTES: usize = 64 << 20;
+const ITEM_BYTES: usize = 640;
+
 /// The parser that a body is passed to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Syntax {
@@ -42,12 +48,15 @@ pub(crate) fn weigh_write(kinds: &Registry, request: &Request, stored: Option<&S
     if body.len() <= SMALL_BYTES && !may_expand {
         return Ok(old.bytes);
     }
-    let limit = old.limit_for_update();
+    let mut limit = old.limit_for_update();
     let new = match syntax {
         Syntax::Json | Syntax::JsonPatch => footprint::json(body),
         Syntax::Yaml => footprint::yaml(body, &limit).map_err(|error| yaml_error(kinds, request, &error))?,
         Syntax::Protobuf => measure_protobuf(kinds, request, &limit),
     };
+    let is_apply = request.info.verb == "patch" && syntax == Syntax::Yaml;
+    let base = if is_apply { MAX_APPLIED_BYTES } else { MAX_BASE_BYTES.max(old.bytes + old.bytes / 16) };
+    limit.bytes = limit.bytes.min(base + new.items * ITEM_BYTES);
     if let Some(excess) = new.excess(&limit) {
         return Err(if syntax == Syntax::JsonPatch && new.root_len > json_patch::MAX_OPERATIONS {
             patch::status(&json_patch::too_many_operations(new.root_len))
@@ -146,6 +155,14 @@ mod tests {
             let request = Request { body: body.into(), ..Request::default() };
             assert_eq!(measure_protobuf(registry, &request, &Footprint::LIMIT).items, 200, "{kind}");
         }
+    }
+
+    #[test]
+    fn an_apply_may_have_fewer_maps() {
+        let maps = |count: usize| (0..count).map(|n| (n.to_string(), json!({"": 0}))).collect::<Value>().to_string();
+        assert!(weigh("PUT", "", maps(100_000)).is_ok());
+        assert_eq!(weigh("PATCH", "application/apply-patch+yaml", maps(100_000)).unwrap_err().code, 413);
+        assert_eq!(weigh("PUT", "", maps(150_000)).unwrap_err().code, 413);
     }
 
     /// These fit in the store, and so are valid in Kubernetes.

@@ -18,6 +18,7 @@ use super::write_op::{AttemptResult, BaseVersion, OldObject, WriteOp};
 use crate::admission::Operation;
 use crate::error::timed_out;
 use crate::input::controller_revision;
+use crate::input::measure::weigh_stored;
 use crate::input::options::{WriteOptions, parse_unsigned};
 use crate::types::{Context, LinkedWrite, Stored};
 
@@ -103,6 +104,9 @@ impl Engine {
         let write = self.begin_update(context, target, subresource, options, admit);
         let key = self.key(&target.kind, &target.namespace, &target.name);
         let mut base = write.base_version(&key).await?;
+        // The request's own reservation covers only an object that was in the cache.
+        let uncached = base.stored.as_deref().filter(|_| base.is_latest);
+        let _reservation = self.memory.reserve(uncached.map_or(0, weigh_stored)).await?;
         while !context.remaining().is_zero() {
             base = match self.try_update(&write, &key, &base, change, options).await {
                 Ok(Ok(updated)) => return Ok(updated),
