@@ -53,7 +53,8 @@ pub(super) fn document(source: &Path) -> anyhow::Result<Vec<Value>> {
 /// The file to link against, by package. A library that has an rlib too was compiled for a build script or a macro.
 fn libraries(messages: &[Value]) -> HashMap<&str, &str> {
     let is_library = |message: &&Value| {
-        let is_linkable = !matches!(text(&message["target"]["kind"][0]), "bin" | "custom-build");
+        let is_linkable =
+            list(&message["target"]["kind"]).map(text).any(|kind| kind.ends_with("lib") || kind == "proc-macro");
         is_linkable && message["profile"]["test"] == false && list(&message["filenames"]).count() == 1
     };
     let libraries = messages.iter().filter(is_library);
