@@ -14,6 +14,7 @@ pub(crate) mod placement;
 pub(crate) mod pod_control;
 pub(crate) mod pods;
 pub(crate) mod rank;
+pub(crate) mod requests;
 pub(crate) mod revisions;
 pub(crate) mod scalable;
 pub(crate) mod selector;

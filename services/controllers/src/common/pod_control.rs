@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use futures::future::join_all;
 use k8s_openapi::api::core::v1::{self, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use trireme_client::{Client, DeleteParams, Error, EventRecorder, EventType, Object, TypedResource};
 
 use super::{effects, names, owner};
+use crate::common::requests::run_all;
 use crate::slim::Pod;
 
 /// Creates and deletes Pods for owners of any kind.
@@ -55,8 +55,7 @@ impl PodControl {
         let mut indexes = 0..count;
         for size in batches(count, should_continue) {
             let pods: Vec<_> = indexes.by_ref().take(size).map(&build_pod).collect();
-            let results = join_all(pods.iter().map(|pod| self.create_one(owner, pod))).await;
-            match results.into_iter().collect::<Result<(), _>>() {
+            match run_all(pods.iter().map(|pod| self.create_one(owner, pod)).collect()).await {
                 Err(error) if error.is_namespace_terminating() => break,
                 other => other?,
             }
@@ -84,8 +83,7 @@ impl PodControl {
 
     /// Deletes Pods concurrently.
     pub(crate) async fn delete<O: TypedResource>(&self, owner: &O, pods: &[Arc<Pod>]) -> Result<(), Error> {
-        let results = join_all(pods.iter().map(|pod| self.delete_one(owner, pod))).await;
-        results.into_iter().collect::<Result<Vec<()>, _>>().map(drop)
+        run_all(pods.iter().map(|pod| self.delete_one(owner, pod)).collect()).await
     }
 
     /// Deletes one pod.

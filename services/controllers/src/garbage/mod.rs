@@ -11,7 +11,6 @@ mod vertex;
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::{Value, json};
@@ -23,6 +22,7 @@ use trireme_client::{
 
 use crate::cluster::Cluster;
 use crate::common::discovery;
+use crate::common::requests::run_all;
 use graph::{Graph, GraphObject, key_of, watched_resources};
 use plan::{OwnerState, Step};
 use vertex::Vertex;
@@ -134,8 +134,7 @@ impl Collector {
             }
             Step::Orphan(indexes) => {
                 let owner = [item.object.uid.to_string()];
-                let results = join_all(indexes.iter().map(|at| self.remove_owners(&dependents[*at], &owner))).await;
-                results.into_iter().collect::<Result<Vec<()>, _>>()?;
+                run_all(indexes.iter().map(|at| self.remove_owners(&dependents[*at], &owner)).collect()).await?;
                 // Check again once the informers have seen them released.
                 Ok(Action::RequeueAfter(Duration::from_millis(1)))
             }

@@ -16,7 +16,6 @@ pub(crate) mod ttl;
 
 use std::sync::Arc;
 
-use futures::future::join_all;
 use k8s_openapi::api::batch::v1::Job;
 use serde_json::json;
 use trireme_client::{
@@ -28,6 +27,7 @@ use trireme_machinery::labels::Selector;
 use crate::cluster::{Cluster, candidate_pods};
 use crate::common::effects::ignore_not_found;
 use crate::common::pod_control::PodControl;
+use crate::common::requests::run_all;
 use crate::common::{adopt, owner, selector};
 use crate::slim::Pod;
 pub(crate) use outcome::finished_condition;
@@ -68,10 +68,7 @@ impl Reconciler for Jobs {
             client.namespaced(&key.namespace).update_status(&PostParams::default(), &updated).await?;
         }
         plan.events.iter().for_each(|event| event.record(&self.pod_control.events, job));
-        join_all(plan.remove_finalizers.iter().map(|pod| remove_tracking_finalizer(client, pod)))
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()?;
+        run_all(plan.remove_finalizers.iter().map(|pod| remove_tracking_finalizer(client, pod)).collect()).await?;
         self.pod_control.delete(job, &plan.delete).await?;
         let should_continue = || {
             self.jobs.get(key).is_some_and(|latest| {

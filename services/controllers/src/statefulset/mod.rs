@@ -8,7 +8,6 @@ mod retention;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use futures::future::join_all;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use trireme_client::{
@@ -19,6 +18,7 @@ use trireme_machinery::codec::deep;
 use crate::cluster::{Cluster, candidate_pods};
 use crate::common::effects::{ignore_not_found, slow_start_batch_sizes};
 use crate::common::history::{self, CurrentRevision};
+use crate::common::requests::run_all;
 use crate::common::{adopt, owner, pods, revisions, selector};
 use crate::slim::Pod;
 use plan::{Observed, Step};
@@ -149,7 +149,7 @@ impl StatefulSets {
         let mut steps = observed.steps().into_iter();
         for size in slow_start_batch_sizes(steps.len()) {
             let batch = steps.by_ref().take(size).map(|step| self.execute_step(step, observed, current));
-            join_all(batch).await.into_iter().collect::<Result<(), _>>()?;
+            run_all(batch.collect()).await?;
         }
         Ok(())
     }

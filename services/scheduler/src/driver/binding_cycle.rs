@@ -135,7 +135,7 @@ impl Scheduler {
         self.check_permits();
     }
 
-    fn write_in_slot(&mut self, write: impl Future<Output = TaskResult> + Send + 'static) {
+    pub(super) fn write_in_slot(&mut self, write: impl Future<Output = TaskResult> + Send + 'static) {
         self.bindings_in_flight += 1;
         let (results_tx, write) = (self.results_tx.clone(), self.writes.track_future(write));
         self.spawn("bind", async move {

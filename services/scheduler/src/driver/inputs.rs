@@ -37,6 +37,8 @@ pub(super) enum TaskResult {
     PreBound(Box<Placement>, Result<(), Failure>),
     /// The binding has been written or has failed.
     Bound(Box<Placement>, Result<(), Failure>),
+    /// A failed attempt has been reported, and its victims evicted.
+    Reported,
 }
 
 /// The sources of messages, most urgent first.

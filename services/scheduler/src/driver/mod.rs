@@ -83,7 +83,7 @@ pub(crate) struct Scheduler {
     next_due: Timer,
     /// The service's runtime, on which the tasks run.
     runtime: Handle,
-    /// The PreBind and Bind writes in flight, including those of earlier actors.
+    /// The writes in flight, including those of earlier actors.
     writes: TaskTracker,
 }
 
@@ -228,6 +228,10 @@ impl Scheduler {
             }
             TaskResult::PreBound(placement, result) => self.on_pre_bound(placement, result),
             TaskResult::Bound(placement, result) => self.on_bound(*placement, result),
+            TaskResult::Reported => {
+                self.bindings_in_flight -= 1;
+                self.check_permits();
+            }
         }
     }
 

@@ -8,6 +8,7 @@ use trireme_client::events::reference;
 use trireme_client::{DeleteParams, Error, EventType, Patch, PatchParams, context};
 use trireme_machinery::time;
 
+use super::inputs::TaskResult;
 use super::{Scheduler, SharedPod};
 use crate::preemption::Victims;
 
@@ -33,8 +34,14 @@ impl Reason {
 }
 
 impl Scheduler {
-    /// Reports a failed attempt and evicts its victims, without waiting for the writes.
-    pub(super) fn report_failure(&self, pod: &SharedPod, reason: Reason, message: String, victims: Option<Victims>) {
+    /// Reports a failed attempt and evicts its victims. The writes take a bind slot, so that they cannot pile up.
+    pub(super) fn report_failure(
+        &mut self,
+        pod: &SharedPod,
+        reason: Reason,
+        message: String,
+        victims: Option<Victims>,
+    ) {
         let reason_and_action = ("FailedScheduling", "Scheduling");
         self.recorder.event(pod.pod.as_ref(), None, EventType::Warning, reason_and_action, truncate_note(&message));
         let nominated = victims.as_ref().map(|victims| victims.node.clone());
@@ -71,9 +78,10 @@ impl Scheduler {
                 }
                 warn_on_error(&victim, "failed to delete preemption victim", deleted.map(|_| ()));
             }
+            TaskResult::Reported
         };
         let span = tracing::Span::current();
-        self.spawn("report-failure", context::fenced(fence, writes).instrument(span));
+        self.write_in_slot(context::fenced(fence, writes).instrument(span));
     }
 }
 
