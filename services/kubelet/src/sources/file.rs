@@ -3,6 +3,7 @@
 use super::manifest;
 use crate::error::{Error, Result};
 use crate::manager::{FromFiles, Manager, StartCount};
+use crate::mirror;
 use crate::pod::view;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
@@ -29,16 +30,7 @@ pub async fn follow(path: PathBuf, node: String, manager: Address<Manager>, mut 
         if last.as_ref() == Some(&versions) && !restarted {
             continue;
         }
-        let pods = versions
-            .keys()
-            .filter_map(|file| match read(file, &node, &mut first_seen) {
-                Ok(pod) => Some(Arc::new(pod)),
-                Err(error) => {
-                    tracing::error!(%error, file = %file.display(), "failed to load a static Pod manifest");
-                    None
-                }
-            })
-            .collect();
+        let pods = read_all(versions.keys(), &node, &mut first_seen);
         last = Some(versions);
         if let Err(error) = manager.send(FromFiles(pods)).await {
             tracing::error!(%error, "failed to send static Pods to the Pod manager");
@@ -61,6 +53,33 @@ fn versions(path: &Path) -> FileVersions {
             Some((file, (meta.modified().ok()?, meta.len())))
         })
         .collect()
+}
+
+/// Reads the manifests in order. One that repeats an earlier Pod's name or UID, as a backup copy does, is skipped.
+fn read_all<'a>(
+    files: impl Iterator<Item = &'a PathBuf>,
+    node: &str,
+    first_seen: &mut BTreeMap<String, Timestamp>,
+) -> Vec<Arc<Pod>> {
+    let mut pods: Vec<(&PathBuf, Pod)> = Vec::new();
+    for file in files {
+        let pod = match read(file, node, first_seen) {
+            Ok(pod) => pod,
+            Err(error) => {
+                tracing::error!(%error, file = %file.display(), "failed to load a static Pod manifest");
+                continue;
+            }
+        };
+        let is_same = |other: &Pod| mirror::key(other) == mirror::key(&pod) || view::uid(other) == view::uid(&pod);
+        match pods.iter().find(|(_, other)| is_same(other)) {
+            Some((used, _)) => {
+                let (file, used) = (file.display(), used.display());
+                tracing::warn!(%file, %used, "ignoring a static Pod manifest that duplicates another");
+            }
+            None => pods.push((file, pod)),
+        }
+    }
+    pods.into_iter().map(|(_, pod)| Arc::new(pod)).collect()
 }
 
 /// Reads a manifest as the Pod that runs on this node.
@@ -92,5 +111,21 @@ mod tests {
         assert_eq!(view::uid(&pod).len(), 32);
         assert_eq!(read(&file, "node1", &mut first_seen).unwrap(), pod, "the same file is the same Pod");
         assert_eq!(versions(dir.path()).len(), 1);
+    }
+
+    #[test]
+    fn a_copy_of_a_manifest_is_ignored() {
+        let dir = tempfile::tempdir().unwrap();
+        for (file, namespace, image) in
+            [("web.yaml", "default", "new"), ("web.yaml.bak", "default", "old"), ("x.yaml", "other", "other")]
+        {
+            let metadata = format!("{{name: web, namespace: {namespace}}}");
+            let spec = format!("{{containers: [{{name: c, image: {image}}}]}}");
+            let manifest = format!("apiVersion: v1\nkind: Pod\nmetadata: {metadata}\nspec: {spec}\n");
+            std::fs::write(dir.path().join(file), manifest).unwrap();
+        }
+        let pods = read_all(versions(dir.path()).keys(), "node1", &mut BTreeMap::new());
+        let images: Vec<_> = pods.iter().filter_map(|pod| pod.spec.as_ref()?.containers[0].image.as_deref()).collect();
+        assert_eq!(images, ["new", "other"]);
     }
 }
