@@ -337,7 +337,8 @@ impl Cri {
     /// The stream of container events, where the runtime has one.
     pub async fn container_events(&self) -> Result<tonic::Streaming<pb::ContainerEventResponse>> {
         let call = async { self.services.runtime().get_container_events(pb::GetEventsRequest {}).await };
-        self.call("GetContainerEvents", Duration::from_secs(10), call).await
+        // containerd sends nothing, not even the response headers, before the first event.
+        self.call("GetContainerEvents", Duration::MAX, call).await
     }
 
     /// The status of an image; `None` if the runtime does not have it.
