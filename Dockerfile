@@ -21,6 +21,8 @@ FROM registry.k8s.io/kubectl:v1.37.2 AS kubectl
 FROM rust:1.95.0-bookworm AS compiled
 WORKDIR /src
 COPY . .
+# Fewer jobs need less memory.
+ARG CARGO_BUILD_JOBS=default
 # Cargo detects changes by modification time, and a changed file from another clone can be older than the cache.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \

@@ -51,19 +51,31 @@ pub async fn probe() -> Result<(), Error> {
     run(&["list", "tables"], "").await.map(drop)
 }
 
-/// Checks, without changing any rule, that the kernel has the expression that selects a Service's endpoint.
-pub(crate) async fn probe_numgen() -> Result<(), Error> {
-    let script = "add table ip numgen-probe\nadd chain ip numgen-probe c\n\
-                  add rule ip numgen-probe c numgen random mod 2 vmap { 0 : accept, 1 : drop }\n\
-                  add map ip numgen-probe m { typeof tcp dport . numgen random mod 1 : ip daddr . tcp dport ; }\n\
-                  add rule ip numgen-probe c dnat ip to tcp dport . numgen random mod 2 offset 0 map @m\n";
-    match run(&["--check", "-f", "-"], script).await {
-        Err(Error::Nft(reason)) => Err(Error::Nft(format!(
-            "Services need the kernel's numgen expression (CONFIG_NFT_NUMGEN; Docker Desktop 4.35 or later), \
-             and an nft that can use it in a map's key, such as 1.0.6: {reason}"
-        ))),
-        result => result.map(drop),
+/// Checks, without changing any rule, that the kernel has the expressions that the rules need.
+pub(crate) async fn probe_expressions() -> Result<(), Error> {
+    let numgen = "add rule ip probe c numgen random mod 2 vmap { 0 : accept, 1 : drop }\n\
+                  add map ip probe m { typeof tcp dport . numgen random mod 1 : ip daddr . tcp dport ; }\n\
+                  add rule ip probe c dnat ip to tcp dport . numgen random mod 2 offset 0 map @m\n";
+    let probes = [
+        (
+            numgen,
+            "numgen expression (CONFIG_NFT_NUMGEN; Docker Desktop 4.35 or later), and an nft that can use it in a \
+             map's key, such as 1.0.6",
+        ),
+        (
+            "add rule ip probe c fib daddr type local\n",
+            "fib expression (CONFIG_NFT_FIB_IPV4; on Windows, run `wsl --update`)",
+        ),
+    ];
+    for (rules, requirement) in probes {
+        match run(&["--check", "-f", "-"], &format!("add table ip probe\nadd chain ip probe c\n{rules}")).await {
+            Err(Error::Nft(reason)) => {
+                return Err(Error::Nft(format!("Services need the kernel's {requirement}: {reason}")));
+            }
+            result => result?,
+        };
     }
+    Ok(())
 }
 
 async fn run(args: &[&str], input: &str) -> Result<String, Error> {

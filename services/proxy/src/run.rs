@@ -35,7 +35,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         return Ok(());
     }
     if mode == Mode::Nftables {
-        nft::probe_numgen().await?;
+        nft::probe_expressions().await?;
     }
     let client = Client::new(Config::from_args(&args.client, "kube-proxy")?)?;
     let tasks = Tasks::from(context.tasks.clone());
