@@ -90,8 +90,13 @@ impl Database {
     /// migrated the database.
     pub async fn migrate(&self, migrations: &[Migration]) -> anyhow::Result<()> {
         let context = || format!("failed to migrate the database {}", self.location);
+        let mut pool = self.pool.clone();
         if self.dialect() == Dialect::Postgres {
-            pooler::check(&self.pool).await.with_context(context)?;
+            pooler::check(&pool).await.with_context(context)?;
+            // A migration that fails or is cancelled keeps its session's advisory lock. If its connection were reused,
+            // every later migration would wait for that lock forever.
+            let options = pool.options().clone().after_release(|_, _| Box::pin(async { Ok(false) }));
+            pool = options.connect_lazy_with(AnyConnectOptions::clone(&pool.connect_options()));
         }
         let steps = migrations.iter().map(|migration| {
             let sql = match self.dialect() {
@@ -103,7 +108,7 @@ impl Database {
         });
         let mut migrator = Migrator::with_migrations(steps.collect());
         migrator.dangerous_set_table_name(format!("{}_migrations", self.schema));
-        let result = match migrator.run(&self.pool).await {
+        let result = match migrator.run(&pool).await {
             Err(MigrateError::VersionMissing(version)) => {
                 Err(anyhow::anyhow!("it has schema version {version}, which a later release of Trireme wrote"))
             }
