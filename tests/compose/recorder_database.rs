@@ -1,12 +1,13 @@
 //! The recorder on PostgreSQL and on SQLite: outages under load lose and repeat nothing, and gaps are reported.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -18,6 +19,7 @@ use trireme_testkit::{Cluster, Options, Output, kubectl, poll, trireme_binary};
 use crate::postgres::Postgres;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
+const AUDIT_BATCH_AGE: Duration = Duration::from_secs(5);
 const WRITERS: usize = 3;
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -59,7 +61,7 @@ fn run_suite(
     let acknowledged = runtime.block_on(load.stop())?;
 
     assert_changes_appear_once(&cluster, &acknowledged)?;
-    assert_requests_appear_once(&cluster, &acknowledged.concat())?;
+    assert_requests_appear_once(&cluster)?;
     assert_compaction_leaves_a_gap(&cluster, acknowledged[0].len())?;
     assert_retention_keeps_latest(&cluster)
 }
@@ -74,19 +76,31 @@ fn assert_changes_appear_once(cluster: &Cluster, acknowledged: &[Vec<i64>]) -> a
     Ok(())
 }
 
-/// API servers retry audit batches only for a while. On a slow machine an outage can last longer, which leaves a gap.
-fn assert_requests_appear_once(cluster: &Cluster, acknowledged: &[i64]) -> anyhow::Result<()> {
-    poll::until("the audit log is complete or has a gap", TIMEOUT, || {
+/// API servers retry audit batches only for a while. On a slow machine an outage can last longer, so a request may be
+/// missing if a reported gap covers it.
+fn assert_requests_appear_once(cluster: &Cluster) -> anyhow::Result<()> {
+    let time = |value: &Value| value.as_str().and_then(|text| text.parse::<Timestamp>().ok());
+    let mut writes = BTreeMap::new();
+    for writer in 0..WRITERS {
+        for change in list(&history(cluster, &format!("load-{writer}"))?["changes"]) {
+            writes.insert(change["revision"].as_i64().context("revision")?, time(&change["time"]).context("time")?);
+        }
+    }
+    poll::until("every request outside a gap is in the audit log", TIMEOUT, || {
         let log =
             trireme(cluster, "audit --resource configmaps -n default --verb patch --limit 10000 -o json")?.json()?;
-        let recorded = revisions(&log["records"]);
-        let distinct: BTreeSet<i64> = recorded.iter().copied().collect();
-        assert_eq!(recorded.len(), distinct.len(), "a request is recorded twice");
-        ensure!(
-            distinct == acknowledged.iter().copied().collect() || log["gaps"] != json!([]),
-            "{} records",
-            recorded.len()
-        );
+        let mut missing = writes.clone();
+        for revision in revisions(&log["records"]) {
+            assert!(missing.remove(&revision).is_some(), "revision {revision} is recorded twice, or was not written");
+        }
+        ensure!(missing.len() < writes.len(), "the audit log is empty");
+        for gap in list(&log["gaps"]) {
+            // A batch holds requests from before the outage began.
+            let from = time(&gap["from"]).map_or(Timestamp::MIN, |from| from - AUDIT_BATCH_AGE);
+            let to = time(&gap["to"]).context("a gap without an end")?;
+            missing.retain(|_, at| !(from..=to).contains(at));
+        }
+        ensure!(missing.is_empty(), "missing: {missing:?}; gaps: {}", log["gaps"]);
         Ok(())
     })
 }

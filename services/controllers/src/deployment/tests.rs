@@ -19,6 +19,8 @@ struct World {
     sets: Vec<Arc<ReplicaSet>>,
     /// Pods of images with this name never become available.
     broken_image: &'static str,
+    /// The UIDs of the ReplicaSets that have terminating Pods, which their status does not count as replicas.
+    terminating: BTreeSet<String>,
     now: Timestamp,
     events: Vec<String>,
     created: usize,
@@ -47,6 +49,7 @@ impl World {
             deployment: serde_json::from_value(object).unwrap(),
             sets: Vec::new(),
             broken_image: "none",
+            terminating: BTreeSet::new(),
             now: "2026-01-01T12:00:00Z".parse().unwrap(),
             events: Vec::new(),
             created: 0,
@@ -70,7 +73,8 @@ impl World {
 
     fn plan(&self) -> Plan {
         let has_pods = |s: &&Arc<ReplicaSet>| s.status.as_ref().is_some_and(|s| s.replicas > 0);
-        let running: BTreeSet<String> = self.sets.iter().filter(has_pods).map(|s| s.uid().to_owned()).collect();
+        let running = self.sets.iter().filter(has_pods).map(|s| s.uid().to_owned());
+        let running = running.chain(self.terminating.iter().cloned()).collect();
         plan(&Observed { deployment: &self.deployment, sets: &self.sets, running, now: self.now })
     }
 
@@ -223,6 +227,14 @@ fn recreate_terminates_the_old_pods_first() {
     world.settle();
     world.max_pods = 0;
     world.set_image("img:2");
+    for _ in 0..3 {
+        world.reconcile();
+        assert_eq!(world.sizes(), [0], "the old ReplicaSet still reports Pods");
+    }
+    world.terminating.insert(world.sets[0].uid().to_owned());
+    world.settle();
+    assert_eq!(world.sizes(), [0], "the old Pods are still terminating");
+    world.terminating.clear();
     world.settle();
     assert_eq!(world.sizes(), [0, 3]);
     assert_eq!((world.max_pods, world.min_available), (3, 0));
@@ -441,6 +453,11 @@ fn a_terminating_deployment_only_updates_its_status() {
     world.settle();
     world.set_image("img:2");
     world.deployment.metadata.deletion_timestamp = Some(Time(world.now));
+    world.broken_image = "img:1";
     world.settle();
-    assert_eq!(world.sizes(), [3]);
+    assert_eq!((world.sizes(), world.events.len()), (vec![3], 1));
+    let status = world.deployment.status.as_ref().unwrap();
+    assert_eq!((status.observed_generation, status.replicas), (Some(2), Some(3)));
+    assert_eq!((status.updated_replicas.unwrap_or(0), status.available_replicas.unwrap_or(0)), (0, 0));
+    assert_eq!(world.condition("Available"), cond("False", "MinimumReplicasUnavailable"));
 }

@@ -19,13 +19,32 @@ async fn pods_that_cannot_be_confined_are_rejected() {
             &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}),
         );
     };
-    add_pod(&node, "users", json!({"hostUsers": false}));
+    // containerd supports these from 2.0 on, depending on its runc and the kernel.
+    let runtime = cri.status().await.unwrap();
+    let default_handler = runtime.runtime_handlers.iter().find(|handler| handler.name.is_empty());
+    let features = default_handler.and_then(|handler| handler.features).unwrap_or_default();
+    let (mut messages, mut expected_sandboxes) = (Vec::new(), Vec::new());
+    if !features.user_namespaces {
+        add_pod(&node, "users", json!({"hostUsers": false}));
+        messages.push(
+            "Failed to create pod sandbox: can't set `spec.hostUsers: false`, runtime does not support user namespaces",
+        );
+    }
+    if !runtime.features.is_some_and(|features| features.supplemental_groups_policy) {
+        add_pod(&node, "groups", json!({"securityContext": {"supplementalGroupsPolicy": "Strict"}}));
+        messages.push("SupplementalGroupsPolicy=Strict is not supported in this node");
+    }
+    if !features.recursive_read_only_mounts {
+        let mount = json!({"name": "v", "mountPath": "/v", "readOnly": true, "recursiveReadOnly": "Enabled"});
+        let container =
+            json!({"name": "c", "image": "trireme.local/echo:1", "args": ["sleep", "3600"], "volumeMounts": [mount]});
+        add_pod(&node, "ground", json!({"containers": [container], "volumes": [{"name": "v", "emptyDir": {}}]}));
+        messages.push("requested recursive read-only mode, but it is not supported by the runtime");
+        expected_sandboxes.push("ground-node");
+    }
     add_pod(&node, "sysctl", json!({"securityContext": {"sysctls": [{"name": "net.ipv4.ip_forward", "value": "1"}]}}));
-    add_pod(&node, "groups", json!({"securityContext": {"supplementalGroupsPolicy": "Strict"}}));
-    let mount = json!({"name": "v", "mountPath": "/v", "readOnly": true, "recursiveReadOnly": "Enabled"});
-    let container =
-        json!({"name": "c", "image": "trireme.local/echo:1", "args": ["sleep", "3600"], "volumeMounts": [mount]});
-    add_pod(&node, "ground", json!({"containers": [container], "volumes": [{"name": "v", "emptyDir": {}}]}));
+    messages.push("forbidden sysctl: \\\"net.ipv4.ip_forward\\\" not allowlisted");
+    expected_sandboxes.push("safe-node");
     add_pod(
         &node,
         "safe",
@@ -33,12 +52,7 @@ async fn pods_that_cannot_be_confined_are_rejected() {
     );
     node.start_kubelet();
 
-    for message in [
-        "Failed to create pod sandbox: can't set `spec.hostUsers: false`, runtime does not support user namespaces",
-        "forbidden sysctl: \\\"net.ipv4.ip_forward\\\" not allowlisted",
-        "SupplementalGroupsPolicy=Strict is not supported in this node",
-        "requested recursive read-only mode, but it is not supported by the runtime",
-    ] {
+    for message in messages {
         let unescaped = message.replace('\\', "");
         wait_until(&format!("the kubelet logs {message}"), 40, || async {
             let log = std::fs::read_to_string(node.path("kubelet.log")).unwrap_or_default();
@@ -58,6 +72,6 @@ async fn pods_that_cannot_be_confined_are_rejected() {
     let mut names: Vec<&str> =
         sandboxes.iter().filter_map(|sandbox| Some(sandbox.metadata.as_ref()?.name.as_str())).collect();
     names.sort_unstable();
-    assert_eq!(names, ["ground-node", "safe-node"]);
+    assert_eq!(names, expected_sandboxes);
     assert_eq!(cri.list_containers(None).await.unwrap().len(), 1, "only the admissible Pod has a container");
 }
