@@ -1,9 +1,6 @@
 //! The stack of `docker-compose.yml`, and helpers to query it.
 
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{path::PathBuf, process::Command};
 
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
@@ -18,6 +15,8 @@ pub(crate) const NODES: usize = 3;
 /// The running stack.
 pub(crate) struct Stack {
     directory: tempfile::TempDir,
+    /// A file in this directory that overrides `docker-compose.yml`.
+    override_file: Option<&'static str>,
 }
 
 /// A container of the stack.
@@ -31,12 +30,17 @@ pub(crate) struct Container {
 impl Stack {
     /// A handle that starts nothing.
     pub(crate) fn new() -> anyhow::Result<Self> {
-        Ok(Self { directory: tempfile::tempdir()? })
+        Ok(Self { directory: tempfile::tempdir()?, override_file: None })
     }
 
     /// Runs `docker compose up` and waits until every service is healthy. Running containers are reused.
     pub(crate) fn up() -> anyhow::Result<Self> {
-        let stack = Self::new()?;
+        Self::up_with(None)
+    }
+
+    /// Like [`Self::up`], with a file of this directory that overrides `docker-compose.yml`.
+    pub(crate) fn up_with(override_file: Option<&'static str>) -> anyhow::Result<Self> {
+        let stack = Self { override_file, ..Self::new()? };
         stack.scale_workers(1)?;
         // The same command as in the README.
         stack.compose(&["cp", "pki:/pki/admin.kubeconfig", &stack.kubeconfig().display().to_string()])?;
@@ -58,8 +62,10 @@ impl Stack {
 
     /// Runs `docker compose ARGUMENTS` and returns its output.
     pub(crate) fn compose(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docker-compose.yml");
-        docker(&[&["compose", "--file", &file.display().to_string()], arguments].concat())
+        let tests = env!("CARGO_MANIFEST_DIR");
+        let mut files = vec![format!("--file={tests}/../docker-compose.yml")];
+        files.extend(self.override_file.map(|file| format!("--file={tests}/compose/{file}")));
+        docker(&[&["compose"], &files.iter().map(String::as_str).collect::<Vec<_>>()[..], arguments].concat())
     }
 
     /// Runs kubectl as the administrator. The arguments are separated by spaces.

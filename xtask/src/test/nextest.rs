@@ -28,6 +28,7 @@ pub(super) const SLOW: &str = "(test(=bad_input::long_lists_are_validated_quickl
     or test(=helm_chart::machines_join_a_hosted_cluster) \
     or test(=join::joined_machines_survive_certificate_rotation) \
     or test(=overload::starting_200_pods_at_once_loses_no_lease_and_fails_no_request) \
+    or test(=slow_store::rollouts_continue_with_a_slow_store_and_frozen_workers) \
     or test(=restart::down_and_up_keeps_everything))";
 
 const RUN_ARGS: [&str; 6] = ["nextest", "run", "--locked", "--workspace", "--no-fail-fast", "--no-tests=fail"];
