@@ -25,9 +25,10 @@ PLACEHOLDERS = [
     (r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", "<uid>"),
     (r"\b\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?( ?[+-]\d\d:?\d\d|Z)?( UTC)?", "<time>"),
     (r"\b(10|127|172|192)\.\d+\.\d+\.\d+\b", "<ip>"),
+    # Minutes since 1970 can look like a template hash, but no hash begins with 2 or 3.
+    (r"(?<=-)[23]\d{7}\b", "<minute>"),
     (rf"(?<=-){GENERATED}{{8,10}}\b", "<rs-old>"),
     (rf"(?<=[a-z0-9>]-){GENERATED}{{5}}(?![a-z0-9-])", "<x>"),
-    (r"(?<=-)\d{8}\b", "<minute>"),
     (r"(?<=e\.g\. )\[[^\]]*\]", "[<names>]"),
 ]
 UNSCHEDULABLE = re.compile(r"\b0/(\d+) nodes are available: (.*?)(?=\.(?: |$))")
