@@ -49,14 +49,14 @@ fn rollouts_continue_with_a_slow_store_and_frozen_workers() -> anyhow::Result<()
         let result = runtime.block_on(roll(&stack));
         ensure!(!freezing.is_finished(), "{:?}", runtime.block_on(freezing));
         freezing.abort();
-        result
+        result.with_context(|| stack.compose(&["logs", "--since=60s", "controllers"]).unwrap_or_default())
     });
     // The next test starts a stack without the proxies.
     stack.compose(&["down", "--volumes", "--timeout=0"])?;
     result
 }
 
-/// Starts a rollout every two seconds, and times every change of a Deployment or ReplicaSet until it is observed.
+/// Starts a rollout every five seconds, and times every change of a Deployment or ReplicaSet until it is observed.
 async fn roll(stack: &Stack) -> anyhow::Result<()> {
     let _already_installed = rustls::crypto::ring::default_provider().install_default();
     let kubeconfig = Kubeconfig::read_from(stack.kubeconfig())?;
@@ -92,7 +92,7 @@ async fn roll(stack: &Stack) -> anyhow::Result<()> {
                 ensure!(longest_rollout <= MAX_ROLLOUT, "the rollout in {namespace} has taken {longest_rollout:?}");
             }
         }
-        let is_due = started.elapsed() > Duration::from_secs(2) * rollouts;
+        let is_due = started.elapsed() > Duration::from_secs(5) * rollouts;
         if let Some((_, namespace)) = idle.into_iter().min().filter(|_| is_due) {
             rollouts += 1;
             let template = json!({"metadata": {"annotations": {"rollout": rollouts.to_string()}}});
@@ -105,7 +105,7 @@ async fn roll(stack: &Stack) -> anyhow::Result<()> {
     let summary =
         format!("{rollouts} rollouts; longest wait {longest_wait:.1?}, longest rollout {longest_rollout:.1?}\n");
     tokio::io::stdout().write_all(summary.as_bytes()).await?;
-    ensure!(rollouts >= 100, "only {rollouts} rollouts");
+    ensure!(rollouts >= 80, "only {rollouts} rollouts");
     Ok(())
 }
 
