@@ -3,18 +3,23 @@
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike as _;
 
 pub use crate::compat::poll::*;
 
 /// The timeout for waits whose duration a test does not measure. It is generous, to allow for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The polling interval.
-const INTERVAL: Duration = Duration::from_millis(50);
+/// The bounds of the pause between two checks.
+const MIN_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_secs(3);
 /// The polling interval for cheap checks.
 const SHORT_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Polls `check` until it succeeds, for at most `timeout`. An `Err` from `check` explains why it has not succeeded yet.
+///
+/// The pause after a check grows with its cost, so that waiting takes about a tenth of a core at most.
 ///
 /// # Errors
 /// The last error, once the deadline has passed.
@@ -25,14 +30,30 @@ pub fn until<T>(
 ) -> anyhow::Result<T> {
     let deadline = Instant::now() + timeout;
     loop {
+        let (started, cpu_before) = (Instant::now(), cpu_time());
         match check() {
             Ok(found) => return Ok(found),
             Err(reason) if Instant::now() >= deadline => {
                 bail!("{description}: not within {} s: {reason:#}", timeout.as_secs_f64())
             }
-            Err(_) => std::thread::sleep(INTERVAL),
+            Err(_) => {
+                let pause = pause_after(cpu_time().saturating_sub(cpu_before), started.elapsed());
+                std::thread::sleep(pause.min(deadline.saturating_duration_since(Instant::now())));
+            }
         }
     }
+}
+
+/// Elapsed time counts for less than CPU time: it covers the work of a server, but a check may also just be blocked.
+fn pause_after(cpu: Duration, elapsed: Duration) -> Duration {
+    (cpu * 9).max(elapsed).clamp(MIN_PAUSE, MAX_PAUSE)
+}
+
+/// The CPU time of this thread and of all child processes that have exited.
+fn cpu_time() -> Duration {
+    let usages = [UsageWho::RUSAGE_THREAD, UsageWho::RUSAGE_CHILDREN].into_iter().flat_map(getrusage);
+    let times = usages.map(|usage| usage.user_time() + usage.system_time());
+    times.map(|time| Duration::from_micros(time.num_microseconds().unsigned_abs())).sum()
 }
 
 /// Polls `check` asynchronously until it returns a value, for at most `timeout`.
@@ -77,6 +98,20 @@ mod tests {
         assert_eq!(found.ok(), Some(3));
         let never = until::<()>("never", Duration::ZERO, || bail!("it is not")).map_err(|error| error.to_string());
         assert_eq!(never, Err("never: not within 0 s: it is not".to_owned()));
+    }
+
+    #[test]
+    fn the_pause_grows_with_the_cost_of_a_check() {
+        let pause = |cpu, elapsed| pause_after(Duration::from_millis(cpu), Duration::from_millis(elapsed)).as_millis();
+        assert_eq!([pause(1, 2), pause(80, 100), pause(1, 400), pause(1000, 1000)], [50, 720, 400, 3000]);
+    }
+
+    #[test]
+    fn the_cost_includes_child_processes() {
+        let before = cpu_time();
+        // The limit ends the loop after a second of CPU time.
+        std::process::Command::new("sh").args(["-c", "ulimit -t 1; while :; do :; done"]).status().unwrap();
+        assert!(cpu_time() > before + Duration::from_millis(500));
     }
 
     #[tokio::test]
