@@ -7,8 +7,9 @@ use std::{
     time::Duration,
 };
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use trireme_testkit::{Cluster, Options, installed, kubectl, poll, trireme_binary};
+use trireme_tests::api::Api;
 
 use crate::support::{self, LONG_TIMEOUT};
 
@@ -18,11 +19,11 @@ const IMAGE: &str = "trireme.test/debian-apps:1";
 const FAST_AUTOSCALING: &str =
     "--set metrics-server.metric-resolution=10s --set controllers.horizontal-pod-autoscaler-sync-period=2s";
 /// Longer than the minute that may pass before the CronJob is due.
-const CRON_JOB_TIMEOUT: Duration = Duration::from_secs(150);
+const CRON_JOB_TIMEOUT: Duration = Duration::from_secs(180);
 
 #[test]
 fn the_example_chart_runs_scales_and_keeps_its_rows() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new(FAST_AUTOSCALING))?;
+    let cluster = Cluster::up(Options::new(&format!("--no-recorder {FAST_AUTOSCALING}")))?;
     let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     install(&cluster)?;
     let address = kubectl("get service logbook-web --output jsonpath={.spec.clusterIP}")?;
@@ -35,12 +36,14 @@ fn the_example_chart_runs_scales_and_keeps_its_rows() -> anyhow::Result<()> {
     };
     wait_for_entry("migrated to revision 1")?;
 
+    let api = Api::new(&cluster.kubeconfig())?;
     under_load(&address, || {
         poll::until("the autoscaler to add Pods", CRON_JOB_TIMEOUT, || {
-            let ready = kubectl("get deployment logbook-web --output jsonpath={.status.readyReplicas}")?;
-            ensure!(ready == "3", "{}", kubectl("describe hpa logbook-web")?);
+            let status = api.get("/apis/apps/v1/namespaces/default/deployments/logbook-web")?["status"].take();
+            ensure!(status["readyReplicas"] == 3, "{status}");
             Ok(())
         })
+        .with_context(|| kubectl("describe hpa logbook-web").unwrap_or_default())
     })?;
     wait_for_entry("all is well")?;
 
@@ -65,7 +68,7 @@ fn install(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.kubectl("label namespace default pod-security.kubernetes.io/enforce=restricted")?.ok()?;
 
     let mut helm = Command::new(installed("bin/helm"));
-    helm.args(["install", "logbook", CHART, "--wait", "--timeout=100s"]);
+    helm.args(["install", "logbook", CHART, "--wait", "--timeout=240s"]);
     helm.arg(format!("--set=database.image={IMAGE},web.image={IMAGE}"));
     helm.env("KUBECONFIG", cluster.kubeconfig()).env("HOME", cluster.state());
     let output = kubectl::run(helm, "")?;
@@ -94,5 +97,5 @@ fn under_load(address: &str, work: impl FnOnce() -> anyhow::Result<()>) -> anyho
 fn add_entry(cluster: &Cluster, text: &str) -> anyhow::Result<String> {
     let sql = format!("INSERT INTO entries (text) VALUES ('{text}'); SELECT text FROM entries");
     let psql = ["exec", "deployment/logbook-web", "--container=render", "--", "psql", "--command", &sql];
-    poll::until(text, LONG_TIMEOUT * 2, || cluster.kubectl_with(&psql, "")?.ok())
+    poll::until(text, LONG_TIMEOUT, || cluster.kubectl_with(&psql, "")?.ok())
 }

@@ -6,7 +6,6 @@ use std::{
     net::TcpStream,
     path::Path,
     sync::Arc,
-    time::Duration,
 };
 
 use anyhow::Context as _;
@@ -50,7 +49,7 @@ fn only_members_publish_and_only_api_servers_subscribe() -> anyhow::Result<()> {
 /// Connects and reads the server's greeting.
 fn connect(port: u16) -> anyhow::Result<(String, TcpStream)> {
     let stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+    stream.set_read_timeout(Some(LONG_TIMEOUT))?;
     let mut greeting = String::new();
     BufReader::with_capacity(1, stream.try_clone()?).read_line(&mut greeting)?;
     Ok((greeting, stream))
@@ -74,7 +73,7 @@ fn connect_tls(port: u16, pki: &Path, name: Option<&str>) -> anyhow::Result<Stre
     Ok(StreamOwned::new(connection, connect(port)?.1))
 }
 
-/// Sends `lines`, and returns the server's output until it goes silent or closes the connection.
+/// Sends `lines`, and returns the server's output until it responds to the PING or closes the connection.
 fn exchange(stream: &mut (impl std::io::Read + std::io::Write), lines: &str) -> String {
     let hello = "CONNECT {\"verbose\":false,\"pedantic\":false,\"tls_required\":true}\r\n";
     // The server may close a rejected client's connection before everything is sent.

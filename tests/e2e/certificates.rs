@@ -2,10 +2,12 @@
 
 use anyhow::bail;
 use serde_json::json;
-use trireme_testkit::{Cluster, Options, poll};
+use trireme_testkit::{Cluster, Options};
 use trireme_tests::certificates::User;
 
-use crate::support::{LONG_TIMEOUT, condition_status};
+use crate::support::{condition_status, wait_for};
+
+const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 
 #[test]
 fn an_approved_csr_yields_a_working_client_certificate() -> anyhow::Result<()> {
@@ -18,16 +20,16 @@ fn an_approved_csr_yields_a_working_client_certificate() -> anyhow::Result<()> {
 
     request_certificate("jane", "client auth")?;
     let directory = tempfile::tempdir()?;
-    let identity = poll::until("a certificate", LONG_TIMEOUT, || {
-        jane.flags(&cluster.kubectl("get csr jane -o json")?.json()?, directory.path())
+    let identity = wait_for(&cluster, "a certificate", |api| {
+        jane.flags(&api.get(&format!("{REQUESTS}/jane"))?, directory.path())
     })?;
     let whoami = cluster.kubectl(&format!("{identity} auth whoami -o json"))?.json()?;
     assert_eq!(whoami["status"]["userInfo"]["username"], "jane", "{whoami}");
     assert_eq!(whoami["status"]["userInfo"]["groups"], json!(["team-a", "system:authenticated"]), "{whoami}");
 
     request_certificate("server", "server auth")?;
-    poll::until("the CSR to fail", LONG_TIMEOUT, || {
-        let request = cluster.kubectl("get csr server -o json")?.json()?;
+    wait_for(&cluster, "the CSR to fail", |api| {
+        let request = api.get(&format!("{REQUESTS}/server"))?;
         if condition_status(&request, "Failed") != "True" {
             bail!("{}", request["status"]);
         }

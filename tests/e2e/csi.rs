@@ -23,9 +23,11 @@ use trireme_proto::{
         registration_server::{Registration, RegistrationServer},
     },
 };
-use trireme_testkit::{Cluster, Options, poll};
+use trireme_testkit::{Cluster, poll};
 
-use crate::support::{LONG_TIMEOUT, items};
+use crate::support::{DEFAULT, LONG_TIMEOUT, wait_for, without_add_ons};
+
+const ATTACHMENTS: &str = "/apis/storage.k8s.io/v1/volumeattachments";
 
 const VOLUME: &str = "---
 {apiVersion: v1, kind: Secret, metadata: {name: disk}, stringData: {password: hunter2}}
@@ -150,8 +152,8 @@ impl Node for Driver {
 
 /// Waits until the only VolumeAttachment is for this node, and sets its status.
 fn attach(cluster: &Cluster, node: &str, status: serde_json::Value) -> anyhow::Result<()> {
-    let name = poll::until("the VolumeAttachment", LONG_TIMEOUT, || {
-        let attachments = items(cluster, "get volumeattachments -o json")?;
+    let name = wait_for(cluster, "the VolumeAttachment", |api| {
+        let attachments = api.list(ATTACHMENTS)?;
         ensure!(attachments.len() == 1 && attachments[0]["spec"]["nodeName"] == node, "{attachments:?}");
         Ok(attachments[0]["metadata"]["name"].as_str().unwrap().to_owned())
     })?;
@@ -176,14 +178,14 @@ fn wait_for_diagnosis(cluster: &Cluster, pod: &str, expected: &str) -> anyhow::R
 fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
     let (data, calls) = (tempfile::tempdir()?, Arc::<Mutex<Vec<String>>>::default());
     let runtime = tokio::runtime::Runtime::new()?;
-    let cluster = Cluster::up(Options::new("--nodes 2"))?;
+    let cluster = Cluster::up(without_add_ons("--nodes 2"))?;
     let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     for node in [1, 2] {
         let _context = runtime.enter();
         Driver { node, data: data.path().to_owned(), calls: calls.clone() }.serve(&cluster.state())?;
-        kubectl(&format!("wait csinode/node-{node} --for=create --timeout=60s"))?;
+        kubectl(&format!("wait csinode/node-{node} --for=create --timeout=120s"))?;
         kubectl(&format!(
-            "wait csinode/node-{node} --for=jsonpath={{.spec.drivers[0].nodeID}}=i-{node} --timeout=60s"
+            "wait csinode/node-{node} --for=jsonpath={{.spec.drivers[0].nodeID}}=i-{node} --timeout=120s"
         ))?;
     }
     cluster.apply(VOLUME)?;
@@ -191,7 +193,7 @@ fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
     attach(&cluster, "node-1", json!({"attached": false, "attachError": {"message": "QuotaExceeded"}}))?;
     wait_for_diagnosis(&cluster, "pod/on-node-1", "QuotaExceeded")?;
     attach(&cluster, "node-1", json!({"attached": true, "attachError": null, "attachmentMetadata": {"lun": "1"}}))?;
-    kubectl("wait pod/on-node-1 --for=condition=Ready --timeout=90s")?;
+    kubectl("wait pod/on-node-1 --for=condition=Ready --timeout=120s")?;
     kubectl("exec on-node-1 -- /echo write /data/rows 42")?;
     let in_use = kubectl("get node node-1 -o jsonpath={.status.volumesInUse}")?;
     assert_eq!(in_use, r#"["kubernetes.io/csi/disk.example.com^vol-1"]"#);
@@ -202,8 +204,8 @@ fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
     // The kubelet misses the deletion, so it must reconstruct the volume from its directories.
     cluster.kill("kubelet-1")?;
     kubectl("delete pod on-node-1 --force --grace-period=0")?;
-    poll::until("the volume stays attached", LONG_TIMEOUT, || {
-        ensure!(kubectl("get events")?.contains("already exclusively attached"));
+    wait_for(&cluster, "the volume stays attached", |api| {
+        ensure!(api.get(&format!("{DEFAULT}/events"))?.to_string().contains("already exclusively attached"));
         Ok(())
     })?;
     let resize = json!({"spec": {"capacity": {"storage": "2Gi"}}});
@@ -215,12 +217,12 @@ fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
     cluster.start()?;
 
     attach(&cluster, "node-2", json!({"attached": true, "attachmentMetadata": {"lun": "2"}}))?;
-    kubectl("wait pod/on-node-2 --for=condition=Ready --timeout=90s")?;
+    kubectl("wait pod/on-node-2 --for=condition=Ready --timeout=120s")?;
     assert_eq!(kubectl("exec on-node-2 -- /echo cat /data/rows")?, "42");
     assert_eq!(kubectl("get pvc data -o jsonpath={.status.capacity.storage}")?, "2Gi");
-    kubectl("delete pod on-node-2 --timeout=60s")?;
-    poll::until("the detachment", LONG_TIMEOUT, || {
-        ensure!(items(&cluster, "get volumeattachments -o json")?.is_empty());
+    kubectl("delete pod on-node-2 --timeout=120s")?;
+    wait_for(&cluster, "the detachment", |api| {
+        ensure!(api.list(ATTACHMENTS)?.is_empty());
         Ok(())
     })?;
 

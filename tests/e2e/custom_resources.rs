@@ -35,7 +35,7 @@ spec: {cronSpec: '* * * * */5', replicas: 2}
 fn a_custom_resource_is_applied_listed_scaled_and_deleted_with_its_crd() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver,controllers --nodes 0"))?;
     cluster.apply(CRD)?;
-    cluster.kubectl("wait --for=condition=Established crd/crontabs.stable.example.com --timeout=30s")?.ok()?;
+    cluster.kubectl("wait --for=condition=Established crd/crontabs.stable.example.com --timeout=120s")?.ok()?;
     cluster.apply(OBJECT)?;
     let table = cluster.kubectl("get ct --no-headers")?.ok()?;
     assert!(table.starts_with("mine   * * * * */5"), "{table}");
@@ -46,7 +46,7 @@ fn a_custom_resource_is_applied_listed_scaled_and_deleted_with_its_crd() -> anyh
     let error = cluster.apply(&OBJECT.replace("replicas: 2", "replicas: 0")).unwrap_err().to_string();
     assert!(error.contains("spec.replicas in body should be greater than or equal to 1"), "{error}");
 
-    cluster.kubectl("delete crd crontabs.stable.example.com --timeout=30s")?.ok()?;
+    cluster.kubectl("delete crd crontabs.stable.example.com --timeout=120s")?.ok()?;
     assert!(cluster.kubectl("get ct")?.ok().is_err());
     Ok(())
 }

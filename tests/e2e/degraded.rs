@@ -33,7 +33,7 @@ fn a_full_store_accepts_deletions_and_then_recovers() -> anyhow::Result<()> {
     cluster.stop()?;
     cluster.start()?;
     assert!(create("rejected")?.stderr.contains("database space exceeded"));
-    cluster.kubectl("delete namespace full --timeout=90s")?.ok()?;
+    cluster.kubectl("delete namespace full --timeout=120s")?.ok()?;
     poll::until("writes resume", LONG_TIMEOUT, || cluster.kubectl("create configmap small")?.ok())?;
     poll::until("the cluster is healthy", LONG_TIMEOUT, || {
         let (code, report) = status(&cluster.state())?;

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
-use trireme_testkit::{Cluster, Options, poll};
+use trireme_testkit::{Cluster, poll};
 
 use crate::containers;
-use crate::support::{LONG_TIMEOUT, WEB, items, wait_for_ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, wait_for, wait_for_ready_pods, without_add_ons};
 
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 /// The SRV record type.
 const SRV: u16 = 33;
 /// The response code for a name that does not exist.
@@ -29,7 +30,7 @@ spec:
 #[test]
 fn pods_resolve_names_during_an_api_server_outage() -> anyhow::Result<()> {
     let upstream = start_resolver()?;
-    let cluster = Cluster::up(Options::new(&format!("--set dns.upstream={upstream}")))?;
+    let cluster = Cluster::up(without_add_ons(&format!("--set dns.upstream={upstream}")))?;
     cluster.apply(WEB)?;
     cluster.apply(HEADLESS)?;
     let pods = wait_for_ready_pods(&cluster, "app=web", 2)?;
@@ -75,8 +76,8 @@ fn pods_resolve_names_during_an_api_server_outage() -> anyhow::Result<()> {
 /// Waits until the proxy and DNS report that they have applied the revision.
 fn wait_for_revision(cluster: &Cluster, revision: i64) -> anyhow::Result<()> {
     for (role, name) in [("proxy", "trireme-proxy-node-1"), ("dns", "trireme-dns-host")] {
-        poll::until(&format!("{role} reports revision {revision}"), LONG_TIMEOUT, || {
-            let leases = items(cluster, &format!("get leases -n kube-system -l trireme.dev/lease={role} -o json"))?;
+        wait_for(cluster, &format!("{role} reports revision {revision}"), |api| {
+            let leases = api.list(&format!("{LEASES}?labelSelector=trireme.dev/lease={role}"))?;
             let [lease] = leases.as_slice() else { bail!("{} leases", leases.len()) };
             ensure!(lease["metadata"]["name"] == name, "{}", lease["metadata"]["name"]);
             let synced = lease["metadata"]["annotations"]["trireme.dev/synced-revision"]

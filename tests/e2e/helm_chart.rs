@@ -93,7 +93,7 @@ fn machines_join_a_hosted_cluster() -> anyhow::Result<()> {
 /// PostgreSQL.
 fn check_recorded_once(release: &Release<'_>, config_map: &str) -> anyhow::Result<()> {
     let args = format!("get --raw=/apis/history.trireme.dev/v1/namespaces/default/histories/configmaps:{config_map}");
-    poll::until(&format!("the history of {config_map}"), LONG_TIMEOUT * 2, || {
+    poll::until(&format!("the history of {config_map}"), LONG_TIMEOUT, || {
         let history = release.hosted_kubectl(&args)?.json()?;
         ensure!(history["changes"].as_array().is_some_and(|changes| changes.len() == 1), "{history}");
         Ok(())
@@ -120,7 +120,7 @@ fn scale(release: &Release<'_>, replicas: usize) -> anyhow::Result<BTreeSet<Stri
 
 /// Waits until there are exactly `replicas` Pods per namespace, and returns their UIDs.
 fn wait_for_pods(release: &Release<'_>, replicas: usize) -> anyhow::Result<BTreeSet<String>> {
-    poll::until("the controllers to create Pods", LONG_TIMEOUT * 2, || {
+    poll::until("the controllers to create Pods", LONG_TIMEOUT, || {
         let uids =
             release.hosted_kubectl("get pods --all-namespaces --output=jsonpath={.items[*].metadata.uid}")?.ok()?;
         let uids: BTreeSet<String> = uids.split_whitespace().map(str::to_owned).collect();

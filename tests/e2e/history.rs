@@ -226,7 +226,7 @@ fn the_cluster_works_without_the_recorder(cluster: &Cluster) -> anyhow::Result<(
         Ok(())
     })?;
     assert!(cluster.kubectl("api-resources --api-group=history.trireme.dev")?.ok()?.contains("histories"));
-    for command in ["create namespace brief", "create configmap note -n brief", "delete namespace brief --timeout=60s"]
+    for command in ["create namespace brief", "create configmap note -n brief", "delete namespace brief --timeout=120s"]
     {
         cluster.kubectl(command)?.ok()?;
     }

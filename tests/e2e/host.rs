@@ -7,7 +7,7 @@ use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
 use trireme_testkit::{Cluster, Collector, Options, netns::Namespace, poll, trireme_binary};
 
-use crate::support::{LONG_TIMEOUT, WEB, wait_for_ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, wait_for_event, wait_for_ready_pods};
 
 /// Moves this thread, and everything it starts, onto a host with no other instance and no route out.
 pub(crate) fn isolate() -> anyhow::Result<()> {
@@ -93,11 +93,8 @@ fn both_nodes_work_with_docker_and_a_loopback_resolver() -> anyhow::Result<()> {
         let exec = |tool: &str| cluster.kubectl(&format!("exec echo-{node} -- /echo {tool}"))?.ok();
         assert_eq!(exec("resolve www.test")?, "192.0.2.2\n");
         assert_eq!(exec("cat /sys/class/net/eth0/mtu")?, "1380\n");
-        poll::until("containerd to resolve and reach the registry's host", LONG_TIMEOUT, || {
-            let events = cluster.kubectl(&format!("events --for pod/pull-{node}"))?.ok()?;
-            ensure!(events.contains("192.0.2.2:443: connect: connection refused"), "{events}");
-            Ok(())
-        })?;
+        // containerd has resolved and reached the registry's host.
+        wait_for_event(&cluster, &format!("pull-{node}"), "192.0.2.2:443: connect: connection refused")?;
         poll::until("the kubelet's spans", LONG_TIMEOUT, || {
             let mut spans = collector.spans().into_iter().filter(|span| span.service == "kubelet");
             ensure!(spans.any(|span| span.attributes.values().any(|value| value.contains(&format!("echo-{node}")))));
@@ -144,7 +141,10 @@ metadata: {name: first, namespace: shop}
 ";
     fs::write(directory.path().join("shop.yml"), manifests)?;
     let mut up = Command::new(trireme_binary()?);
-    up.args(["up", "--nodes=0", "--state-dir"]).arg(cluster.state()).arg("--examples").arg(directory.path());
+    up.args(["up", "--nodes=0", "--no-recorder", "--state-dir"])
+        .arg(cluster.state())
+        .arg("--examples")
+        .arg(directory.path());
     let output = up.output()?;
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(cluster.kubectl("get pods,tills -n shop -o name")?.ok()?, "pod/first\ntill.shop.test/first\n");

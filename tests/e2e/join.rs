@@ -134,7 +134,7 @@ fn joined_machines_survive_certificate_rotation() -> anyhow::Result<()> {
     // After a crash the node needs no token.
     machines[0].stop(Signal::SIGKILL)?;
     machines[0].start("trireme agent")?;
-    poll::until("the container to restart", LONG_TIMEOUT * 2, || {
+    poll::until("the container to restart", LONG_TIMEOUT, || {
         kubectl("wait pod/on-east --for=jsonpath={.status.containerStatuses[0].restartCount}=1 --timeout=5s")?.ok()
     })?;
     check_connectivity(&kubectl, &["east", "west"])

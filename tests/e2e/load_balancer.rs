@@ -1,17 +1,12 @@
 //! The cloud-controller under `trireme up`: load balancers, routes, and the nodes' instances.
 
-use std::{
-    collections::BTreeSet,
-    net::UdpSocket,
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, net::UdpSocket, process::Command, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use trireme_testkit::{Cluster, Options, poll, trireme_binary};
 
-use crate::support::{LONG_TIMEOUT, WEB, condition_status, http_get, items, wait_for_ready_pods};
+use crate::support::{DEFAULT, LONG_TIMEOUT, WEB, condition_status, http_get, wait_for, wait_for_ready_pods};
 
 /// An unresponsive node is NotReady after 8 s, and an instance that has been missing for 1 s is removed.
 const FLAGS: &str = "--nodes 2 --no-recorder --no-metrics-server \
@@ -84,7 +79,7 @@ fn an_exhausted_pool_is_explained_and_recovers(cluster: &Cluster, network: &str,
     assert_eq!(diagnosis["component"], "cloud-controller", "{diagnosis}");
 
     // kubectl waits for the finalizer.
-    cluster.kubectl("delete service udp --timeout=60s")?.ok()?;
+    cluster.kubectl("delete service udp --timeout=120s")?.ok()?;
     assert_eq!(wait_for_address(cluster, "third")?, udp);
     wait_for_events(cluster, "third", &["EnsuringLoadBalancer", "SyncLoadBalancerFailed", "EnsuredLoadBalancer"])?;
     wait_for_events(cluster, "udp", &["DeletingLoadBalancer", "DeletedLoadBalancer"])?;
@@ -96,30 +91,33 @@ fn only_a_removed_node_is_deleted(cluster: &Cluster, node_2: &str) -> anyhow::Re
     let pod_routes = || run(Command::new("ip").args(["route", "show", "proto", "119", "via", node_2]));
     assert!(pod_routes()?.starts_with("10.244."), "node-2 has no route");
     cluster.kill("kubelet-1")?;
-    trireme(cluster, "down --node node-2")?;
-    let check_only_node_1 = || {
-        let nodes = items(cluster, "get nodes -o json")?;
-        let states: Vec<_> =
-            nodes.iter().map(|node| (text(&node["metadata"]["name"]), condition_status(node, "Ready"))).collect();
-        ensure!(states == [("node-1", "Unknown")], "{states:?}");
-        ensure!(pod_routes()?.is_empty(), "node-2 still has a route");
-        Ok(())
+    cluster.kill("kubelet-2")?;
+    let wait_for_unresponsive = |expected: &[&str]| {
+        wait_for(cluster, &format!("only the unresponsive nodes {expected:?}"), |api| {
+            let nodes = api.list("/api/v1/nodes")?;
+            let states = nodes.iter().map(|node| (text(&node["metadata"]["name"]), condition_status(node, "Ready")));
+            let states: Vec<_> = states.collect();
+            ensure!(states.iter().copied().eq(expected.iter().map(|name| (*name, "Unknown"))), "{states:?}");
+            Ok(())
+        })
     };
-    poll::until("node-2 to be deleted", LONG_TIMEOUT, check_only_node_1)?;
+    wait_for_unresponsive(&["node-1", "node-2"])?;
+    // node-1 is unresponsive for the whole removal delay of node-2, and is checked as often.
+    trireme(cluster, "down --node node-2")?;
     wait_for_events(cluster, "node-2", &["DeletingNode"])?;
-    // Longer than the removal delay, and ten checks of the instance.
-    let started = Instant::now();
-    while started.elapsed() < Duration::from_secs(2) {
-        check_only_node_1()?;
-    }
+    poll::until("node-2 to lose its route", LONG_TIMEOUT, || {
+        ensure!(pod_routes()?.is_empty(), "it still has one");
+        Ok(())
+    })?;
+    wait_for_unresponsive(&["node-1"])?;
     cluster.start()?;
     wait_for_node_init(cluster, "node-2").map(drop)
 }
 
 /// Waits until the cloud-controller has initialized a Node and routed to it. Returns its address.
 fn wait_for_node_init(cluster: &Cluster, name: &str) -> anyhow::Result<String> {
-    poll::until(&format!("{name} to be initialized"), LONG_TIMEOUT, || {
-        let node = cluster.kubectl(&format!("get node {name} -o json"))?.json()?;
+    wait_for(cluster, &format!("{name} to be initialized"), |api| {
+        let node = api.get(&format!("/api/v1/nodes/{name}"))?;
         ensure!(node["spec"]["providerID"] == format!("trireme://local/{name}"), "{}", node["spec"]);
         ensure!(node["spec"]["taints"].is_null(), "{}", node["spec"]);
         ensure!(node["metadata"]["labels"]["topology.kubernetes.io/zone"] == "local-a", "no zone");
@@ -129,8 +127,8 @@ fn wait_for_node_init(cluster: &Cluster, name: &str) -> anyhow::Result<String> {
 }
 
 fn wait_for_address(cluster: &Cluster, service: &str) -> anyhow::Result<String> {
-    poll::until(&format!("an address for {service}"), LONG_TIMEOUT, || {
-        let service = cluster.kubectl(&format!("get service {service} -o json"))?.json()?;
+    wait_for(cluster, &format!("an address for {service}"), |api| {
+        let service = api.get(&format!("{DEFAULT}/services/{service}"))?;
         let address =
             service["status"]["loadBalancer"]["ingress"][0]["ip"].as_str().context("the address is pending")?;
         ensure!(service["metadata"]["finalizers"] == json!(["service.kubernetes.io/load-balancer-cleanup"]));
@@ -150,8 +148,8 @@ fn wait_for_route(address: &str, nodes: &[&str]) -> anyhow::Result<()> {
 }
 
 fn wait_for_events(cluster: &Cluster, name: &str, reasons: &[&str]) -> anyhow::Result<()> {
-    poll::until(&format!("the Events of {name}"), LONG_TIMEOUT, || {
-        let events = items(cluster, &format!("get events --field-selector involvedObject.name={name} -o json"))?;
+    wait_for(cluster, &format!("the Events of {name}"), |api| {
+        let events = api.list(&format!("{DEFAULT}/events?fieldSelector=involvedObject.name={name}"))?;
         let found: BTreeSet<&str> = events.iter().map(|event| text(&event["reason"])).collect();
         ensure!(reasons.iter().all(|reason| found.contains(reason)), "{found:?}");
         Ok(())

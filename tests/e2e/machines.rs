@@ -152,11 +152,11 @@ pub(crate) type Kubectl<'a> = &'a dyn Fn(&str) -> anyhow::Result<Output>;
 /// Starts a Pod and a Service, both named after the node, and waits until the Pod is ready.
 pub(crate) fn deploy_echo_on(kubectl: Kubectl<'_>, node: &str) -> anyhow::Result<()> {
     let ready = format!("wait node/{node} --for=condition=Ready --timeout=5s");
-    poll::until(&format!("{node} to be ready"), LONG_TIMEOUT * 2, || kubectl(&ready)?.ok())?;
+    poll::until(&format!("{node} to be ready"), LONG_TIMEOUT, || kubectl(&ready)?.ok())?;
     let overrides = json!({"spec": {"nodeName": node, "terminationGracePeriodSeconds": 1}});
     kubectl(&format!("run on-{node} --image=trireme.local/echo:1 --port=8080 --expose --overrides={overrides}"))?
         .ok()?;
-    kubectl(&format!("wait pod/on-{node} --for=condition=Ready --timeout=90s"))?.ok().map(drop)
+    kubectl(&format!("wait pod/on-{node} --for=condition=Ready --timeout=120s"))?.ok().map(drop)
 }
 
 /// Checks exec and logs, and that each node's Pod resolves and reaches the Service of every other.

@@ -9,7 +9,7 @@ use crate::support::{LONG_TIMEOUT, WEB, items, wait_for_ready_pods};
 
 #[test]
 fn usage_is_served_to_authorized_users() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new("--nodes 2 --set metrics-server.metric-resolution=1s"))?;
+    let cluster = Cluster::up(Options::new("--nodes 2 --no-recorder --set metrics-server.metric-resolution=1s"))?;
     let resources = cluster.kubectl("api-resources --api-group metrics.k8s.io -o name")?;
     assert_eq!((&*resources.stdout, &*resources.stderr), ("nodes.metrics.k8s.io\npods.metrics.k8s.io\n", ""));
     cluster.apply(WEB)?;

@@ -1,24 +1,22 @@
 //! A NetworkPolicy from its apply to the packets, on two nodes whose proxies run in iptables mode.
 
+use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
-use trireme_testkit::{Cluster, Collector, Options, poll, trireme_binary};
+use trireme_testkit::{Cluster, Collector, poll, trireme_binary};
 
-use crate::support::{KillOnDrop, LONG_TIMEOUT, wait_for_ready_pods};
+use crate::support::{KillOnDrop, LONG_TIMEOUT, wait_for_ready_pods, without_add_ons};
 
 /// Allows only Pods with the label `access=web` to connect to `app=web`, and allows `app=web` to connect only to DNS.
 const POLICY: &str = include_str!("../../examples/network-policy/web.yaml");
 const SERVICE: &str = "web/";
-/// A request that has no response after this long counts as blocked.
-const BLOCKED_AFTER: Duration = Duration::from_secs(2);
 
 #[test]
 fn a_policy_is_enforced_traced_and_explained() -> anyhow::Result<()> {
     let collector = Collector::start()?;
-    let cluster = Cluster::up(Options::new(&format!("--nodes 2 --proxy-mode iptables --otlp {}", collector.url())))?;
+    let cluster = Cluster::up(without_add_ons(&format!("--nodes 2 --proxy-mode iptables --otlp {}", collector.url())))?;
     let log = cluster.log("proxy-2");
     ensure!(log.contains("iptables"), "{log}");
 
@@ -36,11 +34,11 @@ fn a_policy_is_enforced_traced_and_explained() -> anyhow::Result<()> {
     poll::until("the isolated Pod resolves names", LONG_TIMEOUT, || {
         cluster.kubectl("exec web -- /echo resolve web")?.ok()
     })?;
-    ensure!(!can_reach(&cluster, "far", SERVICE, BLOCKED_AFTER)?, "the policy does not apply across nodes");
+    ensure!(!can_reach(&cluster, "far", SERVICE)?, "the policy does not apply across nodes");
 
     cluster.kubectl("label pod far access=web")?.ok()?;
     wait_until_reached(&cluster, "far", SERVICE)?;
-    ensure!(!can_reach(&cluster, "near", SERVICE, BLOCKED_AFTER)?, "the policy does not apply within a node");
+    ensure!(!can_reach(&cluster, "near", SERVICE)?, "the policy does not apply within a node");
     let diagnosis = poll::until("why finds no fault", LONG_TIMEOUT, || why(&cluster, "Healthy"))?;
     ensure!(diagnosis.contains("those from near are blocked by NetworkPolicy default/web"), "{diagnosis}");
 
@@ -79,23 +77,34 @@ fn check_traced(collector: &Collector) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a request from a Pod to `url` succeeds within `timeout`.
-fn can_reach(cluster: &Cluster, client: &str, url: &str, timeout: Duration) -> anyhow::Result<bool> {
+/// Whether a request from a Pod to `url` succeeds. It does not if the Pod has to retransmit its SYN.
+fn can_reach(cluster: &Cluster, client: &str, url: &str) -> anyhow::Result<bool> {
+    let earlier = unanswered_connections(cluster, client)?;
     let mut exec = cluster.kubectl_command(&["exec", client, "--", "/echo", "get", url]);
     let mut exec = KillOnDrop(exec.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?);
-    let deadline = Instant::now() + timeout;
-    while Instant::now() < deadline {
+    poll::until(&format!("the request from {client} to end or be dropped"), LONG_TIMEOUT, || {
         if let Some(status) = exec.0.try_wait()? {
             return Ok(status.success());
         }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    Ok(false)
+        ensure!(!unanswered_connections(cluster, client)?.is_subset(&earlier), "it is pending");
+        Ok(false)
+    })
+}
+
+/// The local addresses of a Pod's TCP sockets that have retransmitted their SYN.
+fn unanswered_connections(cluster: &Cluster, pod: &str) -> anyhow::Result<BTreeSet<String>> {
+    const SYN_SENT: &str = "02";
+    let sockets = cluster.kubectl(&format!("exec {pod} -- /echo cat /proc/net/tcp"))?.ok()?;
+    let unanswered = sockets.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [_, local, _, SYN_SENT, _, _, retransmits, ..] if retransmits != "00000000" => Some(local.to_owned()),
+        _ => None,
+    });
+    Ok(unanswered.collect())
 }
 
 fn wait_until_reached(cluster: &Cluster, client: &str, url: &str) -> anyhow::Result<()> {
     poll::until(&format!("{client} reaches {url}"), LONG_TIMEOUT, || {
-        ensure!(can_reach(cluster, client, url, LONG_TIMEOUT / 4)?, "no response");
+        ensure!(can_reach(cluster, client, url)?, "no response");
         Ok(())
     })
 }

@@ -1,28 +1,26 @@
 //! Node failures and their handling.
 
-use std::time::Duration;
-
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use trireme_testkit::{Cluster, Options, poll};
+use trireme_testkit::{Cluster, poll};
 
 use crate::{
     containers,
-    support::{LONG_TIMEOUT, WEB, condition_status, items, wait_for_ready_pods},
+    support::{DEFAULT, LONG_TIMEOUT, WEB, condition_status, http_get, wait_for, wait_for_ready_pods, without_add_ons},
 };
 
 #[test]
 fn a_killed_container_is_restarted_and_counted_and_a_deleted_pod_replaced() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::default())?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     cluster.apply(WEB)?;
     let pods = wait_for_ready_pods(&cluster, "app=web", 2)?;
     let name = pods[0]["metadata"]["name"].as_str().context("name")?;
     for restart in 1..=2 {
         let pod = cluster.kubectl(&format!("get pod {name} -o json"))?.json()?;
         containers::kill_process(&cluster, 1, &containers::id(&pod)?)?;
-        poll::until("restarted and ready", LONG_TIMEOUT, || {
-            let pod = cluster.kubectl(&format!("get pod {name} -o json"))?.json()?;
+        wait_for(&cluster, "restarted and ready", |api| {
+            let pod = api.get(&format!("{DEFAULT}/pods/{name}"))?;
             let status = &pod["status"]["containerStatuses"][0];
             if status["restartCount"] != restart || status["ready"] != true {
                 bail!("{status}");
@@ -41,7 +39,7 @@ fn a_killed_container_is_restarted_and_counted_and_a_deleted_pod_replaced() -> a
 
 #[test]
 fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new(
+    let cluster = Cluster::up(without_add_ons(
         "--nodes 2 --set controllers.node-monitor-grace-period=8s --set kubelet.node-lease-duration-seconds=8",
     ))?;
     let manifest = WEB.replacen(
@@ -60,8 +58,8 @@ fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
     let evicted: Vec<&Value> = pods.iter().filter(|p| p["spec"]["nodeName"] == node.as_str()).collect();
     cluster.signal(&format!("kubelet-{node_index}"), Signal::SIGKILL)?;
 
-    poll::until("NotReady with taints", LONG_TIMEOUT, || {
-        let node = cluster.kubectl(&format!("get node {node} -o json"))?.json()?;
+    wait_for(&cluster, "NotReady with taints", |api| {
+        let node = api.get(&format!("/api/v1/nodes/{node}"))?;
         if condition_status(&node, "Ready") != "Unknown" {
             bail!("Ready is {}", condition_status(&node, "Ready"));
         }
@@ -76,8 +74,8 @@ fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
         }
         Ok(())
     })?;
-    poll::until("both replicas on the other node", LONG_TIMEOUT, || {
-        let pods = items(&cluster, "get pods -l app=web -o json")?;
+    wait_for(&cluster, "both replicas on the other node", |api| {
+        let pods = api.list(&format!("{DEFAULT}/pods?labelSelector=app=web"))?;
         let ready = pods
             .iter()
             .filter(|p| p["spec"]["nodeName"] != node.as_str() && condition_status(p, "Ready") == "True")
@@ -88,8 +86,8 @@ fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
         Ok(())
     })?;
     cluster.start()?;
-    poll::until("the node is Ready and has stopped the evicted Pods", LONG_TIMEOUT, || {
-        let object = cluster.kubectl(&format!("get node {node} -o json"))?.json()?;
+    wait_for(&cluster, "the node is Ready and has stopped the evicted Pods", |api| {
+        let object = api.get(&format!("/api/v1/nodes/{node}"))?;
         if condition_status(&object, "Ready") != "True" || object["spec"]["taints"].is_array() {
             bail!("Ready is {}, taints {}", condition_status(&object, "Ready"), object["spec"]["taints"]);
         }
@@ -98,7 +96,7 @@ fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
                 bail!("{} is still running", text(&pod["metadata"]["name"]));
             }
         }
-        let pods = items(&cluster, "get pods -l app=web -o json")?;
+        let pods = api.list(&format!("{DEFAULT}/pods?labelSelector=app=web"))?;
         if pods.len() != 2 {
             bail!("{} Pods", pods.len());
         }
@@ -106,18 +104,19 @@ fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
     })
 }
 
-/// The whole control plane is down for a minute. Services keep working, and the kubelet restarts a container by itself.
+/// The whole control plane is down until the node's Lease has expired and its agents report that their caches are stale.
+/// Services keep working, and the kubelet restarts a container by itself.
 #[test]
 fn a_node_keeps_working_without_the_control_plane() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::default())?;
+    let cluster = Cluster::up(without_add_ons("--set kubelet.node-lease-duration-seconds=8"))?;
     cluster.apply(WEB)?;
     let pods = wait_for_ready_pods(&cluster, "app=web", 2)?;
     let service = cluster.kubectl("get service web -o json")?.json()?;
     let address = text(&service["spec"]["clusterIP"]).to_owned();
+    poll::until("the Service responds", LONG_TIMEOUT, || http_get(&address, 80, "/"))?;
     for process in ["controllers", "scheduler", "apiserver", "store-1", "nats"] {
         cluster.kill(process)?;
     }
-    let down_since = std::time::Instant::now();
     let id = containers::id(&pods[0])?;
     let before = containers::ctr(&cluster, 1, &["tasks", "ls", "-q"])?.lines().count();
     containers::kill_process(&cluster, 1, &id)?;
@@ -129,15 +128,12 @@ fn a_node_keeps_working_without_the_control_plane() -> anyhow::Result<()> {
         }
         Ok(())
     })?;
-    let minute = Duration::from_secs(60);
-    poll::until("a minute of responses", minute * 2, || {
-        let response = crate::support::http_get(&address, 80, "/")
-            .or_else(|_| crate::support::http_get(&address, 80, "/"))
-            .expect("the Service responds without a control plane");
+    poll::until("the container serves again", LONG_TIMEOUT, || http_get(text(&pods[0]["status"]["podIP"]), 8080, "/"))?;
+    poll::until("the agents report the outage", LONG_TIMEOUT, || {
+        let are_stale = ["kubelet-1", "proxy-1"].map(|agent| cluster.log(agent).contains("the cache has not advanced"));
+        let response = http_get(&address, 80, "/").expect("the Service responds without a control plane");
         assert!(response.starts_with("pod: web-"), "{response}");
-        if down_since.elapsed() < minute {
-            bail!("not yet");
-        }
+        ensure!(are_stale == [true; 2], "the kubelet's and the proxy's caches are stale: {are_stale:?}");
         Ok(())
     })?;
     cluster.start()?;

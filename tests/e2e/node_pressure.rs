@@ -1,9 +1,9 @@
 //! Kubelet behavior when its node runs low on disk. The threshold is larger than any disk, so nothing is filled.
 
 use anyhow::ensure;
-use trireme_testkit::{Cluster, Options, poll};
+use trireme_testkit::{Cluster, poll};
 
-use crate::support::{LONG_TIMEOUT, condition_status};
+use crate::support::{LONG_TIMEOUT, condition_status, wait_for, without_add_ons};
 
 const BASE_CONFIG: &str = "kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\n";
 const DISK_PRESSURE_CONFIG: &str = "
@@ -19,14 +19,14 @@ fn pod(name: &str, fields: &str, args: &str) -> String {
 }
 
 fn wait(cluster: &Cluster, object: &str, state: &str) -> anyhow::Result<()> {
-    cluster.kubectl(&format!("wait {object} --for={state} --timeout=90s"))?.ok().map(drop)
+    cluster.kubectl(&format!("wait {object} --for={state} --timeout=120s"))?.ok().map(drop)
 }
 
 #[test]
 fn disk_pressure_collects_garbage_then_evicts_by_priority_and_rejects_new_pods() -> anyhow::Result<()> {
     let config = tempfile::NamedTempFile::new()?;
     std::fs::write(&config, BASE_CONFIG)?;
-    let cluster = Cluster::up(Options::new(&format!("--set kubelet.config={}", config.path().display())))?;
+    let cluster = Cluster::up(without_add_ons(&format!("--set kubelet.config={}", config.path().display())))?;
     let get = |object: &str| cluster.kubectl(&format!("get {object} -o json"))?.json();
     wait(&cluster, "serviceaccount/default", "create")?;
     cluster.kubectl("create priorityclass high --value=1000")?.ok()?;
@@ -71,11 +71,10 @@ fn disk_pressure_collects_garbage_then_evicts_by_priority_and_rejects_new_pods()
         Ok(())
     })?;
     assert_eq!(get("pod/done")?["status"]["containerStatuses"][0]["state"]["terminated"]["reason"], "Completed");
-    let images = || cluster.kubectl("get node/node-1 -o jsonpath={.status.images[*].names}")?.ok();
-    assert!(images()?.contains("trireme.local/echo:1"));
+    assert!(get("node/node-1")?["status"]["images"].to_string().contains("trireme.local/echo:1"));
     cluster.kubectl("delete pod critical")?.ok()?;
-    poll::until("the unused image is removed", LONG_TIMEOUT, || {
-        let images = images()?;
+    wait_for(&cluster, "the unused image is removed", |api| {
+        let images = api.get("/api/v1/nodes/node-1")?["status"]["images"].to_string();
         ensure!(!images.contains("trireme.local/echo:1") && images.contains("trireme.local/pause:1"), "{images}");
         Ok(())
     })?;

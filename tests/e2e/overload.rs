@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use trireme_testkit::{Cluster, Options, poll};
+use trireme_tests::api::Api;
 
 const PODS: usize = 200;
 /// Log messages that show that a component's lease is at risk.
@@ -48,9 +49,9 @@ fn starting_200_pods_at_once_loses_no_lease_and_fails_no_request() -> anyhow::Re
 
 fn start_pods(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.kubectl(&format!("create deployment burst --image=trireme.local/pause:1 --replicas={PODS}"))?.ok()?;
+    let api = Api::new(&cluster.kubeconfig())?;
     poll::until("all Pods to be ready", Duration::from_secs(420), || {
-        thread::sleep(Duration::from_secs(2));
-        let status = cluster.kubectl("get deployment burst -o json")?.json()?["status"].take();
+        let status = api.get("/apis/apps/v1/namespaces/default/deployments/burst")?["status"].take();
         ensure!(status["readyReplicas"] == PODS, "{status}");
         Ok(())
     })

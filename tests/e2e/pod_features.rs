@@ -2,9 +2,9 @@
 
 use anyhow::ensure;
 use serde_json::Value;
-use trireme_testkit::{Cluster, Options, poll};
+use trireme_testkit::{Cluster, poll};
 
-use crate::support::{LONG_TIMEOUT, condition_status, is_ready};
+use crate::support::{DEFAULT, LONG_TIMEOUT, condition_status, event_messages, is_ready, wait_for, without_add_ons};
 
 const PODS: &str = "
 kind: List
@@ -46,8 +46,8 @@ items:
 
 /// Waits until the Pod satisfies the predicate, and returns it.
 fn wait_for_pod(cluster: &Cluster, name: &str, predicate: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
-    poll::until(name, LONG_TIMEOUT, || {
-        let pod = cluster.kubectl(&format!("get pod {name} -o json"))?.json()?;
+    wait_for(cluster, name, |api| {
+        let pod = api.get(&format!("{DEFAULT}/pods/{name}"))?;
         ensure!(predicate(&pod), "{}", pod["status"]);
         Ok(pod)
     })
@@ -55,9 +55,8 @@ fn wait_for_pod(cluster: &Cluster, name: &str, predicate: impl Fn(&Value) -> boo
 
 /// The output of an echo tool in the Pod, or `None` if the node has rejected the feature with this message.
 fn output_or_rejection(cluster: &Cluster, pod: &str, tool: &str, rejection: &str) -> anyhow::Result<Option<String>> {
-    poll::until(pod, LONG_TIMEOUT, || {
-        let events = cluster.kubectl(&format!("get events --field-selector involvedObject.name={pod}"))?.ok()?;
-        if events.contains(rejection) {
+    wait_for(cluster, pod, |api| {
+        if event_messages(api, pod)?.contains(rejection) {
             return Ok(None);
         }
         cluster.kubectl(&format!("exec {pod} -- /echo {tool}"))?.ok().map(Some)
@@ -66,7 +65,7 @@ fn output_or_rejection(cluster: &Cluster, pod: &str, tool: &str, rejection: &str
 
 #[test]
 fn optional_pod_features_work_or_are_rejected() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new(""))?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     poll::until("the default service account", LONG_TIMEOUT, || cluster.apply(PODS))?;
 
     let rejected = wait_for_pod(&cluster, "wrong-node", |pod| pod["status"]["phase"] == "Failed")?;

@@ -1,6 +1,8 @@
 //! Status reporting and enforcement by the kubelet while a Pod runs and stops.
 
-use trireme_testkit::{Cluster, Options};
+use trireme_testkit::Cluster;
+
+use crate::support::without_add_ons;
 
 /// A Pod with this spec, given as indented YAML.
 fn pod(name: &str, spec: &str) -> String {
@@ -8,11 +10,11 @@ fn pod(name: &str, spec: &str) -> String {
 }
 
 fn wait(cluster: &Cluster, pod: &str, field: &str, value: &str) -> anyhow::Result<()> {
-    cluster.kubectl(&format!("wait pod/{pod} --for=jsonpath={{{field}}}={value} --timeout=60s"))?.ok().map(drop)
+    cluster.kubectl(&format!("wait pod/{pod} --for=jsonpath={{{field}}}={value} --timeout=120s"))?.ok().map(drop)
 }
 
 fn wait_ready(cluster: &Cluster, pods: &str) -> anyhow::Result<()> {
-    cluster.kubectl(&format!("wait pod {pods} --for=condition=Ready --timeout=60s"))?.ok().map(drop)
+    cluster.kubectl(&format!("wait pod {pods} --for=condition=Ready --timeout=120s"))?.ok().map(drop)
 }
 
 /// Its liveness probe fails first, and stopping it then takes minutes.
@@ -29,7 +31,7 @@ const HUNG: &str = "
 
 #[test]
 fn probes_and_exits_are_reported_while_a_container_is_being_stopped() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new(""))?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     cluster.apply(&(pod("hung", HUNG) + &pod("half", HALF_STARTED)))?;
     wait_ready(&cluster, "hung")?;
     cluster.kubectl("exec hung -c a -- /echo get 127.0.0.1:8080/unready")?.ok()?;
@@ -59,11 +61,11 @@ const STUCK_IN_HOOK: &str = "
 
 #[test]
 fn a_deadline_that_is_set_later_fails_the_pod() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new(""))?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     cluster.apply(&(pod("stuck", STUCK_IN_HOOK) + &pod("plain", SIMPLE)))?;
     wait_ready(&cluster, "plain")?;
     // Its address is reported before the hook returns.
-    cluster.kubectl("wait pod/stuck --for=jsonpath={.status.podIP} --timeout=60s")?.ok()?;
+    cluster.kubectl("wait pod/stuck --for=jsonpath={.status.podIP} --timeout=120s")?.ok()?;
     for name in ["plain", "stuck"] {
         cluster.kubectl(&format!(r#"patch pod {name} --patch={{"spec":{{"activeDeadlineSeconds":1}}}}"#))?.ok()?;
         wait(&cluster, name, ".status.reason", "DeadlineExceeded")?;
@@ -91,7 +93,7 @@ const WITH_SIDECAR: &str = "
 
 #[test]
 fn a_sidecar_drains_while_the_main_container_stops() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new(""))?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     cluster.apply(&pod("mesh", WITH_SIDECAR))?;
     wait_ready(&cluster, "mesh")?;
     cluster.kubectl("delete pod mesh --wait=false")?.ok()?;
@@ -114,7 +116,7 @@ const RESIZABLE: &str = "
 fn a_resize_is_enforced_before_it_is_reported() -> anyhow::Result<()> {
     const STATUS: &str = ".status.containerStatuses[0]";
     const RESIZE_REASON: &str = r#".status.conditions[?(@.type=="PodResizeInProgress")].reason"#;
-    let cluster = Cluster::up(Options::new(""))?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     let resize = |resources: &str| {
         let patch = format!(r#"{{"spec":{{"containers":[{{"name":"c","resources":{resources}}}]}}}}"#);
@@ -146,17 +148,17 @@ fn a_resize_is_enforced_before_it_is_reported() -> anyhow::Result<()> {
 
 #[test]
 fn a_deleted_mirror_pod_is_recreated_with_its_status() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new(""))?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     let manifests = cluster.state().join("nodes/1/manifests");
     std::fs::create_dir_all(&manifests)?;
     std::fs::write(manifests.join("web.yaml"), pod("web", SIMPLE))?;
     let container_id = || {
-        cluster.kubectl("wait pod/web-node-1 --for=create --timeout=60s")?.ok()?;
+        cluster.kubectl("wait pod/web-node-1 --for=create --timeout=120s")?.ok()?;
         wait_ready(&cluster, "web-node-1")?;
         cluster.kubectl("get pod web-node-1 -o jsonpath={.status.containerStatuses[0].containerID}")?.ok()
     };
     let before = container_id()?;
-    cluster.kubectl("delete pod web-node-1 --timeout=60s")?.ok()?;
+    cluster.kubectl("delete pod web-node-1 --timeout=120s")?.ok()?;
     assert_eq!(container_id()?, before);
     Ok(())
 }
@@ -171,7 +173,7 @@ const OVER_SIZE_LIMIT: &str = "
 
 #[test]
 fn a_pod_that_exceeds_the_size_limit_of_an_empty_dir_is_evicted() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new(""))?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     cluster.apply(&pod("full", OVER_SIZE_LIMIT))?;
     wait(&cluster, "full", ".status.reason", "Evicted")?;
     let message = cluster.kubectl("get pod full -o jsonpath={.status.message}")?.ok()?;

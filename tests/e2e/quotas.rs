@@ -3,10 +3,10 @@
 
 use anyhow::bail;
 use serde_json::{Value, json};
-use trireme_testkit::{Cluster, Options, poll};
+use trireme_testkit::{Cluster, Options};
 
 use crate::custom_resources::{CRD, OBJECT};
-use crate::support::{LONG_TIMEOUT, condition_status};
+use crate::support::{DEFAULT, condition_status, wait_for};
 
 const CRON_TABS: &str = "count/crontabs.stable.example.com";
 const QUOTA: &str = "
@@ -30,7 +30,7 @@ spec:
 fn a_quota_tracks_usage_and_limits_controllers() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver,controllers --nodes 0"))?;
     cluster.apply(CRD)?;
-    cluster.kubectl("wait --for=condition=Established crd/crontabs.stable.example.com --timeout=30s")?.ok()?;
+    cluster.kubectl("wait --for=condition=Established crd/crontabs.stable.example.com --timeout=120s")?.ok()?;
     cluster.apply(QUOTA)?;
     wait_for_usage(&cluster, json!({CRON_TABS: "0", "pods": "0", "requests.cpu": "0"}))?;
 
@@ -46,8 +46,8 @@ fn a_quota_tracks_usage_and_limits_controllers() -> anyhow::Result<()> {
     cluster.apply(WEB)?;
     wait_for_usage(&cluster, json!({CRON_TABS: "0", "pods": "2", "requests.cpu": "200m"}))?;
     let wait_for_replica_failure = |expected: &str| {
-        poll::until("the status reported by the controller", LONG_TIMEOUT, || {
-            let web = cluster.kubectl("get rc web -o json")?.json()?;
+        wait_for(&cluster, "the status reported by the controller", |api| {
+            let web = api.get(&format!("{DEFAULT}/replicationcontrollers/web"))?;
             if web["status"]["replicas"] != 2 || condition_status(&web, "ReplicaFailure") != expected {
                 bail!("{}", web["status"]);
             }
@@ -63,8 +63,8 @@ fn a_quota_tracks_usage_and_limits_controllers() -> anyhow::Result<()> {
 
 /// Waits until the quota reports this usage.
 fn wait_for_usage(cluster: &Cluster, expected: Value) -> anyhow::Result<()> {
-    poll::until(&format!("used: {expected}"), LONG_TIMEOUT, || {
-        let quota = cluster.kubectl("get quota small -o json")?.json()?;
+    wait_for(cluster, &format!("used: {expected}"), |api| {
+        let quota = api.get(&format!("{DEFAULT}/resourcequotas/small"))?;
         if quota["status"]["used"] != expected {
             bail!("{}", quota["status"]);
         }

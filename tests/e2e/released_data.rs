@@ -102,12 +102,12 @@ fn a_released_cluster_and_its_joined_node_return_with_their_data() -> anyhow::Re
     }
     for node in ["node-1", "east"] {
         let read = || cluster.kubectl(&format!("exec -n released deployment/on-{node} -- /echo cat /data/file"))?.ok();
-        assert_eq!(poll::until("the volume", LONG_TIMEOUT * 2, read)?, format!("written on {node}\n"));
+        assert_eq!(poll::until("the volume", LONG_TIMEOUT, read)?, format!("written on {node}\n"));
     }
 
     // A new address shows that the cloud-controller has taken over, and that it can write to its database.
     cluster.kubectl("create service loadbalancer new --tcp=80")?.ok()?;
-    cluster.kubectl("wait service/new --for=jsonpath={.status.loadBalancer.ingress} --timeout=60s")?.ok()?;
+    cluster.kubectl("wait service/new --for=jsonpath={.status.loadBalancer.ingress} --timeout=120s")?.ok()?;
     let address = load_balancer_address(&recorded)?;
     assert_ne!(cluster.kubectl("get service new -o jsonpath={.status.loadBalancer.ingress[0].ip}")?.ok()?, address);
     assert_eq!(load_balancer_address(&cluster.kubectl(LIST)?.json()?)?, address);

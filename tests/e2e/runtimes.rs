@@ -1,9 +1,8 @@
 //! User-configured runtime handlers, selected through RuntimeClasses.
 
-use anyhow::bail;
-use trireme_testkit::{Cluster, Options, poll};
+use trireme_testkit::{Cluster, poll};
 
-use crate::support::{LONG_TIMEOUT, wait_for_ready_pods};
+use crate::support::{LONG_TIMEOUT, wait_for_event, wait_for_ready_pods, without_add_ons};
 
 const CLASSES: &str = "
 apiVersion: node.k8s.io/v1
@@ -32,18 +31,12 @@ spec:
 
 #[test]
 fn a_runtime_class_is_run_by_its_handler() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new("--runtime-handler another=io.containerd.runc.v2"))?;
+    let cluster = Cluster::up(without_add_ons("--runtime-handler another=io.containerd.runc.v2"))?;
     cluster.apply(CLASSES)?;
     for class in ["second", "missing"] {
         poll::until("the default ServiceAccount", LONG_TIMEOUT, || cluster.apply(&pod(class)))?;
     }
     wait_for_ready_pods(&cluster, "class=second", 1)?;
     // The runtime receives the handler's name, not the class's.
-    poll::until("the rejection", LONG_TIMEOUT, || {
-        let events = cluster.kubectl("get events --field-selector involvedObject.name=missing")?.ok()?;
-        if !events.contains("\"nobody\"") {
-            bail!("{events}");
-        }
-        Ok(())
-    })
+    wait_for_event(&cluster, "missing", "\"nobody\"")
 }

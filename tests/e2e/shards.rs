@@ -1,5 +1,5 @@
-//! Sharded controller workers under faults. Workers are started, terminated, killed, and paused past their lease
-//! duration and resumed, while Deployments roll continuously against two API servers. One namespace is large
+//! Sharded controller workers under faults. Workers are started, terminated, killed, and paused until their shards
+//! are taken over, while Deployments roll continuously against two API servers. One namespace is large
 //! enough to be split among the workers. The store's history is then verified.
 
 mod invariants;
@@ -11,7 +11,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{bail, ensure};
@@ -28,10 +28,10 @@ use trireme_testkit::{Cluster, Options, poll};
 use crate::support::{LONG_TIMEOUT, client};
 use workers::Workers;
 
-/// A worker that does not renew for this long loses its shard leases.
-const LEASE_DURATION: Duration = Duration::from_secs(10);
-/// How long faults are injected.
-const FAULT_DURATION: Duration = Duration::from_secs(60);
+/// How many times a worker is started or gets a fault.
+const STEPS: usize = 12;
+/// How many rollouts start between two steps.
+const ROLLOUTS_PER_STEP: usize = 8;
 /// The number of namespaces with one Deployment each. Their Pods never run, because there is no node.
 const NAMESPACES: usize = 12;
 /// The number of Deployments in one more namespace, whose shard is split.
@@ -51,18 +51,28 @@ fn invariants_hold_under_worker_faults() -> anyhow::Result<()> {
     let rolling = runtime.spawn(roll(client.clone(), stop.clone(), patched.clone()));
 
     workers.start()?;
-    let end = Instant::now() + FAULT_DURATION;
     // The fault sequence is the same in every run, as far as timing allows.
-    for step in (0_usize..).take_while(|_| Instant::now() < end) {
+    for step in 0..STEPS {
         match step % 6 {
             0 | 1 | 3 => workers.start()?,
             2 => workers.pause()?,
             4 => workers.terminate()?,
             _ => workers.kill()?,
         }
-        workers.sleep_and_resume(Duration::from_secs(4))?;
+        let target = patched.load(Ordering::Relaxed) + ROLLOUTS_PER_STEP;
+        poll::until("more rollouts", LONG_TIMEOUT, || {
+            // If the task has failed, its error is reported below.
+            ensure!(patched.load(Ordering::Relaxed) >= target || rolling.is_finished(), "not yet");
+            Ok(())
+        })?;
+        workers.resume_replaced()?;
     }
-    workers.resume_all()?;
+    poll::until("the shards of paused workers are taken over", LONG_TIMEOUT, || {
+        ensure!(workers.resume_replaced()? == 0, "a paused worker still has a shard");
+        Ok(())
+    })?;
+    stop.store(true, Ordering::Relaxed);
+    runtime.block_on(rolling)??;
     // Both API servers reject any write that the paused workers still had pending.
     for endpoint in workers.endpoints() {
         runtime.block_on(assert_fenced(&cluster, endpoint, workers.stale_fences()))?;
@@ -71,16 +81,13 @@ fn invariants_hold_under_worker_faults() -> anyhow::Result<()> {
     poll::until("`trireme status` shows that each worker has a part of the split shard", LONG_TIMEOUT, || {
         check_parts_assigned(&cluster)
     })?;
-    stop.store(true, Ordering::Relaxed);
-    runtime.block_on(rolling)??;
     // Mutual exclusion is not enough: every key must also be reconciled.
     poll::until("every Deployment is rolled out", LONG_TIMEOUT, || runtime.block_on(check_rolled_out(&client)))?;
     let history = runtime.block_on(recording.finish())?;
-    let summary = invariants::verify(&history, &workers.uptimes(), LEASE_DURATION)?;
+    let summary = invariants::verify(&history)?;
     ensure!(summary.fenced > 500, "{summary:?}");
     ensure!(summary.fenced_in_split_shards > 100, "{summary:?}");
     ensure!(summary.lease_moves > 100, "{summary:?}");
-    ensure!(patched.load(Ordering::Relaxed) > 50, "too few rollouts");
     Ok(())
 }
 

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::{LONG_TIMEOUT, items, wait_for_ready_pods};
+use crate::support::{DEFAULT, LONG_TIMEOUT, wait_for, wait_for_ready_pods, without_add_ons};
 
 /// The volume and the claim have different classes, since a bound volume would be protected too.
 const STORAGE: &str = "
@@ -51,7 +51,7 @@ spec: {accessModes: [ReadWriteOnce], storageClassName: immediate, resources: {re
 
 #[test]
 fn a_claim_without_a_class_has_a_directory_until_it_is_deleted() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::default())?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     poll::until("the default ServiceAccount", LONG_TIMEOUT, || cluster.apply(READER))?;
     wait_for_ready_pods(&cluster, "app=reader", 1)?;
     let volume = cluster.kubectl("get pvc data -o jsonpath={.spec.volumeName}")?.ok()?;
@@ -71,12 +71,12 @@ fn a_claim_without_a_class_has_a_directory_until_it_is_deleted() -> anyhow::Resu
     assert!(classes.contains("local-path") && !classes.contains("(default)"), "the edit was undone: {classes}");
 
     cluster.kubectl("delete pod/reader pvc/data")?.ok()?;
-    wait_for_deletion(&cluster, &format!("pv/{volume}"))?;
+    wait_for_deletion(&cluster, "/api/v1/persistentvolumes", &volume)?;
     assert!(!directory.exists());
 
     cluster.apply(IMMEDIATE)?;
-    poll::until("the rejection", LONG_TIMEOUT, || {
-        let events = items(&cluster, "get events --field-selector reason=ProvisioningFailed -o json")?;
+    wait_for(&cluster, "the rejection", |api| {
+        let events = api.list(&format!("{DEFAULT}/events?fieldSelector=reason=ProvisioningFailed"))?;
         ensure!(events.iter().any(|event| event["involvedObject"]["name"] == "unsupported"), "{events:?}");
         Ok(())
     })
@@ -88,22 +88,19 @@ fn a_claim_in_use_is_protected_from_deletion() -> anyhow::Result<()> {
     cluster.apply(STORAGE)?;
     poll::until("the default ServiceAccount", LONG_TIMEOUT, || cluster.apply(CONSUMER_POD))?;
     cluster.kubectl("delete pvc/data pv/disk volumeattributesclass/fast --wait=false")?.ok()?;
-    for object in ["pv/disk", "volumeattributesclass/fast"] {
-        wait_for_deletion(&cluster, object)?;
-    }
+    wait_for_deletion(&cluster, "/api/v1/persistentvolumes", "disk")?;
+    wait_for_deletion(&cluster, "/apis/storage.k8s.io/v1/volumeattributesclasses", "fast")?;
     let claim = cluster.kubectl("get pvc data -o json")?.json()?;
     assert!(claim["metadata"]["deletionTimestamp"].is_string(), "{claim}");
     assert_eq!(claim["metadata"]["finalizers"][0], "kubernetes.io/pvc-protection", "{claim}");
     cluster.kubectl("delete pod user --force --grace-period=0")?.ok()?;
-    wait_for_deletion(&cluster, "pvc/data")
+    wait_for_deletion(&cluster, &format!("{DEFAULT}/persistentvolumeclaims"), "data")
 }
 
-fn wait_for_deletion(cluster: &Cluster, object: &str) -> anyhow::Result<()> {
-    poll::until(&format!("{object} is deleted"), LONG_TIMEOUT, || {
-        let remaining = cluster.kubectl(&format!("get {object} --ignore-not-found -o yaml"))?.ok()?;
-        if !remaining.trim().is_empty() {
-            bail!("{remaining}");
-        }
+fn wait_for_deletion(cluster: &Cluster, collection: &str, name: &str) -> anyhow::Result<()> {
+    wait_for(cluster, &format!("{collection}/{name} is deleted"), |api| {
+        let remaining = api.list(&format!("{collection}?fieldSelector=metadata.name={name}"))?;
+        ensure!(remaining.is_empty(), "{remaining:?}");
         Ok(())
     })
 }

@@ -7,9 +7,9 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use trireme_testkit::{Cluster, Options, Output, kubectl, poll};
+use trireme_testkit::{Cluster, Output, kubectl, poll};
 
-use crate::support::{LONG_TIMEOUT, WEB, http_get, wait_for_ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, http_get, wait_for_ready_pods, without_add_ons};
 
 /// More than the intermediate buffers hold.
 const LARGE_INPUT_BYTES: usize = 20_000_000;
@@ -74,7 +74,7 @@ impl Drop for Background {
 
 #[test]
 fn streaming_works_over_spdy() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::default())?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     cluster.apply(WEB)?;
     let pods = wait_for_ready_pods(&cluster, "app=web", 2)?;
     let name = pods[0]["metadata"]["name"].as_str().context("name")?;

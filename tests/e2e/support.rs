@@ -8,18 +8,37 @@ use kube::{
     config::{KubeConfigOptions, Kubeconfig},
 };
 use serde_json::Value;
-use trireme_testkit::{Cluster, poll};
+use trireme_testkit::{Cluster, Options, poll};
+use trireme_tests::api::Api;
 
 /// The example that the README applies.
 pub(crate) const WEB: &str = include_str!("../../examples/web.yaml");
 
-/// The timeout for a state that needs running containers.
-pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout for a state that needs running containers, on a machine that runs several clusters.
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The path of the default namespace, below which the resources of the core API group are served.
+pub(crate) const DEFAULT: &str = "/api/v1/namespaces/default";
+
+/// These arguments of `trireme up`, without the recorder and the metrics server, which slow down starting and stopping.
+pub(crate) fn without_add_ons(arguments: &str) -> Options {
+    Options::new(&format!("--no-recorder --no-metrics-server {arguments}"))
+}
+
+/// Polls `check` with one connection to the API server.
+pub(crate) fn wait_for<T>(
+    cluster: &Cluster,
+    description: &str,
+    mut check: impl FnMut(&Api) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let api = Api::new(&cluster.kubeconfig())?;
+    poll::until(description, LONG_TIMEOUT, || check(&api))
+}
 
 /// Waits until `count` Pods with the label are Ready, and returns them.
 pub(crate) fn wait_for_ready_pods(cluster: &Cluster, label: &str, count: usize) -> anyhow::Result<Vec<Value>> {
-    poll::until(&format!("{count} ready Pods with label {label}"), LONG_TIMEOUT, || {
-        let pods = items(cluster, &format!("get pods -l {label} -o json"))?;
+    wait_for(cluster, &format!("{count} ready Pods with label {label}"), |api| {
+        let pods = api.list(&format!("{DEFAULT}/pods?labelSelector={label}"))?;
         let ready: Vec<Value> =
             pods.into_iter().filter(|p| p["metadata"]["deletionTimestamp"].is_null() && is_ready(p)).collect();
         if ready.len() != count {
@@ -27,6 +46,20 @@ pub(crate) fn wait_for_ready_pods(cluster: &Cluster, label: &str, count: usize) 
         }
         Ok(ready)
     })
+}
+
+/// Waits for an Event about the named object whose message contains the text.
+pub(crate) fn wait_for_event(cluster: &Cluster, name: &str, text: &str) -> anyhow::Result<()> {
+    wait_for(cluster, &format!("an Event of {name} with {text:?}"), |api| {
+        let messages = event_messages(api, name)?;
+        if messages.contains(text) { Ok(()) } else { bail!("{messages}") }
+    })
+}
+
+/// The messages of the Events about the named object, one per line.
+pub(crate) fn event_messages(api: &Api, name: &str) -> anyhow::Result<String> {
+    let events = api.list(&format!("{DEFAULT}/events?fieldSelector=involvedObject.name={name}"))?;
+    Ok(events.iter().filter_map(|event| event["message"].as_str()).collect::<Vec<_>>().join("\n"))
 }
 
 /// The items of a list.
@@ -54,7 +87,7 @@ pub(crate) fn http_get(address: &str, port: u16, path: &str) -> anyhow::Result<S
     use std::io::{Read as _, Write as _};
     let target: std::net::SocketAddr = format!("{address}:{port}").parse()?;
     let mut stream = std::net::TcpStream::connect_timeout(&target, Duration::from_secs(2))?;
-    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+    stream.set_read_timeout(Some(Duration::from_secs(30)))?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;

@@ -1,10 +1,10 @@
 //! A single `kubectl apply` produces a single trace.
 
 use anyhow::{Context as _, bail};
-use trireme_testkit::{Cluster, Collector, Options, poll};
+use trireme_testkit::{Cluster, Collector, poll};
 use trireme_tests::trace::require_complete_trace;
 
-use crate::support::{LONG_TIMEOUT, WEB, http_get, wait_for_ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, http_get, wait_for_ready_pods, without_add_ons};
 
 /// The hops whose propagation can be disabled, and the error that the check then reports.
 const HOPS: [(&str, &str); 6] = [
@@ -39,7 +39,7 @@ fn a_hop_that_drops_the_cause_is_detected() -> anyhow::Result<()> {
 /// Collects all spans of an apply, once its effects are complete and the services have flushed their spans on shutdown.
 fn trace_apply(environment: &[(&str, &str)]) -> anyhow::Result<Collector> {
     let collector = Collector::start()?;
-    let mut options = Options::new(&format!("--otlp {}", collector.url()));
+    let mut options = without_add_ons(&format!("--otlp {}", collector.url()));
     for (name, value) in environment {
         options = options.env(name, value);
     }

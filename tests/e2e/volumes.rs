@@ -2,9 +2,9 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use trireme_testkit::{Cluster, Options, poll};
+use trireme_testkit::{Cluster, poll};
 
-use crate::support::LONG_TIMEOUT;
+use crate::support::{LONG_TIMEOUT, without_add_ons};
 
 const PROJECTED: &str = "---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: conf}, data: {a: one}}
@@ -32,11 +32,11 @@ spec:
 
 #[test]
 fn nested_volumes_are_mounted_and_outlive_their_config_map() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new(""))?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     let files = || kubectl("exec app -- /echo cat /etc/app/conf.d/a /etc/app/one.ini /etc/app/conf.d/info/cores");
     cluster.apply(PROJECTED)?;
-    kubectl("wait pod/app --for=condition=Ready --timeout=60s")?;
+    kubectl("wait pod/app --for=condition=Ready --timeout=120s")?;
     assert_eq!(files()?, "oneone2");
     assert!(kubectl("exec app -- /echo env")?.lines().any(|line| line == "CORES=2"));
 
@@ -52,9 +52,9 @@ fn nested_volumes_are_mounted_and_outlive_their_config_map() -> anyhow::Result<(
 
     kubectl("delete configmap conf")?;
     cluster.kubectl("exec app -- /echo get 127.0.0.1:8080/exit")?;
-    kubectl("wait pod/app --for=jsonpath={.status.containerStatuses[0].restartCount}=1 --timeout=60s")?;
+    kubectl("wait pod/app --for=jsonpath={.status.containerStatuses[0].restartCount}=1 --timeout=120s")?;
     assert_eq!(poll::until("the restart", LONG_TIMEOUT, files)?, "twotwo2");
-    kubectl("delete pod app --timeout=60s").map(drop)
+    kubectl("delete pod app --timeout=120s").map(drop)
 }
 
 const LOCAL: &str = "---
@@ -97,11 +97,11 @@ fn sample(metrics: &str, name: &str, label: &str) -> anyhow::Result<f64> {
 #[test]
 fn a_local_volume_reports_metrics_and_retains_its_data() -> anyhow::Result<()> {
     let disk = tempfile::tempdir()?;
-    let cluster = Cluster::up(Options::new(""))?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     let kubelet = |path: &str| kubectl(&format!("get --raw /api/v1/nodes/node-1/proxy/{path}"));
     cluster.apply(&LOCAL.replace("DIRECTORY", &disk.path().to_string_lossy()))?;
-    kubectl("wait pod/db --for=condition=Ready --timeout=60s")?;
+    kubectl("wait pod/db --for=condition=Ready --timeout=120s")?;
     kubectl("exec db -- /echo write /data/rows 42")?;
 
     let resource = kubelet("metrics/resource")?;
@@ -124,7 +124,7 @@ fn a_local_volume_reports_metrics_and_retains_its_data() -> anyhow::Result<()> {
     assert_eq!(container["startTime"], started.trim());
     assert!(container["cpu"]["usageNanoCores"].is_u64() && summary["node"]["fs"]["usedBytes"].is_u64(), "{summary}");
 
-    kubectl("delete pod db --timeout=60s")?;
+    kubectl("delete pod db --timeout=120s")?;
     assert_eq!(std::fs::read_to_string(disk.path().join("rows"))?, "42");
     Ok(())
 }

@@ -13,6 +13,10 @@ use crate::support::{LONG_TIMEOUT, WEB, wait_for_ready_pods};
 
 const BROKEN: &str = include_str!("why/broken.yaml");
 
+/// An unresponsive node is NotReady after 15 s.
+const FLAGS: &str =
+    "--store-members 3 --set controllers.node-monitor-grace-period=15s --set kubelet.node-lease-duration-seconds=8";
+
 /// The arguments, and the expected component and reason.
 type Case<'a> = (&'a str, &'a str, &'a str);
 
@@ -51,12 +55,12 @@ const REJECTED: [Case<'static>; 7] = [
 /// One cluster for all cases, because startup dominates the run time. Failures are reported at the end.
 #[test]
 fn identifies_the_component_at_fault() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new("--store-members 3"))?;
+    let cluster = Cluster::up(Options::new(FLAGS))?;
     let mut checker = Checker { cluster: &cluster, failures: String::new() };
     cluster.apply(WEB)?;
     wait_for_ready_pods(&cluster, "app=web", 2)?;
     // The Deployment's status lags behind its Pods, and until it catches up the diagnosis names the controllers.
-    cluster.kubectl("rollout status deployment/web --timeout=60s")?.ok()?;
+    cluster.kubectl("rollout status deployment/web --timeout=120s")?.ok()?;
     // Services retain only their most recent spans.
     check_trace(&cluster)?;
     cluster.apply(BROKEN)?;
@@ -73,6 +77,10 @@ fn identifies_the_component_at_fault() -> anyhow::Result<()> {
     check_runtime(&mut checker)?;
     check_node(&mut checker)?;
     check_store(&mut checker)?;
+    // Without a quorum, a graceful shutdown would wait for timeouts.
+    for process in ["controllers", "scheduler", "cloud-controller", "apiserver"] {
+        cluster.kill(process)?;
+    }
     if !checker.failures.is_empty() {
         bail!("{}", checker.failures);
     }

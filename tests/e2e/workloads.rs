@@ -1,9 +1,6 @@
 //! Jobs, StatefulSets, disruption budgets and volume binding.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
 use kube::{
@@ -13,7 +10,7 @@ use kube::{
 use serde_json::json;
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::{self, LONG_TIMEOUT};
+use crate::support::{self, DEFAULT, LONG_TIMEOUT, wait_for, without_add_ons};
 
 const APPLICATION: &str = "
 {apiVersion: v1, kind: Service, metadata: {name: db}, spec: {clusterIP: None, selector: {app: db}}}
@@ -47,18 +44,22 @@ spec:
 
 #[test]
 fn a_job_reaches_each_member_of_a_statefulset_and_a_drain_respects_its_budget() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new(""))?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     cluster.apply(&format!("---{APPLICATION}"))?;
-    kubectl("rollout status statefulset/db --timeout=60s")?;
+    kubectl("rollout status statefulset/db --timeout=120s")?;
     cluster.apply(CLIENT)?;
-    kubectl("wait job/client --for=condition=Complete --timeout=90s")?;
+    kubectl("wait job/client --for=condition=Complete --timeout=120s")?;
     let logs = kubectl("logs --selector=job-name=client --tail=-1")?;
     assert!(logs.contains("pod: db-0") && logs.contains("pod: db-1"), "{logs}");
 
-    kubectl("drain node-1 --pod-selector=apps.kubernetes.io/pod-index=1 --timeout=60s")?;
-    let blocked = kubectl("drain node-1 --pod-selector=apps.kubernetes.io/pod-index=0 --timeout=2s").unwrap_err();
-    assert!(blocked.to_string().contains("would violate the pod's disruption budget"), "{blocked}");
+    kubectl("drain node-1 --pod-selector=apps.kubernetes.io/pod-index=1 --timeout=120s")?;
+    // kubectl retries until its timeout, which may also expire before the first response.
+    poll::until("the eviction to be rejected", LONG_TIMEOUT, || {
+        let blocked = kubectl("drain node-1 --pod-selector=apps.kubernetes.io/pod-index=0 --timeout=2s").unwrap_err();
+        ensure!(blocked.to_string().contains("would violate the pod's disruption budget"), "{blocked}");
+        Ok(())
+    })?;
     Ok(())
 }
 
@@ -132,7 +133,7 @@ fn killed_workers_count_each_completion_once_and_never_duplicate_an_ordinal() ->
     let mut node = SimulatedNode::default();
     for target in [40, 80, 120, 160, 200] {
         cluster.kubectl(&format!("set image statefulset/set c=c:{target}"))?.ok()?;
-        poll::until("more completions", Duration::from_secs(120), || {
+        poll::until("more completions", LONG_TIMEOUT, || {
             runtime.block_on(node.sync(&pods)).unwrap();
             ensure!(node.completed.len() >= target, "{} of {target}", node.completed.len());
             Ok(())
@@ -141,9 +142,9 @@ fn killed_workers_count_each_completion_once_and_never_duplicate_an_ordinal() ->
         cluster.kill("controllers-2")?;
         cluster.start()?;
     }
-    let job = poll::until("the Job to complete and the set to roll", LONG_TIMEOUT, || {
+    let job = wait_for(&cluster, "the Job to complete and the set to roll", |api| {
         runtime.block_on(node.sync(&pods)).unwrap();
-        let job = cluster.kubectl("get job job -o json")?.json()?;
+        let job = api.get("/apis/batch/v1/namespaces/default/jobs/job")?;
         ensure!(support::condition_status(&job, "Complete") == "True" && node.stopped >= 3, "{}", job["status"]);
         Ok(job)
     })?;
@@ -205,9 +206,9 @@ fn pods_wait_for_their_provisioner_without_blocking_the_scheduler() -> anyhow::R
         Cluster::up(Options::new("--only store,apiserver,controllers,scheduler --nodes 0 --set controllers.shards=4"))?;
     let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     cluster.apply(UNPROVISIONED)?;
-    poll::until("every claim to be handed to the provisioner", Duration::from_secs(180), || {
-        let claims = cluster.kubectl("get pvc -o json")?.json()?;
-        let handed_over = claims["items"].as_array().into_iter().flatten().filter(|claim| {
+    wait_for(&cluster, "every claim to be handed to the provisioner", |api| {
+        let claims = api.list(&format!("{DEFAULT}/persistentvolumeclaims"))?;
+        let handed_over = claims.iter().filter(|claim| {
             let annotations = &claim["metadata"]["annotations"];
             annotations["volume.kubernetes.io/selected-node"] == "simulated"
                 && annotations["volume.kubernetes.io/storage-provisioner"] == "example.com/slow"
@@ -218,10 +219,10 @@ fn pods_wait_for_their_provisioner_without_blocking_the_scheduler() -> anyhow::R
     })?;
 
     cluster.apply(PROVISIONED_VOLUME)?;
-    kubectl("wait pod/set-7 --for=condition=PodScheduled --timeout=60s")?;
+    kubectl("wait pod/set-7 --for=condition=PodScheduled --timeout=120s")?;
     assert_eq!(kubectl("get pods --field-selector=spec.nodeName=simulated -o name")?.trim(), "pod/set-7");
 
     kubectl("delete pod/set-7 --force")?;
-    kubectl("wait pv/disk --for=jsonpath={.status.phase}=Released --timeout=60s")?;
+    kubectl("wait pv/disk --for=jsonpath={.status.phase}=Released --timeout=120s")?;
     Ok(())
 }

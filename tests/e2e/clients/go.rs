@@ -8,7 +8,6 @@ use std::{
 };
 
 use anyhow::ensure;
-use tempfile::TempDir;
 use trireme_testkit::{Cluster, Options, kubectl};
 
 use super::{directory, greetings};
@@ -17,7 +16,7 @@ use crate::support::KillOnDrop;
 /// Uses client-go as Kubernetes components do: only protobuf in both directions, an informer and leader election.
 #[test]
 fn client_go_works_with_protobuf_only() -> anyhow::Result<()> {
-    let (_directory, binary) = build()?;
+    let binary = build()?;
     let cluster = Cluster::up(Options::new("--only store,apiserver"))?;
     let mut component = Command::new(binary);
     component.arg("component").arg(cluster.kubeconfig());
@@ -29,10 +28,10 @@ fn client_go_works_with_protobuf_only() -> anyhow::Result<()> {
 /// A manager with its cache, its finalizer and its lease.
 #[test]
 fn a_controller_runtime_controller_reconciles() -> anyhow::Result<()> {
-    let (_directory, binary) = build()?;
+    let binary = build()?;
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver,controllers --nodes 0"))?;
     cluster.apply(greetings::CRD)?;
-    cluster.kubectl("wait --for=condition=Established crd/greetings.clients.trireme.test --timeout=30s")?.ok()?;
+    cluster.kubectl("wait --for=condition=Established crd/greetings.clients.trireme.test --timeout=120s")?.ok()?;
     greetings::check_controller(&cluster, || {
         let log = std::fs::File::options().create(true).append(true).open(cluster.state().join("logs/operator.log"))?;
         let mut operator = Command::new(&binary);
@@ -42,13 +41,14 @@ fn a_controller_runtime_controller_reconciles() -> anyhow::Result<()> {
     .map_err(|error| error.context(cluster.log("operator")))
 }
 
-/// Builds the binary into a temporary directory.
-fn build() -> anyhow::Result<(TempDir, PathBuf)> {
-    let build_dir = tempfile::tempdir()?;
-    let binary = build_dir.path().join("clients");
+/// Builds the binary, unless it is up to date.
+fn build() -> anyhow::Result<PathBuf> {
+    let binary = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("go-clients");
+    let lock = std::fs::File::create(binary.with_extension("lock"))?;
+    lock.lock()?;
     let mut go = Command::new("go");
     go.args(["build", "-trimpath", "-o"]).arg(&binary).arg(".").current_dir(directory().join("go"));
     go.env("CGO_ENABLED", "0");
     kubectl::run(go, "")?.ok()?;
-    Ok((build_dir, binary))
+    Ok(binary)
 }

@@ -7,9 +7,9 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use trireme_testkit::{Cluster, poll};
+use trireme_testkit::Cluster;
 
-use crate::support::LONG_TIMEOUT;
+use crate::support::{DEFAULT, wait_for};
 
 /// The CRD, for controllers that do not install it.
 pub(super) const CRD: &str = include_str!("../../clients/chart/crds/greetings.yaml");
@@ -36,10 +36,10 @@ pub(super) fn check_controller<Controller>(
     ensure!(board_entry(cluster)? == "good evening", "the board entry was removed while no controller was running");
 
     let _controller = start()?;
-    cluster.kubectl("wait --for=delete greeting/hello --timeout=60s")?.ok()?;
+    cluster.kubectl("wait --for=delete greeting/hello --timeout=120s")?.ok()?;
     ensure!(board_entry(cluster)?.is_null(), "the Greeting was deleted before its board entry");
     cluster
-        .kubectl("wait --for=delete configmap/hello --timeout=60s")?
+        .kubectl("wait --for=delete configmap/hello --timeout=120s")?
         .ok()
         .context("the owned ConfigMap was not deleted")
         .map(drop)
@@ -54,12 +54,12 @@ fn apply(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
 
 /// Waits until the controller has fully reconciled this text. Returns the Greeting's ConfigMap.
 fn wait_reconciled(cluster: &Cluster, text: &str) -> anyhow::Result<Value> {
-    poll::until(text, LONG_TIMEOUT, || {
-        let config_map = cluster.kubectl("get configmap hello -o json")?.json()?;
+    wait_for(cluster, text, |api| {
+        let config_map = api.get(&format!("{DEFAULT}/configmaps/hello"))?;
         ensure!(config_map["data"]["text"] == text, "the ConfigMap is {config_map}");
-        let board = board_entry(cluster)?;
+        let board = api.get(&format!("{DEFAULT}/configmaps/board"))?["data"]["hello"].take();
         ensure!(board == text, "the board entry is {board}");
-        let greeting = cluster.kubectl("get greeting hello -o json")?.json()?;
+        let greeting = api.get("/apis/clients.trireme.test/v1/namespaces/default/greetings/hello")?;
         let observed = &greeting["status"]["observedGeneration"];
         ensure!(observed.is_u64() && *observed == greeting["metadata"]["generation"], "{greeting}");
         Ok(config_map)

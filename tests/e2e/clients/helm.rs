@@ -4,40 +4,40 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use trireme_testkit::{Cluster, Options, Output, installed, kubectl, poll};
+use trireme_testkit::{Cluster, Output, installed, kubectl, poll};
 
 use super::directory;
-use crate::support::LONG_TIMEOUT;
+use crate::support::{LONG_TIMEOUT, without_add_ons};
 
 #[test]
 fn a_chart_is_installed_upgraded_rolled_back_and_uninstalled() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::default())?;
+    let cluster = Cluster::up(without_add_ons(""))?;
     // Pods are rejected until the namespace has its default ServiceAccount, and the first hook is a Pod.
     cluster.kubectl("create namespace shop")?.ok()?;
-    cluster.kubectl("wait --namespace shop --for=create serviceaccount/default --timeout=60s")?.ok()?;
+    cluster.kubectl("wait --namespace shop --for=create serviceaccount/default --timeout=120s")?.ok()?;
 
-    let install = helm(&cluster, "install web ./chart --wait --timeout 60s")?;
+    let install = helm(&cluster, "install web ./chart --wait --timeout 120s")?;
     ensure!(install.stderr.contains("one may come"), "the hook's log is not in {install:?}");
     install.ok()?;
     wait_for_text(&cluster, "one")?;
 
-    helm(&cluster, "upgrade web ./chart --set text=two --wait --timeout 60s")?.ok()?;
+    helm(&cluster, "upgrade web ./chart --set text=two --wait --timeout 120s")?.ok()?;
     wait_for_text(&cluster, "two")?;
 
-    let rejected = helm(&cluster, "upgrade web ./chart --set text=three,welcome=false --wait --timeout 60s")?;
+    let rejected = helm(&cluster, "upgrade web ./chart --set text=three,welcome=false --wait --timeout 120s")?;
     ensure!(rejected.code == 1, "{rejected:?}");
     for expected in ["UPGRADE FAILED: pre-upgrade hooks failed", "No such file or directory"] {
         ensure!(rejected.stderr.contains(expected), "no {expected:?} in {rejected:?}");
     }
     wait_for_text(&cluster, "two")?;
 
-    helm(&cluster, "rollback web 1 --wait --timeout 60s")?.ok()?;
+    helm(&cluster, "rollback web 1 --wait --timeout 120s")?.ok()?;
     wait_for_text(&cluster, "one")?;
     let history = helm(&cluster, "history web --output json")?.json()?;
     let states: Vec<&Value> = history.as_array().context("no list")?.iter().map(|release| &release["status"]).collect();
     assert_eq!(states, ["superseded", "superseded", "failed", "deployed"], "{history}");
 
-    let uninstall = helm(&cluster, "uninstall web --wait --timeout 60s")?;
+    let uninstall = helm(&cluster, "uninstall web --wait --timeout 120s")?;
     ensure!(uninstall.stderr.contains("farewell"), "the hook's log is not in {uninstall:?}");
     uninstall.ok()?;
     let remaining =

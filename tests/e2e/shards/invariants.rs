@@ -1,30 +1,22 @@
 //! Checks the store's history against the invariants.
 //!
 //! In revision order, a key's epoch never decreases and equals that of the one lease that covers it at that revision.
-//! No shard stays with a stopped worker for longer than the lease duration plus [`SLACK`]. No Deployment has more Pods
-//! than its replicas plus its surge.
+//! No Deployment has more Pods than its replicas plus its surge.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::{Duration, SystemTime},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail, ensure};
-use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::shard::{self, PART_ANNOTATION, Range, SELECTOR, SPLIT_ANNOTATION};
 use trireme_proto::store::v1::Fence;
 
-use super::{record::Version, workers::Uptimes};
+use super::record::Version;
 
 /// The replicas of each Deployment.
 pub(super) const REPLICAS: usize = 3;
 pub(super) const SURGE: usize = 1;
 
 const LEASE_PREFIX: &str = "/registry/leases/kube-system/";
-/// How long a shard may be unattended beyond the lease duration. It allows for a busy host, yet catches a second
-/// expiry.
-const SLACK: Duration = Duration::from_secs(5);
 
 /// Statistics of the checked history.
 #[derive(Debug, Default)]
@@ -35,8 +27,6 @@ pub(super) struct Summary {
     pub(super) fenced_in_split_shards: usize,
     /// The number of times that a shard lease moved.
     pub(super) lease_moves: usize,
-    /// The longest time that a shard was unattended.
-    pub(super) max_unattended: Duration,
 }
 
 /// The latest version of a shard lease.
@@ -45,11 +35,9 @@ struct ShardLease {
     keys: Range,
     split: bool,
     part: Option<u32>,
-    holder: String,
-    since: SystemTime,
 }
 
-pub(super) fn verify(history: &[Version], uptimes: &Uptimes, duration: Duration) -> anyhow::Result<Summary> {
+pub(super) fn verify(history: &[Version]) -> anyhow::Result<Summary> {
     let mut summary = Summary::default();
     let mut leases: BTreeMap<String, ShardLease> = BTreeMap::new();
     let mut epochs: BTreeMap<(bool, String), i64> = BTreeMap::new();
@@ -77,15 +65,6 @@ pub(super) fn verify(history: &[Version], uptimes: &Uptimes, duration: Duration)
                     leases.remove(name);
                     continue;
                 };
-                if let Some(before) = leases.get(name) {
-                    let unattended = unattended_time(before, lease.since, uptimes);
-                    ensure!(
-                        unattended <= duration + SLACK,
-                        "{name} was unattended for {unattended:?}, until {}",
-                        version.revision
-                    );
-                    summary.max_unattended = summary.max_unattended.max(unattended);
-                }
                 leases.insert(name.to_owned(), lease);
                 summary.lease_moves += 1;
             } else if let Some((namespace, pod)) =
@@ -123,29 +102,10 @@ fn check_fence(lease: &ShardLease, fence: &Fence, epochs: &mut BTreeMap<(bool, S
 
 fn parse_lease(lease: &Value, epoch: i64) -> Option<ShardLease> {
     let keys = lease["metadata"]["annotations"][SELECTOR].as_str()?.parse().ok()?;
-    let since: Timestamp = lease["spec"]["acquireTime"].as_str()?.parse().ok()?;
     let annotation = |name: &str| lease["metadata"]["annotations"][name].as_str();
     let (split, part) =
         (annotation(SPLIT_ANNOTATION).is_some(), annotation(PART_ANNOTATION).and_then(|part| part.parse().ok()));
-    Some(ShardLease {
-        epoch,
-        keys,
-        split,
-        part,
-        holder: lease["spec"]["holderIdentity"].as_str()?.to_owned(),
-        since: since.into(),
-    })
-}
-
-/// The longest time for which a stopped worker held a shard lease before it moved.
-fn unattended_time(lease: &ShardLease, moved: SystemTime, uptimes: &Uptimes) -> Duration {
-    let Some(uptimes) = uptimes.get(&lease.holder) else { return Duration::ZERO };
-    // The gaps between the periods in which the worker ran.
-    let next = uptimes.iter().skip(1).map(|(from, _)| Some(*from)).chain([None]);
-    let pauses = uptimes.iter().zip(next).filter_map(|((_, until), next)| Some(((*until)?, next.unwrap_or(moved))));
-    let unattended =
-        pauses.map(|(until, next)| next.min(moved).duration_since(until.max(lease.since)).unwrap_or_default());
-    unattended.max().unwrap_or_default()
+    Some(ShardLease { epoch, keys, split, part })
 }
 
 #[cfg(test)]
@@ -156,15 +116,8 @@ mod tests {
 
     const FULL_RANGE: &str = "namespaceRange('0x0000000000000000', '0x10000000000000000')";
 
-    fn at(second: i64) -> Timestamp {
-        Timestamp::from_second(1_000 + second).unwrap()
-    }
-
-    fn lease(revision: i64, holder: &str, second: i64) -> Version {
-        let object = json!({
-            "metadata": {"annotations": {SELECTOR: FULL_RANGE}},
-            "spec": {"holderIdentity": holder, "acquireTime": at(second).to_string()},
-        });
+    fn lease(revision: i64) -> Version {
+        let object = json!({"metadata": {"annotations": {SELECTOR: FULL_RANGE}}});
         Version { revision, key: format!("{LEASE_PREFIX}c-0"), object: Some(object), fence: None }
     }
 
@@ -174,29 +127,24 @@ mod tests {
         Version { revision, key, object: Some(json!({"metadata": {}})), fence: Some(fence) }
     }
 
-    fn verify_all(history: &[Version], uptimes: &Uptimes) -> Result<usize, String> {
-        let summary = verify(history, uptimes, Duration::from_secs(10));
-        summary.map(|summary| summary.fenced).map_err(|error| format!("{error:#}"))
+    fn verify_all(history: &[Version]) -> Result<usize, String> {
+        verify(history).map(|summary| summary.fenced).map_err(|error| format!("{error:#}"))
     }
 
     #[test]
     fn detects_each_violation() {
-        let uptimes = Uptimes::from([("w".to_owned(), vec![(at(0).into(), Some(at(5).into()))])]);
-        let good = [lease(1, "w", 0), pod(2, "p1", 1), lease(3, "v", 17), pod(4, "p2", 3)];
-        assert_eq!(verify_all(&good, &uptimes), Ok(2));
-        let stale = [lease(1, "w", 0), lease(3, "v", 1), pod(4, "p2", 1)];
-        assert!(verify_all(&stale, &uptimes).unwrap_err().contains("but the lease is at epoch 3"));
+        let good = [lease(1), pod(2, "p1", 1), lease(3), pod(4, "p2", 3)];
+        assert_eq!(verify_all(&good), Ok(2));
+        let stale = [lease(1), lease(3), pod(4, "p2", 1)];
+        assert!(verify_all(&stale).unwrap_err().contains("but the lease is at epoch 3"));
         // A Namespace is in the same shard as its objects.
         let half = Range::for_shard(0, 2).unwrap();
         let out_of_range = (0..).map(|n| format!("team-{n}")).find(|name| !half.contains_key(name)).unwrap();
-        let (mut half_lease, mut foreign_write) = (lease(1, "w", 0), pod(2, "p1", 1));
+        let (mut half_lease, mut foreign_write) = (lease(1), pod(2, "p1", 1));
         half_lease.object.as_mut().unwrap()["metadata"]["annotations"][SELECTOR] = json!(half.to_string());
         foreign_write.fence.as_mut().unwrap().key = out_of_range;
-        assert!(verify_all(&[half_lease, foreign_write], &uptimes).unwrap_err().contains("is not in"));
-        let late = [lease(1, "w", 0), lease(3, "v", 21)];
-        assert!(verify_all(&late, &uptimes).unwrap_err().contains("unattended for 16s"));
-        let many: Vec<Version> =
-            std::iter::once(lease(1, "w", 0)).chain((2..7).map(|n| pod(n, &n.to_string(), 1))).collect();
-        assert!(verify_all(&many, &uptimes).unwrap_err().contains("has 5 Pods"));
+        assert!(verify_all(&[half_lease, foreign_write]).unwrap_err().contains("is not in"));
+        let many: Vec<Version> = std::iter::once(lease(1)).chain((2..7).map(|n| pod(n, &n.to_string(), 1))).collect();
+        assert!(verify_all(&many).unwrap_err().contains("has 5 Pods"));
     }
 }

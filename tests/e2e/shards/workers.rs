@@ -2,10 +2,8 @@
 //! into them.
 
 use std::{
-    collections::BTreeMap,
     fs,
     process::{Child, Command, Stdio},
-    time::{Duration, Instant, SystemTime},
 };
 
 use anyhow::{Context as _, ensure};
@@ -17,7 +15,6 @@ use serde_json::Value;
 use trireme_client::Fence;
 use trireme_testkit::{Cluster, poll, ports};
 
-use super::LEASE_DURATION;
 use crate::support::{LONG_TIMEOUT, http_get};
 
 /// The name of the workers' shard lease group.
@@ -25,16 +22,12 @@ const GROUP: &str = "trireme-controllers";
 /// The maximum number of concurrent workers.
 const MAX_WORKERS: usize = 8;
 
-/// The start and end of each period in which a worker ran.
-pub(super) type Uptimes = BTreeMap<String, Vec<(SystemTime, Option<SystemTime>)>>;
-
 struct Worker {
     /// The holder identity in its Leases.
     identity: String,
     port: u16,
     process: Child,
-    started: Instant,
-    paused_at: Option<Instant>,
+    is_paused: bool,
 }
 
 /// All workers, and a second API server.
@@ -43,10 +36,10 @@ pub(super) struct Workers {
     command: Vec<String>,
     endpoints: [String; 2],
     logs: std::path::PathBuf,
+    /// The oldest comes first.
     workers: Vec<Worker>,
     /// The port of the worker that `up` started, which gets no faults.
     first_port: u16,
-    uptimes: Uptimes,
     /// The fences that the paused workers held when they were paused.
     stale_fences: Vec<Fence>,
     apiserver: Child,
@@ -95,18 +88,13 @@ impl Workers {
         let endpoints = [cluster.port("resources")?, resources_port].map(|port| format!("https://127.0.0.1:{port}"));
         set_flag(&mut command, "resources-endpoint", &endpoints.join(","));
         let port = cluster.port("controllers")?;
-        let identity =
-            poll::until("the first worker lists its shards", LONG_TIMEOUT, || fetch_overview(port))?["identity"]
-                .clone();
-        let identity = identity.as_str().context("identity")?.to_owned();
-        let uptimes = BTreeMap::from([(identity, vec![(SystemTime::now(), None)])]);
+        poll::until("the first worker lists its shards", LONG_TIMEOUT, || fetch_overview(port))?;
         Ok(Self {
             command,
             endpoints,
             logs,
             workers: Vec::new(),
             first_port: port,
-            uptimes,
             stale_fences: Vec::new(),
             apiserver,
         })
@@ -117,10 +105,6 @@ impl Workers {
         &self.endpoints
     }
 
-    pub(super) fn uptimes(&self) -> Uptimes {
-        self.uptimes.clone()
-    }
-
     /// Starts another worker.
     pub(super) fn start(&mut self) -> anyhow::Result<()> {
         if self.workers.len() + 1 >= MAX_WORKERS {
@@ -129,57 +113,42 @@ impl Workers {
         let port = ports::reserve()?;
         let mut command = self.command.clone();
         set_flag(&mut command, "health-bind-address", &format!("127.0.0.1:{port}"));
-        let start_time = SystemTime::now();
-        let process = spawn(&command, &self.logs.join(format!("worker-{}.log", self.uptimes.len())))?;
+        let process = spawn(&command, &self.logs.join(format!("worker-{port}.log")))?;
         let identity =
             poll::until("the worker lists its shards", LONG_TIMEOUT, || fetch_overview(port))?["identity"].clone();
         let identity = identity.as_str().context("identity")?.to_owned();
-        self.uptimes.insert(identity.clone(), vec![(start_time, None)]);
-        self.workers.push(Worker { identity, port, process, started: Instant::now(), paused_at: None });
+        self.workers.push(Worker { identity, port, process, is_paused: false });
         Ok(())
     }
 
-    /// Waits, and resumes the workers that have been paused for longer than the lease duration.
-    pub(super) fn sleep_and_resume(&mut self, time: Duration) -> anyhow::Result<()> {
-        std::thread::sleep(time);
-        self.resume_paused(LEASE_DURATION + Duration::from_secs(4))
-    }
-
-    /// Resumes all paused workers.
-    pub(super) fn resume_all(&mut self) -> anyhow::Result<()> {
-        while self.workers.iter().any(|worker| worker.paused_at.is_some()) {
-            self.sleep_and_resume(Duration::from_secs(1))?;
+    /// Resumes the paused workers whose Lease has expired and whose shards have all been taken over. Returns how many
+    /// are still paused.
+    pub(super) fn resume_replaced(&mut self) -> anyhow::Result<usize> {
+        let overview = fetch_overview(self.first_port)?;
+        let shards = overview["shards"].as_array().context("shards")?;
+        let live = overview["workers"].as_array().context("workers")?;
+        let has_moved = |fence: &Fence| {
+            shards.iter().any(|shard| shard["shard"] == fence.shard && shard["epoch"].as_i64() > Some(fence.epoch))
+        };
+        if self.stale_fences.iter().all(has_moved) {
+            for worker in &mut self.workers {
+                if worker.is_paused && live.iter().all(|live| live["identity"] != *worker.identity) {
+                    worker.is_paused = false;
+                    signal(worker, Signal::SIGCONT)?;
+                }
+            }
         }
-        Ok(())
-    }
-
-    fn resume_paused(&mut self, min_pause: Duration) -> anyhow::Result<()> {
-        for worker in self.workers.iter_mut().filter(|w| w.paused_at.is_some_and(|since| since.elapsed() >= min_pause))
-        {
-            worker.paused_at = None;
-            self.uptimes.entry(worker.identity.clone()).or_default().push((SystemTime::now(), None));
-            signal(worker, Signal::SIGCONT)?;
-        }
-        Ok(())
+        Ok(self.workers.iter().filter(|worker| worker.is_paused).count())
     }
 
     /// The longest-running worker that is not paused, which gets the next fault.
     fn victim(&self) -> Option<usize> {
-        let running = self.workers.iter().enumerate().filter(|(_, worker)| worker.paused_at.is_none());
-        running.min_by_key(|(_, worker)| worker.started).map(|(index, _)| index)
+        self.workers.iter().position(|worker| !worker.is_paused)
     }
 
-    fn record_stop(&mut self, identity: &str) {
-        if let Some((_, until)) = self.uptimes.get_mut(identity).and_then(|uptimes| uptimes.last_mut()) {
-            *until = Some(SystemTime::now());
-        }
-    }
-
-    /// Pauses a worker with SIGSTOP until its leases have expired.
+    /// Pauses a worker with SIGSTOP, once it holds a shard.
     pub(super) fn pause(&mut self) -> anyhow::Result<()> {
         let Some(victim) = self.victim() else { return Ok(()) };
-        let overview = fetch_overview(self.workers[victim].port)?;
-        signal(&self.workers[victim], Signal::SIGSTOP)?;
         let is_held = |shard: &&Value| shard["holder"] == *self.workers[victim].identity;
         let fence = |shard: &Value| {
             let number = shard["shard"].as_u64().and_then(|number| u32::try_from(number).ok())?;
@@ -191,11 +160,16 @@ impl Workers {
                 claim: format!("{GROUP}-{number}"),
             })
         };
-        self.stale_fences
-            .extend(overview["shards"].as_array().context("shards")?.iter().filter(is_held).filter_map(fence));
-        self.workers[victim].paused_at = Some(Instant::now());
-        let identity = self.workers[victim].identity.clone();
-        self.record_stop(&identity);
+        let fences = poll::until("the worker holds a shard", LONG_TIMEOUT, || {
+            let overview = fetch_overview(self.workers[victim].port)?;
+            let shards = overview["shards"].as_array().context("shards")?;
+            let fences: Vec<Fence> = shards.iter().filter(is_held).filter_map(fence).collect();
+            ensure!(!fences.is_empty(), "{}", overview["workers"]);
+            Ok(fences)
+        })?;
+        signal(&self.workers[victim], Signal::SIGSTOP)?;
+        self.workers[victim].is_paused = true;
+        self.stale_fences.extend(fences);
         Ok(())
     }
 
@@ -212,7 +186,6 @@ impl Workers {
     fn stop(&mut self, sig: Signal) -> anyhow::Result<()> {
         let Some(victim) = self.victim() else { return Ok(()) };
         let mut worker = self.workers.remove(victim);
-        self.record_stop(&worker.identity);
         signal(&worker, sig)?;
         worker.process.wait()?;
         Ok(())
