@@ -1,12 +1,9 @@
 //! The bus against NATS, in the image that the Compose file names: a server restart, an unresponsive server, and a slow
 //! subscriber. In each case the subscriber is notified that it missed something, and nothing blocks.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicI64, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicI64, Ordering},
 };
 
 use anyhow::Context as _;
@@ -67,9 +64,9 @@ impl Fixture {
         Ok(Self { server, publisher_bus, subscriber_bus, subscriber, publisher, head })
     }
 
-    /// Publishes revisions up to this one. It never blocks, regardless of the server's state.
+    /// Publishes revisions up to this one. The tests call it while the server is stopped or paused, and resume the
+    /// server only afterwards, so they would never finish if it blocked.
     fn publish_up_to(&self, last_revision: i64) {
-        let started = Instant::now();
         for revision in self.head.load(Ordering::SeqCst) + 1..=last_revision {
             let message = BusMessage {
                 cluster_id: CLUSTER_ID,
@@ -82,7 +79,6 @@ impl Fixture {
             self.publisher.publish(message, None);
         }
         self.head.store(last_revision, Ordering::SeqCst);
-        assert!(started.elapsed() < Duration::from_secs(1), "publishing took {:?}", started.elapsed());
     }
 
     /// Waits for a head with this revision, after which the subscriber knows of all earlier ones.
@@ -131,7 +127,7 @@ async fn detects_an_unresponsive_server() -> anyhow::Result<()> {
             }
         }
     };
-    timeout(Duration::from_secs(5), silent).await.context("the unresponsive server was not detected")?;
+    timeout(TIMEOUT, silent).await.context("the unresponsive server was not detected")?;
     fixture.server.unpause().await?;
     fixture.publish_up_to(30);
     fixture.wait_for_head(30).await

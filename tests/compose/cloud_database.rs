@@ -19,7 +19,7 @@ use kube::{
 };
 use serde_json::json;
 use trireme_database::Database;
-use trireme_testkit::{Cluster, Options, poll};
+use trireme_testkit::{Cluster, Options, poll, ports};
 
 use crate::postgres::Postgres;
 
@@ -47,7 +47,9 @@ async fn no_address_is_leaked_or_duplicated_on_sqlite() -> anyhow::Result<()> {
 }
 
 async fn survives_faults(url: &str, empty_url: &str, postgres: Option<&Postgres>) -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new("--only store,apiserver --nodes 0"))?;
+    // The default port is the shared stack's.
+    let options = format!("--only store,apiserver --nodes 0 --api-port {}", ports::reserve()?);
+    let cluster = Cluster::up(Options::new(&options))?;
     let client = client(&cluster).await?;
     let services = &Api::<Service>::default_namespaced(client.clone());
     let (allocations, is_loading) = (AtomicUsize::new(0), AtomicBool::new(true));

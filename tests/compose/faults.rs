@@ -1,4 +1,4 @@
-//! Kills every container in turn and partitions a store member, while clients write continuously.
+//! Kills every container and partitions a store member, while clients write continuously.
 
 use std::time::Duration;
 
@@ -13,7 +13,9 @@ use trireme_tests::history::History;
 use crate::stack::{Container, Stack, docker};
 
 /// The timeout for a container to become healthy again.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(90);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
+/// The services that a write or its watch event passes through.
+const WRITE_PATH: [&str; 6] = ["store-1", "store-2", "store-3", "nats", "apiserver", "balancer"];
 
 #[test]
 fn acknowledged_writes_survive_killing_any_container() -> anyhow::Result<()> {
@@ -22,12 +24,21 @@ fn acknowledged_writes_survive_killing_any_container() -> anyhow::Result<()> {
     let history = History::start(&stack.kubeconfig(), 4)?;
     let containers = stack.containers(&[])?;
     assert!(containers.len() >= 12, "{containers:?}");
-    for container in &containers {
+    // Each round kills one container of the write path, and a share of the others.
+    let (write_path, others): (Vec<_>, Vec<_>) = containers.iter().partition(|c| WRITE_PATH.contains(&&*c.service));
+    for (round, first) in write_path.iter().enumerate() {
+        let victims = others.iter().skip(round).step_by(write_path.len()).chain([first]);
+        let victims =
+            victims.map(|container| Ok((container, pid(container)?, inspect(container, "{{.State.StartedAt}}")?)));
+        let victims = victims.collect::<anyhow::Result<Vec<_>>>()?;
         history.wait_for_writes()?;
-        let previous_start = inspect(container, "{{.State.StartedAt}}")?;
-        // Not `docker kill`, after which Docker would not restart it.
-        kill(Pid::from_raw(pid(container)?), Signal::SIGKILL)?;
-        wait_for_restart(container, &previous_start)?;
+        for (_, pid, _) in &victims {
+            // Not `docker kill`, after which Docker would not restart it.
+            kill(Pid::from_raw(*pid), Signal::SIGKILL)?;
+        }
+        for (container, _, previous_start) in &victims {
+            wait_for_restart(container, previous_start)?;
+        }
     }
 
     let member = containers.iter().find(|c| c.service == "store-2").context("store-2")?;

@@ -1,11 +1,6 @@
 //! The cloud-controller under Compose: load balancers on localhost, an Ingress through Traefik, and scaling nodes down.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, fs, process::Command, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use serde_json::json;
@@ -81,18 +76,18 @@ fn scaling_down_deletes_the_node_and_moves_its_pods() -> anyhow::Result<()> {
     stack.apply_web("shrunk")?;
     stack.kubectl("scale deployment/web --namespace shrunk --replicas=6")?.ok()?;
     stack.wait_for_rollout("shrunk")?;
+    let api = stack.api()?;
     let nodes_of_pods = || -> anyhow::Result<BTreeSet<String>> {
-        Ok(stack.items("pods --namespace shrunk")?.iter().map(|pod| pod["spec"]["nodeName"].to_string()).collect())
+        Ok(api.list("/api/v1/namespaces/shrunk/pods")?.iter().map(|pod| pod["spec"]["nodeName"].to_string()).collect())
     };
     assert_eq!(nodes_of_pods()?.len(), NODES);
 
-    let started = Instant::now();
     stack.compose(&["up", "--detach", "--no-deps", "--no-recreate", &format!("--scale=node={}", NODES - 1), "node"])?;
     // Without the cloud-controller the Pods would stay for 340 s.
     poll::until("the Pods to leave the removed node", Duration::from_secs(240), || {
         let nodes: BTreeSet<_> =
-            stack.items("nodes")?.iter().map(|node| node["metadata"]["name"].to_string()).collect();
-        ensure!(nodes.len() == NODES - 1 && nodes_of_pods()? == nodes, "{nodes:?} after {:?}", started.elapsed());
+            api.list("/api/v1/nodes")?.iter().map(|node| node["metadata"]["name"].to_string()).collect();
+        ensure!(nodes.len() == NODES - 1 && nodes_of_pods()? == nodes, "{nodes:?}");
         Ok(())
     })?;
     stack.wait_for_rollout("shrunk")?;
@@ -100,7 +95,7 @@ fn scaling_down_deletes_the_node_and_moves_its_pods() -> anyhow::Result<()> {
     stack.kubectl("delete namespace shrunk --wait=false")?.ok()?;
     stack.scale_workers(1)?;
     poll::until("the node to join again", TIMEOUT, || {
-        let nodes = stack.items("nodes")?;
+        let nodes = api.list("/api/v1/nodes")?;
         let specs = nodes.iter().map(|node| &node["spec"]);
         let usable = specs.filter(|spec| spec["providerID"].is_string() && spec["taints"].is_null()).count();
         ensure!(usable == NODES, "{usable} nodes are usable");

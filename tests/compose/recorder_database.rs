@@ -14,7 +14,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
-use trireme_testkit::{Cluster, Options, Output, kubectl, poll, trireme_binary};
+use trireme_testkit::{Cluster, Options, Output, kubectl, poll, ports, trireme_binary};
 
 use crate::postgres::Postgres;
 
@@ -48,7 +48,8 @@ fn run_suite(
 ) -> anyhow::Result<()> {
     // No trace is sampled: a change must get its user without one.
     let options = format!("--only store,apiserver,recorder --set apiserver.trace-sampling=0 --database-url {url}");
-    let cluster = Cluster::up(Options::new(&options))?;
+    // The default port is the shared stack's.
+    let cluster = Cluster::up(Options::new(&format!("{options} --api-port {}", ports::reserve()?)))?;
 
     let load = runtime.block_on(Load::start(&cluster))?;
     load.wait_for_progress()?;

@@ -22,6 +22,8 @@ const PRIVATE_HOST: &str = "private.test";
 pub(crate) fn config_dir() -> anyhow::Result<PathBuf> {
     let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join("registries");
     let mirror = root.join("certs.d/mirrored.test/hosts.toml");
+    let lock = fs::File::create(root.with_extension("lock"))?;
+    lock.lock()?;
     if !mirror.exists() {
         write(&root.join("ca-certificates/public.crt"), &issue_certificate(&root, PUBLIC_HOST)?)?;
         write(&root.join("certs.d").join(PRIVATE_HOST).join("ca.crt"), &issue_certificate(&root, PRIVATE_HOST)?)?;

@@ -30,6 +30,13 @@ fn down_and_up_keeps_everything() -> anyhow::Result<()> {
     stack.apply_web("life")?;
     stack.kubectl_with_stdin("apply --namespace life -f -", include_str!("../fixtures/claim.yaml"))?.ok()?;
     check_storage_and_metrics(&stack)?;
+    // The garbage of earlier tests would disappear between the two snapshots.
+    let api = stack.api()?;
+    poll::until("terminating namespaces are deleted", Duration::from_secs(120), || {
+        let namespaces = api.list("/api/v1/namespaces?fieldSelector=status.phase=Terminating")?;
+        anyhow::ensure!(namespaces.is_empty(), "{namespaces:?}");
+        Ok(())
+    })?;
     let snapshot = |stack: &Stack| {
         let resources = ["nodes", "pods --namespace life", "services --all-namespaces", "deployments --all-namespaces"];
         resources.iter().map(|resources| Ok(uids(&stack.items(resources)?))).collect::<anyhow::Result<Vec<_>>>()

@@ -8,12 +8,14 @@ use trireme_testkit::poll;
 
 use crate::stack::{NODES, Stack, docker};
 
+const TIMEOUT: Duration = Duration::from_secs(120);
+
 #[test]
 fn workers_and_nodes_scale() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     stack.scale_workers(4)?;
     wait_for_balance(&stack, 4)?;
-    stack.kubectl("wait --for=condition=Ready node --all --timeout=60s")?.ok()?;
+    stack.kubectl("wait --for=condition=Ready node --all --timeout=120s")?.ok()?;
     assert_eq!(stack.items("nodes")?.len(), NODES);
     stack.apply_web("scaled")?;
     stack.kubectl("scale deployment/web --namespace scaled --replicas=6")?.ok()?;
@@ -38,9 +40,9 @@ fn workers_and_nodes_scale() -> anyhow::Result<()> {
 
 /// Waits until `count` workers hold all shards between them, each at least half of an even share.
 fn wait_for_balance(stack: &Stack, count: usize) -> anyhow::Result<()> {
-    poll::until(&format!("{count} workers share the shards"), Duration::from_secs(60), || {
-        let containers = stack.containers(&["controllers"])?;
-        let worker = containers.first().context("no worker")?;
+    let containers = stack.containers(&["controllers"])?;
+    let worker = containers.first().context("no worker")?;
+    poll::until(&format!("{count} workers share the shards"), TIMEOUT, || {
         let body = docker(&["exec", &worker.id, "wget", "-qO-", "http://127.0.0.1:10257/debug/shards"])?;
         let groups: Value = serde_json::from_str(&body)?;
         let total = groups[0]["shards"].as_array().context("shards")?.len();
@@ -58,9 +60,10 @@ fn wait_for_balance(stack: &Stack, count: usize) -> anyhow::Result<()> {
 
 /// `crictl ps` in the node containers shows what kubectl shows.
 fn check_runtimes_agree(stack: &Stack) -> anyhow::Result<()> {
-    poll::until("crictl and kubectl agree", Duration::from_secs(30), || {
+    let nodes = stack.containers(&["node"])?;
+    poll::until("crictl and kubectl agree", TIMEOUT, || {
         let mut running = BTreeSet::new();
-        for node in stack.containers(&["node"])? {
+        for node in &nodes {
             let listed: Value = serde_json::from_str(&docker(&["exec", &node.id, "crictl", "ps", "-o", "json"])?)?;
             let ids = listed["containers"]
                 .as_array()

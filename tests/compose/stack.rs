@@ -5,6 +5,7 @@ use std::{path::PathBuf, process::Command};
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 use trireme_testkit::kubectl::{self, Output};
+use trireme_tests::api::Api;
 
 /// The example that the README applies.
 pub(crate) const WEB: &str = include_str!("../../examples/web.yaml");
@@ -58,6 +59,11 @@ impl Stack {
     /// The path of the copied administrator's kubeconfig.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
         self.directory.path().join("kubeconfig")
+    }
+
+    /// A client for waits.
+    pub(crate) fn api(&self) -> anyhow::Result<Api> {
+        Api::new(&self.kubeconfig())
     }
 
     /// Runs `docker compose ARGUMENTS` and returns its output.

@@ -12,7 +12,20 @@ const TUTORIAL: &str = include_str!("../../docs/tutorial.md");
 /// and to retry `pause`: with cgroup v1, runc can fail to freeze a container whose processes are forking.
 const PRELUDE: &str = r#"set -eu
 docker() {
-    case "$*" in *"trireme trace"* | *"trireme history"*) sleep 5 ;; esac
+    local expected output
+    case "$*" in
+        *"trireme trace"*) expected='*POST deployments*reconcile deployment*schedule default/web-*' ;;
+        *"trireme history"*) expected='*updated by admin*replicas: 6*' ;;
+        *) expected= ;;
+    esac
+    if [ -n "$expected" ]; then
+        for _ in $(seq 30); do
+            output=$(command "${DOCKER:-docker}" "$@" </dev/null) && [[ $output == $expected ]] && break
+            sleep 1
+        done
+        echo "$output"
+        return
+    fi
     if [ "$1" = pause ]; then
         for _ in $(seq 20); do command "${DOCKER:-docker}" "$@" && return; sleep 2; done
     fi
