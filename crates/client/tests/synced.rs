@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use serde_json::Value;
 use trireme_client::{Clock, SyncReporter, synced};
@@ -31,20 +32,25 @@ async fn changes_are_published_promptly(fixture: Fixture) {
     let reporter = SyncReporter::start(&fixture.client, settings(), &fixture.tasks, move || {
         std::future::ready(current.load(Ordering::SeqCst))
     });
+    // Regular renewals, which are ten seconds apart, would not publish four changes by then.
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(39);
     poll::until_true("the revision is published", || published_revision(&fixture) == Some(7)).await.unwrap();
     let lease = lease(&fixture).unwrap();
     assert_eq!(lease["metadata"]["labels"]["trireme.dev/lease"], "proxy");
     assert_eq!(lease["spec"]["holderIdentity"], "n1");
 
     // Many changes are coalesced into a few writes.
-    let (writes_before, started) = (fixture.fake.writes(), tokio::time::Instant::now());
-    for next in 8..=1000 {
-        revision.store(next, Ordering::SeqCst);
-        reporter.changed();
+    for last in [1000, 2000, 3000, 4000] {
+        let writes_before = fixture.fake.writes();
+        for next in last - 900..=last {
+            revision.store(next, Ordering::SeqCst);
+            reporter.changed();
+        }
+        let published = poll::until_true("the change is published", || published_revision(&fixture) == Some(last));
+        let published = tokio::time::timeout_at(deadline, published).await;
+        assert!(matches!(published, Ok(Ok(()))), "only regular renewals publish changes");
+        assert!(fixture.fake.writes() - writes_before <= 3);
     }
-    poll::until_true("the last change is published", || published_revision(&fixture) == Some(1000)).await.unwrap();
-    assert!(started.elapsed() < std::time::Duration::from_secs(9), "only the regular renewal published it");
-    assert!(fixture.fake.writes() - writes_before <= 2);
 }
 
 /// A proxy that cannot write its rules still renews its Lease.

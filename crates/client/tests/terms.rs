@@ -36,7 +36,7 @@ impl Reconciler for StuckReconciler {
 async fn an_aborted_key_is_reconciled_in_the_next_term(fixture: Fixture) {
     fixture.fake.put("configmaps", "default", "a", "1");
     let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
-    let settings = Settings::single(LEASE_NAME, "host").duration(std::time::Duration::from_secs(1));
+    let settings = Settings::single(LEASE_NAME, "host").duration(std::time::Duration::from_secs(3));
     let lease = ShardLease::start(&fixture.client, settings, &fixture.tasks);
     let reconciler = Arc::new(StuckReconciler::default());
     let controller = Controller::new("stuck").watch(&maps, |m| vec![m.key()]).lease(&lease);

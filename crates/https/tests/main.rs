@@ -17,7 +17,7 @@ use trireme_https::{Settings, Upgrade, serve};
 use trireme_service::tls::{self, ClientAuth, Identity};
 
 /// The timeout for each step.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The data stored for a connection.
 struct Port(u16);

@@ -2,7 +2,6 @@
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::time::Duration;
 
 use actix_tls::accept::rustls_0_23::TlsStream;
 use actix_web::dev::{Extensions, ServerHandle};
@@ -15,7 +14,7 @@ use serde_json::{Value, json};
 use trireme_pki::{CaName, Identity, Pki, Usage};
 use trireme_service::tls::{self, CaBundle, ClientAuth};
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, TIMEOUT};
 
 const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 const API_SERVICE: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1alpha1.wardle.example.com";
@@ -219,7 +218,7 @@ async fn aggregated_server_serves_its_group() {
         () = cluster.wait_for("the proxied request's seat", two_seats_taken) => {}
     }
 
-    tokio::time::timeout(Duration::from_secs(10), server.stop(false)).await.unwrap();
+    tokio::time::timeout(TIMEOUT, server.stop(false)).await.unwrap();
     // A change triggers an immediate check.
     cluster.merge_patch(API_SERVICE, &json!({"spec": {"versionPriority": 400}})).await;
     wait_for_condition(&cluster, "FailedDiscoveryCheck").await;

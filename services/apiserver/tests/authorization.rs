@@ -84,12 +84,18 @@ async fn slow_authorizer_does_not_outlast_the_deadline() {
     cluster.start_store();
     cluster.start_api(&[&format!("--authorization-config={}", configuration.display())]);
     cluster.wait_until_ready().await;
-    let request =
-        async |user: &str| cluster.send("GET", "/version?timeout=1s", &[("impersonate-user", user)], "").await;
-    assert_eq!(request("bob").await.status, 200);
-    let timed_out = request("alice").await;
+    let request = async |user: &str, path: &str| cluster.send("GET", path, &[("impersonate-user", user)], "").await;
+    assert_eq!(request("bob", "/version").await.status, 200);
+    let timed_out = request("alice", "/version?timeout=1s").await;
     assert_eq!(timed_out.status, 504, "{}", timed_out.text);
-    assert!(!hook.reviews("/judge").is_empty());
+    // On a busy machine the timeout can expire before the review is sent.
+    let is_reviewed = async || {
+        if hook.reviews("/judge").is_empty() {
+            assert_eq!(request("alice", "/version?timeout=1s").await.status, 504);
+        }
+        hook.reviews("/judge").pop()
+    };
+    cluster.wait_for("the review", is_reviewed).await;
 }
 
 #[tokio::test]

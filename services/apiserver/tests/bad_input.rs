@@ -1,13 +1,15 @@
 //! Responses to bad input, and that the server survives it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::json;
 
 use crate::harness::Cluster;
 
-/// The time limit for the worst body, even on a slow machine. A quadratic algorithm would take minutes.
-const TIME_LIMIT: Duration = Duration::from_secs(50);
+/// The CPU time limit for the worst body, even on a slow machine. A quadratic algorithm would take minutes.
+const CPU_LIMIT: Duration = Duration::from_secs(50);
+/// Keeps a busy machine from timing out a request that is within the CPU time limit.
+const LONG_REQUEST_TIMEOUT: &str = "--request-timeout=1h";
 /// The memory limit for the worst body, in MiB.
 const MEMORY_LIMIT_MIB: u64 = 512;
 
@@ -130,7 +132,7 @@ async fn reports_unauthorized_and_forbidden() {
 /// message.
 #[tokio::test]
 async fn expansion_bombs_are_harmless() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_with(&[LONG_REQUEST_TIMEOUT]).await;
     let maps = cluster.namespace("a").await;
     cluster.post(&maps, &json!({"metadata": {"name": "m"}})).await;
     let baseline = cluster.peak_memory();
@@ -201,14 +203,15 @@ async fn expansion_bombs_are_harmless() {
         ("PATCH", &object, "application/merge-patch+json", deep.into(), 400, "BadRequest", "invalid JSON patch".into()),
         ("POST", &maps, yaml, invalid, 400, "BadRequest", format!("{unrecognized}yaml: invalid leading UTF-8 octet (")),
     ] {
-        let started = Instant::now();
+        let cpu_before = cluster.cpu_time();
         let rejected = cluster.send(method, path, &[("content-type", content_type)], body).await;
         let actual = (rejected.status, rejected.reason(), rejected.message());
         assert!(
             (actual.0, &*actual.1) == (status, reason) && actual.2.starts_with(&expected),
             "{expected}: {actual:?}"
         );
-        assert!(started.elapsed() < TIME_LIMIT, "{expected}: {:?}", started.elapsed());
+        let cpu = cluster.cpu_time() - cpu_before;
+        assert!(cpu < CPU_LIMIT, "{expected}: {cpu:?}");
     }
     // Go's JSON decoder replaces invalid UTF-8.
     let non_utf8 =
@@ -221,7 +224,7 @@ async fn expansion_bombs_are_harmless() {
 /// A long list cannot stall the server.
 #[tokio::test]
 async fn long_lists_are_validated_quickly() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_with(&[LONG_REQUEST_TIMEOUT]).await;
     cluster.namespace("a").await;
     let pods = "/api/v1/namespaces/a/pods";
     cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
@@ -263,13 +266,13 @@ async fn long_lists_are_validated_quickly() {
             ("PATCH", format!("{pods}/p?fieldManager=m&force=true"), apply, &typed),
         ];
         for (method, path, content_type, body) in requests {
-            let started = Instant::now();
+            let cpu_before = cluster.cpu_time();
             let response = cluster.send(method, &path, &[("content-type", content_type)], body).await;
-            let elapsed = started.elapsed();
+            let cpu = cluster.cpu_time() - cpu_before;
             let is_validated = matches!(response.status, 200 | 201 | 409 | 422) || response.text.contains("too large");
             assert!(
-                is_validated && elapsed < TIME_LIMIT,
-                "{method} {content_type} of many {field}: {elapsed:?} for {} {:.300}",
+                is_validated && cpu < CPU_LIMIT,
+                "{method} {content_type} of many {field}: {cpu:?} for {} {:.300}",
                 response.status,
                 response.text
             );

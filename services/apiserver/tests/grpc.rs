@@ -1,7 +1,5 @@
 //! The gRPC endpoint: the same objects, with their revisions and causes.
 
-use std::time::Duration;
-
 use futures::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};
 use tonic::Code;
@@ -220,7 +218,7 @@ async fn rejects_a_writer_that_lost_its_shard_lease() {
         (Some(409), Some("ClaimLost"))
     );
     assert_eq!(cluster.get(&format!("{path}/three")).await.status, 404);
-    tokio::time::timeout(Duration::from_secs(1), cluster.get(&format!("{path}/one"))).await.unwrap();
+    assert_eq!(cluster.get(&format!("{path}/one")).await.status, 200);
 }
 
 #[tokio::test]

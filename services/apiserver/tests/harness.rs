@@ -1,6 +1,5 @@
 //! A store and an API server for each test, and a small HTTP client.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -18,7 +17,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use trireme_pki::{Identity, Pki};
-use trireme_testkit::{kubectl, poll};
+use trireme_testkit::{kubectl, poll, ports};
 
 /// The timeout for any operation.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -73,7 +72,7 @@ impl Cluster {
     pub(crate) fn new() -> Self {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let dir = tempfile::tempdir().unwrap();
-        let [https_port, grpc_port, store_port, peer_port] = free_ports();
+        let [https_port, grpc_port, store_port, peer_port] = [(); 4].map(|()| ports::reserve().unwrap());
         let pki = dir.path().join("pki");
         let token = generate_pki(&pki);
         Self { dir, https_port, grpc_port, store_port, peer_port, token, store: None, api: None }
@@ -150,6 +149,14 @@ impl Cluster {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.api.as_ref().unwrap().id())).unwrap();
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
         peak.trim().trim_end_matches(" kB").parse::<u64>().unwrap() / 1024
+    }
+
+    /// The CPU time that the API server has used.
+    pub(crate) fn cpu_time(&self) -> Duration {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.api.as_ref().unwrap().id())).unwrap();
+        // `utime` and `stime`, in ticks of 10 ms.
+        let ticks = stat.rsplit_once(") ").unwrap().1.split(' ').skip(11).take(2);
+        ticks.map(|ticks| Duration::from_millis(10 * ticks.parse::<u64>().unwrap())).sum()
     }
 
     /// The API server's log.
@@ -503,10 +510,4 @@ fn binary(name: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_BIN_EXE_trireme-apiserver")).with_file_name(name);
     assert!(path.exists(), "{} is missing: `cargo build -p {name}`", path.display());
     path
-}
-
-/// Free ports, each held until all are chosen.
-fn free_ports<const N: usize>() -> [u16; N] {
-    let listeners: [TcpListener; N] = std::array::from_fn(|_| TcpListener::bind("127.0.0.1:0").unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap().port())
 }

@@ -1,11 +1,9 @@
 //! Repair of Service allocation records after another client wrote to the store.
 
-use std::time::Instant;
-
 use serde_json::json;
 use trireme_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 
-use crate::harness::{Cluster, TIMEOUT};
+use crate::harness::Cluster;
 
 /// Outside the port range, so it cannot be allocated by chance.
 const LEAKED_KEY: &str = "/registry/ranges/nodeports/40001";
@@ -45,13 +43,11 @@ async fn repairs_port_and_address_allocations() {
 
     cluster.start_api(&[]);
     cluster.wait_until_ready().await;
-    let started = Instant::now();
-    while !key_exists(&cluster, &port).await
-        || !key_exists(&cluster, &address).await
-        || key_exists(&cluster, LEAKED_KEY).await
-    {
-        assert!(started.elapsed() < TIMEOUT, "nothing was repaired: {}", cluster.log());
-    }
+    let is_repaired = async || {
+        let are_restored = key_exists(&cluster, &port).await && key_exists(&cluster, &address).await;
+        (are_restored && !key_exists(&cluster, LEAKED_KEY).await).then_some(())
+    };
+    cluster.wait_for("the repair", is_repaired).await;
     assert!(key_exists(&cluster, RECENT_KEY).await);
     // The restored record belongs to the Service and is deleted with it.
     assert_eq!(cluster.delete("/api/v1/namespaces/default/services/s").await.status, 200);

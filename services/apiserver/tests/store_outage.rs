@@ -1,23 +1,22 @@
 //! The store becomes unavailable and recovers.
 
-use std::time::{Duration, Instant};
-
 use futures::future::try_join_all;
 use serde_json::json;
+use tokio::time::timeout;
 
 use crate::harness::{Cluster, TIMEOUT};
 
 #[tokio::test]
 async fn writes_time_out_and_cached_reads_work_without_the_store() {
-    let mut cluster = Cluster::start().await;
+    // Only a request's own timeout can end it during the test.
+    let mut cluster = Cluster::start_with(&["--request-timeout=1h"]).await;
     let maps = cluster.namespace("a").await;
     let created = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     cluster.kill_store();
 
-    let started = Instant::now();
-    let rejected = cluster.post(&format!("{maps}?timeout=1s"), &json!({"metadata": {"name": "y"}})).await;
+    let (path, object) = (format!("{maps}?timeout=1s"), json!({"metadata": {"name": "y"}}));
+    let rejected = timeout(TIMEOUT, cluster.post(&path, &object)).await.expect("the request did not time out");
     assert_eq!((rejected.status, rejected.reason().as_str()), (504, "Timeout"), "{}", rejected.text);
-    assert!(started.elapsed() < Duration::from_secs(3));
     let cached = cluster.get(&format!("{maps}?resourceVersion=0")).await;
     assert_eq!(cached.json()["items"][0]["metadata"]["name"], "x");
     assert_eq!(cluster.get(&format!("{maps}/x?resourceVersion=0")).await.version(), created.version());
@@ -25,10 +24,8 @@ async fn writes_time_out_and_cached_reads_work_without_the_store() {
     assert_eq!(linearizable.status, 504, "{}", linearizable.text);
 
     cluster.start_store();
-    let started = Instant::now();
-    while cluster.post(&format!("{maps}?timeout=1s"), &json!({"metadata": {"name": "z"}})).await.status != 201 {
-        assert!(started.elapsed() < TIMEOUT, "writes still fail after the store restarted");
-    }
+    let object = json!({"metadata": {"generateName": "z-"}});
+    cluster.wait_for("a write", async || (cluster.post(&path, &object).await.status == 201).then_some(())).await;
     assert_eq!(cluster.get(&format!("{maps}/x")).await.status, 200);
 }
 

@@ -131,14 +131,14 @@ async fn unreachable_webhook_follows_its_failure_policy() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let hook = Hook::start(|path, _| (!path.starts_with("/slow")).then(|| json!({"allowed": true}))).await;
-    let select_case = |name: &str| json!({"objectSelector": {"matchLabels": {"case": name}}, "timeoutSeconds": 1});
+    let select_case = |name: &str, seconds: u32| json!({"objectSelector": {"matchLabels": {"case": name}}, "timeoutSeconds": seconds});
     let fail_open = json!({"objectSelector": {"matchLabels": {"case": "open"}}, "failurePolicy": "Ignore"});
     let mut untrusted = hook.url_config("/");
     untrusted.as_object_mut().unwrap().remove("caBundle");
     let missing_service = json!({"service": {"namespace": "a", "name": "none"}});
-    add_validating(&cluster, "slow", hook.url_config("/slow"), &select_case("slow")).await;
-    add_validating(&cluster, "stranger", untrusted, &select_case("stranger")).await;
-    add_validating(&cluster, "nobody", missing_service.clone(), &select_case("nobody")).await;
+    add_validating(&cluster, "slow", hook.url_config("/slow"), &select_case("slow", 1)).await;
+    add_validating(&cluster, "stranger", untrusted, &select_case("stranger", 30)).await;
+    add_validating(&cluster, "nobody", missing_service.clone(), &select_case("nobody", 30)).await;
     add_validating(&cluster, "open", missing_service, &fail_open).await;
     let create =
         async |case: &str| cluster.post(&maps, &json!({"metadata": {"name": case, "labels": {"case": case}}})).await;
@@ -148,11 +148,11 @@ async fn unreachable_webhook_follows_its_failure_policy() {
         (
             "stranger",
             format!(
-                "Post \"https://127.0.0.1:{port}/?timeout=1s\": tls: failed to verify certificate: x509: certificate signed \
+                "Post \"https://127.0.0.1:{port}/?timeout=30s\": tls: failed to verify certificate: x509: certificate signed \
                  by unknown authority"
             ),
         ),
-        ("nobody", "Post \"https://none.a.svc:443/?timeout=1s\": service \"none\" not found".to_owned()),
+        ("nobody", "Post \"https://none.a.svc:443/?timeout=30s\": service \"none\" not found".to_owned()),
     ] {
         let rejected = create(case).await;
         assert_eq!((rejected.status, rejected.reason().as_str()), (500, "InternalError"));

@@ -140,25 +140,29 @@ async fn certificates_are_reloaded() {
     assert_ne!(health_check(&address, &old.bundle(), Some(&old_client)).await.code(), tonic::Code::PermissionDenied);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slow_handshakes_do_not_block_others() {
-    let ca = Ca::new("ours");
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    let config = tls::server_config(&ca.identity("server"), &ClientAuth::None, ALPN_H2).unwrap();
-    let mut incoming = tls::incoming(listener, Some(config));
-    // Exceed the handshake limit. The oldest are aborted long before their timeout.
-    let mut idle = Vec::new();
-    for _ in 0..300 {
-        idle.push(tokio::net::TcpStream::connect(address).await.unwrap());
-    }
-    let closed = tokio::time::timeout(Duration::from_secs(5), idle[0].read_u8()).await;
-    assert!(closed.unwrap().is_err());
-    let connector = tokio_rustls::TlsConnector::from(tls::client_config(&ca.bundle(), None, ALPN_H2).unwrap());
-    let stream = tokio::net::TcpStream::connect(address).await.unwrap();
-    let (client, accepted) = tokio::join!(connector.connect("localhost".try_into().unwrap(), stream), incoming.next());
-    assert!(client.is_ok());
-    assert!(accepted.unwrap().unwrap().info().peer.is_none());
+    crate::without_timeouts(async {
+        let ca = Ca::new("ours");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let config = tls::server_config(&ca.identity("server"), &ClientAuth::None, ALPN_H2).unwrap();
+        let mut incoming = tls::incoming(listener, Some(config));
+        // Exceed the handshake limit. The oldest are aborted.
+        let mut idle = Vec::new();
+        for _ in 0..300 {
+            idle.push(tokio::net::TcpStream::connect(address).await.unwrap());
+        }
+        let closed = idle[0].read_u8().await;
+        assert!(closed.is_err());
+        let connector = tokio_rustls::TlsConnector::from(tls::client_config(&ca.bundle(), None, ALPN_H2).unwrap());
+        let stream = tokio::net::TcpStream::connect(address).await.unwrap();
+        let (client, accepted) =
+            tokio::join!(connector.connect("localhost".try_into().unwrap(), stream), incoming.next());
+        assert!(client.is_ok());
+        assert!(accepted.unwrap().unwrap().info().peer.is_none());
+    })
+    .await;
 }
 
 #[test]

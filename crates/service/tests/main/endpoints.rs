@@ -79,16 +79,17 @@ async fn private_endpoints_need_a_certificate() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn idle_clients_do_not_block_health_checks() {
-    let context = Context::new("test", CommonArgs::default());
-    let address = context.serve_endpoints("127.0.0.1:0", None).await.unwrap().unwrap();
-    let mut idle = Vec::new();
-    for _ in 0..300 {
-        idle.push(TcpStream::connect(address).await.unwrap());
-    }
-    // Shorter than the timeout for a silent client.
-    let health = get(TcpStream::connect(address).await.unwrap(), "/livez");
-    let health = tokio::time::timeout(std::time::Duration::from_secs(5), health).await.unwrap();
-    assert_eq!(health, (200, "ok".to_owned()));
+    crate::without_timeouts(async {
+        let context = Context::new("test", CommonArgs::default());
+        let address = context.serve_endpoints("127.0.0.1:0", None).await.unwrap().unwrap();
+        let mut idle = Vec::new();
+        for _ in 0..300 {
+            idle.push(TcpStream::connect(address).await.unwrap());
+        }
+        let health = get(TcpStream::connect(address).await.unwrap(), "/livez").await;
+        assert_eq!(health, (200, "ok".to_owned()));
+    })
+    .await;
 }

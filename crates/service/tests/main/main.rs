@@ -8,3 +8,14 @@ mod endpoints;
 mod process;
 mod serving;
 mod task;
+
+/// Runs part of a test whose clock is paused, and keeps the clock from advancing, so that no timeout can help it finish.
+async fn without_timeouts<T>(test: impl Future<Output = T>) -> T {
+    let (_running, finished) = std::sync::mpsc::channel::<()>();
+    // Tokio does not advance a paused clock while a blocking task is running.
+    let deadline = tokio::task::spawn_blocking(move || finished.recv_timeout(trireme_testkit::poll::TIMEOUT));
+    tokio::select! {
+        result = test => result,
+        _ = deadline => panic!("the test is blocked"),
+    }
+}

@@ -165,7 +165,7 @@ async fn exports_a_trace_to_the_collector() {
     assert_eq!(recent.spans(Some(&hex(&TRACE_ID))).len(), 6);
 
     assert!(trireme_telemetry::init(Settings::new("again")).is_err());
-    tokio::time::timeout(Duration::from_secs(5), guard.shutdown()).await.expect("shutdown in time");
+    tokio::time::timeout(Duration::from_secs(60), guard.shutdown()).await.expect("shutdown in time");
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -8,17 +8,20 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 use trireme_kubelet::cri::Cri;
 
+/// The timeout of every wait. It is shorter than the minute after which garbage collection would clean up anyway.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(50);
+
 /// Polls `check` until it returns a value. Panics with `description` after the deadline.
-pub(crate) async fn wait_until<T, F>(description: &str, seconds: u64, mut check: impl FnMut() -> F) -> T
+pub(crate) async fn wait_until<T, F>(description: &str, mut check: impl FnMut() -> F) -> T
 where
     F: Future<Output = Option<T>>,
 {
-    let deadline = Instant::now() + Duration::from_secs(seconds);
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = check().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "timed out after {seconds} s waiting until {description}");
+        assert!(Instant::now() < deadline, "timed out waiting until {description}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -85,7 +88,7 @@ conf_dir = "{cni}"
             .spawn()
             .expect("containerd is installed");
         let node = Self { dir, containerd, kubelet: None, id, healthz_port: 0 };
-        wait_until("containerd serves CRI", 20, || async { Cri::connect(&node.endpoint()).await.ok() }).await;
+        wait_until("containerd serves CRI", || async { Cri::connect(&node.endpoint()).await.ok() }).await;
         for image in ["pause", "echo"] {
             let archive = target_dir().join("images").join(format!("{image}.tar"));
             assert!(archive.exists(), "{} is missing: run `cargo xtask images`", archive.display());
@@ -164,7 +167,7 @@ conf_dir = "{cni}"
 
     /// The port that the kubelet chose.
     pub(crate) async fn port(&self) -> u16 {
-        wait_until("the kubelet serves", 20, || async {
+        wait_until("the kubelet serves", || async {
             let log = self.kubelet_log();
             let line = log.lines().rev().find(|line| line.contains("serving") && line.contains("port="))?.to_owned();
             line.split("port=").nth(1)?.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()

@@ -54,13 +54,13 @@ async fn pods_that_cannot_be_confined_are_rejected() {
 
     for message in messages {
         let unescaped = message.replace('\\', "");
-        wait_until(&format!("the kubelet logs {message}"), 40, || async {
+        wait_until(&format!("the kubelet logs {message}"), || async {
             let log = std::fs::read_to_string(node.path("kubelet.log")).unwrap_or_default();
             (log.contains(message) || log.contains(&unescaped)).then_some(())
         })
         .await;
     }
-    wait_until("the other Pod runs", 40, || async {
+    wait_until("the other Pod runs", || async {
         let containers = cri.list_containers(None).await.unwrap();
         containers
             .iter()

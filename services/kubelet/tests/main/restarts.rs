@@ -1,10 +1,9 @@
 //! Panics in the actors of a kubelet that runs in the test's process.
 
-use crate::node::{Node, wait_until};
+use crate::node::{Node, TIMEOUT, wait_until};
 use crate::standalone::{pod, wait_for_running};
 use clap::Parser as _;
 use serde_json::json;
-use std::time::Duration;
 use trireme_kubelet::cri::Cri;
 use trireme_kubelet::{Config, Flags};
 use trireme_service::{Context, actor};
@@ -21,7 +20,7 @@ fn add_pod(node: &Node, name: &str) {
 async fn remove_pod(node: &Node, cri: &Cri, name: &str) {
     node.remove_manifest(name);
     let name = format!("{name}-node");
-    wait_until(&format!("{name} is removed"), 40, || async { pod(cri, &name).await.is_none().then_some(()) }).await;
+    wait_until(&format!("{name} is removed"), || async { pod(cri, &name).await.is_none().then_some(()) }).await;
 }
 
 #[actix_web::test]
@@ -37,7 +36,7 @@ async fn pods_and_their_data_survive_a_panic_in_each_actor() {
     std::fs::write(&data, "data").unwrap();
 
     for kind in ["pods", "pod", "pleg", "volumes", "stats", "eviction", "garbage collector"] {
-        let panics = tokio::time::timeout(Duration::from_secs(40), actor::inject_panics(kind)).await.unwrap();
+        let panics = tokio::time::timeout(TIMEOUT, actor::inject_panics(kind)).await.unwrap();
         assert_ne!(panics, 0, "{kind} is not running");
         let name = format!("after-{}", kind.replace(' ', "-"));
         add_pod(&node, &name);

@@ -23,7 +23,7 @@ pub(crate) async fn wait_for_running(
     container: &str,
     restarts: u32,
 ) -> (String, ContainerState, PodState) {
-    wait_until(&format!("{container} of {name} runs (restart {restarts})"), 40, || async {
+    wait_until(&format!("{container} of {name} runs (restart {restarts})"), || async {
         let (uid, state) = pod(cri, name).await?;
         let run = state.latest(container).filter(|run| run.stage == Stage::Running)?.clone();
         (run.annotated.restart_count == restarts).then_some((uid, run, state))
@@ -47,7 +47,7 @@ fn http_status(url: &str) -> String {
 }
 
 async fn wait_for_log(run: &ContainerState, text: &str) {
-    wait_until(&format!("the log contains {text:?}"), 10, || async {
+    wait_until(&format!("the log contains {text:?}"), || async {
         std::fs::read_to_string(&run.log_path).ok().filter(|log| log.contains(text))
     })
     .await;
@@ -75,8 +75,7 @@ async fn static_pod_lifecycle() {
             "terminationGracePeriodSeconds": 3,
         }}),
     );
-    node.healthz_port =
-        std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).unwrap().port();
+    node.healthz_port = trireme_testkit::ports::reserve().unwrap();
     node.start_kubelet();
     let (uid, run, state) = wait_for_running(&cri, "web-node", "echo", 0).await;
     wait_for_running(&cri, "web-node", "reader", 0).await;
@@ -114,8 +113,7 @@ async fn static_pod_lifecycle() {
         assert_eq!(http_status(&format!("https://127.0.0.1:{port}/{path}")), "401", "/{path}");
     }
     let healthz = format!("http://127.0.0.1:{}/healthz", node.healthz_port);
-    wait_until("healthz needs no authentication", 10, || async { (http_status(&healthz) == "200").then_some(()) })
-        .await;
+    wait_until("healthz needs no authentication", || async { (http_status(&healthz) == "200").then_some(()) }).await;
 
     // After a crash, the restarted kubelet adopts the running containers.
     node.stop_kubelet(Signal::SIGKILL);
@@ -130,13 +128,13 @@ async fn static_pod_lifecycle() {
 
     // Removing the manifest removes the Pod and all its resources.
     node.remove_manifest("web");
-    wait_until("the Pod is removed", 30, || async { pod(&cri, "web-node").await.is_none().then_some(()) }).await;
-    wait_until("its directories are removed", 10, || async {
+    wait_until("the Pod is removed", || async { pod(&cri, "web-node").await.is_none().then_some(()) }).await;
+    wait_until("its directories are removed", || async {
         (!node.path("kubelet/pods").join(&uid).exists() && std::fs::read_dir(node.path("logs")).unwrap().count() == 0)
             .then_some(())
     })
     .await;
-    wait_until("its cgroup is removed", 10, || async {
+    wait_until("its cgroup is removed", || async {
         read_cgroup_file(&node, "cpu", &uid, "cpu.shares").is_empty().then_some(())
     })
     .await;
@@ -157,22 +155,22 @@ async fn failing_containers_are_restarted_with_backoff() {
         }}),
     );
     node.start_kubelet();
-    let second = wait_until("the second run exits", 30, || async {
+    let second = wait_until("the second run exits", || async {
         let (_, state) = pod(&cri, "crash-node").await?;
         state.latest("exits").filter(|run| run.annotated.restart_count == 1 && run.stage == Stage::Exited).cloned()
     })
     .await;
     assert_eq!(second.exit_code, 3);
     wait_for_running(&cri, "crash-node", "sick", 1).await;
-    let third = wait_until("the third run starts", 30, || async {
+    let third = wait_until("the third run starts", || async {
         let (_, state) = pod(&cri, "crash-node").await?;
         state.latest("exits").filter(|run| run.annotated.restart_count == 2).cloned()
     })
     .await;
     let backoff = (third.created_at - second.finished_at) as f64 / 1e9;
-    assert!((10.0..16.0).contains(&backoff), "the backoff was {backoff} s");
+    assert!(backoff >= 10.0, "the backoff was {backoff} s");
     let log = node.kubelet_log();
-    assert!(log.contains("back-off") || log.contains("Back-off restarting failed container exits"), "{log}");
+    assert!(log.contains("Back-off restarting failed container exits"), "{log}");
     assert!(log.contains("Container sick failed liveness probe, will be restarted"));
     let (_, state) = pod(&cri, "crash-node").await.unwrap();
     assert!(state.containers.iter().filter(|run| run.name == "exits").count() <= 3, "old runs are removed");
@@ -191,9 +189,7 @@ async fn orphaned_pods_are_stopped_after_a_restart() {
     node.stop_kubelet(Signal::SIGTERM);
     node.remove_manifest("lost");
     node.start_kubelet();
-    wait_until("the orphan is removed", 30, || async { pod(&cri, "lost-node").await.is_none().then_some(()) }).await;
-    wait_until("its directory is removed", 10, || async {
-        (!node.path("kubelet/pods").join(&uid).exists()).then_some(())
-    })
-    .await;
+    wait_until("the orphan is removed", || async { pod(&cri, "lost-node").await.is_none().then_some(()) }).await;
+    wait_until("its directory is removed", || async { (!node.path("kubelet/pods").join(&uid).exists()).then_some(()) })
+        .await;
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::error::Elapsed;
 use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::support::{Client, shared};
@@ -22,10 +22,10 @@ pub(crate) struct History {
     swaps: Vec<Swap>,
     /// The keys that were acknowledged, and their revisions.
     pub(crate) puts: Vec<(String, i64)>,
-    /// When acknowledged writes began and ended.
-    pub(crate) acknowledged: Vec<(Instant, Instant)>,
-    /// The longest latency of any request, successful or not.
-    pub(crate) max_latency: Duration,
+    /// The number of acknowledged writes.
+    pub(crate) acknowledged: usize,
+    /// The number of requests that waited until the store's or the client's timeout.
+    pub(crate) timed_out: usize,
     pub(crate) failed: usize,
     violations: Vec<String>,
 }
@@ -60,7 +60,7 @@ impl Load {
     }
 
     async fn acknowledged(&self) -> usize {
-        self.history.lock().await.acknowledged.len()
+        self.history.lock().await.acknowledged
     }
 
     /// Waits until more than `count` additional writes are acknowledged.
@@ -97,9 +97,8 @@ async fn step(
         }
         // A read must reflect every write that was acknowledged to any client before it began.
         let floor = max_revision.load(Ordering::SeqCst);
-        let sent = Instant::now();
         let response = tokio::time::timeout(timeout, client.get(REGISTER_KEY)).await;
-        history.lock().await.record_latency(sent);
+        history.lock().await.record_timeout(&response);
         match response {
             Ok(Ok(kv)) => Some(Some((floor, kv.map_or(0, |kv| kv.mod_revision)))),
             _ => {
@@ -112,15 +111,14 @@ async fn step(
     if seen < floor {
         history.lock().await.violations.push(format!("a read saw {seen} after {floor} was acknowledged"));
     }
-    let started = Instant::now();
     let response = tokio::time::timeout(timeout, client.compare_and_swap(REGISTER_KEY, seen, format!("{i}-{n}"))).await;
-    history.lock().await.record_latency(started);
+    history.lock().await.record_timeout(&response);
     match response {
         Ok(Ok(Ok(to))) => {
             max_revision.fetch_max(to, Ordering::SeqCst);
             let mut history = history.lock().await;
             history.swaps.push(Swap { from: seen, to });
-            history.acknowledged.push((started, Instant::now()));
+            history.acknowledged += 1;
         }
         Ok(Ok(Err(_))) => {}
         _ => {
@@ -129,22 +127,25 @@ async fn step(
         }
     }
     let key = format!("load/{i}/{n}");
-    let started = Instant::now();
     let response = tokio::time::timeout(timeout, client.put(&key, vec![b'v'; 200])).await;
-    history.lock().await.record_latency(started);
+    history.lock().await.record_timeout(&response);
     match response {
         Ok(Ok(revision)) => {
             let mut history = history.lock().await;
             history.puts.push((key, revision));
-            history.acknowledged.push((started, Instant::now()));
+            history.acknowledged += 1;
         }
         _ => history.lock().await.failed += 1,
     }
 }
 
 impl History {
-    fn record_latency(&mut self, since: Instant) {
-        self.max_latency = self.max_latency.max(since.elapsed());
+    fn record_timeout<T>(&mut self, response: &Result<Result<T, tonic::Status>, Elapsed>) {
+        let timed_out = match response {
+            Ok(result) => result.as_ref().is_err_and(|status| status.message() == "etcdserver: request timed out"),
+            Err(_) => true,
+        };
+        self.timed_out += usize::from(timed_out);
     }
 
     /// Checks the history against the store's final contents.
@@ -168,11 +169,5 @@ impl History {
         assert!(self.swaps.iter().all(|s| s.from < s.to));
         let last = client.get(REGISTER_KEY).await.unwrap().unwrap();
         assert!(self.swaps.iter().all(|s| s.to <= last.mod_revision));
-    }
-
-    /// The time from `since` until the first acknowledgement of a write that began after it.
-    pub(crate) fn downtime_after(&self, since: Instant) -> Duration {
-        let later = self.acknowledged.iter().filter(|(started, _)| *started >= since);
-        later.map(|(_, ended)| *ended - since).min().expect("no write was acknowledged after the fault")
     }
 }

@@ -1,5 +1,4 @@
 //! Membership changes, and members that lose their data.
-use std::time::Duration;
 
 use trireme_proto::etcdserverpb as pb;
 use trireme_testkit::poll::{self, TIMEOUT};
@@ -159,9 +158,10 @@ async fn a_wiped_member_does_not_vote_until_it_has_caught_up() {
     cluster.spawn(1);
     cluster.spawn(2);
     poll::until_true("the data loss is detected", || cluster.log(1).contains("has lost its data")).await.unwrap();
-    // Several election timeouts.
-    let read = tokio::time::timeout(Duration::from_secs(3), cluster.client(2).get("a")).await;
-    assert!(!matches!(read, Ok(Ok(_))), "a quorum formed without the write: {read:?}");
+    poll::until_some("the member to serve", TIMEOUT, async || cluster.client(2).status().await.ok()).await.unwrap();
+    // The member rejects the read only after it has waited several election timeouts for a quorum.
+    let read = cluster.client(2).get("a").await;
+    assert!(read.is_err(), "a quorum formed without the write: {read:?}");
 
     cluster.restart(&[0]).await;
     poll::until_true("the wiped member is admitted", || !cluster.data_dir(1).join("joining").exists()).await.unwrap();

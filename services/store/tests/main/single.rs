@@ -8,7 +8,7 @@ use trireme_proto::store::v1::{Cause, Fence};
 use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::history::Load;
-use crate::support::Cluster;
+use crate::support::{Client, Cluster};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_survive_kill_9() {
@@ -164,27 +164,30 @@ async fn ranges_and_watches_return_causes_across_restarts() {
 async fn leases_expire_after_a_restart_and_never_early() {
     let mut cluster = Cluster::start(1, &[]).await;
     let client = cluster.client(0);
-    let grant = pb::LeaseGrantRequest { ttl: 3, id: 5 };
-    client.leases().lease_grant(grant).await.unwrap();
+    client.leases().lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 4 }).await.unwrap();
+    let remaining = async |client: &Client| {
+        let request = pb::LeaseTimeToLiveRequest { id: 4, keys: false };
+        client.leases().lease_time_to_live(request).await.unwrap().into_inner().ttl
+    };
+    let has_aged = async || (remaining(&client).await <= 597).then_some(());
+    poll::until_some("some of the TTL to pass", TIMEOUT, has_aged).await.unwrap();
+    let granted = Instant::now();
+    client.leases().lease_grant(pb::LeaseGrantRequest { ttl: 5, id: 5 }).await.unwrap();
     let put = pb::PutRequest { key: "leased".into(), lease: 5, ..Default::default() };
     client.kv().put(put).await.unwrap();
-    poll::until_some("most of the TTL to pass", TIMEOUT, async || {
-        let ttl_request = pb::LeaseTimeToLiveRequest { id: 5, keys: false };
-        (client.leases().lease_time_to_live(ttl_request).await.unwrap().into_inner().ttl <= 1).then_some(())
-    })
-    .await
-    .unwrap();
     cluster.kill(0);
     let restarted = Instant::now();
     cluster.restart(&[0]).await;
     let client = cluster.client(0);
+    // The new leader restarted the TTL, which it reports rounded down.
+    let ttl = Duration::from_secs(remaining(&client).await.try_into().unwrap());
+    assert!(ttl + restarted.elapsed() >= Duration::from_secs(599), "{ttl:?} after {:?}", restarted.elapsed());
     poll::until_some("the lease to expire", TIMEOUT, async || {
         client.get("leased").await.unwrap().is_none().then_some(())
     })
     .await
     .unwrap();
-    // The new leader restarted the TTL.
-    assert!(restarted.elapsed() >= Duration::from_secs(3), "{:?}", restarted.elapsed());
+    assert!(granted.elapsed() >= Duration::from_secs(5), "{:?}", granted.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
