@@ -15,6 +15,7 @@ from replay.cases import Case
 from replay.exchanges import runner as exchanges
 from replay.report import Result
 from replay.situations import runner as situations
+from replay.situations.barrier import Barrier
 from replay.situations.kubelets import Kubelets
 from replay.store import runner as store
 from replay.values import Difference, Object
@@ -32,13 +33,17 @@ def parse_arguments() -> argparse.Namespace:
     common.add_argument("--record", action="store_true", help="store the server's responses as the expected ones")
     kubernetes = argparse.ArgumentParser(add_help=False, parents=[common])
     kubernetes.add_argument("--kubeconfig", type=Path, required=True, help="for a member of system:masters")
+    kubernetes.add_argument("--jobs", type=int, default=1, help="number of cases to run concurrently")
 
     parser = argparse.ArgumentParser(prog="replay", description=__doc__)
     parser.set_defaults(jobs=1)
     kinds = parser.add_subparsers(dest="kind", required=True)
     kinds.add_parser("exchanges", parents=[kubernetes], help="against an API server without controllers")
     scenarios = kinds.add_parser("situations", parents=[kubernetes], help="against a control plane without nodes")
-    scenarios.add_argument("--jobs", type=int, default=1, help="number of situations to run concurrently")
+    scenarios.add_argument(
+        "--metrics", action="append", default=[], metavar="HOST:PORT", help="wait for this Trireme worker's queues"
+    )
+    scenarios.add_argument("--pass-list", type=Path, help="give up early on the situations that this file omits")
     etcd = kinds.add_parser("store", parents=[common], help="against the leader of a store with no other writer")
     etcd.add_argument("--endpoint", required=True, metavar="HOST:PORT")
     etcd.add_argument("--ca", type=Path, help="CA certificate; without it the connection is plaintext")
@@ -47,14 +52,23 @@ def parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def connect(arguments: argparse.Namespace) -> Runner:
+def connect(arguments: argparse.Namespace, selected: list[Case]) -> Runner:
     if arguments.kind == "store":
         channel = store.connect(arguments.endpoint, arguments.ca, arguments.cert, arguments.key)
         return partial(store.run, channel, record=arguments.record)
     client = Client(arguments.kubeconfig)
     if arguments.kind == "exchanges":
-        return partial(exchanges.run, client, record=arguments.record)
-    return partial(situations.run, client, Kubelets(client), record=arguments.record)
+        return partial(exchanges.run, client, exchanges.Namespaces(client), record=arguments.record)
+    known_failures = set()
+    if arguments.pass_list:
+        known_failures = {case.id for case in selected} - set(arguments.pass_list.read_text().splitlines())
+    kubelets = Kubelets(client)
+    barrier = Barrier(client, kubelets, arguments.metrics)
+    return partial(situations.run, client, kubelets, barrier, known_failures, record=arguments.record)
+
+
+def runs_alone(kind: str, case: Case) -> bool:
+    return exchanges.needs_server_alone(case.data) if kind == "exchanges" else bool(case.data.get("alone"))
 
 
 def run_case(runner: Runner, case: Case) -> Result:
@@ -68,10 +82,10 @@ def run_case(runner: Runner, case: Case) -> Result:
     return result
 
 
-def run_cases(runner: Runner, selected: list[Case], jobs: int) -> Iterator[Result]:
+def run_cases(runner: Runner, selected: list[Case], kind: str, jobs: int) -> Iterator[Result]:
     with ThreadPoolExecutor(jobs) as pool:
-        yield from pool.map(partial(run_case, runner), [case for case in selected if not case.data.get("alone")])
-    yield from (run_case(runner, case) for case in selected if case.data.get("alone"))
+        yield from pool.map(partial(run_case, runner), [case for case in selected if not runs_alone(kind, case)])
+    yield from (run_case(runner, case) for case in selected if runs_alone(kind, case))
 
 
 def main(arguments: argparse.Namespace) -> int:
@@ -79,7 +93,7 @@ def main(arguments: argparse.Namespace) -> int:
     selected = [case for case in loaded if re.search(arguments.filter, case.id)]
     if not selected:
         raise ValueError(f"none of the {len(loaded)} cases matches {arguments.filter!r}")
-    results = list(run_cases(connect(arguments), selected, arguments.jobs))
+    results = list(run_cases(connect(arguments, selected), selected, arguments.kind, arguments.jobs))
     if arguments.record:
         cases.save(loaded)
     report.print_summary(results, arguments.fail)

@@ -27,18 +27,21 @@ def print_if_slow(result: Result) -> None:
 
 
 def print_summary(results: list[Result], failures_per_group: int) -> None:
+    lines = []
     for group in sorted({result.case.group for result in results}):
         members = [result for result in results if result.case.group == group]
         failures = [result for result in members if result.differences]
-        print(f"{group:28} {len(members) - len(failures):5}/{len(members)}")
+        lines.append(f"{group:28} {len(members) - len(failures):5}/{len(members)}")
         for failure in failures[:failures_per_group]:
-            print(f"  DIFF {failure.case.id}")
+            lines.append(f"  DIFF {failure.case.id}")
             for path, expected, actual in failure.differences[:PRINTED_DIFFERENCES]:
-                print(f"    {path}")
-                print(f"      expected: {json.dumps(expected):.400}")
-                print(f"      actual:   {json.dumps(actual):.400}")
+                lines.append(f"    {path}")
+                lines.append(f"      expected: {json.dumps(expected):.400}")
+                lines.append(f"      actual:   {json.dumps(actual):.400}")
     failed = sum(1 for result in results if result.differences)
-    print(f"{len(results) - failed} passed, {failed} failed")
+    lines.append(f"{len(results) - failed} passed, {failed} failed")
+    # In one write, since other replays may share the output.
+    print("\n".join(lines))
 
 
 def write_differences(results: list[Result], file: Path) -> None:

@@ -6,9 +6,15 @@ mod replay;
 mod situations;
 mod store;
 
-use std::path::PathBuf;
+use std::{
+    ffi::OsStr,
+    fs,
+    path::PathBuf,
+    sync::{Mutex, PoisonError},
+    thread,
+};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 
 use crate::{
     cluster::Cluster,
@@ -63,6 +69,8 @@ enum Kind {
 
 const UPSTREAM: [Kind; 2] = [Kind::Protobuf, Kind::Documents];
 const RECORDED: [Kind; 2] = [Kind::Exchanges, Kind::Store];
+/// The number of exchanges that run concurrently, where they share no state.
+const EXCHANGE_JOBS: u8 = 8;
 
 impl Options {
     fn validate(&self) -> anyhow::Result<()> {
@@ -77,7 +85,7 @@ impl Options {
     fn check(&self, name: &str, results: &Results) -> anyhow::Result<()> {
         let complete = self.filter.is_none() && self.groups.is_empty();
         let coverage = if complete { Coverage::Complete } else { Coverage::Partial };
-        pass_list::check(&directory().join(format!("{name}.ledger")), results, coverage, self.update)
+        pass_list::check(&pass_list_file(name), results, coverage, self.update)
     }
 }
 
@@ -130,27 +138,56 @@ pub(crate) fn upstream_files() -> anyhow::Result<PathBuf> {
     Ok(directory)
 }
 
+/// Replays the kinds concurrently, each against servers of its own.
 fn replay_all(kinds: &[Kind], options: &Options) -> anyhow::Result<()> {
-    crate::run::combine_errors(kinds.iter().map(|kind| match kind {
+    concurrently(kinds, |kind| match kind {
         Kind::Protobuf => protobuf::replay(&upstream_files()?, options),
         Kind::Documents => netns::isolated(|| documents::replay(&upstream_files()?, options)),
         Kind::Exchanges => netns::isolated(|| replay_exchanges(options)),
-        Kind::Store => {
-            crate::run::combine_errors([1, 3].map(|members| netns::isolated(|| store::replay(members, options))))
-        }
+        Kind::Store => concurrently(&[1, 3], |members| netns::isolated(|| store::replay(*members, options))),
         Kind::Situations => netns::isolated(|| situations::replay(options)),
-    }))
+    })
+}
+
+fn concurrently<T: Sync>(items: &[T], work: impl Fn(&T) -> anyhow::Result<()> + Sync) -> anyhow::Result<()> {
+    let work = &work;
+    thread::scope(|scope| {
+        let threads: Vec<_> = items.iter().map(|item| scope.spawn(move || work(item))).collect();
+        crate::run::combine_errors(threads.into_iter().map(crate::run::join))
+    })
 }
 
 fn replay_exchanges(options: &Options) -> anyhow::Result<()> {
     let mut command = replay::command_for_groups("exchanges", options)?;
+    command.arg(format!("--jobs={EXCHANGE_JOBS}"));
     let cluster = start_api_server()?;
     options.check("exchanges", &replay::run_cases(command.arg("--kubeconfig").arg(cluster.kubeconfig()))?)
 }
 
 /// Starts an API server and its store. The exchanges and documents were recorded without controllers.
 fn start_api_server() -> anyhow::Result<Cluster> {
-    Cluster::up(["--only=store,apiserver", "--store-members=1"])
+    start_cluster(["--only=store,apiserver", "--store-members=1"])
+}
+
+/// Starts one cluster at a time: without network namespaces, two could choose the same free port.
+fn start_cluster(arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> anyhow::Result<Cluster> {
+    static STARTING: Mutex<()> = Mutex::new(());
+    let _starting = STARTING.lock().unwrap_or_else(PoisonError::into_inner);
+    Cluster::up(arguments)
+}
+
+/// The loopback address of the `n`th replica of a component (from 1). `suffix` selects one of its ports.
+fn address(cluster: &Cluster, component: &str, n: u8, suffix: &str) -> anyhow::Result<String> {
+    let file = cluster.state_dir().join("ports.json");
+    let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
+    let ports: serde_json::Value = serde_json::from_str(&text)?;
+    let name = if n == 1 { format!("{component}{suffix}") } else { format!("{component}-{n}{suffix}") };
+    let port = ports[&name].as_u64().with_context(|| format!("ports.json has no entry for {name}"))?;
+    Ok(format!("127.0.0.1:{port}"))
+}
+
+fn pass_list_file(name: &str) -> PathBuf {
+    directory().join(format!("{name}.ledger"))
 }
 
 fn directory() -> PathBuf {

@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import dataclass, field
+from functools import cache
 
 from replay.values import Json, Object, canonical
 
@@ -26,8 +27,7 @@ class Normalizer:
     requested: str = ""
 
     def text(self, text: str) -> str:
-        for pattern, placeholder in PLACEHOLDERS:
-            text = pattern.sub(placeholder, text)
+        text = _with_placeholders(text)
         for name, value in self.variables.items():
             if len(value) >= MIN_VARIABLE_LENGTH:
                 text = text.replace(value, f"${{{name}}}")
@@ -61,6 +61,13 @@ class Normalizer:
             case "managedFields" if isinstance(value, list):
                 return [{"fieldsV1": None, **entry} for entry in self.value(value)]
         return self.value(value)
+
+
+@cache
+def _with_placeholders(text: str) -> str:
+    for pattern, placeholder in PLACEHOLDERS:
+        text = pattern.sub(placeholder, text)
+    return text
 
 
 def _sort_unordered_lists(value: Object) -> None:

@@ -12,14 +12,16 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http import HTTPStatus
 
-from replay.api import Client
+from replay.api import TIMEOUT, Client
 from replay.situations import nodes
 from replay.situations.pods import SimulatedPod
 from replay.situations.resources import url
 from replay.values import Object
+from replay.waiting import poll
 
 LEASE_NAMESPACE = "kube-node-lease"
 CONCURRENT_RENEWALS = 16
+RENEWAL_INTERVAL = 3
 TIMESTAMP = re.compile(r'"\d{4}-\d\d-\d\dT[^"]*"')
 
 
@@ -52,6 +54,8 @@ class Kubelets:
         self._simulated: dict[str, SimulatedPod] = {}
         self._outcomes: dict[str, str] = {}
         self._queue = DelayQueue()
+        # The markers that `flush` has put in the queue.
+        self._markers: dict[str, threading.Event] = {}
         self._renewals = ThreadPoolExecutor(CONCURRENT_RENEWALS)
         for task in (self._watch_pods, self._sync_next_pod, self._renew_leases):
             threading.Thread(target=_repeat, args=[task], daemon=True).start()
@@ -87,6 +91,15 @@ class Kubelets:
         self._outcomes[uid] = outcome
         self._queue.put(uid)
 
+    def flush(self, uid: str) -> None:
+        """Wait until every Pod change up to the creation of this Pod has been handled."""
+        if not poll(lambda: uid in self._pods, TIMEOUT):
+            raise TimeoutError(f"the simulated kubelets did not see the Pod {uid}")
+        reached = self._markers[f"flush-{uid}"] = threading.Event()
+        self._queue.put(f"flush-{uid}")
+        if not reached.wait(TIMEOUT):
+            raise TimeoutError("the simulated kubelets did not drain their queue")
+
     def _allocate(self, network: str) -> str:
         high, low = divmod(next(self._serial), 250)
         return f"{network}.{high % 250}.{low + 1}"
@@ -96,9 +109,9 @@ class Kubelets:
         self._client.patch(url("Lease", LEASE_NAMESPACE, name), patch)
 
     def _renew_leases(self) -> None:
-        # Concurrently, or a slow API server would make the last nodes miss the 6 s grace period.
+        # Concurrently, or a slow API server would make the last nodes miss the grace period.
         list(self._renewals.map(self._renew_lease, set(self._addresses) - self._stopped))
-        time.sleep(1)
+        time.sleep(RENEWAL_INTERVAL)
 
     def _watch_pods(self) -> None:
         listed = self._client.call("GET", url("Pod")).json()
@@ -120,6 +133,8 @@ class Kubelets:
 
     def _sync_next_pod(self) -> None:
         uid = self._queue.get()
+        if reached := self._markers.pop(uid, None):
+            reached.set()
         if not (pod := self._pods.get(uid)):
             return
         node = pod["spec"].get("nodeName")

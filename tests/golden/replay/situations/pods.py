@@ -12,6 +12,8 @@ SIGTERM_EXIT_CODE = 143
 DEFAULT_RUN_TIME = 0.3
 RESTART_DELAY = 0.5
 MAX_CRASHES = 3
+# A Pod that lingers this long is meant to outlast its situation, however slowly that runs.
+LINGER_FOREVER = 60
 
 
 @dataclass(frozen=True)
@@ -64,6 +66,8 @@ class SimulatedPod:
     def _terminate(self, pod: Object, finished: bool) -> Action:
         self.terminating_since = self.terminating_since or time.monotonic()
         linger = float(pod["metadata"].get("annotations", {}).get("situation/linger", 0))
+        if linger >= LINGER_FOREVER:
+            return Action()
         remaining = self.terminating_since + linger - time.monotonic()
         if remaining > 0:
             return Action(requeue_after=remaining)

@@ -4,42 +4,45 @@ import json
 import random
 import string
 import time
-from collections.abc import Callable
 from http import HTTPStatus
 
 from replay.api import Client, Response
+from replay.situations.barrier import Barrier
 from replay.situations.kubelets import Kubelets
 from replay.situations.observer import Observer, Reference
 from replay.situations.resources import CLUSTER_SCOPED, url
 from replay.values import Difference, Json, Object, compare, lookup, substitute
+from replay.waiting import poll
 
-WAIT_TIMEOUT = 40
-SETTLE_TIMEOUT = 20
-# The final state is read once it has been unchanged for this long.
+# In addition to a step's `within`.
+WAIT_TIMEOUT = 120
+# How long the state may take to stop changing, and the final state to become the expected one.
+SETTLE_TIMEOUT = 40
+# Replaces both timeouts for a situation that is known to fail.
+KNOWN_FAILURE_TIMEOUT = 5
+# Gives the controllers' timers, which no barrier covers, a chance to change the final state.
 FINAL_QUIET_PERIOD = 1
-# How much longer the final state may take to become the expected one.
-CONVERGENCE_TIMEOUT = 8
-# The scheduler's cache cannot be observed; allow this long for new nodes to reach it.
-SCHEDULER_CACHE_DELAY = 0.2
+# A situation with a CronJob that runs every minute needs this long to set it up before its first run.
+CRON_SETUP_TIME = 15
 # A preemptor gets this event if its victim is still terminating after one second, which a busy machine can cause.
 # It is required where the recording has it, and tolerated elsewhere.
 SLOW_VICTIM_EVENT = "preemption: not eligible due to a terminating pod on the nominated node."
+# A controller that keeps retrying gets its failures combined, which is only a matter of time.
+COMBINED_PREFIX = "(combined from similar events): "
 
 
 class StepError(Exception):
     """A request was rejected or a wait timed out."""
 
 
-def run(client: Client, kubelets: Kubelets, case: Object, *, record: bool) -> list[Difference]:
-    situation = Situation(client, kubelets, case)
+def run(
+    client: Client, kubelets: Kubelets, barrier: Barrier, known_failures: set[str], case: Object, *, record: bool
+) -> list[Difference]:
+    situation = Situation(client, kubelets, barrier, case, is_known_failure=case["id"] in known_failures)
     try:
-        situation.play()
-        actual = situation.settle(FINAL_QUIET_PERIOD)
+        actual = situation.play(None if record else case["expected"])
         if record:
             case["expected"] = actual
-        elif actual != case["expected"]:
-            _poll(lambda: situation.observe() == case["expected"], CONVERGENCE_TIMEOUT)
-            actual = situation.observe()
         return _compare(case["expected"], actual)
     except StepError as error:
         return [Difference("error", None, str(error)), *_compare(case.get("expected", {}), situation.observe())]
@@ -48,9 +51,14 @@ def run(client: Client, kubelets: Kubelets, case: Object, *, record: bool) -> li
 
 
 class Situation:
-    def __init__(self, client: Client, kubelets: Kubelets, case: Object) -> None:
+    def __init__(
+        self, client: Client, kubelets: Kubelets, barrier: Barrier, case: Object, *, is_known_failure: bool
+    ) -> None:
         self._client = client
         self._kubelets = kubelets
+        self._barrier = barrier
+        self._wait_timeout = KNOWN_FAILURE_TIMEOUT if is_known_failure else WAIT_TIMEOUT
+        self._settle_timeout = KNOWN_FAILURE_TIMEOUT if is_known_failure else SETTLE_TIMEOUT
         # Vowels keep the name from looking like a generated suffix.
         syllables = (random.choice("aeiou") + random.choice(string.ascii_lowercase) for _ in range(4))
         self._namespace = "s" + "".join(syllables)
@@ -65,26 +73,25 @@ class Situation:
         # The paths of objects that deleting the namespaces would leave behind.
         self._leftovers: list[str] = []
 
-    def play(self) -> None:
+    def play(self, expected: Object | None) -> Object:
+        """Run the steps and return the final state."""
         self._create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self._namespace}}, {})
         self._add_nodes(self._case.get("nodes", []))
         self._wait({"wait": "ServiceAccount/default"})
-        time.sleep(SCHEDULER_CACHE_DELAY)
-        for index, step in enumerate(self._case["steps"]):
+        if self._nodes:
+            # The scheduler's cache cannot be observed.
+            self._barrier.wait()
+        if '"schedule": "* * * * *"' in json.dumps(self._case["steps"]):
+            poll(lambda: 1 < time.time() % 60 < 60 - CRON_SETUP_TIME, WAIT_TIMEOUT)
+        steps, quiet_period = list(self._case["steps"]), FINAL_QUIET_PERIOD
+        if steps and "settle" in steps[-1]:
+            quiet_period += steps.pop()["settle"]
+        for index, step in enumerate(steps):
             self._step(index, substitute(step, self._variables))
+        return self._settle(quiet_period, expected)
 
     def observe(self) -> Object:
         return self._observer.observe(self._case["observe"], self._responses)
-
-    def settle(self, quiet_period: float) -> Object:
-        """Wait until the observed state stops changing, and return it."""
-        state, changed_at = self.observe(), time.monotonic()
-        deadline = changed_at + SETTLE_TIMEOUT
-        while time.monotonic() < min(changed_at + quiet_period, deadline):
-            time.sleep(min(0.25, quiet_period / 3))
-            if (current := self.observe()) != state:
-                state, changed_at = current, time.monotonic()
-        return state
 
     def clean_up(self) -> None:
         for namespace in self._namespaces:
@@ -95,6 +102,27 @@ class Situation:
             self._client.patch(path, {"metadata": {"finalizers": None}})
         for name in self._nodes | {node["metadata"]["name"] for node in self._observer.find("Node")}:
             self._kubelets.remove(name)
+
+    def _settle(self, quiet_period: float, expected: Object | None = None) -> Object:
+        """Wait for a state that lasts from one barrier, through the quiet period, to the next barrier.
+
+        Until the timeout, only the expected state counts, if there is one. Passing through it is not enough.
+        """
+        deadline = time.monotonic() + self._settle_timeout
+        self._barrier.wait()
+        state = self.observe()
+        while True:
+            time.sleep(quiet_period)
+            self._barrier.wait()
+            previous, state = state, self.observe()
+            is_expected = expected is None or not _compare(expected, state)
+            if is_expected and state == previous:
+                return state
+            # A state that has only just become the expected one gets one more round to prove that it lasts.
+            if time.monotonic() > deadline and (expected is None or not is_expected):
+                return state
+            if time.monotonic() > deadline + WAIT_TIMEOUT:
+                raise StepError("timed out waiting for the state to stop changing")
 
     def _step(self, index: int, step: Object) -> None:
         match step:
@@ -112,7 +140,7 @@ class Situation:
                 for pod in self._observer.find(reference):
                     self._kubelets.set_outcome(pod["metadata"]["uid"], outcome)
             case {"settle": seconds}:
-                self.settle(seconds)
+                self._settle(seconds)
             case {"wait": _}:
                 self._wait(step)
             case _:
@@ -165,7 +193,8 @@ class Situation:
         return response
 
     def _wait(self, step: Object) -> None:
-        if not _poll(lambda: self._observer.is_satisfied(step, self._revision), step.get("within", WAIT_TIMEOUT)):
+        timeout = self._wait_timeout + step.get("within", 0)
+        if not poll(lambda: self._observer.is_satisfied(step, self._revision), timeout):
             raise StepError(f"timed out: {json.dumps(step).replace(self._namespace, '${ns}')}")
 
     def _node_name(self, name: str) -> str:
@@ -176,7 +205,7 @@ class Situation:
         self._observer.set_node_count(len(self._nodes))
         for options in nodes:
             self._kubelets.register(self._node_name(options["name"]), self._namespace, options)
-        if not _poll(lambda: self._nodes <= self._ready_nodes(), WAIT_TIMEOUT):
+        if not poll(lambda: self._nodes <= self._ready_nodes(), WAIT_TIMEOUT):
             raise StepError("timed out waiting for the nodes to lose the not-ready taint")
 
     def _ready_nodes(self) -> set[str]:
@@ -200,20 +229,15 @@ def _pin_to_nodes(value: Json, namespace: str) -> None:
             _pin_to_nodes(item, namespace)
 
 
-def _poll(condition: Callable[[], bool], timeout: float) -> bool:
-    deadline, interval = time.monotonic() + timeout, 0.1
-    while not condition():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(interval)
-        interval = min(interval * 1.3, 0.5)
-    return True
-
-
 def _compare(expected: Object, actual: Object) -> list[Difference]:
+    recorded = expected.get("events", [])
+
+    def is_due_to_slowness(event: str) -> bool:
+        is_repeated = event.startswith("Warning FailedCreate") and event.replace(COMBINED_PREFIX, "") in recorded
+        return event not in recorded and (is_repeated or SLOW_VICTIM_EVENT in event)
+
     def with_event_set(state: Object) -> Object:
-        recorded = expected.get("events", [])
-        events = [event for event in state.get("events", []) if event in recorded or SLOW_VICTIM_EVENT not in event]
+        events = [event for event in state.get("events", []) if not is_due_to_slowness(event)]
         return state | {"events": dict.fromkeys(events, "(present)")}
 
     return list(compare(with_event_set(expected), with_event_set(actual)))

@@ -11,10 +11,12 @@ from replay.store.codec import Decoder, Encoder
 from replay.store.schema import SERVER_STREAMING, Message, message_class, method_path
 from replay.store.stream import Reply, Stream, describe_error
 from replay.values import Difference, Object, compare_step, lookup
+from replay.waiting import poll
 
-CALL_TIMEOUT = 15
-STREAMING_CALL_TIMEOUT = 60
-DEFAULT_WAIT = 5
+CALL_TIMEOUT = 60
+# How long a step waits for a condition or for a number of items.
+WAIT_TIMEOUT = 30
+DEFAULT_QUIET_PERIOD = 5
 CHANNEL_OPTIONS = [
     ("grpc.max_receive_message_length", -1),
     ("grpc.max_send_message_length", -1),
@@ -86,14 +88,13 @@ class Session:
         self._call({"call": "KV.DeleteRange", "req": {"key": "${p}", "range_end": "${e}"}})
 
     def _execute(self, step: Object) -> Reply:
-        timeout = step.get("within", DEFAULT_WAIT)
         match step:
             case {"call": _}:
                 return self._call(step)
             case {"events": name}:
-                return self._streams[name].collect(step.get("count", 1), timeout, strict=step.get("strict", False))
+                return self._collect(self._streams[name], step)
             case {"until": call, "equals": expected}:
-                return self._poll(call, expected, timeout)
+                return self._poll(call, expected)
             case {"open": name}:
                 stream = self._streams[name] = Stream(self._channel, self._decoder, step)
                 for watch in step.get("watches", []):
@@ -107,6 +108,14 @@ class Session:
                 raise ValueError(f"unknown step: {step}")
         return Reply({}, {})
 
+    def _collect(self, stream: Stream, step: Object) -> Reply:
+        strict = step.get("strict", False)
+        if count := step.get("count", 1):
+            return stream.collect(count, WAIT_TIMEOUT, strict=strict)
+        stream.receive(len(lookup(step, "want.items") or []), WAIT_TIMEOUT, strict=strict)
+        stream.round_trip(WAIT_TIMEOUT, strict=strict)
+        return stream.collect(0, step.get("within", DEFAULT_QUIET_PERIOD), strict=strict)
+
     def _send(self, step: Object) -> list[Message]:
         call = step["call"]
         if "raw" in step:
@@ -117,8 +126,7 @@ class Session:
         method: grpc.UnaryStreamMultiCallable[bytes, Message] = self._channel.unary_stream(
             method_path(call), None, message_class(call, "Response").FromString
         )
-        timeout = STREAMING_CALL_TIMEOUT if call in SERVER_STREAMING else CALL_TIMEOUT
-        return list(method(request, timeout=timeout, metadata=tuple(step.get("metadata", {}).items())))
+        return list(method(request, timeout=CALL_TIMEOUT, metadata=tuple(step.get("metadata", {}).items())))
 
     def _call(self, step: Object) -> Reply:
         try:
@@ -132,15 +140,16 @@ class Session:
             return Reply({"code": "OK", "answer": [decode(response) for response in responses]}, {})
         return Reply({"code": "OK", "answer": decode(responses[0])}, decode(responses[0], normalize=False))
 
-    def _poll(self, call: Object, expected: Object, timeout: float) -> Reply:
-        deadline = time.monotonic() + timeout
-        while True:
-            normalized, raw = self._call(call)
-            actual = {path: lookup(raw, path) or 0 for path in expected}
-            reached = normalized["code"] == "OK" and actual == expected
-            if reached or time.monotonic() > deadline:
-                return Reply({"reached": reached, **normalized}, raw)
-            time.sleep(0.05)
+    def _poll(self, call: Object, expected: Object) -> Reply:
+        replies: list[Reply] = []
+
+        def is_reached() -> bool:
+            normalized, raw = reply = self._call(call)
+            replies.append(reply)
+            return normalized["code"] == "OK" and {path: lookup(raw, path) or 0 for path in expected} == expected
+
+        reached = poll(is_reached, WAIT_TIMEOUT, max_interval=0.05)
+        return Reply({"reached": reached, **replies[-1].normalized}, replies[-1].raw)
 
 
 def _summarize_snapshot(chunks: list[Message]) -> Object:

@@ -13,6 +13,9 @@ from replay.store.codec import Decoder
 from replay.store.schema import Message, message_class, method_path
 from replay.values import Object
 
+# The id of the watch that `round_trip` creates. No case uses it.
+SENTINEL_WATCH = 2**62
+
 
 class Reply(NamedTuple):
     """A response in the form that is compared, and in the form that variables are captured from."""
@@ -52,23 +55,41 @@ class Stream:
         self._call.cancel()
         self._reader.join()
 
+    def receive(self, count: int | None, timeout: float, *, strict: bool) -> None:
+        """Wait until `count` items are pending or, if it is None, for the whole time."""
+        deadline = time.monotonic() + timeout
+        while (count is None or len(self._pending) < count) and self._receive_one(deadline, strict):
+            pass
+
+    def round_trip(self, timeout: float, *, strict: bool) -> None:
+        """Wait until the server has handled the requests sent on this Watch stream, so that its silence is real."""
+        deadline = time.monotonic() + timeout
+        self.send(self.request_class(create_request={"key": b"sentinel", "watch_id": SENTINEL_WATCH}))
+        while self._receive_one(deadline, strict):
+            if self._pending and self._pending[-1].normalized.get("watch_id") == SENTINEL_WATCH:
+                self._pending.pop()
+                return
+        raise TimeoutError("the server did not create the sentinel watch")
+
     def collect(self, count: int, timeout: float, *, strict: bool) -> Reply:
         """Take `count` items or, if it is 0, all that arrive in time. Only the order within a watch is significant."""
-        deadline = time.monotonic() + timeout
-        while not count or len(self._pending) < count:
-            try:
-                response = self._responses.get(timeout=max(0, deadline - time.monotonic()))
-            except queue.Empty:
-                break
-            if isinstance(response, dict):
-                self._pending.append(Reply(response, {}))
-            else:
-                raw = self._decoder.decode(response, normalize=False)
-                self._pending.extend(Reply(item, raw) for item in self._items(response, strict))
+        self.receive(count or None, timeout, strict=strict)
         available = len(self._pending)
         taken = [self._pending.popleft() for _ in range(min(count or available, available))]
         items = sorted((reply.normalized for reply in taken), key=lambda item: item.get("watch_id", 0))
         return Reply({"items": items}, taken[0].raw if taken else {})
+
+    def _receive_one(self, deadline: float, strict: bool) -> bool:
+        try:
+            response = self._responses.get(timeout=max(0, deadline - time.monotonic()))
+        except queue.Empty:
+            return False
+        if isinstance(response, dict):
+            self._pending.append(Reply(response, {}))
+        else:
+            raw = self._decoder.decode(response, normalize=False)
+            self._pending.extend(Reply(item, raw) for item in self._items(response, strict))
+        return True
 
     def _read(self) -> None:
         try:
