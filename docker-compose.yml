@@ -14,6 +14,10 @@ x-service: &service
   # Built locally if missing, never pulled.
   pull_policy: never
 
+# Every image has the same arguments, so that they share one compilation.
+x-build-args: &build-args
+  CARGO_BUILD_JOBS: ${CARGO_BUILD_JOBS:-default}
+
 x-health: &health
   interval: 5s
   timeout: 10s
@@ -73,6 +77,7 @@ services:
     image: trireme.local/pki:0.1.0
     build:
       target: pki
+      args: *build-args
     restart: "no"
     network_mode: none
     command:
@@ -108,6 +113,7 @@ services:
     # Builds the image for all three members. Separate builds would race for the tag.
     build:
       target: store
+      args: *build-args
     hostname: store-1
     volumes: ["store-1:/var/lib/trireme", "pki-store-1:/pki:ro"]
   store-2:
@@ -147,6 +153,7 @@ services:
     image: trireme.local/apiserver:0.1.0
     build:
       target: apiserver
+      args: *build-args
     # Waits only until the members have started, not until they are healthy: any two are enough, and the API server waits for them itself.
     depends_on: [store-1, store-2, store-3]
     command:
@@ -230,6 +237,7 @@ services:
     image: trireme.local/scheduler:0.1.0
     build:
       target: scheduler
+      args: *build-args
     depends_on:
       balancer: *healthy
     command:
@@ -251,6 +259,7 @@ services:
     image: trireme.local/controllers:0.1.0
     build:
       target: controllers
+      args: *build-args
     depends_on:
       balancer: *healthy
     command:
@@ -279,6 +288,7 @@ services:
     image: trireme.local/dns:0.1.0
     build:
       target: dns
+      args: *build-args
     depends_on:
       balancer: *healthy
     command:
@@ -301,6 +311,7 @@ services:
     image: trireme.local/metrics-server:0.1.0
     build:
       target: metrics-server
+      args: *build-args
     depends_on:
       balancer: *healthy
     command:
@@ -330,6 +341,7 @@ services:
     image: trireme.local/cloud-controller:0.1.0
     build:
       target: cloud-controller
+      args: *build-args
     # It routes the load balancers' addresses, in its own network namespace. Docker grants capabilities to root only.
     user: root
     cap_add: [NET_ADMIN, DAC_READ_SEARCH]
@@ -367,6 +379,7 @@ services:
     image: trireme.local/recorder:0.1.0
     build:
       target: recorder
+      args: *build-args
     depends_on:
       balancer: *healthy
       postgres: *healthy
@@ -422,6 +435,7 @@ services:
     image: trireme.local/node:0.1.0
     build:
       target: node
+      args: *build-args
     pull_policy: never
     restart: unless-stopped
     privileged: true
@@ -489,6 +503,7 @@ services:
     image: trireme.local/cli:0.1.0
     build:
       target: cli
+      args: *build-args
     restart: "no"
     # Reads the checkout without relabelling it for SELinux.
     security_opt: ["no-new-privileges:true", "label:disable"]
@@ -528,6 +543,7 @@ services:
     <<: *backup
     build:
       target: pki
+      args: *build-args
     network_mode: none
     entrypoint: [trireme, restore, "-", --pki-dir=/pki, "--data-dirs=/members/1/store,/members/2/store,/members/3/store"]
     command: []
