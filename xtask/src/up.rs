@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail};
 use crate::{
     build::{self, Profile},
     host,
-    run::{cargo, command, run as execute},
+    run::command,
     setup::{self, requirements},
 };
 
@@ -37,6 +37,11 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
         if selection.has_nodes() {
             setup::install(&requirements::for_components(&selection.only))?;
         }
+        if trireme.is_file() {
+            eprintln!("xtask: rebuilding Trireme's release binaries if their sources have changed");
+        } else {
+            eprintln!("xtask: building Trireme's release binaries; a first build takes many minutes (see README.md)");
+        }
         build::services(Profile::Release)?;
     } else if !trireme.is_file() {
         bail!("nothing is built yet: run without --no-build");
@@ -48,12 +53,18 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
     Ok(exit_code)
 }
 
-/// Prints the options of `trireme up`, and the one that xtask adds.
+/// Prints the options of `trireme up` if it is built, and the one that xtask adds.
 fn help(trireme: &Path) -> anyhow::Result<ExitCode> {
-    if !trireme.is_file() {
-        execute(cargo().args(["build", "--locked", "--release", "--package", "trireme-cli"]))?;
-    }
-    let exit_code = exit_code(command(trireme).args(["up", "--help"]))?;
+    let exit_code = if trireme.is_file() {
+        exit_code(command(trireme).args(["up", "--help"]))?
+    } else {
+        println!(
+            "Install missing packages, build Trireme, and run `trireme up`.\n\n\
+             Usage: cargo xtask up [OPTIONS]\n\n\
+             The options of `trireme up` are in docs/up.md. They are listed here once `cargo xtask build` has built it."
+        );
+        ExitCode::SUCCESS
+    };
     println!("\nOptions of `cargo xtask up`:\n      --no-build\n          Skip setup and build");
     Ok(exit_code)
 }
