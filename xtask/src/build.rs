@@ -1,6 +1,8 @@
 //! Builds the services.
 
-use std::path::PathBuf;
+use std::{env, path::PathBuf, sync::OnceLock};
+
+use anyhow::anyhow;
 
 use crate::{
     paths,
@@ -26,8 +28,21 @@ impl Profile {
     }
 }
 
-/// The profile that tests use. It has assertions enabled and builds in a third of the time.
-pub(crate) const TEST_PROFILE: Profile = Profile::Dev;
+/// Passes [`tested_binaries`] on to a re-executed xtask.
+pub(crate) const TESTED_BINARIES_VAR: &str = "TRIREME_XTASK_BINARIES";
+
+static SELECTED_BINARIES: OnceLock<PathBuf> = OnceLock::new();
+
+/// The directory of the binaries under test: the debug build, unless `verify` selected others.
+pub(crate) fn tested_binaries() -> PathBuf {
+    let selected = SELECTED_BINARIES.get().cloned().or_else(|| env::var_os(TESTED_BINARIES_VAR).map(PathBuf::from));
+    selected.unwrap_or_else(|| Profile::Dev.directory())
+}
+
+/// Makes all later tests use the binaries in this directory.
+pub(crate) fn select_tested_binaries(directory: PathBuf) -> anyhow::Result<()> {
+    SELECTED_BINARIES.set(directory).map_err(|_| anyhow!("the binaries under test are already selected"))
+}
 
 /// Builds all targets that the tests run, including the tests themselves.
 pub(crate) fn all_targets() -> anyhow::Result<()> {

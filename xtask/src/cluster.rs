@@ -11,12 +11,14 @@ use anyhow::bail;
 use crate::{
     build,
     run::{command, run},
+    watchdog::Watchdog,
 };
 
-/// A cluster started by `trireme up`. It is stopped on drop.
+/// A cluster started by `trireme up`. It is stopped on drop, or when xtask is killed.
 pub(crate) struct Cluster {
+    // The first field, so that the cluster stops before its directory is removed.
+    _watchdog: Watchdog,
     directory: tempfile::TempDir,
-    binary: PathBuf,
 }
 
 impl Cluster {
@@ -25,11 +27,14 @@ impl Cluster {
     /// # Errors
     /// The binaries are not built, or a component fails to start.
     pub(crate) fn up(arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> anyhow::Result<Self> {
-        let cluster = Self { directory: tempfile::tempdir()?, binary: build::TEST_PROFILE.directory().join("trireme") };
-        if !cluster.binary.exists() {
+        let (directory, binary) = (tempfile::tempdir()?, build::tested_binaries().join("trireme"));
+        if !binary.exists() {
             bail!("nothing is built: run `cargo xtask build --dev` first");
         }
-        let mut up = command(&cluster.binary);
+        // The output is captured, because Ctrl-C may have closed the pipe that it would go to.
+        let down = r#"output=$("$1" down --state-dir "$2/state" 2>&1) && rm -rf "$2" || echo "$output" >&2"#;
+        let cluster = Self { _watchdog: Watchdog::new(down, [&binary, directory.path()])?, directory };
+        let mut up = command(&binary);
         up.args(["up", "--no-examples", "--state-dir"]).arg(cluster.state_dir()).args(arguments);
         run(up.stdout(Stdio::null()))?;
         Ok(cluster)
@@ -48,14 +53,5 @@ impl Cluster {
     /// The administrator's kubeconfig.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
         self.state_dir().join("kubeconfig")
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        let mut down = command(&self.binary);
-        if let Err(error) = run(down.args(["down", "--state-dir"]).arg(self.state_dir()).stdout(Stdio::null())) {
-            eprintln!("xtask: {error:#}");
-        }
     }
 }

@@ -1,21 +1,22 @@
 //! `cargo xtask faults`: builds and runs the store's fault-injection test, which is in `tests/faults`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::{
     build, host, paths,
     run::{cargo, command, run as execute},
-    setup, tools,
+    setup, tools, watchdog,
 };
 
 /// The number of faults in CI: one of each kind.
 const CI_FAULT_COUNT: u32 = 12;
+const DEFAULT_FAULT_COUNT: u32 = 500;
 
 /// Options of `cargo xtask faults`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Number of faults to inject.
-    #[arg(long, value_name = "N", default_value_t = 500)]
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_FAULT_COUNT)]
     count: u32,
     /// Random seed for the sequence of faults and operations.
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -28,7 +29,7 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     prepare()?;
     build::all_targets()?;
-    inject(options)
+    inject(options, &default_output())
 }
 
 /// Installs the prerequisites and builds the test.
@@ -46,7 +47,16 @@ pub(crate) fn prepare() -> anyhow::Result<()> {
 
 /// Runs the short version, for CI.
 pub(crate) fn run_short() -> anyhow::Result<()> {
-    inject(&Options { count: CI_FAULT_COUNT, seed: 1, upgrade_from: None })
+    inject(&Options { count: CI_FAULT_COUNT, seed: 1, upgrade_from: None }, &default_output())
+}
+
+/// Runs the full version, with its logs in `output`.
+pub(crate) fn run_long(output: &Path) -> anyhow::Result<()> {
+    inject(&Options { count: DEFAULT_FAULT_COUNT, seed: 1, upgrade_from: None }, output)
+}
+
+fn default_output() -> PathBuf {
+    paths::target().join("faults/output")
 }
 
 fn binary() -> PathBuf {
@@ -55,14 +65,14 @@ fn binary() -> PathBuf {
 
 /// Runs the test in new namespaces: its network has no route out, and its processes and mounts are removed when it
 /// exits.
-fn inject(options: &Options) -> anyhow::Result<()> {
+fn inject(options: &Options, output: &Path) -> anyhow::Result<()> {
     let old = options.upgrade_from.as_deref().map(build_store).transpose()?;
     let mut test = command("unshare");
     test.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]).arg(binary());
-    test.arg("-store").arg(build::TEST_PROFILE.directory().join("trireme-store"));
-    test.arg("-output").arg(paths::target().join("faults/output"));
+    test.arg("-store").arg(build::tested_binaries().join("trireme-store"));
+    test.arg("-output").arg(output);
     test.args(old.iter().map(|old| format!("-upgrade-from={}", old.display())));
-    execute(test.arg(format!("-count={}", options.count)).arg(format!("-seed={}", options.seed)))
+    watchdog::run(test.arg(format!("-count={}", options.count)).arg(format!("-seed={}", options.seed)))
 }
 
 /// Builds the store of an earlier commit into the cache, unless it is already cached.

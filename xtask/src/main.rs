@@ -23,7 +23,9 @@ mod setup;
 mod test;
 mod tools;
 mod up;
+mod verify;
 mod vm;
+mod watchdog;
 
 use std::process::ExitCode;
 
@@ -94,6 +96,8 @@ enum Command {
     Golden(golden::Options),
     /// Run the Kubernetes conformance tests; fail if one that is listed as passing fails.
     Conformance(conformance::Options),
+    /// Run the conformance, extended, NetworkPolicy, fault and slow tests on one release build; resumable (root, Go).
+    Verify(verify::Options),
     /// Benchmark the release build (root); `bench --help` lists the benchmarks.
     #[command(disable_help_flag = true, visible_alias = "figures")]
     Bench {
@@ -149,6 +153,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Faults(options) => faults::run(&options),
         Command::Golden(options) => golden::run(&options),
         Command::Conformance(options) => conformance::run(&options),
+        Command::Verify(options) => verify::run(&options),
         Command::Bench { arguments } => bench::run(&arguments),
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Facts => facts::run(),

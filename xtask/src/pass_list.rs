@@ -20,13 +20,19 @@ pub(crate) enum Coverage {
     Partial,
 }
 
+/// The names on the list at `path`.
+pub(crate) fn read(path: &Path) -> anyhow::Result<BTreeSet<String>> {
+    let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
+    Ok(text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect())
+}
+
 /// Compares results with the list at `path`. With `update`, adds the cases that pass for the first time.
 ///
 /// # Errors
 /// A listed case failed, or is missing from a complete run.
 pub(crate) fn check(path: &Path, results: &Results, coverage: Coverage, update: bool) -> anyhow::Result<()> {
-    let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
-    let mut listed: BTreeSet<&str> = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+    let listed = read(path)?;
+    let mut listed: BTreeSet<&str> = listed.iter().map(String::as_str).collect();
     let Comparison { passed, failed, not_run, new } = Comparison::new(&listed, results);
     let name = path.file_name().unwrap_or_default().display();
     println!(

@@ -69,7 +69,7 @@ pub(crate) fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
 }
 
 /// The binary and its arguments, without the environment.
-fn command_line(command: &Command) -> String {
+pub(crate) fn command_line(command: &Command) -> String {
     let args = [command.get_program()].into_iter().chain(command.get_args());
     format!("`{}`", args.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" "))
 }

@@ -1,22 +1,20 @@
 //! Runs xtask in a throwaway container, for tests that change the machine that their node runs on.
 
-use std::env;
+use std::{env, ffi::OsStr, path::Path};
 
-use crate::{
-    paths,
-    run::{command, run},
-};
+use crate::{build, paths, run::command, watchdog};
 
 /// Set in the container.
 const MARKER: &str = "TRIREME_XTASK_CONTAINER";
 
-pub(super) fn is_inside() -> bool {
+pub(crate) fn is_inside() -> bool {
     env::var_os(MARKER).is_some()
 }
 
-/// Repeats this invocation in the container, which shares the checkout, the build and the cache.
-pub(super) fn reexec() -> anyhow::Result<()> {
+/// Runs an xtask binary in the container, which shares the checkout, the build and the cache.
+pub(crate) fn exec(xtask: &Path, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> anyhow::Result<()> {
     let mut container = command(paths::root().join("tests/conformance/container.sh"));
-    container.args([paths::root(), paths::target(), paths::cache()]).arg("--");
-    run(container.arg(env::current_exe()?).args(env::args_os().skip(1)).env(MARKER, "1"))
+    container.args([paths::root(), paths::target(), paths::cache()]).arg("--").arg(xtask).args(arguments);
+    container.env(MARKER, "1").env("CARGO_MANIFEST_DIR", paths::root().join("xtask"));
+    watchdog::run(container.env(build::TESTED_BINARIES_VAR, build::tested_binaries()))
 }

@@ -4,7 +4,6 @@ use std::{
     fs,
     net::{Ipv4Addr, TcpListener, TcpStream},
     path::{Path, PathBuf},
-    process::{Child, Stdio},
     time::{Duration, Instant},
 };
 
@@ -14,6 +13,7 @@ use crate::{
     paths,
     run::{command, run},
     setup, tools,
+    watchdog::Supervised,
 };
 
 /// The timeout for the registry to start serving.
@@ -87,11 +87,10 @@ impl Kit {
         let script = self.scripts.join("registry.py");
         let mut registry = command("python3");
         registry.arg(&script).arg(&self.directory).arg(address.to_string()).arg(addr.port().to_string());
-        let process = registry.stdin(Stdio::null()).spawn().with_context(|| script.display().to_string())?;
-        let mut registry = Registry { process, url: format!("http://{addr}") };
+        let mut registry = Registry { server: Supervised::spawn(&mut registry)?, url: format!("http://{addr}") };
         let deadline = Instant::now() + STARTUP_TIMEOUT;
         while TcpStream::connect(addr).is_err() {
-            if let Some(status) = registry.process.try_wait()? {
+            if let Some(status) = registry.server.process.try_wait()? {
                 bail!("{}: {status}", script.display());
             }
             if Instant::now() >= deadline {
@@ -105,7 +104,7 @@ impl Kit {
 
 /// A registry of the kit's images. It stops when dropped.
 pub(crate) struct Registry {
-    process: Child,
+    server: Supervised,
     url: String,
 }
 
@@ -117,13 +116,5 @@ impl Registry {
         let url = &self.url;
         let text = format!("server = \"{url}\"\n\n[host.\"{url}\"]\ncapabilities = [\"pull\", \"resolve\"]\n");
         fs::write(directory.join("hosts.toml"), text).with_context(|| directory.display().to_string())
-    }
-}
-
-impl Drop for Registry {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _already_exited = self.process.kill();
-        let _reaped = self.process.wait();
     }
 }

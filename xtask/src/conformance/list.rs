@@ -18,18 +18,23 @@ const MAX_QUICK_SECONDS: f64 = 30.0;
 pub(crate) struct Test {
     /// The full name, including its tags.
     pub(crate) name: String,
-    /// Its duration on upstream Kubernetes.
-    seconds: f64,
+    /// Its duration on upstream Kubernetes, if that was measured.
+    pub(crate) seconds: Option<f64>,
     /// Its requirements: `nodes`, and optional node features.
     needs: Vec<String>,
 }
 
 impl Test {
+    /// A test of which only the name is known. It is assumed to need nodes.
+    pub(crate) fn named(name: &str) -> Self {
+        Self { name: name.to_owned(), seconds: None, needs: vec!["nodes".to_owned()] }
+    }
+
     fn parse(line: &str) -> Option<Self> {
         let (seconds, rest) = line.split_once('\t')?;
         let (needs, name) = rest.split_once('\t')?;
         let needs = needs.split(',').filter(|need| *need != "-").map(str::to_owned).collect();
-        Some(Self { name: name.to_owned(), seconds: seconds.parse().ok()?, needs })
+        Some(Self { name: name.to_owned(), seconds: Some(seconds.parse().ok()?), needs })
     }
 
     /// Its SIG, such as `sig-cli`.
@@ -43,7 +48,12 @@ impl Test {
 
     /// Whether CI runs it: it needs only the API, can run in parallel, and takes seconds.
     pub(crate) fn is_quick(&self) -> bool {
-        self.needs.is_empty() && self.seconds <= MAX_QUICK_SECONDS && !self.name.contains("[Serial]")
+        self.needs.is_empty() && self.seconds.is_some_and(|seconds| seconds <= MAX_QUICK_SECONDS) && !self.is_serial()
+    }
+
+    /// Whether it needs the cluster to itself.
+    pub(crate) fn is_serial(&self) -> bool {
+        self.name.contains("[Serial]")
     }
 
     /// The optional features that it needs.
@@ -65,8 +75,7 @@ pub(crate) fn all() -> anyhow::Result<Vec<Test>> {
 pub(crate) fn from_file(name: &str) -> anyhow::Result<Vec<Test>> {
     let file = paths::root().join(format!("tests/conformance/{name}.txt"));
     let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
-    let test = |name: &str| Test { name: name.to_owned(), seconds: f64::INFINITY, needs: vec!["nodes".to_owned()] };
-    Ok(text.lines().map(test).collect())
+    Ok(text.lines().map(Test::named).collect())
 }
 
 /// Lists the tests that did not pass, and the pass count of each group.

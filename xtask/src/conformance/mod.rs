@@ -3,31 +3,27 @@
 //! `tests/conformance/tests.tsv` lists each test with its duration on Kubernetes and its requirements. `passed.ledger`
 //! is the pass list. The test binaries and images (the [`Kit`]) are built into the cache.
 
-mod container;
+pub(crate) mod container;
 mod kit;
-mod list;
+pub(crate) mod list;
 mod nodes;
 mod suite;
+mod testbed;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, env, path::PathBuf};
 
 use anyhow::bail;
 
-use self::{
-    kit::{Images, Kit},
-    list::Test,
-    nodes::Nodes,
-    suite::Suite,
-};
+use self::kit::{Images, Kit};
+pub(crate) use self::{list::Test, suite::Outcome, testbed::Testbed};
 use crate::{
-    cluster::Cluster,
     host, netns,
     pass_list::{self, Coverage},
     paths, setup, test,
     tools::Tool,
 };
 
-const DEFAULT_PROCESSES: u8 = 5;
+pub(crate) const DEFAULT_PROCESSES: u8 = 5;
 
 /// Which tests to run, and how.
 #[derive(clap::Args, Default)]
@@ -90,13 +86,18 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let all = options.list_name().map_or_else(list::all, list::from_file)?;
     let tests = options.select(&all)?;
     if !container::is_inside() {
-        if need_nodes(&tests) { prepare_nodes(Images::All) } else { prepare_quick() }?;
+        prepare(&tests)?;
         test::build_tests()?;
         if options.extended {
-            return container::reexec();
+            return container::exec(&env::current_exe()?, env::args_os().skip(1));
         }
     }
-    netns::isolated(|| execute(&tests, options))
+    netns::isolated(|| execute(options.list_name().unwrap_or("tests"), &tests, options))
+}
+
+/// Builds what these tests need, apart from Trireme.
+pub(crate) fn prepare(tests: &[&Test]) -> anyhow::Result<()> {
+    if need_nodes(tests) { prepare_nodes(Images::All) } else { prepare_quick() }
 }
 
 /// Builds what the tests with nodes need.
@@ -117,7 +118,7 @@ pub(crate) fn run_sample() -> anyhow::Result<()> {
     let tests = list::from_file("sample")?;
     let filter = tests.iter().map(|test| test.name.clone()).collect();
     let options = Options { filter, processes: DEFAULT_PROCESSES, ..Options::default() };
-    netns::isolated(|| execute(&options.select(&tests)?, &options))
+    netns::isolated(|| execute("sample", &options.select(&tests)?, &options))
 }
 
 /// Builds what the tests without nodes need.
@@ -130,25 +131,25 @@ pub(crate) fn prepare_quick() -> anyhow::Result<()> {
 /// Runs the tests that need no node and take seconds.
 pub(crate) fn run_quick() -> anyhow::Result<()> {
     let options = Options { quick: true, processes: DEFAULT_PROCESSES, ..Options::default() };
-    netns::isolated(|| execute(&options.select(&list::all()?)?, &options))
+    netns::isolated(|| execute("quick", &options.select(&list::all()?)?, &options))
 }
 
 fn need_nodes(tests: &[&Test]) -> bool {
     tests.iter().any(|test| test.needs("nodes"))
 }
 
-fn execute(tests: &[&Test], options: &Options) -> anyhow::Result<()> {
-    let kit = &Kit::in_cache();
-    let nodes = need_nodes(tests).then(|| Nodes::prepare(kit)).transpose()?;
-    let mut arguments = nodes.as_ref().map_or_else(|| vec!["--nodes=0".to_owned()], Nodes::arguments);
-    arguments.extend(options.proxy_mode.iter().map(|mode| format!("--proxy-mode={mode}")));
-    let cluster = Cluster::up(arguments)?;
-    let _registry = nodes.map(|nodes| nodes.serve_images(&cluster)).transpose()?;
-    let suite = Suite { kit, kubeconfig: cluster.kubeconfig(), output: paths::target().join("conformance") };
+/// The pass list of a list of tests; `None` for the conformance tests.
+pub(crate) fn pass_list_path(list_name: Option<&str>) -> PathBuf {
+    paths::root().join(format!("tests/conformance/{}.ledger", list_name.unwrap_or("passed")))
+}
 
-    let passed = suite.run(options.list_name().unwrap_or("tests"), tests, options.processes)?;
+/// Runs the tests with their log in `conformance/NAME` of the target directory. Concurrent runs need different names.
+fn execute(name: &str, tests: &[&Test], options: &Options) -> anyhow::Result<()> {
+    let testbed = Testbed::start(tests, options.proxy_mode.as_deref())?;
+    let results = testbed.run(&paths::target().join("conformance").join(name), tests, options.processes)?;
+    let passed = results.into_iter().filter_map(|(name, outcome)| (outcome == Outcome::Passed).then_some(name));
+    let passed = BTreeSet::from_iter(passed);
     print!("{}", list::table(tests, &passed));
     let results = tests.iter().map(|test| (test.name.clone(), passed.contains(&test.name))).collect();
-    let list = paths::root().join(format!("tests/conformance/{}.ledger", options.list_name().unwrap_or("passed")));
-    pass_list::check(&list, &results, options.coverage(), options.update)
+    pass_list::check(&pass_list_path(options.list_name()), &results, options.coverage(), options.update)
 }

@@ -1,45 +1,68 @@
 //! Runs upstream's test binaries.
 
 use std::{
-    collections::BTreeSet,
     fs,
     io::{BufReader, ErrorKind},
-    path::PathBuf,
-    process::Stdio,
+    path::{Path, PathBuf},
 };
 
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 
-use super::{kit::Kit, list::Test, nodes};
-use crate::{paths, run::command};
+use super::{kit::Kit, list::Test};
+use crate::{paths, run::command, watchdog};
 
 /// How much of a failure's message is shown.
 const MAX_MESSAGE_CHARS: usize = 300;
+
+/// How a test ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Passed,
+    Failed,
+    /// It skipped itself, or is disabled upstream.
+    Skipped,
+}
+
+impl Outcome {
+    pub(crate) const ALL: [Self; 3] = [Self::Passed, Self::Failed, Self::Skipped];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Passed => "passed",
+            Self::Failed => "failed",
+            Self::Skipped => "skipped",
+        }
+    }
+}
 
 /// The test binaries and the cluster that they run against.
 pub(crate) struct Suite<'a> {
     pub(crate) kit: &'a Kit,
     /// The administrator's kubeconfig.
     pub(crate) kubeconfig: PathBuf,
-    /// The directory for logs and reports.
-    pub(crate) output: PathBuf,
+    /// The number of nodes.
+    pub(crate) nodes: u8,
 }
 
 impl Suite<'_> {
-    /// Runs the tests in `processes` parallel processes, and then the serial ones. Returns the names of those that
-    /// passed. The log and the report go into the directory `name`.
+    /// Runs the tests in `processes` parallel processes, and then the serial ones. Returns the outcome of each
+    /// that ran to its end. The log and the report replace the contents of `directory`.
     ///
     /// # Errors
     /// The binaries exit without a report.
-    pub(crate) fn run(&self, name: &str, tests: &[&Test], processes: u8) -> anyhow::Result<BTreeSet<String>> {
-        let directory = self.output.join(name);
+    pub(crate) fn run(
+        &self,
+        directory: &Path,
+        tests: &[&Test],
+        processes: u8,
+    ) -> anyhow::Result<Vec<(String, Outcome)>> {
         // The previous run's report must not be mistaken for this one's.
-        match fs::remove_dir_all(&directory) {
+        match fs::remove_dir_all(directory) {
             Err(error) if error.kind() != ErrorKind::NotFound => bail!("{}: {error}", directory.display()),
             _ => {}
         }
-        fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
+        fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
         let directory = directory.canonicalize().with_context(|| directory.display().to_string())?;
         let log = fs::File::create(directory.join("log")).with_context(|| directory.display().to_string())?;
         let names: Vec<String> = tests.iter().map(|test| regex_escape(&test.name)).collect();
@@ -55,20 +78,24 @@ impl Suite<'_> {
         ginkgo.arg(format!("--kubectl-path={}", kubectl.display()));
         ginkgo.arg(format!("--e2e-output-dir={}", directory.display()));
         // Without this the suite aborts if there are no nodes, and tests that need two skip themselves.
-        let nodes = if tests.iter().any(|test| test.needs("nodes")) { nodes::COUNT } else { 0 };
-        ginkgo.arg(format!("--num-nodes={nodes}"));
+        ginkgo.arg(format!("--num-nodes={}", self.nodes));
         // The exit code shows only whether all passed. The report shows which did.
-        let status = ginkgo.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).status().context("ginkgo")?;
+        let status = watchdog::status(ginkgo.stdout(log.try_clone()?).stderr(log))?;
         let report = directory.join("report.json");
         let Ok(file) = fs::File::open(&report) else {
             bail!("ginkgo wrote no report ({status}); see {}", directory.join("log").display());
         };
         let report: Value = serde_json::from_reader(BufReader::new(file)).context("report.json")?;
-        let results = results(&report);
-        for (name, reason) in results.iter().filter_map(|(name, result)| Some((name, result.as_ref().err()?))) {
-            println!("failed: {name}\n    {reason}");
+        let mut outcomes = Vec::new();
+        for (name, outcome, reason) in results(&report) {
+            if outcome == Outcome::Failed {
+                println!("failed: {name}\n    {reason}");
+            }
+            if tests.iter().any(|test| test.name == name) {
+                outcomes.push((name, outcome));
+            }
         }
-        Ok(results.into_iter().filter_map(|(name, result)| result.is_ok().then_some(name)).collect())
+        Ok(outcomes)
     }
 }
 
@@ -77,7 +104,7 @@ fn regex_escape(name: &str) -> String {
 }
 
 /// The result of each test that ran, with the start of its failure message. A failed setup step is listed by its type.
-fn results(report: &Value) -> Vec<(String, Result<(), String>)> {
+fn results(report: &Value) -> Vec<(String, Outcome, String)> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let mut results = Vec::new();
     let suites = report.as_array().into_iter().flatten();
@@ -88,13 +115,18 @@ fn results(report: &Value) -> Vec<(String, Result<(), String>)> {
         let is_test = spec["LeafNodeType"] == "It";
         let name = if is_test { name.join(" ") } else { text(&spec["LeafNodeType"]) };
         match spec["State"].as_str() {
-            Some("passed") if is_test => results.push((name, Ok(()))),
-            Some("passed" | "skipped" | "pending") | None => {}
+            Some("passed") if is_test => results.push((name, Outcome::Passed, String::new())),
+            // A test that was not selected, or whose suite failed to start, is "skipped" too, but without an attempt.
+            Some("skipped") if is_test && spec["NumAttempts"].as_u64() > Some(0) => {
+                results.push((name, Outcome::Skipped, String::new()));
+            }
+            Some("pending") => results.push((name, Outcome::Skipped, String::new())),
+            Some("passed" | "skipped" | "interrupted") | None => {}
             Some(state) => {
                 let message = text(&spec["Failure"]["Message"]);
                 let message: String =
                     message.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_MESSAGE_CHARS).collect();
-                results.push((name, Err(format!("{state}: {message}"))));
+                results.push((name, Outcome::Failed, format!("{state}: {message}")));
             }
         }
     }
@@ -114,22 +146,26 @@ mod tests {
             json!({
                 "ContainerHierarchyTexts": ["[sig-cli] Kubectl", "client"], "LeafNodeType": kind, "LeafNodeText": leaf,
                 "State": state, "Failure": {"Message": "expected\n  a Pod"},
+                "NumAttempts": u8::from(!leaf.contains("left out")),
             })
         };
         let report = json!([{"SpecReports": [
             spec("SynchronizedBeforeSuite", "", "passed"),
             spec("It", "works [Conformance]", "passed"),
             spec("It", "is left out [Conformance]", "skipped"),
+            spec("It", "skips itself", "skipped"),
+            spec("It", "gets a signal", "interrupted"),
             spec("It", "fails [Conformance]", "timedout"),
             spec("SynchronizedAfterSuite", "", "failed"),
         ]}]);
-        let reason = |state: &str| Err(format!("{state}: expected a Pod"));
+        let reason = |state: &str| format!("{state}: expected a Pod");
         assert_eq!(
             results(&report),
             [
-                ("[sig-cli] Kubectl client works [Conformance]".to_owned(), Ok(())),
-                ("[sig-cli] Kubectl client fails [Conformance]".to_owned(), reason("timedout")),
-                ("SynchronizedAfterSuite".to_owned(), reason("failed")),
+                ("[sig-cli] Kubectl client works [Conformance]".to_owned(), Outcome::Passed, String::new()),
+                ("[sig-cli] Kubectl client skips itself".to_owned(), Outcome::Skipped, String::new()),
+                ("[sig-cli] Kubectl client fails [Conformance]".to_owned(), Outcome::Failed, reason("timedout")),
+                ("SynchronizedAfterSuite".to_owned(), Outcome::Failed, reason("failed")),
             ]
         );
     }

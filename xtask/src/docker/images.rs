@@ -113,7 +113,7 @@ fn stage(context: &Path) -> anyhow::Result<()> {
     let bin = context.join("bin");
     let _not_found = fs::remove_dir_all(context);
     fs::create_dir_all(&bin).with_context(|| bin.display().to_string())?;
-    execute(command("strip").arg("-o").arg(bin.join("trireme")).arg(build::TEST_PROFILE.directory().join("trireme")))?;
+    execute(command("strip").arg("-o").arg(bin.join("trireme")).arg(build::tested_binaries().join("trireme")))?;
     fs::copy(paths::root().join("images/stand-ins/postgres.sh"), context.join("postgres.sh"))?;
     let kubectl = output(command("sh").args(["-c", "command -v kubectl"]))?;
     let tools = tools::CONTAINERD.iter().chain([&tools::CRICTL, &tools::JAEGER]).map(tools::GoBinary::path);

@@ -44,5 +44,5 @@ fn prepare() -> anyhow::Result<()> {
     setup::run()?;
     setup::docker()?;
     Tool::KUBECTL.ensure()?;
-    build::services(build::TEST_PROFILE)
+    build::services(build::Profile::Dev)
 }

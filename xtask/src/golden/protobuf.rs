@@ -13,7 +13,7 @@ use crate::{
 pub(super) fn replay(records: &Path, options: &Options) -> anyhow::Result<()> {
     // Select all packages, so that the features match every other build.
     execute(cargo().args(["build", "--quiet", "--locked", "--workspace", "--example", "pairs"]))?;
-    let pairs = build::TEST_PROFILE.directory().join("examples/pairs");
+    let pairs = build::Profile::Dev.directory().join("examples/pairs");
     let matched = output(command(pairs).arg(records.join("protobuf")))?;
     let matched = matched.lines().map(|name| (name.to_owned(), true)).collect();
     // It prints only the matches, and always compares every fixture.

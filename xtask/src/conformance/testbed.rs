@@ -1,0 +1,36 @@
+//! A cluster that is set up for upstream's tests.
+
+use std::path::Path;
+
+use super::{
+    Outcome, Test,
+    kit::Kit,
+    need_nodes,
+    nodes::{self, Nodes, RegistryGuard},
+    suite::Suite,
+};
+use crate::cluster::Cluster;
+
+/// A cluster and, if it has nodes, the registry that they pull from. Both stop on drop.
+pub(crate) struct Testbed {
+    registry: Option<RegistryGuard>,
+    cluster: Cluster,
+}
+
+impl Testbed {
+    /// Starts a cluster, with nodes if one of the tests needs them.
+    pub(crate) fn start(tests: &[&Test], proxy_mode: Option<&str>) -> anyhow::Result<Self> {
+        let kit = Kit::in_cache();
+        let nodes = need_nodes(tests).then(|| Nodes::prepare(&kit)).transpose()?;
+        let mut arguments = nodes.as_ref().map_or_else(|| vec!["--nodes=0".to_owned()], Nodes::arguments);
+        arguments.extend(proxy_mode.map(|mode| format!("--proxy-mode={mode}")));
+        let cluster = Cluster::up(arguments)?;
+        Ok(Self { registry: nodes.map(|nodes| nodes.serve_images(&cluster)).transpose()?, cluster })
+    }
+
+    /// Runs tests; see [`Suite::run`].
+    pub(crate) fn run(&self, output: &Path, tests: &[&Test], processes: u8) -> anyhow::Result<Vec<(String, Outcome)>> {
+        let nodes = if self.registry.is_some() { nodes::COUNT } else { 0 };
+        Suite { kit: &Kit::in_cache(), kubeconfig: self.cluster.kubeconfig(), nodes }.run(output, tests, processes)
+    }
+}
