@@ -3,9 +3,7 @@
 use std::{collections::HashMap, path::Path, time::Duration};
 
 use anyhow::Context as _;
-use hyper_util::rt::TokioIo;
-use tokio::net::UnixStream;
-use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::transport::{Channel, Endpoint};
 use trireme_proto::runtime::v1::{
     Container, ContainerFilter, ContainerState, ContainerStateValue, ListContainersRequest, ListPodSandboxRequest,
     RemovePodSandboxRequest, StopContainerRequest, StopPodSandboxRequest, VersionRequest,
@@ -26,7 +24,7 @@ const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
 /// Checks that the runtime's CRI service has finished starting and responds.
 pub(crate) async fn ping(socket: &Path) -> anyhow::Result<()> {
-    connect(socket).await?.version(VersionRequest::default()).await?;
+    connect(socket).version(VersionRequest::default()).await?;
     Ok(())
 }
 
@@ -39,7 +37,7 @@ pub(crate) fn remove_pods(socket: &Path) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let listing = async {
-            let client = connect(socket).await?;
+            let client = connect(socket);
             let pods = client.clone().list_pod_sandbox(ListPodSandboxRequest::default()).await?;
             let state = Some(ContainerStateValue { state: ContainerState::ContainerRunning.into() });
             let running = ListContainersRequest { filter: Some(ContainerFilter { state, ..Default::default() }) };
@@ -104,16 +102,9 @@ fn grace_seconds(annotations: &HashMap<String, String>) -> i64 {
         .map_or(max_seconds, |seconds: i64| seconds.clamp(0, max_seconds))
 }
 
-async fn connect(socket: &Path) -> anyhow::Result<RuntimeServiceClient<Channel>> {
-    let path = socket.to_owned();
-    // The address is unused, since the connector dials the socket.
-    let channel = Endpoint::from_static("http://cri.localhost")
-        .connect_with_connector(tower::service_fn(move |_: Uri| {
-            let path = path.clone();
-            async move { UnixStream::connect(path).await.map(TokioIo::new) }
-        }))
-        .await?;
-    Ok(RuntimeServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES))
+fn connect(socket: &Path) -> RuntimeServiceClient<Channel> {
+    let channel = trireme_service::connect::unix_channel(&Endpoint::from_static("http://cri.localhost"), socket.into());
+    RuntimeServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use tokio::{
     net::{TcpListener, TcpStream, UdpSocket},
     sync::Semaphore,
 };
+use trireme_service::tasks;
 
 const DNS_PORT: u16 = 53;
 const DNS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -104,7 +105,7 @@ fn listen_tcp(address: SocketAddr, targets: Arc<[SocketAddr]>) -> io::Result<()>
     let listener = std::net::TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;
     let (listener, permits) = (TcpListener::from_std(listener)?, Arc::new(Semaphore::new(MAX_CONCURRENCY)));
-    tokio::spawn(async move {
+    tasks::detach(async move {
         while let Ok(permit) = permits.clone().acquire_owned().await {
             let Ok((mut client, _)) = listener.accept().await else {
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -112,13 +113,14 @@ fn listen_tcp(address: SocketAddr, targets: Arc<[SocketAddr]>) -> io::Result<()>
             };
             let targets = targets.clone();
             // On an error the connection closes, which the client reports.
-            tokio::spawn(async move {
+            let relay = async move {
                 let _permit = permit;
                 let mut server = TcpStream::connect(&*targets).await?;
                 client.set_nodelay(true)?;
                 server.set_nodelay(true)?;
                 tokio::io::copy_bidirectional(&mut client, &mut server).await
-            });
+            };
+            tasks::detach(async { drop(relay.await) });
         }
     });
     Ok(())
@@ -128,7 +130,7 @@ fn listen_udp(address: SocketAddr, resolvers: Arc<[SocketAddr]>) -> io::Result<(
     let socket = std::net::UdpSocket::bind(address)?;
     socket.set_nonblocking(true)?;
     let (socket, permits) = (Arc::new(UdpSocket::from_std(socket)?), Arc::new(Semaphore::new(MAX_CONCURRENCY)));
-    tokio::spawn(async move {
+    tasks::detach(async move {
         let mut buffer = vec![0; u16::MAX.into()];
         while let Ok(permit) = permits.clone().acquire_owned().await {
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else {
@@ -136,7 +138,7 @@ fn listen_udp(address: SocketAddr, resolvers: Arc<[SocketAddr]>) -> io::Result<(
                 continue;
             };
             let (query, socket, resolvers) = (buffer[..length].to_vec(), socket.clone(), resolvers.clone());
-            tokio::spawn(async move {
+            tasks::detach(async move {
                 let _permit = permit;
                 for resolver in resolvers.iter() {
                     if let Ok(response) = exchange(&query, *resolver).await {

@@ -22,6 +22,7 @@ use kube::client::Body;
 use serde_json::Value;
 use trireme_diagnosis::Outcome;
 use trireme_machinery::status::{Reason, Status};
+use trireme_service::tasks;
 
 pub(crate) use self::options::ConnectionFlags;
 pub(crate) use self::resources::{Resource, Resources, escape};
@@ -62,8 +63,7 @@ impl Api {
         let _already_installed = rustls::crypto::ring::default_provider().install_default();
         let flags = options.clone();
         // A credential plugin may wait for the user.
-        let resolved =
-            tokio::task::spawn_blocking(move || config::resolve(&flags)).await.unwrap_or_else(|e| Err(e.into()));
+        let resolved = tasks::blocking(move || config::resolve(&flags)).await.unwrap_or_else(|e| Err(e.into()));
         let (config, proxy) = resolved.map_err(|e| Outcome::Unusable(format!("{e:#}")))?;
         let client =
             transport::client(&config, proxy).map_err(|e| Outcome::Unusable(connect_error::error_chain(&e)))?;

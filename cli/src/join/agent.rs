@@ -10,6 +10,7 @@ use clap::Parser as _;
 use trireme_certificates::Certificate;
 use trireme_client::{Client, Config};
 use trireme_pki::Identity;
+use trireme_service::tasks;
 
 use super::settings::{NodeSettings, STATE_DIR};
 use crate::{
@@ -119,7 +120,7 @@ pub(super) fn serve(state: &StateDir) -> anyhow::Result<()> {
         let certificates: Vec<_> =
             agent_identities(&settings).into_iter().map(|identity| certificate(state, identity)).collect();
         for certificate in &certificates {
-            tokio::spawn(certificate.clone().keep_renewed(client.clone()));
+            tasks::detach(certificate.clone().keep_renewed(client.clone()));
         }
         let prepare = async {
             images::Catalog::open(&images::LoadedImages::new(state.root()), &archives)?

@@ -20,6 +20,7 @@ use anyhow::{Context as _, bail};
 use tokio::signal::unix::{SignalKind, signal};
 use trireme_cloud_controller::inventory;
 use trireme_pki::Pair;
+use trireme_service::tasks;
 
 use self::supervisor::Supervised;
 pub(crate) use self::{
@@ -128,7 +129,7 @@ pub(crate) async fn supervise(
     futures::future::join_all(started.into_iter().map(Supervised::stop)).await;
     // Pods are stopped, as on a machine that shuts down.
     let socket = socket.to_owned();
-    if let Err(error) = tokio::task::spawn_blocking(move || cri::remove_pods(&socket)).await? {
+    if let Err(error) = tasks::blocking(move || cri::remove_pods(&socket)).await? {
         eprintln!("failed to stop Pods: {error:#}");
     }
     containerd.stop().await;

@@ -10,6 +10,7 @@ use nix::{
     unistd::Pid,
 };
 use tokio::{process::Child, sync::oneshot, task::JoinHandle};
+use trireme_service::tasks;
 
 use crate::process::Process;
 
@@ -28,7 +29,7 @@ impl Supervised {
     /// Starts the process, which inherits standard output and error.
     pub(crate) fn start(process: Process) -> Self {
         let (stop, stopped) = oneshot::channel();
-        Self { stop, task: tokio::spawn(supervise(process, stopped)) }
+        Self { stop, task: tasks::detach(supervise(process, stopped)) }
     }
 
     /// Stops the process without restarting it.

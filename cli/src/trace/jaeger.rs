@@ -4,12 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use bytes::Bytes;
 use http::StatusCode;
-use http_body_util::{BodyExt as _, Empty};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
@@ -78,11 +73,9 @@ impl Jaeger {
 
     /// Returns null for 404, which is also how Jaeger reports an empty result.
     async fn get(&self, path: &str) -> anyhow::Result<Value> {
-        let client: Client<HttpConnector, Empty<Bytes>> = Client::builder(TokioExecutor::new()).build_http();
         let exchange = async {
-            let response = client.get(format!("{}/api/v3/{path}", self.url).parse()?).await?;
-            let status = response.status();
-            let body = response.into_body().collect().await?.to_bytes();
+            let response = crate::request::get(format!("{}/api/v3/{path}", self.url).parse()?).await?;
+            let (status, body) = (response.status(), response.into_body());
             match status {
                 StatusCode::OK => serde_json::from_slice(&body).context("the response is not JSON"),
                 StatusCode::NOT_FOUND => Ok(Value::Null),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
@@ -57,28 +58,31 @@ impl Registrar {
     }
 
     /// Keeps the objects up to date, and reports in `ready` whether the aggregator reaches this server.
-    pub async fn run(&self, ready: &Flag) {
-        let mut reported = None;
-        let mut failures = 0_u32;
-        loop {
-            let state = match untraced(self.sync()).await {
-                Ok(state) => state,
-                // The registration stays valid during an outage of the API server.
-                Err(error) if ready.get() && error.is_outcome_unknown() => {
-                    tokio::time::sleep(SYNC_INTERVAL).await;
-                    continue;
+    pub fn run<'a>(&'a self, ready: &'a Flag) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut reported = None;
+            let mut failures = 0_u32;
+            loop {
+                let state = match untraced(self.sync()).await {
+                    Ok(state) => state,
+                    // The registration stays valid during an outage of the API server.
+                    Err(error) if ready.get() && error.is_outcome_unknown() => {
+                        tokio::time::sleep(SYNC_INTERVAL).await;
+                        continue;
+                    }
+                    Err(error) => State::Unavailable(format!("failed to register: {error}")),
+                };
+                if reported.as_ref() != Some(&state) {
+                    state.report(self.group.name, ready);
+                    reported = Some(state);
                 }
-                Err(error) => State::Unavailable(format!("failed to register: {error}")),
-            };
-            if reported.as_ref() != Some(&state) {
-                state.report(self.group.name, ready);
-                reported = Some(state);
+                failures = if ready.get() { 0 } else { failures.saturating_add(1) };
+                // Polls quickly at startup, but not forever.
+                let interval =
+                    if failures == 0 { SYNC_INTERVAL } else { RETRY_INTERVAL.saturating_mul(1 + failures / 8) };
+                tokio::time::sleep(interval.min(SYNC_INTERVAL)).await;
             }
-            failures = if ready.get() { 0 } else { failures.saturating_add(1) };
-            // Polls quickly at startup, but not forever.
-            let interval = if failures == 0 { SYNC_INTERVAL } else { RETRY_INTERVAL.saturating_mul(1 + failures / 8) };
-            tokio::time::sleep(interval.min(SYNC_INTERVAL)).await;
-        }
+        })
     }
 
     /// Removes the APIServices that point to this server, and its endpoint. The Service stays, with its cluster IP.

@@ -1,6 +1,5 @@
 //! Serves an API over HTTP/1.1 with TLS.
 
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +12,7 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioTimer;
 use serde::Serialize;
 use tokio::net::TcpListener;
 use tracing::{Instrument as _, Span};
@@ -23,6 +21,7 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::Status;
 use trireme_service::endpoints::EndpointResponse;
 use trireme_service::tls::{self, CaBundle, CertificateDer, ClientAuth, Connection, Identity, Incoming};
+use trireme_service::{connect, tasks};
 use trireme_telemetry::attributes::{HTTP_METHOD, HTTP_STATUS, URL_PATH};
 use trireme_telemetry::{Kind, Parent, SpanExt as _, span};
 
@@ -136,7 +135,7 @@ impl Listener {
         let handler = Arc::new(handler);
         while let Some(accepted) = self.incoming.next().await {
             if let Ok(connection) = accepted {
-                tokio::spawn(serve_connection(connection, handler.clone()));
+                tasks::detach(serve_connection(connection, handler.clone()));
             }
         }
     }
@@ -158,14 +157,14 @@ pub fn method_not_allowed() -> Status {
 async fn serve_connection<H: Handler>(connection: Connection, handler: Arc<H>) {
     let chain = connection.info().chain.clone();
     let (handler, chain) = (&*handler, chain.as_slice());
-    let service = service_fn(move |request: http::Request<hyper::body::Incoming>| async move {
+    let handler: connect::Handler<'_> = Box::new(move |request| {
         let (head, body) = request.into_parts();
         let span = server_span(H::SPAN, &head);
-        Ok::<_, Infallible>(respond(handler, Request { head, peer_certificates: chain, body }).instrument(span).await)
+        Box::pin(respond(handler, Request { head, peer_certificates: chain, body }).instrument(span))
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
-    if let Err(error) = http.serve_connection(TokioIo::new(connection), service).await {
+    if let Err(error) = connect::serve(Box::new(connection), &http, handler).await {
         tracing::debug!(%error, "connection failed");
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_nats::connection::State;
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use tokio::sync::broadcast;
 
 use crate::message::{WireMessage, subject};
@@ -60,42 +61,44 @@ impl Bus {
     ///
     /// # Errors
     /// The address or the credentials are malformed.
-    pub async fn nats(options: &NatsOptions) -> Result<Self, Error> {
-        let invalid = |reason: String| Error::Nats { address: address::redacted(&options.address), reason };
-        let (interruptions, _) = broadcast::channel(8);
-        let events = interruptions.clone();
-        let warned = AtomicBool::new(false);
-        let mut connect_options = async_nats::ConnectOptions::new()
-            .name(&options.name)
-            .retry_on_initial_connect()
-            .max_reconnects(None)
-            .reconnect_delay_callback(|attempts| match attempts {
-                0 | 1 => Duration::ZERO,
-                n => Duration::from_millis(50).saturating_mul(1 << n.min(5)),
-            })
-            .connection_timeout(Duration::from_secs(2))
-            .ping_interval(Duration::from_secs(5))
-            .subscription_capacity(NATS_CAPACITY)
-            .event_callback(move |event| {
-                on_connection_event(&event, &events, &warned);
-                async {}
-            });
-        if let Some(ca) = &options.ca_file {
-            connect_options = connect_options.add_root_certificates(ca.clone()).require_tls(true);
-        }
-        if let Some((cert, key)) = &options.identity {
-            connect_options = connect_options.add_client_certificate(cert.clone(), key.clone());
-        }
-        if let Some(file) = &options.credentials_file {
-            connect_options = connect_options
-                .credentials_file(file)
-                .await
-                .map_err(|error| invalid(format!("{}: {error}", file.display())))?;
-        }
-        let addresses = address::parse(&options.address).map_err(|error| invalid(error.to_string()))?;
-        let connect_options = address::with_credentials(connect_options, &addresses);
-        let client = connect_options.connect(addresses).await.map_err(|error| invalid(error.to_string()))?;
-        Ok(Self { transport: Transport::Nats { client, interruptions } })
+    pub fn nats(options: &NatsOptions) -> BoxFuture<'_, Result<Self, Error>> {
+        Box::pin(async move {
+            let invalid = |reason: String| Error::Nats { address: address::redacted(&options.address), reason };
+            let (interruptions, _) = broadcast::channel(8);
+            let events = interruptions.clone();
+            let warned = AtomicBool::new(false);
+            let mut connect_options = async_nats::ConnectOptions::new()
+                .name(&options.name)
+                .retry_on_initial_connect()
+                .max_reconnects(None)
+                .reconnect_delay_callback(|attempts| match attempts {
+                    0 | 1 => Duration::ZERO,
+                    n => Duration::from_millis(50).saturating_mul(1 << n.min(5)),
+                })
+                .connection_timeout(Duration::from_secs(2))
+                .ping_interval(Duration::from_secs(5))
+                .subscription_capacity(NATS_CAPACITY)
+                .event_callback(move |event| {
+                    on_connection_event(&event, &events, &warned);
+                    async {}
+                });
+            if let Some(ca) = &options.ca_file {
+                connect_options = connect_options.add_root_certificates(ca.clone()).require_tls(true);
+            }
+            if let Some((cert, key)) = &options.identity {
+                connect_options = connect_options.add_client_certificate(cert.clone(), key.clone());
+            }
+            if let Some(file) = &options.credentials_file {
+                connect_options = connect_options
+                    .credentials_file(file)
+                    .await
+                    .map_err(|error| invalid(format!("{}: {error}", file.display())))?;
+            }
+            let addresses = address::parse(&options.address).map_err(|error| invalid(error.to_string()))?;
+            let connect_options = address::with_credentials(connect_options, &addresses);
+            let client = connect_options.connect(addresses).await.map_err(|error| invalid(error.to_string()))?;
+            Ok(Self { transport: Transport::Nats { client, interruptions } })
+        })
     }
 
     /// A bus inside this process.

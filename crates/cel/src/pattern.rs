@@ -3,10 +3,10 @@
 //! A short pattern can compile to megabytes (`\pL{200}`), and compiling is much slower than matching, so all patterns
 //! share one cache of a fixed size.
 
-use std::sync::{Arc, LazyLock};
+use std::hash::RandomState;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
-use moka::policy::EvictionPolicy;
-use moka::sync::Cache;
+use hashlink::LinkedHashMap;
 use regex_automata::meta::Regex;
 use regex_automata::util::syntax;
 
@@ -17,24 +17,55 @@ const MAX_COMPILED_SIZE: usize = 32 << 20;
 /// The size of one pattern's search cache, in bytes. It is counted as fully used.
 const SEARCH_CACHE_BYTES: usize = 128 << 10;
 /// The cache's capacity, in bytes.
-const CACHE_CAPACITY_BYTES: u64 = 256 << 20;
+const CACHE_CAPACITY_BYTES: usize = 256 << 20;
 
 /// A compiled pattern or its error. Errors are cached too, since they take as long to compute.
 type Compiled = Result<Arc<Regex>, Error>;
 
-/// Creates a cache of at most `capacity` bytes, which evicts the least recently used pattern first.
-fn new_cache(capacity: u64) -> Cache<String, Compiled> {
-    Cache::builder()
-        .max_capacity(capacity)
-        .weigher(|pattern: &String, compiled| entry_size(pattern, compiled))
-        .eviction_policy(EvictionPolicy::lru())
-        .build()
+/// A cache of at most `capacity` bytes, which evicts the least recently used pattern first.
+struct Cache {
+    capacity: usize,
+    entries: Mutex<Entries>,
 }
 
-fn entry_size(pattern: &str, compiled: &Compiled) -> u32 {
-    let bytes =
-        SEARCH_CACHE_BYTES + pattern.len() + compiled.as_ref().map_or(pattern.len(), |regex| regex.memory_usage());
-    u32::try_from(bytes).unwrap_or(u32::MAX)
+#[derive(Default)]
+struct Entries {
+    /// The most recently used is last.
+    patterns: LinkedHashMap<String, Compiled, RandomState>,
+    bytes: usize,
+}
+
+impl Cache {
+    fn new(capacity: usize) -> Self {
+        Self { capacity, entries: Mutex::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Entries> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn compile(&self, pattern: &str) -> Compiled {
+        if let Some(cached) = self.lock().patterns.to_back(pattern) {
+            return cached.clone();
+        }
+        let compiled = build(pattern);
+        let mut entries = self.lock();
+        // Another thread may have compiled it meanwhile.
+        if !entries.patterns.contains_key(pattern) {
+            entries.bytes += entry_size(pattern, &compiled);
+            entries.patterns.insert(pattern.to_owned(), compiled.clone());
+        }
+        while entries.bytes > self.capacity
+            && let Some((pattern, evicted)) = entries.patterns.pop_front()
+        {
+            entries.bytes -= entry_size(&pattern, &evicted);
+        }
+        compiled
+    }
+}
+
+fn entry_size(pattern: &str, compiled: &Compiled) -> usize {
+    SEARCH_CACHE_BYTES + pattern.len() + compiled.as_ref().map_or(pattern.len(), |regex| regex.memory_usage())
 }
 
 /// Compiles a regular expression in Go's syntax.
@@ -42,19 +73,8 @@ fn entry_size(pattern: &str, compiled: &Compiled) -> u32 {
 /// # Errors
 /// The pattern is invalid, or takes more than 32 MiB.
 pub fn compile(pattern: &str) -> Result<Arc<Regex>, Error> {
-    static CACHE: LazyLock<Cache<String, Compiled>> = LazyLock::new(|| new_cache(CACHE_CAPACITY_BYTES));
-    compile_in(&CACHE, pattern)
-}
-
-fn compile_in(cache: &Cache<String, Compiled>, pattern: &str) -> Compiled {
-    if let Some(cached) = cache.get(pattern) {
-        return cached;
-    }
-    let compiled = build(pattern);
-    cache.insert(pattern.to_owned(), compiled.clone());
-    // moka would evict only after dozens of inserts, which can be gigabytes here.
-    cache.run_pending_tasks();
-    compiled
+    static CACHE: LazyLock<Cache> = LazyLock::new(|| Cache::new(CACHE_CAPACITY_BYTES));
+    CACHE.compile(pattern)
 }
 
 fn build(pattern: &str) -> Compiled {
@@ -186,10 +206,13 @@ mod tests {
     #[test]
     fn cache_is_bounded_and_admits_new_patterns() {
         // Room for three small patterns and not for four.
-        let cache = new_cache(4 * SEARCH_CACHE_BYTES as u64);
+        let cache = Cache::new(4 * SEARCH_CACHE_BYTES);
         for pattern in ["a", "a", "b", "c", "a", "d"] {
-            compile_in(&cache, pattern).unwrap();
+            cache.compile(pattern).unwrap();
         }
-        assert_eq!(["a", "b", "c", "d"].map(|pattern| cache.contains_key(pattern)), [true, false, true, true]);
+        assert_eq!(
+            ["a", "b", "c", "d"].map(|pattern| cache.lock().patterns.contains_key(pattern)),
+            [true, false, true, true]
+        );
     }
 }

@@ -3,13 +3,13 @@
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use actix_http::{HttpService, Protocol, Request, Response};
 use actix_server::{Server, ServerBuilder};
 use actix_service::{
-    IntoServiceFactory, Service, ServiceFactory, ServiceFactoryExt as _, apply_fn_factory, map_config,
+    IntoServiceFactory, Service, ServiceFactory, ServiceFactoryExt as _, apply_fn_factory, boxed, map_config,
 };
 use actix_tls::accept::rustls_0_23::{Acceptor, TlsStream};
 use actix_tls::accept::{TlsError, max_concurrent_tls_connect};
@@ -74,14 +74,9 @@ where
     S::Service: 'static,
     B: MessageBody + 'static,
 {
-    max_concurrent_tls_connect(MAX_CONCURRENT_HANDSHAKES);
-    let workers = settings.workers.clamp(1, MAX_WORKERS);
-    let builder = ServerBuilder::default().workers(workers).disable_signals().shutdown_timeout(settings.shutdown);
-    let shutdown_signal = builder.graceful_shutdown_signal();
-    let tls = (**tls).clone();
-    let builder = builder.listen("https", listener, move || {
-        let shutdown_signal = shutdown_signal.clone();
-        let app = app().into_factory().map_err(|error| {
+    let app = Mutex::new(app);
+    let app = move || {
+        let app = app.lock().unwrap_or_else(PoisonError::into_inner)().into_factory().map_err(|error| {
             let error: actix_web::Error = error.into();
             error.error_response()
         });
@@ -92,6 +87,28 @@ where
                 response.map_body(|_, body| TrackedBody { body: body.boxed(), _request: in_progress })
             })
         });
+        boxed::factory(map_config(app, |()| AppConfig::default()).map_init_err(|error| format!("{error:?}")))
+    };
+    serve_boxed(listener, tls, settings, on_connect, Arc::new(app))
+}
+
+/// An application without its type, so that the HTTP server is compiled once.
+type BoxedApp = boxed::BoxServiceFactory<(), Request, Response<TrackedBody>, actix_web::HttpResponse, String>;
+
+fn serve_boxed(
+    listener: TcpListener,
+    tls: &Arc<ServerConfig>,
+    settings: Settings,
+    on_connect: fn(&TlsStream<TcpStream>, &mut Extensions),
+    app: Arc<dyn Fn() -> BoxedApp + Send + Sync>,
+) -> io::Result<Server> {
+    max_concurrent_tls_connect(MAX_CONCURRENT_HANDSHAKES);
+    let workers = settings.workers.clamp(1, MAX_WORKERS);
+    let builder = ServerBuilder::default().workers(workers).disable_signals().shutdown_timeout(settings.shutdown);
+    let shutdown_signal = builder.graceful_shutdown_signal();
+    let tls = (**tls).clone();
+    let builder = builder.listen("https", listener, move || {
+        let shutdown_signal = shutdown_signal.clone();
         let http = HttpService::build()
             .graceful_shutdown_signal(move || {
                 let shutdown_signal = shutdown_signal.clone();
@@ -112,7 +129,7 @@ where
                     on_connect(tls, data);
                 }
             })
-            .finish(map_config(app, |()| AppConfig::default()));
+            .finish(app());
         Acceptor::new(tls.clone())
             .map_err(TlsError::into_service_error)
             .map(move |io| wrap_connection(io, settings))

@@ -16,6 +16,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::io::ReaderStream;
 use trireme_service::rate_limit::TokenBucket;
+use trireme_service::tasks;
 
 use crate::inspect::SpdyFlag;
 
@@ -186,7 +187,7 @@ pub async fn join(
     let (from_backend, mut to_backend) = tokio::io::split(TokioIo::new(upgraded));
     let limiter = RateLimiter::new(limit);
     // The payload is bound to this thread; the task ends when either side closes.
-    actix_web::rt::spawn(async move {
+    tasks::detach_local(async move {
         while let Some(Ok(chunk)) = payload.next().await {
             limiter.throttle(chunk.len()).await;
             if to_backend.write_all(&chunk).await.is_err() || to_backend.flush().await.is_err() {

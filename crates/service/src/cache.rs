@@ -1,14 +1,13 @@
-//! A bounded LRU cache with a TTL per entry, on moka.
+//! A bounded LRU cache with a TTL per entry.
 
 use std::any::Any;
-use std::hash::Hash;
+use std::hash::{Hash, RandomState};
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use moka::Expiry;
-use moka::policy::EvictionPolicy;
-use moka::sync::Cache;
+use hashlink::LruCache;
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 /// A fixed-size digest of a key whose length the client controls.
@@ -16,23 +15,24 @@ pub type Digest = [u8; 32];
 
 /// Caches lookup results by key. When it is full, the least recently used entry is evicted.
 pub struct LookupCache<T, K = Digest> {
-    entries: Cache<K, Entry>,
+    entries: Mutex<Entries<K>>,
     values: PhantomData<fn() -> T>,
 }
 
-#[derive(Clone)]
-struct Entry {
-    /// Always a `T`. With the type erased, moka's large generic code is compiled once per type of key.
-    value: Arc<dyn Any + Send + Sync>,
-    /// `None` if only eviction removes the entry.
-    ttl: Option<Duration>,
+struct Entries<K> {
+    lru: LruCache<K, Entry, RandomState>,
+    /// Expired entries are dropped after this many more inserts.
+    inserts_until_sweep: usize,
 }
 
-/// Expires each entry after its own TTL.
-struct EntryTtl;
+struct Entry {
+    /// Always a `T`. With the type erased, the map is compiled once per type of key.
+    value: Value,
+    /// `None` if only eviction removes the entry.
+    expiry: Option<Instant>,
+}
 
-/// Longer TTLs are capped at this, so that adding one to an instant cannot overflow.
-const MAX_TTL: Duration = Duration::from_hours(365 * 24);
+type Value = Arc<dyn Any + Send + Sync>;
 
 // === impl LookupCache ===
 
@@ -44,25 +44,26 @@ where
     /// Creates a cache for at most `capacity` entries.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
-        let builder = Cache::builder().max_capacity(capacity as u64).eviction_policy(EvictionPolicy::lru());
-        Self { entries: builder.expire_after(EntryTtl).build(), values: PhantomData }
+        let entries = Entries { lru: LruCache::with_hasher(capacity, RandomState::new()), inserts_until_sweep: 0 };
+        Self { entries: Mutex::new(entries), values: PhantomData }
     }
 
     /// Returns the cached value for a key, unless it has expired.
     pub fn get(&self, key: &K) -> Option<T> {
-        self.entries.get(key)?.value.downcast_ref::<T>().cloned()
+        let value = self.entries.lock().get(key)?;
+        value.downcast_ref::<T>().cloned()
     }
 
     /// Caches a value for `ttl`. A zero TTL caches nothing.
     pub fn put(&self, key: K, value: T, ttl: Duration) {
         if !ttl.is_zero() {
-            self.insert(key, value, Some(ttl.min(MAX_TTL)));
+            self.entries.lock().insert(key, Entry { value: Arc::new(value), expiry: Instant::now().checked_add(ttl) });
         }
     }
 
     /// Caches a value that never expires.
     pub fn put_without_ttl(&self, key: K, value: T) {
-        self.insert(key, value, None);
+        self.entries.lock().insert(key, Entry { value: Arc::new(value), expiry: None });
     }
 
     /// Returns the cached value, or else caches a new one without a TTL. Concurrent callers get the same one.
@@ -71,21 +72,19 @@ where
             return cached;
         }
         let created = create();
-        let entry = self.entries.entry(key).or_insert(Entry { value: Arc::new(created.clone()), ttl: None });
-        self.entries.run_pending_tasks();
-        entry.value().value.downcast_ref::<T>().cloned().unwrap_or(created)
-    }
-
-    fn insert(&self, key: K, value: T, ttl: Option<Duration>) {
-        self.entries.insert(key, Entry { value: Arc::new(value), ttl });
-        // moka would evict later. An insert follows a slow lookup, so an exact capacity costs little.
-        self.entries.run_pending_tasks();
+        let mut entries = self.entries.lock();
+        entries.get(&key).and_then(|value| value.downcast_ref::<T>().cloned()).unwrap_or_else(|| {
+            entries.insert(key, Entry { value: Arc::new(created.clone()), expiry: None });
+            created
+        })
     }
 
     /// The number of entries.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.entries.iter().count()
+        let mut entries = self.entries.lock();
+        entries.sweep();
+        entries.lru.len()
     }
 }
 
@@ -96,13 +95,27 @@ impl<T, K> std::fmt::Debug for LookupCache<T, K> {
     }
 }
 
-impl<K> Expiry<K, Entry> for EntryTtl {
-    fn expire_after_create(&self, _: &K, entry: &Entry, _: Instant) -> Option<Duration> {
-        entry.ttl
+// === impl Entries ===
+
+impl<K: Eq + Hash> Entries<K> {
+    fn get(&mut self, key: &K) -> Option<Value> {
+        let entry = self.lru.get(key)?;
+        entry.expiry.is_none_or(|expiry| Instant::now() < expiry).then(|| entry.value.clone())
     }
 
-    fn expire_after_update(&self, _: &K, entry: &Entry, _: Instant, _: Option<Duration>) -> Option<Duration> {
-        entry.ttl
+    fn insert(&mut self, key: K, entry: Entry) {
+        match self.inserts_until_sweep.checked_sub(1) {
+            Some(remaining) => self.inserts_until_sweep = remaining,
+            None => self.sweep(),
+        }
+        self.lru.insert(key, entry);
+    }
+
+    fn sweep(&mut self) {
+        let now = Instant::now();
+        self.lru.retain(|_, entry| entry.expiry.is_none_or(|expiry| now < expiry));
+        // This amortizes the scan.
+        self.inserts_until_sweep = self.lru.len();
     }
 }
 
@@ -126,6 +139,15 @@ mod tests {
         }
         std::thread::sleep(5 * short);
         assert_eq!(["never", "short", "long"].map(|key| cache.get(&digest(key))), [None, None, Some(1)]);
+    }
+
+    #[test]
+    fn expired_entries_do_not_accumulate() {
+        let cache = LookupCache::<u8, u32>::new(usize::MAX);
+        for key in 0..1000 {
+            cache.entries.lock().insert(key, Entry { value: Arc::new(0_u8), expiry: Some(Instant::now()) });
+        }
+        assert_eq!(cache.entries.lock().lru.len(), 1);
     }
 
     #[test]

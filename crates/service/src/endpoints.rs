@@ -3,19 +3,17 @@
 //! A service with its own HTTP server mounts [`handle`]; the others call [`serve`].
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use http_body_util::Full;
-use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
 use parking_lot::RwLock;
 use serde::Serialize;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
@@ -23,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use trireme_telemetry::spans::Recent;
 
 use crate::access::Guard;
+use crate::connect::{self, Duplex};
 use crate::evicting_tasks::EvictingTasks;
 use crate::health::Health;
 use crate::process;
@@ -132,46 +131,48 @@ fn spans(query: &str) -> EndpointResponse {
 }
 
 /// Serves the endpoints until `shutdown`, with TLS if given.
-pub async fn serve(
+pub fn serve(
     listener: TcpListener,
     tls: Option<Tls>,
     health: Health,
     debug_endpoints: DebugEndpoints,
     shutdown: CancellationToken,
-) {
-    let mut connections = EvictingTasks::new(MAX_CONNECTIONS);
-    let readers = Arc::new(Semaphore::new(MAX_READERS));
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = shutdown.cancelled() => return,
-        };
-        let (stream, peer) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                // Most likely out of file descriptors, so accepts will keep failing until some are closed.
-                tracing::warn!(%error, "failed to accept a connection");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-        };
-        let (tls, shutdown) = (tls.clone(), shutdown.clone());
-        let (health, debug_endpoints, readers) = (health.clone(), debug_endpoints.clone(), Arc::clone(&readers));
-        let state = ConnectionState {
-            health,
-            debug_endpoints,
-            trusted: true,
-            authorization: None,
-            readers,
-            slot: Arc::default(),
-        };
-        connections.spawn(async move {
-            tokio::select! {
-                () = serve_connection(stream, peer, tls, state) => {}
-                () = shutdown.cancelled() => {}
-            }
-        });
-    }
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut connections = EvictingTasks::new(MAX_CONNECTIONS);
+        let readers = Arc::new(Semaphore::new(MAX_READERS));
+        loop {
+            let accepted = tokio::select! {
+                accepted = listener.accept() => accepted,
+                () = shutdown.cancelled() => return,
+            };
+            let (stream, peer) = match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    // Most likely out of file descriptors, so accepts will keep failing until some are closed.
+                    tracing::warn!(%error, "failed to accept a connection");
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                    continue;
+                }
+            };
+            let (tls, shutdown) = (tls.clone(), shutdown.clone());
+            let (health, debug_endpoints, readers) = (health.clone(), debug_endpoints.clone(), Arc::clone(&readers));
+            let state = ConnectionState {
+                health,
+                debug_endpoints,
+                trusted: true,
+                authorization: None,
+                readers,
+                slot: Arc::default(),
+            };
+            connections.spawn(async move {
+                tokio::select! {
+                    () = serve_connection(stream, peer, tls, state) => {}
+                    () = shutdown.cancelled() => {}
+                }
+            });
+        }
+    })
 }
 
 /// The state for serving one connection.
@@ -215,19 +216,14 @@ fn is_local(peer: IpAddr, local: IpAddr) -> bool {
 }
 
 /// Serves one request. There is no keep-alive, because the timeout runs from the start of the connection.
-async fn serve_http<I>(stream: I, state: ConnectionState) -> Result<(), String>
-where
-    I: AsyncRead + AsyncWrite + Unpin,
-{
-    let service = service_fn(move |request: Request<hyper::body::Incoming>| {
+async fn serve_http(stream: impl Duplex + 'static, state: ConnectionState) -> Result<(), String> {
+    let handler = move |request| {
         let state = state.clone();
-        async move { Ok::<_, Infallible>(respond(&request, &state).await) }
-    });
-    let served = hyper::server::conn::http1::Builder::new()
-        .keep_alive(false)
-        .timer(hyper_util::rt::TokioTimer::new())
-        .header_read_timeout(HANDSHAKE_TIMEOUT)
-        .serve_connection(TokioIo::new(stream), service);
+        async move { respond(&request, &state).await }.boxed()
+    };
+    let mut settings = hyper::server::conn::http1::Builder::new();
+    settings.keep_alive(false).timer(hyper_util::rt::TokioTimer::new()).header_read_timeout(HANDSHAKE_TIMEOUT);
+    let served = connect::serve(Box::new(stream), &settings, Box::new(handler));
     match tokio::time::timeout(RESPONSE_TIMEOUT, served).await {
         Ok(served) => served.map_err(|error| error.to_string()),
         Err(_) => Err("request timed out".to_owned()),

@@ -29,7 +29,7 @@ impl EvictingTasks {
             tracing::debug!(limit = self.limit, "too many connections; closing the oldest");
             oldest.abort();
         }
-        self.running.push_back(tokio::spawn(task).abort_handle());
+        self.running.push_back(crate::tasks::detach(task).abort_handle());
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 
@@ -96,14 +97,16 @@ impl Health {
     }
 
     /// Serves `/livez`, `/readyz` or `/healthz`, including `/livez/<check>`. Returns `None` for other paths.
-    pub async fn handle(&self, path: &str, query: &str) -> Option<EndpointResponse> {
-        let path = path.strip_prefix('/')?;
-        let (endpoint, check) = match path.split_once('/') {
-            Some((endpoint, "")) => (endpoint, None),
-            Some((endpoint, check)) => (endpoint, Some(check)),
-            None => (path, None),
-        };
-        self.respond(endpoint, check, query).await
+    pub fn handle<'a>(&'a self, path: &'a str, query: &'a str) -> BoxFuture<'a, Option<EndpointResponse>> {
+        Box::pin(async move {
+            let path = path.strip_prefix('/')?;
+            let (endpoint, check) = match path.split_once('/') {
+                Some((endpoint, "")) => (endpoint, None),
+                Some((endpoint, check)) => (endpoint, Some(check)),
+                None => (path, None),
+            };
+            self.respond(endpoint, check, query).await
+        })
     }
 
     async fn respond(&self, endpoint: &str, check: Option<&str>, query: &str) -> Option<EndpointResponse> {

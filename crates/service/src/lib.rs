@@ -8,6 +8,7 @@
 //! - [`health::Health`] holds named checks, which [`endpoints`] serves along with metrics and recent spans.
 //! - [`ServingArgs`] are the flags of a service that serves only those endpoints.
 //! - [`access`] delegates authentication and authorization to the API server.
+//! - [`connect`] runs HTTP and gRPC over a connection.
 //! - [`tls`] loads and reloads certificates, and identifies peers.
 //! - [`kubeconfig`] parses kubeconfig files.
 //!
@@ -23,6 +24,7 @@ pub mod args;
 pub mod backoff;
 pub mod cache;
 mod compat;
+pub mod connect;
 mod context;
 pub mod endpoints;
 mod error;

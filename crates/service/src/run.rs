@@ -5,11 +5,14 @@ use std::future::Future;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::{CommonArgs, Context, Error, stack};
+
+type Service<'a> = Box<dyn FnOnce(Context) -> LocalBoxFuture<'a, anyhow::Result<()>> + Send + 'a>;
 
 /// Runs a service as this process: see [`Launcher`].
 pub fn run_main<F, Fut>(name: &'static str, args: CommonArgs, service: F) -> ExitCode
@@ -53,16 +56,16 @@ impl Launcher {
         F: FnOnce(Context) -> Fut + Send,
         Fut: Future<Output = anyhow::Result<()>>,
     {
+        self.run_boxed(Box::new(|context| Box::pin(service(context))))
+    }
+
+    fn run_boxed(self, service: Service<'_>) -> ExitCode {
         let name = self.name;
         stack::with_large_stack(name, || self.block_on(service))
             .unwrap_or_else(|error| report_startup_error(name, &Error::Runtime(error).into()))
     }
 
-    fn block_on<F, Fut>(self, service: F) -> ExitCode
-    where
-        F: FnOnce(Context) -> Fut,
-        Fut: Future<Output = anyhow::Result<()>>,
-    {
+    fn block_on(self, service: Service<'_>) -> ExitCode {
         // This fails only if the same provider is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -80,11 +83,7 @@ impl Launcher {
         system.block_on(self.main(service))
     }
 
-    async fn main<F, Fut>(self, service: F) -> ExitCode
-    where
-        F: FnOnce(Context) -> Fut,
-        Fut: Future<Output = anyhow::Result<()>>,
-    {
+    async fn main(self, service: Service<'_>) -> ExitCode {
         let instance = match self.instance.map_or_else(default_instance, Ok) {
             Ok(instance) => instance,
             Err(error) => return report_startup_error(self.name, &error.into()),
@@ -157,7 +156,7 @@ fn watch_signals(context: &Context) -> std::io::Result<CancellationToken> {
     let shutdown = context.shutdown.clone();
     let force_exit = CancellationToken::new();
     let force = force_exit.clone();
-    tokio::spawn(async move {
+    crate::tasks::detach(async move {
         for token in [shutdown, force] {
             tokio::select! {
                 _ = terminate.recv() => tracing::info!("SIGTERM"),

@@ -1,5 +1,9 @@
 //! Named background tasks, each with a panic policy.
+//!
+//! tokio compiles its task machinery four times for each type of future that is spawned. Everything here boxes the
+//! future first, so that one copy serves all.
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -8,14 +12,54 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::FutureExt as _;
+use futures::future::{BoxFuture, LocalBoxFuture};
+use futures::{FutureExt as _, TryFutureExt as _};
 use parking_lot::Mutex;
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, JoinError, JoinHandle};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::run::panic_message;
+
+type Factory = Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>;
+
+/// Like `tokio::spawn`, for a task that needs no name or supervision, such as one connection's.
+pub fn detach(task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    #[inline(never)]
+    fn spawn(task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        tokio::spawn(task)
+    }
+    spawn(Box::pin(task))
+}
+
+/// Like `tokio::task::spawn_local`.
+pub fn detach_local(task: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
+    #[inline(never)]
+    fn spawn(task: LocalBoxFuture<'static, ()>) -> JoinHandle<()> {
+        tokio::task::spawn_local(task)
+    }
+    spawn(Box::pin(task))
+}
+
+/// Like `tokio::task::spawn_blocking`. The work starts at once.
+///
+/// # Errors
+/// It panicked, or the runtime is shutting down.
+pub fn blocking<T, F>(work: F) -> impl Future<Output = Result<T, JoinError>> + use<T, F>
+where
+    F: FnOnce() -> T + Send + 'static,
+    T: Send + 'static,
+{
+    #[inline(never)]
+    fn spawn(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> JoinHandle<Box<dyn Any + Send>> {
+        tokio::task::spawn_blocking(work)
+    }
+    spawn(Box::new(|| Box::new(work()))).map_ok(|output| match output.downcast() {
+        Ok(output) => *output,
+        Err(_) => unreachable!("the task returns the output of `work`"),
+    })
+}
 
 /// A task's panic policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +103,10 @@ impl Tasks {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let name = name.into();
+        self.spawn_boxed(name.into(), on_panic, Box::pin(task))
+    }
+
+    fn spawn_boxed(&self, name: Cow<'static, str>, on_panic: OnPanic, task: BoxFuture<'static, ()>) -> AbortHandle {
         let tasks = self.clone();
         let entry = Entry::new(&self.running, name.clone());
         let task = async move {
@@ -68,7 +115,7 @@ impl Tasks {
                 tasks.handle_panic(&name, on_panic, &panic_message(&*panic));
             }
         };
-        self.tracker.spawn(task).abort_handle()
+        detach(self.tracker.track_future(task)).abort_handle()
     }
 
     /// Runs `task` until it returns or shutdown begins. The task must be cancel safe.
@@ -76,6 +123,15 @@ impl Tasks {
     where
         F: Future<Output = ()> + Send + 'static,
     {
+        self.spawn_boxed_until_shutdown(name.into(), on_panic, Box::pin(task))
+    }
+
+    fn spawn_boxed_until_shutdown(
+        &self,
+        name: Cow<'static, str>,
+        on_panic: OnPanic,
+        task: BoxFuture<'static, ()>,
+    ) -> AbortHandle {
         let shutdown = self.shutdown.clone();
         self.spawn(name, on_panic, async move {
             tokio::select! {
@@ -92,7 +148,10 @@ impl Tasks {
         M: FnMut() -> F + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        let name = name.into();
+        self.supervise_boxed(name.into(), Box::new(move || Box::pin(factory())))
+    }
+
+    fn supervise_boxed(&self, name: Cow<'static, str>, mut factory: Factory) -> AbortHandle {
         let label = name.clone();
         let tasks = self.clone();
         self.spawn_until_shutdown(name, OnPanic::Shutdown, async move {

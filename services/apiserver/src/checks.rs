@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use trireme_service::health::{Health, Scope};
-use trireme_service::tasks::Tasks;
+use trireme_service::tasks::{self, Tasks};
 
 use crate::cache::Cache;
 use crate::config::Config;
@@ -77,7 +77,7 @@ fn add_log_check(health: &Health, tasks: &Tasks) {
         async move {
             loop {
                 // Take the log's lock, which a blocked writer would be holding.
-                let flushed = tokio::task::spawn_blocking(|| std::io::stderr().lock().flush()).await;
+                let flushed = tasks::blocking(|| std::io::stderr().lock().flush()).await;
                 if matches!(flushed, Ok(Ok(()))) {
                     last.store(started.elapsed().as_secs(), Ordering::Relaxed);
                 }

@@ -67,7 +67,7 @@ use trireme_client::{Client, Informer, Tasks};
 use trireme_proto::runtime::v1::CgroupDriver;
 use trireme_service::Context;
 use trireme_service::health::Scope;
-use trireme_service::tasks::OnPanic;
+use trireme_service::tasks::{self, OnPanic};
 use volumes::{VolumeManager, VolumeRoot};
 
 /// How long to wait for a runtime that starts together with the kubelet.
@@ -86,8 +86,7 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     let volumes = VolumeRoot::open(&config.root_dir)?;
     volumes::create_private_dir(&config.pod_log_dir)?;
     if let Some(links) = config.container_log_links.clone()
-        && let Err(error) =
-            tokio::task::spawn_blocking(move || pod::runtime::container_files::remove_dangling_links(&links)).await
+        && let Err(error) = tasks::blocking(move || pod::runtime::container_files::remove_dangling_links(&links)).await
     {
         tracing::warn!(%error, "failed to remove dangling log links");
     }
@@ -171,7 +170,7 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     let (handle, serving) = server::serve(host.clone(), pods, context.health.clone(), listener)?;
     tracing::info!(node = host.config.node_name, port, "serving");
     let server = actix_web::rt::spawn(serving);
-    let healthz = actix_web::rt::spawn(server::healthz::serve(host.config.healthz.0, host.config.healthz.1));
+    let healthz = tasks::detach(server::healthz::serve(host.config.healthz.0, host.config.healthz.1));
     register(&context, &host, &api, port, runtime, last_relist);
     // There is no default address, since several kubelets may share a machine.
     context.serve_endpoints("", None).await.map_err(|error| Error::Config(error.to_string()))?;

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use trireme_service::actor::{self, Address, Limits};
+use trireme_service::tasks;
 use trireme_telemetry::Cause;
 
 pub use crate::compat::manager::*;
@@ -346,7 +347,7 @@ impl Manager {
                     }
                 }
             };
-            tokio::task::spawn_blocking(remove_cgroups).await
+            tasks::blocking(remove_cgroups).await
         };
         ctx.spawn(removal.into_actor(self).map(|outcome, manager, _| {
             if let Err(error) = outcome {
@@ -454,7 +455,7 @@ impl Manager {
         let on_terminated = Arc::new(move || {
             let manager = self_address.borrow().clone();
             let pod_uid = pod_uid.clone();
-            actix::spawn(async move {
+            tasks::detach_local(async move {
                 if let Some(manager) = manager
                     && let Err(error) = manager.send(Terminated(pod_uid)).await
                 {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use actix::{Actor, Handler, Message, ResponseFuture};
 use trireme_service::actor::{self, Address, Limits};
+use trireme_service::tasks;
 
 /// Owns the directory that holds this node's volumes.
 pub(crate) struct Directories {
@@ -40,7 +41,7 @@ impl Handler<Operation> for Directories {
     fn handle(&mut self, operation: Operation, _: &mut Self::Context) -> Self::Result {
         let root = self.root.clone();
         // Removing a large volume takes minutes, and must not delay the creation of another.
-        Box::pin(async move { tokio::task::spawn_blocking(move || operation.apply(&root)).await? })
+        Box::pin(async move { tasks::blocking(move || operation.apply(&root)).await? })
     }
 }
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use jiff::Timestamp;
-use trireme_service::tls::{self, CaBundle, Https, HttpsConnector, Identity};
+use trireme_service::connect::Pool;
+use trireme_service::tasks;
+use trireme_service::tls::{self, CaBundle, Https, Identity};
 
 use crate::config::Args;
 use crate::samples::Samples;
@@ -19,7 +19,7 @@ const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// A client for all kubelets. Clones share their connections.
 #[derive(Clone)]
 pub(crate) struct KubeletClient {
-    http: Client<HttpsConnector, Full<Bytes>>,
+    http: Pool,
     timeout: Duration,
 }
 
@@ -31,8 +31,7 @@ impl KubeletClient {
         let timeout = args.kubelet_request_timeout;
         let connector =
             Https { name: None, patience: timeout, plain: false, http2: false }.connector((*tls).clone())?;
-        let http = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);
-        Ok(Self { http, timeout })
+        Ok(Self { http: Pool::new(connector), timeout })
     }
 
     /// Scrapes the kubelet at `host:port`.
@@ -41,11 +40,11 @@ impl KubeletClient {
         let body = tokio::time::timeout(self.timeout, self.get(&url)).await;
         let body = body.with_context(|| format!("no response within {:?}", self.timeout)).flatten().context(url)?;
         let now = Timestamp::now();
-        tokio::task::spawn_blocking(move || Samples::parse(&String::from_utf8_lossy(&body), now)).await?
+        tasks::blocking(move || Samples::parse(&String::from_utf8_lossy(&body), now)).await?
     }
 
     async fn get(&self, url: &str) -> anyhow::Result<Bytes> {
-        let response = self.http.get(url.parse()?).await?;
+        let response = self.http.request(http::Request::get(url).body(Full::default())?).await?;
         ensure!(response.status().is_success(), "request failed with status {}", response.status());
         let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
         Ok(body.map_err(|error| anyhow!("failed to read the response: {error}"))?.to_bytes())

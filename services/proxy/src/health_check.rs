@@ -18,6 +18,7 @@ use tokio_stream::wrappers::WatchStream;
 use trireme_client::{Object as _, ObjectKey};
 use trireme_service::Backoff;
 use trireme_service::actor::{self, Address, Limits};
+use trireme_service::tasks;
 
 use crate::plan::NodePorts;
 use crate::sync::Progress;
@@ -132,7 +133,7 @@ impl Server {
             let check = self.checks.borrow().get(&address).cloned();
             if let Some(check) = check.filter(|_| stream.local_addr().is_ok_and(|local| self.serves(local.ip()))) {
                 let response = response(&check, self.progress.check(self.max_lag).is_ok());
-                tokio::spawn(tokio::time::timeout(REQUEST_TIMEOUT, respond(stream, response)));
+                tasks::detach(async { drop(tokio::time::timeout(REQUEST_TIMEOUT, respond(stream, response)).await) });
             }
         }
     }

@@ -3,9 +3,9 @@
 use std::convert::Infallible;
 use std::sync::LazyLock;
 
-use actix::Actor;
-use actix::dev::{Envelope, EnvelopeProxy};
 use tokio::sync::{broadcast, mpsc};
+
+use super::mailbox::{Envelope, Sender};
 
 static REQUESTS: LazyLock<broadcast::Sender<Request>> = LazyLock::new(|| broadcast::Sender::new(16));
 
@@ -28,26 +28,24 @@ pub async fn inject_panics(kind: &'static str) -> usize {
     count
 }
 
-/// Passes a panicking message to `deliver` for each request for this kind.
-pub(super) async fn listen<A: Actor>(kind: &str, deliver: impl Fn(Envelope<A>)) -> Infallible {
+/// Sends a panicking message for each request for this kind.
+pub(super) async fn listen(kind: &str, mailbox: Sender) -> Infallible {
     let mut requests = REQUESTS.subscribe();
     loop {
         if let Ok(request) = requests.recv().await
             && request.kind == kind
         {
-            deliver(Envelope::with_proxy(Box::new(InjectedPanic(Some(request.panicked)))));
+            mailbox.push(injected_panic(Some(request.panicked)));
         }
     }
 }
 
 /// A message that panics when it is handled, after notifying the sender if there is one.
-pub(super) struct InjectedPanic(pub(super) Option<mpsc::UnboundedSender<()>>);
-
-impl<A: Actor> EnvelopeProxy<A> for InjectedPanic {
-    fn handle(&mut self, _: &mut A, _: &mut A::Context) {
-        if let Some(panicked) = &self.0 {
+pub(super) fn injected_panic(panicked: Option<mpsc::UnboundedSender<()>>) -> Envelope {
+    Box::new(move |_, _| {
+        if let Some(panicked) = &panicked {
             let _ = panicked.send(());
         }
         panic!("injected panic");
-    }
+    })
 }

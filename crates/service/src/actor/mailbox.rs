@@ -3,10 +3,10 @@
 //! It replaces actix's mailbox, which offers no way to run a handler in the sender's span or to measure it. actix's
 //! bound also grants an extra slot to every clone of an address, and never wakes a sender that found it full.
 
+use std::any::Any;
 use std::pin::Pin;
 use std::task::{self, Poll};
 
-use actix::dev::{Envelope, EnvelopeProxy as _};
 use actix::{Actor, ActorFuture, AsyncContext as _, Context};
 use metrics::Gauge;
 use tokio::sync::mpsc;
@@ -14,25 +14,41 @@ use tracing::Span;
 
 use super::timed;
 
+/// A message, as a call that takes the actor and its context. Without their types, everything that carries messages is
+/// compiled once for all actors.
+pub(super) type Envelope = Box<dyn FnOnce(&mut dyn Any, &mut dyn Any) + Send>;
+
+/// An envelope for an actor of type `A`.
+pub(super) fn envelope<A>(handle: impl FnOnce(&mut A, &mut Context<A>) + Send + 'static) -> Envelope
+where
+    A: Actor<Context = Context<A>>,
+{
+    Box::new(|actor, context| match (actor.downcast_mut(), context.downcast_mut()) {
+        (Some(actor), Some(context)) => handle(actor, context),
+        _ => unreachable!("an address has the type of its actor"),
+    })
+}
+
 /// Creates the mailbox of one generation of an actor. It is unbounded because `Address` enforces the limit.
-pub(super) fn channel<A: Actor>(kind: &str) -> (Sender<A>, Mailbox<A>) {
+pub(super) fn channel(kind: &str) -> (Sender, Mailbox) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let depth = metrics::gauge!("trireme_actor_mailbox_depth", "actor" => kind.to_owned());
     (Sender { sender, depth }, Mailbox { receiver })
 }
 
-pub(super) struct Sender<A: Actor> {
-    sender: mpsc::UnboundedSender<Queued<A>>,
+#[derive(Clone)]
+pub(super) struct Sender {
+    sender: mpsc::UnboundedSender<Queued>,
     depth: Gauge,
 }
 
 /// Delivers messages to the actor in whose context it is spawned.
-pub(super) struct Mailbox<A: Actor> {
-    receiver: mpsc::UnboundedReceiver<Queued<A>>,
+pub(super) struct Mailbox {
+    receiver: mpsc::UnboundedReceiver<Queued>,
 }
 
-struct Queued<A: Actor> {
-    envelope: Envelope<A>,
+struct Queued {
+    envelope: Envelope,
     span: Span,
     depth_guard: DepthGuard,
 }
@@ -42,10 +58,10 @@ struct DepthGuard(Gauge);
 
 // === impl Sender ===
 
-impl<A: Actor> Sender<A> {
+impl Sender {
     /// Enqueues a message with the current span. If the actor has exited, the message and its reply channel are
     /// dropped.
-    pub(super) fn push(&self, envelope: Envelope<A>) {
+    pub(super) fn push(&self, envelope: Envelope) {
         self.depth.increment(1);
         let _ =
             self.sender.send(Queued { envelope, span: Span::current(), depth_guard: DepthGuard(self.depth.clone()) });
@@ -58,17 +74,27 @@ impl<A: Actor> Sender<A> {
 
 // === impl Mailbox ===
 
-impl<A: Actor<Context = Context<A>>> ActorFuture<A> for Mailbox<A> {
+impl Mailbox {
+    /// Handles the next message. Returns false if there will be no more.
+    fn poll_handle(&mut self, actor: &mut dyn Any, context: &mut dyn Any, cx: &mut task::Context<'_>) -> Poll<bool> {
+        let Some(Queued { envelope, span, depth_guard }) = task::ready!(self.receiver.poll_recv(cx)) else {
+            return Poll::Ready(false);
+        };
+        drop(depth_guard);
+        timed(|| span.in_scope(|| envelope(actor, context)));
+        Poll::Ready(true)
+    }
+}
+
+impl<A: Actor<Context = Context<A>>> ActorFuture<A> for Mailbox {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, actor: &mut A, context: &mut Context<A>, cx: &mut task::Context<'_>) -> Poll<()> {
         // After `Context::wait`, no message is handled until that future completes. actix then polls this one again.
         while !context.waiting() {
-            let Some(Queued { mut envelope, span, depth_guard }) = task::ready!(self.receiver.poll_recv(cx)) else {
+            if !task::ready!(self.poll_handle(actor, context, cx)) {
                 return Poll::Ready(());
-            };
-            drop(depth_guard);
-            timed(|| span.in_scope(|| envelope.handle(actor, context)));
+            }
         }
         Poll::Pending
     }

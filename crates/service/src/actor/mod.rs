@@ -12,28 +12,26 @@
 
 mod faults;
 mod inputs;
+mod link;
 mod mailbox;
 mod supervisor;
 mod threads;
 mod timing;
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::dev::{Envelope, EnvelopeProxy, MessageResponse, ToEnvelope};
+use actix::dev::{MessageResponse, ToEnvelope};
 use actix::{Actor, Context, Handler, Message};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
-use tokio_util::sync::CancellationToken;
+use tokio::sync::oneshot;
 
-use self::faults::InjectedPanic;
 pub use self::faults::inject_panics;
 pub use self::inputs::{Timer, poll_inputs};
-use self::supervisor::{State, Supervisor};
+use self::link::Link;
+use self::mailbox::envelope;
 use self::threads::Pool;
 pub use self::timing::timed;
-
-/// How long an actor may take to exit after a panic.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a message got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,9 +67,8 @@ impl Default for Limits {
 
 /// The stable address of a supervised actor. The actor stops when the last clone is dropped.
 pub struct Address<A: Actor> {
-    state: watch::Receiver<State<A>>,
-    stop: CancellationToken,
-    slots: Arc<Semaphore>,
+    link: Arc<Link>,
+    actor: PhantomData<fn(A) -> A>,
 }
 
 /// Starts an actor. `factory` creates it now and after every panic. `name` labels its logs and metrics.
@@ -109,12 +106,7 @@ where
     A: Actor<Context = Context<A>>,
     F: Fn() -> A + Send + 'static,
 {
-    let (state, receiver) = watch::channel(State::Restarting);
-    let stop = CancellationToken::new();
-    let supervisor = Supervisor { kind, name, factory, max_backoff: limits.longest_pause, state, stop: stop.clone() };
-    threads::spawn(pool, move || supervisor.run());
-    let slots = Semaphore::new(limits.mailbox.clamp(1, Semaphore::MAX_PERMITS));
-    Address { state: receiver, stop, slots: Arc::new(slots) }
+    Address { link: Link::start(pool, kind, name, supervisor::factory(factory), limits), actor: PhantomData }
 }
 
 // === impl Address ===
@@ -135,12 +127,17 @@ where
         A::Context: ToEnvelope<A, M>,
         <A as Handler<M>>::Result: MessageResponse<A, M>,
     {
-        let _slot = self.slots.acquire().await.map_err(|_| ActorError::Stopped)?;
         let (reply, response) = oneshot::channel();
-        let generation = self.enqueue(Envelope::new(message, Some(reply))).await?;
+        let handle = move |actor: &mut A, context: &mut Context<A>| {
+            // As in actix, a message is skipped if its sender has stopped waiting.
+            if !reply.is_closed() {
+                MessageResponse::handle(actor.handle(message, context), context, Some(reply));
+            }
+        };
+        let sent = self.link.send(envelope(handle)).await?;
         match response.await {
             Ok(response) => Ok(response),
-            Err(_) => Err(self.drop_reason(generation).await),
+            Err(_) => Err(self.link.drop_reason(sent.generation).await),
         }
     }
 
@@ -155,103 +152,44 @@ where
         A: Handler<M>,
         A::Context: ToEnvelope<A, M>,
     {
-        let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| ActorError::Full)?;
-        match &*self.state.borrow() {
-            State::Running { mailbox, .. } => {
-                mailbox.push(Envelope::with_proxy(Box::new(Detached(Some((message, slot))))));
-                Ok(())
+        let slot = self.link.try_reserve()?;
+        self.link.try_send(envelope(move |actor: &mut A, context| {
+            let (reply, mut response) = oneshot::channel();
+            MessageResponse::handle(actor.handle(message, context), context, Some(reply));
+            // The message holds its slot until the handler has produced the response.
+            if matches!(response.try_recv(), Err(oneshot::error::TryRecvError::Empty)) {
+                crate::tasks::detach_local(async move {
+                    let _ = response.await;
+                    drop(slot);
+                });
             }
-            State::Restarting => Err(ActorError::Restarting),
-            State::Stopped => Err(ActorError::Stopped),
-        }
+        }))
     }
 
     /// Makes the actor panic, and waits until it has been recreated or has stopped. Tests of recovery use this.
     pub async fn inject_panic(&self) {
-        let Ok(panicked) = self.enqueue(Envelope::with_proxy(Box::new(InjectedPanic(None)))).await else { return };
-        let replaced = |state: &State<A>| match state {
-            State::Running { generation, .. } => *generation > panicked,
-            State::Restarting => false,
-            State::Stopped => true,
-        };
-        let _ = self.state.clone().wait_for(replaced).await;
+        self.link.inject_panic().await;
     }
 
     /// Stops the actor; its `stopping` and `stopped` run.
     pub fn stop(&self) {
-        self.stop.cancel();
+        self.link.stop.cancel();
     }
 
     /// Waits until the actor is stopped.
     pub async fn stopped(&self) {
-        // An error means that the supervisor has exited, and the actor with it.
-        let _ = self.state.clone().wait_for(|state| matches!(state, State::Stopped)).await;
-    }
-
-    /// Enqueues a message once the actor is running, and returns the generation that received it.
-    async fn enqueue(&self, envelope: Envelope<A>) -> Result<u64, ActorError> {
-        let settled = |state: &State<A>| match state {
-            State::Running { mailbox, .. } => !mailbox.is_closed(),
-            State::Restarting => false,
-            State::Stopped => true,
-        };
-        let mut receiver = self.state.clone();
-        let state = receiver.wait_for(settled).await.map_err(|_| ActorError::Stopped)?;
-        let State::Running { generation, mailbox } = &*state else { return Err(ActorError::Stopped) };
-        mailbox.push(envelope);
-        Ok(*generation)
-    }
-
-    /// Determines why the actor of generation `sent_to` dropped a message. A panicking handler drops its message just
-    /// before the actor exits, so a sender notified immediately would send its next message to the dying actor. (If the
-    /// actor survives, it merely dropped a response.)
-    async fn drop_reason(&self, sent_to: u64) -> ActorError {
-        let mut receiver = self.state.clone();
-        let exited =
-            receiver.wait_for(|state| !matches!(state, State::Running { generation, .. } if *generation == sent_to));
-        match tokio::time::timeout(EXIT_TIMEOUT, exited).await {
-            Ok(Ok(state)) if matches!(*state, State::Stopped) => ActorError::Stopped,
-            Ok(Err(_)) => ActorError::Stopped,
-            _ => ActorError::Restarted,
-        }
+        self.link.stopped().await;
     }
 }
 
 impl<A: Actor> Clone for Address<A> {
     fn clone(&self) -> Self {
-        Self { state: self.state.clone(), stop: self.stop.clone(), slots: Arc::clone(&self.slots) }
+        Self { link: Arc::clone(&self.link), actor: PhantomData }
     }
 }
 
 impl<A: Actor> std::fmt::Debug for Address<A> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let state = match *self.state.borrow() {
-            State::Restarting => "restarting",
-            State::Running { .. } => "up",
-            State::Stopped => "stopped",
-        };
-        write!(f, "Address({state})")
-    }
-}
-
-/// A message whose response is discarded. It holds its mailbox slot until the handler has produced that response.
-struct Detached<M>(Option<(M, OwnedSemaphorePermit)>);
-
-impl<A, M> EnvelopeProxy<A> for Detached<M>
-where
-    A: Actor<Context = Context<A>> + Handler<M>,
-    M: Message + 'static,
-{
-    fn handle(&mut self, actor: &mut A, context: &mut Context<A>) {
-        let Some((message, slot)) = self.0.take() else { return };
-        let (reply, mut response) = oneshot::channel();
-        let result = <A as Handler<M>>::handle(actor, message, context);
-        MessageResponse::handle(result, context, Some(reply));
-        if matches!(response.try_recv(), Err(oneshot::error::TryRecvError::Empty)) {
-            tokio::task::spawn_local(async move {
-                let _ = response.await;
-                drop(slot);
-            });
-        }
+        self.link.fmt(f)
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn spawn<F: Future<Output = ()> + 'static>(pool: Pool, create: impl F
     };
     // This fails only if the thread could not start. That was logged, and the actor's address reports it as stopped.
     let _ = thread.send(Box::new(move || {
-        tokio::task::spawn_local(create());
+        crate::tasks::detach_local(create());
     }));
 }
 

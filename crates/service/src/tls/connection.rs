@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::Stream;
-use hyper_util::rt::TokioIo;
+use futures::{FutureExt as _, Stream};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -19,8 +18,8 @@ use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::Peer;
-use crate::Error;
 use crate::evicting_tasks::EvictingTasks;
+use crate::{Error, connect};
 
 /// The handshake timeout.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,7 +66,7 @@ pub struct Incoming {
 #[must_use]
 pub fn incoming(listener: TcpListener, tls: Option<Arc<ServerConfig>>) -> Incoming {
     let (sender, connections) = mpsc::channel(64);
-    let task = tokio::spawn(async move {
+    let task = crate::tasks::detach(async move {
         let mut handshakes = EvictingTasks::new(MAX_HANDSHAKES);
         loop {
             let (stream, remote) = match listener.accept().await {
@@ -150,34 +149,30 @@ pub fn channel(address: &str, tls: Option<Arc<ClientConfig>>, name: Option<&str>
         .keep_alive_while_idle(true)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20);
-    let connector = tower::service_fn(move |_: Uri| {
+    let dial = move |_| {
         let (host, tls) = (host.clone(), tls.clone());
         async move {
             tokio::time::timeout(CONNECT_TIMEOUT, connect(&host, port, tls))
                 .await
                 .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")))
         }
-    });
-    Ok(endpoint.connect_with_connector_lazy(connector))
+        .boxed()
+    };
+    Ok(connect::channel(&endpoint, Box::new(dial)))
 }
 
 async fn connect(
     host: &str,
     port: u16,
     tls: Option<(TlsConnector, ServerName<'static>)>,
-) -> io::Result<TokioIo<Box<dyn Duplex>>> {
+) -> io::Result<connect::Stream> {
     let stream = TcpStream::connect((host, port)).await?;
     stream.set_nodelay(true)?;
-    let stream: Box<dyn Duplex> = match tls {
+    Ok(match tls {
         Some((connector, name)) => Box::new(connector.connect(name, stream).await?),
         None => Box::new(stream),
-    };
-    Ok(TokioIo::new(stream))
+    })
 }
-
-/// A bidirectional byte stream.
-trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 // === impl Incoming ===
 

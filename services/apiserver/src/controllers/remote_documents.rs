@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use trireme_machinery::codec::deep;
 use trireme_machinery::status::Status;
+use trireme_service::tasks;
 
 use super::{BootstrapController, ControllerContext};
 use crate::aggregation::{Aggregation, Server, entries};
@@ -211,7 +212,7 @@ impl Poller {
             let document: Value = deep::from_slice(response.body()).ok()?;
             Some(Arc::new(Specification::new(document, &path)))
         };
-        if let Ok(Some(specification)) = tokio::task::spawn_blocking(parse).await {
+        if let Ok(Some(specification)) = tasks::blocking(parse).await {
             (remote.specification, remote.etag) = (Some(specification), etag);
         }
     }

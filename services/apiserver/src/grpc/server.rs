@@ -19,6 +19,7 @@ use tower::util::MapRequestLayer;
 use trireme_machinery::status::Status;
 use trireme_proto::resources::v1 as api;
 use trireme_proto::resources::v1::resources_server::{Resources, ResourcesServer};
+use trireme_service::tasks;
 use trireme_service::tls;
 
 use super::convert::{self, Caller};
@@ -162,7 +163,7 @@ impl Resources for Service {
         match self.serve(&caller, message).await?.outcome.map_err(|rejection| convert::grpc_status(&rejection))? {
             ApiResponse::List(list) => {
                 let (sender, chunks) = mpsc::channel(2);
-                tokio::spawn(send_list(*list, metadata_only, sender));
+                tasks::detach(send_list(*list, metadata_only, sender));
                 Ok(Response::new(Box::pin(ReceiverStream::new(chunks))))
             }
             _ => Err(tonic::Status::internal("not a list")),

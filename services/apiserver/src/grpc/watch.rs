@@ -12,6 +12,7 @@ use trireme_machinery::status::Status;
 use trireme_proto::resources::v1 as api;
 use trireme_proto::resources::v1::watch_event::Type;
 use trireme_proto::resources::v1::watch_request::Request as WatchCommand;
+use trireme_service::tasks;
 
 use super::convert::{self, Caller};
 use super::selections::{ProgressRequests, Selections};
@@ -33,7 +34,7 @@ type EventSender = mpsc::Sender<Result<api::WatchEvent, tonic::Status>>;
 /// Serves a stream of selections until the client ends it.
 pub(super) fn serve(engine: Engine, caller: Caller, mut requests: tonic::Streaming<api::WatchRequest>) -> Events {
     let (out, events) = mpsc::channel(MAX_QUEUED_EVENTS);
-    tokio::spawn(async move {
+    tasks::detach(async move {
         let mut selections = Selections::new(MAX_SELECTIONS);
         loop {
             let message = tokio::select! {

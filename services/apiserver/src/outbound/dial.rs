@@ -6,10 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, Uri};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -17,20 +14,14 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use trireme_machinery::go::quote;
 use trireme_machinery::status::Status;
+use trireme_service::connect;
 
-/// A request's body.
-pub(crate) type Body = UnsyncBoxBody<Bytes, std::io::Error>;
+pub(crate) use trireme_service::connect::{Body, full_body};
 
 /// An empty body.
 #[must_use]
 pub(crate) fn empty_body() -> Body {
     full_body(Bytes::new())
-}
-
-/// A complete, in-memory body.
-#[must_use]
-pub(crate) fn full_body(bytes: Bytes) -> Body {
-    Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }
 
 /// An endpoint to connect to.
@@ -92,7 +83,7 @@ impl Endpoint<'_> {
         let host_header = authority(host, *port).parse().map_err(|reason| dial_error("host", &reason))?;
         request.headers_mut().entry(http::header::HOST).or_insert(host_header);
         let Some((name, config)) = &self.tls else {
-            return send_request(TokioIo::new(stream), request).await.map_err(|reason| dial_error("http", &reason));
+            return connect::send(Box::new(stream), request).await.map_err(|reason| dial_error("http", &reason));
         };
         let name = ServerName::try_from((*name).to_owned()).map_err(|reason| dial_error("tls", &reason))?;
         let handshake = TlsConnector::from(config.clone()).connect(name, stream);
@@ -100,7 +91,7 @@ impl Endpoint<'_> {
             Ok(result) => result.map_err(|reason| dial_error("tls", &reason))?,
             Err(_) => return Err(dial_error("tls", &"i/o timeout")),
         };
-        send_request(TokioIo::new(stream), request).await.map_err(|reason| dial_error("http", &reason))
+        connect::send(Box::new(stream), request).await.map_err(|reason| dial_error("http", &reason))
     }
 }
 
@@ -112,20 +103,6 @@ pub(crate) fn is_global_unicast(address: IpAddr) -> bool {
         }
         IpAddr::V6(v6) => !(v6.is_unspecified() || v6.is_loopback() || v6.is_multicast() || v6.is_unicast_link_local()),
     }
-}
-
-async fn send_request<S>(stream: S, request: Request<Body>) -> Result<Response<Incoming>, hyper::Error>
-where
-    S: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
-{
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-    // The connection's task ends when the response body is fully read or dropped.
-    tokio::spawn(async move {
-        if let Err(error) = connection.with_upgrades().await {
-            tracing::debug!(%error, "backend connection failed");
-        }
-    });
-    sender.send_request(request).await
 }
 
 #[cfg(test)]

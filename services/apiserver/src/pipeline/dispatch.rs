@@ -9,6 +9,7 @@ use trireme_kinds::Kind;
 use trireme_machinery::status::{Status, cause};
 use trireme_machinery::{go, names};
 use trireme_service::endpoints;
+use trireme_service::tasks;
 
 use super::apply::{self, ApplyConfiguration};
 use super::delete::{self, Deleted};
@@ -100,7 +101,7 @@ impl Engine {
         let preparations: Vec<_> =
             self.components()?.documents.iter().filter_map(|documents| documents.blocking_setup(request)).collect();
         for preparation in preparations {
-            let result = tokio::task::spawn_blocking(preparation).await;
+            let result = tasks::blocking(preparation).await;
             result.map_err(|error| Status::internal(format!("failed to build the document: {error}")))?;
         }
         if let Some(response) = self.components()?.documents.iter().find_map(|documents| documents.handle(request)) {

@@ -11,6 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
+use trireme_service::tasks;
 
 use super::ApiResponse;
 use super::engine::Engine;
@@ -67,7 +68,7 @@ impl Engine {
                 let _turn = turn;
                 weigh_write(&kinds, &request, stored.as_deref())
             };
-            tokio::task::spawn_blocking(weigh).await.map_err(|error| Status::internal(error.to_string()))??
+            tasks::blocking(weigh).await.map_err(|error| Status::internal(error.to_string()))??
         } else {
             weigh_write(&kinds, request, stored.as_deref())?
         };

@@ -11,6 +11,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
+use trireme_service::tasks;
 
 use super::converted_selection::{UnfilteredEvents, prefilter};
 use super::engine::{Engine, Target};
@@ -214,7 +215,7 @@ impl Watcher {
         }
         let (initial_events_sent, sent) = oneshot::channel();
         self.initial_events_sent = Some(initial_events_sent);
-        tokio::spawn(async move {
+        tasks::detach(async move {
             let _ = timeout_at(deadline, sent).await;
             drop(permit);
         });

@@ -7,6 +7,7 @@ use std::task::{Poll, Waker};
 use futures::{Stream, StreamExt as _};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
+use trireme_service::tasks;
 
 /// Drops `stream` at the deadline. actix does not poll a body while its connection is full, so a separate task on the
 /// same thread drops it. A client that resumes reading gets the items that were already sent, and then the end of the
@@ -14,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 pub(super) fn drop_at<S: Stream + 'static>(deadline: Instant, stream: S) -> impl Stream<Item = S::Item> {
     let slot = Rc::new(RefCell::new(Some((Box::pin(stream), Waker::noop().clone()))));
     let shared = Rc::clone(&slot);
-    let timer = AbortOnDropHandle::new(tokio::task::spawn_local(async move {
+    let timer = AbortOnDropHandle::new(tasks::detach_local(async move {
         sleep_until(deadline).await;
         if let Some((_, waker)) = shared.take() {
             waker.wake();

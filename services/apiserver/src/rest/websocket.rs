@@ -7,9 +7,10 @@ use actix_ws::{CloseCode, Closed, Message, MessageStream, Session};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use trireme_https::Upgrade;
 use trireme_machinery::status::{Reason, Status};
+use trireme_service::tasks;
 
 use super::accept::Format;
 use crate::auth::websocket::is_token;
@@ -65,7 +66,7 @@ impl WebSocketUpgrade {
         if let Some(protocol) = self.protocol {
             response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, protocol);
         }
-        actix_web::rt::spawn(forward(session, incoming, messages, self.framing));
+        tasks::detach_local(forward(session, incoming, messages, self.framing).map(drop));
         response
     }
 }

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Code, Response};
@@ -346,12 +345,7 @@ fn channel(url: &str, tls: &ClientTlsConfig) -> Result<Channel, tonic::transport
     if url.starts_with("https") {
         endpoint = endpoint.tls_config(tls.clone())?;
     }
-    let mut connector = HttpConnector::new();
-    connector.enforce_http(false);
-    connector.set_nodelay(true);
-    connector.set_keepalive(Some(Duration::from_secs(10)));
-    // The timeout covers TLS only with a custom connector.
-    Ok(endpoint.connect_with_connector_lazy(connector))
+    Ok(trireme_service::connect::tcp_channel(&endpoint, Duration::from_secs(10)))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {

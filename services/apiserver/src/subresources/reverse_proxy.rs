@@ -19,6 +19,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use trireme_https::{BandwidthLimit, Upgrade, join};
 use trireme_machinery::go::quote;
 use trireme_machinery::status::Status;
+use trireme_service::tasks;
 
 use super::links::HtmlRewriter;
 use crate::auth::websocket::strip_token;
@@ -172,7 +173,7 @@ fn has_body(http_request: &HttpRequest) -> bool {
 fn stream_body(unread_body: UnreadBody) -> Body {
     let (sender, receiver) = mpsc::channel(1);
     // The payload is bound to this thread.
-    actix_web::rt::spawn(async move {
+    tasks::detach_local(async move {
         let Some(mut payload) = unread_body.take() else { return };
         loop {
             let chunk = tokio::select! {

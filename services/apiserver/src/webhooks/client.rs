@@ -6,14 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderValue, Request, StatusCode, header, response};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 use trireme_machinery::codec::deep;
 use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::Status;
-use trireme_service::tls::{Https, HttpsConnector, Identity, accept_any_server, client_config_with};
+use trireme_service::connect::Pool;
+use trireme_service::tls::{Https, Identity, accept_any_server, client_config_with};
 use trireme_telemetry::Hop;
 
 use super::identity::ClientCredentials;
@@ -34,15 +33,13 @@ const MAX_CLIENTS: usize = 200;
 /// The user agent sent to webhooks.
 const USER_AGENT: HeaderValue = HeaderValue::from_static("kube-apiserver-admission");
 
-type HttpClient = Client<HttpsConnector, Full<Bytes>>;
-
 /// Calls webhooks. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Clients {
     reader: Arc<dyn Reader>,
     identities: Arc<Identities>,
     /// One client per target and credentials, since they differ in trusted CAs and client identity.
-    client: Arc<LookupCache<HttpClient, (Target, ClientCredentials)>>,
+    client: Arc<LookupCache<Pool, (Target, ClientCredentials)>>,
 }
 
 /// Why a call failed.
@@ -164,7 +161,7 @@ impl Clients {
         Ok((head, body.to_bytes()))
     }
 
-    fn client(&self, target: &Target, credentials: ClientCredentials) -> Result<HttpClient, String> {
+    fn client(&self, target: &Target, credentials: ClientCredentials) -> Result<Pool, String> {
         let key = (target.clone(), credentials);
         if let Some(client) = self.client.get(&key) {
             return Ok(client);
@@ -180,7 +177,7 @@ impl Clients {
         // first.
         let settings = Https { name, patience: TIMEOUT, plain: connection.plaintext, http2: false };
         let connector = settings.connector(Arc::unwrap_or_clone(tls)).map_err(|error| error.to_string())?;
-        let client = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);
+        let client = Pool::new(connector);
         self.client.put_without_ttl(key, client.clone());
         Ok(client)
     }

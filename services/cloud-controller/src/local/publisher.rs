@@ -13,6 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use trireme_client::{Object as _, ObjectKey, Store, Tasks};
 use trireme_machinery::cidr::Cidr;
 use trireme_service::actor::{self, Address, Limits};
+use trireme_service::tasks;
 
 use crate::config::PublishedPort;
 use crate::objects::ServiceExt as _;
@@ -163,7 +164,7 @@ async fn accept(listener: TcpListener, port: u16, publisher: Address<Publisher>)
         match listener.accept().await {
             Ok((stream, client)) => {
                 let (publisher, client) = (publisher.clone(), client.ip());
-                tokio::spawn(async move {
+                tasks::detach(async move {
                     if let Err(error) = forward(stream, Resolve { port, client }, publisher).await {
                         tracing::debug!(port, %client, error = format!("{error:#}"), "closed connection");
                     }

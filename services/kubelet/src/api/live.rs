@@ -96,7 +96,7 @@ impl Objects for Live {
         let accounts = self.client.namespaced::<ServiceAccount>(namespace);
         let body = serde_json::to_value(&request).map_err(|error| Error::Api(error.to_string()))?;
         let response = accounts.create_subresource(account, "token", &body).await?;
-        serde_json::from_value(response).map_err(|error| Error::Api(format!("token request: {error}")))
+        Ok(trireme_client::decode("TokenRequest", response.to_string().as_bytes())?)
     }
 
     async fn claim(&self, namespace: &str, name: &str) -> Result<PersistentVolumeClaim> {

@@ -1,11 +1,9 @@
 //! gRPC over a Unix socket, with trace context propagation.
 
 use crate::error::{Error, Result};
-use hyper_util::rt::TokioIo;
 use std::path::PathBuf;
-use tokio::net::UnixStream;
 use tonic::Request;
-use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::transport::{Channel, Endpoint};
 use trireme_proto::runtime::v1::image_service_client::ImageServiceClient;
 use trireme_proto::runtime::v1::runtime_service_client::RuntimeServiceClient;
 use trireme_telemetry::attributes::RPC_SYSTEM;
@@ -22,13 +20,7 @@ pub(super) struct Services {
 impl Services {
     pub(super) fn new(endpoint: &str) -> Result<Self> {
         let path = socket_path(endpoint)?;
-        // The address is unused: the connector below dials the socket.
-        let channel = Endpoint::from_static("http://cri.localhost").connect_with_connector_lazy(tower::service_fn(
-            move |_: Uri| {
-                let path = path.clone();
-                async move { UnixStream::connect(path).await.map(TokioIo::new) }
-            },
-        ));
+        let channel = trireme_service::connect::unix_channel(&Endpoint::from_static("http://cri.localhost"), path);
         Ok(Self { channel })
     }
 

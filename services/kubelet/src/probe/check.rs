@@ -130,10 +130,7 @@ async fn grpc(host: &str, port: u16, service: &str, timeout: Duration) -> Result
     let call = async {
         let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| Failure::Errored(error.to_string()))?;
-        let channel = endpoint
-            .connect()
-            .await
-            .map_err(|error| Failure::Failed(format!("error: health rpc probe failed: connection error: {error}")))?;
+        let channel = endpoint.connect_lazy();
         let request = HealthCheckRequest { service: service.to_owned() };
         let response = HealthClient::new(channel).check(request).await.map_err(|status| {
             Failure::Failed(match status.code() {

@@ -3,12 +3,10 @@
 use super::check::{Failure, connect, resolve_port};
 use super::tls;
 use crate::error::{Error, Result};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http_body_util::{BodyExt as _, Limited};
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
+use trireme_service::connect::{Body, Stream, send};
 
 const MAX_BODY_BYTES: usize = 10 << 10;
 const MAX_REDIRECTS: usize = 10;
@@ -110,17 +108,12 @@ async fn get_once(url: &url::Url, headers: &[(String, String)], timeout: Duratio
     let port = url.port_or_known_default().unwrap_or(80);
     let stream = connect(host, port, timeout).await?;
     if url.scheme() != "https" {
-        return exchange(TokioIo::new(stream), url, headers).await;
+        return exchange(Box::new(stream), url, headers).await;
     }
-    exchange(TokioIo::new(tls::handshake(host, stream).await?), url, headers).await
+    exchange(Box::new(tls::handshake(host, stream).await?), url, headers).await
 }
 
-async fn exchange<S>(io: TokioIo<S>, url: &url::Url, headers: &[(String, String)]) -> Result<Response, String>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let (mut sender, connection) = http1::handshake(io).await.map_err(|error| error.to_string())?;
-    let connection = tokio::spawn(connection);
+async fn exchange(stream: Stream, url: &url::Url, headers: &[(String, String)]) -> Result<Response, String> {
     let mut request = http::Request::get(&url[url::Position::BeforePath..]);
     let has_header = |name: &str| headers.iter().any(|(existing, _)| existing.eq_ignore_ascii_case(name));
     if !has_header("host") {
@@ -129,14 +122,13 @@ where
     for (name, value) in headers {
         request = request.header(name, value);
     }
-    let request = request.header("Connection", "close").body(Empty::<bytes::Bytes>::new());
-    let response = sender.send_request(request.map_err(|error| error.to_string())?).await;
+    let request = request.header("Connection", "close").body(Body::default());
+    let response = send(stream, request.map_err(|error| error.to_string())?).await;
     let response = response.map_err(|error| error.to_string())?;
     let status = response.status().as_u16();
     let location = response.headers().get("location").and_then(|value| value.to_str().ok()).map(str::to_owned);
     // Read a few KiB of the body, so that the container does not see a short response cut off.
     let body = Limited::new(response.into_body(), MAX_BODY_BYTES).collect().await.map(|body| body.to_bytes());
-    connection.abort();
     Ok(Response { status, location, body: body.unwrap_or_default() })
 }
 

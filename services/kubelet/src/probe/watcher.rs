@@ -14,6 +14,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
+use trireme_service::tasks;
 
 /// How many times a probe that cannot be run is attempted in one period.
 const MAX_ATTEMPTS: usize = 3;
@@ -94,7 +95,7 @@ impl Watchers {
                     report: report.clone(),
                     observer: self.observer.clone(),
                 };
-                tokio::spawn(watcher.supervise())
+                tasks::detach(watcher.supervise())
             });
         }
     }

@@ -12,6 +12,7 @@ use std::io::{Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncBufReadExt as _, AsyncSeekExt as _, BufReader};
+use trireme_service::tasks;
 
 pub use crate::compat::server_logs::*;
 
@@ -293,7 +294,7 @@ impl OpenFile {
 async fn open(path: &Path, tail: Option<u64>) -> std::io::Result<Option<OpenFile>> {
     let offset = {
         let path = path.to_owned();
-        let offset_task = tokio::task::spawn_blocking(move || match std::fs::File::open(&path) {
+        let offset_task = tasks::blocking(move || match std::fs::File::open(&path) {
             Ok(mut file) => tail.map_or(Ok(0), |lines| tail_offset(&mut file, lines)).map(Some),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),

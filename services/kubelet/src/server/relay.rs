@@ -18,6 +18,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 use trireme_https::{PROTOCOL_VERSION, Upgrade};
+use trireme_service::tasks;
 
 /// Once no output has arrived for this long, none is queued in the runtime.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -28,7 +29,7 @@ pub(super) async fn splice(mut response: http::Response<Incoming>, input: web::P
     let conn: SpdyConnection = TokioIo::new(hyper::upgrade::on(&mut response).await?);
     let (from_runtime, mut to_runtime) = tokio::io::split(conn);
     let (waiting, is_waiting) = watch::channel(false);
-    actix_web::rt::spawn(async move {
+    tasks::detach_local(async move {
         if let Err(error) = forward_input(input, &mut to_runtime, is_waiting).await {
             tracing::debug!(%error, "failed to forward input to the runtime");
         }

@@ -12,6 +12,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use actix_ws::{AggregatedMessageStream, Session};
 use trireme_https::{BandwidthLimit, Upgrade, relay};
 use trireme_proto::runtime::v1 as pb;
+use trireme_service::tasks;
 
 /// The WebSocket protocols of clients, newest first.
 const EXEC_PROTOCOLS: [&str; 5] =
@@ -214,7 +215,7 @@ async fn stream(request: &HttpRequest, body: web::Payload, url: String, channels
         codec: Codec::from_protocol(&protocol),
         version: Version::from_protocol(&protocol),
     };
-    actix_web::rt::spawn(bridge::run(client, url, channels));
+    tasks::detach_local(bridge::run(client, url, channels));
     response
 }
 
@@ -250,9 +251,9 @@ pub(super) async fn port_forward(
         Err(error) => return error_response(400, format!("websocket: {error}")),
     };
     if is_tunnel(&protocol) {
-        actix_web::rt::spawn(forward::tunnel(session, messages, conn));
+        tasks::detach_local(forward::tunnel(session, messages, conn));
     } else {
-        actix_web::rt::spawn(forward::relay_channels(session, messages, Codec::from_protocol(&protocol), conn, ports));
+        tasks::detach_local(forward::relay_channels(session, messages, Codec::from_protocol(&protocol), conn, ports));
     }
     response
 }

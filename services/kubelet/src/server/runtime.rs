@@ -1,15 +1,14 @@
 //! The client of the runtime's streaming server, which serves exec, attach and port-forward over SPDY/3.1.
 
 use crate::error::{Error, Result};
-use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, Empty};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use trireme_https::{PROTOCOL_VERSION, Upgrade};
+use trireme_service::connect::{Body, send};
 
 /// A connection on which the runtime speaks SPDY.
 pub(super) type SpdyConnection = TokioIo<Upgraded>;
@@ -22,7 +21,7 @@ pub(super) async fn request_upgrade(url: &str, headers: HeaderMap) -> Result<Res
     }
     let host = parsed.host_str().unwrap_or("127.0.0.1").trim_matches(['[', ']']);
     let port = parsed.port_or_known_default().unwrap_or(80);
-    let mut request = Request::new(Empty::<Bytes>::new());
+    let mut request = Request::new(Body::default());
     *request.method_mut() = Upgrade::Spdy.method();
     *request.uri_mut() = parsed[url::Position::BeforePath..].parse().map_err(streaming_error)?;
     *request.headers_mut() = headers;
@@ -30,10 +29,7 @@ pub(super) async fn request_upgrade(url: &str, headers: HeaderMap) -> Result<Res
     request.headers_mut().insert(http::header::HOST, authority.parse().map_err(streaming_error)?);
     let stream = TcpStream::connect((host, port)).await.map_err(streaming_error)?;
     stream.set_nodelay(true).map_err(streaming_error)?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(streaming_error)?;
-    // Completes when the runtime rejects the upgrade or hands over the connection.
-    tokio::spawn(connection.with_upgrades());
-    sender.send_request(request).await.map_err(streaming_error)
+    send(Box::new(stream), request).await.map_err(streaming_error)
 }
 
 /// A connection that speaks one of these protocols over SPDY.

@@ -61,7 +61,7 @@ pub(super) fn decode(text: &[u8], file: &Path, node: &str) -> Result<Pod> {
     if let Some(resource) = referenced_resource(&value["spec"]) {
         return Err(Error::Pod(format!("static pods may not reference {resource}")));
     }
-    serde_json::from_value(value).map(mark_static).map_err(|error| invalid(&error))
+    trireme_client::decode("Pod", value.to_string().as_bytes()).map(mark_static).map_err(|error| invalid(&error))
 }
 
 fn uid(pod: &Value, file: &Path, node: &str) -> String {

@@ -11,6 +11,7 @@ use trireme_aggregation::{Access, ResourceAccess, authorize};
 use trireme_machinery::codec::deep;
 use trireme_machinery::status::Status;
 use trireme_service::access::Caller;
+use trireme_service::tasks;
 use trireme_telemetry::span;
 
 use super::Api;
@@ -55,7 +56,7 @@ impl Api {
                 events.retain(|event| since.max(visible_since).is_none_or(|since| event.origin.time >= since));
             }
         }
-        let changes = tokio::task::spawn_blocking(|| rows.into_iter().rev().map(to_change).collect());
+        let changes = tasks::blocking(|| rows.into_iter().rev().map(to_change).collect());
         history.changes = changes.await.map_err(Status::internal)?;
         Ok(history)
     }

@@ -11,6 +11,7 @@ use trireme_proto::etcdserverpb::maintenance_server::Maintenance;
 use trireme_proto::raft::v1::SnapshotMeta;
 use trireme_proto::raft::v1::command::Op;
 use trireme_proto::raft::v1::reply::Answer;
+use trireme_service::tasks;
 
 use super::Api;
 use crate::error::Error;
@@ -97,7 +98,8 @@ impl Maintenance for Api {
         let header = self.header(view.state.revision);
         let cluster_id = self.node.cluster_id();
         let (chunks, stream) = mpsc::channel(4);
-        tokio::task::spawn_blocking(move || {
+        // The task reports its errors through the stream.
+        let _task = tasks::blocking(move || {
             // Serialize twice, first to get the length and then to send, so that only one chunk is in memory.
             let unpadded = match write_snapshot(&view.state, padded_meta(0), cluster_id, &mut ByteCounter(0)) {
                 Ok(length) => length,
@@ -154,7 +156,7 @@ fn padded_meta(padding: u64) -> SnapshotMeta {
 }
 
 async fn hash_state(view: std::sync::Arc<crate::raft::View>, revision: i64) -> Result<(u32, i64), Error> {
-    let hash = tokio::task::spawn_blocking(move || view.state.hash(revision));
+    let hash = tasks::blocking(move || view.state.hash(revision));
     hash.await?
 }
 

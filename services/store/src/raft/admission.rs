@@ -13,6 +13,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::Instant;
 use tonic::Status;
 use trireme_proto::raft::v1 as pb;
+use trireme_service::tasks;
 
 use super::discovery::{MembershipReport, PROBE_TIMEOUT};
 use super::types::{Member, Vote};
@@ -115,7 +116,7 @@ impl Node {
 
     async fn finish_admission(&self) -> Result<()> {
         let dir = self.0.settings.data_dir.clone();
-        tokio::task::spawn_blocking(move || data_dir::remove_durably(&dir, JOINING_FILE)).await??;
+        tasks::blocking(move || data_dir::remove_durably(&dir, JOINING_FILE)).await??;
         // A snapshot transfer pauses elections. Wait for it, so that they are not enabled in the middle of one.
         let _no_transfer = self.0.snapshot_lock.lock().await;
         *self.0.admission.lock() = Admission::Admitted;

@@ -10,6 +10,7 @@ use trireme_proto::forward::v1::forward_client::ForwardClient;
 use trireme_proto::forward::v1::forward_server::{Forward, ForwardServer};
 use trireme_proto::forward::v1::{Outcome, ProposeAllRequest, ProposeAllResponse};
 use trireme_proto::raft::v1 as pb;
+use trireme_service::tasks;
 
 use super::batching::{Batches, Committed};
 use super::network::{MAX_PEER_MESSAGE_BYTES, was_not_sent};
@@ -35,7 +36,7 @@ impl Node {
             if proposals.is_empty() {
                 continue;
             }
-            tokio::spawn(async move {
+            tasks::detach(async move {
                 let results = node.forward(&proposals).await;
                 let results = results.unwrap_or_else(|error| proposals.iter().map(|_| Err(error.clone())).collect());
                 drop(permit);

@@ -15,6 +15,7 @@ use openraft::{RaftLogReader, StorageIOError};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use trireme_proto::raft::v1 as pb;
+use trireme_service::tasks;
 
 use super::snapshot_store::{DamagedSnapshot, DurableIndex};
 use super::types::{
@@ -139,7 +140,7 @@ impl Log {
             (evicted.map(|indexes| self.locations.open(&indexes)).transpose()?, cached.cloned().collect())
         };
         let Some(evicted) = evicted else { return Ok(cached) };
-        let mut entries = tokio::task::spawn_blocking(|| evicted.read()).await??;
+        let mut entries = tasks::blocking(|| evicted.read()).await??;
         entries.extend(cached);
         Ok(entries)
     }

@@ -10,6 +10,7 @@ use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError};
 use tokio::sync::{broadcast, watch};
 use trireme_proto::raft::v1 as pb;
+use trireme_service::tasks;
 use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::REVISION;
 
@@ -225,7 +226,7 @@ fn snapshot_error(error: &Error) -> StorageError {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    tokio::task::spawn_blocking(work).await?
+    tasks::blocking(work).await?
 }
 
 /// Writes a point-in-time snapshot while the state machine continues.

@@ -43,7 +43,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 use trireme_proto::raft::v1 as pb;
 use trireme_service::actor::Address;
-use trireme_service::tasks::{OnPanic, Tasks};
+use trireme_service::tasks::{self, OnPanic, Tasks};
 
 pub(crate) use discovery::discover;
 pub(crate) use forwarder::ForwardService;
@@ -158,7 +158,7 @@ impl Node {
                 let machine = machine.traced_until(log.last_index());
                 Ok::<_, Error>((log, (machine, feed)))
             };
-            tokio::task::spawn_blocking(open).await??
+            tasks::blocking(open).await??
         };
         let last_at_start = log.last_id();
         let peers = Peers::new(settings.cluster_id, settings.tls.clone(), log.last_index());

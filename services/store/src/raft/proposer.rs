@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use openraft::error::{ClientWriteError, RaftError};
 use tokio::sync::Semaphore;
+use trireme_service::tasks;
 
 use super::batching::{Batches, Committed, Responder};
 use super::has_one_voter;
@@ -28,7 +29,7 @@ pub(super) async fn run(raft: Raft, mut batches: Batches) {
         }
         batch_commands.record(proposals.len() as f64);
         let raft = raft.clone();
-        tokio::spawn(async move {
+        tasks::detach(async move {
             write(&raft, proposals, responders).await;
             drop(permit);
         });

@@ -6,6 +6,7 @@ use tokio::fs::File;
 use tokio::io::AsyncWriteExt as _;
 use tonic::Streaming;
 use trireme_proto::raft::v1 as pb;
+use trireme_service::tasks;
 
 use super::Node;
 use super::types::{LogId, Vote, meta_from_proto, vote_from_proto};
@@ -47,7 +48,7 @@ async fn verify(file: File, last: Option<LogId>) -> Result<File> {
         }
         Ok(File::from_std(file))
     };
-    tokio::task::spawn_blocking(check).await?
+    tasks::blocking(check).await?
 }
 
 /// Stops this member from campaigning until dropped; it still votes. The leader sends it no heartbeats during a

@@ -20,6 +20,7 @@ use super::{BootstrapController, ControllerContext};
 use crate::error::Error;
 use crate::types::{Context, Objects};
 use finalizer::Finalizer;
+use trireme_service::tasks;
 
 const CHECK_NAME: &str = "poststarthook/start-apiextensions-controllers";
 
@@ -55,7 +56,7 @@ impl Definitions {
             let uid = meta::uid(definition);
             let task = previous.remove(uid).filter(|task| !task.is_finished()).unwrap_or_else(|| {
                 let finalizer = Finalizer::new(self.objects.clone(), self.kind.clone(), definition);
-                AbortOnDropHandle::new(tokio::spawn(finalizer.run()))
+                AbortOnDropHandle::new(tasks::detach(finalizer.run()))
             });
             running.insert(uid.to_owned(), task);
         }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use jiff::{SignedDuration, Timestamp};
 use trireme_machinery::time;
+use trireme_service::tasks;
 
 use super::backend::{Destination, count_dropped};
 use super::queue::Queue;
@@ -41,7 +42,7 @@ impl Log {
                 let written = self.write(&lines, Timestamp::now());
                 (self, written)
             };
-            let (log, written) = match tokio::task::spawn_blocking(write).await {
+            let (log, written) = match tasks::blocking(write).await {
                 Ok(result) => result,
                 // Propagate the panic: the server must not continue without its audit log.
                 Err(error) => match error.try_into_panic() {

@@ -13,12 +13,10 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
-use hyper_util::rt::TokioIo;
 use rand::RngCore as _;
-use tokio::net::UnixStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::transport::{Channel, Endpoint};
 use trireme_proto::kms::v2::key_management_service_client::KeyManagementServiceClient;
 use trireme_proto::kms::v2::{DecryptRequest, EncryptRequest, StatusRequest};
 use uuid::Uuid;
@@ -80,11 +78,7 @@ impl Kms {
         plugin_healthy: Arc<watch::Sender<()>>,
     ) -> Arc<Self> {
         // The address is unused, except by plugins that expect this one.
-        let channel =
-            Endpoint::from_static("http://localhost").connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-                let socket = socket.clone();
-                async move { UnixStream::connect(socket).await.map(TokioIo::new) }
-            }));
+        let channel = trireme_service::connect::unix_channel(&Endpoint::from_static("http://localhost"), socket);
         Arc::new(Self {
             name: name.to_owned(),
             prefix: format!("k8s:enc:kms:v2:{name}:"),

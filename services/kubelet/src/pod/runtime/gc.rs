@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use std::collections::{HashMap, HashSet};
 use std::io::ErrorKind;
 use std::path::PathBuf;
+use trireme_service::tasks;
 
 /// The newest attempts of each container are retained for their logs and exit codes: the current and the previous one.
 const MAX_RETAINED_ATTEMPTS: usize = 2;
@@ -29,7 +30,7 @@ pub(in crate::pod) async fn remove_old_attempts(host: &Host, pod: &Pod, state: &
         if *count > MAX_RETAINED_ATTEMPTS && matches!(run.stage, Stage::Exited | Stage::Created) {
             ignore_missing(cri.remove_container(&run.id).await)?;
             let files = container_files::list(&directories, pod, run);
-            let removed = tokio::task::spawn_blocking(move || container_files::remove(&files)).await;
+            let removed = tasks::blocking(move || container_files::remove(&files)).await;
             removed.map_err(|error| Error::Pod(format!("failed to remove a container's files: {error}")))?;
         } else {
             retained_sandboxes.insert(run.sandbox_id.as_str());

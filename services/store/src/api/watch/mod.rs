@@ -14,6 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use trireme_proto::etcdserverpb::watch_server::Watch;
 use trireme_proto::etcdserverpb::{WatchRequest, WatchResponse};
+use trireme_service::tasks;
 
 use super::Api;
 
@@ -27,7 +28,7 @@ impl Watch for Api {
     async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
         let (tx, responses) = mpsc::channel(RESPONSE_BUFFER);
         let task = stream::WatchStream::new(self.clone(), tx);
-        tokio::spawn(task.run(request.into_inner()));
+        tasks::detach(task.run(request.into_inner()));
         Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
     }
 }
