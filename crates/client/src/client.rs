@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 use tracing::Instrument as _;
@@ -109,8 +110,8 @@ impl Client {
     ///
     /// # Errors
     /// The request failed or was rejected.
-    pub async fn get_path(&self, path: &str) -> Result<Bytes, Error> {
-        self.inner.rest.get_path(path, "application/json").await
+    pub fn get_path<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Bytes, Error>> {
+        Box::pin(self.inner.rest.get_path(path, "application/json"))
     }
 
     /// Like [`Self::get_path`], and decodes JSON.
@@ -142,7 +143,11 @@ impl Client {
     ///
     /// # Errors
     /// The request failed or was rejected.
-    pub async fn request(&self, mut request: Request) -> Result<Response, Error> {
+    pub fn request(&self, request: Request) -> BoxFuture<'_, Result<Response, Error>> {
+        Box::pin(self.call(request))
+    }
+
+    async fn call(&self, mut request: Request) -> Result<Response, Error> {
         request.fence = request.fence.or_else(context::current_fence);
         self.throttle().await;
         if request.is_write() {
@@ -177,7 +182,11 @@ impl Client {
         if self.inner.config.warnings { &response.warnings } else { &[] }
     }
 
-    pub(crate) async fn list(&self, request: &Request) -> Result<ListResponse, Error> {
+    pub(crate) fn list<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<ListResponse, Error>> {
+        Box::pin(self.call_list(request))
+    }
+
+    async fn call_list(&self, request: &Request) -> Result<ListResponse, Error> {
         self.throttle().await;
         let (span, trace) = start_span(request);
         let mut result = self.transport(&request.resource).list(request, trace).instrument(span.clone()).await;

@@ -1,5 +1,6 @@
 //! Discovers the resources that an API server serves.
 
+use futures::future::BoxFuture;
 use serde::Deserialize;
 
 use crate::client::Client;
@@ -74,23 +75,25 @@ impl Client {
     ///
     /// # Errors
     /// The server does not respond.
-    pub async fn discover(&self) -> Result<Discovery, Error> {
-        let mut discovery = Discovery::default();
-        let core: Resources = self.get_json("/api/v1").await?;
-        add_resources(&mut discovery, "", "v1", core);
-        let groups: Groups = self.get_json("/apis").await?;
-        for group in groups.groups {
-            // A resource that the preferred version lacks is taken from another one.
-            let preferred = &group.preferred_version;
-            let others = group.versions.iter().filter(|v| v.version != preferred.version);
-            for version in std::iter::once(preferred).chain(others) {
-                match self.get_json::<Resources>(&format!("/apis/{}", version.group_version)).await {
-                    Ok(resources) => add_resources(&mut discovery, &group.name, &version.version, resources),
-                    Err(error) => discovery.failed.push((version.group_version.clone(), error.to_string())),
+    pub fn discover(&self) -> BoxFuture<'_, Result<Discovery, Error>> {
+        Box::pin(async move {
+            let mut discovery = Discovery::default();
+            let core: Resources = self.get_json("/api/v1").await?;
+            add_resources(&mut discovery, "", "v1", core);
+            let groups: Groups = self.get_json("/apis").await?;
+            for group in groups.groups {
+                // A resource that the preferred version lacks is taken from another one.
+                let preferred = &group.preferred_version;
+                let others = group.versions.iter().filter(|v| v.version != preferred.version);
+                for version in std::iter::once(preferred).chain(others) {
+                    match self.get_json::<Resources>(&format!("/apis/{}", version.group_version)).await {
+                        Ok(resources) => add_resources(&mut discovery, &group.name, &version.version, resources),
+                        Err(error) => discovery.failed.push((version.group_version.clone(), error.to_string())),
+                    }
                 }
             }
-        }
-        Ok(discovery)
+            Ok(discovery)
+        })
     }
 }
 

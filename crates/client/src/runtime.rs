@@ -16,7 +16,7 @@ where
     F: Future + Send + 'static,
     F::Output: Send,
 {
-    let task = AbortOnDropHandle::new(runtime.spawn(future));
+    let task = AbortOnDropHandle::new(runtime.spawn(future.boxed()));
     async move {
         match task.await {
             Ok(output) => output,

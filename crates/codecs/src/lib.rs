@@ -32,6 +32,12 @@ pub fn encode<T: Serialize>(value: &T) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(value)
 }
 
+/// Clones a value.
+#[inline(never)]
+pub fn clone<T: Clone>(value: &T) -> T {
+    value.clone()
+}
+
 /// Makes rustc emit the shared instances. It needs no caller.
 #[inline(never)]
 pub fn instantiate() {
@@ -53,9 +59,12 @@ pub fn instantiate() {
     instantiate_kind::<core::v1::Service>();
     instantiate_kind::<discovery::v1::EndpointSlice>();
     instantiate_kind::<policy::v1::PodDisruptionBudget>();
+    instantiate_kind::<storage::v1::CSIDriver>();
+    instantiate_kind::<storage::v1::CSINode>();
     instantiate_kind::<storage::v1::StorageClass>();
+    instantiate_kind::<storage::v1::VolumeAttachment>();
 }
 
-fn instantiate_kind<T: Serialize + DeserializeOwned>() {
-    black_box([decode::<T> as *const (), encode::<T> as *const ()]);
+fn instantiate_kind<T: Clone + Serialize + DeserializeOwned>() {
+    black_box([decode::<T> as *const (), encode::<T> as *const (), clone::<T> as *const ()]);
 }

@@ -242,7 +242,7 @@ impl Dispatcher {
         let job =
             Job { work, handled_intents: self.reactions.get(&key), term, progress: self.backlog.progress_tx.clone() };
         let run = self.stopped.clone().run_until_cancelled_owned(self.executor.clone().run(job));
-        let task = self.runtime.spawn(run.map(drop));
+        let task = self.runtime.spawn(run.map(drop).boxed());
         self.backlog.in_flight.insert(key, InFlight { task, started: Instant::now(), reconciling: Some(triggers) });
         self.busy_workers += 1;
     }

@@ -61,12 +61,12 @@ impl Enqueuer {
     fn spawn_tasks(self: &Arc<Self>) -> JoinSet<()> {
         let (mut tasks, missed) = (JoinSet::new(), Arc::new(Notify::new()));
         for source in &self.sources.all {
-            tasks.spawn(self.clone().forward_changes(source.subscribe(&missed)));
+            tasks.spawn(self.clone().forward_changes(source.subscribe(&missed)).boxed());
         }
-        tasks.spawn(self.clone().forward_external());
-        tasks.spawn(self.clone().resync_on_missed_events(missed));
+        tasks.spawn(self.clone().forward_external().boxed());
+        tasks.spawn(self.clone().resync_on_missed_events(missed).boxed());
         if let Some(period) = self.resync {
-            tasks.spawn(self.clone().resync_every(period));
+            tasks.spawn(self.clone().resync_every(period).boxed());
         }
         tasks
     }
@@ -77,7 +77,7 @@ impl Enqueuer {
         for term in terms.iter().filter(|_| self.sources.sync_timeout.is_some()) {
             for (index, source) in self.sources.all.iter().enumerate() {
                 if source.wait_for_sync(&self.sources.scope, term.grant).now_or_never().is_none() {
-                    tasks.spawn(self.clone().follow_late_source(index, term.clone(), holdings.clone()));
+                    tasks.spawn(self.clone().follow_late_source(index, term.clone(), holdings.clone()).boxed());
                 }
             }
         }

@@ -21,13 +21,14 @@ mod terms;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use tokio_util::sync::CancellationToken;
 use trireme_service::actor::Address;
 
 use self::dispatcher::Dispatcher;
 use self::enqueuer::Enqueuer;
 use self::executor::Executor;
-use self::source::{InformerSource, Source, Sources, TriggerOn};
+use self::source::{Source, Sources, TriggerOn, key_fn};
 use self::terms::Granularity;
 use crate::clock::Clock;
 use crate::informer::{Change, Informer};
@@ -43,7 +44,7 @@ pub use reconciler::{Action, ReconcileError, Reconciler};
 /// A controller's configuration.
 pub struct Controller {
     name: &'static str,
-    sources: Vec<Box<dyn Source>>,
+    sources: Vec<Source>,
     queue: WorkQueue<ObjectKey>,
     lease: Option<ShardLease>,
     granularity: Granularity,
@@ -102,7 +103,7 @@ impl Controller {
         informer: &Informer<K>,
         keys: impl Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync + 'static,
     ) -> Self {
-        self.sources.push(Box::new(InformerSource::new(informer, TriggerOn::All(Arc::new(keys)))));
+        self.sources.push(Source { informer: informer.handle.clone(), trigger_on: TriggerOn::All(key_fn(keys)) });
         self
     }
 
@@ -114,14 +115,14 @@ impl Controller {
         informer: &Informer<K>,
         keys: impl Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync + 'static,
     ) -> Self {
-        self.sources.push(Box::new(InformerSource::new(informer, TriggerOn::Changes(Arc::new(keys)))));
+        self.sources.push(Source { informer: informer.handle.clone(), trigger_on: TriggerOn::Changes(key_fn(keys)) });
         self
     }
 
     /// Declares an informer that is only read. It must sync before work begins, and see the controller's writes.
     #[must_use]
     pub fn reads<K: Cacheable>(mut self, informer: &Informer<K>) -> Self {
-        self.sources.push(Box::new(InformerSource::new(informer, TriggerOn::None)));
+        self.sources.push(Source { informer: informer.handle.clone(), trigger_on: TriggerOn::None });
         self
     }
 
@@ -232,7 +233,8 @@ impl Controller {
         let running = async move {
             let _guards = guards;
             enqueuer.run().await;
-        };
+        }
+        .boxed();
         (ControllerHandle { dispatcher }, running)
     }
 }

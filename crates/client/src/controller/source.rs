@@ -1,17 +1,17 @@
-//! The type-erased informers that trigger a controller's keys or are read by its reconciler.
+//! The informers that trigger a controller's keys or are read by its reconciler.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::join_all;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tokio::sync::Notify;
 use trireme_telemetry::Hop;
 
 use super::terms::{Granularity, KeyFilter};
 use crate::context::{Effect, Write};
-use crate::informer::{Change, Informer};
+use crate::informer::{AnyChange, Cached, Change, Downcast, Handle};
 use crate::key::ObjectKey;
 use crate::leases::Grant;
 use crate::object::Cacheable;
@@ -22,13 +22,12 @@ use crate::trigger::Triggers;
 /// The maximum number of events whose keys go into one message to the dispatcher.
 const EVENTS_PER_BATCH: usize = 256;
 
-type KeyFn<K> = Arc<dyn Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync>;
-type Wait<'a> = BoxFuture<'a, ()>;
+type KeyFn = Arc<dyn Fn(AnyChange) -> Vec<ObjectKey> + Send + Sync>;
 
 /// All sources of a controller.
 pub(super) struct Sources {
     pub(super) controller: &'static str,
-    pub(super) all: Vec<Box<dyn Source>>,
+    pub(super) all: Vec<Source>,
     pub(super) scope: Scope,
     pub(super) granularity: Granularity,
     pub(super) sync_timeout: Option<Duration>,
@@ -47,7 +46,7 @@ impl Sources {
 
     /// Waits until every source has seen all earlier writes, or the sync timeout has passed.
     pub(super) async fn wait_for_refresh(&self) {
-        self.within_sync_timeout(join_all(self.all.iter().map(|source| source.refreshed()))).await;
+        self.within_sync_timeout(join_all(self.all.iter().map(|source| source.informer.refresh()))).await;
     }
 
     /// Waits until every source that watches the written objects has seen these writes.
@@ -88,52 +87,39 @@ impl Batch {
     }
 }
 
-/// A type-erased informer.
-pub(super) trait Source: Send + Sync {
-    /// The keys of all changes from now on. `missed` is notified if some had to be dropped.
-    fn subscribe(&self, missed: &Arc<Notify>) -> BoxStream<'static, Batch>;
-    /// Adds the keys of all objects that pass the filter, with each object's cause.
-    fn collect_keys(&self, scope: &Scope, filter: Option<&KeyFilter>, batch: &mut Batch);
-    /// Waits until it has seen everything written before a lease was acquired.
-    fn wait_for_sync<'a>(&'a self, scope: &'a Scope, grant: Grant) -> Wait<'a>;
-    /// Waits for everything written before the call.
-    fn refreshed(&self) -> Wait<'_>;
-    /// Waits until it has seen a write, if it can see it.
-    fn observed<'a>(&'a self, write: &'a Write) -> Wait<'a>;
-}
-
 /// Which changes of an informer queue keys.
-pub(super) enum TriggerOn<K> {
+pub(super) enum TriggerOn {
     /// None: it is only read.
     None,
     /// Changes, and the existing objects when work begins.
-    All(KeyFn<K>),
+    All(KeyFn),
     /// Only changes.
-    Changes(KeyFn<K>),
+    Changes(KeyFn),
 }
 
-pub(super) struct InformerSource<K> {
-    informer: Informer<K>,
-    trigger_on: TriggerOn<K>,
+/// Erases the type of a key function.
+pub(super) fn key_fn<K: Cacheable>(keys: impl Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync + 'static) -> KeyFn {
+    Arc::new(move |change| keys(&Downcast::new().change(change)))
 }
 
-impl<K: Cacheable> InformerSource<K> {
-    pub(super) fn new(informer: &Informer<K>, trigger_on: TriggerOn<K>) -> Self {
-        Self { informer: informer.clone(), trigger_on }
-    }
+/// An informer, and the keys that it triggers.
+pub(super) struct Source {
+    pub(super) informer: Arc<Handle>,
+    pub(super) trigger_on: TriggerOn,
 }
 
-impl<K: Cacheable> Source for InformerSource<K> {
-    fn subscribe(&self, missed: &Arc<Notify>) -> BoxStream<'static, Batch> {
+impl Source {
+    /// The keys of all changes from now on. `missed` is notified if some had to be dropped.
+    pub(super) fn subscribe(&self, missed: &Arc<Notify>) -> BoxStream<'static, Batch> {
         let (TriggerOn::All(key_fn) | TriggerOn::Changes(key_fn)) = &self.trigger_on else {
             return stream::empty().boxed();
         };
         let key_fn = key_fn.clone();
-        let batches = self.informer.subscribe_to_changes(missed).into_stream().ready_chunks(EVENTS_PER_BATCH).map(
+        let batches = self.informer.subscribe(Some(missed.clone())).into_stream().ready_chunks(EVENTS_PER_BATCH).map(
             move |events| {
                 let mut batch = Batch::default();
                 for event in events {
-                    key_fn(&event.change).into_iter().for_each(|key| batch.add(key, event.cause.into()));
+                    key_fn(event.change).into_iter().for_each(|key| batch.add(key, event.cause.into()));
                 }
                 batch
             },
@@ -141,59 +127,56 @@ impl<K: Cacheable> Source for InformerSource<K> {
         batches.boxed()
     }
 
-    fn collect_keys(&self, scope: &Scope, filter: Option<&KeyFilter>, batch: &mut Batch) {
+    /// Adds the keys of all objects that pass the filter, with each object's cause.
+    pub(super) fn collect_keys(&self, scope: &Scope, filter: Option<&KeyFilter>, batch: &mut Batch) {
         let TriggerOn::All(key_fn) = &self.trigger_on else { return };
         // An object in a shard queues keys of that shard.
-        let is_sharded = self.informer.has_scope(scope);
-        self.informer.store().for_each(|object_key, entry| {
+        let is_sharded = self.informer.scope.is_same(scope);
+        self.informer.cache.for_each(&mut |object_key, entry| {
             if is_sharded && filter.is_some_and(|filter| !filter.covers_shard_of(object_key)) {
                 return;
             }
-            let keys = key_fn(&Change::Added(entry.object.clone()));
+            let keys = key_fn(Change::Added(entry.object.clone()));
             let cause = entry.cause.after_hop(Hop::Informer);
             let keys = keys.into_iter().filter(|key| filter.is_none_or(|filter| filter.covers(key)));
             keys.for_each(|key| batch.add(key, cause.into()));
         });
     }
 
-    fn wait_for_sync<'a>(&'a self, scope: &'a Scope, grant: Grant) -> Wait<'a> {
-        Box::pin(async move {
-            if self.informer.has_scope(scope) {
-                self.informer.wait_for_shard(grant.id.shard, grant.cache_epoch).await;
-                // The shard was listed after its cache epoch, so only a lease acquired since then needs more.
-                if grant.epoch <= grant.cache_epoch {
-                    return;
-                }
-            } else {
-                self.informer.synced().await;
+    /// Waits until it has seen everything written before a lease was acquired.
+    pub(super) async fn wait_for_sync(&self, scope: &Scope, grant: Grant) {
+        if self.informer.scope.is_same(scope) {
+            self.informer.wait_for_shard(grant.id.shard, grant.cache_epoch).await;
+            // The shard was listed after its cache epoch, so only a lease acquired since then needs more.
+            if grant.epoch <= grant.cache_epoch {
+                return;
             }
-            self.informer.reached(grant.epoch).await;
-        })
+        } else {
+            self.informer.synced().await;
+        }
+        self.informer.reached(grant.epoch).await;
     }
 
-    fn refreshed(&self) -> Wait<'_> {
-        Box::pin(async {
-            self.informer.refresh().await;
-        })
-    }
-
-    fn observed<'a>(&'a self, write: &'a Write) -> Wait<'a> {
-        let watched = self.informer.resource();
+    /// Waits until it has seen a write, if it can see it.
+    async fn observed(&self, write: &Write) {
+        let watched = &self.informer.resource;
         let is_watched = watched.group == write.resource.group
             && watched.plural == write.resource.plural
             && self.informer.watches_partition(write.key.partition_key());
         if !is_watched {
-            return Box::pin(std::future::ready(()));
+            return;
         }
         match &write.effect {
             Effect::Revision(revision) | Effect::Deleted { revision, .. } if *revision > 0 => {
-                Box::pin(self.informer.reached(*revision))
+                self.informer.reached(*revision).await;
             }
             // The response had no revision, so wait for the deletion itself.
-            Effect::Deleted { uid, .. } => Box::pin(self.informer.until(&write.key, move |object| {
-                object.is_none_or(|o| o.is_deleting() || uid.as_deref().is_some_and(|u| u != o.uid()))
-            })),
-            Effect::Revision(_) => Box::pin(std::future::ready(())),
+            Effect::Deleted { uid, .. } => {
+                let is_gone =
+                    |o: &dyn Cached| o.is_terminating() || uid.as_deref().is_some_and(|u| u != o.object_uid());
+                self.informer.until(&write.key, |object| object.is_none_or(is_gone)).await;
+            }
+            Effect::Revision(_) => {}
         }
     }
 }

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use trireme_service::actor::{self, ActorError, Address, Limits, Timer};
+use trireme_service::actor::{self, Address, Limits, Timer};
 use trireme_service::backoff::Backoff;
 
 use super::publisher::Publisher;
@@ -30,7 +30,6 @@ use super::shard_revisions::{ShardEpoch, UNSYNCED};
 use super::waiters::{Waiter, Waiters};
 use crate::error::Error;
 use crate::leases::Holdings;
-use crate::object::Cacheable;
 use crate::runtime::offload;
 use crate::scope::Scope;
 use crate::stall::StallDetector;
@@ -51,15 +50,15 @@ const MIN_WATCH_DURATION: Duration = Duration::from_secs(1);
 /// How many batches of events may be decoded ahead of the actor.
 const DECODE_BUFFER: usize = 8;
 
-pub(super) struct InformerActor<K> {
-    reflector: Arc<Reflector<K>>,
+pub(super) struct InformerActor {
+    reflector: Arc<Reflector>,
     runtime: Handle,
-    replica: Replica<K>,
+    replica: Replica,
     waiters: Waiters,
-    phase: Phase<K>,
+    phase: Phase,
     /// New shards that are being listed while the watch continues, each with the revision at which its lease was
     /// acquired.
-    acquired: Option<(Vec<ShardEpoch>, BoxFuture<'static, Listing<K>>)>,
+    acquired: Option<(Vec<ShardEpoch>, BoxFuture<'static, Listing>)>,
     backoff: Backoff,
     /// The last list or watch failed, and nothing has been received since.
     is_failing: bool,
@@ -69,16 +68,16 @@ pub(super) struct InformerActor<K> {
     shutdown: BoxFuture<'static, ()>,
 }
 
-enum Phase<K> {
+enum Phase {
     /// No shard is held.
     Idle,
-    Listing(BoxFuture<'static, Result<Listing<K>, Error>>),
-    Watching(Watch<K>),
+    Listing(BoxFuture<'static, Result<Listing, Error>>),
+    Watching(Watch),
     BackingOff(Timer, Verb),
 }
 
-struct Watch<K> {
-    updates: BoxStream<'static, WatchUpdate<K>>,
+struct Watch {
+    updates: BoxStream<'static, WatchUpdate>,
     /// When the server accepted it.
     opened: Option<Instant>,
     progress: Option<Box<dyn ProgressRequester>>,
@@ -98,38 +97,20 @@ enum Verb {
 
 #[derive(Message)]
 #[rtype(result = "()")]
-enum Input<K> {
+enum Input {
     Shutdown,
     HoldingsChanged(Arc<Holdings>),
-    Listed(Result<Listing<K>, Error>),
-    AcquiredShardsListed(Listing<K>),
-    Watched(WatchUpdate<K>),
+    Listed(Result<Listing, Error>),
+    AcquiredShardsListed(Listing),
+    Watched(WatchUpdate),
     ProgressDue,
     Stalled,
     Due(Verb),
 }
 
-/// An informer's address, without the type of its objects.
-#[async_trait::async_trait]
-pub(super) trait Mailbox: Send + Sync + std::fmt::Debug {
-    async fn register(&self, waiter: Waiter) -> Result<(), ActorError>;
-    async fn inject_panic(&self);
-}
-
-#[async_trait::async_trait]
-impl<K: Cacheable> Mailbox for Address<InformerActor<K>> {
-    async fn register(&self, waiter: Waiter) -> Result<(), ActorError> {
-        self.send(waiter).await
-    }
-
-    async fn inject_panic(&self) {
-        Address::inject_panic(self).await;
-    }
-}
-
 // === impl InformerActor ===
 
-impl<K: Cacheable> Actor for InformerActor<K> {
+impl Actor for InformerActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
@@ -138,7 +119,7 @@ impl<K: Cacheable> Actor for InformerActor<K> {
     }
 }
 
-impl<K: Cacheable> Handler<Waiter> for InformerActor<K> {
+impl Handler<Waiter> for InformerActor {
     type Result = ();
 
     fn handle(&mut self, waiter: Waiter, _: &mut Context<Self>) {
@@ -147,10 +128,10 @@ impl<K: Cacheable> Handler<Waiter> for InformerActor<K> {
     }
 }
 
-impl<K: Cacheable> Handler<Input<K>> for InformerActor<K> {
+impl Handler<Input> for InformerActor {
     type Result = ();
 
-    fn handle(&mut self, input: Input<K>, context: &mut Context<Self>) {
+    fn handle(&mut self, input: Input, context: &mut Context<Self>) {
         match input {
             Input::Shutdown => return context.stop(),
             Input::HoldingsChanged(holdings) => self.set_holdings(&holdings),
@@ -174,10 +155,10 @@ impl<K: Cacheable> Handler<Input<K>> for InformerActor<K> {
     }
 }
 
-impl<K: Cacheable> InformerActor<K> {
+impl InformerActor {
     pub(super) fn spawn(
-        reflector: Reflector<K>,
-        publisher: Arc<Publisher<K>>,
+        reflector: Reflector,
+        publisher: Arc<Publisher>,
         scope: Scope,
         shutdown: CancellationToken,
     ) -> Address<Self> {
@@ -204,7 +185,7 @@ impl<K: Cacheable> InformerActor<K> {
         actor::spawn_instance("informer", &resource, factory, Limits { mailbox: 256, ..Limits::default() })
     }
 
-    fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input<K>> {
+    fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input> {
         if self.shutdown.poll_unpin(cx).is_ready() {
             return Poll::Ready(Input::Shutdown);
         }
@@ -288,7 +269,7 @@ impl<K: Cacheable> InformerActor<K> {
             Phase::Listing(offload(&self.runtime, self.reflector.clone().list(self.replica.shard_revisions())));
     }
 
-    fn on_listed(&mut self, listing: Listing<K>) {
+    fn on_listed(&mut self, listing: Listing) {
         let revision = listing.revision;
         self.replica.apply_list(listing);
         self.waiters.request_finished(revision);
@@ -323,7 +304,7 @@ impl<K: Cacheable> InformerActor<K> {
             Phase::Watching(Watch { updates, opened: None, progress: None, progress_timer, probe_timer, reopen_timer });
     }
 
-    fn on_watch_update(&mut self, update: WatchUpdate<K>) {
+    fn on_watch_update(&mut self, update: WatchUpdate) {
         let Phase::Watching(watch) = &mut self.phase else { return };
         let ended_early = watch.opened.is_none_or(|opened| opened.elapsed() < MIN_WATCH_DURATION);
         match update {
@@ -343,7 +324,7 @@ impl<K: Cacheable> InformerActor<K> {
         }
     }
 
-    fn apply(&mut self, events: Vec<WatchEvent<K>>) {
+    fn apply(&mut self, events: Vec<WatchEvent>) {
         let progress = events.iter().filter_map(|event| match event {
             WatchEvent::Progress(revision) => Some(*revision),
             _ => None,
@@ -396,13 +377,13 @@ impl<K: Cacheable> InformerActor<K> {
 
 // === impl Watch ===
 
-impl<K> Watch<K> {
+impl Watch {
     /// Requests progress unless something is received within `delay`. Over REST that would take a list.
     fn probe_after(&mut self, delay: Duration) {
         self.probe_timer.set(self.progress.as_ref().map(|_| Instant::now() + delay));
     }
 
-    fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input<K>> {
+    fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input> {
         if self.reopen_timer.poll_expired(cx) {
             return Poll::Ready(Input::Due(Verb::Watch));
         }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use trireme_telemetry::Cause;
 
 /// A change of an object.
-#[derive(Debug, Clone)]
-pub enum Change<K> {
+#[derive(Debug)]
+pub enum Change<K: ?Sized> {
     /// It entered the selection.
     Added(Arc<K>),
     /// It changed.
@@ -20,7 +20,17 @@ pub enum Change<K> {
     Deleted(Arc<K>),
 }
 
-impl<K> Change<K> {
+impl<K: ?Sized> Clone for Change<K> {
+    fn clone(&self) -> Self {
+        match self {
+            Self::Added(object) => Self::Added(object.clone()),
+            Self::Updated { old, new } => Self::Updated { old: old.clone(), new: new.clone() },
+            Self::Deleted(object) => Self::Deleted(object.clone()),
+        }
+    }
+}
+
+impl<K: ?Sized> Change<K> {
     /// The newest state of the object.
     #[must_use]
     pub fn object(&self) -> &Arc<K> {
@@ -31,8 +41,8 @@ impl<K> Change<K> {
 }
 
 /// A change and its cause.
-#[derive(Debug, Clone)]
-pub struct Event<K> {
+#[derive(Debug)]
+pub struct Event<K: ?Sized> {
     /// The change.
     pub change: Change<K>,
     /// The trace context of the write. It is empty if unknown, as for a deletion found by a relist.
@@ -41,4 +51,10 @@ pub struct Event<K> {
     pub revision: i64,
     /// Whether the object already existed at the subscription or the first list.
     pub initial: bool,
+}
+
+impl<K: ?Sized> Clone for Event<K> {
+    fn clone(&self) -> Self {
+        Self { change: self.change.clone(), ..*self }
+    }
 }

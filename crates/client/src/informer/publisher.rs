@@ -6,28 +6,28 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use trireme_telemetry::{Cause, Hop};
 
+use super::erased::AnyChange;
 use super::event::{Change, Event};
 use super::shard_revisions::UNSYNCED;
 use super::snapshot::Snapshot;
-use super::store::Store;
+use super::store::Cache;
 use super::subscription::Subscriber;
 use crate::leases::Holdings;
-use crate::object::Cacheable;
 
-pub(super) struct Publisher<K> {
-    pub(super) store: Store<K>,
+pub(super) struct Publisher {
+    pub(super) store: Arc<Cache>,
     /// The revision up to which everything is in the store.
     pub(super) revision: watch::Sender<i64>,
     /// The shards that have been listed.
     pub(super) synced_shards: watch::Sender<Arc<Holdings>>,
     /// Locked while a snapshot is published, so that a new subscriber sees each change in either its snapshot or its
     /// events.
-    subscribers: Mutex<Vec<Subscriber<K>>>,
+    subscribers: Mutex<Vec<Subscriber>>,
 }
 
 /// A difference between two snapshots.
-pub(super) struct Update<K> {
-    pub(super) change: Change<K>,
+pub(super) struct Update {
+    pub(super) change: AnyChange,
     pub(super) cause: Cause,
     pub(super) revision: i64,
     pub(super) origin: Origin,
@@ -42,14 +42,14 @@ pub(super) enum Origin {
     Shard,
 }
 
-impl<K: Cacheable> Publisher<K> {
-    pub(super) fn new(store: Store<K>) -> Self {
+impl Publisher {
+    pub(super) fn new(store: Arc<Cache>) -> Self {
         let covered = watch::Sender::new(Arc::new(Holdings::new(1, [])));
         Self { store, revision: watch::Sender::new(UNSYNCED), synced_shards: covered, subscribers: Mutex::default() }
     }
 
     /// Adds a subscriber, and sends it the existing objects if it wants them.
-    pub(super) fn subscribe(&self, subscriber: Subscriber<K>) {
+    pub(super) fn subscribe(&self, subscriber: Subscriber) {
         let mut subscribers = self.subscribers.lock();
         if !subscriber.changes_only() {
             for (_, entry) in self.store.snapshot().iter() {
@@ -61,7 +61,7 @@ impl<K: Cacheable> Publisher<K> {
     }
 
     /// Replaces the snapshot, and then sends the subscribers its differences from the previous one.
-    pub(super) fn publish(&self, snapshot: &Snapshot<K>, updates: Vec<Update<K>>) {
+    pub(super) fn publish(&self, snapshot: &Snapshot, updates: Vec<Update>) {
         if updates.is_empty() {
             return;
         }

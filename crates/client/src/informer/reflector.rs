@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use trireme_service::backoff::Backoff;
 use trireme_telemetry::Cause;
 
+use super::erased::{AnyEntry, Cached};
 use super::shard_revisions::{ShardEpoch, ShardRevisions};
 use super::snapshot::Entry;
 use crate::client::Client;
@@ -20,10 +21,25 @@ use crate::transport::{ProgressRequester, RawEvent, RawObject, Request};
 /// The maximum number of watch events in one message to the actor.
 const MAX_BATCH_SIZE: usize = 64;
 
-type Transform<K> = Arc<dyn Fn(&mut K) + Send + Sync>;
+/// Decodes an object of the named kind.
+pub(super) type Decoder = Box<dyn Fn(&str, &[u8]) -> Result<Arc<dyn Cached>, Error> + Send + Sync>;
+type Transform<K> = Box<dyn Fn(&mut K) + Send + Sync>;
+
+/// The decoder of an informer of `K`.
+pub(super) fn decoder<K: Cacheable>(transform: Option<Transform<K>>) -> Decoder {
+    Box::new(move |kind, json| {
+        let mut object: K = decode(kind, json)?;
+        object.trim();
+        if let Some(transform) = &transform {
+            transform(&mut object);
+        }
+        // Deserialized vectors have a capacity of at least four and mostly hold one item. Cloning shrinks them.
+        Ok(Arc::new(trireme_codecs::clone(&object)))
+    })
+}
 
 /// Lists and watches one selection.
-pub(super) struct Reflector<K> {
+pub(super) struct Reflector {
     pub(super) client: Client,
     pub(super) resource: ApiResource,
     pub(super) namespace: String,
@@ -31,12 +47,12 @@ pub(super) struct Reflector<K> {
     pub(super) metadata_only: bool,
     /// Losing access after the first list is expected.
     pub(super) tolerate_forbidden: bool,
-    pub(super) transform: Option<Transform<K>>,
+    pub(super) decoder: Decoder,
 }
 
 /// An object in a response.
-pub(super) enum Decoded<K> {
-    Object(Entry<K>),
+pub(super) enum Decoded {
+    Object(AnyEntry),
     /// It is not a valid `K`. Its metadata may still be valid.
     Invalid {
         metadata: Option<Box<MetaObject>>,
@@ -46,29 +62,29 @@ pub(super) enum Decoded<K> {
 }
 
 /// The objects of some shards at one revision.
-pub(super) struct Listing<K> {
+pub(super) struct Listing {
     pub(super) shards: Vec<ShardEpoch>,
     pub(super) revision: i64,
-    pub(super) objects: Vec<Decoded<K>>,
+    pub(super) objects: Vec<Decoded>,
 }
 
 /// A decoded [`RawEvent`].
-pub(super) enum WatchEvent<K> {
-    Written(Decoded<K>),
-    Deleted(Decoded<K>),
+pub(super) enum WatchEvent {
+    Written(Decoded),
+    Deleted(Decoded),
     Bookmark(i64),
     Progress(i64),
 }
 
 /// The stages of a watch, in order.
-pub(super) enum WatchUpdate<K> {
+pub(super) enum WatchUpdate {
     /// The watch is open. Holds the handle that requests progress, if the transport has one.
     Opened(Option<Box<dyn ProgressRequester>>),
-    Events(Vec<WatchEvent<K>>),
+    Events(Vec<WatchEvent>),
     Closed(Result<(), Error>),
 }
 
-impl<K: Cacheable> Reflector<K> {
+impl Reflector {
     fn request(&self, verb: &'static str, shard_revisions: &ShardRevisions, shards: &[ShardEpoch]) -> Request {
         let mut request = Request::new(verb, &self.resource, &self.namespace, "");
         request.metadata_only = self.metadata_only;
@@ -82,7 +98,7 @@ impl<K: Cacheable> Reflector<K> {
     pub(super) fn list(
         self: Arc<Self>,
         shard_revisions: &ShardRevisions,
-    ) -> impl Future<Output = Result<Listing<K>, Error>> + use<K> {
+    ) -> impl Future<Output = Result<Listing, Error>> + use<> {
         let shards = shard_revisions.all();
         let request = self.request("list", shard_revisions, &shards);
         async move { self.fetch(&request, &shards).await }
@@ -92,7 +108,7 @@ impl<K: Cacheable> Reflector<K> {
     pub(super) fn list_unsynced_shards(
         self: Arc<Self>,
         shard_revisions: &ShardRevisions,
-    ) -> impl Future<Output = Listing<K>> + use<K> {
+    ) -> impl Future<Output = Listing> + use<> {
         let shards = shard_revisions.unsynced_shards();
         let request = self.request("list", shard_revisions, &shards);
         async move {
@@ -107,7 +123,7 @@ impl<K: Cacheable> Reflector<K> {
         }
     }
 
-    async fn fetch(&self, request: &Request, shards: &[ShardEpoch]) -> Result<Listing<K>, Error> {
+    async fn fetch(&self, request: &Request, shards: &[ShardEpoch]) -> Result<Listing, Error> {
         let list = self.client.list(request).await?;
         let mut objects = Vec::with_capacity(list.items.len());
         for item in list.items {
@@ -122,8 +138,8 @@ impl<K: Cacheable> Reflector<K> {
     pub(super) fn watch(
         self: Arc<Self>,
         shard_revisions: &ShardRevisions,
-        updates: mpsc::Sender<WatchUpdate<K>>,
-    ) -> impl Future<Output = Result<(), Error>> + use<K> {
+        updates: mpsc::Sender<WatchUpdate>,
+    ) -> impl Future<Output = Result<(), Error>> + use<> {
         let shards: Vec<ShardEpoch> = shard_revisions.shards().collect();
         let mut request = self.request("watch", shard_revisions, &shards);
         if let Some(options) = request.options.as_object_mut() {
@@ -149,7 +165,7 @@ impl<K: Cacheable> Reflector<K> {
         }
     }
 
-    fn decode_event(&self, event: RawEvent) -> WatchEvent<K> {
+    fn decode_event(&self, event: RawEvent) -> WatchEvent {
         match event {
             RawEvent::Added(raw) | RawEvent::Modified(raw) => WatchEvent::Written(self.decode(&raw)),
             RawEvent::Deleted(raw) => WatchEvent::Deleted(self.decode(&raw)),
@@ -158,22 +174,17 @@ impl<K: Cacheable> Reflector<K> {
         }
     }
 
-    fn decode(&self, raw: &RawObject) -> Decoded<K> {
-        let mut object: K = match decode(&self.resource.kind, &raw.object) {
+    fn decode(&self, raw: &RawObject) -> Decoded {
+        let object = match (self.decoder)(&self.resource.kind, &raw.object) {
             Ok(object) => object,
             Err(error) => return self.report_invalid(raw, &error),
         };
-        object.trim();
-        if let Some(transform) = &self.transform {
-            transform(&mut object);
-        }
-        let revision = if raw.revision > 0 { raw.revision } else { object.revision() };
-        // Deserialized vectors have a capacity of at least four and mostly hold one item. Cloning shrinks them.
-        Decoded::Object(Entry { object: Arc::new(object.clone()), cause: raw.cause, revision })
+        let revision = if raw.revision > 0 { raw.revision } else { object.object_revision() };
+        Decoded::Object(Entry { object, cause: raw.cause, revision })
     }
 
     /// Reports an object that cannot be decoded.
-    fn report_invalid(&self, raw: &RawObject, error: &Error) -> Decoded<K> {
+    fn report_invalid(&self, raw: &RawObject, error: &Error) -> Decoded {
         let resource = self.resource.group_resource();
         let metadata: Option<MetaObject> = decode(&self.resource.kind, &raw.object).ok();
         let key = metadata.as_ref().map(|metadata| metadata.key().to_string()).unwrap_or_default();

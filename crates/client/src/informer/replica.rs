@@ -6,6 +6,7 @@ use std::sync::Arc;
 use trireme_machinery::gvk::GroupResource;
 use trireme_telemetry::Cause;
 
+use super::erased::{AnyChange, AnyEntry, Cached};
 use super::event::Change;
 use super::publisher::{Origin, Publisher, Update};
 use super::reflector::{Decoded, Listing, WatchEvent};
@@ -13,19 +14,19 @@ use super::shard_revisions::ShardRevisions;
 use super::snapshot::{Entry, Snapshot};
 use crate::key::ObjectKey;
 use crate::leases::Holdings;
-use crate::object::{ApiResource, Cacheable};
+use crate::object::ApiResource;
 
-pub(super) struct Replica<K> {
+pub(super) struct Replica {
     /// Needed to compute an object's shard.
     resource: GroupResource,
-    snapshot: Snapshot<K>,
+    snapshot: Snapshot,
     shard_revisions: ShardRevisions,
-    publisher: Arc<Publisher<K>>,
+    publisher: Arc<Publisher>,
 }
 
-impl<K: Cacheable> Replica<K> {
+impl Replica {
     /// Starts from the last published state, so that after a restart a list yields only the differences.
-    pub(super) fn resume(resource: &ApiResource, publisher: Arc<Publisher<K>>) -> Self {
+    pub(super) fn resume(resource: &ApiResource, publisher: Arc<Publisher>) -> Self {
         let shard_revisions =
             ShardRevisions::resume(publisher.synced_shards.borrow().clone(), *publisher.revision.borrow());
         let snapshot = Snapshot::clone(&publisher.store.snapshot());
@@ -64,24 +65,24 @@ impl<K: Cacheable> Replica<K> {
         self.publisher.revision.send_replace(self.shard_revisions.revision());
     }
 
-    fn shard_of(&self, object: &impl Cacheable) -> u32 {
-        self.shard_revisions.shard_of(object.identity().shard_key(&self.resource))
+    fn shard_of(&self, object: &dyn Cached) -> u32 {
+        self.shard_revisions.shard_of(object.id().shard_key(&self.resource))
     }
 
     // --- lists
 
     /// Replaces the contents of the listed shards that are still held, and publishes the differences.
-    pub(super) fn apply_list(&mut self, Listing { mut shards, revision, objects }: Listing<K>) {
+    pub(super) fn apply_list(&mut self, Listing { mut shards, revision, objects }: Listing) {
         shards.retain(|shard| self.shard_revisions.is_held(shard));
         let is_listed = |shard: u32| shards.iter().any(|(number, _)| *number == shard);
         let entries = objects.into_iter().filter_map(|object| match object {
             Decoded::Object(entry) => Some(entry),
             // The object exists, so its last decodable version stays.
-            Decoded::Invalid { metadata, .. } => self.snapshot.get(&metadata?.key()).cloned(),
+            Decoded::Invalid { metadata, .. } => self.snapshot.get(&metadata?.object_key()).cloned(),
         });
         // A server without shard selectors returns everything.
         let entries = entries.filter(|entry| is_listed(self.shard_of(&*entry.object)));
-        let listed = entries.map(|entry| (entry.object.key(), entry)).collect();
+        let listed = entries.map(|entry| (entry.object.object_key(), entry)).collect();
         let changes = self.replace(listed, revision, &is_listed).into_iter().map(|(change, cause, revision)| {
             let was_watched = self.shard_revisions.contains(self.shard_of(&**change.object()));
             Update { change, cause, revision, origin: if was_watched { Origin::Write } else { Origin::Shard } }
@@ -96,10 +97,10 @@ impl<K: Cacheable> Replica<K> {
     /// Replaces the objects of the listed shards in the snapshot.
     fn replace(
         &mut self,
-        listed: BTreeMap<ObjectKey, Entry<K>>,
+        listed: BTreeMap<ObjectKey, AnyEntry>,
         revision: i64,
         is_listed: &dyn Fn(u32) -> bool,
-    ) -> Vec<(Change<K>, Cause, i64)> {
+    ) -> Vec<(AnyChange, Cause, i64)> {
         let mut events = Vec::new();
         // New shards have no objects to replace.
         let has_cached = self.shard_revisions.shards().any(|(shard, _)| is_listed(shard));
@@ -116,12 +117,14 @@ impl<K: Cacheable> Replica<K> {
         for (key, entry) in listed {
             let (object, cause, new_revision) = (entry.object.clone(), entry.cause, entry.revision);
             let existing = self.snapshot.get(&key);
-            if existing.is_some_and(|old| old.revision == new_revision && old.object.uid() == object.uid()) {
+            if existing
+                .is_some_and(|old| old.revision == new_revision && old.object.object_uid() == object.object_uid())
+            {
                 continue;
             }
             match self.snapshot.insert(key, entry, &self.publisher.store.indexes) {
                 None => events.push((Change::Added(object), cause, new_revision)),
-                Some(old) if old.object.uid() == object.uid() => {
+                Some(old) if old.object.object_uid() == object.object_uid() => {
                     events.push((Change::Updated { old: old.object, new: object }, cause, new_revision));
                 }
                 Some(old) => {
@@ -136,7 +139,7 @@ impl<K: Cacheable> Replica<K> {
     // --- watches
 
     /// Applies watch events, and publishes the result as one snapshot.
-    pub(super) fn apply(&mut self, events: Vec<WatchEvent<K>>) {
+    pub(super) fn apply(&mut self, events: Vec<WatchEvent>) {
         let mut updates = Vec::new();
         for event in events {
             let (change, cause, revision) = match event {
@@ -159,29 +162,29 @@ impl<K: Cacheable> Replica<K> {
         self.publish_revision();
     }
 
-    fn write(&mut self, entry: &Entry<K>) -> Option<Change<K>> {
+    fn write(&mut self, entry: &AnyEntry) -> Option<AnyChange> {
         if !self.is_new(&*entry.object, entry.revision) {
             return None;
         }
         let new = entry.object.clone();
-        Some(match self.snapshot.insert(new.key(), entry.clone(), &self.publisher.store.indexes) {
+        Some(match self.snapshot.insert(new.object_key(), entry.clone(), &self.publisher.store.indexes) {
             None => Change::Added(new),
             Some(old) => Change::Updated { old: old.object, new },
         })
     }
 
     /// Removes an object, and returns its cached version.
-    fn delete(&mut self, object: &impl Cacheable, revision: i64) -> Option<Arc<K>> {
+    fn delete(&mut self, object: &dyn Cached, revision: i64) -> Option<Arc<dyn Cached>> {
         if !self.is_new(object, revision) {
             return None;
         }
-        self.snapshot.remove(&object.key(), &self.publisher.store.indexes).map(|old| old.object)
+        self.snapshot.remove(&object.object_key(), &self.publisher.store.indexes).map(|old| old.object)
     }
 
-    fn is_new(&self, object: &impl Cacheable, revision: i64) -> bool {
+    fn is_new(&self, object: &dyn Cached, revision: i64) -> bool {
         let is_new = self.shard_revisions.is_new_event(self.shard_of(object), revision);
         if !is_new {
-            tracing::debug!(key = %object.key(), revision, "ignoring a duplicate event or one of an unwatched shard");
+            tracing::debug!(key = %object.object_key(), revision, "ignoring a duplicate event or one of an unwatched shard");
         }
         is_new
     }

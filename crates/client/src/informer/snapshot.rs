@@ -5,14 +5,16 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use trireme_telemetry::Cause;
 
+use super::erased::{AnyEntry, Cached, downcast_ref};
 use crate::key::ObjectKey;
+use crate::object::Cacheable;
 
 /// Computes an object's index values.
 pub type IndexFn<K> = Arc<dyn Fn(&K) -> Vec<String> + Send + Sync>;
 
 /// An object with the cause and revision of its version.
 #[derive(Debug)]
-pub struct Entry<K> {
+pub struct Entry<K: ?Sized> {
     /// The object.
     pub object: Arc<K>,
     /// The cause of this version.
@@ -21,9 +23,23 @@ pub struct Entry<K> {
     pub revision: i64,
 }
 
-impl<K> Clone for Entry<K> {
+impl<K: ?Sized> Clone for Entry<K> {
     fn clone(&self) -> Self {
         Self { object: self.object.clone(), cause: self.cause, revision: self.revision }
+    }
+}
+
+type Values = dyn Fn(&dyn Cached) -> Vec<String> + Send + Sync;
+
+/// A named index.
+pub(super) struct Index {
+    name: &'static str,
+    values: Box<Values>,
+}
+
+impl Index {
+    pub(super) fn new<K: Cacheable>(name: &'static str, values: IndexFn<K>) -> Self {
+        Self { name, values: Box::new(move |object| values(downcast_ref(object))) }
     }
 }
 
@@ -33,37 +49,26 @@ type Key = Arc<ObjectKey>;
 type IndexValue = (&'static str, String);
 
 /// An immutable state of an informer's objects.
-pub(super) struct Snapshot<K> {
-    objects: OrdMap<Key, Entry<K>>,
+#[derive(Clone, Default)]
+pub(super) struct Snapshot {
+    objects: OrdMap<Key, AnyEntry>,
     index: OrdMap<Arc<IndexValue>, OrdSet<Key>>,
 }
 
-impl<K> Clone for Snapshot<K> {
-    fn clone(&self) -> Self {
-        Self { objects: self.objects.clone(), index: self.index.clone() }
-    }
-}
-
-impl<K> Default for Snapshot<K> {
-    fn default() -> Self {
-        Self { objects: OrdMap::new(), index: OrdMap::new() }
-    }
-}
-
-impl<K> Snapshot<K> {
+impl Snapshot {
     pub(super) fn len(&self) -> usize {
         self.objects.len()
     }
 
-    pub(super) fn get(&self, key: &ObjectKey) -> Option<&Entry<K>> {
+    pub(super) fn get(&self, key: &ObjectKey) -> Option<&AnyEntry> {
         self.objects.get(key)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&ObjectKey, &Entry<K>)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&ObjectKey, &AnyEntry)> {
         self.objects.iter().map(|(key, entry)| (&**key, entry))
     }
 
-    pub(super) fn in_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Entry<K>> {
+    pub(super) fn in_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a AnyEntry> {
         let from = Arc::new(ObjectKey::new(namespace, ""));
         self.objects
             .range::<_, Key>(from..)
@@ -71,7 +76,7 @@ impl<K> Snapshot<K> {
             .map(|(_, entry)| entry)
     }
 
-    pub(super) fn by_index<'a>(&'a self, name: &'static str, value: &str) -> impl Iterator<Item = &'a Entry<K>> {
+    pub(super) fn by_index<'a>(&'a self, name: &'static str, value: &str) -> impl Iterator<Item = &'a AnyEntry> {
         let index_key: IndexValue = (name, value.to_owned());
         let keys = self.index.get(&index_key);
         keys.into_iter().flatten().filter_map(|key| self.objects.get(key))
@@ -83,19 +88,14 @@ impl<K> Snapshot<K> {
     }
 
     /// Inserts an object, and returns the one that it replaces.
-    pub(super) fn insert(
-        &mut self,
-        key: ObjectKey,
-        entry: Entry<K>,
-        indexes: &[(&'static str, IndexFn<K>)],
-    ) -> Option<Entry<K>> {
+    pub(super) fn insert(&mut self, key: ObjectKey, entry: AnyEntry, indexes: &[Index]) -> Option<AnyEntry> {
         let (key, old) = match self.objects.get_key_value(&key) {
             Some((key, old)) => (key.clone(), Some(old.clone())),
             None => (Arc::new(key), None),
         };
-        for (name, index_fn) in indexes {
-            let before = old.as_ref().map(|e| index_fn(&e.object)).unwrap_or_default();
-            let after = index_fn(&entry.object);
+        for Index { name, values } in indexes {
+            let before = old.as_ref().map(|e| values(&*e.object)).unwrap_or_default();
+            let after = values(&*entry.object);
             before.iter().filter(|v| !after.contains(v)).for_each(|v| self.unindex(name, v, &key));
             for value in after.into_iter().filter(|v| !before.contains(v)) {
                 self.index.entry(Arc::new((*name, value))).or_default().insert(key.clone());
@@ -106,10 +106,10 @@ impl<K> Snapshot<K> {
     }
 
     /// Removes an object.
-    pub(super) fn remove(&mut self, key: &ObjectKey, indexes: &[(&'static str, IndexFn<K>)]) -> Option<Entry<K>> {
+    pub(super) fn remove(&mut self, key: &ObjectKey, indexes: &[Index]) -> Option<AnyEntry> {
         let old = self.objects.remove(key)?;
-        for (name, index_fn) in indexes {
-            index_fn(&old.object).iter().for_each(|value| self.unindex(name, value, key));
+        for Index { name, values } in indexes {
+            values(&*old.object).iter().for_each(|value| self.unindex(name, value, key));
         }
         Some(old)
     }
@@ -127,15 +127,20 @@ impl<K> Snapshot<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::object::MetaObject;
 
-    fn entry(labels: &str) -> Entry<String> {
-        Entry { object: Arc::new(labels.to_owned()), cause: Cause::default(), revision: 1 }
+    fn entry(text: &str) -> AnyEntry {
+        Entry {
+            object: Arc::new(MetaObject { kind: text.to_owned(), ..MetaObject::default() }),
+            cause: Cause::default(),
+            revision: 1,
+        }
     }
 
     #[test]
     fn indexes_follow_changes_and_old_snapshots_stay() {
-        let words: IndexFn<String> = Arc::new(|text: &String| text.split(' ').map(str::to_owned).collect());
-        let indexes = [("word", words)];
+        let words: IndexFn<MetaObject> = Arc::new(|object| object.kind.split(' ').map(str::to_owned).collect());
+        let indexes = [Index::new("word", words)];
         let key = ObjectKey::new("a", "x");
         let mut snapshot = Snapshot::default();
         snapshot.insert(key.clone(), entry("red blue"), &indexes);
@@ -154,7 +159,7 @@ mod tests {
         for (namespace, name) in [("", "n"), ("a", "x"), ("a", "y"), ("a-b", "z"), ("b", "x")] {
             snapshot.insert(ObjectKey::new(namespace, name), entry(name), &[]);
         }
-        let names: Vec<String> = snapshot.in_namespace("a").map(|e| (*e.object).clone()).collect();
+        let names: Vec<_> = snapshot.in_namespace("a").map(|e| &downcast_ref::<MetaObject>(&*e.object).kind).collect();
         assert_eq!(names, ["x", "y"]);
     }
 }

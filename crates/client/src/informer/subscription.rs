@@ -11,13 +11,13 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use futures::stream::{self, Stream};
+use futures::stream::{self, BoxStream, Stream, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::error::TryRecvError;
 
+use super::erased::{AnyEvent, Downcast};
 use super::event::{Change, Event};
-use crate::object::Cacheable;
 
 /// The number of events that are queued before they are merged.
 const COALESCE_THRESHOLD: usize = 4096;
@@ -26,47 +26,75 @@ const COALESCE_THRESHOLD: usize = 4096;
 const IDLE_CAPACITY: usize = 16;
 
 /// An informer's changes, in order. Dropping it unsubscribes.
-#[derive(Debug)]
 pub struct Subscription<K> {
-    shared: Arc<Shared<K>>,
+    pub(super) receiver: Receiver,
+    pub(super) downcast: Downcast<K>,
+}
+
+/// A [`Subscription`] without the type of its objects.
+pub(crate) struct Receiver {
+    shared: Arc<Shared>,
 }
 
 /// The informer's end of a subscription.
-#[derive(Debug)]
-pub(super) struct Subscriber<K> {
+pub(super) struct Subscriber {
     /// For a subscriber to new events only: notified when events were merged.
     missed: Option<Arc<Notify>>,
-    shared: Arc<Shared<K>>,
+    shared: Arc<Shared>,
 }
 
-#[derive(Debug)]
-struct Shared<K> {
-    pending: Mutex<Pending<K>>,
+struct Shared {
+    pending: Mutex<Pending>,
     notify: Notify,
 }
 
-#[derive(Debug)]
-struct Pending<K> {
-    events: VecDeque<Event<K>>,
+struct Pending {
+    events: VecDeque<AnyEvent>,
     /// At this length, the events are merged.
     coalesce_at: usize,
     /// The informer has stopped.
     closed: bool,
-    /// The [`Subscription`] has been dropped.
+    /// The [`Receiver`] has been dropped.
     unsubscribed: bool,
 }
 
 /// Creates both ends. `missed` is set for a subscriber that wants only new events.
-pub(super) fn pair<K>(missed: Option<Arc<Notify>>) -> (Subscriber<K>, Subscription<K>) {
+pub(super) fn pair(missed: Option<Arc<Notify>>) -> (Subscriber, Receiver) {
     let pending =
         Pending { events: VecDeque::new(), coalesce_at: COALESCE_THRESHOLD, closed: false, unsubscribed: false };
     let shared = Arc::new(Shared { pending: Mutex::new(pending), notify: Notify::new() });
-    (Subscriber { missed, shared: shared.clone() }, Subscription { shared })
+    (Subscriber { missed, shared: shared.clone() }, Receiver { shared })
 }
 
 impl<K> Subscription<K> {
     /// The next change, or `None` once the informer has stopped. Cancel safe.
     pub async fn recv(&mut self) -> Option<Event<K>> {
+        Some(self.downcast.event(self.receiver.recv().await?))
+    }
+
+    /// The changes as a stream, which ends when the informer stops.
+    pub fn into_stream(self) -> impl Stream<Item = Event<K>> {
+        let Self { receiver, downcast } = self;
+        receiver.into_stream().map(move |event| downcast.event(event))
+    }
+
+    /// The next change, without waiting.
+    ///
+    /// # Errors
+    /// The queue is empty or closed.
+    pub fn try_recv(&mut self) -> Result<Event<K>, TryRecvError> {
+        Ok(self.downcast.event(self.receiver.try_recv()?))
+    }
+}
+
+impl<K> std::fmt::Debug for Subscription<K> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Subscription").finish_non_exhaustive()
+    }
+}
+
+impl Receiver {
+    async fn recv(&mut self) -> Option<AnyEvent> {
         loop {
             match self.try_recv() {
                 Ok(event) => return Some(event),
@@ -77,16 +105,11 @@ impl<K> Subscription<K> {
         }
     }
 
-    /// The changes as a stream, which ends when the informer stops.
-    pub fn into_stream(self) -> impl Stream<Item = Event<K>> {
-        stream::unfold(self, |mut this| async move { this.recv().await.map(|event| (event, this)) })
+    pub(crate) fn into_stream(self) -> BoxStream<'static, AnyEvent> {
+        stream::unfold(self, |mut this| async move { this.recv().await.map(|event| (event, this)) }).boxed()
     }
 
-    /// The next change, without waiting.
-    ///
-    /// # Errors
-    /// The queue is empty or closed.
-    pub fn try_recv(&mut self) -> Result<Event<K>, TryRecvError> {
+    fn try_recv(&mut self) -> Result<AnyEvent, TryRecvError> {
         let mut pending = self.shared.pending.lock();
         match pending.events.pop_front() {
             Some(event) => Ok(event),
@@ -100,7 +123,7 @@ impl<K> Subscription<K> {
     }
 }
 
-impl<K> Drop for Subscription<K> {
+impl Drop for Receiver {
     fn drop(&mut self) {
         let mut pending = self.shared.pending.lock();
         pending.unsubscribed = true;
@@ -108,7 +131,7 @@ impl<K> Drop for Subscription<K> {
     }
 }
 
-impl<K: Cacheable> Subscriber<K> {
+impl Subscriber {
     /// Whether the subscriber skips the additions and deletions caused by acquiring or losing a shard.
     pub(super) fn changes_only(&self) -> bool {
         self.missed.is_some()
@@ -120,7 +143,7 @@ impl<K: Cacheable> Subscriber<K> {
     }
 
     /// Queues a change. Returns false if the subscriber has unsubscribed.
-    pub(super) fn send(&self, event: Event<K>) -> bool {
+    pub(super) fn send(&self, event: AnyEvent) -> bool {
         let mut pending = self.shared.pending.lock();
         if pending.unsubscribed {
             return false;
@@ -142,7 +165,7 @@ impl<K: Cacheable> Subscriber<K> {
     }
 }
 
-impl<K> Drop for Subscriber<K> {
+impl Drop for Subscriber {
     fn drop(&mut self) {
         self.shared.pending.lock().closed = true;
         self.shared.notify.notify_one();
@@ -151,11 +174,11 @@ impl<K> Drop for Subscriber<K> {
 
 /// Merges events to their net effect: at most a deletion and an addition per object, each at the position of its latest
 /// part.
-fn coalesce<K: Cacheable>(events: VecDeque<Event<K>>) -> VecDeque<Event<K>> {
-    let mut merged: Vec<Option<Event<K>>> = Vec::with_capacity(events.len());
+fn coalesce(events: VecDeque<AnyEvent>) -> VecDeque<AnyEvent> {
+    let mut merged: Vec<Option<AnyEvent>> = Vec::with_capacity(events.len());
     let mut positions = HashMap::new();
     for mut event in events {
-        let key = event.change.object().key();
+        let key = event.change.object().object_key();
         let position: Option<&usize> = positions.get(&key);
         let earlier = position.and_then(|index| merged.get_mut(*index)).and_then(Option::take);
         if let Some(earlier) = earlier {
@@ -193,6 +216,7 @@ mod tests {
     use trireme_telemetry::Cause;
 
     use super::*;
+    use crate::informer::erased::AnyChange;
 
     fn config_map(name: &str, revision: i64) -> Arc<ConfigMap> {
         let mut config_map = ConfigMap::default();
@@ -201,16 +225,18 @@ mod tests {
         Arc::new(config_map)
     }
 
-    fn event(change: Change<ConfigMap>) -> Event<ConfigMap> {
-        let revision = change.object().revision();
+    fn event(change: AnyChange) -> AnyEvent {
+        let revision = change.object().object_revision();
         Event { change, cause: Cause::default(), revision, initial: false }
     }
 
-    fn drain(subscription: &mut Subscription<ConfigMap>) -> Vec<String> {
-        let describe = |event: Event<ConfigMap>| match event.change {
-            Change::Added(new) => format!("+{}@{}", new.key().name, new.revision()),
-            Change::Updated { old, new } => format!("{}@{}-{}", new.key().name, old.revision(), new.revision()),
-            Change::Deleted(old) => format!("-{}@{}", old.key().name, old.revision()),
+    fn drain(subscription: &mut Receiver) -> Vec<String> {
+        let describe = |event: AnyEvent| match event.change {
+            Change::Added(new) => format!("+{}@{}", new.object_key().name, new.object_revision()),
+            Change::Updated { old, new } => {
+                format!("{}@{}-{}", new.object_key().name, old.object_revision(), new.object_revision())
+            }
+            Change::Deleted(old) => format!("-{}@{}", old.object_key().name, old.object_revision()),
         };
         std::iter::from_fn(|| subscription.try_recv().ok()).map(describe).collect()
     }
@@ -219,12 +245,13 @@ mod tests {
     fn a_subscriber_that_keeps_up_sees_every_version() {
         let (sender, mut subscription) = pair(None);
         for revision in 1..100 {
-            let change = Change::Updated { old: config_map("a", revision), new: config_map("a", revision + 1) };
+            let change: AnyChange =
+                Change::Updated { old: config_map("a", revision), new: config_map("a", revision + 1) };
             assert!(sender.send(event(change)));
         }
         assert_eq!(drain(&mut subscription).len(), 99);
         drop(sender);
-        assert_eq!(subscription.try_recv().unwrap_err(), TryRecvError::Disconnected);
+        assert_eq!(subscription.try_recv().err(), Some(TryRecvError::Disconnected));
     }
 
     #[test]

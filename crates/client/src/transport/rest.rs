@@ -7,8 +7,6 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
@@ -18,8 +16,9 @@ use tokio_util::sync::CancellationToken;
 use trireme_machinery::codec::deep;
 use trireme_machinery::gvk;
 use trireme_machinery::status::{Reason, Status};
+use trireme_service::connect::Pool;
 use trireme_service::tasks::{OnPanic, Tasks};
-use trireme_service::tls::{Https, HttpsConnector, Reloading};
+use trireme_service::tls::{Https, Reloading};
 use trireme_telemetry::{Cause, TraceParent};
 use url::Url;
 
@@ -45,8 +44,6 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 const ACCEPT_METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 const ACCEPT_METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
-type Pool = Client<HttpsConnector, Full<Bytes>>;
-
 /// The REST API of any API server.
 pub(crate) struct Rest {
     http: Arc<Reloading<Pool>>,
@@ -68,12 +65,7 @@ fn new_pool(config: &Config) -> Result<Pool, Error> {
         let name = config.tls_server_name.as_deref().unwrap_or_default();
         Error::Config(format!("tls-server-name {name:?}: {e}"))
     })?;
-    Ok(Client::builder(TokioExecutor::new())
-        .timer(TokioTimer::new())
-        .pool_timer(TokioTimer::new())
-        .http2_keep_alive_interval(Duration::from_secs(30))
-        .http2_keep_alive_timeout(Duration::from_secs(15))
-        .build(connector))
+    Ok(Pool::new(connector))
 }
 
 impl Rest {

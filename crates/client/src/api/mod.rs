@@ -1,22 +1,20 @@
 //! The verbs on the objects of one resource.
 
+mod raw;
+
 use std::marker::PhantomData;
-use std::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use trireme_service::backoff::Backoff;
 
+use self::raw::{RawApi, to_bytes};
 use crate::client::Client;
-use crate::context::{self, Effect, Write};
 use crate::decode::decode;
 use crate::error::Error;
-use crate::key::ObjectKey;
 use crate::object::{ApiResource, DynObject, MetaObject, Object, TypedResource};
 use crate::params::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
-use crate::transport::Request;
 
 impl Client {
     /// The API of a kind, across the cluster.
@@ -61,42 +59,29 @@ pub struct List<K> {
 /// The verbs of one resource, in one namespace or across the cluster.
 #[derive(Debug)]
 pub struct Api<K> {
-    client: Client,
-    resource: ApiResource,
-    namespace: String,
+    raw: Arc<RawApi>,
     kind: PhantomData<fn() -> K>,
 }
 
 impl<K> Clone for Api<K> {
     fn clone(&self) -> Self {
-        Self {
-            client: self.client.clone(),
-            resource: self.resource.clone(),
-            namespace: self.namespace.clone(),
-            kind: PhantomData,
-        }
+        Self { raw: self.raw.clone(), kind: PhantomData }
     }
 }
 
 impl<K: Object> Api<K> {
     pub(crate) fn new(client: Client, resource: ApiResource, namespace: String) -> Self {
-        Self { client, resource, namespace, kind: PhantomData }
+        Self { raw: Arc::new(RawApi { client, resource, namespace }), kind: PhantomData }
     }
 
     /// The resource.
     #[must_use]
     pub fn resource(&self) -> &ApiResource {
-        &self.resource
+        &self.raw.resource
     }
 
-    fn request(&self, verb: &'static str, name: &str) -> Request {
-        Request::new(verb, &self.resource, &self.namespace, name)
-    }
-
-    async fn send<T: DeserializeOwned>(&self, request: Request) -> Result<T, Error> {
-        let kind = self.resource.kind.clone();
-        let response = self.client.request(request).await?;
-        decode(&kind, &response.body)
+    fn decode<T: DeserializeOwned>(&self, response: Result<Bytes, Error>) -> Result<T, Error> {
+        decode(&self.raw.resource.kind, &response?)
     }
 
     /// Reads an object.
@@ -104,7 +89,7 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// It does not exist, or the request failed.
     pub async fn get(&self, name: &str) -> Result<K, Error> {
-        self.send(self.request("get", name)).await
+        self.decode(self.raw.get(name, "").await)
     }
 
     /// Reads an object, or returns `None` if it does not exist.
@@ -124,12 +109,10 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// The request failed.
     pub async fn list(&self, params: &ListParams) -> Result<List<K>, Error> {
-        let mut request = self.request("list", "");
-        request.options = options(params)?;
-        let list = self.client.list(&request).await?;
+        let list = self.raw.list(params).await?;
         let mut items = Vec::with_capacity(list.items.len());
         for item in &list.items {
-            items.push(decode(&self.resource.kind, &item.object)?);
+            items.push(decode(&self.raw.resource.kind, &item.object)?);
         }
         let continue_token = Some(list.continue_token).filter(|t| !t.is_empty());
         Ok(List { items, revision: list.revision, continue_token })
@@ -140,10 +123,7 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// The request failed or was rejected.
     pub async fn create(&self, params: &PostParams, object: &K) -> Result<K, Error> {
-        let mut request = self.request("create", "");
-        request.options = options(params)?;
-        request.body = self.encode(object)?;
-        self.send(request).await
+        self.decode(self.raw.create(params, to_bytes(object)?).await)
     }
 
     /// Creates an object with a unique name that this worker chose, and retries until it gets a response, so that a
@@ -153,36 +133,7 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// The request was rejected, or the server failed and created nothing.
     pub async fn create_with_retry(&self, object: &K) -> Result<K, Error> {
-        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
-        let mut maybe_created = false;
-        loop {
-            let error = match self.create(&PostParams::default(), object).await {
-                Err(error) if error.is_outcome_unknown() || maybe_created && error.is_already_exists() => error,
-                result => return result,
-            };
-            if !error.is_unanswered() {
-                match self.find_created(object).await {
-                    Ok(created) => return created.ok_or(error),
-                    Err(list_error) if !list_error.is_outcome_unknown() => return Err(error),
-                    Err(_) => {}
-                }
-            }
-            maybe_created = true;
-            tokio::time::sleep(backoff.next_delay()).await;
-        }
-    }
-
-    /// Finds the created object by listing, since upstream's roles allow controllers to list what they create but not
-    /// always to get it.
-    async fn find_created(&self, object: &K) -> Result<Option<K>, Error> {
-        let name = object.meta().name.as_deref().unwrap_or_default();
-        let found = self.list(&ListParams::default().fields(format!("metadata.name={name}"))).await?;
-        let created = found.items.into_iter().find(|found| found.meta().name.as_deref() == Some(name));
-        if let Some(created) = &created {
-            let (resource, effect) = (self.resource.clone(), Effect::Revision(created.revision()));
-            context::record_write(Write { resource, key: ObjectKey::new(&self.namespace, name), effect });
-        }
-        Ok(created)
+        self.decode(self.raw.create_with_retry(name_of(object), to_bytes(object)?).await)
     }
 
     /// Replaces an object. If it has a resourceVersion, the update is conditional on it.
@@ -190,7 +141,7 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// The request failed or was rejected.
     pub async fn update(&self, params: &PostParams, object: &K) -> Result<K, Error> {
-        self.put(params, object, "").await
+        self.decode(self.raw.update(name_of(object), "", params, to_bytes(object)?).await)
     }
 
     /// Replaces an object's status.
@@ -198,16 +149,7 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// The request failed or was rejected.
     pub async fn update_status(&self, params: &PostParams, object: &K) -> Result<K, Error> {
-        self.put(params, object, "status").await
-    }
-
-    async fn put(&self, params: &PostParams, object: &K, subresource: &str) -> Result<K, Error> {
-        let name = object.meta().name.clone().unwrap_or_default();
-        let mut request = self.request("update", &name);
-        subresource.clone_into(&mut request.subresource);
-        request.options = options(params)?;
-        request.body = self.encode(object)?;
-        self.send(request).await
+        self.decode(self.raw.update(name_of(object), "status", params, to_bytes(object)?).await)
     }
 
     /// Patches an object.
@@ -215,7 +157,7 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// The request failed or was rejected.
     pub async fn patch(&self, name: &str, params: &PatchParams, patch: &Patch) -> Result<K, Error> {
-        self.patch_subresource(name, "", params, patch).await
+        self.decode(self.raw.patch(name, "", params, patch).await)
     }
 
     /// Patches an object's status.
@@ -223,7 +165,7 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// The request failed or was rejected.
     pub async fn patch_status(&self, name: &str, params: &PatchParams, patch: &Patch) -> Result<K, Error> {
-        self.patch_subresource(name, "status", params, patch).await
+        self.decode(self.raw.patch(name, "status", params, patch).await)
     }
 
     /// Patches a subresource.
@@ -237,12 +179,7 @@ impl<K: Object> Api<K> {
         params: &PatchParams,
         patch: &Patch,
     ) -> Result<K, Error> {
-        let mut request = self.request("patch", name);
-        subresource.clone_into(&mut request.subresource);
-        request.options = options(params)?;
-        request.content_type = patch.content_type();
-        request.body = to_bytes(patch.value())?;
-        self.send(request).await
+        self.decode(self.raw.patch(name, subresource, params, patch).await)
     }
 
     /// Deletes an object. Returns it if the server does: its current state if it is terminating, or else its last one.
@@ -250,15 +187,7 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// The request failed or was rejected.
     pub async fn delete(&self, name: &str, params: &DeleteParams) -> Result<Option<K>, Error> {
-        let mut request = self.request("delete", name);
-        let params = options(params)?;
-        request.options = if params.as_object().is_some_and(serde_json::Map::is_empty) { Value::Null } else { params };
-        let response = self.client.request(request).await?;
-        let body: Value = decode("deleted object", &response.body)?;
-        if body.get("kind").and_then(Value::as_str) == Some("Status") {
-            return Ok(None);
-        }
-        decode(&self.resource.kind, &response.body).map(Some)
+        self.raw.delete(name, params).await?.map(|body| self.decode(Ok(body))).transpose()
     }
 
     /// Deletes the selected objects.
@@ -266,10 +195,7 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// The request failed or was rejected.
     pub async fn delete_collection(&self, params: &DeleteParams, selection: &ListParams) -> Result<(), Error> {
-        let mut request = self.request("deletecollection", "");
-        request.options = options(selection)?;
-        request.body = to_bytes(params)?;
-        self.client.request(request).await.map(drop)
+        self.raw.delete_collection(params, selection).await.map(drop)
     }
 
     /// Reads a subresource, such as `scale`.
@@ -277,9 +203,7 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// The request failed.
     pub async fn get_subresource(&self, name: &str, subresource: &str) -> Result<Value, Error> {
-        let mut request = self.request("get", name);
-        subresource.clone_into(&mut request.subresource);
-        self.send(request).await
+        self.decode(self.raw.get(name, subresource).await)
     }
 
     /// Creates a subresource, such as a binding, an eviction or a token.
@@ -287,10 +211,7 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// The request failed or was rejected.
     pub async fn create_subresource(&self, name: &str, subresource: &str, body: &Value) -> Result<Value, Error> {
-        let mut request = self.request("create", name);
-        subresource.clone_into(&mut request.subresource);
-        request.body = to_bytes(body)?;
-        self.send(request).await
+        self.decode(self.raw.write_subresource("create", name, subresource, body).await)
     }
 
     /// Replaces a subresource other than status, such as `finalize`, `scale` or `approval`.
@@ -298,32 +219,10 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// The request failed or was rejected.
     pub async fn update_subresource(&self, name: &str, subresource: &str, body: &Value) -> Result<Value, Error> {
-        let mut request = self.request("update", name);
-        subresource.clone_into(&mut request.subresource);
-        request.body = to_bytes(body)?;
-        self.send(request).await
-    }
-
-    /// Encodes the object with `apiVersion` and `kind`, which dynamic and metadata-only list items may lack.
-    fn encode(&self, object: &K) -> Result<Bytes, Error> {
-        let body = to_bytes(object)?;
-        let prefix = format!(r#"{{"apiVersion":"{}","kind":"{}""#, self.resource.api_version(), self.resource.kind);
-        if body.starts_with(prefix.as_bytes()) {
-            return Ok(body);
-        }
-        let mut value: Value = decode(&self.resource.kind, &body)?;
-        if let Some(fields) = value.as_object_mut() {
-            fields.entry("apiVersion").or_insert_with(|| self.resource.api_version().into());
-            fields.entry("kind").or_insert_with(|| self.resource.kind.clone().into());
-        }
-        to_bytes(&value)
+        self.decode(self.raw.write_subresource("update", name, subresource, body).await)
     }
 }
 
-fn options(params: &impl Serialize) -> Result<Value, Error> {
-    serde_json::to_value(params).map_err(|e| Error::encode("options", e))
-}
-
-fn to_bytes(value: &impl Serialize) -> Result<Bytes, Error> {
-    trireme_codecs::encode(value).map(Bytes::from).map_err(|e| Error::encode("body", e))
+fn name_of(object: &impl Object) -> &str {
+    object.meta().name.as_deref().unwrap_or_default()
 }
