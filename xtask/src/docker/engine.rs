@@ -1,10 +1,10 @@
-//! A private Docker Engine for one command. It has its own PID and mount namespaces and, except for builds, its own
-//! network namespace, so everything it creates is removed with it. Only its images persist, outside the checkout.
+//! A private Docker Engine for one command. It has its own PID, mount and network namespaces, so everything it creates
+//! is removed with it, and the host's own engine is not disturbed. Only its images persist, outside the checkout.
 
 use std::{
     fs,
     os::unix::fs::{PermissionsExt as _, symlink},
-    path::{Path, PathBuf},
+    path::Path,
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
@@ -59,17 +59,28 @@ impl Engine {
         command.args(["--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]);
         // dockerd would adopt the host's containerd, which cannot see this engine's mounts.
         let hide_containerd = "mkdir -p /run/containerd && mount -t tmpfs tmpfs /run/containerd";
+        let keep_host_network = r#"touch "$HOST_NETWORK" && mount --bind /proc/self/ns/net "$HOST_NETWORK""#;
         let (namespace, start) = match network {
-            Network::Isolated => (Some("--net"), "ip link set lo up && exec dockerd"),
-            Network::Host => (None, "exec dockerd --bridge=none --iptables=false"),
+            Network::Isolated => (Some("--net"), "ip link set lo up && exec dockerd".to_owned()),
+            // In the host's network namespace, dockerd would delete the `docker0` of the host's engine. So only its
+            // containers enter that namespace, through `runc.sh`.
+            Network::Host => {
+                command.env("HOST_NETWORK", path("host-network"));
+                (None, format!("{keep_host_network} && exec unshare --net dockerd --bridge=none --iptables=false"))
+            }
         };
         let script = format!("{hide_containerd} && {start} \"$@\"");
         command.args(namespace).args(["--", "docker-init", "--", "sh", "-c", &script, "dockerd"]);
+        // The host's configuration may conflict with these flags.
+        fs::write(path("daemon.json"), "{}")?;
         command
+            .arg(format!("--config-file={}", path("daemon.json").display()))
+            .envs((!can_raise_limits()?).then_some(("KEEP_LIMITS", "1")))
             .arg(format!("--host={}", address(directory.path())))
             .arg(format!("--data-root={}", paths::cache().join("docker").display()))
             .arg(format!("--exec-root={}", path("exec").display()))
             .arg(format!("--pidfile={}", path("pid").display()))
+            .env("RUNC", crate::host::find("runc").context("runc is not installed")?)
             .env("PATH", search_path(directory.path())?)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
@@ -153,19 +164,14 @@ fn address(directory: &Path) -> String {
     format!("unix://{}", directory.join("docker.sock").display())
 }
 
-/// The engine's PATH, including the system directories. Where root may not raise resource limits, it starts with a `runc`
-/// wrapper that does not raise them.
+/// The engine's PATH: a wrapper of `runc`, and then the system directories.
 fn search_path(directory: &Path) -> anyhow::Result<std::ffi::OsString> {
-    let mut directories = crate::host::search_path();
-    if !can_raise_limits()? {
-        let bin_dir = directory.join("bin");
-        fs::create_dir(&bin_dir)?;
-        let runc: PathBuf = bin_dir.join("runc");
-        fs::write(&runc, include_str!("runc.sh"))?;
-        fs::set_permissions(&runc, fs::Permissions::from_mode(0o755))?;
-        directories.insert(0, bin_dir);
-    }
-    Ok(std::env::join_paths(directories)?)
+    let bin_dir = directory.join("bin");
+    fs::create_dir(&bin_dir)?;
+    let runc = bin_dir.join("runc");
+    fs::write(&runc, include_str!("runc.sh"))?;
+    fs::set_permissions(&runc, fs::Permissions::from_mode(0o755))?;
+    Ok(std::env::join_paths([bin_dir].into_iter().chain(crate::host::search_path()))?)
 }
 
 fn can_raise_limits() -> anyhow::Result<bool> {
