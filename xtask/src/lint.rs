@@ -12,10 +12,13 @@ const PYTHON_SOURCES: [&str; 2] = ["tests/golden", "tests/conformance"];
 
 /// rustfmt, unused dependencies, clippy and licenses.
 pub(crate) fn rust() -> anyhow::Result<()> {
+    // It yields to the suites that run beside it, which have deadlines.
+    let mut clippy = command("nice");
+    clippy.arg(cargo().get_program());
     run::combine_errors([
         run(cargo().args(["fmt", "--all", "--check"])),
         dependencies::check(),
-        run(cargo().args(["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"])),
+        run(clippy.args(["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"])),
         run(command(paths::tool("cargo-deny")).args(["--locked", "check", "licenses", "bans", "sources"])),
     ])
 }

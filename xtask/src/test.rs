@@ -4,7 +4,12 @@ mod nextest;
 mod suite;
 mod summary;
 
-use std::{thread, time::Instant};
+use std::{
+    iter,
+    sync::atomic::{AtomicUsize, Ordering},
+    thread,
+    time::Instant,
+};
 
 use clap::ValueEnum as _;
 
@@ -17,6 +22,9 @@ use crate::{
     run::{join, run},
     setup, tools,
 };
+
+/// How many suites run at once. Most of them wait more than they compute.
+const CONCURRENT_SUITES: usize = 3;
 
 /// Which suites to run.
 #[derive(clap::Args, Default)]
@@ -33,7 +41,7 @@ pub(crate) struct Options {
     /// Fail if a selected suite is skipped because a prerequisite is missing.
     #[arg(long)]
     no_skips: bool,
-    /// Do not overlap the conformance and golden suites with the end-to-end tests.
+    /// Run one suite at a time.
     #[arg(long)]
     serial: bool,
 }
@@ -51,24 +59,22 @@ impl Options {
 pub(crate) fn run_suites(options: &Options) -> anyhow::Result<()> {
     setup::require_linux()?;
     let started = Instant::now();
-    let (lints, tests): (Vec<_>, Vec<_>) = options.suites().into_iter().partition(|suite| Suite::LINTS.contains(suite));
-    let (lints, mut rows) = prepare(&lints);
+    let suites = options.suites();
+    let needs_build = suites.iter().any(|suite| !Suite::LINTS.contains(suite));
     // With a cold cache, Go builds tools for many minutes; overlap that with cargo.
-    let (built, (ready, unprepared)) = thread::scope(|scope| {
-        let preparation = scope.spawn(|| prepare(&tests));
-        rows.extend(run_in_order(&lints));
-        let build = (!tests.is_empty()).then(|| Row::measure("build", build_tests));
-        let built = build.as_ref().is_none_or(|row| row.outcome == Outcome::Passed);
-        rows.extend(build);
-        (built, join(preparation))
+    let (mut build, (mut ready, unprepared)) = thread::scope(|scope| {
+        let preparation = scope.spawn(|| prepare(&suites));
+        (needs_build.then(|| Row::measure("build", build_tests)), join(preparation))
     });
-    if !built {
-        rows.extend(ready.iter().map(|suite| Row::skipped(&suite.name(), "the build failed")));
-    } else if options.serial {
-        rows.extend(run_in_order(&ready));
-    } else {
-        rows.extend(run_overlapped(&ready));
+    let is_passed = |build: &Option<Row>| build.as_ref().is_none_or(|row| row.outcome == Outcome::Passed);
+    if is_passed(&build) && ready.iter().any(|suite| suite.uses_nextest()) {
+        let listing = Some(Row::measure("build", nextest::list_binaries));
+        build = if is_passed(&listing) { build } else { listing };
     }
+    let unbuilt: Vec<_> = ready.extract_if(.., |suite| !is_passed(&build) && !Suite::LINTS.contains(suite)).collect();
+    let mut rows = Vec::from_iter(build);
+    rows.extend(run_concurrently(&ready, if options.serial { 1 } else { CONCURRENT_SUITES }));
+    rows.extend(unbuilt.iter().map(|suite| Row::skipped(&suite.name(), "the build failed")));
     rows.extend(unprepared);
     print!("\n{}", summary::table(&rows, started.elapsed()));
     summary::check(&rows, options.no_skips)
@@ -93,28 +99,27 @@ fn prepare(suites: &[Suite]) -> (Vec<Suite>, Vec<Row>) {
     (ready, rows)
 }
 
-fn run_in_order(suites: &[Suite]) -> Vec<Row> {
-    let run = |suite: &Suite| {
+/// Runs at most `limit` suites at once, the longest first. The rows are in the order of `suites`.
+fn run_concurrently(suites: &[Suite], limit: usize) -> Vec<Row> {
+    // It shares the Docker Engine's directory with the Compose suite, and its tests load the whole machine.
+    let (slow, mut queue): (Vec<_>, Vec<_>) = suites.iter().copied().partition(|suite| *suite == Suite::Slow);
+    queue.sort_by_key(|suite| Suite::LONGEST_FIRST.iter().position(|long| long == suite).unwrap_or(usize::MAX));
+    let run = |suite: Suite| {
         println!("test: running {}", suite.name());
-        Row::measure(&suite.name(), || suite.run())
+        let row = Row::measure(&suite.name(), || suite.run());
+        print!("test: {row}");
+        (suite, row)
     };
-    suites.iter().map(run).collect()
-}
-
-/// The end-to-end tests run one at a time and mostly wait. The conformance and golden suites start no node and have
-/// their own network namespaces, so they run at the same time. Every other suite has the machine to itself.
-fn run_overlapped(suites: &[Suite]) -> Vec<Row> {
-    let group = |members: &[Suite]| suites.iter().copied().filter(|suite| members.contains(suite)).collect::<Vec<_>>();
-    let (foreground, background) = (group(&[Suite::E2e]), group(&[Suite::Golden, Suite::Conformance]));
-    let mut exclusive = suites.to_vec();
-    exclusive.retain(|suite| !foreground.contains(suite) && !background.contains(suite));
-    let mut rows = run_in_order(&exclusive);
-    thread::scope(|scope| {
-        let background = scope.spawn(|| run_in_order(&background));
-        rows.extend(run_in_order(&foreground));
-        rows.extend(join(background));
+    let next = AtomicUsize::new(0);
+    let worker =
+        || iter::from_fn(|| queue.get(next.fetch_add(1, Ordering::Relaxed)).copied().map(run)).collect::<Vec<_>>();
+    let mut rows: Vec<_> = thread::scope(|scope| {
+        let workers: Vec<_> = (0..limit).map(|_| scope.spawn(worker)).collect();
+        workers.into_iter().flat_map(join).collect()
     });
-    rows
+    rows.extend(slow.into_iter().map(run));
+    rows.sort_by_key(|(suite, _)| suites.iter().position(|selected| selected == suite));
+    rows.into_iter().map(|(_, row)| row).collect()
 }
 
 /// One profile and one feature set for all suites, so that everything is compiled once.
@@ -124,11 +129,20 @@ pub(crate) fn build_tests() -> anyhow::Result<()> {
     images::run().map(drop)
 }
 
+/// Prepares, builds and runs the `slow` suite against [`build::tested_binaries`].
+pub(crate) fn slow() -> anyhow::Result<()> {
+    Suite::Slow.prepare()?;
+    build_tests()?;
+    nextest::list_binaries()?;
+    Suite::Slow.run()
+}
+
 /// `cargo xtask e2e`.
 pub(crate) fn e2e(arguments: &[String]) -> anyhow::Result<()> {
     Suite::E2e.prepare()?;
     build_tests()?;
-    let tests = || run(nextest::select(nextest::E2E).args(arguments));
+    nextest::list_binaries()?;
+    let tests = || run(nextest::select(nextest::Profile::E2e, nextest::E2E).args(arguments));
     // The bare-machine test downloads packages, and creates its own namespaces.
     if arguments.iter().any(|argument| argument == "bare") { tests() } else { netns::isolated(tests) }
 }
@@ -138,6 +152,7 @@ pub(crate) fn drop_in(arguments: &[String]) -> anyhow::Result<()> {
     Suite::E2e.prepare()?;
     tools::COMPONENTS.iter().try_for_each(tools::GoBinary::ensure)?;
     build_tests()?;
+    nextest::list_binaries()?;
     let mut tests = nextest::select_ignored(nextest::DROP_IN);
     tests.envs(tools::COMPONENTS.iter().map(|binary| (binary.env_var(), binary.path())));
     netns::isolated(|| run(tests.args(arguments)))
@@ -147,6 +162,7 @@ pub(crate) fn drop_in(arguments: &[String]) -> anyhow::Result<()> {
 pub(crate) fn compose(arguments: &[String]) -> anyhow::Result<()> {
     Suite::Compose.prepare()?;
     build::all_targets()?;
+    nextest::list_binaries()?;
     nextest::compose("all()", arguments)
 }
 

@@ -1,10 +1,10 @@
 //! Which Rust tests belong to which suite, as nextest filter expressions.
 
-use std::process::Command;
+use std::{fs, path::PathBuf, process::Command};
 
 use crate::{
     build, docker, netns, paths,
-    run::{cargo, command, run},
+    run::{cargo, command, output, run},
     tools::Tool,
 };
 
@@ -22,16 +22,37 @@ pub(super) const CGROUP_V2: &str = "package(trireme-cli) and test(/^node::machin
 /// Tests that take minutes each. They are left out of their own suites, to keep CI short.
 pub(super) const SLOW: &str = "(test(=bad_input::long_lists_are_validated_quickly) \
     or test(=trace::a_hop_that_drops_the_cause_is_detected) \
-    or test(=faults::acknowledged_writes_survive_killing_any_container) \
-    or test(=backup::a_backup_is_restored_into_new_volumes) \
     or test(=helm_chart::a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback) \
     or test(=helm_chart::machines_join_a_hosted_cluster) \
     or test(=join::joined_machines_survive_certificate_rotation) \
     or test(=overload::starting_200_pods_at_once_loses_no_lease_and_fails_no_request) \
-    or test(=slow_store::rollouts_continue_with_a_slow_store_and_frozen_workers) \
-    or test(=restart::down_and_up_keeps_everything))";
+    or test(=slow_store::rollouts_continue_with_a_slow_store_and_frozen_workers))";
 
-const RUN_ARGS: [&str; 6] = ["nextest", "run", "--locked", "--workspace", "--no-fail-fast", "--no-tests=fail"];
+/// The nextest profiles in `.config/nextest.toml`.
+#[derive(Clone, Copy)]
+pub(super) enum Profile {
+    Default,
+    Unit,
+    System,
+    E2e,
+    Compose,
+}
+
+impl Profile {
+    /// Its name, and how many tests run at once. Most of them wait for other processes, so that is more than one per
+    /// core.
+    fn settings(self) -> (&'static str, usize) {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        match self {
+            Self::Default => ("default", 2),
+            Self::Unit => ("unit", cores + 2),
+            Self::System => ("system", 3),
+            // Each cluster takes about 1 GiB.
+            Self::E2e => ("e2e", (cores + 1).min(6)),
+            Self::Compose => ("compose", 2),
+        }
+    }
+}
 
 /// Installs nextest, and downloads the crates that its `cargo metadata` call reads: tests run without a network.
 pub(super) fn prepare() -> anyhow::Result<()> {
@@ -40,18 +61,27 @@ pub(super) fn prepare() -> anyhow::Result<()> {
     run(cargo().args(["fetch", "--quiet", "--locked"]))
 }
 
-/// A command that runs the tests matching `filter`.
-pub(super) fn select(filter: &str) -> Command {
-    let mut nextest = command(paths::tool("cargo-nextest"));
-    nextest.args(RUN_ARGS).args(["-E", filter]).env("TRIREME_BIN", build::TEST_PROFILE.directory());
-    // Tests run in their package's directory, so the path must be absolute.
-    nextest.envs(paths::upstream_files().map(|directory| ("TRIREME_GOLDEN", directory)));
-    nextest
+/// Records the built test binaries. Runs read this list and do not call cargo, whose lock clippy may hold.
+pub(super) fn list_binaries() -> anyhow::Result<()> {
+    let mut list = command(paths::tool("cargo-nextest"));
+    list.args(["nextest", "list", "--locked", "--workspace", "--list-type=binaries-only", "--message-format=json"]);
+    fs::create_dir_all(paths::target().join("nextest"))?;
+    fs::write(metadata("binaries"), output(list.arg("--cargo-quiet"))?)?;
+    Ok(fs::write(metadata("cargo"), output(cargo().args(["metadata", "--locked", "--format-version=1"]))?)?)
+}
+
+fn metadata(name: &str) -> PathBuf {
+    paths::target().join(format!("nextest/{name}-metadata.json"))
+}
+
+/// A command that runs the tests matching `filter`, after [`list_binaries`].
+pub(super) fn select(profile: Profile, filter: &str) -> Command {
+    configure(command(paths::tool("cargo-nextest")), profile, filter)
 }
 
 /// A command that runs the `#[ignore]`d tests matching `filter`.
 pub(super) fn select_ignored(filter: &str) -> Command {
-    let mut nextest = select(filter);
+    let mut nextest = select(Profile::Default, filter);
     nextest.args(["--run-ignored", "only"]);
     nextest
 }
@@ -59,10 +89,22 @@ pub(super) fn select_ignored(filter: &str) -> Command {
 /// Runs the Compose tests that match `filter` against a private Docker Engine, which has its own network namespace.
 pub(super) fn compose(filter: &str, arguments: &[String]) -> anyhow::Result<()> {
     let engine = docker::start_engine_with_images()?;
-    let mut nextest = engine.command(paths::tool("cargo-nextest"));
-    nextest.args(RUN_ARGS).args(["--ignore-default-filter", "-E", &format!("{COMPOSE} and {filter}")]);
-    nextest.env("TRIREME_BIN", build::TEST_PROFILE.directory());
-    run(nextest.args(arguments))
+    let nextest = engine.command(paths::tool("cargo-nextest"));
+    let mut nextest = configure(nextest, Profile::Compose, &format!("{COMPOSE} and {filter}"));
+    run(nextest.arg("--ignore-default-filter").args(arguments))
+}
+
+fn configure(mut nextest: Command, profile: Profile, filter: &str) -> Command {
+    let (profile, threads) = profile.settings();
+    nextest.args(["nextest", "run", "--no-fail-fast", "--no-tests=fail", "-E", filter]);
+    // As variables, so that the user's arguments override them.
+    nextest.env("NEXTEST_PROFILE", profile).env("NEXTEST_TEST_THREADS", threads.to_string());
+    nextest.arg("--binaries-metadata").arg(metadata("binaries")).arg("--cargo-metadata").arg(metadata("cargo"));
+    // Several suites share the terminal.
+    nextest.env("NEXTEST_HIDE_PROGRESS_BAR", "1").env("TRIREME_BIN", build::tested_binaries());
+    // Tests run in their package's directory, so the path must be absolute.
+    nextest.envs(paths::upstream_files().map(|directory| ("TRIREME_GOLDEN", directory)));
+    nextest
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::{path::Path, process::Command};
 
 use clap::ValueEnum;
 
-use super::nextest::{self, SLOW};
+use super::nextest::{self, Profile, SLOW};
 use crate::{
     conformance, faults, golden, host, lint, netns, paths,
     run::{self, command, run},
@@ -50,6 +50,28 @@ impl Suite {
     /// The suites that need no build.
     pub(super) const LINTS: [Self; 3] = [Self::Lint, Self::Python, Self::Workflows];
     pub(super) const QUICK: [Self; 4] = [Self::Lint, Self::Python, Self::Unit, Self::Golden];
+
+    /// The order in which suites start: the longest first, so that the short ones fill the gaps.
+    pub(super) const LONGEST_FIRST: [Self; 10] = [
+        Self::Compose,
+        Self::E2e,
+        Self::Unit,
+        Self::Lint,
+        Self::System,
+        Self::Situations,
+        Self::Golden,
+        Self::Faults,
+        Self::Conformance,
+        Self::ConformancePods,
+    ];
+
+    /// Whether it runs Rust tests.
+    pub(super) fn uses_nextest(self) -> bool {
+        matches!(
+            self,
+            Self::Unit | Self::System | Self::CgroupV2 | Self::Upstream | Self::Compose | Self::E2e | Self::Slow
+        )
+    }
 
     pub(super) fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
@@ -112,22 +134,25 @@ impl Suite {
             Self::Lint => lint::rust(),
             Self::Python => lint::python(),
             Self::Workflows => lint::workflows(),
-            Self::Unit => {
-                isolated(nextest::select(&format!("not ({} or {} or {SLOW})", nextest::E2E, nextest::SYSTEM)))
-            }
-            Self::System => isolated(nextest::select(nextest::SYSTEM)),
+            Self::Unit => isolated(nextest::select(
+                Profile::Unit,
+                &format!("not ({} or {} or {SLOW})", nextest::E2E, nextest::SYSTEM),
+            )),
+            Self::System => isolated(nextest::select(Profile::System, nextest::SYSTEM)),
             Self::CgroupV2 => isolated(nextest::select_ignored(nextest::CGROUP_V2)),
             Self::Upstream => {
                 run::combine_errors([isolated(nextest::select_ignored(nextest::UPSTREAM)), golden::replay_upstream()])
             }
             Self::Faults => faults::run_short(),
             Self::Compose => nextest::compose(&format!("not {SLOW}"), &[]),
-            Self::E2e => isolated(nextest::select(&format!("{} and not {SLOW}", nextest::E2E))),
+            Self::E2e => isolated(nextest::select(Profile::E2e, &format!("{} and not {SLOW}", nextest::E2E))),
             Self::Golden => golden::replay_recorded(),
             Self::Situations => golden::replay_situations(),
             Self::Conformance => conformance::run_quick(),
             Self::ConformancePods => conformance::run_sample(),
-            Self::Slow => run::combine_errors([isolated(nextest::select(SLOW)), nextest::compose(SLOW, &[])]),
+            Self::Slow => {
+                run::combine_errors([isolated(nextest::select(Profile::Default, SLOW)), nextest::compose(SLOW, &[])])
+            }
         }
     }
 }

@@ -1,6 +1,9 @@
 //! The result and duration of each suite.
 
-use std::time::{Duration, Instant};
+use std::{
+    fmt,
+    time::{Duration, Instant},
+};
 
 use anyhow::ensure;
 
@@ -39,15 +42,26 @@ impl Row {
     }
 }
 
+impl fmt::Display for Row {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&match &self.outcome {
+            Outcome::Passed => line(&self.name, "passed", &minutes(self.duration)),
+            Outcome::Failed => line(&self.name, "FAILED", &minutes(self.duration)),
+            Outcome::Skipped(reason) => line(&self.name, "skipped", reason),
+        })
+    }
+}
+
 pub(super) fn table(rows: &[Row], elapsed: Duration) -> String {
-    let time = |duration: Duration| format!("{}m{:02}s", duration.as_secs() / 60, duration.as_secs() % 60);
-    let line = |name: &str, result: &str, detail: &str| format!("{name:18}{result:9}{detail}\n");
-    let rows = rows.iter().map(|row| match &row.outcome {
-        Outcome::Passed => line(&row.name, "passed", &time(row.duration)),
-        Outcome::Failed => line(&row.name, "FAILED", &time(row.duration)),
-        Outcome::Skipped(reason) => line(&row.name, "skipped", reason),
-    });
-    rows.chain([line("elapsed", "", &time(elapsed))]).collect()
+    rows.iter().map(Row::to_string).chain([line("elapsed", "", &minutes(elapsed))]).collect()
+}
+
+fn line(name: &str, result: &str, detail: &str) -> String {
+    format!("{name:18}{result:9}{detail}\n")
+}
+
+fn minutes(duration: Duration) -> String {
+    format!("{}m{:02}s", duration.as_secs() / 60, duration.as_secs() % 60)
 }
 
 /// Fails if a suite failed, if nothing was run, or, with `no_skips`, if a suite was skipped.
