@@ -17,6 +17,7 @@ use crate::{Fixture, over_both_transports};
 over_both_transports!(
     creates_no_duplicate_children,
     failures_are_retried,
+    the_backoff_can_be_set,
     a_panic_is_a_failure,
     requeues_after,
     resyncs_periodically,
@@ -151,6 +152,18 @@ async fn check_retries(fixture: Fixture, behavior: Behavior) {
 
 async fn failures_are_retried(fixture: Fixture) {
     check_retries(fixture, Behavior::Fails).await;
+}
+
+async fn the_backoff_can_be_set(fixture: Fixture) {
+    fixture.fake.put("configmaps", "default", "a", "1");
+    let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
+    let flaky = Arc::new(FlakyReconciler { reconciles: Mutex::default(), behavior: Behavior::Fails });
+    let delays = Duration::from_millis(100)..=Duration::from_millis(200);
+    let controller = Controller::new("flaky").watch(&maps, |m| vec![m.key()]).backoff(delays);
+    let started = tokio::time::Instant::now();
+    fixture.tasks.spawn("controller", controller.run(1, flaky.clone()));
+    poll::until_true("five attempts", || flaky.reconciles("a") == 5).await.unwrap();
+    assert!(started.elapsed() >= Duration::from_millis(100 + 3 * 200));
 }
 
 async fn a_panic_is_a_failure(fixture: Fixture) {

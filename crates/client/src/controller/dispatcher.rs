@@ -268,7 +268,7 @@ impl Dispatcher {
                 }
             }
             Outcome::Failed => {
-                queue.retry(Work { key: key.clone(), wakes: triggers }, now);
+                queue.retry(Work { key: key.clone(), wakes: triggers }, &self.executor.backoff, now);
                 self.metrics.retries.increment(1);
             }
             Outcome::Abandoned => {}

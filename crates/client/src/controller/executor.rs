@@ -1,5 +1,6 @@
 //! Runs one reconciliation: under its shard lease, in its span, and until the informers have seen its writes.
 
+use std::ops::RangeInclusive;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,7 @@ pub(super) struct Executor {
     pub(super) reconciler: Arc<dyn Reconciler>,
     pub(super) clock: Clock,
     pub(super) trace_window: Duration,
+    pub(super) backoff: RangeInclusive<Duration>,
     pub(super) skip_span_without_cause: bool,
 }
 

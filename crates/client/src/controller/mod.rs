@@ -18,6 +18,7 @@ mod reconciler;
 mod source;
 mod terms;
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +36,7 @@ use crate::informer::{Change, Informer};
 use crate::key::ObjectKey;
 use crate::leases::ShardLease;
 use crate::object::Cacheable;
-use crate::queue::WorkQueue;
+use crate::queue::{DEFAULT_BACKOFF, WorkQueue};
 use crate::runtime::StopOnDrop;
 use crate::scope::Scope;
 
@@ -50,6 +51,7 @@ pub struct Controller {
     granularity: Granularity,
     clock: Clock,
     trace_window: Duration,
+    backoff: RangeInclusive<Duration>,
     resync: Option<Duration>,
     quiet: bool,
     sync_timeout: Option<Duration>,
@@ -68,6 +70,7 @@ impl Controller {
             granularity: Granularity::Key,
             clock: Clock::system(),
             trace_window: Duration::from_secs(600),
+            backoff: DEFAULT_BACKOFF,
             resync: None,
             quiet: false,
             sync_timeout: None,
@@ -156,6 +159,13 @@ impl Controller {
         self
     }
 
+    /// Sets the first and the longest delay before a failed key is retried. The default is 5 ms to 1000 s.
+    #[must_use]
+    pub fn backoff(mut self, delays: RangeInclusive<Duration>) -> Self {
+        self.backoff = delays;
+        self
+    }
+
     /// Queues every key this often.
     #[must_use]
     pub fn resync(mut self, period: Duration) -> Self {
@@ -210,6 +220,7 @@ impl Controller {
             granularity,
             clock,
             trace_window,
+            backoff,
             resync,
             quiet,
             sync_timeout,
@@ -225,6 +236,7 @@ impl Controller {
             reconciler,
             clock,
             trace_window,
+            backoff,
             skip_span_without_cause: quiet,
         };
         let dispatcher = Dispatcher::spawn(executor, workers.max(1), stopped.clone());

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 use crate::trigger::Triggers;
 
-pub(crate) use state::Queue;
 pub use state::Work;
+pub(crate) use state::{DEFAULT_BACKOFF, Queue};
 
 /// A deduplicating work queue. Clones share it.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
 
     /// Queues a failed key after its backoff.
     pub fn add_rate_limited(&self, key: K, triggers: impl Into<Triggers>) {
-        self.shared.queue.lock().retry(Work { key, wakes: triggers.into() }, Instant::now());
+        self.shared.queue.lock().retry(Work { key, wakes: triggers.into() }, &DEFAULT_BACKOFF, Instant::now());
         self.shared.changed.notify_one();
     }
 

@@ -3,6 +3,7 @@
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::Hash;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -10,8 +11,8 @@ use trireme_service::backoff::exponential;
 
 use crate::trigger::Triggers;
 
-const BASE_DELAY: Duration = Duration::from_millis(5);
-const MAX_DELAY: Duration = Duration::from_secs(1000);
+/// The first and the longest delay of retries, as in client-go's default rate limiter.
+pub(crate) const DEFAULT_BACKOFF: RangeInclusive<Duration> = Duration::from_millis(5)..=Duration::from_secs(1000);
 
 /// A queued key and its causes.
 #[derive(Debug, Clone)]
@@ -89,9 +90,9 @@ impl<K: Clone + Eq + Hash> Queue<K> {
     }
 
     /// Records a failure, and queues the key after its backoff.
-    pub(crate) fn retry(&mut self, work: Work<K>, now: Instant) {
+    pub(crate) fn retry(&mut self, work: Work<K>, backoff: &RangeInclusive<Duration>, now: Instant) {
         let failures = self.failures.entry(work.key.clone()).or_default();
-        let delay = exponential(BASE_DELAY, MAX_DELAY, *failures);
+        let delay = exponential(*backoff.start(), *backoff.end(), *failures);
         *failures = failures.saturating_add(1);
         self.add_at(work, now + delay);
     }

@@ -14,7 +14,9 @@ mod tests;
 mod tracking;
 pub(crate) mod ttl;
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::batch::v1::Job;
 use serde_json::json;
@@ -34,6 +36,8 @@ pub(crate) use outcome::finished_condition;
 
 /// The maximum number of Pods that one reconcile creates, deletes or counts.
 const MAX_BATCH: usize = 500;
+/// The delays after failed API requests, as in Kubernetes' Job controller.
+const BACKOFF: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(60);
 
 struct Jobs {
     pod_control: PodControl,
@@ -48,6 +52,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     let owners = jobs.store();
     let controller = cluster
         .controller("job")
+        .backoff(BACKOFF)
         .watch(&jobs, |job| vec![job.key()])
         .watch(&pods, move |pod| owner::affected_keys(pod, &owners, pod_selector));
     (controller, Arc::new(Jobs { pod_control, jobs: jobs.store(), pods: pods.store(), clock: cluster.clock.clone() }))

@@ -23,6 +23,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     let (for_pods, for_jobs) = (orphans.clone(), orphans.clone());
     let controller = cluster
         .controller("job-orphans")
+        .backoff(super::BACKOFF)
         .watch(&pods, move |pod| for_pods.is_orphan(pod).then(|| pod.key()).into_iter().collect())
         .depends_on(&jobs, move |change| match change {
             Change::Deleted(job) => for_jobs.tracked_pod_keys(job),
