@@ -11,7 +11,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use trireme_machinery::status::Status;
 
 use crate::fake::{ApiRequest, FakeServer, ShardFilter};
@@ -65,8 +65,10 @@ async fn handle_http(fake: &FakeServer, request: http::Request<Incoming>) -> htt
     api_request.subresource = parts.get(2).copied().unwrap_or_default().into();
     match (head.method.as_str(), api_request.name.is_empty()) {
         ("GET", true) if query.contains_key("watch") => {
+            // A test that has seen this request counted may disconnect it at once.
+            let disconnect = fake.disconnect.subscribe();
             fake.open_watch().await;
-            return watch(fake.clone(), api_request.resource, &query);
+            return watch(fake.clone(), disconnect, api_request.resource, &query);
         }
         ("GET", true) => {
             let shards = ShardFilter::parse(query.get("shardSelector").map(String::as_str));
@@ -99,13 +101,17 @@ async fn handle_http(fake: &FakeServer, request: http::Request<Incoming>) -> htt
     }
 }
 
-fn watch(fake: FakeServer, resource: String, query: &HashMap<String, String>) -> http::Response<Body> {
+fn watch(
+    fake: FakeServer,
+    mut disconnect: watch::Receiver<u64>,
+    resource: String,
+    query: &HashMap<String, String>,
+) -> http::Response<Body> {
     let mut last_revision: i64 = query["resourceVersion"].parse().unwrap();
     let shards = ShardFilter::parse(query.get("shardSelector").map(String::as_str));
     let (sender, receiver) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(1);
     tokio::spawn(async move {
-        let (mut changed, mut disconnect, mut held) =
-            (fake.changed.subscribe(), fake.disconnect.subscribe(), fake.paused_resource.subscribe());
+        let (mut changed, mut held) = (fake.changed.subscribe(), fake.paused_resource.subscribe());
         loop {
             let _ = held.wait_for(|held| *held != Some(resource.as_str())).await;
             changed.mark_unchanged();

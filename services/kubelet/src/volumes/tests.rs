@@ -254,20 +254,24 @@ fn an_empty_dir_is_world_writable_from_creation() {
     let (dir, done) = (tempfile::tempdir().unwrap(), AtomicBool::new(false));
     let path = dir.path().join("v");
     let (pod, source, downward_values) = (Pod::default(), EmptyDirVolumeSource::default(), DownwardValues::default());
+    let observe = || std::fs::metadata(&path).map(|meta| meta.mode() & 0o7777);
     let seen = std::thread::scope(|scope| {
         let observer = scope.spawn(|| {
             let mut modes = std::collections::BTreeSet::new();
             while !done.load(Ordering::Relaxed) {
-                modes.extend(std::fs::metadata(&path).map(|meta| meta.mode() & 0o7777));
+                modes.extend(observe());
             }
             modes
         });
+        // On a busy machine, the observer may never run while the directory exists.
+        let mut modes = std::collections::BTreeSet::new();
         for _ in 0..500 {
             empty_dir::set_up(&path, &pod, &source, &downward_values).unwrap();
+            modes.extend(observe());
             std::fs::remove_dir(&path).unwrap();
         }
         done.store(true, Ordering::Relaxed);
-        observer.join().unwrap()
+        &modes | &observer.join().unwrap()
     });
     assert_eq!(seen, [0o777].into());
 }
