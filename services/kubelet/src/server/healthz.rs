@@ -18,6 +18,8 @@ use trireme_service::{connect, tasks};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay after a failure to bind.
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// The delay after a failure to accept, most likely for lack of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Serves until it is dropped, or not at all for port 0.
 pub async fn serve(address: IpAddr, port: u16) {
@@ -41,7 +43,12 @@ async fn accept(address: SocketAddr) -> std::io::Result<std::convert::Infallible
     let mut settings = http1::Builder::new();
     settings.timer(TokioTimer::new()).header_read_timeout(REQUEST_TIMEOUT);
     loop {
-        let (stream, _) = listener.accept().await?;
+        let accepted = listener.accept().await;
+        let Ok((stream, _)) = accepted.inspect_err(|error| tracing::warn!(%error, "failed to accept a connection"))
+        else {
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+            continue;
+        };
         let handler = Box::new(|request| Box::pin(std::future::ready(respond(&request))) as _);
         let connection = connect::serve(Box::new(stream), &settings, handler);
         tasks::detach(async { drop(connection.await) });
