@@ -100,7 +100,12 @@ impl<T, K> std::fmt::Debug for LookupCache<T, K> {
 impl<K: Eq + Hash> Entries<K> {
     fn get(&mut self, key: &K) -> Option<Value> {
         let entry = self.lru.get(key)?;
-        entry.expiry.is_none_or(|expiry| Instant::now() < expiry).then(|| entry.value.clone())
+        if entry.expiry.is_none_or(|expiry| Instant::now() < expiry) {
+            return Some(entry.value.clone());
+        }
+        // The lookup has made it the last candidate for eviction.
+        self.lru.remove(key);
+        None
     }
 
     fn insert(&mut self, key: K, entry: Entry) {
@@ -148,6 +153,18 @@ mod tests {
             cache.entries.lock().insert(key, Entry { value: Arc::new(0_u8), expiry: Some(Instant::now()) });
         }
         assert_eq!(cache.entries.lock().lru.len(), 1);
+    }
+
+    #[test]
+    fn an_expired_entry_that_was_looked_up_does_not_displace_a_live_one() {
+        let cache = LookupCache::<u8, u8>::new(2);
+        cache.put_without_ttl(1, 1);
+        cache.entries.lock().insert(2, Entry { value: Arc::new(2_u8), expiry: Some(Instant::now()) });
+        // The next insert does not sweep.
+        cache.entries.lock().inserts_until_sweep = 1;
+        assert_eq!(cache.get(&2), None);
+        cache.put_without_ttl(3, 3);
+        assert_eq!(cache.get(&1), Some(1));
     }
 
     #[test]
