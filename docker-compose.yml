@@ -412,6 +412,7 @@ services:
       # The server must own its directory, and the root of the volume belongs to the image's user.
       PGDATA: /var/lib/postgresql/data/pgdata
     restart: unless-stopped
+    cpu_shares: *priority
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
@@ -425,6 +426,8 @@ services:
     healthcheck:
       <<: *health
       test: [CMD, pg_isready, --host=127.0.0.1, --username=trireme]
+      # Creating the database takes minutes on a busy disk, and `up` fails as soon as it is marked unhealthy.
+      start_period: 5m
     deploy:
       resources:
         limits:

@@ -12,6 +12,6 @@ if [ "$1" = postgres ] && [ ! -s "$PGDATA/PG_VERSION" ]; then
     rm "$password"
     echo "host all all all scram-sha-256" >>"$PGDATA/pg_hba.conf"
     echo "listen_addresses = '*'" >>"$PGDATA/postgresql.conf"
-    echo "CREATE DATABASE \"$POSTGRES_USER\"" | postgres --single postgres
+    echo "CREATE DATABASE \"$POSTGRES_USER\"" | postgres --single -F postgres
 fi
 exec "$@"

@@ -28,6 +28,8 @@ impl Postgres {
         let container = GenericImage::new("postgres", tag.context("docker-compose.yml has no postgres image")?)
             .with_env_var("POSTGRES_USER", "trireme")
             .with_env_var("POSTGRES_PASSWORD", PASSWORD)
+            // No test cuts the power, and recovery would sync each of a thousand files on a busy disk.
+            .with_cmd(["postgres", "-c", "fsync=off"])
             .with_mapped_port(port, 5432.tcp())
             .start()
             .await?;

@@ -51,9 +51,21 @@ impl Stack {
     /// Brings the stack up with this many controller workers. All tests use the same number of nodes, because a removed
     /// Node lingers for a while.
     pub(crate) fn scale_workers(&self, workers: usize) -> anyhow::Result<()> {
-        let up = ["up", "--detach", "--wait", "--wait-timeout=180", "--pull=never", "--no-build"];
+        let up = ["up", "--detach", "--wait", "--wait-timeout=360", "--pull=never", "--no-build"];
         let scale = ["--scale", &format!("node={NODES}"), "--scale", &format!("controllers={workers}")];
-        self.compose(&[&up[..], &scale].concat()).map(drop)
+        let result = self.compose(&[&["--progress=quiet"], &up[..], &scale].concat());
+        result.map(drop).with_context(|| self.describe_unhealthy().unwrap_or_else(|error| format!("{error:#}")))
+    }
+
+    /// The status and the end of the log of each container that is unhealthy, still starting or has failed.
+    fn describe_unhealthy(&self) -> anyhow::Result<String> {
+        let statuses = self.compose(&["ps", "--all", "--format={{.Service}} {{.Status}}"])?;
+        let mut description = String::new();
+        for status in statuses.lines().filter(|line| !line.contains("(healthy)") && !line.contains("Exited (0)")) {
+            let service = status.split(' ').next().unwrap_or_default();
+            description.extend([status, "\n", &self.compose(&["logs", "--tail=10", service])?]);
+        }
+        Ok(description)
     }
 
     /// The path of the copied administrator's kubeconfig.

@@ -1,5 +1,6 @@
 //! `cargo xtask test`: schedules the suites and prints a summary.
 
+mod cgroup;
 mod nextest;
 mod suite;
 mod summary;
@@ -58,6 +59,7 @@ impl Options {
 /// Runs every selected suite, whether or not earlier ones failed.
 pub(crate) fn run_suites(options: &Options) -> anyhow::Result<()> {
     setup::require_linux()?;
+    cgroup::leave_root();
     let started = Instant::now();
     let suites = options.suites();
     let needs_build = suites.iter().any(|suite| !Suite::LINTS.contains(suite));
