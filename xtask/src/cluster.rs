@@ -4,6 +4,7 @@ use std::{
     ffi::OsStr,
     path::{Path, PathBuf},
     process::Stdio,
+    sync::{Mutex, PoisonError},
 };
 
 use anyhow::bail;
@@ -13,6 +14,9 @@ use crate::{
     run::{command, run},
     watchdog::Watchdog,
 };
+
+/// Clusters start one at a time: without network namespaces, two could choose the same free port.
+static STARTING: Mutex<()> = Mutex::new(());
 
 /// A cluster started by `trireme up`. It is stopped on drop, or when xtask is killed.
 pub(crate) struct Cluster {
@@ -36,6 +40,7 @@ impl Cluster {
         let cluster = Self { _watchdog: Watchdog::new(down, [&binary, directory.path()])?, directory };
         let mut up = command(&binary);
         up.args(["up", "--no-examples", "--state-dir"]).arg(cluster.state_dir()).args(arguments);
+        let _starting = STARTING.lock().unwrap_or_else(PoisonError::into_inner);
         run(up.stdout(Stdio::null()))?;
         Ok(cluster)
     }

@@ -6,13 +6,7 @@ mod replay;
 mod situations;
 mod store;
 
-use std::{
-    ffi::OsStr,
-    fs,
-    path::PathBuf,
-    sync::{Mutex, PoisonError},
-    thread,
-};
+use std::{fs, path::PathBuf, thread};
 
 use anyhow::{Context as _, ensure};
 
@@ -166,14 +160,7 @@ fn replay_exchanges(options: &Options) -> anyhow::Result<()> {
 
 /// Starts an API server and its store. The exchanges and documents were recorded without controllers.
 fn start_api_server() -> anyhow::Result<Cluster> {
-    start_cluster(["--only=store,apiserver", "--store-members=1"])
-}
-
-/// Starts one cluster at a time: without network namespaces, two could choose the same free port.
-fn start_cluster(arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> anyhow::Result<Cluster> {
-    static STARTING: Mutex<()> = Mutex::new(());
-    let _starting = STARTING.lock().unwrap_or_else(PoisonError::into_inner);
-    Cluster::up(arguments)
+    Cluster::up(["--only=store,apiserver", "--store-members=1"])
 }
 
 /// The loopback address of the `n`th replica of a component (from 1). `suffix` selects one of its ports.

@@ -1,6 +1,7 @@
 //! Replays situations (recorded controller and scheduler scenarios) against a control plane without nodes.
 
-use super::{Options, address, pass_list_file, replay, start_cluster};
+use super::{Options, address, pass_list_file, replay};
+use crate::cluster::Cluster;
 
 const DEFAULT_JOBS: u8 = 8;
 const DEFAULT_WORKERS: u8 = 4;
@@ -28,7 +29,7 @@ pub(super) fn replay(options: &Options) -> anyhow::Result<()> {
     let arguments: Vec<_> = arguments.map(str::to_owned).collect();
     let flags = CONTROLLER_FLAGS.map(|flag| format!("--set=controllers.{flag}"));
     let workers = options.workers.unwrap_or(DEFAULT_WORKERS);
-    let cluster = start_cluster(arguments.iter().chain(&flags).chain([&format!("--controllers={workers}")]))?;
+    let cluster = Cluster::up(arguments.iter().chain(&flags).chain([&format!("--controllers={workers}")]))?;
     for n in 1..=workers {
         command.arg("--metrics").arg(address(&cluster, "controllers", n, "")?);
     }

@@ -8,11 +8,11 @@ use std::{
 
 use anyhow::bail;
 
-use super::{Options, address, directory, replay, start_cluster};
+use super::{Options, address, directory, replay};
 use crate::cluster::Cluster;
 
 pub(super) fn replay(members: u8, options: &Options) -> anyhow::Result<()> {
-    let cluster = start_cluster(["--only=store", &format!("--store-members={members}")])?;
+    let cluster = Cluster::up(["--only=store", &format!("--store-members={members}")])?;
     let mut command = replay::command("store", options);
     command.arg(directory().join("store")).arg("--endpoint").arg(leader(&cluster, members)?);
     for (flag, file) in [("--ca", "store-ca.crt"), ("--cert", "operator.crt"), ("--key", "operator.key")] {

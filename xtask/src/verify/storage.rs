@@ -37,7 +37,7 @@ impl Storage {
     pub(super) fn open(directory: &Path) -> anyhow::Result<Self> {
         let binary = directory.join("bin/trireme");
         ensure!(binary.is_file(), "there is no previous run in {}: run `cargo xtask verify`", directory.display());
-        let lock = create(&directory.join("lock"))?;
+        let lock = File::open(directory.join("lock")).with_context(|| format!("{}/lock", directory.display()))?;
         lock.lock_shared()?;
         Ok(Self { directory: directory.to_owned(), digest: sha256(&binary)?, _lock: lock })
     }
