@@ -142,7 +142,9 @@ async fn a_slow_subscriber_is_notified() -> anyhow::Result<()> {
     while revision < 40_000 {
         revision += 4_000;
         fixture.publish_up_to(revision);
-        let received = async { while !matches!(fast.next().await, Hint::Head(head) if head.revision == revision) {} };
+        // Not the head, which overtakes the publisher's queue: the next batch would be dropped there.
+        let is_last = |hint| matches!(hint, Hint::Revision { message, .. } if message.revision == revision);
+        let received = async { while !is_last(fast.next().await) {} };
         timeout(TIMEOUT, received).await.context("the fast subscriber was blocked")?;
     }
     fixture.wait_for_interruption().await?;

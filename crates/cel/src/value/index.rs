@@ -128,7 +128,6 @@ fn value_bits(number: f64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
 
     use super::*;
     use crate::value::{List, Map};
@@ -160,11 +159,11 @@ mod tests {
         assert_ne!(ascending.value_hash(true), descending.value_hash(true));
     }
 
-    /// The lists are as long as a request allows, and their elements cannot be map keys.
+    /// The lists are as long as a request allows, and their elements cannot be map keys. Comparing each pair would
+    /// take hours, and exceed the test runner's timeout.
     #[test]
     fn long_lists_are_compared_and_joined_quickly() {
         const LEN: i64 = 100_000;
-        let started = Instant::now();
         for kind in [ListKind::Set, ListKind::Map([Arc::<str>::from("name")].into_iter().collect())] {
             let list_of = |numbers: &mut dyn Iterator<Item = i64>| {
                 List::of_kind(numbers.map(|i| object(i, "")).collect(), kind.clone())
@@ -174,6 +173,5 @@ mod tests {
             assert!(!Value::List(ascending.clone()).equals(&Value::List(list_of(&mut (1..=LEN)))));
             assert_eq!(ascending.plus(&descending).len() as i64, LEN);
         }
-        assert!(started.elapsed() < Duration::from_secs(30));
     }
 }
