@@ -24,8 +24,8 @@ use crate::{
     setup, tools,
 };
 
-/// How many suites run at once. Most of them wait more than they compute.
-const CONCURRENT_SUITES: usize = 3;
+/// How many suites run at once.
+const CONCURRENT_SUITES: usize = 2;
 
 /// Which suites to run.
 #[derive(clap::Args, Default)]
@@ -101,25 +101,28 @@ fn prepare(suites: &[Suite]) -> (Vec<Suite>, Vec<Row>) {
     (ready, rows)
 }
 
-/// Runs at most `limit` suites at once, the longest first. The rows are in the order of `suites`.
+/// Runs one stage after another, and at most `limit` of its suites at once, the longest first. The rows are in the order
+/// of `suites`.
 fn run_concurrently(suites: &[Suite], limit: usize) -> Vec<Row> {
-    // It shares the Docker Engine's directory with the Compose suite, and its tests load the whole machine.
-    let (slow, mut queue): (Vec<_>, Vec<_>) = suites.iter().copied().partition(|suite| *suite == Suite::Slow);
-    queue.sort_by_key(|suite| Suite::LONGEST_FIRST.iter().position(|long| long == suite).unwrap_or(usize::MAX));
+    let mut ordered = suites.to_vec();
+    let rank = |suite: &Suite| Suite::LONGEST_FIRST.iter().position(|long| long == suite).unwrap_or(usize::MAX);
+    ordered.sort_by_key(|suite| (suite.stage(), rank(suite)));
     let run = |suite: Suite| {
         println!("test: running {}", suite.name());
         let row = Row::measure(&suite.name(), || suite.run());
         print!("test: {row}");
         (suite, row)
     };
-    let next = AtomicUsize::new(0);
-    let worker =
-        || iter::from_fn(|| queue.get(next.fetch_add(1, Ordering::Relaxed)).copied().map(run)).collect::<Vec<_>>();
-    let mut rows: Vec<_> = thread::scope(|scope| {
-        let workers: Vec<_> = (0..limit).map(|_| scope.spawn(worker)).collect();
-        workers.into_iter().flat_map(join).collect()
-    });
-    rows.extend(slow.into_iter().map(run));
+    let mut rows = Vec::new();
+    for queue in ordered.chunk_by(|a, b| a.stage() == b.stage()) {
+        let next = AtomicUsize::new(0);
+        let take = || queue.get(next.fetch_add(1, Ordering::Relaxed)).copied();
+        let worker = || iter::from_fn(take).map(run).collect::<Vec<_>>();
+        thread::scope(|scope| {
+            let workers: Vec<_> = (0..limit).map(|_| scope.spawn(worker)).collect();
+            rows.extend(workers.into_iter().flat_map(join));
+        });
+    }
     rows.sort_by_key(|(suite, _)| suites.iter().position(|selected| selected == suite));
     rows.into_iter().map(|(_, row)| row).collect()
 }

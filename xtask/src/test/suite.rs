@@ -46,6 +46,17 @@ pub(super) enum Suite {
     Slow,
 }
 
+/// Suites that may run at the same time, in the order in which these groups run.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    /// They keep every core busy, and would make the clusters of other suites miss their deadlines.
+    Computing,
+    /// They spend much of their time waiting for clusters.
+    Waiting,
+    /// It shares the Docker Engine's directory with the Compose suite, and its tests load the whole machine.
+    Slow,
+}
+
 impl Suite {
     /// The suites that need no build.
     pub(super) const LINTS: [Self; 3] = [Self::Lint, Self::Python, Self::Workflows];
@@ -64,6 +75,14 @@ impl Suite {
         Self::Conformance,
         Self::ConformancePods,
     ];
+
+    pub(super) fn stage(self) -> Stage {
+        match self {
+            Self::Lint | Self::Python | Self::Workflows | Self::Unit => Stage::Computing,
+            Self::Slow => Stage::Slow,
+            _ => Stage::Waiting,
+        }
+    }
 
     /// Whether it runs Rust tests.
     pub(super) fn uses_nextest(self) -> bool {
