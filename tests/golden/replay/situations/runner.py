@@ -27,6 +27,8 @@ CRON_SETUP_TIME = 15
 # A preemptor gets this event if its victim is still terminating after one second, which a busy machine can cause.
 # It is required where the recording has it, and tolerated elsewhere.
 SLOW_VICTIM_EVENT = "preemption: not eligible due to a terminating pod on the nominated node."
+# A controller that keeps retrying gets its failures combined, which is only a matter of time.
+COMBINED_PREFIX = "(combined from similar events): "
 
 
 class StepError(Exception):
@@ -231,7 +233,8 @@ def _compare(expected: Object, actual: Object) -> list[Difference]:
     recorded = expected.get("events", [])
 
     def is_due_to_slowness(event: str) -> bool:
-        return event not in recorded and SLOW_VICTIM_EVENT in event
+        is_repeated = event.startswith("Warning FailedCreate") and event.replace(COMBINED_PREFIX, "") in recorded
+        return event not in recorded and (is_repeated or SLOW_VICTIM_EVENT in event)
 
     def with_event_set(state: Object) -> Object:
         events = [event for event in state.get("events", []) if not is_due_to_slowness(event)]
