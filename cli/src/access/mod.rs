@@ -27,12 +27,13 @@ use trireme_service::tasks;
 pub(crate) use self::options::ConnectionFlags;
 pub(crate) use self::resources::{Resource, Resources, escape};
 
-/// The request timeout.
+/// The default request timeout. It is short, so that `why` finds an unresponsive component quickly.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client for the API server.
 pub(crate) struct Api {
     client: kube::Client,
+    timeout: Duration,
     /// The API server's URL.
     pub(crate) server: http::Uri,
     /// The default namespace.
@@ -69,7 +70,12 @@ impl Api {
             transport::client(&config, proxy).map_err(|e| Outcome::Unusable(connect_error::error_chain(&e)))?;
         let expired = expiry::expired_credential(&config.auth_info, Timestamp::now());
         let namespace = config.default_namespace;
-        Ok(Self { client, server: config.cluster_url, namespace, expired_credential: expired })
+        Ok(Self { client, timeout: TIMEOUT, server: config.cluster_url, namespace, expired_credential: expired })
+    }
+
+    /// Sets the timeout of later requests.
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// `GET path`, as JSON.
@@ -130,9 +136,9 @@ impl Api {
             let body = body.collect().await.map_err(|e| connect_error::classify(&e))?.to_bytes();
             Ok((head.status.as_u16(), head.headers, body.to_vec()))
         };
-        match tokio::time::timeout(TIMEOUT, exchange).await {
+        match tokio::time::timeout(self.timeout, exchange).await {
             Ok(result) => result,
-            Err(_) => Err(Outcome::Silence(format!("no response within {} s", TIMEOUT.as_secs()))),
+            Err(_) => Err(Outcome::Silence(format!("no response within {} s", self.timeout.as_secs()))),
         }
     }
 }

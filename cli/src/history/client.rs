@@ -1,11 +1,16 @@
 //! Requests to the recorder, through the API server and as the calling user.
 
+use std::time::Duration;
+
 use anyhow::{anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
 use trireme_diagnosis::Outcome;
 use trireme_recorder::model::{AUDIT_LOG, AUDIT_LOGS, AuditLog, GROUP, HISTORIES, History, VERSION};
 
 use crate::access::{Api, ConnectionFlags, Resources, escape};
+
+/// A query may read and compare many large versions. This is the API server's default limit for a request.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Identifies an object by name, across deletions and re-creations.
 pub(crate) struct Target<'a> {
@@ -20,7 +25,7 @@ pub(crate) async fn connect(access: &ConnectionFlags) -> anyhow::Result<(Api, Re
     let api = Api::open(access).await.map_err(|failure| anyhow!("{failure}"))?;
     let resources = Resources::read(&api).await.map_err(|failure| anyhow!("{failure}"))?;
     ensure!(has_recorder(&resources), "this cluster has no recorder: the API {GROUP} is not registered");
-    Ok((api, resources))
+    Ok((api.with_timeout(QUERY_TIMEOUT), resources))
 }
 
 pub(crate) fn has_recorder(resources: &Resources) -> bool {
