@@ -59,7 +59,6 @@ impl Options {
 /// Runs every selected suite, whether or not earlier ones failed.
 pub(crate) fn run_suites(options: &Options) -> anyhow::Result<()> {
     setup::require_linux()?;
-    cgroup::leave_root();
     let started = Instant::now();
     let suites = options.suites();
     let needs_build = suites.iter().any(|suite| !Suite::LINTS.contains(suite));
@@ -117,9 +116,12 @@ fn run_concurrently(suites: &[Suite], limit: usize) -> Vec<Row> {
     for queue in ordered.chunk_by(|a, b| a.stage() == b.stage()) {
         let next = AtomicUsize::new(0);
         let take = || queue.get(next.fetch_add(1, Ordering::Relaxed)).copied();
-        let worker = || iter::from_fn(take).map(run).collect::<Vec<_>>();
+        let worker = |index| {
+            cgroup::enter(index);
+            iter::from_fn(take).map(run).collect::<Vec<_>>()
+        };
         thread::scope(|scope| {
-            let workers: Vec<_> = (0..limit).map(|_| scope.spawn(worker)).collect();
+            let workers: Vec<_> = (0..limit).map(|index| scope.spawn(move || worker(index))).collect();
             rows.extend(workers.into_iter().flat_map(join));
         });
     }
