@@ -1,6 +1,7 @@
 //! A cluster of the build under test, in its own directory.
 
 use std::{
+    env,
     ffi::OsStr,
     path::{Path, PathBuf},
     process::Stdio,
@@ -11,7 +12,8 @@ use anyhow::bail;
 
 use crate::{
     build,
-    run::{command, run},
+    run::{command, run, search_path},
+    tools::GoBinary,
     watchdog::Watchdog,
 };
 
@@ -31,6 +33,14 @@ impl Cluster {
     /// # Errors
     /// The binaries are not built, or a component fails to start.
     pub(crate) fn up(arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> anyhow::Result<Self> {
+        Self::up_with(&[], arguments)
+    }
+
+    /// Like [`Self::up`], with these binaries in place of the host's.
+    pub(crate) fn up_with(
+        binaries: &[GoBinary],
+        arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
+    ) -> anyhow::Result<Self> {
         let (directory, binary) = (tempfile::tempdir()?, build::tested_binaries().join("trireme"));
         if !binary.exists() {
             bail!("nothing is built: run `cargo xtask build --dev` first");
@@ -40,6 +50,7 @@ impl Cluster {
         let cluster = Self { _watchdog: Watchdog::new(down, [&binary, directory.path()])?, directory };
         let mut up = command(&binary);
         up.args(["up", "--no-examples", "--state-dir"]).arg(cluster.state_dir()).args(arguments);
+        up.env("PATH", env::join_paths(binaries.iter().map(GoBinary::directory).chain(search_path()))?);
         let _starting = STARTING.lock().unwrap_or_else(PoisonError::into_inner);
         run(up.stdout(Stdio::null()))?;
         Ok(cluster)

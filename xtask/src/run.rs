@@ -2,6 +2,7 @@
 
 use std::{
     ffi::OsStr,
+    path::PathBuf,
     process::{Command, Stdio},
     thread::ScopedJoinHandle,
 };
@@ -20,9 +21,13 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
             command.env_remove(name);
         }
     }
-    let path = std::env::join_paths([paths::tools()].into_iter().chain(host::search_path()));
-    command.current_dir(paths::root()).envs(path.map(|path| ("PATH", path)));
+    command.current_dir(paths::root()).envs(std::env::join_paths(search_path()).map(|path| ("PATH", path)));
     command
+}
+
+/// The PATH of a [`command`].
+pub(crate) fn search_path() -> impl Iterator<Item = PathBuf> {
+    [paths::tools()].into_iter().chain(host::search_path())
 }
 
 /// Runs a command. An error includes the command line and its exit status.

@@ -29,7 +29,7 @@ pub(crate) const COMPOSE: GoBinary = GoBinary {
     exclude: Some("github.com/davecgh/go-spew v1.1.2-0.20180830191138-d8f796af33cc"),
     ..GoBinary::new("docker-compose", "v2.40.3", "github.com/docker/compose/v2/cmd")
 };
-/// containerd, its runc shim and its CLI, for the node image.
+/// containerd, its runc shim and its CLI, for the node image and upstream's tests.
 pub(crate) const CONTAINERD: [GoBinary; 3] = [
     GoBinary::new("containerd", CONTAINERD_VERSION, "github.com/containerd/containerd/v2/cmd/containerd"),
     GoBinary::new(
@@ -83,7 +83,8 @@ impl GoBinary {
         self.name.to_uppercase().replace('-', "_")
     }
 
-    fn directory(&self) -> PathBuf {
+    /// The directory that holds only this binary.
+    pub(crate) fn directory(&self) -> PathBuf {
         paths::cache().join("tools").join(format!("{}-{}", self.name, self.version))
     }
 

@@ -20,7 +20,7 @@ use crate::{
     host, netns,
     pass_list::{self, Coverage},
     paths, setup, test,
-    tools::Tool,
+    tools::{CONTAINERD, GoBinary, Tool},
 };
 
 pub(crate) const DEFAULT_PROCESSES: u8 = 5;
@@ -105,6 +105,7 @@ fn prepare_nodes(images: Images) -> anyhow::Result<()> {
     setup::require(host::is_root(), "tests with nodes need root; try `cargo xtask conformance --quick`")?;
     prepare_quick()?;
     setup::run()?;
+    CONTAINERD.iter().try_for_each(GoBinary::ensure)?;
     Kit::in_cache().ensure_images(images)
 }
 

@@ -9,7 +9,7 @@ use super::{
     nodes::{self, Nodes, RegistryGuard},
     suite::Suite,
 };
-use crate::cluster::Cluster;
+use crate::{cluster::Cluster, tools::CONTAINERD};
 
 /// A cluster and, if it has nodes, the registry that they pull from. Both stop on drop.
 pub(crate) struct Testbed {
@@ -24,7 +24,8 @@ impl Testbed {
         let nodes = need_nodes(tests).then(|| Nodes::prepare(&kit)).transpose()?;
         let mut arguments = nodes.as_ref().map_or_else(|| vec!["--nodes=0".to_owned()], Nodes::arguments);
         arguments.extend(proxy_mode.map(|mode| format!("--proxy-mode={mode}")));
-        let cluster = Cluster::up(arguments)?;
+        // The host's containerd may be too old for some tests, such as those of image volumes.
+        let cluster = Cluster::up_with(&CONTAINERD, arguments)?;
         Ok(Self { registry: nodes.map(|nodes| nodes.serve_images(&cluster)).transpose()?, cluster })
     }
 
