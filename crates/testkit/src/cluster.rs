@@ -2,8 +2,9 @@
 
 use std::{
     fs,
+    os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Child, Command, Stdio},
 };
 
 use anyhow::{Context as _, bail};
@@ -39,11 +40,12 @@ impl Options {
     }
 }
 
-/// A running instance; taken down when dropped.
+/// A running instance; taken down when dropped, or when the test is killed.
 #[derive(Debug)]
 pub struct Cluster {
     directory: tempfile::TempDir,
     options: Options,
+    watchdog: Child,
 }
 
 impl Cluster {
@@ -60,9 +62,11 @@ impl Cluster {
     /// Creates an instance without starting it.
     ///
     /// # Errors
-    /// The temporary directory cannot be created.
+    /// The temporary directory cannot be created, or `sh` cannot be run.
     pub fn new(options: Options) -> anyhow::Result<Self> {
-        Ok(Self { directory: tempfile::tempdir()?, options })
+        let directory = tempfile::tempdir()?;
+        let watchdog = spawn_watchdog(directory.path())?;
+        Ok(Self { directory, options, watchdog })
     }
 
     /// Runs `trireme up` again, to start any stopped processes.
@@ -214,7 +218,21 @@ impl Drop for Cluster {
         if let Err(error) = self.stop() {
             eprintln!("{error:#}");
         }
+        let _already_exited = self.watchdog.kill();
+        let _reaped = self.watchdog.wait();
     }
+}
+
+/// Starts a shell that removes the cluster in `directory` once its input is closed. The services are daemons, and would
+/// outlive a test that is interrupted or times out.
+fn spawn_watchdog(directory: &Path) -> anyhow::Result<Child> {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", r#"read -r _; "$0" down --state-dir "$1/state" && rm -rf --one-file-system "$1""#]);
+    // In its own process group, it does not receive the test's signal.
+    shell.process_group(0);
+    // A missing binary is reported when the cluster is started.
+    shell.arg(trireme_binary().unwrap_or_default()).arg(directory);
+    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("cannot run sh")
 }
 
 /// The `trireme` binary: in `$TRIREME_BIN`, or else in the target directory's `release` or `debug`.
