@@ -19,6 +19,8 @@ use tokio_rustls::TlsConnector;
 use trireme_pki::{Identity, Pki};
 use trireme_testkit::{kubectl, poll, ports};
 
+use crate::discard::DiscardAfterClose;
+
 /// The timeout for any operation.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -245,7 +247,8 @@ impl Cluster {
         body: impl AsRef<[u8]>,
     ) -> anyhow::Result<http::Response<Incoming>> {
         let body = body.as_ref();
-        let tcp = TcpStream::connect(("127.0.0.1", self.https_port)).await?;
+        let (input, output) = TcpStream::connect(("127.0.0.1", self.https_port)).await?.into_split();
+        let tcp = tokio::io::join(input, DiscardAfterClose(output));
         let tls = TlsConnector::from(self.tls_config()).connect(ServerName::try_from("localhost")?, tcp).await?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(tls)).await?;
         tokio::spawn(connection);

@@ -10,6 +10,7 @@ mod conversions;
 mod crds;
 mod deletion;
 mod devices;
+mod discard;
 mod fairness;
 mod flags;
 mod fuzz_smoke;
