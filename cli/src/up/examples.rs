@@ -19,8 +19,10 @@ use crate::{
 
 const WEB_EXAMPLE: &[u8] = include_bytes!("../../../examples/web.yaml");
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// How long a new custom resource kind or a namespace's default ServiceAccount may take to appear.
+/// How long a new custom resource kind or ServiceAccount may take to appear.
 const APPLY_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for a namespace's default ServiceAccount, which the controller workers create once they have started.
+const DEFAULT_ACCOUNT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The characters to escape in a path segment.
 const PATH_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
 
@@ -98,7 +100,7 @@ pub(super) async fn check_available(api: &AdminClient, path: &str) -> anyhow::Re
 }
 
 async fn apply_one(api: &AdminClient, object: &Value) -> anyhow::Result<String> {
-    let deadline = Instant::now() + APPLY_RETRY_TIMEOUT;
+    let started = Instant::now();
     loop {
         let error = match resolve_path(api, object).await {
             Ok((path, namespace)) => match api.apply(&path, &with_last_applied(object, namespace)).await {
@@ -107,7 +109,9 @@ async fn apply_one(api: &AdminClient, object: &Value) -> anyhow::Result<String> 
             },
             Err(error) => error,
         };
-        if Instant::now() >= deadline {
+        let timeout =
+            if error.to_string().contains("/default: ") { DEFAULT_ACCOUNT_TIMEOUT } else { APPLY_RETRY_TIMEOUT };
+        if started.elapsed() >= timeout {
             return Err(error);
         }
         tokio::time::sleep(POLL_INTERVAL * 5).await;
