@@ -43,7 +43,7 @@ pub struct Settings {
     pub workers: usize,
     /// How long an idle connection stays open.
     pub keep_alive: Duration,
-    /// The timeout for reading the head of an HTTP/1.1 request.
+    /// The timeout for the TLS handshake, and for reading the head of an HTTP/1.1 request. Zero disables it.
     pub head: Duration,
     /// The graceful shutdown timeout, in seconds.
     pub shutdown: u64,
@@ -130,7 +130,9 @@ fn serve_boxed(
                 }
             })
             .finish(app());
-        Acceptor::new(tls.clone())
+        let mut acceptor = Acceptor::new(tls.clone());
+        acceptor.set_handshake_timeout(if settings.head.is_zero() { Duration::MAX } else { settings.head });
+        acceptor
             .map_err(TlsError::into_service_error)
             .map(move |io| wrap_connection(io, settings))
             .and_then(http.map_err(TlsError::Service))

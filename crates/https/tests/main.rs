@@ -139,6 +139,21 @@ fn idle_connections_do_not_block_others() {
 }
 
 #[test]
+fn a_handshake_may_take_as_long_as_a_head() {
+    with_server(async |port| {
+        let tcp = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        // Longer than actix allows by default.
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        let connector = TlsConnector::from(tls::insecure_client_config(None, &[]).unwrap());
+        connector.connect(ServerName::try_from("localhost").unwrap(), tcp).await.unwrap();
+    });
+    with_head_timeout(Duration::from_millis(100), async |port| {
+        let mut silent = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        assert_eq!(silent.read(&mut [0]).await.unwrap(), 0);
+    });
+}
+
+#[test]
 fn a_later_request_has_a_head_timeout_but_an_upgraded_connection_has_none() {
     with_head_timeout(Duration::from_secs(2), async |port| {
         let mut upgraded = connect(port).await;

@@ -43,7 +43,7 @@ use trireme_service::tls::{self, CaBundle, ClientAuth, Identity};
 const SETTINGS: Settings = Settings {
     workers: 1,
     keep_alive: Duration::from_secs(5),
-    head: Duration::from_secs(5),
+    head: Duration::from_secs(32),
     shutdown: 1,
     retires: false,
 };
