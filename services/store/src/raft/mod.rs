@@ -136,7 +136,7 @@ pub(crate) struct ClusterStatus {
     pub is_leader: bool,
     /// On the leader, the time since a quorum last confirmed its leadership.
     pub since_quorum_ack: Option<Duration>,
-    /// Whether this member does not vote.
+    /// Whether this member does not vote, or its promotion is incomplete.
     pub is_learner: bool,
 }
 
@@ -268,7 +268,7 @@ impl Node {
             } else {
                 m.millis_since_quorum_ack.map(Duration::from_millis)
             },
-            is_learner: m.state == ServerState::Learner,
+            is_learner: !membership::is_established_voter(&m.membership_config, self.id()),
         }
     }
 

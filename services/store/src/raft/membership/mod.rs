@@ -31,6 +31,12 @@ impl From<&StoredMembership> for ClusterConfig {
     }
 }
 
+/// Whether `id` votes and its promotion is complete. Between a promotion's two entries the earlier voters still need a
+/// quorum of their own, so the new one cannot make up for the loss of one of them.
+pub(super) fn is_established_voter(stored: &StoredMembership, id: u64) -> bool {
+    stored.membership().get_joint_config().first().is_some_and(|voters| voters.contains(&id))
+}
+
 impl Node {
     /// The latest membership in this member's log.
     pub(crate) fn cluster_config(&self) -> ClusterConfig {
@@ -168,5 +174,26 @@ impl Node {
     async fn is_in_sync(&self, id: u64) -> bool {
         let last = self.cluster_status().last_index;
         self.wait_for_match(id, Some(last), Instant::now() + self.0.settings.election_timeout).await.is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_a_learner_until_the_joint_configuration_ends() {
+        let third_votes = |configs: &[&[u64]]| {
+            let configs = configs.iter().map(|ids| ids.iter().copied().collect()).collect();
+            is_established_voter(
+                &StoredMembership::new(None, openraft::Membership::new(configs, BTreeSet::from([3]))),
+                3,
+            )
+        };
+        assert!(!third_votes(&[]));
+        assert!(!third_votes(&[&[1, 2]]));
+        assert!(!third_votes(&[&[1, 2], &[1, 2, 3]]));
+        assert!(third_votes(&[&[1, 2, 3]]));
+        assert!(third_votes(&[&[1, 2, 3], &[1, 2]]), "a member votes until its removal is complete");
     }
 }
