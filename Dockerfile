@@ -106,4 +106,6 @@ COPY --from=programs /programs/bin/containerd /programs/bin/containerd-shim-runc
 COPY --from=programs /programs/bin/trireme /usr/local/bin/
 ENV TRIREME_NODES_DIR=/var/lib/trireme
 # Certificates mounted at /usr/local/share/ca-certificates join the system bundle before containerd reads it.
-ENTRYPOINT ["sh", "-ec", "update-ca-certificates >/dev/null; exec trireme node \"$@\"", "node"]
+# update-ca-certificates would start several processes for each certificate, which takes minutes on a busy machine.
+ENTRYPOINT ["sh", "-ec", "find -L /usr/share/ca-certificates /usr/local/share/ca-certificates -type f -name '*.crt' \
+    -exec grep -ah '' {} + >/etc/ssl/certs/ca-certificates.crt; exec trireme node \"$@\"", "node"]

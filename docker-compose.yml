@@ -22,7 +22,8 @@ x-health: &health
   interval: 5s
   timeout: 10s
   retries: 6
-  start_period: 60s
+  # A first start can take minutes on a busy machine, and `up` fails as soon as a service is marked unhealthy.
+  start_period: 5m
 
 # Docker passes its proxy settings to every container, and BusyBox's wget has no flag to ignore them in a health check.
 x-direct: &direct
@@ -426,8 +427,6 @@ services:
     healthcheck:
       <<: *health
       test: [CMD, pg_isready, --host=127.0.0.1, --username=trireme]
-      # Creating the database takes minutes on a busy disk, and `up` fails as soon as it is marked unhealthy.
-      start_period: 5m
     deploy:
       resources:
         limits:
