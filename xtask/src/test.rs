@@ -15,7 +15,7 @@ use std::{
 use clap::ValueEnum as _;
 
 use self::{
-    suite::Suite,
+    suite::{Stage, Suite},
     summary::{Outcome, Row},
 };
 use crate::{
@@ -23,9 +23,6 @@ use crate::{
     run::{join, run},
     setup, tools,
 };
-
-/// How many suites run at once.
-const CONCURRENT_SUITES: usize = 2;
 
 /// Which suites to run.
 #[derive(clap::Args, Default)]
@@ -74,7 +71,8 @@ pub(crate) fn run_suites(options: &Options) -> anyhow::Result<()> {
     }
     let unbuilt: Vec<_> = ready.extract_if(.., |suite| !is_passed(&build) && !Suite::LINTS.contains(suite)).collect();
     let mut rows = Vec::from_iter(build);
-    rows.extend(run_concurrently(&ready, if options.serial { 1 } else { CONCURRENT_SUITES }));
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    rows.extend(run_concurrently(&ready, |stage| if options.serial { 1 } else { stage.concurrent_suites(cores) }));
     rows.extend(unbuilt.iter().map(|suite| Row::skipped(&suite.name(), "the build failed")));
     rows.extend(unprepared);
     print!("\n{}", summary::table(&rows, started.elapsed()));
@@ -102,7 +100,7 @@ fn prepare(suites: &[Suite]) -> (Vec<Suite>, Vec<Row>) {
 
 /// Runs one stage after another, and at most `limit` of its suites at once, the longest first. The rows are in the order
 /// of `suites`.
-fn run_concurrently(suites: &[Suite], limit: usize) -> Vec<Row> {
+fn run_concurrently(suites: &[Suite], limit: impl Fn(Stage) -> usize) -> Vec<Row> {
     let mut ordered = suites.to_vec();
     let rank = |suite: &Suite| Suite::LONGEST_FIRST.iter().position(|long| long == suite).unwrap_or(usize::MAX);
     ordered.sort_by_key(|suite| (suite.stage(), rank(suite)));
@@ -121,7 +119,8 @@ fn run_concurrently(suites: &[Suite], limit: usize) -> Vec<Row> {
             iter::from_fn(take).map(run).collect::<Vec<_>>()
         };
         thread::scope(|scope| {
-            let workers: Vec<_> = (0..limit).map(|index| scope.spawn(move || worker(index))).collect();
+            let workers: Vec<_> =
+                (0..limit(queue[0].stage())).map(|index| scope.spawn(move || worker(index))).collect();
             rows.extend(workers.into_iter().flat_map(join));
         });
     }

@@ -57,6 +57,13 @@ pub(super) enum Stage {
     Slow,
 }
 
+impl Stage {
+    /// How many of its suites run at once. With fewer than two cores each, their clusters miss deadlines.
+    pub(super) fn concurrent_suites(self, cores: usize) -> usize {
+        if self == Self::Computing || cores >= 4 { 2 } else { 1 }
+    }
+}
+
 impl Suite {
     /// The suites that need no build.
     pub(super) const LINTS: [Self; 3] = [Self::Lint, Self::Python, Self::Workflows];
