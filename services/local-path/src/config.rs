@@ -24,4 +24,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true,
         default_missing_value = "true", action = ArgAction::Set)]
     pub(crate) default_storage_class: bool,
+    /// Apply --default-storage-class; false leaves that to the provisioner of another node
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true,
+        default_missing_value = "true", action = ArgAction::Set)]
+    pub(crate) manage_storage_class: bool,
 }

@@ -58,11 +58,13 @@ async fn run(args: Args, node: String, context: Context) -> anyhow::Result<()> {
     tasks.spawn("controllers", async move {
         provisioner.synced().await;
         synced.pass();
-        tokio::join!(
-            install_with_retry(&client, args.default_storage_class, &installed),
-            Arc::new(provisioner).run(),
-            Arc::new(reclaimer).run(),
-        );
+        let install = async {
+            if args.manage_storage_class {
+                install_with_retry(&client, args.default_storage_class, &installed).await;
+            }
+            installed.pass();
+        };
+        tokio::join!(install, Arc::new(provisioner).run(), Arc::new(reclaimer).run());
     });
     context.shutdown.cancelled().await;
     Ok(())
@@ -79,5 +81,4 @@ async fn install_with_retry(client: &Client, enabled: bool, installed: &Flag) {
         last_error = message;
         tokio::time::sleep(INSTALL_RETRY_DELAY).await;
     }
-    installed.pass();
 }
