@@ -69,6 +69,10 @@ pub(crate) struct LocalArgs {
     /// Addresses for load balancers; without it Services are not managed
     #[arg(long, value_name = "CIDR")]
     pub(crate) load_balancer_pool: Option<Cidr>,
+    /// Route load balancer addresses from this host to the nodes; false only allocates them
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true,
+        default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) load_balancer_routes: bool,
     /// Answer ARP requests for load balancer addresses on this interface, so that other hosts on its network can reach
     /// them. Adds routing rules, so use it in a dedicated network namespace
     #[arg(long, value_name = "NAME", requires = "load_balancer_pool", value_parser = parse_interface)]

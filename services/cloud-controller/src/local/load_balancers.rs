@@ -26,6 +26,7 @@ pub(super) struct LocalLoadBalancers {
     pub(super) router: Address<Router>,
     pub(super) publisher: Address<Publisher>,
     pub(super) instances_dir: Option<PathBuf>,
+    pub(super) has_routes: bool,
 }
 
 #[async_trait::async_trait]
@@ -106,7 +107,7 @@ impl LocalLoadBalancers {
             };
             Some(Backend(SocketAddrV4::new(node.internal_ip()?, health_check_node_port.unwrap_or(proxy_port))))
         };
-        Ok(nodes.iter().filter_map(backend).collect())
+        Ok(nodes.iter().filter(|_| self.has_routes).filter_map(backend).collect())
     }
 }
 

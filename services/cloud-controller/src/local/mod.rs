@@ -45,6 +45,7 @@ pub(crate) async fn start(args: &LocalArgs, services: Store<Service>, tasks: &Ta
             router: Router::start(pool, args.load_balancer_interface.clone()).await?,
             publisher: Publisher::start(&args.publish, services, tasks).await?,
             instances_dir: args.instances_dir.clone(),
+            has_routes: args.load_balancer_routes,
         }));
     }
     Ok(provider)
