@@ -38,6 +38,9 @@ pub struct Args {
     /// is left unchanged.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) register: bool,
+    /// Connect to the other instances every second, and take one that stops responding out of the endpoints.
+    #[arg(long)]
+    pub(crate) probe_peers: bool,
     /// Cluster IP of the Service kube-system/kube-dns, which Pods query.
     #[arg(long, value_name = "IP", default_value = "10.96.0.10")]
     pub(crate) cluster_dns: IpAddr,

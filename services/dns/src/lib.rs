@@ -17,6 +17,7 @@ mod config;
 mod entry;
 mod error;
 pub mod forward;
+mod peers;
 pub mod register;
 mod run;
 pub mod server;

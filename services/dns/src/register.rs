@@ -21,13 +21,13 @@ use crate::view::{ClusterState, SERVICE_NAME};
 pub use crate::compat::register::*;
 
 /// The Service's namespace.
-const NAMESPACE: &str = "kube-system";
+pub(crate) const NAMESPACE: &str = "kube-system";
 /// The Service's conventional name.
 const NAME: &str = "kube-dns";
 /// The role in an instance's Lease.
 pub const ROLE: &str = "dns";
 /// The label that marks a slice as managed by this server.
-const MANAGED_BY: (&str, &str) = ("endpointslice.kubernetes.io/managed-by", "dns.trireme.dev");
+pub(crate) const MANAGED_BY: (&str, &str) = ("endpointslice.kubernetes.io/managed-by", "dns.trireme.dev");
 /// The resync period.
 const RESYNC_PERIOD: Duration = Duration::from_secs(10);
 /// The retry delay until the first success. A cluster that is starting has no RBAC roles yet.
@@ -185,7 +185,7 @@ fn has_selector(service: &Service) -> bool {
     service.spec.iter().flat_map(|spec| spec.selector.iter()).any(|selector| !selector.is_empty())
 }
 
-fn slice_name(host: &str) -> String {
+pub(crate) fn slice_name(host: &str) -> String {
     format!("{NAME}-{host}")
 }
 

@@ -11,7 +11,7 @@ use trireme_service::health::Scope;
 use trireme_service::tasks::OnPanic;
 
 use crate::forward::Forwarder;
-use crate::register::{Instance, ROLE, Registrar};
+use crate::register::{Instance, ROLE, Registrar, slice_name};
 use crate::server::DnsHandler;
 use crate::view::Informers;
 use crate::writer::ZoneWriter;
@@ -58,6 +58,9 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         )
     });
     context.serve_endpoints("0.0.0.0:9153", None).await?;
+    if args.probe_peers {
+        tasks.spawn("peers", crate::peers::watch(client.clone(), informers.slices.store(), slice_name(&host)));
+    }
     report_progress(&client, host, &informers, &writer, &tasks);
 
     let registration = async {
