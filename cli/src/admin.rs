@@ -1,21 +1,26 @@
 //! A minimal client for the cluster's API server, authenticated as the administrator.
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
-use http::{Request, header};
+use http::{Request, Response, StatusCode, header};
 use serde_json::Value;
+use trireme_agent::probe;
 use trireme_pki::CaName;
 
-use crate::{request, state::StateDir};
+use crate::state::StateDir;
 
 /// Longer than an admission webhook may take.
 const TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The client.
 pub(crate) struct AdminClient {
-    port: u16,
+    address: SocketAddr,
     ca: PathBuf,
     token: String,
 }
@@ -23,11 +28,16 @@ pub(crate) struct AdminClient {
 impl AdminClient {
     /// Reads the port and the credentials from the state directory. Writes nothing, so it works on a full disk.
     pub(crate) fn open(state: &StateDir) -> anyhow::Result<Self> {
-        let port = *state.ports()?.get("apiserver").context("ports.json lacks the API server's port")?;
+        let address = (Ipv4Addr::LOCALHOST, state.port("apiserver")?).into();
         let file = state.pki_dir().join("tokens.csv");
         let tokens = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
         let token = tokens.split(',').next().unwrap_or_default().to_owned();
-        Ok(Self { port, ca: state.pki_dir().join(format!("{}.crt", CaName::Cluster.file())), token })
+        Ok(Self { address, ca: state.pki_dir().join(format!("{}.crt", CaName::Cluster.file())), token })
+    }
+
+    /// Uses the API server of another machine of the control plane.
+    pub(crate) fn at(self, address: Ipv4Addr) -> Self {
+        Self { address: (address, self.address.port()).into(), ..self }
     }
 
     pub(crate) async fn get(&self, path: &str) -> anyhow::Result<Value> {
@@ -40,8 +50,15 @@ impl AdminClient {
         self.send(Request::get("/apis").header(header::ACCEPT, accept), Bytes::new()).await
     }
 
+    /// An object that does not exist is not an error.
     pub(crate) async fn delete(&self, path: &str) -> anyhow::Result<()> {
-        self.send(Request::delete(path), Bytes::new()).await.map(drop)
+        let response = self.exchange(Request::delete(path), Bytes::new()).await?;
+        if response.status() == StatusCode::NOT_FOUND { Ok(()) } else { parse(&response).map(drop) }
+    }
+
+    pub(crate) async fn merge(&self, path: &str, patch: &Value) -> anyhow::Result<()> {
+        let request = Request::patch(path).header(header::CONTENT_TYPE, "application/merge-patch+json");
+        self.send(request, patch.to_string().into()).await.map(drop)
     }
 
     /// Creates or updates an object by server-side apply.
@@ -51,18 +68,25 @@ impl AdminClient {
     }
 
     async fn send(&self, request: http::request::Builder, body: Bytes) -> anyhow::Result<Value> {
-        let request = request.header(header::AUTHORIZATION, format!("Bearer {}", self.token)).body(body)?;
-        let exchange = async { request::send(request::connect_tls(self.port, &self.ca).await?, request).await };
-        let response = tokio::time::timeout(TIMEOUT, exchange).await.context("the API server did not respond")??;
-        let body = serde_json::from_slice::<Value>(response.body());
-        if !response.status().is_success() {
-            match body.unwrap_or_default()["message"].as_str() {
-                Some(message) => bail!("{message}"),
-                None => bail!("{}", response.status()),
-            }
-        }
-        Ok(body?)
+        parse(&self.exchange(request, body).await?)
     }
+
+    async fn exchange(&self, request: http::request::Builder, body: Bytes) -> anyhow::Result<Response<Bytes>> {
+        let request = request.header(header::AUTHORIZATION, format!("Bearer {}", self.token)).body(body)?;
+        let exchange = async { probe::send(probe::connect_tls(self.address, &self.ca).await?, request).await };
+        tokio::time::timeout(TIMEOUT, exchange).await.context("the API server did not respond")?
+    }
+}
+
+fn parse(response: &Response<Bytes>) -> anyhow::Result<Value> {
+    let body = serde_json::from_slice::<Value>(response.body());
+    if !response.status().is_success() {
+        match body.unwrap_or_default()["message"].as_str() {
+            Some(message) => bail!("{message}"),
+            None => bail!("{}", response.status()),
+        }
+    }
+    Ok(body?)
 }
 
 /// Checks that an object's condition is True; the error is the condition's message.

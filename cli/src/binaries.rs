@@ -44,7 +44,8 @@ pub(crate) fn not_installed_message(binary: &str) -> String {
     format!("{binary} is not installed{hint}")
 }
 
-fn search_path() -> OsString {
+/// PATH, with Debian's directories.
+pub(crate) fn search_path() -> OsString {
     with_system_dirs(&env::var_os("PATH").unwrap_or_default())
 }
 

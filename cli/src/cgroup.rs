@@ -12,8 +12,8 @@ use std::{
 };
 
 use anyhow::bail;
-
-use crate::process::{self, POLL_INTERVAL};
+use nix::sys::signal::Signal;
+use trireme_agent::{POLL_INTERVAL, pid};
 
 /// Where cgroups are mounted.
 const MOUNT: &str = "/sys/fs/cgroup";
@@ -85,7 +85,7 @@ fn kill_trees(roots: &[PathBuf], grace: Duration) -> anyhow::Result<KillSummary>
     loop {
         let mut running = BTreeSet::new();
         roots.iter().for_each(|root| collect_pids(root, &mut running));
-        running.retain(|pid| process::is_running(*pid));
+        running.retain(|pid| pid::is_running(*pid));
         if running.is_empty() {
             killed.processes = signaled.len();
             return Ok(killed);
@@ -99,7 +99,10 @@ fn kill_trees(roots: &[PathBuf], grace: Duration) -> anyhow::Result<KillSummary>
             }
         }
         if Instant::now() < kill_at {
-            running.into_iter().filter(|pid| signaled.insert(*pid)).try_for_each(process::terminate)?;
+            running
+                .into_iter()
+                .filter(|pid| signaled.insert(*pid))
+                .try_for_each(|pid| pid::send(pid, Signal::SIGTERM))?;
             std::thread::sleep(POLL_INTERVAL);
             continue;
         }
@@ -107,7 +110,7 @@ fn kill_trees(roots: &[PathBuf], grace: Duration) -> anyhow::Result<KillSummary>
         write_control_file(roots, "freezer.state", "FROZEN");
         write_control_file(roots, "cgroup.kill", "1");
         for pid in running {
-            process::kill(pid)?;
+            pid::send(pid, Signal::SIGKILL)?;
             signaled.insert(pid);
         }
         write_control_file(roots, "freezer.state", "THAWED");
@@ -179,7 +182,7 @@ mod tests {
         let killed = kill(&id, Duration::ZERO).unwrap();
         assert!(killed.processes >= 2, "{killed:?}");
         assert_eq!(killed.namespaces, [fs::metadata("/proc/self/ns/net").unwrap().ino()].into());
-        assert!(pids_in(&cgroup).iter().all(|pid| !process::is_running(*pid)));
+        assert!(pids_in(&cgroup).iter().all(|pid| !pid::is_running(*pid)));
         assert_eq!(foreign.try_wait().unwrap(), None, "another cluster's process must keep running");
         reaped.join().unwrap().unwrap();
         while hierarchy().join(format!("trireme-{id}-n1")).exists() {

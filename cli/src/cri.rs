@@ -3,11 +3,10 @@
 use std::{collections::HashMap, path::Path, time::Duration};
 
 use anyhow::Context as _;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use trireme_proto::runtime::v1::{
     Container, ContainerFilter, ContainerState, ContainerStateValue, ListContainersRequest, ListPodSandboxRequest,
-    RemovePodSandboxRequest, StopContainerRequest, StopPodSandboxRequest, VersionRequest,
-    runtime_service_client::RuntimeServiceClient,
+    RemovePodSandboxRequest, StopContainerRequest, StopPodSandboxRequest, runtime_service_client::RuntimeServiceClient,
 };
 
 /// How long a container may take to exit after SIGTERM, whatever its Pod's grace period, since the user is waiting.
@@ -21,12 +20,6 @@ const MAX_RETRIES: u32 = 10;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The maximum response size, as in the kubelet. The annotations of many Pods can be large.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
-
-/// Checks that the runtime's CRI service has finished starting and responds.
-pub(crate) async fn ping(socket: &Path) -> anyhow::Result<()> {
-    connect(socket).version(VersionRequest::default()).await?;
-    Ok(())
-}
 
 /// Concurrently stops and removes every Pod of the runtime at `socket`. Containers are stopped gracefully first, since
 /// stopping a sandbox kills them. Images are retained.
@@ -103,8 +96,7 @@ fn grace_seconds(annotations: &HashMap<String, String>) -> i64 {
 }
 
 fn connect(socket: &Path) -> RuntimeServiceClient<Channel> {
-    let channel = trireme_service::connect::unix_channel(&Endpoint::from_static("http://cri.localhost"), socket.into());
-    RuntimeServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    trireme_agent::probe::connect_cri(socket).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 #[cfg(test)]

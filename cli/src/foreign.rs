@@ -7,8 +7,17 @@ use anyhow::{Context as _, bail, ensure};
 use crate::state::{self, LocalCluster};
 
 /// The files of a state directory.
-const STATE_FILES: [&str; 7] =
-    ["kubeconfig", "instance.json", "node.json", "ports.json", "store.json", "join-address", "options"];
+const STATE_FILES: [&str; 9] = [
+    "kubeconfig",
+    "servers.json",
+    "cluster.json",
+    "instance.json",
+    "node.json",
+    "ports.json",
+    "store.json",
+    "join-address",
+    "options",
+];
 /// Its subdirectories.
 pub(crate) const STATE_DIRECTORIES: [&str; 9] =
     ["pki", "data", "nodes", "logs", "pids", "libexec", "instances", "loaded-images", "postgres"];
@@ -38,7 +47,7 @@ pub(crate) fn check_state_dir(root: &Path) -> anyhow::Result<bool> {
 fn is_state_dir(root: &Path) -> bool {
     root.join("libexec/trireme-kubelet").is_symlink()
         || matches!(state::read_json::<LocalCluster>(&root.join("instance.json")), Ok(Some(_)))
-        || crate::join::has_node_settings(root)
+        || crate::worker::settings::has_node_settings(root)
 }
 
 /// Whether an entry has a reserved name, and is not what a user would prepare for a first start: a mount point, CAs,

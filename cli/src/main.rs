@@ -1,11 +1,13 @@
 //! The `trireme` command: starts and stops a local cluster, generates its PKI, and diagnoses objects.
 //!
 //! ```text
-//! trireme up       starts each service as a process, writes a kubeconfig, applies the examples
+//! trireme up       plans the services, hands them to the agent, writes a kubeconfig, applies the examples
 //! trireme status   shows the health of the processes and nodes
 //! trireme down     stops the cluster and preserves its data
 //! trireme token    prints the command with which another machine joins
 //! trireme join     makes this machine a node of a cluster
+//! trireme leave    takes this machine out again; `remove` and `recover` do so for lost ones
+//! trireme agent    keeps the processes of a machine running
 //! trireme node     runs one node in the foreground, in its own container
 //! trireme pki      generates only the keys and certificates
 //! trireme why      explains which component is blocking an object, in any cluster
@@ -21,12 +23,13 @@
 
 mod access;
 mod admin;
+mod agent;
 mod audit;
 mod backup;
 mod binaries;
-mod bus;
 mod cgroup;
 mod completions;
+mod control_plane;
 mod cri;
 mod down;
 mod errors;
@@ -36,26 +39,29 @@ mod host;
 mod images;
 mod join;
 mod lock;
+mod machine;
 mod manifests;
+mod membership;
 mod multicall;
 mod node;
 mod pki;
 mod plugins;
-mod process;
 mod ready;
 mod relay;
 mod request;
 mod restore;
-mod setting;
 mod shell;
-mod stages;
+mod shutdown_notice;
 mod state;
 mod status;
+mod supervise;
+mod teardown;
 mod terminal;
 mod tilde;
 mod trace;
 mod up;
 mod why;
+mod worker;
 
 use std::process::ExitCode;
 
@@ -71,7 +77,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Starts a cluster on this host, or restarts its stopped processes.
+    /// Starts a cluster on this host, or applies changes to it.
     Up(up::Options),
     /// Shows the health of a cluster's processes and nodes.
     Status(status::Options),
@@ -80,10 +86,16 @@ enum Command {
     /// Manages the bootstrap tokens that other machines use to join.
     #[command(subcommand)]
     Token(join::tokens::Command),
-    /// Makes this machine a node of an existing cluster.
+    /// Makes this machine a node of an existing cluster, and optionally part of its control plane.
     Join(join::Options),
-    /// Runs the services of a joined node in the foreground.
-    Agent(join::agent::Options),
+    /// Takes this machine out of its cluster.
+    Leave(control_plane::remove::Leave),
+    /// Takes another machine out of the cluster, such as one that was lost.
+    Remove(control_plane::remove::Remove),
+    /// Makes this machine the whole control plane, after the store has lost its quorum for good.
+    Recover(control_plane::recover::Options),
+    /// Runs a machine in the foreground, with its stored settings.
+    Agent(agent::Options),
     /// Saves a running cluster's objects and keys in one file, once or on a schedule.
     Backup(backup::Options),
     /// Prepares a new cluster from a backup.
@@ -130,7 +142,10 @@ fn main() -> ExitCode {
         Command::Down(options) => down::run(&options),
         Command::Token(command) => join::tokens::run(&command),
         Command::Join(options) => join::run(&options),
-        Command::Agent(options) => join::agent::run(&options),
+        Command::Leave(options) => control_plane::remove::leave(&options),
+        Command::Remove(options) => control_plane::remove::remove(&options),
+        Command::Recover(options) => control_plane::recover::run(&options),
+        Command::Agent(options) => agent::run(&options),
         Command::Backup(options) => backup::run(&options),
         Command::Restore(options) => restore::run(&options),
         Command::Node(options) => node::run(&options),
@@ -142,13 +157,7 @@ fn main() -> ExitCode {
         Command::Audit(options) => audit::run(&options),
         Command::Plugins(options) => plugins::run(&options),
     };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(e) => {
-            eprintln!("trireme: {}", terminal::sanitize(&format!("{e:#}")));
-            ExitCode::FAILURE
-        }
-    }
+    terminal::exit_code(result)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use crate::binaries;
 type Main = fn() -> ExitCode;
 
 const SERVICES: &[(&str, Main)] = &[
+    ("trireme-agent", crate::agent::main),
     ("trireme-apiserver", trireme_apiserver::main),
     ("trireme-cloud-controller", trireme_cloud_controller::main),
     ("trireme-controllers", trireme_controllers::main),
@@ -34,28 +35,43 @@ pub(crate) fn invoked_service() -> Option<Main> {
     SERVICES.iter().find(|(name, _)| argv0.ends_with(name)).map(|(_, main)| *main)
 }
 
-/// Links each service's name to this binary, in a directory below `root`, and returns that directory. A process that is
-/// started through a link has the service's name in `ps` and `top`.
-pub(crate) fn link(root: &Path) -> anyhow::Result<PathBuf> {
+/// Links each service's name to this binary, in `root/libexec`. A process that is started through a link has the
+/// service's name in `ps` and `top`.
+pub(crate) fn link(root: &Path) -> anyhow::Result<()> {
     let (directory, binary) = (std::path::absolute(root)?.join("libexec"), current_binary()?);
     fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
     for link in SERVICES.iter().map(|(name, _)| directory.join(name)) {
         if !fs::read_link(&link).is_ok_and(|target| target == binary) {
-            let _absent = fs::remove_file(&link);
-            symlink(&binary, &link).with_context(|| link.display().to_string())?;
+            // The agent may be starting the service right now.
+            let new = link.with_extension("new");
+            let _absent = fs::remove_file(&new);
+            symlink(&binary, &new)
+                .and_then(|()| fs::rename(&new, &link))
+                .with_context(|| link.display().to_string())?;
         }
     }
-    Ok(directory)
+    Ok(())
 }
 
-/// Runs a service to completion. It needs no links, so it works when the state directory is gone.
+/// Runs a service to completion. It needs no links, so it works when the state directory or the binary is gone.
 pub(crate) fn run(service: &str, arguments: &[String]) -> anyhow::Result<()> {
-    let output = binaries::command(current_binary()?).arg0(service).args(arguments).output();
+    let output = binaries::command("/proc/self/exe").arg0(service).args(arguments).output();
     let output = output.with_context(|| format!("failed to run {service}"))?;
     ensure!(output.status.success(), "{service} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(())
 }
 
-fn current_binary() -> anyhow::Result<PathBuf> {
+pub(crate) fn current_binary() -> anyhow::Result<PathBuf> {
     env::current_exe().context("failed to locate the trireme binary")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_component_is_linked_or_installed() {
+        for name in trireme_cluster::COMPONENTS.iter().map(|component| component.name) {
+            let is_linked = super::SERVICES.iter().any(|(binary, _)| *binary == format!("trireme-{name}"));
+            assert_eq!(is_linked, !matches!(name, "nats" | "containerd" | "relay"), "{name}");
+        }
+    }
 }

@@ -11,6 +11,7 @@ use std::{
 use anyhow::{Context as _, anyhow, ensure};
 use indicatif::ProgressBar;
 use jiff::Timestamp;
+use trireme_cluster::{Spec, spec};
 use trireme_store::backup::Seed;
 
 use crate::{
@@ -20,7 +21,7 @@ use crate::{
         keys,
         snapshot::Inspector,
     },
-    lock, process, shell,
+    lock, shell,
     state::{STATE_DIR, StateDir},
     terminal, up,
 };
@@ -37,7 +38,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
     state_dir: PathBuf,
     /// Number of store members: 1, 3 or 5.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = up::parse_store_members)]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = spec::parse_store_members)]
     store_members: u8,
     /// The --data-dir of every store member, for a cluster without a state directory.
     #[arg(long, value_name = "DIRS", value_delimiter = ',', requires = "pki_dir")]
@@ -78,7 +79,7 @@ fn restore_state_directory(options: &Options) -> anyhow::Result<()> {
     let dir = options.state_dir.as_path();
     ensure_empty(&[dir])?;
     let flag = format!("--state-dir {}", shell::quoted(dir));
-    let is_stopped = process::find_by_state_dir(StateDir::deleted(dir)?.root())?.is_empty();
+    let is_stopped = !StateDir::deleted(dir)?.processes().any_started_here()?;
     ensure!(
         is_stopped,
         "the cluster that was in {} is still running; stop it with `trireme down {flag}`",
@@ -91,7 +92,10 @@ fn restore_state_directory(options: &Options) -> anyhow::Result<()> {
     let members: Vec<_> = (1..=options.store_members).map(|n| state.data_dir(&format!("store-{n}"))).collect();
     populate(&[dir], || {
         backup.write(&state.pki_dir(), &members)?;
-        up::record_restored(&state, options.store_members, backup.network)
+        let (mut spec, ranges) = (Spec::default(), backup.manifest.ranges.clone().unwrap_or_default());
+        (spec.network.pod_cidr, spec.network.service_cidr) = (ranges.pod_cidr, ranges.service_cidr);
+        spec.api.names.clone_from(&backup.manifest.api_names);
+        up::record_restored(&state, &spec, options.store_members, backup.network)
     })?;
     let nodes = backup.manifest.nodes.filter(|nodes| *nodes != 1).map(|nodes| format!(" --nodes {nodes}"));
     terminal::line(format_args!("restored {backup}\nstart it with: trireme up {flag}{}", nodes.unwrap_or_default()))
@@ -141,7 +145,7 @@ impl std::fmt::Display for Backup {
 
 /// More revisions than any cluster can have written since the backup. It grows with time, so that a second restore of
 /// the same backup is also ahead of the first.
-fn revision_bump(created: Timestamp, now: Timestamp) -> i64 {
+pub(crate) fn revision_bump(created: Timestamp, now: Timestamp) -> i64 {
     const MIN_BUMP: i64 = 1_000_000_000;
     const PER_SECOND: i64 = 100_000;
     MIN_BUMP + PER_SECOND * now.duration_since(created).as_secs().max(0)

@@ -2,8 +2,10 @@
 //!
 //! ```text
 //! kubeconfig          the administrator's credentials
+//! cluster.json        the specification
 //! ports.json          port assignments
-//! instance.json       id, network, nodes
+//! instance.json       id, network, nodes, and this machine's place in the control plane
+//! servers.json        the control plane's machines, as the agent last saw them
 //! store.json          the store's cluster token and peer URLs, and whether it has had data
 //! join-address        where other machines reach this host
 //! pki/                keys, certificates, kubeconfigs of components
@@ -12,7 +14,7 @@
 //! libexec/            links to the trireme binary, named after the services
 //! loaded-images/      archives from `trireme image load`
 //! logs/<process>.log
-//! pids/<process>.json
+//! pids/               pid files, and the agent's plan and status
 //! nodes/<node>/       containerd, CNI configuration, kubelet of a node
 //! lock                held by `up` and `down` while they work
 //! ```
@@ -22,13 +24,15 @@ use std::{
     fs,
     io::{self, Write as _},
     net::Ipv4Addr,
-    os::unix::fs::PermissionsExt as _,
+    os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use trireme_agent::Processes;
+use trireme_cluster::{Member, Spec};
 
 use crate::foreign;
 
@@ -60,6 +64,16 @@ pub(crate) struct LocalCluster {
     /// lack this field, and count as true.
     #[serde(default = "default_true")]
     pub(crate) was_up: bool,
+    /// This machine's place in a control plane of several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) member: Option<Member>,
+}
+
+impl Default for LocalCluster {
+    fn default() -> Self {
+        let (id, network, nodes) = Default::default();
+        Self { version: 1, id, network, store_members: 1, nodes, was_up: false, member: None }
+    }
 }
 
 fn default_true() -> bool {
@@ -67,6 +81,15 @@ fn default_true() -> bool {
 }
 
 impl LocalCluster {
+    /// The machine, if it has joined the control plane. It is then one node, and has no bridge.
+    pub(crate) fn joined(&self) -> Option<&Member> {
+        self.member.as_ref().filter(|member| member.has_joined)
+    }
+
+    pub(crate) fn node_name(&self, n: u8) -> String {
+        self.joined().map_or_else(|| format!("node-{n}"), |member| member.name.clone())
+    }
+
     /// The bridge that joins the nodes.
     pub(crate) fn bridge(&self) -> String {
         format!("trb-{}", self.id)
@@ -79,7 +102,11 @@ impl LocalCluster {
 
     /// The address of node `n`; a node that shares this machine's network has this machine's.
     pub(crate) fn node_address(&self, n: u8) -> Ipv4Addr {
-        if self.nodes.get(&n).copied().unwrap_or_default() { self.host_address() } else { self.address(n + 1) }
+        match self.joined() {
+            Some(member) => member.address,
+            None if self.nodes.get(&n) == Some(&true) => self.host_address(),
+            None => self.address(n + 1),
+        }
     }
 
     fn address(&self, last_octet: u8) -> Ipv4Addr {
@@ -174,16 +201,22 @@ impl StateDir {
         self.root.join("instances")
     }
 
-    pub(crate) fn log_dir(&self) -> PathBuf {
-        self.root.join("logs")
+    pub(crate) fn processes(&self) -> Processes {
+        Processes::new(&self.root)
     }
 
-    pub(crate) fn log_file(&self, process: &str) -> PathBuf {
-        self.log_dir().join(format!("{process}.log"))
+    /// The settings of a joined node.
+    pub(crate) fn node_settings_file(&self) -> PathBuf {
+        self.root.join("node.json")
     }
 
-    pub(crate) fn pid_dir(&self) -> PathBuf {
-        self.root.join("pids")
+    pub(crate) fn is_joined_node(&self) -> bool {
+        self.node_settings_file().exists()
+    }
+
+    /// The CRI socket of node `n`.
+    pub(crate) fn socket(&self, n: u8) -> PathBuf {
+        self.run_dir().join(format!("containerd-{n}.sock"))
     }
 
     pub(crate) fn node_dir(&self, n: u8) -> PathBuf {
@@ -210,9 +243,31 @@ impl StateDir {
         write_json(&self.root.join("instance.json"), cluster)
     }
 
+    pub(crate) fn spec_file(&self) -> PathBuf {
+        self.root.join("cluster.json")
+    }
+
+    /// The specification of the last `up`. Earlier releases stored none.
+    pub(crate) fn spec(&self) -> anyhow::Result<Option<Spec>> {
+        let file = self.spec_file();
+        match fs::read_to_string(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            text => text.map_err(Into::into).and_then(|text| Spec::parse(&text).map(Some)),
+        }
+        .with_context(|| file.display().to_string())
+    }
+
+    pub(crate) fn write_spec(&self, spec: &Spec) -> anyhow::Result<()> {
+        write_private(&self.spec_file(), (serde_json::to_string_pretty(spec)? + "\n").as_bytes())
+    }
+
     /// The assigned ports by name.
     pub(crate) fn ports(&self) -> anyhow::Result<BTreeMap<String, u16>> {
         Ok(read_json(&self.root.join("ports.json"))?.unwrap_or_default())
+    }
+
+    pub(crate) fn port(&self, name: &str) -> anyhow::Result<u16> {
+        self.ports()?.get(name).copied().with_context(|| format!("ports.json lacks {name}"))
     }
 
     pub(crate) fn write_ports(&self, ports: &BTreeMap<String, u16>) -> anyhow::Result<()> {
@@ -238,9 +293,18 @@ pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> anyhow::Result
 
 /// Replaces a file atomically and durably.
 pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
+    write_with_mode(path, bytes, 0o666)
+}
+
+/// Like [`write_atomically`], for a file that only its owner may read.
+pub(crate) fn write_private(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
+    write_with_mode(path, bytes, 0o600)
+}
+
+fn write_with_mode(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     let temporary = path.with_extension("new");
     let write = || -> io::Result<()> {
-        let mut file = fs::File::create(&temporary)?;
+        let mut file = fs::File::options().write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
         file.write_all(bytes)?;
         file.sync_all()?;
         fs::rename(&temporary, path)?;

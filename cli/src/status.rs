@@ -1,6 +1,7 @@
 //! `trireme status`: the processes, controller workers, nodes and endpoints of a cluster, and whether they are
 //! healthy.
 
+mod control_plane;
 mod gauges;
 
 use std::{path::PathBuf, process::ExitCode};
@@ -8,11 +9,14 @@ use std::{path::PathBuf, process::ExitCode};
 use anyhow::Context as _;
 use serde::Serialize;
 use serde_json::Value;
+use trireme_agent::{Processes, probe};
 use trireme_client::leases::{self, WorkerLoad};
+use trireme_cluster::service_name;
 
+use self::control_plane::ControlPlane;
+pub(crate) use self::control_plane::is_ready;
 use crate::{
     admin::{self, AdminClient},
-    process, ready,
     state::{STATE_DIR, StateDir},
     terminal,
 };
@@ -66,7 +70,12 @@ struct Report {
     processes: Vec<ProcessStatus>,
     workers: Vec<WorkerLoad>,
     nodes: Vec<NodeStatus>,
+    /// Only for a control plane of several machines.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    control_plane: Option<ControlPlane>,
     problems: Vec<String>,
+    /// Risks, which leave the cluster healthy.
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -74,6 +83,8 @@ struct ProcessStatus {
     name: String,
     status: Health,
     pid: Option<i32>,
+    /// Since the agent started.
+    restarts: u32,
     endpoint: Option<String>,
     log: PathBuf,
 }
@@ -102,19 +113,27 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
 
 async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
     let mut report = Report { state_dir: state.root().to_owned(), ..Report::default() };
-    let Some(cluster) = state.cluster()? else { return Ok(report) };
-    if !process::any_running(state)? {
+    let (cluster, processes) = (state.cluster()?, state.processes());
+    if cluster.is_none() && !state.is_joined_node() {
+        return Ok(report);
+    }
+    if processes.running()?.is_empty() && !(state.is_joined_node() && processes.any_started_here()?) {
         return Ok(Report { status: ClusterStatus::Stopped, ..report });
     }
-    if cluster.id != state.id() {
+    if cluster.as_ref().is_some_and(|cluster| cluster.member.is_some()) {
+        let control_plane = ControlPlane::inspect(state).await?;
+        (report.problems, report.warnings) = (control_plane.problems(), control_plane.warnings(state));
+        report.control_plane = Some(control_plane);
+    }
+    if cluster.is_some_and(|cluster| cluster.id != state.id()) {
         report.problems.push("the state directory was moved while running; run `trireme up` again".to_owned());
     }
-    let checks = process::names(state)?.into_iter().map(|name| inspect_process(state, name));
-    for (process, problems) in futures::future::try_join_all(checks).await? {
+    let checks = processes.expected()?.into_iter().map(|name| inspect_process(&processes, name));
+    for (process, problems) in futures::future::join_all(checks).await {
         report.problems.extend(problems.iter().map(|problem| format!("{}: {problem}", process.name)));
         report.processes.push(process);
     }
-    if process::pid(state, "apiserver")?.is_some() {
+    if processes.pid("apiserver").is_some() {
         report.server = state.ports()?.get("apiserver").map(|port| format!("https://127.0.0.1:{port}"));
         report.kubeconfig = Some(state.kubeconfig());
         let admin = AdminClient::open(state)?;
@@ -135,7 +154,7 @@ async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
 }
 
 async fn get(admin: &AdminClient, path: &str) -> anyhow::Result<Value> {
-    tokio::time::timeout(ready::CHECK_TIMEOUT * 2, admin.get(path)).await.context("no response").flatten()
+    tokio::time::timeout(probe::CHECK_TIMEOUT * 2, admin.get(path)).await.context("no response").flatten()
 }
 
 async fn worker_shares(admin: &AdminClient) -> anyhow::Result<Vec<WorkerLoad>> {
@@ -144,21 +163,45 @@ async fn worker_shares(admin: &AdminClient) -> anyhow::Result<Vec<WorkerLoad>> {
     Ok(leases::worker_loads(WORKER_GROUP, &items))
 }
 
-async fn inspect_process(state: &StateDir, name: String) -> anyhow::Result<(ProcessStatus, Vec<String>)> {
-    let (pid, check, log) = (process::pid(state, &name)?, process::readiness(state, &name), state.log_file(&name));
+async fn inspect_process(processes: &Processes, name: String) -> (ProcessStatus, Vec<String>) {
+    let (pid, check, log) = (processes.pid(&name), processes.readiness(&name), processes.log_file(&name));
+    let history = processes.status().and_then(|mut status| status.processes.remove(&name)).unwrap_or_default();
     let (status, problem) = match (pid, &check) {
-        (None, _) => (Health::Exited, Some(format!("exited; see {}", log.display()))),
+        (None, _) => (Health::Exited, Some(explain_exit(processes, &name, history.failure).await)),
         (_, None) => (Health::Running, None),
-        (_, Some(check)) => match ready::check(check).await {
+        (_, Some(check)) => match probe::check(check).await {
             Ok(()) => (Health::Ready, None),
             Err(error) => (Health::NotReady, Some(format!("{error:#}"))),
         },
     };
     let mut problems = Vec::from_iter(problem);
     if let Some(check) = check.as_ref().filter(|_| status == Health::Ready) {
-        problems.extend(gauges::problems(process::service_name(&name), check).await);
+        problems.extend(gauges::problems(service_name(&name), check).await);
     }
-    Ok((ProcessStatus { name, status, pid, endpoint: check.map(|check| check.to_string()), log }, problems))
+    let endpoint = check.map(|check| check.to_string());
+    (ProcessStatus { name, status, pid, restarts: history.restarts, endpoint, log }, problems)
+}
+
+/// Why a process is not running.
+async fn explain_exit(processes: &Processes, name: &str, failure: Option<String>) -> String {
+    let is_node = processes.plan().is_some_and(|plan| !plan.requested.is_empty());
+    if name == trireme_agent::NAME {
+        let remedy = if is_node { "`systemctl start trireme-node` or `trireme agent`" } else { "`trireme up`" };
+        return format!("exited, so nothing restarts the other processes; {remedy} starts it");
+    }
+    if processes.is_held(name) {
+        return if is_node { "waiting for images and certificates" } else { "stopped; `trireme up` starts it" }
+            .to_owned();
+    }
+    let planned = processes.plan().unwrap_or_default().processes.into_iter().find(|process| process.name == name);
+    if let Some(requirement) = planned.and_then(|process| process.requires)
+        && let Err(error) = probe::check(&requirement).await
+    {
+        return format!("cannot start without {requirement}: {error:#}");
+    }
+    let log = Some(processes.log_file(name)).filter(|log| log.exists());
+    let log = log.map_or_else(|| "the agent's output".to_owned(), |log| log.display().to_string());
+    format!("{}; see {log}", failure.as_deref().unwrap_or("exited"))
 }
 
 fn add_nodes(report: &mut Report, list: &Value) {
@@ -171,7 +214,7 @@ fn add_nodes(report: &mut Report, list: &Value) {
         report.problems.extend(problem.map(|problem| format!("{name}: {problem}")));
         report.nodes.push(NodeStatus { name, status, address: address.map(str::to_owned) });
     }
-    let kubelets = report.processes.iter().filter(|process| process::service_name(&process.name) == "kubelet").count();
+    let kubelets = report.processes.iter().filter(|process| service_name(&process.name) == "kubelet").count();
     if report.nodes.len() < kubelets {
         report.problems.push(format!("only {} of {kubelets} nodes are registered", report.nodes.len()));
     }
@@ -185,17 +228,24 @@ fn render(report: &Report) -> String {
     let mut lines = vec![format!("Status:           {:?}", report.status), format!("State directory:  {directory}")];
     lines.extend(report.server.iter().map(|server| format!("API server:       {server}")));
     lines.extend(report.kubeconfig.iter().map(|file| format!("Kubeconfig:       {}", file.display())));
+    lines.extend(report.control_plane.iter().map(|plane| format!("Tolerates:        {}", plane.tolerates.describe())));
     let mut section = |heading: String, rows: Vec<String>| {
         if !rows.is_empty() {
             lines.push(format!("\n{heading}\n{}", rows.join("\n")));
         }
     };
     let row = |name: &str, status: Health| format!("{name:<16} {:<9}", format!("{status:?}"));
+    let machines = report.control_plane.iter().flat_map(|plane| &plane.machines).map(|machine| {
+        let status = if machine.ready { Health::Ready } else { Health::NotReady };
+        format!("{} {:<16} {}", row(&machine.name, status), machine.address, machine.zone.as_deref().unwrap_or("-"))
+    });
+    section(format!("{:<16} {:<9} {:<16} ZONE", "CONTROL PLANE", "STATUS", "ADDRESS"), machines.collect());
     let processes = report.processes.iter().map(|process| {
         let pid = process.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
-        format!("{} {pid:<8} {}", row(&process.name, process.status), process.endpoint.as_deref().unwrap_or("-"))
+        let endpoint = process.endpoint.as_deref().unwrap_or("-");
+        format!("{} {pid:<8} {:<9} {endpoint}", row(&process.name, process.status), process.restarts)
     });
-    section(format!("{:<16} {:<9} {:<8} ENDPOINT", "PROCESS", "STATUS", "PID"), processes.collect());
+    section(format!("{:<16} {:<9} {:<8} {:<9} ENDPOINT", "PROCESS", "STATUS", "PID", "RESTARTS"), processes.collect());
     let width = report.workers.iter().map(|worker| worker.identity.len()).max().unwrap_or_default();
     let total = report.workers.iter().map(|worker| worker.keys).sum::<u64>();
     let workers = report.workers.iter().map(|WorkerLoad { identity, shards, parts, keys, .. }| {
@@ -209,5 +259,6 @@ fn render(report: &Report) -> String {
         nodes.map(|node| format!("{} {}", row(&node.name, node.status), node.address.as_deref().unwrap_or("-")));
     section(format!("{:<16} {:<9} ADDRESS", "NODE", "STATUS"), nodes.collect());
     section("Problems:".to_owned(), report.problems.iter().map(|problem| format!("  {problem}")).collect());
+    section("Warnings:".to_owned(), report.warnings.iter().map(|warning| format!("  {warning}")).collect());
     lines.join("\n")
 }

@@ -5,6 +5,13 @@ use std::{
     io::{self, ErrorKind, Write as _},
 };
 
+/// Prints a command's error.
+pub(crate) fn exit_code(result: anyhow::Result<()>) -> std::process::ExitCode {
+    let Err(error) = result else { return std::process::ExitCode::SUCCESS };
+    eprintln!("trireme: {}", sanitize(&format!("{error:#}")));
+    std::process::ExitCode::FAILURE
+}
+
 /// Writes a line to standard output. If the reader has closed the pipe, as `head` does, the error is ignored and the
 /// command finishes normally.
 pub(crate) fn line(text: impl Display) -> anyhow::Result<()> {

@@ -7,6 +7,7 @@ use std::{
 
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use nix::unistd::User;
+use trireme_cluster::Setting;
 
 /// Makes every path argument of a command and its subcommands expand `~`.
 pub(crate) fn expand_arguments(command: clap::Command) -> clap::Command {
@@ -16,6 +17,18 @@ pub(crate) fn expand_arguments(command: clap::Command) -> clap::Command {
             false => argument,
         }
     })
+}
+
+/// Parses a value of `--set`, which may be a path.
+pub(crate) fn parse_setting(text: &str) -> Result<Setting, String> {
+    text.parse().map(expand_setting)
+}
+
+pub(crate) fn expand_setting(mut setting: Setting) -> Setting {
+    if setting.value.starts_with("~/") {
+        setting.value = expand(setting.value.as_ref()).display().to_string();
+    }
+    setting
 }
 
 /// Replaces `~` and `~USER` with the home directory. A path that exists as it is written stays, because earlier versions

@@ -1,5 +1,6 @@
 //! Checks the user documentation against the binaries.
 
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -14,7 +15,7 @@ fn documented_service_flags_exist() -> anyhow::Result<()> {
         let name = service?.file_name().into_string().ok().context("the name of a service")?;
         let page = root().join(format!("docs/services/{name}.md"));
         let page = std::fs::read_to_string(&page).with_context(|| page.display().to_string())?;
-        let help = Command::new(binary.with_file_name(format!("trireme-{name}"))).arg("--help").output()?;
+        let help = Command::new(&binary).arg0(format!("trireme-{name}")).arg("--help").output()?;
         let missing = missing_flags(&page, &String::from_utf8(help.stdout)?)?;
         assert!(
             missing.is_empty(),

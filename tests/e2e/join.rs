@@ -52,6 +52,10 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
     check_image_load_reports_joined_nodes(&cluster)?;
 
     ensure!(machine.stop(Signal::SIGTERM)?, "the agent failed");
+    let ready = r#"-o jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
+    for object in ["node/east", "pod/on-east"] {
+        ensure!(kubectl(&format!("get {object} {ready}"))?.ok()? == "False", "{object} is still ready");
+    }
     let links = machine.namespace.ip(&["-brief", "link"])?;
     ensure!(links.lines().count() == 2, "{links}");
     ensure!(
@@ -128,16 +132,22 @@ fn joined_machines_survive_certificate_rotation() -> anyhow::Result<()> {
     poll::until("the metrics of a joined node", LONG_TIMEOUT, || kubectl("top node east")?.ok())?;
     for machine in &machines {
         let log = machine.log();
-        ensure!(!log.contains("restarting it") && !log.contains("Unauthorized"), "{}", machine.name);
+        ensure!(!log.contains("process exited") && !log.contains("Unauthorized"), "{}", machine.name);
     }
 
-    // After a crash the node needs no token.
+    // After a crash the agent needs no token, and adopts the running processes.
+    let kubelet = machines[0].state_dir().join("pids/kubelet-1.json");
+    let (before, log_length) = (fs::read(&kubelet)?, machines[0].log().len());
     machines[0].stop(Signal::SIGKILL)?;
     machines[0].start("trireme agent")?;
-    poll::until("the container to restart", LONG_TIMEOUT, || {
-        kubectl("wait pod/on-east --for=jsonpath={.status.containerStatuses[0].restartCount}=1 --timeout=5s")?.ok()
+    poll::until("the agent to start", LONG_TIMEOUT, || {
+        ensure!(machines[0].log()[log_length..].contains("starting agent"));
+        Ok(())
     })?;
-    check_connectivity(&kubectl, &["east", "west"])
+    check_connectivity(&kubectl, &["east", "west"])?;
+    let restarts = kubectl("get pod/on-east -o jsonpath={.status.containerStatuses[0].restartCount}")?.ok()?;
+    ensure!(restarts == "0" && fs::read(&kubelet)? == before, "{restarts} restarts");
+    Ok(())
 }
 
 fn certificates(machine: &Machine) -> anyhow::Result<Vec<Vec<u8>>> {

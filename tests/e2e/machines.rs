@@ -22,6 +22,9 @@ pub(crate) const HOST_IP: &str = "192.168.80.1";
 /// Lower than Ethernet's, as in many clouds.
 pub(crate) const MTU: u32 = 1400;
 
+/// The disk of the machine that runs the tests may be nearly full.
+const SHARED_DISK: &str = "--set=kubelet.shared-disk=true";
+
 /// The router. Its link to the host disappears with it.
 pub(crate) struct Router(Namespace);
 
@@ -109,7 +112,7 @@ impl Machine {
 
     /// Runs the command that `token create` printed.
     pub(crate) fn join(&mut self, join_command: &str) -> anyhow::Result<()> {
-        self.start(&format!("{join_command} --foreground --node-name={}", self.name))
+        self.start(&format!("{join_command} --foreground --node-name={} {SHARED_DISK}", self.name))
     }
 
     pub(crate) fn start(&mut self, line: &str) -> anyhow::Result<()> {

@@ -4,6 +4,7 @@
 //! setup` installs. `cargo xtask e2e` runs them.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests fail by panicking")]
 
+mod agent;
 mod application;
 mod apply;
 mod backup;
@@ -20,10 +21,12 @@ mod docs;
 mod drop_in;
 mod faults;
 mod helm_chart;
+mod high_availability;
 mod history;
 mod host;
 mod join;
 mod kubectl;
+mod lan;
 mod load_balancer;
 mod machines;
 mod metrics;

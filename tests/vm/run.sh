@@ -10,6 +10,18 @@ poll() {
   local deadline=$((SECONDS + 600))
   until "$@"; do ((SECONDS < deadline)) || { echo "timed out: $*" >&2; return 1; }; sleep 3; done
 }
+reboot_vm() {
+  local boot started ended
+  boot=$(vm run cat /proc/sys/kernel/random/boot_id)
+  started=$(vm run cut -d. -f1 /proc/uptime)
+  vm run systemctl reboot || true
+  poll vm run "! grep -q $boot /proc/sys/kernel/random/boot_id" 2>/dev/null
+  ended=$(grep -aoP '\d+(?=\.\d+\] reboot: Restarting system)' "$VM_DIR/console.log" | tail -1)
+  # A hang ends only when systemd's timeout of 90 s expires.
+  echo "the shutdown took $((ended - started)) s on the VM's clock"
+  ((ended - started < 90))
+  ok "it reboots without hanging"
+}
 tunnel() { "$here/machine.sh" run -N -L 26443:127.0.0.1:6443 -R 4317:127.0.0.1:24317 & }
 
 [ -f "$VM_DIR/disk.raw" ] || vm build
@@ -17,8 +29,8 @@ vm stop
 rm -f "$VM_DIR/changes.qcow2"
 trap 'kill $(jobs -p) || true; [ -n "${VM_KEEP:-}" ] || vm stop' EXIT
 "$jaeger" --config "$here/jaeger.yaml" &
-tar -xzf "$archive" -C "$VM_DIR/share" --strip-components=1 --wildcards '*/trireme'
-cp "$here/outside.sh" "$VM_DIR/share"
+tar -xzf "$archive" -C "$VM_DIR/share" --strip-components=1 --wildcards '*/trireme' '*/systemd'
+cp "$here/outside.sh" "$here/systemd.sh" "$VM_DIR/share"
 vm start
 vm run 'install /share/trireme /usr/local/bin && bash /share/outside.sh'
 vm run 'iptables -S FORWARD | grep -x -- "-P FORWARD DROP" && grep 127.0.0.53 /etc/resolv.conf'
@@ -48,20 +60,16 @@ for node in node-1 node-2; do
   ok "$node resolves names, enforces AppArmor and delivers spans"
 done
 
-boot=$(vm run cat /proc/sys/kernel/random/boot_id)
-started=$(vm run cut -d. -f1 /proc/uptime)
-vm run systemctl reboot || true
-poll vm run "! grep -q $boot /proc/sys/kernel/random/boot_id" 2>/dev/null
-ended=$(grep -aoP '\d+(?=\.\d+\] reboot: Restarting system)' "$VM_DIR/console.log")
-# A hang ends only when systemd's timeout of 90 s expires.
-echo "the shutdown took $((ended - started)) s on the VM's clock"
-((ended - started < 90))
-ok "it reboots without hanging"
+reboot_vm
 
 tunnel
 vm run trireme up --nodes 2
 for node in node-1 node-2; do poll kubectl exec "on-$node" -- sh -c : 2>/dev/null; done
 vm run 'trireme down && ! iptables-save | grep -E "trb-|trireme" && docker run --rm registry.mock.test/busybox:1 sh -c :'
 ok "Pods return after the reboot, and Docker works after down"
+
+vm run bash /share/systemd.sh install
+reboot_vm
+vm run bash /share/systemd.sh rebooted
 
 "$here/cgroups.sh"

@@ -26,7 +26,7 @@ const DATABASE_PASSWORD: &str = "database-password";
 
 type Files = BTreeMap<String, String>;
 
-pub(super) fn read(dir: &Path) -> anyhow::Result<Files> {
+pub(crate) fn read(dir: &Path) -> anyhow::Result<Files> {
     let optional = dir.join(DATABASE_PASSWORD).exists().then_some(DATABASE_PASSWORD);
     let read = |name: &str| {
         let path = dir.join(name);

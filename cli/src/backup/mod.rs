@@ -5,7 +5,7 @@ pub(crate) mod format;
 pub(crate) mod keys;
 mod passphrase;
 pub(crate) mod snapshot;
-mod source;
+pub(crate) mod source;
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -19,6 +19,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use indicatif::HumanBytes;
 use jiff::Timestamp;
+use trireme_cluster::Spec;
 
 pub(crate) use self::passphrase::{Passphrase, PassphraseOptions};
 use self::{directory::Retention, format::Manifest, source::Source};
@@ -102,6 +103,7 @@ struct Cluster {
     pki: PathBuf,
     /// The settings of a cluster of `trireme up`.
     local: Option<LocalCluster>,
+    spec: Option<Spec>,
     /// Whether the API server was given an encryption configuration other than the one in `pki`.
     has_external_keys: bool,
 }
@@ -109,18 +111,26 @@ struct Cluster {
 impl Cluster {
     fn locate(options: &Options) -> anyhow::Result<Self> {
         if let Some(pki) = options.pki_dir.clone() {
-            return Ok(Self { endpoints: options.endpoints.clone(), pki, local: None, has_external_keys: false });
+            return Ok(Self {
+                endpoints: options.endpoints.clone(),
+                pki,
+                local: None,
+                spec: None,
+                has_external_keys: false,
+            });
         }
         let not_found = || format!("there is no cluster in {}; use --state-dir", options.state_dir.display());
         let state = StateDir::existing(&options.state_dir).with_context(not_found)?;
         let cluster = state.cluster()?.with_context(not_found)?;
         let ports = state.ports()?;
-        let client_ports = (1..=cluster.store_members).filter_map(|n| ports.get(&crate::up::store_port_name(n, "")));
+        let client_ports =
+            (1..=cluster.store_members).filter_map(|n| ports.get(&trireme_cluster::store_port_name("store", n)));
         let settings = fs::read_to_string(state.root().join("options")).unwrap_or_default();
         Ok(Self {
             endpoints: client_ports.map(|port| format!("https://127.0.0.1:{port}")).collect(),
             pki: state.pki_dir(),
             local: Some(cluster),
+            spec: state.spec()?,
             has_external_keys: settings.contains("apiserver.encryption-provider-config"),
         })
     }
@@ -183,6 +193,8 @@ impl Backup<'_> {
             nodes: cluster.local.as_ref().map(|local| local.nodes.len()),
             instance: cluster.local.as_ref().map(|local| local.id.clone()),
             network: cluster.local.as_ref().map(|local| local.network),
+            ranges: cluster.spec.as_ref().map(|spec| spec.network.clone()),
+            api_names: cluster.spec.map(|spec| spec.api.names).unwrap_or_default(),
             pki: keys::read(&cluster.pki)?,
         };
         format::write(output, self.passphrase.as_ref(), &manifest, |snapshot| source.download(snapshot))

@@ -23,7 +23,7 @@ const PART_TIMEOUT: Duration = Duration::from_secs(120);
 const PROGRESS_TEMPLATE: &str = "{bar:30} {bytes} of {total_bytes}, {eta} left";
 
 /// A connection to one member of the store.
-pub(super) struct Source {
+pub(crate) struct Source {
     channel: Channel,
     runtime: Runtime,
 }
@@ -31,7 +31,7 @@ pub(super) struct Source {
 impl Source {
     /// Connects to a member that has every write acknowledged so far or, if `allow_stale`, to the one with the most
     /// data.
-    pub(super) fn connect(endpoints: &[String], pki: &Path, allow_stale: bool) -> anyhow::Result<Self> {
+    pub(crate) fn connect(endpoints: &[String], pki: &Path, allow_stale: bool) -> anyhow::Result<Self> {
         let identity = Identity::from_files(pki.join("operator.crt"), pki.join("operator.key"))?;
         let tls = tls::client_config(&CaBundle::from_file(pki.join("store-ca.crt"))?, Some(&identity), tls::ALPN_H2)?;
         let check = async |endpoint: &String| {
@@ -63,7 +63,7 @@ impl Source {
     }
 
     /// Copies a snapshot to `output`, and returns its revision.
-    pub(super) fn download(&self, output: &mut dyn Write) -> anyhow::Result<i64> {
+    pub(crate) fn download(&self, output: &mut dyn Write) -> anyhow::Result<i64> {
         let mut client = MaintenanceClient::new(self.channel.clone());
         let parts = block_with_timeout(&self.runtime, client.snapshot(SnapshotRequest {}))?.into_inner();
         let style = ProgressStyle::with_template(PROGRESS_TEMPLATE)?;

@@ -2,9 +2,9 @@
 
 use anyhow::{Context as _, ensure};
 use trireme_cloud_controller::inventory;
+use trireme_cluster::{COMPONENTS, Scope, service_name};
 
-use super::{stop_pods, unmount_below};
-use crate::{cgroup, cri, errors::Errors, host, process, state::StateDir, terminal};
+use crate::{cgroup, cri, errors::Errors, host, state::StateDir, supervise, teardown, terminal};
 
 /// Stops the node's processes and Pods, and takes it out of the cluster and the cloud-controller's inventory.
 pub(super) fn remove(state: &StateDir, name: &str) -> anyhow::Result<()> {
@@ -16,13 +16,18 @@ pub(super) fn remove(state: &StateDir, name: &str) -> anyhow::Result<()> {
     // The ID in a copied directory names the original's namespaces and cgroups.
     ensure!(cluster.id == state.id(), "the state directory was moved or copied; run `trireme up` first");
 
-    process::stop(state, &["kubelet", "proxy", "network", "local-path"].map(|service| format!("{service}-{n}")))?;
+    let names = COMPONENTS.iter().filter(|component| component.scope == Scope::Node).map(|c| c.process_name(n));
+    let (names, processes) = (Vec::from_iter(names), state.processes());
+    supervise::withdraw(state, &names)?;
+    let (runtime, services): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| service_name(name) == "containerd");
+    processes.stop(&services)?;
     let mut errors = Errors::default();
-    let runtime = [format!("containerd-{n}")];
-    stop_pods(state, &runtime, &mut errors);
-    errors.record(process::stop(state, &runtime));
+    if runtime.iter().any(|name| processes.pid(name).is_some()) {
+        teardown::stop_pods(&[state.socket(n)], &mut errors);
+    }
+    errors.record(processes.stop(&runtime));
     let stopped = errors.record(cgroup::kill_node(&cluster.id, n, cri::MAX_GRACE_PERIOD)).unwrap_or_default();
-    errors.record(unmount_below(&[state.node_dir(n), state.run_dir().join(&runtime[0])]));
+    errors.record(teardown::unmount_below(&[state.node_dir(n), state.socket(n).with_extension("")]));
     host::remove_pod_netns(&stopped.namespaces, &mut errors);
     errors.record(host::disconnect_node(&cluster, n));
     // Its Pods must not start elsewhere while they may still run here.
@@ -31,5 +36,12 @@ pub(super) fn remove(state: &StateDir, name: &str) -> anyhow::Result<()> {
     inventory::deregister(&state.inventory_dir(), name)?;
     cluster.nodes.remove(&n);
     state.write_cluster(&cluster)?;
-    terminal::line(format_args!("Removed {name}. The cloud-controller deletes its Node once that is NotReady."))
+    if let Some(mut spec) = state.spec()? {
+        spec.nodes = spec.nodes.min(n - 1);
+        state.write_spec(&spec)?;
+    }
+    terminal::line(match cluster.member {
+        Some(_) => format!("Removed {name}. Delete its Node with `kubectl delete node {name}`."),
+        None => format!("Removed {name}. The cloud-controller deletes its Node once that is NotReady."),
+    })
 }

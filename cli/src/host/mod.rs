@@ -2,7 +2,12 @@
 //!
 //! They are created idempotently with `ip` and `nft`, and their names contain the cluster's ID.
 
+pub(crate) mod features;
 pub(crate) mod firewall;
+pub(crate) mod network_owner;
+pub(crate) mod node_service;
+pub(crate) mod prerequisites;
+pub(crate) mod resolver;
 pub(crate) mod systemd;
 
 use std::{collections::BTreeSet, io, path::Path, process::Stdio};

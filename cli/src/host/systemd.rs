@@ -1,133 +1,112 @@
-//! Transient systemd units of a cluster.
+//! The agent under systemd.
 //!
-//! `up` moves itself into a scope, which the processes it starts inherit, so they outlive the login session. Containers
-//! run in cgroups that systemd does not manage, and would hold up a shutdown until its final timeout. A service that is
-//! stopped before the scopes therefore runs `trireme down`.
+//! An `up` from a shell runs the agent as a transient service. So it outlives the login session, returns if it is killed,
+//! and stops the containers at shutdown, whose cgroups systemd does not manage.
 
-use std::{
-    fs,
-    io::{self, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
-    path::{Path, PathBuf},
-    time::{Duration, Instant},
-};
+use std::{env, fs, os::unix::fs::symlink, path::Path};
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 
 use super::run;
-use crate::{
-    process::POLL_INTERVAL,
-    shell,
-    state::{RUN_DIR, StateDir},
-};
+use crate::state::StateDir;
 
-/// How long systemd may take to move this process into its scope.
-const TIMEOUT: Duration = Duration::from_secs(20);
+/// The properties of the transient service; see also `cli/systemd`.
+const PROPERTIES: [&str; 14] = [
+    "Type=exec",
+    "NotifyAccess=main",
+    "After=network.target",
+    "Restart=on-failure",
+    "RestartSec=1",
+    // There is no plan any more.
+    "RestartPreventExitStatus=1",
+    "StartLimitIntervalSec=0",
+    "KillMode=process",
+    "TimeoutStopSec=300",
+    "Delegate=yes",
+    "OOMPolicy=continue",
+    "TasksMax=infinity",
+    "LimitNOFILE=1048576",
+    "CollectMode=inactive-or-failed",
+];
 
-/// Registers the cluster with systemd. Does nothing without systemd or without root.
-pub(crate) fn register(state: &StateDir) -> anyhow::Result<()> {
-    if !Path::new("/run/systemd/system").is_dir() || !super::is_root() {
-        return Ok(());
-    }
-    let service = service_name(state);
-    let binary = std::env::current_exe().context("failed to locate the trireme binary")?;
-    write_stop_script(state, &stop_script(state, &binary)).context(RUN_DIR)?;
-    if !is_active(&service) {
-        let script = stop_script_path(state);
-        start_transient_unit(
-            &service,
-            &[
-                &["Description", "s", "Trireme cluster"],
-                &["Type", "s", "oneshot"],
-                &["RemainAfterExit", "b", "true"],
-                &["CollectMode", "s", "inactive-or-failed"],
-                &["After", "as", "1", "network.target"],
-                &["RequiresMountsFor", "as", "2", unquoted_ancestor(state.root()), unquoted_ancestor(&binary)],
-                &["ExecStop", "a(sasb)", "1", "/bin/sh", "2", "/bin/sh", &script.to_string_lossy(), "false"],
-            ],
-        )?;
-    }
-    enter_scope(state)
+/// Whether this host runs systemd.
+pub(crate) fn is_available() -> bool {
+    Path::new("/run/systemd/system").is_dir()
 }
 
-/// Removes the service. Scopes disappear with their last process.
+/// Whether a service would see the same network and files as this process.
+pub(crate) fn can_run_agent() -> bool {
+    let namespace = |pid: &str, kind: &str| fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok();
+    is_available()
+        && super::is_root()
+        && ["net", "mnt"].iter().all(|kind| namespace("self", kind) == namespace("1", kind))
+}
+
+/// Starts the agent of a state directory as a transient service.
+pub(crate) fn start_agent(state: &StateDir, binary: &Path) -> anyhow::Result<()> {
+    // systemd mangles special characters in the properties of a transient unit when it reloads.
+    let link = state.run_dir().join("state");
+    let _absent = fs::remove_file(&link);
+    let create = fs::create_dir_all(state.run_dir()).and_then(|()| symlink(state.root(), &link));
+    create.with_context(|| link.display().to_string())?;
+    let unit = format!("trireme-{}-agent.service", state.id());
+    // It stays loaded for as long as any of its processes runs.
+    if run("systemctl", &["start", &unit]).is_ok() {
+        return Ok(());
+    }
+    let mounts = format!("RequiresMountsFor={} {}", unquoted_ancestor(state.root()), unquoted_ancestor(binary));
+    let (agent, link) = (format!("{}/libexec/trireme-agent", link.display()), link.display().to_string());
+    let mut arguments = vec!["--quiet", "--unit", &unit, "--description=Trireme cluster"];
+    arguments.extend(PROPERTIES.into_iter().chain([mounts.as_str()]).flat_map(|property| ["--property", property]));
+    run("systemd-run", &[&arguments[..], &["--", &agent, "--state-dir", &link]].concat()).map(drop)
+}
+
+/// Removes the files of the transient service, which has ended with its agent.
 pub(crate) fn unregister(state: &StateDir) -> anyhow::Result<()> {
-    let (service, script) = (service_name(state), stop_script_path(state));
-    // The script deletes itself before it runs `down`, and `down` empties it before it stops the service, so neither
-    // waits for the other.
-    if !script.exists() {
-        return Ok(());
-    }
-    write_stop_script(state, "").context(RUN_DIR)?;
-    if is_active(&service) {
-        run("systemctl", &["stop", &service])?;
-    }
-    fs::remove_file(script).context(RUN_DIR)
-}
-
-fn is_active(unit: &str) -> bool {
-    run("systemctl", &["is-active", "--quiet", unit]).is_ok()
-}
-
-fn service_name(state: &StateDir) -> String {
-    format!("trireme-{}.service", state.id())
-}
-
-/// The longest part of a path that needs no quoting. systemd mangles special characters in the properties of a
-/// transient unit when it reloads.
-fn unquoted_ancestor(path: &Path) -> &str {
-    let needs_no_quoting = |text: &&str| text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
-    path.ancestors().filter_map(Path::to_str).find(needs_no_quoting).unwrap_or("/")
-}
-
-fn stop_script_path(state: &StateDir) -> PathBuf {
-    state.run_dir().with_extension("stop")
-}
-
-fn write_stop_script(state: &StateDir, text: &str) -> io::Result<()> {
-    fs::create_dir_all(RUN_DIR)?;
-    let mut file =
-        fs::File::options().create(true).write(true).truncate(true).mode(0o600).open(stop_script_path(state))?;
-    file.write_all(text.as_bytes())
-}
-
-/// The service's `ExecStop`. If the binary has been removed, it still kills the containers (cgroup v2).
-fn stop_script(state: &StateDir, binary: &Path) -> String {
-    let [binary, root] = [binary, state.root()].map(shell::quoted);
-    let kill = format!("echo 1 | tee /sys/fs/cgroup/trireme[-_]{}[-_]n*/cgroup.kill", state.id());
-    format!("rm \"$0\"\n{binary} down --state-dir {root} || {kill}\n")
-}
-
-fn enter_scope(state: &StateDir) -> anyhow::Result<()> {
-    let scope = format!("trireme-{}-{}.scope", state.id(), jiff::Timestamp::now().as_millisecond());
-    start_transient_unit(
-        &scope,
-        &[
-            &["Description", "s", "Trireme processes"],
-            &["PIDs", "au", "1", &std::process::id().to_string()],
-            // Units stop in reverse order.
-            &["Before", "as", "1", &service_name(state)],
-            // Implies OOMPolicy=continue, which older versions reject for scopes.
-            &["Delegate", "b", "true"],
-            &["TasksMax", "t", &u64::MAX.to_string()],
-            &["TimeoutStopUSec", "t", "10000000"],
-            &["CollectMode", "s", "inactive-or-failed"],
-        ],
-    )?;
-    // The call only queues a job.
-    let deadline = Instant::now() + TIMEOUT;
-    while !fs::read_to_string("/proc/self/cgroup")?.contains(&scope) {
-        ensure!(Instant::now() < deadline, "{scope} did not start within {} s", TIMEOUT.as_secs());
-        std::thread::sleep(POLL_INTERVAL);
+    let _absent = fs::remove_file(state.run_dir().join("state")).and_then(|()| fs::remove_dir(state.run_dir()));
+    // Earlier releases registered a service whose stop script runs `down`, and deletes itself first.
+    let script = state.run_dir().with_extension("stop");
+    if script.exists() {
+        fs::write(&script, "").with_context(|| script.display().to_string())?;
+        let _not_loaded = run("systemctl", &["stop", &format!("trireme-{}.service", state.id())]);
+        fs::remove_file(&script).with_context(|| script.display().to_string())?;
     }
     Ok(())
 }
 
-/// Starts a transient unit. Each property is a name, a D-Bus signature and a value, in `busctl` syntax.
-fn start_transient_unit(unit: &str, properties: &[&[&str]]) -> anyhow::Result<()> {
-    let manager = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
-    let method = ["StartTransientUnit", "ssa(sv)a(sa(sv))", unit, "fail", &properties.len().to_string()];
-    run("busctl", &[&["call", "--"][..], &manager, &method, &properties.concat(), &["0"]].concat()).map(drop)
+/// The longest part of a path that needs no quoting.
+fn unquoted_ancestor(path: &Path) -> &str {
+    path.ancestors().filter_map(Path::to_str).find(|text| needs_no_quoting(text)).unwrap_or("/")
+}
+
+pub(super) fn needs_no_quoting(text: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c))
+}
+
+/// Whether systemd is restarting this process's service, rather than stopping it. The signal is the same.
+pub(crate) fn is_restarting() -> bool {
+    let cgroups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let Some(unit) = service_of(&cgroups).filter(|_| is_available()) else { return false };
+    let jobs = run("systemctl", &["list-jobs", "--no-legend", "--full", unit]).unwrap_or_default();
+    jobs.lines().any(|job| job.split_whitespace().skip(1).take(2).eq([unit, "restart"]))
+}
+
+/// Control processes such as an `ExecStopPost` are in a subgroup.
+fn service_of(cgroups: &str) -> Option<&str> {
+    cgroups.lines().flat_map(|line| line.rsplit('/')).find(|name| name.ends_with(".service"))
+}
+
+/// In an `ExecStopPost`: whether another agent follows, and will adopt what is running.
+pub(crate) fn will_restart() -> bool {
+    let variable = |name| env::var(name).unwrap_or_default();
+    let result = variable("SERVICE_RESULT");
+    is_crash(&result, &variable("EXIT_STATUS")) || result == "success" && is_restarting()
+}
+
+/// A failed start is none: it would fail again.
+fn is_crash(result: &str, exit_status: &str) -> bool {
+    const PANIC: &str = "101";
+    matches!(result, "signal" | "core-dump" | "oom-kill") || result == "exit-code" && exit_status == PANIC
 }
 
 #[cfg(test)]
@@ -135,10 +114,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn special_characters_are_quoted_for_the_shell_and_withheld_from_systemd() {
-        let state = StateDir::deleted(Path::new("/absent/it's ${HOME}")).unwrap();
-        let script = stop_script(&state, Path::new("/my bin/trireme"));
-        assert!(script.contains(r"'/my bin/trireme' down --state-dir '/absent/it'\''s ${HOME}' ||"), "{script}");
-        assert_eq!(unquoted_ancestor(state.root()), "/absent");
+    fn special_characters_are_withheld_from_systemd() {
+        assert_eq!(unquoted_ancestor("/absent/it's ${HOME}".as_ref()), "/absent");
+    }
+
+    #[test]
+    fn the_service_is_found_in_either_cgroup_version() {
+        assert_eq!(service_of("0::/system.slice/trireme.service\n"), Some("trireme.service"));
+        assert_eq!(service_of("2:freezer:/\n1:name=systemd:/system.slice/a.service\n"), Some("a.service"));
+        assert_eq!(service_of("0::/system.slice/a.service/.control\n"), Some("a.service"));
+    }
+
+    #[test]
+    fn a_crash_differs_from_a_failed_start() {
+        assert!(is_crash("signal", "KILL") && is_crash("exit-code", "101"));
+        assert!(!is_crash("exit-code", "2") && !is_crash("timeout", "KILL") && !is_crash("success", "0"));
     }
 }

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 
 use super::{LoadedImages, builtin, docker, pool};
-use crate::{admin::AdminClient, ready, state::StateDir, terminal, tilde};
+use crate::{admin::AdminClient, state::StateDir, terminal, tilde};
 
 /// The subcommands of `trireme image`.
 #[derive(clap::Subcommand)]
@@ -95,12 +95,12 @@ fn warn_about_joined_nodes(state: &StateDir) {
 fn joined_nodes(state: &StateDir) -> anyhow::Result<Vec<String>> {
     let (api, runtime) =
         (AdminClient::open(state)?, tokio::runtime::Builder::new_current_thread().enable_all().build()?);
-    let list = runtime
-        .block_on(async { tokio::time::timeout(ready::CHECK_TIMEOUT * 2, api.get("/api/v1/nodes")).await })??;
+    let list = runtime.block_on(async {
+        tokio::time::timeout(trireme_agent::probe::CHECK_TIMEOUT * 2, api.get("/api/v1/nodes")).await
+    })??;
     let names = list["items"].as_array().into_iter().flatten().filter_map(|node| node["metadata"]["name"].as_str());
-    let is_local = |name: &str| {
-        name.strip_prefix("node-").and_then(|n| n.parse().ok()).is_some_and(|n| state.node_dir(n).exists())
-    };
+    let cluster = state.cluster()?.unwrap_or_default();
+    let is_local = |name: &str| (1..=u8::MAX).any(|n| cluster.node_name(n) == name && state.node_dir(n).exists());
     Ok(names.filter(|name| !is_local(name)).map(str::to_owned).collect())
 }
 
@@ -134,7 +134,7 @@ impl Target {
         let no_nodes = || format!("no node is running in {}", directory.display());
         let state = StateDir::existing(directory).with_context(no_nodes)?;
         let cluster = state.cluster()?.with_context(no_nodes)?;
-        let sockets = cluster.nodes.keys().map(|n| (*n, state.run_dir().join(format!("containerd-{n}.sock"))));
+        let sockets = cluster.nodes.keys().map(|n| (*n, state.socket(*n)));
         let running: Vec<_> = sockets.filter(|(_, socket)| UnixStream::connect(socket).is_ok()).collect();
         ensure!(!running.is_empty(), no_nodes());
         Ok(Self::Local(state, running))
@@ -145,9 +145,9 @@ impl Target {
             Self::Compose(container) => return docker::load_via(container, archive),
             Self::Pool(directory) => LoadedImages::new(directory).add(archive, || pool::distribute(directory))?,
             Self::Local(state, nodes) => {
-                let loaded = LoadedImages::new(state.root());
+                let (loaded, cluster) = (LoadedImages::new(state.root()), state.cluster()?.unwrap_or_default());
                 let sync = |(n, socket): &(u8, PathBuf)| {
-                    loaded.sync(&state.node_dir(*n), socket).map(|()| format!("node-{n}"))
+                    loaded.sync(&state.node_dir(*n), socket).map(|()| cluster.node_name(*n))
                 };
                 loaded.add(archive, || nodes.iter().map(sync).collect())?
             }

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use http::Uri;
-use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use trireme_client::{Client, Config, Error};
 use trireme_service::kubeconfig;
 
-use super::{
+use super::token::Token;
+use crate::control_plane::enrollment::{self, Enrollment};
+use crate::worker::{
     address,
     ca_hash::{CaHash, ClusterCa},
     settings::{CONFIG_KEY, CONFIG_MAP, ClusterSettings, SERVER_NAME},
-    token::Token,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -48,7 +49,7 @@ pub(super) async fn discover(server: &Uri, token: &Token, pinned: &CaHash) -> an
         insecure_skip_tls_verify: false,
         certificate_authority: Some(ca.clone().into_bytes()),
         tls_server_name: Some(SERVER_NAME.to_owned()),
-        token: Some(trireme_client::Token::Fixed(token.to_string())),
+        token: Some(trireme_client::Token::Fixed(token.bearer())),
         ..unverified
     })?;
     let settings =
@@ -60,6 +61,20 @@ pub(super) async fn discover(server: &Uri, token: &Token, pinned: &CaHash) -> an
         })?;
     let settings = serde_json::from_str(&settings).with_context(|| format!("invalid ConfigMap {CONFIG_MAP}"))?;
     Ok(Cluster { client, ca, settings })
+}
+
+/// Fetches and decrypts what a machine needs to join the control plane.
+pub(super) async fn enrollment(cluster: &Cluster, token_id: &str, key: &str) -> anyhow::Result<Enrollment> {
+    let (secrets, name) = (cluster.client.namespaced::<Secret>("kube-system"), enrollment::object_name(token_id));
+    let secret = tokio::time::timeout(TIMEOUT, secrets.get(&name)).await.context("no response from the API server")?;
+    let secret = secret.map_err(|error| match error {
+        Error::Api(status) if matches!(status.code(), 403 | 404) => {
+            anyhow!("token {token_id} is not for the control plane")
+        }
+        error => anyhow!("failed to read the cluster's keys: {error}"),
+    })?;
+    let data = secret.data.and_then(|mut data| data.remove(enrollment::SECRET_KEY)).unwrap_or_default();
+    Enrollment::decrypt(data.0, key)
 }
 
 async fn read_config_map(client: &Client, namespace: &str, name: &str, key: &str) -> Result<String, Error> {

@@ -1,16 +1,11 @@
 //! `trireme join`: makes this machine a node of a cluster that runs elsewhere.
 //!
 //! [`tokens`] prepares the cluster and prints the command. `join` verifies the cluster ([`discovery`]), exchanges the
-//! token for a node certificate, stores the [`settings`], and starts the [`agent`], as a systemd [`service`] where
-//! possible. The token is not stored.
+//! token for a node certificate, stores the settings, and starts the agent, as a systemd service where possible. The
+//! token is not stored.
 
-mod address;
-pub(crate) mod agent;
-mod ca_hash;
 mod discovery;
 mod prepare;
-mod service;
-mod settings;
 mod token;
 pub(crate) mod tokens;
 
@@ -20,19 +15,30 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use http::Uri;
 use k8s_openapi::api::core::v1::Node;
+use tokio::runtime::Runtime;
+use trireme_agent::POLL_INTERVAL;
 use trireme_client::Client;
 
-pub(crate) use self::settings::{has_node_settings, is_joined_node, kubelet_dir};
-use self::{
-    ca_hash::{CaHash, ClusterCa},
-    discovery::Cluster,
-    settings::{NodeSettings, STATE_DIR},
-    token::Token,
+use self::{discovery::Cluster, token::Token};
+use crate::{
+    admin::{self, AdminClient},
+    agent,
+    control_plane::{self, join::Applicant},
+    host::{node_service as service, prerequisites, systemd},
+    lock,
+    membership::registry,
+    multicall, ready, shell,
+    state::StateDir,
+    terminal, up,
+    worker::{
+        self, address,
+        ca_hash::{CaHash, ClusterCa},
+        settings::{self, NodeSettings, STATE_DIR},
+    },
 };
-use crate::{admin, lock, process::POLL_INTERVAL, state::StateDir, terminal, up};
 
 /// How long the controllers may take to approve and sign the node's certificate.
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -63,31 +69,56 @@ pub(crate) struct Options {
     /// The kubelet's root directory. CSI drivers expect /var/lib/kubelet [default: in the state directory].
     #[arg(long, value_name = "DIR")]
     kubelet_dir: Option<PathBuf>,
+    /// Also run the control plane here, with a token from `trireme token create --control-plane`.
+    #[arg(long, conflicts_with = "kubelet_dir")]
+    control_plane: bool,
     /// Run the node in this terminal, not as a systemd service. This is the default without systemd.
     #[arg(long)]
     foreground: bool,
     #[command(flatten)]
-    flags: agent::Flags,
+    flags: worker::Flags,
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let token: Token = options.token.parse()?;
-    up::check_node_prerequisites()?;
+    match (options.control_plane, &token.key) {
+        (true, None) => bail!("this token is for nodes; create another with `trireme token create --control-plane`"),
+        (false, Some(_)) => bail!("this token is for the control plane; add --control-plane, or use a token for nodes"),
+        _ => {}
+    }
+    prerequisites::check_node()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let cluster = runtime.block_on(discovery::discover(&options.server, &token, &options.ca_hash))?;
     let state = StateDir::open(&options.state_dir)?;
-    let as_service = !options.foreground && service::is_available();
+    let as_service = !options.foreground && systemd::is_available();
     let settings = node_settings(options, &state, &cluster)?;
+    // They mark the directory as Trireme's, should this attempt fail.
+    multicall::link(state.root())?;
     state.protect_contents()?;
-    agent::validate_options(&state, &settings)?;
+    if !options.control_plane {
+        worker::validate(&state, &settings)?;
+    }
     let is_new = NodeSettings::read(&state)?.is_none_or(|previous| previous.name != settings.name);
     ensure!(
         !is_new || runtime.block_on(cluster.client.api::<Node>().get_opt(&settings.name))?.is_none(),
         "the cluster already has a node named {0}; use --node-name, or `kubectl delete node {0}` if that machine no longer exists",
         settings.name
     );
-    for warning in up::host_warnings(&[format!("trireme-{}", state.id())]) {
+    for warning in prerequisites::warnings(&[format!("trireme-{}", state.id())]) {
         eprintln!("warning: {warning}");
+    }
+    if let Some(key) = &token.key {
+        ensure!(!state.is_joined_node(), "this machine is a node; run `trireme leave`, and delete its state directory");
+        if as_service {
+            service::stop(&state)?;
+        }
+        let NodeSettings { name, address, flags, .. } = settings;
+        runtime.block_on(async {
+            let applicant = Applicant { name: name.clone(), address, options: worker::parse_flags(&flags)? };
+            let enrollment = discovery::enrollment(&cluster, &token.id, key).await?;
+            control_plane::join::enroll(&state, applicant, enrollment).await
+        })?;
+        return start_control_plane(&state, &name, as_service, runtime);
     }
     let was_running = as_service && service::stop(&state)?;
     if let Err(error) = runtime.block_on(register(&state, &settings, &cluster.client)) {
@@ -98,15 +129,35 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let NodeSettings { name, address, .. } = &settings;
     if !as_service {
         terminal::line(format_args!(
-            "Joined as {name} ({address}). To run it again later: {}",
-            agent::command(&state)
+            "Joined as {name} ({address}). To run it again later: trireme agent --state-dir {}",
+            shell::quoted(state.root())
         ))?;
         drop(runtime);
-        return agent::serve(&state);
+        return agent::serve_worker(&state);
     }
     service::start(&state)?;
     runtime.block_on(wait_until_ready(&cluster.client, name))?;
     terminal::line(format_args!("Joined as {name} ({address}). It runs as {}, and starts at boot.", service::UNIT))
+}
+
+fn start_control_plane(state: &StateDir, name: &str, as_service: bool, runtime: Runtime) -> anyhow::Result<()> {
+    let flag = format!("--state-dir {}", shell::quoted(state.root()));
+    if !as_service {
+        terminal::line(format_args!(
+            "Joining the control plane as {name}. To run it again later: trireme agent {flag}"
+        ))?;
+        drop(runtime);
+        return up::serve_stored(state);
+    }
+    service::start(state)?;
+    let (api, processes) = (AdminClient::open(state)?, state.processes());
+    let check = async || registry::list(&api).await?.get(name).map(drop).context("it has not registered");
+    let registered = runtime.block_on(ready::poll_until(name, &[], &processes, READY_TIMEOUT * 2, check));
+    registered
+        .map_err(|error| anyhow!("{error:#}\nSee `trireme status {flag}` and `journalctl -u {}`.", service::UNIT))?;
+    terminal::line(format_args!(
+        "Joined the control plane as {name}. `trireme status {flag}` says which failures it tolerates."
+    ))
 }
 
 /// Gets the node's certificate, and stores the settings.
@@ -120,7 +171,10 @@ async fn register(state: &StateDir, settings: &NodeSettings, client: &Client) ->
 
 fn node_settings(options: &Options, state: &StateDir, cluster: &Cluster) -> anyhow::Result<NodeSettings> {
     let root = state.root().display();
-    ensure!(state.cluster()?.is_none(), "{root} holds a cluster of `trireme up`; use another --state-dir");
+    ensure!(
+        state.cluster()?.is_none(),
+        "{root} holds a control plane already; `trireme agent` runs it, or use another --state-dir"
+    );
     let previous = NodeSettings::read(state)?;
     if let Some(previous) = &previous {
         let is_same_cluster = ClusterCa::parse(&previous.ca)?.hash == options.ca_hash;

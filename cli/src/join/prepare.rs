@@ -6,22 +6,24 @@ use anyhow::{Context as _, anyhow, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::{Method, Uri};
 use serde_json::{Value, json};
+use trireme_cluster::spec::DEFAULT_POD_CIDR;
 use trireme_diagnosis::Outcome;
 use trireme_network::overlay::GATEWAY_LABEL;
 use trireme_pki::Identity;
 
-use super::{
-    address,
-    settings::{CONFIG_KEY, CONFIG_MAP, ClusterSettings},
-};
 use crate::{
     access::{Api, RequestBody},
+    admin::AdminClient,
     manifests,
+    membership::registry,
     state::{self, StateDir},
+    worker::{
+        address,
+        settings::{CONFIG_KEY, CONFIG_MAP, ClusterSettings},
+    },
 };
 
 const RBAC: &[u8] = include_bytes!("rbac.yaml");
-const DEFAULT_POD_CIDR: &str = "10.244.0.0/16";
 
 /// The values that the user specified. Missing ones are taken from the previous token's settings, or discovered.
 pub(super) struct Overrides {
@@ -45,6 +47,9 @@ pub(super) async fn prepare_cluster(
         let port = state.ports()?.get("resources").copied();
         let endpoint = server.host().zip(port).map(|(host, port)| format!("https://{host}:{port}"));
         overrides.resources_endpoint = overrides.resources_endpoint.or(endpoint);
+        // The default is no reason to change what an earlier token has specified.
+        let range = state.spec()?.and_then(|spec| spec.network.pod_cidr).map(|range| range.to_string());
+        overrides.pod_cidr = overrides.pod_cidr.or(range.filter(|range| range != DEFAULT_POD_CIDR));
     }
     let settings = resolve_settings(api, overrides).await?;
 
@@ -77,6 +82,17 @@ async fn mark_gateway(api: &Api, state: &StateDir, address: Ipv4Addr) -> anyhow:
         "the API server's name resolves to {address} here; specify its IP address with --address"
     );
     state::write_atomically(&state.join_address_file(), format!("{address}\n").as_bytes())?;
+    let address = match &cluster.member {
+        Some(member) if member.has_joined => return Ok(()),
+        Some(member) => member.address,
+        None => {
+            registry::clear(&AdminClient::open(state)?).await?;
+            // The API's virtual address moves, and other nodes need the host's own.
+            let is_virtual = state.spec()?.is_some_and(|spec| spec.api.address == Some(address));
+            ensure!(!is_virtual, "{address} is the API's virtual address; specify this host's own with --address");
+            address
+        }
+    };
     let patch = json!({"metadata": {"labels": {GATEWAY_LABEL: address}}});
     let body = RequestBody { content_type: "application/merge-patch+json", body: patch.to_string().into_bytes() };
     let response = api.call(Method::PATCH, "/api/v1/nodes/node-1", "application/json", Some(body)).await;
@@ -125,7 +141,7 @@ async fn get(api: &Api, path: &str) -> anyhow::Result<Option<Value>> {
 }
 
 /// Applies an object of a kind that has a regular plural.
-pub(super) async fn apply(api: &Api, object: &Value) -> anyhow::Result<()> {
+pub(super) async fn apply(api: &Api, object: &Value) -> anyhow::Result<Value> {
     let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
     let (version, kind, name) = (text("/apiVersion"), text("/kind"), text("/metadata/name"));
     let prefix = if version == "v1" { "api" } else { "apis" };
@@ -137,5 +153,5 @@ pub(super) async fn apply(api: &Api, object: &Value) -> anyhow::Result<()> {
     let path = format!("/{prefix}/{version}{scope}/{resource}/{name}?fieldManager=trireme&force=true");
     let body = RequestBody { content_type: "application/apply-patch+yaml", body: object.to_string().into_bytes() };
     let response = api.call(Method::PATCH, &path, "application/json", Some(body)).await;
-    response.map(drop).map_err(|outcome| anyhow!("failed to apply {kind} {name}: {outcome}"))
+    response.map(|response| response.body).map_err(|outcome| anyhow!("failed to apply {kind} {name}: {outcome}"))
 }

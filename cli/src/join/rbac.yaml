@@ -43,6 +43,21 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "trireme
 subjects:
   - {kind: Group, name: "system:bootstrappers:trireme"}
 ---
+# Every machine's agent reads the list of API servers.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: "trireme:control-plane-reader", namespace: kube-system}
+rules:
+  - {verbs: [get], apiGroups: [""], resources: [configmaps], resourceNames: [trireme-control-plane]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: "trireme:control-plane-reader", namespace: kube-system}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "trireme:control-plane-reader"}
+subjects:
+  - {kind: Group, name: "system:nodes"}
+  - {kind: User, name: "system:kube-proxy"}
+---
 # A node renews its own certificates, and gets those of the services that run on it.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

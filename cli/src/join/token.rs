@@ -7,6 +7,8 @@ use rand::seq::IndexedRandom as _;
 const ALPHABET: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 const ID_LENGTH: usize = 6;
 const SECRET_LENGTH: usize = 16;
+/// 165 bits.
+const KEY_LENGTH: usize = 32;
 
 /// A token. It has no `Debug`, so that it cannot be logged by accident.
 #[derive(Clone)]
@@ -14,13 +16,24 @@ pub(super) struct Token {
     /// The public half, which names the token's Secret.
     pub(super) id: String,
     pub(super) secret: String,
+    /// The third part of a token for the control plane, which decrypts the cluster's keys and is never sent.
+    pub(super) key: Option<String>,
 }
 
 impl Token {
-    pub(super) fn generate() -> Self {
+    pub(super) fn generate(for_control_plane: bool) -> Self {
         let random =
             |length| (0..length).filter_map(|_| ALPHABET.choose(&mut rand::rng())).map(|b| char::from(*b)).collect();
-        Self { id: random(ID_LENGTH), secret: random(SECRET_LENGTH) }
+        Self {
+            id: random(ID_LENGTH),
+            secret: random(SECRET_LENGTH),
+            key: for_control_plane.then(|| random(KEY_LENGTH)),
+        }
+    }
+
+    /// What the API server gets.
+    pub(super) fn bearer(&self) -> String {
+        format!("{}.{}", self.id, self.secret)
     }
 }
 
@@ -38,9 +51,17 @@ impl FromStr for Token {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        match text.trim_start_matches('\u{feff}').trim().split_once('.') {
-            Some((id, secret)) if is_valid_part(id, ID_LENGTH) && is_valid_part(secret, SECRET_LENGTH) => {
-                Ok(Self { id: id.to_owned(), secret: secret.to_owned() })
+        let parts: Vec<&str> = text.trim_start_matches('\u{feff}').trim().split('.').collect();
+        let are_valid =
+            parts.iter().zip([ID_LENGTH, SECRET_LENGTH, KEY_LENGTH]).all(|(part, n)| is_valid_part(part, n));
+        match parts[..] {
+            [id, secret] | [id, secret, _] if are_valid => Ok(Self {
+                id: id.to_owned(),
+                secret: secret.to_owned(),
+                key: parts.get(2).map(|key| (*key).to_owned()),
+            }),
+            [_, _, _] => {
+                anyhow::bail!("a token for the control plane must be 6, 16 and 32 lowercase letters or digits")
             }
             _ => anyhow::bail!("the token must be 6 and 16 lowercase letters or digits, with a dot between them"),
         }
@@ -49,7 +70,8 @@ impl FromStr for Token {
 
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.id, self.secret)
+        f.write_str(&self.bearer())?;
+        self.key.iter().try_for_each(|key| write!(f, ".{key}"))
     }
 }
 
@@ -59,11 +81,13 @@ mod tests {
 
     #[test]
     fn generated_token_parses_and_errors_do_not_leak_input() {
-        let token = Token::generate().to_string();
+        let for_control_plane: Token = Token::generate(true).to_string().parse().unwrap();
+        assert_eq!((for_control_plane.bearer().len(), for_control_plane.key.unwrap().len()), (23, 32));
+        let token = Token::generate(false).to_string();
         assert_eq!(token.parse::<Token>().unwrap().to_string(), token);
         assert_eq!(format!("\u{feff}{token}\r").parse::<Token>().unwrap().to_string(), token);
         assert_eq!(parse_id(&token).unwrap(), &token[..6]);
-        for text in ["abcdef.s3cret", "ABCDEF.s3cret0123456789", "s3cret"] {
+        for text in ["abcdef.s3cret", "ABCDEF.s3cret0123456789", "abcdef.0123456789abcdef.s3cret", "s3cret"] {
             assert!(!text.parse::<Token>().err().unwrap().to_string().contains("s3cret"), "{text}");
         }
         assert!(parse_id("../x").is_err());

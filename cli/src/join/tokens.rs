@@ -15,15 +15,18 @@ use trireme_machinery::cidr::Cidr;
 use trireme_service::args::parse_duration;
 
 use super::{
-    address,
-    ca_hash::ClusterCa,
     prepare::{self, Overrides},
     token::{self, Token},
 };
 use crate::{
     access::{Api, ConnectionFlags},
+    control_plane::{
+        enable,
+        enrollment::{self, Enrollment},
+    },
     state::{STATE_DIR, StateDir},
     terminal,
+    worker::{address, ca_hash::ClusterCa},
 };
 
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
@@ -66,6 +69,9 @@ pub(crate) struct Target {
 pub(crate) struct Create {
     #[command(flatten)]
     target: Target,
+    /// Create a token with which machines join the control plane. The first one restarts this host's control plane.
+    #[arg(long, conflicts_with_all = ["kubeconfig", "context"])]
+    control_plane: bool,
     /// How long the token is valid; 0 means it never expires.
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_duration)]
     ttl: Duration,
@@ -124,6 +130,8 @@ async fn create(options: &Create) -> anyhow::Result<()> {
     let (api, local) = options.target.open().await?;
     // Nodes that have joined follow the gateway's address, so it changes only on request.
     let previous = local.as_ref().and_then(|state| std::fs::read_to_string(state.join_address_file()).ok());
+    let member = local.as_ref().map(StateDir::cluster).transpose()?.flatten().and_then(|cluster| cluster.member);
+    let previous = previous.or(member.map(|member| member.address.to_string()));
     let server = advertised_url(
         options.address.as_deref().or(previous.as_deref().map(str::trim)),
         &api.server,
@@ -131,6 +139,10 @@ async fn create(options: &Create) -> anyhow::Result<()> {
     )?;
     let expiration = Some(options.ttl).filter(|ttl| !ttl.is_zero()).map(|ttl| Timestamp::now().checked_add(ttl));
     let expiration = expiration.transpose().context("--ttl is too long")?;
+    let enrollment = match options.control_plane {
+        true => Some(enable_control_plane(local.clone(), address::resolve(&server)?).await?),
+        false => None,
+    };
     let overrides = Overrides {
         pod_cidr: options.pod_cidr.map(|range| range.to_string()),
         resources_endpoint: options
@@ -144,7 +156,7 @@ async fn create(options: &Create) -> anyhow::Result<()> {
     {
         delete(&api, id).await?;
     }
-    let token = Token::generate();
+    let token = Token::generate(options.control_plane);
     let mut data = json!({
         "token-id": token.id,
         "token-secret": token.secret,
@@ -157,8 +169,20 @@ async fn create(options: &Create) -> anyhow::Result<()> {
     let metadata = json!({"namespace": "kube-system", "name": format!("bootstrap-token-{}", token.id)});
     let secret =
         json!({"apiVersion": "v1", "kind": "Secret", "type": SECRET_TYPE, "metadata": metadata, "stringData": data});
-    prepare::apply(&api, &secret).await?;
-    terminal::line(format_args!("trireme join {} --token {token} --ca-hash {hash}", address::authority(&server)))
+    let secret = prepare::apply(&api, &secret).await?;
+    if let Some((enrollment, key)) = enrollment.zip(token.key.as_ref()) {
+        for object in enrollment::objects(&token.id, &secret, &enrollment.encrypt(key)?) {
+            prepare::apply(&api, &object).await?;
+        }
+    }
+    let role = if options.control_plane { " --control-plane" } else { "" };
+    terminal::line(format_args!("trireme join {} --token {token} --ca-hash {hash}{role}", address::authority(&server)))
+}
+
+async fn enable_control_plane(local: Option<StateDir>, address: Ipv4Addr) -> anyhow::Result<Enrollment> {
+    let state = local.context("--control-plane works only on a machine of the control plane; use --state-dir")?;
+    trireme_service::tasks::blocking(move || enable::run(&state, address).and_then(|()| Enrollment::read(&state)))
+        .await?
 }
 
 /// The API server's URL for other machines. `current` is the one in the kubeconfig.

@@ -9,8 +9,9 @@ use std::{
 
 use anyhow::Context as _;
 use nix::mount::{MsFlags, mount};
+use trireme_agent::POLL_INTERVAL;
 
-use crate::{host, process::POLL_INTERVAL};
+use crate::host;
 
 /// Where cgroups are mounted.
 const CGROUP_MOUNT: &str = "/sys/fs/cgroup";

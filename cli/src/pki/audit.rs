@@ -8,8 +8,8 @@ use trireme_pki::{CaName, Credentials, Identity, Kubeconfig, Pair, Pki};
 /// The default of the recorder's `--secure-port`.
 pub(super) const RECORDER_PORT: u16 = 4444;
 
-/// Writes the audit policy and the webhook's kubeconfig into `dir`. Returns the API server's flags for them.
-pub(crate) fn configure(pki: &Pki, dir: &Path, host: &str, port: u16) -> anyhow::Result<[String; 2]> {
+/// Writes the audit policy and the webhook's kubeconfig into `dir`.
+pub(crate) fn configure(pki: &Pki, dir: &Path, host: &str, port: u16) -> anyhow::Result<()> {
     let (policy, webhook) = (dir.join("audit-policy.yaml"), dir.join("audit-webhook.kubeconfig"));
     fs::write(&policy, trireme_recorder::AUDIT_POLICY).with_context(|| policy.display().to_string())?;
     // The recorder already trusts this certificate to assert a user's identity.
@@ -24,8 +24,5 @@ pub(crate) fn configure(pki: &Pki, dir: &Path, host: &str, port: u16) -> anyhow:
         credentials: Credentials::Certificate { cert, key },
     }
     .write(&webhook)?;
-    Ok([
-        format!("--audit-policy-file={}", policy.display()),
-        format!("--audit-webhook-config-file={}", webhook.display()),
-    ])
+    Ok(())
 }

@@ -7,13 +7,14 @@ mod shares;
 use std::{fs, path::PathBuf};
 
 use anyhow::Context as _;
+use trireme_cluster::bus;
 use trireme_pki::{CaName, Credentials, Identity, Kubeconfig, Pki, Usage};
 
 use self::{
     secrets::{SecretOptions, Secrets},
     shares::Share,
 };
-use crate::{bus, node::NodePool, terminal};
+use crate::{node::NodePool, terminal};
 
 /// The command line.
 #[derive(clap::Args)]
@@ -134,7 +135,8 @@ fn generate(options: &Options) -> anyhow::Result<()> {
     admin_kubeconfig(&pki, admin_server)?.write(&options.dir.join("admin.kubeconfig"))?;
     if !options.bus_addresses.is_empty() {
         let members: Vec<String> = options.member_names().into_iter().map(str::to_owned).collect();
-        let mut text = bus::configuration(&pki, "0.0.0.0:4222", &members, &options.bus_addresses)?;
+        pki.issue(&Identity::bus(&options.bus_addresses))?;
+        let mut text = bus::configuration(&options.dir.canonicalize()?, "0.0.0.0:4222", &members);
         // For health checks.
         text += "http: \"127.0.0.1:8222\"\n";
         let file = options.dir.join("nats.conf");
@@ -165,7 +167,7 @@ fn issue_monitoring(pki: &Pki) -> anyhow::Result<()> {
 }
 
 /// The certificates of the API server and of the operator.
-pub(crate) fn issue_control_plane(pki: &Pki, api_addresses: &[String]) -> anyhow::Result<()> {
+fn issue_control_plane(pki: &Pki, api_addresses: &[String]) -> anyhow::Result<()> {
     pki.issue(&Identity::apiserver(api_addresses, "10.96.0.1", "cluster.local"))?;
     for identity in [
         Identity::apiserver_store_client(),
@@ -179,12 +181,7 @@ pub(crate) fn issue_control_plane(pki: &Pki, api_addresses: &[String]) -> anyhow
 }
 
 /// A component's certificate and kubeconfig (`<file>.kubeconfig` in `dir`).
-pub(crate) fn issue_component(
-    pki: &Pki,
-    dir: &std::path::Path,
-    server: &str,
-    identity: &Identity,
-) -> anyhow::Result<PathBuf> {
+fn issue_component(pki: &Pki, dir: &std::path::Path, server: &str, identity: &Identity) -> anyhow::Result<()> {
     let pair = pki.issue(identity)?;
     let file = dir.join(format!("{}.kubeconfig", identity.file));
     Kubeconfig {
@@ -195,7 +192,7 @@ pub(crate) fn issue_component(
         credentials: Credentials::Certificate { cert: pair.cert, key: pair.key },
     }
     .write(&file)?;
-    Ok(file)
+    Ok(())
 }
 
 /// The kubeconfig of the user `admin` (system:masters), which authenticates with a token.

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use tokio::net::TcpStream;
-
-use crate::{process::ReadinessCheck, ready::CHECK_TIMEOUT, request};
+use trireme_agent::probe::{self, CHECK_TIMEOUT};
+use trireme_cluster::ReadinessCheck;
 
 const SERVICES: [&str; 3] = ["store", "controllers", "scheduler"];
 /// The maximum number of names in one message.
@@ -18,7 +18,7 @@ pub(super) async fn problems(service: &str, check: &ReadinessCheck) -> Vec<Strin
     let (true, ReadinessCheck::Http(address, port)) = (SERVICES.contains(&service), check) else { return Vec::new() };
     let fetch = async {
         let request = http::Request::get("/metrics").body(Bytes::new())?;
-        let response = request::send(TcpStream::connect((*address, *port)).await?, request).await?;
+        let response = probe::send(TcpStream::connect((*address, *port)).await?, request).await?;
         ensure!(response.status().is_success(), "{}", response.status());
         Ok(parse(&String::from_utf8_lossy(response.body())))
     };

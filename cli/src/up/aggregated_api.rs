@@ -3,13 +3,12 @@
 
 use anyhow::ensure;
 use serde_json::Value;
+use trireme_agent::Processes;
 
-use super::{READY_TIMEOUT, screen::Screen};
+use super::{screen::Screen, startup::READY_TIMEOUT};
 use crate::{
     admin::{self, AdminClient},
-    process::{self, Process},
     ready,
-    state::StateDir,
 };
 
 pub(super) const METRICS_SERVER: Server = Server { name: "metrics-server", group: "metrics.k8s.io" };
@@ -20,7 +19,7 @@ const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 /// A built-in aggregated API server.
 pub(super) struct Server {
     /// The name of the process. Its Service is `trireme-<name>` in kube-system.
-    pub(super) name: &'static str,
+    name: &'static str,
     group: &'static str,
 }
 
@@ -30,16 +29,17 @@ impl Server {
     pub(super) async fn wait_or_clean_up(
         &self,
         api: &AdminClient,
-        started: &[&Process],
-        state: &StateDir,
+        started: &[&str],
+        processes: &Processes,
         screen: &Screen,
     ) -> anyhow::Result<()> {
-        if started.iter().any(|process| process.name == self.name) {
-            let available =
-                ready::poll_until(self.group, started, state, READY_TIMEOUT, async || self.check_available(api).await);
+        if started.contains(&self.name) {
+            let available = ready::poll_until(self.group, started, processes, READY_TIMEOUT, async || {
+                self.check_available(api).await
+            });
             return screen.step_async(self.group, available).await;
         }
-        if process::pid(state, self.name)?.is_none() {
+        if processes.pid(self.name).is_none() {
             for api_service in self.api_services(api).await? {
                 let name = api_service["metadata"]["name"].as_str().unwrap_or_default();
                 api.delete(&format!("{API_SERVICES}/{name}")).await?;

@@ -7,6 +7,7 @@
 use std::{fs, io, os::unix::fs::PermissionsExt as _, path::PathBuf};
 
 use anyhow::{Context as _, ensure};
+use serde::{Deserialize, Serialize};
 use trireme_database::Location;
 
 use crate::state::{self, StateDir};
@@ -48,6 +49,36 @@ impl Backend {
                 state::write_atomically(&files.url, location.to_string().as_bytes())
             }
         }
+    }
+}
+
+/// The PostgreSQL database that all machines of a control plane use.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SharedDatabase {
+    url: String,
+    password: Option<String>,
+}
+
+impl SharedDatabase {
+    /// `None` with SQLite.
+    pub(crate) fn read(state: &StateDir) -> anyhow::Result<Option<Self>> {
+        let files = Files::new(state);
+        let read = |file: &PathBuf| file.exists().then(|| fs::read_to_string(file)).transpose();
+        let Some(url) = read(&files.url)? else { return Ok(None) };
+        let host = url.parse::<http::Uri>().ok().and_then(|url| url.host().map(str::to_owned)).unwrap_or_default();
+        let is_local = host.is_empty() || host == "localhost" || host == "[::1]" || host.starts_with("127.");
+        ensure!(
+            !is_local,
+            "other machines cannot reach the database; give `trireme up --database-url` its public address"
+        );
+        Ok(Some(Self { url, password: read(&files.password)? }))
+    }
+
+    pub(crate) fn save(&self, state: &StateDir) -> anyhow::Result<()> {
+        Backend::parse(&self.url)?.save(state)?;
+        self.password
+            .iter()
+            .try_for_each(|password| state::write_atomically(&Files::new(state).password, password.as_bytes()))
     }
 }
 

@@ -8,13 +8,12 @@ use std::{
 use anyhow::{Context as _, ensure};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
+use trireme_agent::POLL_INTERVAL;
 
-use super::options::{Component, Options};
+use super::options::Options;
 use crate::{
     admin::{self, AdminClient},
-    manifests,
-    process::POLL_INTERVAL,
-    terminal,
+    manifests, terminal,
 };
 
 const WEB_EXAMPLE: &[u8] = include_bytes!("../../../examples/web.yaml");
@@ -41,7 +40,7 @@ pub(super) fn load(options: &Options, is_first_start: bool) -> anyhow::Result<Ex
 }
 
 fn load_from(local: &Path, options: &Options, is_first_start: bool) -> anyhow::Result<Examples> {
-    let has_api = options.components().contains(&Component::Apiserver);
+    let has_api = options.allows("apiserver");
     ensure!(options.examples.is_none() || has_api, "--examples needs the API server; add it to --only");
     let builtin = || manifests::parse("examples/web.yaml", WEB_EXAMPLE);
     let objects = match &options.examples {

@@ -1,13 +1,46 @@
 //! The command line of `trireme up`.
 
-use std::{collections::BTreeSet, path::PathBuf};
-
-use crate::{
-    node::Containerd,
-    setting::Setting,
-    shell,
-    state::{STATE_DIR, StateDir},
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
 };
+
+use anyhow::Context as _;
+use clap::{
+    Args as _, FromArgMatches as _,
+    builder::{PossibleValue, PossibleValuesParser},
+};
+use trireme_cluster::{
+    COMPONENTS, Scope, Setting, Spec,
+    containerd::Containerd,
+    spec::{ProxyMode, parse_otlp_endpoint, parse_store_members, parse_zone},
+};
+
+use super::store_data;
+use crate::{
+    manifests, shell,
+    state::{STATE_DIR, StateDir},
+    tilde,
+};
+
+/// The options that are fields of the specification.
+const SPEC_OPTIONS: [&str; 15] = [
+    "zone",
+    "nodes",
+    "controllers",
+    "store_members",
+    "api_port",
+    "otlp",
+    "proxy_mode",
+    "set",
+    "no_default_storage_class",
+    "no_metrics_server",
+    "no_recorder",
+    "images",
+    "registry_hosts",
+    "runtime_handler",
+    "cgroup_driver",
+];
 
 /// The argument that selects this cluster in a suggested command; empty for the default.
 pub(super) fn state_dir_flag(state: &StateDir) -> String {
@@ -23,43 +56,53 @@ pub(crate) struct Options {
     /// Directory for the cluster's data, certificates and logs.
     #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
     pub(crate) state_dir: PathBuf,
+    /// Read the cluster's specification from this YAML or JSON file, instead of the options that it covers.
+    #[arg(long, value_name = "FILE", conflicts_with_all = SPEC_OPTIONS)]
+    config: Option<PathBuf>,
+    /// Supervise the cluster in this process, and stop it on SIGTERM or SIGINT.
+    #[arg(long)]
+    pub(super) foreground: bool,
     /// Start only these components (comma-separated).
-    #[arg(long, value_name = "COMPONENTS", value_delimiter = ',', value_enum)]
-    pub(crate) only: Vec<Component>,
+    #[arg(long, value_name = "COMPONENTS", value_delimiter = ',', value_parser = component_names())]
+    only: Vec<String>,
     /// Number of nodes; 0 starts only the control plane and needs no root. Existing nodes are never removed.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=100))]
-    pub(crate) nodes: u8,
+    nodes: u8,
     /// Number of controller workers.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16))]
-    pub(crate) controllers: u8,
+    controllers: u8,
     /// Number of store members: 1, 3 or 5. Fixed when the cluster is created [default: 1].
     #[arg(long, value_name = "N", value_parser = parse_store_members)]
-    pub(crate) store_members: Option<u8>,
+    store_members: Option<u8>,
+    /// Failure domain of this machine; it becomes its Nodes' label topology.kubernetes.io/zone [default: the previous
+    /// zone].
+    #[arg(long, value_name = "NAME", value_parser = parse_zone)]
+    zone: Option<String>,
     /// API server port [default: the previous port, else 6443, else a free port].
     #[arg(long, value_name = "PORT")]
-    pub(crate) api_port: Option<u16>,
+    api_port: Option<u16>,
     /// OTLP/gRPC endpoint for traces, such as `http://127.0.0.1:4317`.
     #[arg(long, value_name = "URL", value_parser = parse_otlp_endpoint)]
-    pub(crate) otlp: Option<String>,
+    otlp: Option<String>,
     /// How the nodes' proxies implement Services. Changing it removes the other mode's rules.
     #[arg(long, value_name = "MODE", value_enum, default_value_t)]
-    pub(crate) proxy_mode: trireme_proxy::Mode,
+    proxy_mode: ProxyMode,
     /// Set a flag of a service, such as controllers.node-monitor-grace-period=20s. Repeatable.
-    #[arg(long, value_name = "SERVICE.FLAG=VALUE")]
-    pub(crate) set: Vec<Setting>,
+    #[arg(long, value_name = "SERVICE.FLAG=VALUE", value_parser = tilde::parse_setting)]
+    set: Vec<Setting>,
     /// Do not apply ./examples or the built-in example to a new cluster.
     #[arg(long, conflicts_with = "examples")]
     pub(crate) no_examples: bool,
     /// Do not install the default StorageClass, local-path, and remove it if it was installed. Volumes are not
     /// affected.
     #[arg(long)]
-    pub(crate) no_default_storage_class: bool,
+    no_default_storage_class: bool,
     /// Do not run the built-in metrics server, and stop it if it is running.
     #[arg(long)]
-    pub(crate) no_metrics_server: bool,
+    no_metrics_server: bool,
     /// Do not run the recorder, and stop it if it is running. The recorded history is kept.
     #[arg(long)]
-    pub(crate) no_recorder: bool,
+    no_recorder: bool,
     /// Database of the recorder and the cloud-controller: postgres://USER:PASSWORD@HOST/DATABASE, or sqlite for files
     /// in the state directory [default: the previous choice, else sqlite].
     // Parsed later, because clap would print a value that it rejects.
@@ -68,84 +111,125 @@ pub(crate) struct Options {
     /// Directory of image archives (*.tar, *.tar.gz) to import, in addition to the built-in images [default: images
     /// beside the binary's directory, such as target/images, if it exists].
     #[arg(long, value_name = "DIR")]
-    pub(crate) images: Option<PathBuf>,
+    images: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) containerd: Containerd,
+    containerd: Containerd,
     /// Apply the manifests in this directory or file. Without a value: ./examples if it exists, else the built-in
     /// example.
     #[arg(long, value_name = "PATH")]
     pub(crate) examples: Option<Option<PathBuf>>,
+    #[arg(skip)]
+    is_internal: bool,
 }
 
-/// A component of the cluster that can be left out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub(crate) enum Component {
-    /// The Raft store.
-    Store,
-    /// The NATS message bus.
-    Nats,
-    /// The API server.
-    Apiserver,
-    /// The controller workers.
-    Controllers,
-    /// The scheduler.
-    Scheduler,
-    /// containerd of every node, for an external kubelet.
-    Containerd,
-    /// containerd and the kubelet of every node.
-    Kubelet,
-    /// The service proxy of every node.
-    Proxy,
-    /// The pod network of every node.
-    Network,
-    /// The cluster's DNS.
-    Dns,
-    /// The volume provisioner of every node.
-    LocalPath,
-    /// The metrics server, for `kubectl top` and autoscaling.
-    MetricsServer,
-    /// The cloud controller manager, for LoadBalancer Services and the lifecycle of Nodes.
-    CloudController,
-    /// The recorder, for `trireme history` and `trireme audit`.
-    Recorder,
+fn component_names() -> PossibleValuesParser {
+    let values =
+        COMPONENTS.iter().filter_map(|component| Some(PossibleValue::new(component.name).help(component.about?)));
+    PossibleValuesParser::new(values)
+}
+
+/// The components that this run starts.
+pub(super) struct Selection {
+    components: BTreeSet<&'static str>,
+    /// Whether there was no `--only`.
+    pub(super) is_complete: bool,
+    /// Whether another command applies the stored specification, in whose environment the services do not belong.
+    pub(super) is_internal: bool,
+}
+
+impl Selection {
+    pub(super) fn has(&self, component: &str) -> bool {
+        self.components.contains(component)
+    }
+
+    pub(super) fn is_any_on_node(&self) -> bool {
+        COMPONENTS.iter().any(|component| component.scope == Scope::Node && self.has(component.name))
+    }
+
+    /// Whether these are all the selected components.
+    pub(super) fn is_only(&self, component: &str) -> bool {
+        self.components.iter().eq([&component])
+    }
+
+    /// Whether the specification switches a component off.
+    pub(super) fn is_disabled(spec: &Spec, component: &str) -> bool {
+        component == "metrics-server" && !spec.metrics_server || component == "recorder" && !spec.recorder
+    }
 }
 
 impl Options {
-    /// The components to start.
-    pub(crate) fn components(&self) -> BTreeSet<Component> {
-        use clap::ValueEnum as _;
-        let requested = if self.only.is_empty() { Component::value_variants() } else { self.only.as_slice() };
-        let mut components: BTreeSet<Component> = requested.iter().copied().collect();
-        if components.contains(&Component::Kubelet) {
-            components.insert(Component::Containerd);
-        }
-        if self.no_metrics_server {
-            components.remove(&Component::MetricsServer);
-        }
-        if self.no_recorder {
-            components.remove(&Component::Recorder);
-        }
-        components
+    /// The options that apply the stored specification.
+    pub(super) fn stored(state: &StateDir, foreground: bool) -> anyhow::Result<Self> {
+        let matches = Self::augment_args(clap::Command::new("up")).try_get_matches_from(["up", "--no-examples"])?;
+        let (state_dir, config) = (state.root().to_owned(), Some(state.spec_file()));
+        let defaults = Self::from_arg_matches(&matches)?;
+        Ok(Self { state_dir, config, foreground, is_internal: !foreground, database_url: None, ..defaults })
+    }
+
+    /// Whether `--only` allows the component.
+    pub(super) fn allows(&self, component: &str) -> bool {
+        let is_wanted = |name: &String| name == component || name == "kubelet" && component == "containerd";
+        self.only.is_empty() || self.only.iter().any(is_wanted)
+    }
+
+    pub(super) fn selection(&self, spec: &Spec) -> Selection {
+        let names = COMPONENTS.iter().map(|component| component.name);
+        let components = names.filter(|name| self.allows(name) && !Selection::is_disabled(spec, name)).collect();
+        Selection { components, is_complete: self.only.is_empty(), is_internal: self.is_internal }
+    }
+
+    /// The specification in the file or the options. `existing` is the state directory of a cluster.
+    pub(super) fn spec(&self, existing: Option<&StateDir>) -> anyhow::Result<Spec> {
+        let stored = existing.map(StateDir::spec).transpose()?.map(Option::unwrap_or_default);
+        let Some(file) = &self.config else {
+            let mut spec = absolute(self.to_spec(), Path::new("."))?;
+            let previous = stored.clone().unwrap_or_default();
+            // Its settings came from the cluster and from `join`, so there is no command line to repeat.
+            let has_joined =
+                existing.map(StateDir::cluster).transpose()?.flatten().is_some_and(|c| c.joined().is_some());
+            if has_joined && spec == Spec::default() {
+                spec = previous.clone();
+            }
+            spec.zone = self.zone.clone().or(previous.zone);
+            // Only a file can specify them.
+            (spec.api.names, spec.api.address) = (previous.api.names, previous.api.address);
+            spec.network.load_balancer_pool = previous.network.load_balancer_pool;
+            return spec.resolve(stored.as_ref());
+        };
+        let text = manifests::decode(&manifests::load(file)?);
+        let read = || {
+            let mut spec = absolute(Spec::parse(&text)?, file.parent().unwrap_or(Path::new(".")))?;
+            spec.zone = spec.zone.or(stored.as_ref().and_then(|stored| stored.zone.clone()));
+            spec.set = spec.set.into_iter().map(tilde::expand_setting).collect();
+            // Until a first start has succeeded, the ranges can be corrected.
+            let has_data = existing.map(store_data::had_data).transpose()?.unwrap_or_default();
+            spec.resolve(stored.as_ref().filter(|_| has_data))
+        };
+        read().with_context(|| file.display().to_string())
+    }
+
+    fn to_spec(&self) -> Spec {
+        let mut spec = Spec::default();
+        (spec.nodes, spec.controllers, spec.store_members) = (self.nodes, self.controllers, self.store_members);
+        (spec.api.port, spec.network.proxy_mode) = (self.api_port, self.proxy_mode);
+        spec.default_storage_class = !self.no_default_storage_class;
+        (spec.metrics_server, spec.recorder) = (!self.no_metrics_server, !self.no_recorder);
+        (spec.otlp, spec.images) = (self.otlp.clone(), self.images.clone());
+        (spec.containerd, spec.set) = (self.containerd.clone(), self.set.clone());
+        spec
     }
 }
 
-/// Validates a collector's URL early, since the services would reject it only after starting.
-pub(crate) fn parse_otlp_endpoint(text: &str) -> Result<String, String> {
-    let url: Option<http::Uri> = text.parse().ok();
-    let is_valid = |url: &http::Uri| {
-        matches!(url.scheme_str(), Some("http" | "https")) && url.host().is_some_and(|h| !h.is_empty())
-    };
-    match url.filter(is_valid) {
-        Some(_) => Ok(text.to_owned()),
-        None => Err("expected an http or https URL, such as http://127.0.0.1:4317".to_owned()),
+/// Resolves the specification's relative paths, so that it can be stored.
+fn absolute(mut spec: Spec, base: &Path) -> anyhow::Result<Spec> {
+    let resolve = |path: &Path| std::path::absolute(base.join(tilde::expand(path)));
+    spec.images = spec.images.as_deref().map(resolve).transpose().context("images")?;
+    if spec.containerd.registry_hosts.is_some() {
+        let directories =
+            spec.containerd.registry_directories().iter().map(|d| resolve(d)).collect::<Result<Vec<_>, _>>();
+        spec.containerd.registry_hosts = Some(std::env::join_paths(directories?)?.into());
     }
-}
-
-pub(crate) fn parse_store_members(text: &str) -> Result<u8, String> {
-    match text.parse() {
-        Ok(n @ (1 | 3 | 5)) => Ok(n),
-        _ => Err("expected 1, 3 or 5".to_owned()),
-    }
+    Ok(spec)
 }
 
 /// Parses options from a command line, for tests.
@@ -165,21 +249,29 @@ mod tests {
 
     #[test]
     fn kubelet_implies_containerd() {
-        let components = |only: &str| options(&[only]).components();
-        assert_eq!(
-            components("--only=kubelet,dns"),
-            [Component::Containerd, Component::Kubelet, Component::Dns].into()
-        );
-        assert_eq!(components("--only=containerd"), [Component::Containerd].into());
+        let components = |only: &str| options(&[only]).selection(&Spec::default()).components;
+        assert_eq!(components("--only=kubelet,dns"), ["containerd", "kubelet", "dns"].into());
+        assert_eq!(components("--only=containerd"), ["containerd"].into());
     }
 
     #[test]
-    fn the_collector_url_is_validated() {
-        for url in ["http://127.0.0.1:4317", "https://collector.example/otlp", "http://[::1]:4317"] {
-            assert_eq!(parse_otlp_endpoint(url).as_deref(), Ok(url));
-        }
-        for text in ["notaurl", "127.0.0.1:4317", "grpc://127.0.0.1:4317", "http://", "", "/x"] {
-            assert!(parse_otlp_endpoint(text).is_err(), "{text}");
-        }
+    fn a_file_from_windows_is_read_and_its_paths_are_relative_to_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("cluster.yaml");
+        let text = "\u{feff}version: 1\r\nnodes: 2\r\nimages: archives\r\n";
+        std::fs::write(&file, Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
+        let spec = options(&["--config", &file.to_string_lossy()]).spec(None).unwrap();
+        assert_eq!((spec.nodes, spec.images), (2, Some(directory.path().join("archives"))));
+    }
+
+    #[test]
+    fn a_run_without_the_file_keeps_the_ranges_and_names() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
+        let text = "version: 1\ncontrollers: 2\napi: {names: [api.example]}\nnetwork: {podCIDR: 172.20.0.0/16}";
+        let stored = Spec::parse(text).unwrap().resolve(None).unwrap();
+        state.write_spec(&stored).unwrap();
+        let spec = options(&[]).spec(Some(&state)).unwrap();
+        assert_eq!((spec.controllers, spec.api, spec.network), (1, stored.api, stored.network));
     }
 }

@@ -7,13 +7,10 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use trireme_agent::{POLL_INTERVAL, probe};
+use trireme_cluster::{Port, SHARED_PORTS, Spec};
 
-use super::options::{Component, Options};
-use crate::{
-    process::{self, POLL_INTERVAL},
-    ready, request,
-    state::StateDir,
-};
+use crate::state::{LocalCluster, StateDir};
 
 /// Kubernetes' default API server port.
 const API_PORT: u16 = 6443;
@@ -27,31 +24,36 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Ports(BTreeMap<String, u16>);
 
 impl Ports {
-    /// Assigns the named ports. Previous assignments are reused, unless another process took the port while its owner
-    /// was down; the peer ports of a multi-member store cannot change. Kubelets get the default port, except on a
-    /// host-network node (see `nodes`) while another process uses it.
+    /// Assigns the cluster's ports. Previous assignments are reused, unless another process took the port while its
+    /// owner was down; the peer ports of a multi-member store cannot change. Kubelets get the default port, except on a
+    /// host-network node while another process uses it. Unless `starts_store`, the store's ports are not checked.
     ///
     /// # Errors
     /// The requested API server port is in use by another process.
     pub(crate) fn choose(
         state: &StateDir,
-        names: &[String],
-        nodes: &BTreeMap<u8, bool>,
-        options: &Options,
+        cluster: &LocalCluster,
+        spec: &Spec,
+        starts_store: bool,
     ) -> anyhow::Result<Self> {
-        let mut ports = state.ports()?;
-        let is_running = process::pid(state, "apiserver")?.is_some();
+        let (mut ports, processes, nodes) = (state.ports()?, state.processes(), &cluster.nodes);
+        let is_running = processes.pid("apiserver").is_some();
         let previous = ports.get("apiserver").copied();
         let deadline = Instant::now() + RELEASE_TIMEOUT;
-        let api_port = match options.api_port {
+        let is_usable = |port| processes.pid("apiserver").is_some() || is_tcp_free(port);
+        let is_shared = |name: &str| cluster.member.is_some() && SHARED_PORTS.contains(&name);
+        let api_port = match spec.api.port {
+            Some(requested) if is_shared("apiserver") && previous != Some(requested) => {
+                bail!("the API server's port is the same on all machines of the control plane, and cannot change")
+            }
             Some(requested) if is_running && previous != Some(requested) => {
                 bail!("the API server runs on port {}: stop it with `trireme down` first", previous.unwrap_or(API_PORT))
             }
             Some(requested) if is_running || wait_until_free(is_tcp_free, requested, deadline) => requested,
             Some(requested) => bail!("port {requested} is in use; choose another with --api-port"),
             None => match previous {
-                Some(previous) if is_running || wait_until_free(is_tcp_free, previous, deadline) => previous,
-                Some(previous) if serves_a_copy(state, previous)? => find_free_port()?,
+                Some(previous) if wait_until_free(is_usable, previous, deadline) => previous,
+                Some(previous) if !is_shared("apiserver") && serves_a_copy(state, previous)? => find_free_port()?,
                 Some(previous) => {
                     bail!("the API server's port {previous} is in use; free it, or choose another with --api-port")
                 }
@@ -60,8 +62,10 @@ impl Ports {
             },
         };
         ports.insert("apiserver".to_owned(), api_port);
-        for name in names {
-            let (previous, is_running) = (ports.get(name).copied(), process::pid(state, &owner(name))?.is_some());
+        let wanted =
+            trireme_cluster::ports(cluster.store_members, spec.controllers, &Vec::from_iter(nodes.keys().copied()));
+        for Port { name, process, .. } in wanted.iter().filter(|port| port.name != "apiserver") {
+            let (previous, is_running) = (ports.get(name).copied(), processes.pid(process).is_some());
             if let Some(host_network) = kubelet_node(name).and_then(|n| nodes.get(&n))
                 && !is_running
             {
@@ -78,11 +82,22 @@ impl Ports {
                     continue;
                 }
             }
-            let is_idle_store = name.starts_with("store") && !options.components().contains(&Component::Store);
+            let is_idle_store = name.starts_with("store") && !starts_store;
             let is_reusable = previous.is_some_and(|port| {
-                is_idle_store || is_running || wait_until_free(is_tcp_and_udp_free, port, deadline)
+                // The agent may be restarting the owner.
+                is_idle_store
+                    || wait_until_free(
+                        |port| processes.pid(process).is_some() || is_tcp_and_udp_free(port),
+                        port,
+                        deadline,
+                    )
             });
             if !is_reusable {
+                if let Some(port) = previous.filter(|_| is_shared(name)) {
+                    bail!(
+                        "port {port} is in use, and every machine of this control plane needs it for {name}; free it"
+                    );
+                }
                 if let Some(port) = previous.filter(|_| is_fixed_peer_port(name, &ports)) {
                     bail!(
                         "the store's peer port {port} is in use, perhaps by a copy of this cluster; \
@@ -103,6 +118,10 @@ impl Ports {
         Ok(Self(ports))
     }
 
+    pub(crate) fn all(&self) -> BTreeMap<String, u16> {
+        self.0.clone()
+    }
+
     /// The port of that name; every name in use is in the table.
     pub(crate) fn get(&self, name: &str) -> anyhow::Result<u16> {
         self.0.get(name).copied().with_context(|| format!("no port was chosen for {name}"))
@@ -112,9 +131,11 @@ impl Ports {
 /// Forgets the ports of a moved or copied cluster, except the API server's if they are free.
 pub(super) fn release(state: &StateDir) -> anyhow::Result<()> {
     let previous = state.ports()?;
-    let mut ports = previous.clone();
+    let (mut ports, is_member) = (previous.clone(), state.cluster()?.is_some_and(|cluster| cluster.member.is_some()));
     ports.retain(|name, port| {
-        is_fixed_peer_port(name, &previous) || matches!(name.as_str(), "apiserver" | "resources") && is_tcp_free(*port)
+        is_member && SHARED_PORTS.contains(&name.as_str())
+            || is_fixed_peer_port(name, &previous)
+            || matches!(name.as_str(), "apiserver" | "resources") && is_tcp_free(*port)
     });
     state.write_ports(&ports)
 }
@@ -127,7 +148,9 @@ fn is_fixed_peer_port(name: &str, ports: &BTreeMap<String, u16>) -> bool {
 /// Whether the server on `port` has this cluster's CA, as a copy that was started first does.
 fn serves_a_copy(state: &StateDir, port: u16) -> anyhow::Result<bool> {
     let ca = state.pki_dir().join("ca.crt");
-    let connect = async { tokio::time::timeout(ready::CHECK_TIMEOUT, request::connect_tls(port, &ca)).await };
+    let connect = async {
+        tokio::time::timeout(probe::CHECK_TIMEOUT, probe::connect_tls(([127, 0, 0, 1], port).into(), &ca)).await
+    };
     Ok(matches!(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(connect), Ok(Ok(_))))
 }
 
@@ -136,17 +159,8 @@ fn kubelet_node(port_name: &str) -> Option<u8> {
     port_name.strip_prefix("kubelet-")?.parse().ok()
 }
 
-/// The process that listens on the named port.
-fn owner(port_name: &str) -> String {
-    match port_name {
-        "resources" => "apiserver".to_owned(),
-        "store" | "store-peer" | "store-health" => "store-1".to_owned(),
-        port_name => port_name.replace("-peer", "").replace("-health", "").replace("-stream", ""),
-    }
-}
-
 /// Whether the port is free or becomes free soon. A killed process keeps its sockets until its last thread exits.
-fn wait_until_free(is_available: fn(u16) -> bool, port: u16, deadline: Instant) -> bool {
+fn wait_until_free(is_available: impl Fn(u16) -> bool, port: u16, deadline: Instant) -> bool {
     while !is_available(port) {
         if Instant::now() >= deadline {
             return false;
@@ -186,30 +200,27 @@ fn find_free_port() -> anyhow::Result<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{process::Process, process::ReadinessCheck, up::options::options};
+    use crate::up::start_sleeper;
+
+    fn choose(state: &StateDir, store_members: u8, nodes: &[(u8, bool)]) -> anyhow::Result<Ports> {
+        let nodes = nodes.iter().copied().collect();
+        let cluster = LocalCluster { store_members, nodes, ..LocalCluster::default() };
+        Ports::choose(state, &cluster, &Spec::default(), true)
+    }
 
     #[test]
     fn a_port_taken_by_another_process_is_reassigned() {
         let directory = tempfile::tempdir().unwrap();
         let state = StateDir::open(&directory.path().join("state")).unwrap();
         let names = ["scheduler", "store-peer", "dns-health"].map(str::to_owned);
-        let choose = || Ports::choose(&state, &names, &BTreeMap::new(), &options(&[])).unwrap();
+        let choose = || choose(&state, 1, &[]).unwrap();
         let before = choose();
         assert_eq!(choose(), before);
         let port = |ports: &Ports, name: &str| ports.get(name).unwrap();
-        let dns = Process {
-            name: "dns".to_owned(),
-            binary: "/bin/sleep".into(),
-            arguments: vec!["600".to_owned()],
-            environment: vec![],
-            namespace: None,
-            niceness: 0,
-            ready: ReadinessCheck::Tcp(1),
-        };
-        dns.start(&state).unwrap();
+        start_sleeper(&state, "dns");
         let _listeners = names.each_ref().map(|name| TcpListener::bind(("0.0.0.0", port(&before, name))).unwrap());
         let after = choose();
-        process::stop(&state, &["dns".to_owned()]).unwrap();
+        state.processes().stop_orphans().unwrap();
         assert_ne!(port(&after, "scheduler"), port(&before, "scheduler"));
         assert_ne!(port(&after, "store-peer"), port(&before, "store-peer"));
         assert_eq!(port(&after, "dns-health"), port(&before, "dns-health"), "a running process keeps its port");
@@ -219,8 +230,7 @@ mod tests {
     fn a_multi_member_store_fails_if_a_peer_port_is_taken() {
         let directory = tempfile::tempdir().unwrap();
         let state = StateDir::open(directory.path()).unwrap();
-        let names = ["store-peer", "store-2-peer", "store-3-peer"].map(str::to_owned);
-        let choose = || Ports::choose(&state, &names, &BTreeMap::new(), &options(&[]));
+        let choose = || choose(&state, 3, &[]);
         let port = choose().unwrap().get("store-3-peer").unwrap();
         release(&state).unwrap();
         let _listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
@@ -234,8 +244,7 @@ mod tests {
         let state = StateDir::open(&directory.path().join("state")).unwrap();
         let names = ["kubelet-1", "kubelet-2", "kubelet-3", "kubelet-health-2"].map(str::to_owned);
         let choose = || {
-            let ports = Ports::choose(&state, &names, &[(1, true), (2, false), (3, false)].into(), &options(&[]));
-            let ports = ports.unwrap();
+            let ports = choose(&state, 1, &[(1, true), (2, false), (3, false)]).unwrap();
             names.each_ref().map(|name| ports.get(name).unwrap() == KUBELET_PORT)
         };
         let listener = TcpListener::bind(("0.0.0.0", KUBELET_PORT));
@@ -244,11 +253,5 @@ mod tests {
         if listener.map(drop).is_ok() {
             assert_eq!(choose(), [true, true, true, false]);
         }
-    }
-
-    #[test]
-    fn port_names_map_to_processes() {
-        let owners = ["resources", "dns-health", "kubelet-health-1", "containerd-stream-2", "controllers-2"].map(owner);
-        assert_eq!(owners, ["apiserver", "dns", "kubelet-1", "containerd-2", "controllers-2"]);
     }
 }

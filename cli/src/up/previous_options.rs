@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, fs, io};
 
 use anyhow::{Context as _, bail};
+use trireme_cluster::{Spec, spec::ProxyMode};
 
-use super::options::Options;
 use crate::state::{self, StateDir};
 
 /// One option on each line. Values are left out, since they may be secret.
@@ -13,13 +13,10 @@ const OPTIONS_FILE: &str = "options";
 const RETENTION_OPTIONS: [&str; 2] = ["--set recorder.retention", "--set recorder.retention-size"];
 
 /// Returns a warning if options were omitted, and fails if that would lose data.
-pub(super) fn check(state: &StateDir, options: &Options) -> anyhow::Result<Option<String>> {
-    if !options.only.is_empty() {
-        return Ok(None);
-    }
-    let (previous, specified) = (read(state)?, specified_options(options));
+pub(super) fn check(state: &StateDir, spec: &Spec) -> anyhow::Result<Option<String>> {
+    let (previous, specified) = (read(state)?, specified_options(spec));
     let omitted: Vec<&str> = previous.difference(&specified).map(String::as_str).collect();
-    if let Some(option) = omitted.iter().find(|option| RETENTION_OPTIONS.contains(option) && !options.no_recorder) {
+    if let Some(option) = omitted.iter().find(|option| RETENTION_OPTIONS.contains(option) && spec.recorder) {
         bail!("the previous `up` had `{option}=…`; specify it again, since the default may delete recorded history");
     }
     let warning =
@@ -28,12 +25,9 @@ pub(super) fn check(state: &StateDir, options: &Options) -> anyhow::Result<Optio
 }
 
 /// Records the options of a run that starts the whole cluster.
-pub(super) fn save(state: &StateDir, options: &Options) -> anyhow::Result<()> {
-    if !options.only.is_empty() {
-        return Ok(());
-    }
-    let mut specified = specified_options(options);
-    if options.no_recorder {
+pub(super) fn save(state: &StateDir, spec: &Spec) -> anyhow::Result<()> {
+    let mut specified = specified_options(spec);
+    if !spec.recorder {
         specified.extend(read(state)?.into_iter().filter(|option| RETENTION_OPTIONS.contains(&option.as_str())));
     }
     state::write_atomically(&state.root().join(OPTIONS_FILE), Vec::from_iter(specified).join("\n").as_bytes())
@@ -48,17 +42,17 @@ fn read(state: &StateDir) -> anyhow::Result<BTreeSet<String>> {
     }
 }
 
-fn specified_options(options: &Options) -> BTreeSet<String> {
+fn specified_options(spec: &Spec) -> BTreeSet<String> {
     let flags = [
-        ("--controllers", options.controllers > 1),
-        ("--otlp", options.otlp.is_some()),
-        ("--proxy-mode", options.proxy_mode != trireme_proxy::Mode::default()),
-        ("--no-default-storage-class", options.no_default_storage_class),
-        ("--no-metrics-server", options.no_metrics_server),
-        ("--no-recorder", options.no_recorder),
+        ("--controllers", spec.controllers > 1),
+        ("--otlp", spec.otlp.is_some()),
+        ("--proxy-mode", spec.network.proxy_mode != ProxyMode::default()),
+        ("--no-default-storage-class", !spec.default_storage_class),
+        ("--no-metrics-server", !spec.metrics_server),
+        ("--no-recorder", !spec.recorder),
     ];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned());
-    flags.chain(options.set.iter().map(|setting| format!("--set {}.{}", setting.service, setting.flag))).collect()
+    flags.chain(spec.set.iter().map(|setting| format!("--set {}.{}", setting.service, setting.flag))).collect()
 }
 
 #[cfg(test)]
@@ -71,11 +65,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let state = StateDir::open(directory.path()).unwrap();
         let up = |args: &[&str]| {
-            let warning = check(&state, &options(args))?;
-            save(&state, &options(args)).map(|()| warning.unwrap_or_default())
+            let spec = options(args).spec(None)?;
+            let warning = check(&state, &spec)?;
+            save(&state, &spec).map(|()| warning.unwrap_or_default())
         };
         assert_eq!(up(&["--controllers=2", "--set=recorder.retention=720h"]).unwrap(), "");
-        assert_eq!(up(&["--only=store"]).unwrap(), "");
         assert!(up(&[]).unwrap_err().to_string().contains("recorder.retention"));
         assert!(up(&["--set=recorder.retention=168h"]).unwrap().ends_with("defaults: --controllers"));
         up(&["--no-recorder"]).unwrap();

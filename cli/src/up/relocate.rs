@@ -10,16 +10,10 @@ use nix::{
     mount::{MsFlags, mount},
     sched::{CloneFlags, unshare},
 };
+use trireme_cluster::{Plan, Process};
 
-use super::{
-    READY_TIMEOUT, database, node::Node, ports, screen::Screen, services::Plan, store_identity::StoreIdentity,
-};
-use crate::{
-    cri, down,
-    process::{self, Process},
-    ready, shell,
-    state::StateDir,
-};
+use super::{database, ports, screen::Screen, startup::READY_TIMEOUT, store_identity::StoreIdentity};
+use crate::{cri, ready, shell, state::StateDir, teardown};
 
 /// Host directories that link container records to running containers.
 const HOST_RUNTIME_DIRS: [&str; 3] = ["/run/netns", "/run/containerd", "/var/lib/cni"];
@@ -38,7 +32,7 @@ pub(super) fn adopt(state: &StateDir, database: Option<&database::Backend>, scre
         return Ok(());
     }
     ensure!(
-        process::find_by_state_dir(state.root())?.is_empty(),
+        !state.processes().any_started_here()?,
         "a cluster whose state directory was moved or deleted from this path is still running; \
          stop it with `trireme down --state-dir {}`",
         shell::quoted(state.root())
@@ -46,7 +40,7 @@ pub(super) fn adopt(state: &StateDir, database: Option<&database::Backend>, scre
     if stored.is_some() {
         database::confirm_after_relocation(state, database)?;
         screen.notice("The state directory was moved or copied; adopting it.")?;
-        down::stop(state)?;
+        teardown::stop(state)?;
         ports::release(state)?;
     }
     Ok(())
@@ -54,29 +48,31 @@ pub(super) fn adopt(state: &StateDir, database: Option<&database::Backend>, scre
 
 /// Removes the container records and Pod addresses that node `n` has from a former location. In a copy they describe
 /// the original's running Pods, whose networks the kubelet would otherwise tear down.
-pub(super) fn reset_node(plan: &Plan<'_>, n: u8, runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
-    let state = plan.state;
+pub(super) fn reset_node(state: &StateDir, plan: &Plan, n: u8) -> anyhow::Result<()> {
+    let name = format!("containerd-{n}");
+    let Some(mut containerd) = plan.processes.iter().find(|process| process.name == name).cloned() else {
+        return Ok(());
+    };
     let cni = state.node_dir(n).join("cni");
     let names = fs::read_dir(&cni).into_iter().flatten().flatten().filter_map(|e| e.file_name().into_string().ok());
     let ids = names.filter_map(|name| Some(name.strip_prefix("10-trireme-")?.strip_suffix(".conflist")?.to_owned()));
-    let former_ids: Vec<String> =
-        ids.filter(|id| *id != plan.cluster.id && u32::from_str_radix(id, 16).is_ok()).collect();
+    let former_ids: Vec<String> = ids.filter(|id| *id != state.id() && u32::from_str_radix(id, 16).is_ok()).collect();
     if former_ids.is_empty() {
         return Ok(());
     }
-    let node = Node::new(plan, n);
-    let mut containerd = Process { namespace: None, ..node.containerd()? };
+    let (processes, runtime) = (state.processes(), tokio::runtime::Builder::new_current_thread().enable_all().build()?);
+    containerd.namespace = None;
     // Different flags make the next `up` restart it if this one is interrupted.
-    containerd.arguments.push(format!("--address={}", node.socket().display()));
-    let processes = [format!("kubelet-{n}"), containerd.name.clone()];
-    process::stop(state, &processes)?;
+    containerd.arguments.push(format!("--address={}", state.socket(n).display()));
+    let names = [format!("kubelet-{n}"), name.clone()];
+    processes.stop(&names)?;
     // containerd uses the first file by name.
     let placeholder = cni.join("00-none.conflist");
     fs::write(&placeholder, NO_NETWORK)?;
     let result = start_isolated(&containerd, state)
-        .and_then(|()| runtime.block_on(ready::wait(&containerd, &[&containerd], state, READY_TIMEOUT)))
-        .and_then(|()| cri::remove_pods(&node.socket()));
-    process::stop(state, &processes)?;
+        .and_then(|()| runtime.block_on(ready::wait(&containerd, &[&name], &processes, READY_TIMEOUT)))
+        .and_then(|()| cri::remove_pods(&state.socket(n)));
+    processes.stop(&names)?;
     fs::remove_file(&placeholder)?;
     result?;
     for id in former_ids {
@@ -99,7 +95,7 @@ fn start_isolated(containerd: &Process, state: &StateDir) -> anyhow::Result<()> 
         for directory in HOST_RUNTIME_DIRS.into_iter().filter(|directory| Path::new(directory).is_dir()) {
             mount(Some("tmpfs"), directory, Some("tmpfs"), MsFlags::empty(), none).context(directory)?;
         }
-        containerd.start(state).map(drop)
+        state.processes().start(containerd)
     };
     std::thread::scope(|scope| scope.spawn(start).join()).map_err(|_| anyhow!("thread panicked"))?
 }

@@ -9,15 +9,10 @@ use std::{
 
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressStyle};
+use trireme_cluster::{Process, ReadinessCheck};
 
 use super::options::state_dir_flag;
-use crate::{
-    binaries,
-    process::{self, Process, ReadinessCheck},
-    shell,
-    state::StateDir,
-    terminal,
-};
+use crate::{binaries, shell, state::StateDir, terminal};
 
 /// How often a slow step is reported when there is no terminal for the spinner.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -25,16 +20,18 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The progress display.
 pub(crate) struct Screen {
     bar: ProgressBar,
+    /// Whether standard output belongs to another command.
+    is_internal: bool,
 }
 
 impl Screen {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(is_internal: bool) -> Self {
         let bar = ProgressBar::new_spinner();
         if let Ok(style) = ProgressStyle::with_template("{spinner} {msg} ({elapsed})") {
             bar.set_style(style);
         }
         bar.enable_steady_tick(Duration::from_millis(100));
-        Self { bar }
+        Self { bar, is_internal }
     }
 
     /// Prints a line of progress.
@@ -52,6 +49,10 @@ impl Screen {
 
     /// Prints a notice on standard output.
     pub(crate) fn notice(&self, line: &str) -> anyhow::Result<()> {
+        if self.is_internal {
+            self.progress(line);
+            return Ok(());
+        }
         self.bar.suspend(|| terminal::line(line))
     }
 
@@ -83,13 +84,20 @@ impl Screen {
         elapsed: Duration,
     ) -> anyhow::Result<()> {
         self.bar.finish_and_clear();
+        if self.is_internal {
+            return Ok(());
+        }
         let mut lines = vec![format!("\n{:<16} {:>8}  ENDPOINT", "PROCESS", "PID")];
         for process in processes {
-            let pid = process::pid(state, &process.name)?.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
+            let pid = state.processes().pid(&process.name).map_or_else(|| "-".to_owned(), |pid| pid.to_string());
             lines.push(format!("{:<16} {pid:>8}  {}", process.name, process.ready));
         }
-        lines.push(format!("\nReady in {:.1} s. Logs are in {}.", elapsed.as_secs_f64(), state.log_dir().display()));
-        if process::pid(state, "apiserver")?.is_some() {
+        lines.push(format!(
+            "\nReady in {:.1} s. Logs are in {}.",
+            elapsed.as_secs_f64(),
+            state.processes().log_dir().display()
+        ));
+        if state.processes().pid("apiserver").is_some() {
             lines.push(format!("The API server is at {server}."));
         }
         lines.extend((!network_summary.is_empty()).then(|| network_summary.to_owned()));

@@ -6,18 +6,14 @@ use std::{
 };
 
 use anyhow::bail;
+use trireme_cluster::{Process, ReadinessCheck, Spec, service_name, store_port_name};
 
 use super::{
-    options::{Component, Options, state_dir_flag},
+    options::{Selection, state_dir_flag},
     ports::Ports,
-    services::store_port_name,
     store_identity::StoreIdentity,
 };
-use crate::{
-    process::{Process, ReadinessCheck},
-    shell,
-    state::StateDir,
-};
+use crate::{shell, state::StateDir};
 
 /// What is left of the store's data.
 #[derive(Debug, PartialEq, Eq)]
@@ -32,20 +28,24 @@ pub(super) enum StoreData {
 
 impl StoreData {
     /// Fails if starting the requested components could create an empty store in place of one that had data.
-    pub(super) fn check(state: &StateDir, options: &Options) -> anyhow::Result<Self> {
+    pub(super) fn check(state: &StateDir, spec: &Spec, selection: &Selection) -> anyhow::Result<Self> {
         let Some(cluster) = state.cluster()? else { return Ok(Self::Complete) };
-        let components = options.components();
-        // Earlier versions recorded nothing, but a member that was started has a log.
-        let had_data =
-            cluster.was_up || StoreIdentity::had_data(state)?.unwrap_or_else(|| state.log_file("store-1").exists());
         let (members, lost): (Vec<u8>, Vec<u8>) =
-            (1..=cluster.store_members).partition(|n| has_data(&data_dir(state, options, *n)));
-        if !had_data || lost.is_empty() || !components.contains(&Component::Store) {
+            (1..=cluster.store_members).partition(|n| has_data(&data_dir(state, spec, &format!("store-{n}"))));
+        if !had_data(state)? || lost.is_empty() || !selection.has("store") {
             return Ok(Self::Complete);
         }
-        let directories: Vec<_> = lost.iter().map(|n| data_dir(state, options, *n).display().to_string()).collect();
+        let directories: Vec<_> =
+            lost.iter().map(|n| data_dir(state, spec, &format!("store-{n}")).display().to_string()).collect();
         let (missing, flag) =
             (format!("the store's data is missing from {}", directories.join(", ")), state_dir_flag(state));
+        if let Some(member) = cluster.member.as_ref().filter(|_| state.processes().known_servers().len() > 1) {
+            bail!(
+                "{missing}.\nPut the data back. Or run `trireme remove {}` on another machine of the control plane, and on \
+                 this one run `trireme down{flag}`, move the state directory aside, and join again.",
+                member.name
+            );
+        }
         if members.len() > lost.len() {
             let remedy = format!("if the member does not become ready, run `trireme down{flag}` and `up` again");
             return Ok(Self::Degraded { warning: format!("{missing}; it is copied from the other members; {remedy}") });
@@ -62,7 +62,7 @@ impl StoreData {
             );
         }
         let save = format!("`trireme backup FILE --allow-stale{flag}`");
-        if components != [Component::Store].into() {
+        if !selection.is_only("store") {
             bail!(
                 "{missing}, and the other members are not a quorum.\n\
                  Put the data back, or save what is left with `trireme up --only store{flag}` and {save}. Then {restore}."
@@ -83,7 +83,7 @@ impl StoreData {
         let Self::Survivors { members, .. } = self else { return Ok(()) };
         for mut process in std::mem::take(processes) {
             if let Some(n) = members.iter().find(|n| process.name == format!("store-{n}")) {
-                process.ready = ReadinessCheck::Tcp(ports.get(&store_port_name(*n, ""))?);
+                process.ready = ReadinessCheck::Tcp(ports.get(&store_port_name("store", *n))?);
                 processes.push(process);
             }
         }
@@ -91,26 +91,44 @@ impl StoreData {
     }
 }
 
+/// Whether the store has ever had data.
+pub(super) fn had_data(state: &StateDir) -> anyhow::Result<bool> {
+    // Earlier versions recorded nothing, but a member that was started has a log.
+    let has_log = || state.processes().log_file("store-1").exists();
+    Ok(state.cluster()?.is_some_and(|cluster| cluster.was_up)
+        || StoreIdentity::had_data(state)?.unwrap_or_else(has_log))
+}
+
+/// Keeps the agent from restarting a member whose data has disappeared. Only `up` may, after [`StoreData::check`].
+pub(super) fn guard(state: &StateDir, spec: &Spec, processes: &mut [Process]) {
+    for member in processes.iter_mut().filter(|process| service_name(&process.name) == "store") {
+        let log = data_dir(state, spec, &member.name).join("wal");
+        member.requires = has_files(&log).then_some(ReadinessCheck::Files(log));
+    }
+}
+
 /// Records that the store has data, once a quorum of its members does.
-pub(super) fn record(state: &StateDir, options: &Options, members: u8) -> anyhow::Result<()> {
-    let with_data = (1..=members).filter(|n| has_data(&data_dir(state, options, *n))).count();
+pub(super) fn record(state: &StateDir, spec: &Spec, members: u8) -> anyhow::Result<()> {
+    let with_data = (1..=members).filter(|n| has_data(&data_dir(state, spec, &format!("store-{n}")))).count();
     if with_data > usize::from(members / 2) { StoreIdentity::record_data(state) } else { Ok(()) }
 }
 
-fn data_dir(state: &StateDir, options: &Options, n: u8) -> PathBuf {
-    let setting = options.set.iter().rfind(|setting| setting.service == "store" && setting.flag == "data-dir");
+pub(crate) fn data_dir(state: &StateDir, spec: &Spec, member: &str) -> PathBuf {
     // Services run in the root directory.
-    setting.map_or_else(|| state.data_dir(&format!("store-{n}")), |setting| Path::new("/").join(&setting.value))
+    spec.setting("store", "data-dir").map_or_else(|| state.data_dir(member), |path| Path::new("/").join(path))
 }
 
-/// Whether a member has a log, a snapshot or the data of a restore. An unreadable directory is left for the store to
-/// report.
+/// Whether a member has a log, a snapshot or the data of a restore.
 fn has_data(dir: &Path) -> bool {
-    let has_files = |name: &str| match fs::read_dir(dir.join(name)) {
+    dir.join("restore.seed").exists() || has_files(&dir.join("wal")) || has_files(&dir.join("snap"))
+}
+
+/// An unreadable directory is left for the store to report.
+fn has_files(dir: &Path) -> bool {
+    match fs::read_dir(dir) {
         Ok(entries) => entries.flatten().any(|entry| entry.metadata().is_ok_and(|metadata| metadata.len() > 0)),
         Err(error) => error.kind() != std::io::ErrorKind::NotFound,
-    };
-    dir.join("restore.seed").exists() || has_files("wal") || has_files("snap")
+    }
 }
 
 #[cfg(test)]
@@ -122,7 +140,7 @@ mod tests {
     fn cluster(root: &Path, store_members: u8, with_data: &[u8]) -> StateDir {
         let state = StateDir::open(root).unwrap();
         let (id, nodes) = (state.id(), [].into());
-        let cluster = LocalCluster { version: 1, id, network: [10, 200, 0], store_members, nodes, was_up: false };
+        let cluster = LocalCluster { id, store_members, nodes, ..LocalCluster::default() };
         state.write_cluster(&cluster).unwrap();
         for wal in with_data.iter().map(|n| state.data_dir(&format!("store-{n}")).join("wal")) {
             fs::create_dir_all(&wal).unwrap();
@@ -132,25 +150,26 @@ mod tests {
     }
 
     fn write_log(state: &StateDir) {
-        fs::create_dir_all(state.log_dir()).unwrap();
-        fs::write(state.log_file("store-1"), "").unwrap();
+        fs::create_dir_all(state.processes().log_dir()).unwrap();
+        fs::write(state.processes().log_file("store-1"), "").unwrap();
     }
 
     #[test]
     fn a_failed_first_start_is_retried_but_an_emptied_store_is_refused() {
         let root = tempfile::tempdir().unwrap();
-        let (state, options) = (cluster(root.path(), 1, &[]), options(&[]));
+        let (state, spec) = (cluster(root.path(), 1, &[]), Spec::default());
+        let check = || StoreData::check(&state, &spec, &options(&[]).selection(&spec));
         state.write_ports(&[("store-peer".to_owned(), 1)].into()).unwrap();
         StoreIdentity::open(&state, &state.cluster().unwrap().unwrap()).unwrap();
         write_log(&state);
-        record(&state, &options, 1).unwrap();
-        assert_eq!(StoreData::check(&state, &options).unwrap(), StoreData::Complete);
+        record(&state, &spec, 1).unwrap();
+        assert_eq!(check().unwrap(), StoreData::Complete);
 
-        record(&cluster(root.path(), 1, &[1]), &options, 1).unwrap();
-        assert_eq!(StoreData::check(&state, &options).unwrap(), StoreData::Complete);
-        fs::remove_dir_all(state.log_dir()).unwrap();
+        record(&cluster(root.path(), 1, &[1]), &spec, 1).unwrap();
+        assert_eq!(check().unwrap(), StoreData::Complete);
+        fs::remove_dir_all(state.processes().log_dir()).unwrap();
         fs::write(state.data_dir("store-1").join("wal/1.wal"), "").unwrap();
-        assert!(StoreData::check(&state, &options).unwrap_err().to_string().contains("trireme restore"));
+        assert!(check().unwrap_err().to_string().contains("trireme restore"));
     }
 
     #[test]
@@ -159,7 +178,8 @@ mod tests {
             let root = tempfile::tempdir().unwrap();
             let state = cluster(root.path(), 3, with_data);
             write_log(&state);
-            StoreData::check(&state, &options(args)).map_err(|error| error.to_string())
+            StoreData::check(&state, &Spec::default(), &options(args).selection(&Spec::default()))
+                .map_err(|error| error.to_string())
         };
         assert!(matches!(check(&[1, 3], &[]), Ok(StoreData::Degraded { .. })));
         assert!(check(&[2], &[]).unwrap_err().contains("--allow-stale"));

@@ -4,8 +4,8 @@
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use trireme_cluster::store_port_name;
 
-use super::services::store_port_name;
 use crate::state::{self, LocalCluster, StateDir};
 
 /// The store's bootstrap flags.
@@ -33,7 +33,7 @@ impl StoreIdentity {
             return Ok(recorded);
         }
         let ports = state.ports()?;
-        let url = |n| ports.get(&store_port_name(n, "peer")).map(|port| format!("https://127.0.0.1:{port}"));
+        let url = |n| ports.get(&store_port_name("store-peer", n)).map(|port| format!("https://127.0.0.1:{port}"));
         let peer_urls: Option<Vec<_>> = (1..=cluster.store_members).map(url).collect();
         let peer_urls = peer_urls.context("ports.json lacks a peer port of the store")?;
         let mut token = format!("trireme-{}", cluster.id);
@@ -64,6 +64,12 @@ impl StoreIdentity {
             _ => Ok(()),
         }
     }
+}
+
+/// Gives the store a new cluster token, and with it a new identity at its next first start.
+pub(crate) fn renew_store_token(state: &StateDir, cluster: &LocalCluster) -> anyhow::Result<()> {
+    let token = format!("trireme-{:016x}", rand::random::<u64>());
+    state::write_json(&file(state), &StoreIdentity { token, ..StoreIdentity::open(state, cluster)? })
 }
 
 fn file(state: &StateDir) -> std::path::PathBuf {

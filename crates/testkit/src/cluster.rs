@@ -188,15 +188,18 @@ impl Cluster {
         Ok(i32::try_from(record["pid"].as_i64().context("pid")?)?)
     }
 
-    /// Sends a signal to a process that `up` started.
+    /// Sends a signal to a process that `up` started. After SIGKILL or SIGTERM it stays down until [`Self::start`].
     ///
     /// # Errors
     /// The process was not started, or is not running.
     pub fn signal(&self, process: &str, signal: Signal) -> anyhow::Result<()> {
+        if matches!(signal, Signal::SIGKILL | Signal::SIGTERM) {
+            fs::write(self.state().join("pids").join(format!("{process}.down")), "")?;
+        }
         kill(Pid::from_raw(self.pid(process)?), signal).with_context(|| format!("signal to {process}"))
     }
 
-    /// Sends SIGKILL to a process that `up` started.
+    /// Sends SIGKILL to a process that `up` started, and keeps the agent from restarting it.
     ///
     /// # Errors
     /// As [`Self::signal`].

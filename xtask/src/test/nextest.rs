@@ -24,6 +24,8 @@ pub(super) const SLOW: &str = "(test(=bad_input::long_lists_are_validated_quickl
     or test(=trace::a_hop_that_drops_the_cause_is_detected) \
     or test(=helm_chart::a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback) \
     or test(=helm_chart::machines_join_a_hosted_cluster) \
+    or test(=high_availability::each_of_three_machines_can_be_lost_and_a_dead_one_removed) \
+    or test(=high_availability::five_machines_survive_a_zone_and_recover_from_losing_two) \
     or test(=join::joined_machines_survive_certificate_rotation) \
     or test(=overload::starting_200_pods_at_once_loses_no_lease_and_fails_no_request) \
     or test(=slow_store::rollouts_continue_with_a_slow_store_and_frozen_workers))";

@@ -38,6 +38,11 @@ pub(crate) struct Manifest {
     pub(crate) instance: Option<String>,
     /// The first three octets of its bridge's network, which holds the load balancers' addresses.
     pub(crate) network: Option<[u8; 3]>,
+    /// Its Pod and Service ranges, which the objects depend on.
+    pub(crate) ranges: Option<trireme_cluster::spec::Network>,
+    /// The additional names of its API server.
+    #[serde(default)]
+    pub(crate) api_names: Vec<String>,
     /// Files of the PKI directory, by name.
     pub(crate) pki: BTreeMap<String, String>,
 }

@@ -1,0 +1,131 @@
+//! `trireme remove` takes another machine out of the cluster, and `trireme leave` this one.
+
+use std::{net::Ipv4Addr, path::PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use serde_json::Value;
+
+use crate::{
+    access::escape,
+    admin::AdminClient,
+    host::{node_service, systemd},
+    membership::{
+        registry,
+        store::{Store, address_of},
+    },
+    state::{STATE_DIR, StateDir},
+    status, teardown, terminal,
+    worker::settings::{self, NodeSettings},
+};
+
+/// The command line of `remove`.
+#[derive(clap::Args)]
+pub(crate) struct Remove {
+    /// The machine's Node. A machine of the control plane can also be named by its IP address.
+    name: String,
+    /// State directory of this machine of the control plane.
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
+    state_dir: PathBuf,
+}
+
+/// The command line of `leave`.
+#[derive(clap::Args)]
+pub(crate) struct Leave {
+    /// State directory of this machine.
+    #[arg(long, value_name = "DIR", default_value = settings::STATE_DIR)]
+    state_dir: PathBuf,
+}
+
+pub(crate) fn remove(options: &Remove) -> anyhow::Result<()> {
+    let no_cluster = || format!("there is no control plane in {}; use --state-dir", options.state_dir.display());
+    let state = StateDir::existing(&options.state_dir).with_context(no_cluster)?;
+    let cluster = state.cluster()?.with_context(no_cluster)?;
+    let name = options.name.as_str();
+    let is_own_address = cluster.member.as_ref().is_some_and(|member| member.address.to_string() == name);
+    let is_local = is_own_address || cluster.nodes.keys().any(|n| cluster.node_name(*n) == name);
+    ensure!(!is_local, "{name} is this machine; use `trireme leave`, or `trireme down --node`");
+
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let api = AdminClient::open(&state)?;
+        let servers = if cluster.member.is_some() { registry::list(&api).await? } else { Default::default() };
+        let registered = servers.into_iter().find(|(key, server)| key == name || server.address.to_string() == name);
+        let mut address = registered.as_ref().map(|(_, server)| server.address).or(name.parse().ok());
+        if address.is_none() && cluster.member.is_some() {
+            // It may have been lost before it registered.
+            let members = Store::of_machine(&state, Ipv4Addr::LOCALHOST)?.members().await?;
+            address = members.iter().find(|member| member.name == name).and_then(address_of);
+        }
+        let Some(address) = address else {
+            let path = format!("/api/v1/nodes/{}", escape(name));
+            api.get(&path).await?;
+            api.delete(&path).await?;
+            return terminal::line(format_args!("Removed the node {name}. It registers again if it is still running."));
+        };
+        let was_member = remove_member(&Store::of_machine(&state, Ipv4Addr::LOCALHOST)?, address).await?;
+        ensure!(was_member || registered.is_some(), "the control plane has no machine at {address}");
+        forget(&api, registered.as_ref().map_or(name, |(name, _)| name), cluster.network).await?;
+        terminal::line(format_args!("Removed {name} from the control plane. Its disk still has the cluster's keys."))
+    })
+}
+
+pub(crate) fn leave(options: &Leave) -> anyhow::Result<()> {
+    let not_joined = || format!("{} holds no machine that can leave; use --state-dir", options.state_dir.display());
+    let state = StateDir::existing(&options.state_dir).with_context(not_joined)?;
+    let next = format!("Delete {} and any --kubelet-dir, which hold its keys and volumes.", state.root().display());
+    if let Some(node) = NodeSettings::read(&state)? {
+        stop(&state)?;
+        return terminal::line(format_args!(
+            "Stopped {0}. On the control plane, run `trireme remove {0}`. {next}",
+            node.name
+        ));
+    }
+    let cluster = state.cluster()?.with_context(not_joined)?;
+    let member = cluster.member.context("this is the control plane's only machine; `trireme down` stops it")?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let other = runtime.block_on(find_other(&state, member.address))?;
+    runtime.block_on(async { remove_member(&Store::of_machine(&state, other)?, member.address).await })?;
+    // Before its Nodes are deleted, which a kubelet would register again.
+    let stopped = stop(&state);
+    runtime.block_on(forget(&AdminClient::open(&state)?.at(other), &member.name, cluster.network))?;
+    stopped.and(terminal::line(format_args!("{} has left the cluster. {next}", member.name)))
+}
+
+/// Another machine of the control plane that is ready.
+async fn find_other(state: &StateDir, own: Ipv4Addr) -> anyhow::Result<Ipv4Addr> {
+    let registered = registry::list(&AdminClient::open(state)?).await;
+    for server in registered.unwrap_or_else(|_| state.processes().known_servers()).values() {
+        if server.address != own && status::is_ready(state, (server.address, server.port).into()).await {
+            return Ok(server.address);
+        }
+    }
+    bail!("no other machine of the control plane is ready; `trireme down` stops this one")
+}
+
+/// Returns whether the store had a member at this address. It refuses if that would cost the quorum.
+async fn remove_member(store: &Store, address: Ipv4Addr) -> anyhow::Result<bool> {
+    let members = store.members().await?;
+    let Some(member) = members.iter().find(|member| address_of(member) == Some(address)) else { return Ok(false) };
+    store.remove(member.id).await.map(|()| true)
+}
+
+/// Deletes a machine's registration and Nodes. The first host's are all in its bridge's `network`.
+pub(super) async fn forget(api: &AdminClient, name: &str, [a, b, c]: [u8; 3]) -> anyhow::Result<()> {
+    let nodes = api.get("/api/v1/nodes").await?;
+    let nodes = nodes["items"].as_array().map_or(&[][..], Vec::as_slice);
+    let is_on_bridge = |node: &Value| {
+        let mut addresses = node["status"]["addresses"].as_array().into_iter().flatten();
+        addresses.any(|entry| entry["address"].as_str().is_some_and(|text| text.starts_with(&format!("{a}.{b}.{c}."))))
+    };
+    let is_first_host = nodes.iter().any(|node| node["metadata"]["name"] == name && is_on_bridge(node));
+    for node in nodes.iter().filter(|node| node["metadata"]["name"] == name || is_first_host && is_on_bridge(node)) {
+        api.delete(&format!("/api/v1/nodes/{}", node["metadata"]["name"].as_str().unwrap_or_default())).await?;
+    }
+    registry::unregister(api, name).await
+}
+
+fn stop(state: &StateDir) -> anyhow::Result<()> {
+    if systemd::is_available() {
+        node_service::uninstall(state)?;
+    }
+    teardown::stop(state).map(drop)
+}

@@ -1,0 +1,238 @@
+//! Hands the plan to the agent, waits until the cluster is ready, imports images and applies the examples.
+
+use std::{
+    cell::Cell,
+    net::Ipv4Addr,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use anyhow::ensure;
+use serde_json::json;
+use trireme_agent::{NAME as AGENT, probe};
+use trireme_cluster::{Component, Plan, Process, Spec, failover::Server};
+
+use super::{
+    aggregated_api::{METRICS_SERVER, RECORDER},
+    examples::{self, Examples},
+    options::Selection,
+    planning::Planned,
+    screen::Screen,
+    store_data,
+};
+use crate::{
+    admin::{self, AdminClient},
+    host::network_owner,
+    images,
+    lock::{self, Lock},
+    membership::{registry, store::Store},
+    ready,
+    state::{LocalCluster, StateDir},
+    supervise,
+};
+
+/// The timeout for a service to become ready.
+pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long an example Deployment may take to become available, including its image pulls.
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// A cluster that is prepared to start.
+pub(super) struct Startup {
+    pub(super) state: StateDir,
+    pub(super) spec: Spec,
+    pub(super) selection: Selection,
+    pub(super) cluster: LocalCluster,
+    pub(super) planned: Planned,
+    pub(super) archives: Vec<PathBuf>,
+    pub(super) examples: Examples,
+    pub(super) screen: Screen,
+    pub(super) started: Instant,
+    /// The revision of the plan that was submitted last.
+    pub(super) revision: Cell<u32>,
+    /// Released once the processes run.
+    pub(super) host_lock: Cell<Option<Lock>>,
+    pub(super) lock: Cell<Option<Lock>>,
+}
+
+impl Startup {
+    /// Stores the plan for the agent.
+    pub(super) fn submit(&self) -> anyhow::Result<()> {
+        let processes = self.state.processes();
+        for process in &self.planned.plan.processes {
+            if let Some(reason) = processes.drift(process) {
+                self.screen.notice(&format!("{}: restarted, {reason}", process.name))?;
+            }
+        }
+        self.revision.set(processes.submit(self.complete_plan())?);
+        self.planned.plan.processes.iter().try_for_each(|process| processes.release(&process.name))?;
+        processes.wake_agent()
+    }
+
+    /// The plan, with the running processes that were not selected.
+    fn complete_plan(&self) -> Plan {
+        let Planned { plan, previous, obsolete, .. } = &self.planned;
+        let mut plan = plan.clone();
+        store_data::guard(&self.state, &self.spec, &mut plan.processes);
+        plan.retain_from(previous.clone(), |name| !obsolete.iter().any(|obsolete| obsolete == name));
+        plan
+    }
+
+    /// Waits for the submitted plan, and prints a summary. `may_start_agent` is false if this process is the agent.
+    pub(super) fn wait(&self, may_start_agent: bool) -> anyhow::Result<()> {
+        let Self { state, cluster, selection, .. } = self;
+        let processes = state.processes();
+        supervise::wait_until_applied(state, self.revision.get(), may_start_agent)?;
+        self.host_lock.take();
+        processes.stop(&self.planned.obsolete)?;
+        let (optional, required): (Vec<_>, Vec<_>) =
+            self.planned.plan.processes.iter().partition(|process| is_optional(process));
+        let names: Vec<&str> =
+            [AGENT].into_iter().chain(required.iter().map(|process| process.name.as_str())).collect();
+        let is_full_cluster = selection.is_complete && !cluster.nodes.is_empty();
+
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let ready = self.wait_for_processes(&required, &names).await;
+            ready.and(self.protect_store())?;
+            self.import_images()?;
+            let api = AdminClient::open(state)?;
+            if selection.has("kubelet") && selection.has("apiserver") {
+                for (_, name) in &self.planned.nodes {
+                    let check =
+                        async || admin::check_condition(&api.get(&format!("/api/v1/nodes/{name}")).await?, "Ready");
+                    self.screen
+                        .step_async(name, ready::poll_until(name, &names, &processes, READY_TIMEOUT, check))
+                        .await?;
+                }
+            }
+            if selection.has("apiserver") {
+                self.register(&api, &names).await?;
+            }
+            let mut available = names.clone();
+            for process in optional {
+                match self.wait_for_processes(&[process], &[&process.name]).await {
+                    Ok(()) => available.push(&process.name),
+                    Err(error) => self.screen.progress(&format!("warning: continuing without it: {error:#}")),
+                }
+            }
+            for server in [METRICS_SERVER, RECORDER].iter().filter(|_| selection.has("apiserver")) {
+                server.wait_or_clean_up(&api, &available, &processes, &self.screen).await?;
+            }
+            self.apply_examples(&api, &names, is_full_cluster).await
+        })?;
+        ready::ensure_running(&names, &processes)?;
+        let network = if selection.is_complete { network_owner::summary(cluster) } else { String::new() };
+        self.screen.summary(
+            state,
+            &self.planned.plan.processes,
+            &self.planned.server,
+            &network,
+            self.started.elapsed(),
+        )?;
+        if is_full_cluster && !cluster.was_up {
+            state.write_cluster(&LocalCluster { was_up: true, ..cluster.clone() })?;
+        }
+        Ok(())
+    }
+
+    /// Repeats a failed [`Self::wait`] once the processes are ready, unless another `up` has taken over by then.
+    pub(super) fn retry(&self) -> anyhow::Result<()> {
+        self.lock.take();
+        self.host_lock.take();
+        let (processes, runtime) =
+            (self.state.processes(), tokio::runtime::Builder::new_current_thread().enable_all().build());
+        std::thread::sleep(RETRY_DELAY);
+        let is_superseded = || processes.status().is_some_and(|status| status.revision != self.revision.get());
+        let (runtime, required) =
+            (runtime?, self.planned.plan.processes.iter().filter(|process| !is_optional(process)));
+        while !is_superseded()
+            && required.clone().any(|process| runtime.block_on(probe::check(&process.ready)).is_err())
+        {
+            std::thread::sleep(RETRY_DELAY);
+        }
+        self.lock.set(Some(lock::acquire(self.state.root())?));
+        if is_superseded() || processes.plan().is_none() {
+            return Ok(());
+        }
+        // Under a new revision, the earlier failures do not count.
+        self.revision.set(processes.submit(self.complete_plan())?);
+        self.wait(false)
+    }
+
+    async fn wait_for_processes(&self, wanted: &[&Process], started: &[&str]) -> anyhow::Result<()> {
+        let processes = self.state.processes();
+        for process in wanted {
+            self.screen.step_async(&process.name, ready::wait(process, started, &processes, READY_TIMEOUT)).await?;
+        }
+        Ok(())
+    }
+
+    /// From now on, neither `up` nor the agent starts a new store in place of this one.
+    fn protect_store(&self) -> anyhow::Result<()> {
+        store_data::record(&self.state, &self.spec, self.cluster.store_members)?;
+        let (processes, plan) = (self.state.processes(), self.complete_plan());
+        if processes.plan().is_some_and(|submitted| submitted.processes != plan.processes) {
+            self.revision.set(processes.submit(plan)?);
+        }
+        Ok(())
+    }
+
+    /// Labels the nodes with their zone, and tells the other machines of this one once its store member votes.
+    async fn register(&self, api: &AdminClient, started: &[&str]) -> anyhow::Result<()> {
+        let Self { state, spec, .. } = self;
+        // A kubelet sets its labels only on a new Node.
+        for (_, name) in self.planned.nodes.iter().filter(|_| spec.zone.is_some() && self.selection.has("kubelet")) {
+            let labels = json!({"metadata": {"labels": {"topology.kubernetes.io/zone": spec.zone}}});
+            api.merge(&format!("/api/v1/nodes/{name}"), &labels).await?;
+        }
+        let Some(member) = &self.cluster.member else { return Ok(()) };
+        let server =
+            Server::new(member.address, [state.port("apiserver")?, state.port("resources")?], spec.zone.clone());
+        let store = Store::of_machine(state, Ipv4Addr::LOCALHOST)?;
+        let check = async || {
+            ensure!(!store.is_learner().await?, "its store member has not caught up");
+            registry::register(api, &member.name, &server).await
+        };
+        let (name, processes) = ("membership of the control plane", state.processes());
+        self.screen.step_async(name, ready::poll_until(name, started, &processes, ROLLOUT_TIMEOUT, check)).await
+    }
+
+    fn import_images(&self) -> anyhow::Result<()> {
+        if !self.selection.has("containerd") || self.cluster.nodes.is_empty() {
+            return Ok(());
+        }
+        let loaded = images::LoadedImages::new(self.state.root());
+        let catalog = images::Catalog::open(&loaded, &self.archives)?;
+        for (n, name) in &self.planned.nodes {
+            let (directory, socket) = (self.state.node_dir(*n), self.state.socket(*n));
+            let imported = catalog.import(&directory, &socket).and_then(|()| loaded.sync(&directory, &socket));
+            self.screen.step(&format!("images of {name}"), imported)?;
+        }
+        Ok(())
+    }
+
+    /// In a partial cluster Deployments may never become available, so only a full one waits for them.
+    async fn apply_examples(&self, api: &AdminClient, started: &[&str], is_full_cluster: bool) -> anyhow::Result<()> {
+        let processes = self.state.processes();
+        let applied = async {
+            for (name, path) in examples::apply(api, &self.examples.objects).await?.iter().filter(|_| is_full_cluster) {
+                let check = async || examples::check_available(api, path).await;
+                self.screen
+                    .step_async(name, ready::poll_until(name, started, &processes, ROLLOUT_TIMEOUT, check))
+                    .await?;
+            }
+            anyhow::Ok(())
+        };
+        match applied.await {
+            Err(error) if self.examples.are_optional => {
+                self.screen.progress(&format!("warning: ./examples: {error:#}"));
+                Ok(())
+            }
+            result => result,
+        }
+    }
+}
+
+fn is_optional(process: &Process) -> bool {
+    Component::of(&process.name).is_some_and(|component| component.is_optional)
+}

@@ -1,0 +1,119 @@
+//! A joined node: its stored [`settings`], and the plan that follows from them.
+
+pub(crate) mod address;
+pub(crate) mod ca_hash;
+pub(crate) mod settings;
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, anyhow, ensure};
+use clap::Parser as _;
+use trireme_agent::POLL_INTERVAL;
+use trireme_certificates::Certificate;
+use trireme_cluster::{Machine, Node, Plan, Role, Setting, Spec, Worker, containerd::Containerd, spec};
+
+use self::settings::NodeSettings;
+use crate::{host::resolver, images, machine, state::StateDir, tilde};
+
+/// The options of `join` that configure the node's processes.
+#[derive(clap::Parser)]
+pub(crate) struct Flags {
+    /// OTLP/gRPC endpoint for traces, such as `http://192.0.2.1:4317`.
+    #[arg(long, value_name = "URL", value_parser = spec::parse_otlp_endpoint)]
+    otlp: Option<String>,
+    /// Failure domain of this machine; it becomes the Node's label topology.kubernetes.io/zone.
+    #[arg(long, value_name = "NAME", value_parser = spec::parse_zone)]
+    zone: Option<String>,
+    /// Directory of image archives (*.tar, *.tar.gz) to import at each start, in addition to the built-in images.
+    #[arg(long, value_name = "DIR")]
+    images: Option<PathBuf>,
+    #[command(flatten)]
+    containerd: Containerd,
+    /// Set a flag of a service, such as kubelet.max-pods=50. Repeatable.
+    #[arg(long, value_name = "SERVICE.FLAG=VALUE", value_parser = tilde::parse_setting)]
+    set: Vec<Setting>,
+}
+
+impl Flags {
+    /// The arguments that reproduce these options in any working directory.
+    pub(crate) fn to_arguments(&self) -> anyhow::Result<Vec<String>> {
+        let mut arguments = self.containerd.to_arguments()?;
+        arguments.extend(self.otlp.iter().map(|url| format!("--otlp={url}")));
+        arguments.extend(self.zone.iter().map(|zone| format!("--zone={zone}")));
+        if let Some(directory) = &self.images {
+            arguments.push(format!("--images={}", std::path::absolute(directory).context("--images")?.display()));
+        }
+        arguments.extend(self.set.iter().map(|setting| format!("--set={}", String::from(setting.clone()))));
+        Ok(arguments)
+    }
+}
+
+/// The specification that [`Flags::to_arguments`] stand for.
+pub(crate) fn parse_flags(arguments: &[String]) -> anyhow::Result<Spec> {
+    let args = std::iter::once("agent").chain(arguments.iter().map(String::as_str));
+    let flags = Flags::try_parse_from(args).map_err(|error| anyhow!("invalid flags in node.json: {error}"))?;
+    let mut spec = Spec::default();
+    (spec.otlp, spec.zone, spec.images) = (flags.otlp, flags.zone, flags.images);
+    (spec.containerd, spec.set) = (flags.containerd, flags.set);
+    Ok(spec)
+}
+
+/// The node's part of the cluster's specification.
+fn spec(settings: &NodeSettings) -> anyhow::Result<Spec> {
+    let mut spec = parse_flags(&settings.flags)?;
+    spec.network.pod_cidr = Some(settings.cluster.pod_cidr.clone().try_into().map_err(anyhow::Error::msg)?);
+    Ok(spec)
+}
+
+fn inspect(state: &StateDir, settings: &NodeSettings) -> anyhow::Result<Machine> {
+    let mut worker = Worker::new(settings.server.clone(), settings.cluster.cluster_dns);
+    worker.resources_endpoint.clone_from(&settings.cluster.resources_endpoint);
+    worker.is_self_contained = settings.cluster.node_dns;
+    let mut machine = machine::inspect(Role::Worker(worker), state.root())?;
+    (machine.id, machine.ca) = (state.id(), settings.ca.clone());
+    let cgroup = format!("/trireme-{}-n1", state.id());
+    let mut node = Node::new(settings.name.clone(), settings.address, state.node_dir(1), state.socket(1), cgroup);
+    node.kubelet_dir.clone_from(&settings.kubelet_dir);
+    node.resolv_conf = resolver::upstream_conf();
+    machine.nodes.insert(1, node);
+    Ok(machine)
+}
+
+/// Rejects options with which the node could not start.
+pub(crate) fn validate(state: &StateDir, settings: &NodeSettings) -> anyhow::Result<()> {
+    let spec = spec(settings)?;
+    images::archives(spec.images.as_deref())?;
+    machine::plan(&spec, &inspect(state, settings)?).map(drop)
+}
+
+/// Plans the node and writes its files. Also returns what must be done between the start of containerd and that of the
+/// services.
+pub(crate) fn plan_start(
+    state: &StateDir,
+) -> anyhow::Result<(Plan, impl FnOnce() -> anyhow::Result<()> + Send + use<>)> {
+    let mut settings = NodeSettings::read(state)?.context("node.json is missing")?;
+    let (server, stored) = (settings.server.parse()?, Some(settings.address));
+    // The control plane's name or route may be missing for now.
+    let detected = address::node_ip(stored.filter(|_| settings.address_is_fixed), &server);
+    settings.address = detected.or_else(|error| address::node_ip(stored, &server).map_err(|_| error))?;
+    let is_valid = settings.node_certificate().is_valid();
+    ensure!(is_valid, "the node's certificate has expired; join again with a new token");
+    let (spec, mut machine) = (spec(&settings)?, inspect(state, &settings)?);
+    let archives = images::archives(spec.images.as_deref())?;
+    machine.nodes.values_mut().try_for_each(machine::prepare_runtime)?;
+    let plan = machine::plan(&spec, &machine)?;
+    machine::write_files(&plan)?;
+
+    let certificates =
+        plan.requested.iter().map(|r| Certificate { identity: r.identity.clone(), file: r.file.clone() });
+    let (certificates, state): (Vec<_>, _) = (certificates.collect(), state.clone());
+    let prepare = move || {
+        let loaded = images::LoadedImages::new(state.root());
+        images::Catalog::open(&loaded, &archives)?.import(&state.node_dir(1), &state.socket(1))?;
+        while !certificates.iter().all(Certificate::is_valid) {
+            std::thread::sleep(POLL_INTERVAL * 5);
+        }
+        Ok(())
+    };
+    Ok((plan, prepare))
+}

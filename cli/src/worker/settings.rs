@@ -1,0 +1,95 @@
+//! A joined node's settings: the cluster-wide ones, published in a ConfigMap, and the node's own, stored on disk.
+
+use std::{
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+};
+
+use serde::{Deserialize, Serialize};
+use trireme_certificates::Certificate;
+use trireme_pki::Identity;
+
+use super::ca_hash::ClusterCa;
+use crate::state::{self, StateDir};
+
+/// The ConfigMap in `kube-system` with the [`ClusterSettings`], and their key.
+pub(crate) const CONFIG_MAP: &str = "trireme-nodes";
+pub(crate) const CONFIG_KEY: &str = "settings.json";
+/// The default state directory of a joined node.
+pub(crate) const STATE_DIR: &str = "/var/lib/trireme-node";
+/// The name that nodes verify. Every API server's certificate has it, at whichever address the server is reached.
+pub(crate) const SERVER_NAME: &str = "kubernetes.default.svc";
+pub(crate) const VERSION: u32 = 1;
+
+/// The settings that all joined nodes share.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClusterSettings {
+    pub(crate) pod_cidr: String,
+    pub(crate) cluster_dns: Ipv4Addr,
+    /// Whether each node runs a DNS server, because the control plane has none.
+    pub(crate) node_dns: bool,
+    /// The API server's gRPC endpoint. Without it nodes use REST, whose watch events carry no trace context.
+    pub(crate) resources_endpoint: Option<String>,
+}
+
+/// The contents of `node.json`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct NodeSettings {
+    pub(crate) version: u32,
+    pub(crate) name: String,
+    pub(crate) address: Ipv4Addr,
+    /// Whether `--node-ip` chose the address. Otherwise the agent detects it at each start.
+    pub(crate) address_is_fixed: bool,
+    pub(crate) server: String,
+    /// The cluster's CA, as PEM.
+    #[serde(rename = "authority")]
+    pub(crate) ca: String,
+    pub(crate) cluster: ClusterSettings,
+    pub(crate) kubelet_dir: PathBuf,
+    /// The [`super::Flags`] that `join` was given.
+    pub(crate) flags: Vec<String>,
+}
+
+impl NodeSettings {
+    pub(crate) fn read(state: &StateDir) -> anyhow::Result<Option<Self>> {
+        let settings: Option<Self> = state::read_json(&state.node_settings_file())?;
+        let is_newer = settings.as_ref().is_some_and(|settings| settings.version > VERSION);
+        anyhow::ensure!(
+            !is_newer,
+            "{} was written by a newer version of Trireme",
+            state.node_settings_file().display()
+        );
+        // Earlier versions stored the text that the server sent, with anything that it held besides the pinned CA.
+        Ok(settings.map(|settings| match ClusterCa::parse(&settings.ca) {
+            Ok(ca) => Self { ca: ca.pem, ..settings },
+            Err(_) => settings,
+        }))
+    }
+
+    pub(crate) fn write(&self, state: &StateDir) -> anyhow::Result<()> {
+        state::write_json(&state.node_settings_file(), self)
+    }
+
+    /// The node's client certificate, in the file that its kubelet renews.
+    pub(crate) fn node_certificate(&self) -> Certificate {
+        let file = self.kubelet_dir.join("pki/kubelet-client-current.pem");
+        Certificate { identity: Identity::kubelet(&self.name), file }
+    }
+
+    /// Deletes a serving certificate that an earlier join left, perhaps one of another cluster.
+    pub(crate) fn discard_serving_certificate(&self) {
+        let _absent = std::fs::remove_file(self.kubelet_dir.join("pki/kubelet-server-current.pem"));
+    }
+}
+
+/// The kubelet's root directory, which may be outside the state directory.
+pub(crate) fn kubelet_dir(state: &StateDir) -> anyhow::Result<Option<PathBuf>> {
+    Ok(NodeSettings::read(state)?.map(|settings| settings.kubelet_dir))
+}
+
+/// Whether the directory has a `node.json` that `join` wrote.
+pub(crate) fn has_node_settings(directory: &Path) -> bool {
+    StateDir::existing(directory).is_some_and(|state| matches!(NodeSettings::read(&state), Ok(Some(_))))
+}

@@ -1,0 +1,150 @@
+//! The flags of a node's processes.
+
+use std::{net::Ipv4Addr, path::Path};
+
+use trireme_pki::{CaName, Identity};
+
+use crate::{
+    ReadinessCheck, Role, containerd,
+    planner::Builder,
+    spec::{CLUSTER_DOMAIN, DEFAULT_POD_CIDR, ProxyMode},
+};
+
+pub(super) fn containerd(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
+    let (node, machine) = (b.node()?, b.machine);
+    let directory = node.directory.join("containerd");
+    let (name, text) = b.spec.containerd.configuration(&containerd::Node {
+        root: &directory.join("root"),
+        socket: &node.socket,
+        cni: &node.directory.join("cni"),
+        cni_plugins: &machine.cni_plugins,
+        stream_port: b.port("containerd-stream")?,
+        // A container must not load profiles into its host's kernel.
+        apparmor: !matches!(machine.role, Role::Container(_)),
+        overlay: node.has_overlay,
+        can_lower_oom_score: machine.can_lower_oom_score,
+    })?;
+    let file = b.file(directory.join(name), text);
+    b.run_installed("containerd");
+    b.path("config", file);
+    b.flag("log-level", "warn");
+    Ok(ReadinessCheck::Socket(node.socket.clone()))
+}
+
+/// Adds the flags that every service of a node takes.
+fn connect(b: &mut Builder<'_>, identity: Identity) -> anyhow::Result<()> {
+    b.connect(identity)?;
+    b.flag("hostname-override", &b.node()?.name);
+    Ok(())
+}
+
+pub(super) fn network(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
+    let is_proxy = matches!(&b.machine.role, Role::Container(container) if !container.has_network_identity);
+    connect(b, if is_proxy { Identity::proxy() } else { Identity::network() })?;
+    let [pods, _] = b.spec.network.ranges()?;
+    b.flags(&network_flags(&b.node()?.directory, &b.machine.cni_plugins, &b.machine.id, &pods.to_string()));
+    b.health("network")
+}
+
+pub(super) fn kubelet(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
+    let (node, machine) = (b.node()?, b.machine);
+    // It exits if its runtime is unavailable.
+    b.process.requires = Some(ReadinessCheck::Socket(node.socket.clone()));
+    connect(b, Identity::kubelet(&node.name))?;
+    b.flag("node-ip", node.address);
+    b.path("root-dir", &node.kubelet_dir);
+    b.path("local-path-dir", node.directory.join("local-path"));
+    b.path("pod-log-dir", node.directory.join("pod-logs"));
+    b.path("pod-manifest-path", node.directory.join("manifests"));
+    b.flag("container-runtime-endpoint", format!("unix://{}", node.socket.display()));
+    b.flag("cgroup-root", &node.cgroup);
+    b.flag("cgroup-driver", b.spec.containerd.cgroup_driver.name());
+    b.flag("port", b.port("kubelet")?);
+    // Nodes may share a machine; their health is checked at --health-bind-address.
+    b.flag("healthz-port", 0);
+    b.ca("client-ca-file", CaName::Cluster);
+    b.flag("cluster-dns", cluster_dns(b)?);
+    b.flag("cluster-domain", CLUSTER_DOMAIN);
+    node.resolv_conf.iter().for_each(|file| b.path("resolv-conf", file));
+    if matches!(machine.role, Role::Worker(_)) {
+        b.flags(&["--rotate-certificates=true", "--rotate-server-certificates=true"]);
+    } else {
+        let identity = Identity::kubelet_server(&node.name, &[node.address.to_string()]);
+        b.certificate_flags(["tls-cert-file", "tls-private-key-file"], identity);
+    }
+    if machine.is_shared() {
+        // Such a disk is often nearly full, and loaded images cannot be pulled again.
+        b.flag("shared-disk", true);
+    }
+    b.spec.zone.iter().for_each(|zone| b.flag("node-labels", format!("topology.kubernetes.io/zone={zone}")));
+    // A kubelet that waits for a cloud-controller would keep its taint forever without one.
+    let has_cloud_controller = match &machine.role {
+        Role::ControlPlane(host) => machine.runs("cloud-controller") && host.member.is_none(),
+        Role::Worker(_) => false,
+        Role::Container(container) => container.has_cloud_controller,
+    };
+    if has_cloud_controller {
+        b.flag("cloud-provider", "external");
+    }
+    b.health("kubelet-health")
+}
+
+pub(super) fn proxy(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
+    let [pods, _] = b.spec.network.ranges()?;
+    connect(b, Identity::proxy())?;
+    b.flags(&proxy_flags(&b.machine.id, &pods.to_string()));
+    match b.spec.network.proxy_mode {
+        ProxyMode::Nftables if b.machine.control_plane().is_none() => {}
+        ProxyMode::Nftables => b.flag("proxy-mode", "nftables"),
+        // This mode's default would open the node ports on every interface of the user's machine.
+        ProxyMode::Iptables => b.flags(&["--proxy-mode=iptables", "--nodeport-addresses=primary"]),
+    }
+    b.health("proxy")
+}
+
+pub(super) fn local_path(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
+    connect(b, Identity::local_path())?;
+    b.path("local-path-dir", b.node()?.directory.join("local-path"));
+    let is_set_by_user = b.spec.setting("local-path", "default-storage-class").is_some();
+    match &b.machine.role {
+        Role::ControlPlane(_) => b.flag("default-storage-class", b.spec.default_storage_class),
+        // The control plane's own nodes decide whether the class exists.
+        Role::Worker(worker) if !worker.is_self_contained && !is_set_by_user => b.flag("manage-storage-class", false),
+        Role::Worker(_) | Role::Container(_) => {}
+    }
+    b.health("local-path")
+}
+
+pub(super) fn cluster_dns(b: &Builder<'_>) -> anyhow::Result<Ipv4Addr> {
+    match &b.machine.role {
+        Role::Worker(worker) => Ok(worker.cluster_dns),
+        Role::ControlPlane(_) | Role::Container(_) => b.spec.network.service_address(10),
+    }
+}
+
+/// The flags that identify what the network agent owns.
+fn network_flags(node_directory: &Path, cni_plugins: &Path, id: &str, pod_cidr: &str) -> Vec<String> {
+    vec![
+        format!("--cni-conf-dir={}", node_directory.join("cni").display()),
+        format!("--cni-bin-dir={}", cni_plugins.display()),
+        format!("--ipam-dir={}", node_directory.join("ipam").display()),
+        format!("--instance={id}"),
+        format!("--cluster-cidr={pod_cidr}"),
+    ]
+}
+
+/// The flags that identify what the proxy owns.
+fn proxy_flags(id: &str, pod_cidr: &str) -> Vec<String> {
+    vec![format!("--cluster-cidr={pod_cidr}"), format!("--table-suffix={id}")]
+}
+
+/// The services and arguments that remove the interfaces and rules of a node in the host's network. They are found by
+/// the cluster's ID, so this works after the specification was deleted.
+#[must_use]
+pub fn cleanup_commands(node_directory: &Path, cni_plugins: &Path, id: &str) -> [(&'static str, Vec<String>); 2] {
+    let cleanup = |arguments: Vec<String>| [arguments, vec!["--cleanup".to_owned()]].concat();
+    [
+        ("trireme-network", cleanup(network_flags(node_directory, cni_plugins, id, DEFAULT_POD_CIDR))),
+        ("trireme-proxy", cleanup(proxy_flags(id, DEFAULT_POD_CIDR))),
+    ]
+}

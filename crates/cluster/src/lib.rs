@@ -1,0 +1,28 @@
+//! Describes a cluster, and plans what each of its machines runs. No I/O.
+//!
+//! ```text
+//! Spec (the user's choices) ─┐
+//!                            ├─ plan() ─▶ Plan: processes, files, certificates
+//! Machine (observed facts) ──┘
+//! ```
+//!
+//! `trireme up`, `join` and `node` gather the facts and write the files, and the agent runs the processes. A new service
+//! is one entry in [`COMPONENTS`].
+
+pub mod bus;
+mod components;
+pub mod containerd;
+pub mod failover;
+mod machine;
+mod pki;
+mod plan;
+mod planner;
+mod setting;
+pub mod spec;
+
+pub use components::{COMPONENTS, Component, Port, SHARED_PORTS, Scope, cleanup_commands, ports, store_port_name};
+pub use machine::{Container, ControlPlane, Machine, Member, Node, Role, Worker};
+pub use plan::{AgentSettings, Plan, Process, ReadinessCheck, RequestedCertificate, service_name};
+pub use planner::plan;
+pub use setting::Setting;
+pub use spec::Spec;

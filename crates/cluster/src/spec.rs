@@ -1,0 +1,376 @@
+//! The cluster specification: the file of `trireme up --config`, and `cluster.json` in a state directory.
+
+use std::{
+    fmt,
+    net::{IpAddr, Ipv4Addr},
+    ops::RangeInclusive,
+    path::PathBuf,
+};
+
+use anyhow::{anyhow, ensure};
+use serde::{Deserialize, Deserializer, Serialize, de};
+use trireme_machinery::{cidr::Cidr, names};
+
+use crate::{Setting, containerd::Containerd};
+
+/// The version of the format.
+const VERSION: u32 = 1;
+/// The Pod range of a cluster that specifies none.
+pub const DEFAULT_POD_CIDR: &str = "10.244.0.0/16";
+const DEFAULT_SERVICE_CIDR: &str = "10.96.0.0/16";
+/// The domain of Service names.
+pub(crate) const CLUSTER_DOMAIN: &str = "cluster.local";
+
+/// The user's choices for a cluster, as one of its hosts applies them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Spec {
+    version: u32,
+    /// The number of nodes on this host.
+    #[serde(deserialize_with = "in_range::<_, 0, 100>")]
+    pub nodes: u8,
+    /// The number of controller workers on this host.
+    #[serde(deserialize_with = "in_range::<_, 1, 16>")]
+    pub controllers: u8,
+    /// The number of store members on this host.
+    #[serde(deserialize_with = "store_members", skip_serializing_if = "Option::is_none")]
+    pub store_members: Option<u8>,
+    /// The failure domain of this machine, which becomes its nodes' label `topology.kubernetes.io/zone`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// How clients reach the API server.
+    pub api: Api,
+    /// Address ranges, and the implementation of Services.
+    pub network: Network,
+    /// The OTLP/gRPC endpoint for traces.
+    #[serde(deserialize_with = "otlp_endpoint", skip_serializing_if = "Option::is_none")]
+    pub otlp: Option<String>,
+    /// Whether the StorageClass `local-path` is installed.
+    pub default_storage_class: bool,
+    /// Whether the metrics server runs.
+    pub metrics_server: bool,
+    /// Whether the recorder runs.
+    pub recorder: bool,
+    /// A directory of image archives to import.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub images: Option<PathBuf>,
+    /// The options of the nodes' containerd.
+    pub containerd: Containerd,
+    /// Flags of services.
+    pub set: Vec<Setting>,
+}
+
+/// How clients reach the API server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Api {
+    /// Its port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// Additional DNS names and addresses for its certificate.
+    pub names: Vec<String>,
+    /// A free address of the machines' LAN, which one healthy machine of the control plane holds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<Ipv4Addr>,
+}
+
+/// Address ranges, and the implementation of Services.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Network {
+    /// The addresses of Pods. Each node takes a /24.
+    #[serde(rename = "podCIDR", skip_serializing_if = "Option::is_none")]
+    pub pod_cidr: Option<AddressRange>,
+    /// The cluster IPs of Services.
+    #[serde(rename = "serviceCIDR", skip_serializing_if = "Option::is_none")]
+    pub service_cidr: Option<AddressRange>,
+    /// Free addresses of the machines' LAN for load balancers. By default they have addresses that only the cluster's
+    /// machines reach.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub load_balancer_pool: Option<AddressRange>,
+    /// The proxies' mode.
+    pub proxy_mode: ProxyMode,
+}
+
+/// How the proxies implement Services.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum ProxyMode {
+    /// With one nftables table.
+    #[default]
+    Nftables,
+    /// With iptables chains.
+    Iptables,
+}
+
+/// An IPv4 network in CIDR notation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct AddressRange(Cidr);
+
+// === impl Spec ===
+
+impl Default for Spec {
+    fn default() -> Self {
+        Self {
+            version: VERSION,
+            nodes: 1,
+            controllers: 1,
+            store_members: None,
+            zone: None,
+            api: Api::default(),
+            network: Network::default(),
+            otlp: None,
+            default_storage_class: true,
+            metrics_server: true,
+            recorder: true,
+            images: None,
+            containerd: Containerd::default(),
+            set: Vec::new(),
+        }
+    }
+}
+
+impl Spec {
+    /// Parses YAML or JSON.
+    ///
+    /// # Errors
+    /// The version is missing or unknown, or a field is unknown or invalid.
+    pub fn parse(text: &str) -> anyhow::Result<Self> {
+        #[derive(Deserialize)]
+        struct Versioned {
+            version: Option<u32>,
+        }
+        // A snippet could show a secret in a neighbouring line.
+        let describe = |error: serde_saphyr::Error| anyhow!("{}", error.without_snippet());
+        match serde_saphyr::from_str::<Option<Versioned>>(text).map_err(describe)?.and_then(|file| file.version) {
+            Some(VERSION) => serde_saphyr::from_str(text).map_err(describe),
+            Some(version) => Err(anyhow!("version {version} is unknown; this release reads version {VERSION}")),
+            None => Err(anyhow!("the specification needs `version: {VERSION}`")),
+        }
+    }
+
+    /// Takes the address ranges from the specification of the existing cluster, and validates the result.
+    ///
+    /// # Errors
+    /// A range differs from the existing cluster's, is too small or too large, or overlaps the other.
+    pub fn resolve(mut self, existing: Option<&Self>) -> anyhow::Result<Self> {
+        let fixed = existing.map(|existing| existing.network.ranges()).transpose()?;
+        let Network { pod_cidr, service_cidr, .. } = &mut self.network;
+        let fields = [("podCIDR", pod_cidr), ("serviceCIDR", service_cidr)];
+        for ((field, range), fixed) in fields.into_iter().zip(fixed.into_iter().flatten()) {
+            let is_unchanged = *range.get_or_insert(AddressRange(fixed)) == AddressRange(fixed);
+            ensure!(is_unchanged, "network.{field} cannot change: this cluster has {fixed}");
+        }
+        let [pods, services] = self.network.ranges()?;
+        check_prefix("podCIDR", pods, 8..=24)?;
+        check_prefix("serviceCIDR", services, 12..=28)?;
+        ensure!(!pods.overlaps(services), "network.podCIDR {pods} overlaps network.serviceCIDR {services}");
+        if let Some(AddressRange(pool)) = self.network.load_balancer_pool {
+            check_prefix("loadBalancerPool", pool, 16..=32)?;
+            ensure!(
+                !pool.overlaps(pods) && !pool.overlaps(services),
+                "network.loadBalancerPool overlaps another range"
+            );
+            ensure!(
+                !self.api.address.is_some_and(|address| pool.has(address)),
+                "api.address is in the loadBalancerPool"
+            );
+        }
+        self.zone.as_deref().map(parse_zone).transpose().map_err(|error| anyhow!("zone: {error}"))?;
+        for name in &self.api.names {
+            let is_dns_name = names::is_dns1123_subdomain(name.strip_prefix("*.").unwrap_or(name)).is_empty();
+            ensure!(is_dns_name || name.parse::<IpAddr>().is_ok(), "api.names: {name:?} is no DNS name or IP address");
+        }
+        (self.network.pod_cidr, self.network.service_cidr) = (Some(AddressRange(pods)), Some(AddressRange(services)));
+        Ok(self)
+    }
+
+    /// The last value that the user set for a flag of a service.
+    #[must_use]
+    pub fn setting(&self, service: &str, flag: &str) -> Option<&str> {
+        let setting = self.set.iter().rfind(|setting| setting.service == service && setting.flag == flag);
+        setting.map(|setting| setting.value.as_str())
+    }
+}
+
+fn check_prefix(field: &str, range: Cidr, allowed: RangeInclusive<u8>) -> anyhow::Result<()> {
+    let (shortest, longest) = (allowed.start(), allowed.end());
+    ensure!(allowed.contains(&range.bits()), "network.{field} {range} must be from /{shortest} to /{longest}");
+    Ok(())
+}
+
+// === impl Network ===
+
+impl Network {
+    /// The Pod range and the Service range.
+    ///
+    /// # Errors
+    /// Only if a default is invalid.
+    pub fn ranges(&self) -> anyhow::Result<[Cidr; 2]> {
+        let or_default = |range: Option<AddressRange>, default: &str| {
+            range.map_or_else(|| default.to_owned().try_into(), Ok).map_err(anyhow::Error::msg)
+        };
+        Ok([or_default(self.pod_cidr, DEFAULT_POD_CIDR)?.0, or_default(self.service_cidr, DEFAULT_SERVICE_CIDR)?.0])
+    }
+
+    /// The nth address of the Service range. By convention the first is the API server's, and the tenth is DNS.
+    pub(crate) fn service_address(&self, n: u32) -> anyhow::Result<Ipv4Addr> {
+        let [_, services] = self.ranges()?;
+        Ok((u32::from(services.first()) + n).into())
+    }
+}
+
+// === impl AddressRange ===
+
+impl AddressRange {
+    /// The network.
+    #[must_use]
+    pub fn cidr(self) -> Cidr {
+        self.0
+    }
+}
+
+impl TryFrom<String> for AddressRange {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse().map(Self).map_err(|_| "expected an IPv4 range, such as 10.244.0.0/16".to_owned())
+    }
+}
+
+impl From<AddressRange> for String {
+    fn from(range: AddressRange) -> Self {
+        range.to_string()
+    }
+}
+
+impl fmt::Display for AddressRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Validates a collector's URL early, since the services would reject it only after starting.
+///
+/// # Errors
+/// It is not an http or https URL.
+pub fn parse_otlp_endpoint(text: &str) -> Result<String, String> {
+    let is_valid = |url: http::Uri| {
+        matches!(url.scheme_str(), Some("http" | "https")) && url.host().is_some_and(|host| !host.is_empty())
+    };
+    match text.parse().is_ok_and(is_valid) {
+        true => Ok(text.to_owned()),
+        false => Err("expected an http or https URL, such as http://127.0.0.1:4317".to_owned()),
+    }
+}
+
+/// Parses the name of a zone.
+///
+/// # Errors
+/// It is no label value.
+pub fn parse_zone(text: &str) -> Result<String, String> {
+    let is_valid = !text.is_empty() && names::is_label_value(text).is_empty();
+    is_valid.then(|| text.to_owned()).ok_or_else(|| "expected a label value, such as rack-1".to_owned())
+}
+
+/// Parses a number of store members.
+///
+/// # Errors
+/// It is not 1, 3 or 5.
+pub fn parse_store_members(text: &str) -> Result<u8, String> {
+    match text.parse() {
+        Ok(n @ (1 | 3 | 5)) => Ok(n),
+        _ => Err("expected 1, 3 or 5".to_owned()),
+    }
+}
+
+fn otlp_endpoint<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
+    let text = Option::<String>::deserialize(input)?;
+    text.map(|text| parse_otlp_endpoint(&text)).transpose().map_err(|error| de::Error::custom(format!("otlp: {error}")))
+}
+
+fn store_members<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u8>, D::Error> {
+    let count = Option::<i64>::deserialize(input)?.map(|count| parse_store_members(&count.to_string()));
+    count.transpose().map_err(|error| de::Error::custom(format!("storeMembers: {error}")))
+}
+
+fn in_range<'de, D: Deserializer<'de>, const MIN: u8, const MAX: u8>(input: D) -> Result<u8, D::Error> {
+    let number = u8::try_from(i64::deserialize(input)?).ok().filter(|number| (MIN..=MAX).contains(number));
+    number.ok_or_else(|| de::Error::custom(format!("expected a number from {MIN} to {MAX}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn resolve(text: &str, existing: Option<&Spec>) -> Result<Spec, String> {
+        Spec::parse(&format!("version: 1\n{text}")).and_then(|spec| spec.resolve(existing)).map_err(|e| e.to_string())
+    }
+
+    #[test]
+    fn a_specification_survives_being_stored() {
+        let text = "nodes: 2\nstoreMembers: 3\napi: {port: 7443, names: [api.example, 192.0.2.1]}\n\
+                    network: {podCIDR: 172.20.0.0/20, serviceCIDR: 172.21.0.0/24, proxyMode: iptables}\n\
+                    otlp: http://127.0.0.1:4317\nrecorder: false\nimages: /images\n\
+                    containerd: {runtimeHandlers: [kata=io.containerd.kata.v2], cgroupDriver: systemd}\n\
+                    set: [kubelet.max-pods=50]\n";
+        let spec = resolve(text, None).unwrap();
+        assert_eq!((spec.nodes, spec.controllers, spec.setting("kubelet", "max-pods")), (2, 1, Some("50")));
+        assert_eq!(spec.network.service_address(10).unwrap(), Ipv4Addr::new(172, 21, 0, 10));
+        assert_eq!(Spec::parse(&serde_json::to_string_pretty(&spec).unwrap()).unwrap(), spec);
+    }
+
+    #[test]
+    fn an_error_has_its_line_and_quotes_no_other() {
+        for (line, expected) in [
+            ("node: 2", "unknown field `node`"),
+            ("network: {podCidr: 10.0.0.0/16}", "unknown field `podCidr`"),
+            ("network: {podCIDR: 'fd00::/64'}", "expected an IPv4 range"),
+            ("nodes: 101", "from 0 to 100"),
+            ("storeMembers: 2", "expected 1, 3 or 5"),
+            ("otlp: localhost:4317", "expected an http or https URL"),
+            ("containerd: {runtimeHandlers: [runc=x]}", "built in"),
+        ] {
+            let error = resolve(&format!("set: [apiserver.token=s3cret]\n{line}\n"), None).unwrap_err();
+            assert!(error.contains(expected) && error.contains("line 3") && !error.contains("s3cret"), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_version_is_checked_before_the_fields() {
+        let error = |text| Spec::parse(text).unwrap_err().to_string();
+        assert!(error("version: 2\nfuture: true").contains("version 2 is unknown"));
+        assert!(error("nodes: 2").contains("`version: 1`") && error("").contains("`version: 1`"));
+    }
+
+    #[test]
+    fn address_ranges_are_validated_and_then_fixed() {
+        for (text, expected) in [
+            ("network: {podCIDR: 10.96.0.0/12}", "overlaps"),
+            ("network: {podCIDR: 10.0.0.0/25}", "from /8 to /24"),
+            ("network: {serviceCIDR: 10.0.0.0/29}", "from /12 to /28"),
+            ("api: {names: ['https://api.example']}", "no DNS name"),
+        ] {
+            assert!(resolve(text, None).unwrap_err().contains(expected), "{text}");
+        }
+        let existing = resolve("network: {podCIDR: 172.20.0.0/16}", None).unwrap();
+        assert_eq!(resolve("", Some(&existing)).unwrap().network, existing.network);
+        let error = resolve("network: {serviceCIDR: 172.21.0.0/16}", Some(&existing)).unwrap_err();
+        assert_eq!(error, "network.serviceCIDR cannot change: this cluster has 10.96.0.0/16");
+    }
+
+    #[test]
+    fn the_collector_url_is_validated() {
+        for url in ["http://127.0.0.1:4317", "https://collector.example/otlp", "http://[::1]:4317"] {
+            assert_eq!(parse_otlp_endpoint(url).as_deref(), Ok(url));
+        }
+        for text in ["notaurl", "127.0.0.1:4317", "grpc://127.0.0.1:4317", "http://", "", "/x"] {
+            assert!(parse_otlp_endpoint(text).is_err(), "{text}");
+        }
+    }
+}

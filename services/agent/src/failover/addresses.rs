@@ -1,0 +1,93 @@
+//! Adds virtual addresses to this machine's interfaces, and announces them by gratuitous ARP.
+
+use std::{net::Ipv4Addr, os::fd::AsRawFd as _, process::Command};
+
+use anyhow::{Context as _, ensure};
+use nix::{
+    ifaddrs::getifaddrs,
+    sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, sendto, socket},
+};
+use trireme_cluster::failover::Failover;
+
+/// An IPv4 address of an interface.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Assignment {
+    pub(super) interface: String,
+    pub(super) address: Ipv4Addr,
+    netmask: Ipv4Addr,
+}
+
+impl Assignment {
+    /// Whether the address is in this one's subnet.
+    pub(super) fn is_on_link(&self, address: Ipv4Addr) -> bool {
+        self.netmask != Ipv4Addr::BROADCAST && self.address & self.netmask == address & self.netmask
+    }
+
+    /// A virtual address on the same interface.
+    pub(super) fn with_virtual(&self, address: Ipv4Addr) -> Self {
+        Self { interface: self.interface.clone(), address, netmask: Ipv4Addr::BROADCAST }
+    }
+}
+
+pub(super) fn list() -> anyhow::Result<Vec<Assignment>> {
+    let assignments = getifaddrs().context("failed to list the interfaces")?.filter_map(|entry| {
+        let (address, netmask) = (entry.address?.as_sockaddr_in()?.ip(), entry.netmask?.as_sockaddr_in()?.ip());
+        Some(Assignment { interface: entry.interface_name, address, netmask })
+    });
+    Ok(assignments.collect())
+}
+
+/// The virtual addresses that this machine holds.
+pub(super) fn held<'a>(all: &'a [Assignment], settings: &'a Failover) -> impl Iterator<Item = &'a Assignment> {
+    // In some clouds a machine's own address has that netmask too, but then the interface has no subnet.
+    let has_link = |held: &Assignment| all.iter().any(|link| link.is_on_link(held.address));
+    all.iter()
+        .filter(move |held| held.netmask == Ipv4Addr::BROADCAST && settings.is_virtual(held.address) && has_link(held))
+}
+
+/// Fails if a virtual address is this machine's own. Returns those of the API's and the pool's first that it cannot hold.
+pub(super) fn validate(settings: &Failover) -> anyhow::Result<Vec<Ipv4Addr>> {
+    let all = list()?;
+    for own in all.iter().filter(|own| own.netmask != Ipv4Addr::BROADCAST) {
+        ensure!(
+            !settings.is_virtual(own.address),
+            "{} is this machine's own address, so it cannot be virtual",
+            own.address
+        );
+    }
+    let addresses = settings.api_address.into_iter().chain(settings.pool.map(|pool| pool.cidr().first()));
+    Ok(addresses.filter(|address| !all.iter().any(|link| link.is_on_link(*address))).collect())
+}
+
+pub(super) fn add(assignment: &Assignment) -> anyhow::Result<()> {
+    ip("replace", assignment)
+}
+
+pub(super) fn remove(assignment: &Assignment) -> anyhow::Result<()> {
+    ip("delete", assignment)
+}
+
+fn ip(verb: &str, Assignment { interface, address, .. }: &Assignment) -> anyhow::Result<()> {
+    let mut command = Command::new("ip");
+    command.env("PATH", format!("{}:/usr/sbin:/sbin:/usr/bin", std::env::var("PATH").unwrap_or_default()));
+    let output = command.args(["address", verb, &format!("{address}/32"), "dev", interface]).output().context("ip")?;
+    ensure!(output.status.success(), "ip address {verb} {address}: {}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(())
+}
+
+/// Makes the neighbours replace the previous holder's MAC address.
+pub(super) fn announce(Assignment { interface, address, .. }: &Assignment) -> anyhow::Result<()> {
+    let mut entries = getifaddrs()?.filter(|entry| entry.interface_name == *interface);
+    let link = entries.find_map(|entry| entry.address?.as_link_addr().copied()).context("the interface is gone")?;
+    let mac = link.addr().context("the interface has no MAC address")?;
+    let socket = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)?;
+    sendto(socket.as_raw_fd(), &announcement(mac, *address), &link, MsgFlags::empty())?;
+    Ok(())
+}
+
+/// An Ethernet broadcast with an ARP Announcement (RFC 5227, section 2.3).
+fn announcement(mac: [u8; 6], address: Ipv4Addr) -> Vec<u8> {
+    // ARP; for Ethernet and IPv4, with their address lengths; a request.
+    const HEADER: [u8; 10] = [0x08, 0x06, 0, 1, 0x08, 0x00, 6, 4, 0, 1];
+    [&[0xff; 6][..], &mac, &HEADER, &mac, &address.octets(), &[0; 6], &address.octets()].concat()
+}

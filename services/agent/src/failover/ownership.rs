@@ -1,0 +1,73 @@
+//! Decides which machine holds a virtual address. No I/O.
+//!
+//! Every machine computes the same result from its own probes (rendezvous hashing), so there is no election, and the loss
+//! of one machine moves only its own addresses. Two machines hold the same address only while they cannot reach each
+//! other.
+
+use std::{collections::BTreeSet, net::Ipv4Addr};
+
+use super::monitor::{Health, Peer};
+
+/// The machine that should hold `address`, among those for which `is_on_link` is true. `preferred` names the machines
+/// that have the Service's Pods, if only those can serve it. `None` if that cannot be told yet.
+pub(super) fn owner(
+    address: Ipv4Addr,
+    preferred: &BTreeSet<String>,
+    peers: &[Peer],
+    is_on_link: impl Fn(Ipv4Addr) -> bool,
+) -> Option<Ipv4Addr> {
+    if peers.iter().any(|peer| peer.health == Health::Unknown) {
+        return None;
+    }
+    let machines = peers.iter().filter_map(|peer| Some((peer.health, peer.machine.as_ref()?)));
+    let candidates = machines.filter(|(health, (_, machine))| *health != Health::Down && is_on_link(*machine));
+    let best = candidates
+        .max_by_key(|(health, (name, machine))| (*health, preferred.contains(name), weight(address, *machine)));
+    best.map(|(_, (_, machine))| *machine)
+}
+
+/// The finalizer of SplitMix64. Machines of different releases must agree on it.
+fn weight(address: Ipv4Addr, machine: Ipv4Addr) -> u64 {
+    let mut x = u64::from(address.to_bits()) << 32 | u64::from(machine.to_bits());
+    x = (x ^ x >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    x = (x ^ x >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    x ^ x >> 31
+}
+
+#[cfg(test)]
+mod tests {
+    use Health::{Down, Ready, Unknown, Unready};
+
+    use super::*;
+
+    /// The last octet of the owner of each of 100 addresses. Machine N is 192.0.2.N, and named after its number.
+    fn owners(health: [Health; 3], preferred: &[&str]) -> Vec<Option<u8>> {
+        let peer = |(n, health): (u8, Health)| Peer {
+            machine: Some((n.to_string(), [192, 0, 2, n].into())),
+            endpoints: [None, None],
+            health,
+        };
+        let (peers, preferred) =
+            (Vec::from_iter((1..).zip(health).map(peer)), preferred.iter().map(|n| (*n).to_owned()));
+        let preferred = preferred.collect();
+        (100..200).map(|n| Some(owner([192, 0, 2, n].into(), &preferred, &peers, |_| true)?.octets()[3])).collect()
+    }
+
+    #[test]
+    fn only_the_addresses_of_a_lost_machine_move() {
+        let before = owners([Ready; 3], &[]);
+        assert!((1..=3).all(|n| before.iter().filter(|owner| **owner == Some(n)).count() > 15), "{before:?}");
+        for lost in [Down, Unready] {
+            for (before, after) in before.iter().zip(owners([lost, Ready, Ready], &[])) {
+                assert!(if *before == Some(1) { after > Some(1) } else { after == *before });
+            }
+        }
+    }
+
+    #[test]
+    fn addresses_are_held_without_a_quorum_and_follow_local_pods() {
+        assert_eq!(owners([Down, Unready, Down], &[]), [Some(2); 100]);
+        assert_eq!(owners([Ready; 3], &["3", "worker"]), [Some(3); 100]);
+        assert_eq!(owners([Ready, Unknown, Ready], &[]), [None; 100]);
+    }
+}

@@ -1,0 +1,201 @@
+//! The entry point: follows the stored plan until a signal or the plan's removal.
+
+use std::{collections::BTreeSet, io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
+
+use anyhow::Context as _;
+use clap::Parser;
+use tokio::signal::unix::{SignalKind, signal};
+use trireme_cluster::{AgentSettings, Process, ReadinessCheck};
+use trireme_service::{
+    CommonArgs, Context, Launcher,
+    health::{Flag, Scope},
+};
+
+use crate::{
+    NAME, Processes, Status, certificates,
+    control::{self, Submission},
+    failover, logs,
+    pid::Handle,
+    probe,
+    processes::FileId,
+    supervisor::{Outcome, Reconcile, Supervisor},
+    systemd,
+};
+
+/// The running binary, even if its file was replaced.
+const OWN_BINARY: &str = "/proc/self/exe";
+
+/// Why the agent returned. In every case the processes are still running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Exit {
+    /// It received SIGTERM or SIGINT.
+    Terminated,
+    /// It received SIGHUP, or its binary or settings in the plan changed.
+    Restart,
+    /// The plan was removed, or the state directory was moved.
+    Dismissed,
+}
+
+#[derive(Parser)]
+struct Defaults {
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Supervises the plan that is stored in the state directory. `on_start` is called once signals are handled.
+///
+/// # Errors
+/// There is no plan, or the agent failed to start.
+pub fn run(processes: &Processes, on_start: impl FnOnce() + Send) -> anyhow::Result<Exit> {
+    let version = FileId::of(&processes.plan_file()).ok();
+    let submission = processes.submission()?.context("there is nothing to run; start the cluster with `trireme up`")?;
+    let mut args = Defaults::try_parse_from([NAME])?.common;
+    args.otlp_endpoint = submission.plan.agent.otlp.clone().or(args.otlp_endpoint);
+    args.worker_threads = 1;
+    let settings = submission.plan.agent.clone();
+    let plan = PlanReader { processes, version, current: Arc::new(submission) };
+    let mut exit = None;
+    let slot = &mut exit;
+    Launcher::new(NAME, args).run(move |context| async move {
+        *slot = Some(serve(plan, &context, on_start).await?);
+        Ok(())
+    });
+    if let Some(plan) = processes.plan()
+        && let Err(error) = failover::release_previous_addresses(&settings, &plan.agent)
+    {
+        tracing::warn!("failed to release the previous virtual addresses: {error:#}");
+    }
+    exit.context("the agent failed")
+}
+
+async fn serve(mut plan: PlanReader<'_>, context: &Context, on_start: impl FnOnce()) -> anyhow::Result<Exit> {
+    let (processes, settings) = (plan.processes, plan.current.plan.agent.clone());
+    let (mut child_exits, mut hangups) = (signal(SignalKind::child())?, signal(SignalKind::hangup())?);
+    let mut reporter = Reporter::start(processes, &settings, context).await?;
+    let (for_logs, for_certificates) = (processes.clone(), processes.clone());
+    context.tasks.supervise("log rotation", move || logs::keep_rotated(for_logs.clone()));
+    context.tasks.supervise("certificate renewal", move || certificates::keep_issued(for_certificates.clone()));
+    certificates::keep_requested(&plan.current.plan, &context.tasks)?;
+    if let Some(settings) = &settings.failover {
+        failover::start(processes, settings, &context.tasks).await?;
+    }
+    let supervisor = Supervisor::start(processes.clone());
+    on_start();
+
+    let mut unblocked = BTreeSet::new();
+    loop {
+        match plan.refresh() {
+            Refresh::Removed => return Ok(Exit::Dismissed),
+            _ if context.shutdown.is_cancelled() => return Ok(Exit::Terminated),
+            Refresh::Changed if needs_restart(&settings, &plan.current.plan.agent) => return Ok(Exit::Restart),
+            Refresh::Changed | Refresh::Unchanged => {}
+        }
+        let message = Reconcile { submission: plan.current.clone(), unblocked: std::mem::take(&mut unblocked) };
+        let mut delay = Duration::from_secs(1);
+        // After a panic, the next actor starts from the pid files.
+        if let Ok(Outcome { status, blocked, delay: next }) = supervisor.send(message).await {
+            reporter.report(status);
+            unblocked = passing(blocked).await;
+            delay = if unblocked.is_empty() { next } else { Duration::ZERO };
+        }
+        tokio::select! {
+            () = tokio::time::sleep(delay) => {}
+            _ = child_exits.recv() => {}
+            () = context.shutdown.cancelled() => {}
+            _ = hangups.recv() => return Ok(Exit::Restart),
+        }
+    }
+}
+
+fn needs_restart(current: &AgentSettings, planned: &AgentSettings) -> bool {
+    current != planned
+        || FileId::of(&planned.binary).is_ok_and(|new| FileId::of(Path::new(OWN_BINARY)).ok() != Some(new))
+}
+
+/// The names whose check passes.
+async fn passing(checks: Vec<(String, ReadinessCheck)>) -> BTreeSet<String> {
+    let checks = checks.into_iter().map(async |(name, check)| probe::check(&check).await.ok().map(|()| name));
+    futures::future::join_all(checks).await.into_iter().flatten().collect()
+}
+
+/// Follows the plan's file.
+struct PlanReader<'a> {
+    processes: &'a Processes,
+    version: Option<FileId>,
+    current: Arc<Submission>,
+}
+
+enum Refresh {
+    Unchanged,
+    Changed,
+    Removed,
+}
+
+impl PlanReader<'_> {
+    /// Keeps the current plan while the file cannot be read.
+    fn refresh(&mut self) -> Refresh {
+        match FileId::of(&self.processes.plan_file()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Refresh::Removed,
+            Ok(version) if self.version != Some(version) => self.version = Some(version),
+            _ => return Refresh::Unchanged,
+        }
+        match self.processes.submission() {
+            Ok(Some(submission)) => {
+                self.current = Arc::new(submission);
+                Refresh::Changed
+            }
+            Ok(None) => Refresh::Removed,
+            Err(error) => {
+                tracing::warn!("failed to read the plan: {error:#}");
+                Refresh::Unchanged
+            }
+        }
+    }
+}
+
+/// Publishes the status to commands, `/readyz` and systemd.
+struct Reporter<'a> {
+    processes: &'a Processes,
+    is_supervising: Flag,
+    written: Option<Status>,
+}
+
+impl<'a> Reporter<'a> {
+    /// Serves the endpoints, and writes the agent's pid file.
+    async fn start(processes: &'a Processes, settings: &AgentSettings, context: &Context) -> anyhow::Result<Self> {
+        let is_supervising = context.health.add_manual_check("supervisor", Scope::Ready);
+        let address = settings.health_address.context("the plan lacks the agent's address")?;
+        // Supervision matters more than its metrics.
+        if let Err(error) = context.serve_endpoints(&address.to_string(), None).await {
+            tracing::warn!(%error, "failed to serve the health and metrics endpoints");
+        }
+        let ready = match address {
+            SocketAddr::V4(address) => ReadinessCheck::Http(*address.ip(), address.port()),
+            SocketAddr::V6(address) => ReadinessCheck::Tcp(address.port()),
+        };
+        let own = Handle::of(std::process::id().cast_signed()).context("/proc does not show this process")?;
+        let process = Process::new(NAME, &settings.binary, &[], ready);
+        if let Err(error) = processes.record(&process, own, FileId::of(Path::new(OWN_BINARY)).ok()) {
+            tracing::warn!("failed to write the pid file: {error:#}");
+        }
+        Ok(Self { processes, is_supervising, written: None })
+    }
+
+    fn report(&mut self, status: Status) {
+        if self.written.as_ref() == Some(&status) {
+            return;
+        }
+        let stopped = status.processes.iter().filter(|(_, process)| !process.is_running);
+        let stopped: Vec<String> = stopped
+            .map(|(name, process)| format!("{name} {}", process.failure.as_deref().unwrap_or("is not running")))
+            .collect();
+        systemd::notify(&match stopped.is_empty() {
+            true => format!("STATUS={} processes are running", status.processes.len()),
+            false => format!("STATUS={}", stopped.join("; ").replace('\n', " ")),
+        });
+        self.is_supervising.pass();
+        // On a full disk this is retried with each report.
+        self.written = control::write(&self.processes.status_file(), &status).ok().map(|()| status);
+    }
+}

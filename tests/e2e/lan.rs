@@ -1,0 +1,148 @@
+//! Simulates hosts on one LAN as network namespaces. The test's own namespace is a client on that LAN.
+
+use std::{
+    fs::{self, File},
+    path::PathBuf,
+    process::{Child, Command, Stdio},
+};
+
+use anyhow::{Context as _, ensure};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use serde_json::Value;
+use tempfile::TempDir;
+use trireme_testkit::{Output, kubectl, netns::Namespace, poll, trireme_binary};
+
+use crate::{host::sh, support::LONG_TIMEOUT};
+
+/// The first three octets of the LAN's addresses.
+pub(crate) const NETWORK: &str = "192.168.70";
+
+/// The LAN's switch.
+pub(crate) struct Lan(());
+
+impl Lan {
+    pub(crate) fn new() -> anyhow::Result<Self> {
+        crate::host::isolate()?;
+        sh(&format!("ip link add lan up type bridge; ip address add {NETWORK}.254/24 dev lan")).map(|_| Self(()))
+    }
+
+    /// Connects a host at `NETWORK.number`.
+    pub(crate) fn add_host(&self, name: &str, number: u8) -> anyhow::Result<Host> {
+        let (namespace, directory) = (Namespace::new(name)?, tempfile::tempdir()?);
+        let (netns, address) = (namespace.name(), format!("{NETWORK}.{number}"));
+        sh(&format!(
+            "ip link add port{number} up master lan type veth peer name eth0 netns {netns}
+             ip -n {netns} address add {address}/24 dev eth0; ip -n {netns} link set eth0 up
+             ip -n {netns} route add default via {NETWORK}.254"
+        ))?;
+        Ok(Host { name: name.to_owned(), address, number, agent: None, namespace, directory })
+    }
+}
+
+/// A host. Whatever runs on it is stopped on drop.
+pub(crate) struct Host {
+    pub(crate) name: String,
+    pub(crate) address: String,
+    number: u8,
+    agent: Option<Child>,
+    pub(crate) namespace: Namespace,
+    directory: TempDir,
+}
+
+impl Host {
+    pub(crate) fn state_dir(&self) -> PathBuf {
+        self.directory.path().join("state")
+    }
+
+    /// A command line without the word `trireme`, to run on this host.
+    fn command(&self, line: &str) -> anyhow::Result<Command> {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net={}", self.namespace.path())).arg(trireme_binary()?);
+        command.args(line.trim_start_matches("trireme ").split_whitespace()).arg("--state-dir").arg(self.state_dir());
+        Ok(command)
+    }
+
+    pub(crate) fn trireme(&self, line: &str) -> anyhow::Result<Output> {
+        kubectl::run(self.command(line)?, "")
+    }
+
+    /// Starts a command that keeps running, as a service manager would.
+    pub(crate) fn start(&mut self, line: &str) -> anyhow::Result<()> {
+        let log = File::options().create(true).append(true).open(self.directory.path().join("log"))?;
+        self.agent = Some(self.command(line)?.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?);
+        Ok(())
+    }
+
+    /// Runs a command that `token create` printed. The disk of the machine that runs the tests may be nearly full.
+    pub(crate) fn join(&mut self, command: &str, options: &str) -> anyhow::Result<()> {
+        self.start(&format!(
+            "{command} --foreground --node-name={} --set=kubelet.shared-disk=true {options}",
+            self.name
+        ))
+    }
+
+    pub(crate) fn status(&self) -> anyhow::Result<Value> {
+        Ok(serde_json::from_str(&self.trireme("status -o json")?.stdout)?)
+    }
+
+    /// Waits until `status` finds nothing wrong with a control plane of this many machines.
+    pub(crate) fn wait_until_healthy(&self, machines: usize) -> anyhow::Result<Value> {
+        poll::until(&format!("{} to be healthy", self.name), LONG_TIMEOUT * 2, || {
+            let report = self.status()?;
+            let count = report["controlPlane"]["machines"].as_array().map_or(0, Vec::len);
+            ensure!(report["status"] == "Healthy" && count == machines, "{count} machines: {}", report["problems"]);
+            Ok(report)
+        })
+    }
+
+    /// Cuts the host off at the switch, so that it does not notice.
+    pub(crate) fn disconnect(&self) -> anyhow::Result<()> {
+        sh(&format!("ip link set port{} nomaster", self.number)).map(drop)
+    }
+
+    pub(crate) fn connect(&self) -> anyhow::Result<()> {
+        sh(&format!("ip link set port{} master lan", self.number)).map(drop)
+    }
+
+    /// Kills every process. No connection is closed, and nothing is released.
+    pub(crate) fn power_off(&mut self) -> anyhow::Result<()> {
+        self.disconnect()?;
+        let files = fs::read_dir(self.state_dir().join("pids"))?.flatten().map(|entry| entry.path());
+        let mut files = Vec::from_iter(files.filter(|file| file.extension().is_some_and(|e| e == "json")));
+        // The agent is first.
+        files.sort();
+        for file in files {
+            let pid = serde_json::from_slice::<Value>(&fs::read(file)?)?["pid"].as_i64().context("pid")?;
+            let _has_exited = kill(Pid::from_raw(pid.try_into()?), Signal::SIGKILL);
+        }
+        self.agent.take().map(|mut agent| agent.wait()).transpose()?;
+        // Removes the containers and the kernel's state.
+        self.trireme("down")?.ok().map(drop)
+    }
+
+    pub(crate) fn power_on(&mut self) -> anyhow::Result<()> {
+        self.connect()?;
+        self.start("agent")
+    }
+}
+
+impl Drop for Host {
+    #[allow(clippy::print_stderr, reason = "the logs explain a failed test")]
+    fn drop(&mut self) {
+        if let Some(mut agent) = self.agent.take() {
+            let _exited = agent.kill().and_then(|()| agent.wait());
+        }
+        let _cleaned = self.trireme("down");
+        let logs =
+            fs::read_dir(self.state_dir().join("logs")).into_iter().flatten().flatten().map(|entry| entry.path());
+        for log in logs.chain([self.directory.path().join("log")]) {
+            let text = fs::read_to_string(&log).unwrap_or_default();
+            let last = Vec::from_iter(text.lines().rev().take(12));
+            eprintln!("--- {}: {}", self.name, log.file_name().unwrap_or_default().display());
+            last.iter().rev().for_each(|line| eprintln!("{line}"));
+        }
+    }
+}
