@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeSet,
     fs::{self, File},
-    io::{self, Read},
+    io::{self, Read, Seek as _, Write},
     path::{Path, PathBuf},
 };
 
@@ -16,7 +16,7 @@ use trireme_store::backup::Seed;
 
 use crate::{
     backup::{
-        PassphraseOptions,
+        PassphraseOptions, files,
         format::{self, Manifest},
         keys,
         snapshot::Inspector,
@@ -64,10 +64,27 @@ struct Backup {
     network: Option<[u8; 3]>,
 }
 
+/// A temporary file that is created by the first write.
+struct Spool<'a> {
+    directory: &'a Path,
+    file: Option<File>,
+}
+
+impl Write for Spool<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let file = self.file.take().map_or_else(|| tempfile::tempfile_in(self.directory), Ok)?;
+        self.file.insert(file).write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Restores a backup.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     if options.verify_only {
-        return terminal::line(format_args!("the backup is intact: {}", Backup::read(options)?));
+        return terminal::line(format_args!("the backup is intact: {}", Backup::read(options, &mut io::sink())?));
     }
     match &options.pki_dir {
         Some(pki) => restore_directories(options, pki),
@@ -85,18 +102,26 @@ fn restore_state_directory(options: &Options) -> anyhow::Result<()> {
         "the cluster that was in {} is still running; stop it with `trireme down {flag}`",
         dir.display()
     );
-    let backup = Backup::read(options)?;
+    // Beside the state directory, which must not exist before the backup is verified.
+    let absolute = std::path::absolute(dir)?;
+    let mut archive = Spool { directory: absolute.ancestors().find(|path| path.is_dir()).unwrap_or(dir), file: None };
+    let backup = Backup::read(options, &mut archive)?;
 
     let state = StateDir::open(dir)?;
     let _lock = lock::acquire(state.root())?;
     let members: Vec<_> = (1..=options.store_members).map(|n| state.data_dir(&format!("store-{n}"))).collect();
     populate(&[dir], || {
         backup.write(&state.pki_dir(), &members)?;
+        if let Some(mut archive) = archive.file {
+            archive.rewind()?;
+            files::extract(archive, &state)?;
+        }
         let (mut spec, ranges) = (Spec::default(), backup.manifest.ranges.clone().unwrap_or_default());
         (spec.network.pod_cidr, spec.network.service_cidr) = (ranges.pod_cidr, ranges.service_cidr);
         spec.api.names.clone_from(&backup.manifest.api_names);
         up::record_restored(&state, &spec, options.store_members, backup.network)
     })?;
+    eprintln!("{}", backup.manifest.files.omissions());
     let nodes = backup.manifest.nodes.filter(|nodes| *nodes != 1).map(|nodes| format!(" --nodes {nodes}"));
     terminal::line(format_args!("restored {backup}\nstart it with: trireme up {flag}{}", nodes.unwrap_or_default()))
 }
@@ -107,18 +132,25 @@ fn restore_directories(options: &Options, pki: &Path) -> anyhow::Result<()> {
     let dirs: Vec<&Path> = members.iter().map(PathBuf::as_path).chain([pki]).collect();
     ensure!(BTreeSet::from_iter(&dirs).len() == dirs.len(), "--data-dirs and --pki-dir name a directory twice");
     ensure_empty(&dirs)?;
-    let backup = Backup::read(options)?;
+    let backup = Backup::read(options, &mut io::sink())?;
+    if !backup.manifest.files.is_empty() {
+        eprintln!("warning: the backup's volumes and history are restored only into a state directory");
+    }
     populate(&dirs, || backup.write(pki, members))?;
     terminal::line(format_args!("restored {backup}"))
 }
 
 impl Backup {
-    fn read(options: &Options) -> anyhow::Result<Self> {
+    /// Copies its files to `archive`.
+    fn read(options: &Options, archive: &mut dyn Write) -> anyhow::Result<Self> {
         let passphrase = options.passphrase.read()?;
         let now = Timestamp::now();
-        let read = || {
+        let mut read = || {
             let load = |manifest: &Manifest, snapshot: &mut dyn Read| {
                 keys::validate(&manifest.pki)?;
+                if !manifest.files.is_empty() {
+                    files::read(snapshot, archive)?;
+                }
                 let mut snapshot = Inspector::new(snapshot);
                 let seed = Seed::read(&mut snapshot, revision_bump(manifest.created, now))?;
                 // Earlier versions did not record the network.

@@ -92,6 +92,41 @@ fn a_backup_under_load_is_restored_elsewhere() -> anyhow::Result<()> {
 }
 
 #[test]
+fn volumes_and_history_are_restored_on_request() -> anyhow::Result<()> {
+    let (dir, original) = (tempfile::tempdir()?, Cluster::up(Options::new("--only store,apiserver,recorder"))?);
+    let volume = |cluster: &Cluster| cluster.state().join("nodes/2/local-path/pvc-1");
+    fs::create_dir_all(volume(&original))?;
+    let data = Vec::from_iter((0..3_000_000_u32).map(|n| n.to_le_bytes()[1]));
+    fs::write(volume(&original).join("data"), &data)?;
+    std::os::unix::fs::chown(volume(&original).join("data"), Some(999), Some(998))?;
+    std::os::unix::fs::symlink("/etc", volume(&original).join("link"))?;
+    original.kubectl("create configmap gone")?.ok()?;
+    original.kubectl("delete configmap gone")?.ok()?;
+    let history = |cluster: &Cluster| {
+        let path = "/apis/history.trireme.dev/v1/namespaces/default/histories/configmaps:gone";
+        poll::until("the history", LONG_TIMEOUT, || {
+            Ok(cluster.kubectl(&format!("get --raw {path}"))?.json()?["changes"].take())
+        })
+    };
+    let changes = history(&original)?;
+    assert_eq!(changes.as_array().map(Vec::len), Some(2));
+
+    let plain = kubectl::run(trireme("backup", dir.path(), &original, &[])?, "")?;
+    assert!(plain.code == 0 && plain.stderr.contains("not included: the contents of PersistentVolumes"), "{plain:?}");
+    let file = dir.path().join("whole.backup");
+    run("backup", &file, &original, &["--volumes", "--history"])?;
+    drop(original);
+    let restored = Cluster::new(Options::new("--only store,apiserver,recorder"))?;
+    run("restore", &file, &restored, &[])?;
+    let owner = fs::metadata(volume(&restored).join("data")).map(|file| (file.uid(), file.gid()))?;
+    assert!(owner == (999, 998) && fs::read(volume(&restored).join("data"))? == data);
+    assert_eq!(fs::read_link(volume(&restored).join("link"))?, Path::new("/etc"));
+    restored.start()?;
+    assert_eq!(history(&restored)?, changes);
+    Ok(())
+}
+
+#[test]
 fn a_format_1_backup_is_restored_and_backed_up_on_a_schedule() -> anyhow::Result<()> {
     let cluster = Cluster::new(Options::new("--only store,apiserver"))?;
     run("restore", FIXTURE.as_ref(), &cluster, &[])?;

@@ -1,6 +1,7 @@
 //! `trireme backup`: saves a running cluster's objects and keys in one file, once or on a schedule.
 
 mod directory;
+pub(crate) mod files;
 pub(crate) mod format;
 pub(crate) mod keys;
 mod passphrase;
@@ -57,6 +58,8 @@ pub(crate) struct Options {
     /// Do not require a quorum: use the member with the most data, which may lack the latest writes.
     #[arg(long)]
     allow_stale: bool,
+    #[command(flatten)]
+    files: files::Included,
 }
 
 fn parse_interval(text: &str) -> Result<Duration, String> {
@@ -72,6 +75,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let needs_directory = options.every.is_some() || options.keep.is_some();
     // Report a wrong path at once, rather than in a schedule's log.
     Cluster::locate(options)?;
+    eprintln!("{}", options.files.omissions());
     if target == Path::new("-") {
         ensure!(!needs_directory, "--every and --keep need a directory as the target");
         return backup.save_to_stdout();
@@ -195,9 +199,15 @@ impl Backup<'_> {
             network: cluster.local.as_ref().map(|local| local.network),
             ranges: cluster.spec.as_ref().map(|spec| spec.network.clone()),
             api_names: cluster.spec.map(|spec| spec.api.names).unwrap_or_default(),
+            files: self.options.files,
             pki: keys::read(&cluster.pki)?,
         };
-        format::write(output, self.passphrase.as_ref(), &manifest, |snapshot| source.download(snapshot))
+        format::write(output, self.passphrase.as_ref(), &manifest, |contents| {
+            if let Some(state) = StateDir::existing(&self.options.state_dir).filter(|_| !manifest.files.is_empty()) {
+                manifest.files.write(&state, contents)?;
+            }
+            source.download(contents)
+        })
     }
 
     fn encryption_note(&self) -> &'static str {

@@ -4,7 +4,7 @@
 //! file     = header  body  sha256(header body)
 //! header   = "trireme-backup"  version(u16)  cipher(u8)  salt(16)
 //! body     = gzip(contents), encrypted if cipher is 1
-//! contents = length(u32)  manifest(JSON)  snapshot
+//! contents = length(u32)  manifest(JSON)  files (only in format 2)  snapshot
 //! ```
 mod checksum;
 mod cipher;
@@ -20,10 +20,11 @@ use serde::{Deserialize, Serialize};
 
 use self::checksum::{ChecksumReader, ChecksumWriter};
 use self::cipher::{Decryptor, Encryptor, Key, Salt};
-use super::Passphrase;
+use super::{Passphrase, files};
 
 const MAGIC: &[u8; 14] = b"trireme-backup";
-const VERSION: u16 = 1;
+/// Only a backup with files has the later format, so that earlier releases can restore the others.
+const VERSIONS: [u16; 2] = [1, 2];
 const MAX_MANIFEST_BYTES: u32 = 16 << 20;
 
 /// Everything in a backup except the store's snapshot.
@@ -43,11 +44,15 @@ pub(crate) struct Manifest {
     /// The additional names of its API server.
     #[serde(default)]
     pub(crate) api_names: Vec<String>,
+    /// The files that precede the snapshot.
+    #[serde(default, skip_serializing_if = "files::Included::is_empty")]
+    pub(crate) files: files::Included,
     /// Files of the PKI directory, by name.
     pub(crate) pki: BTreeMap<String, String>,
 }
 
 struct Header {
+    version: u16,
     /// Present if the body is encrypted.
     salt: Option<Salt>,
 }
@@ -55,7 +60,7 @@ struct Header {
 impl Header {
     fn encode(&self) -> Vec<u8> {
         let cipher = [u8::from(self.salt.is_some())];
-        [MAGIC.as_slice(), &VERSION.to_be_bytes(), &cipher, &self.salt.unwrap_or_default()].concat()
+        [MAGIC.as_slice(), &self.version.to_be_bytes(), &cipher, &self.salt.unwrap_or_default()].concat()
     }
 
     fn read(input: &mut impl Read) -> anyhow::Result<Self> {
@@ -71,22 +76,25 @@ impl Header {
         let mut fields =
             || io::Result::Ok((u16::from_be_bytes(read_array(input)?), read_array(input)?, read_array(input)?));
         match fields().context("the file is damaged")? {
-            (VERSION, [0], salt) if salt == Salt::default() => Ok(Self { salt: None }),
-            (VERSION, [1], salt) => Ok(Self { salt: Some(salt) }),
-            (VERSION, ..) => bail!("the file is damaged: its header is invalid"),
-            (version, ..) => bail!("it has format {version}, so it is damaged or needs a later version of Trireme"),
+            (version, ..) if !VERSIONS.contains(&version) => {
+                bail!("it has format {version}, so it is damaged or needs a later version of Trireme")
+            }
+            (version, [0], salt) if salt == Salt::default() => Ok(Self { version, salt: None }),
+            (version, [1], salt) => Ok(Self { version, salt: Some(salt) }),
+            _ => bail!("the file is damaged: its header is invalid"),
         }
     }
 }
 
-/// Writes a backup. `write_snapshot` writes the store's snapshot.
+/// Writes a backup. `write_snapshot` writes the manifest's files and the store's snapshot.
 pub(super) fn write<T>(
     output: impl Write,
     passphrase: Option<&Passphrase>,
     manifest: &Manifest,
     write_snapshot: impl FnOnce(&mut dyn Write) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let header = Header { salt: passphrase.map(|_| cipher::random_salt()).transpose()? };
+    let version = VERSIONS[usize::from(!manifest.files.is_empty())];
+    let header = Header { version, salt: passphrase.map(|_| cipher::random_salt()).transpose()? };
     let mut output = ChecksumWriter::new(BufWriter::new(output));
     output.write_all(&header.encode())?;
     let result = match passphrase.zip(header.salt) {
@@ -116,7 +124,7 @@ fn write_contents<T>(
     Ok(result)
 }
 
-/// Reads and verifies a whole backup. `read_snapshot` reads the store's snapshot; it must have no side effects, since
+/// Reads and verifies a whole backup. `read_snapshot` reads what `write_snapshot` wrote; it must have no side effects, since
 /// the checksum is only known at the end.
 pub(crate) fn read<T>(
     input: impl Read,
@@ -152,7 +160,11 @@ pub(super) fn peek<T>(
         body = Box::new(Decryptor::open(&passphrase.context("it is encrypted")?.candidates(), &salt, body)?);
     }
     let mut contents = GzDecoder::new(body);
-    Ok((read_manifest(&mut contents)?, read_snapshot(&mut contents)?))
+    let manifest = read_manifest(&mut contents)?;
+    if !manifest.files.is_empty() {
+        files::read(&mut contents, &mut io::sink())?;
+    }
+    Ok((manifest, read_snapshot(&mut contents)?))
 }
 
 fn read_contents<T>(
