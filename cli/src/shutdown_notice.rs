@@ -1,11 +1,13 @@
-//! Reports a machine's nodes and Pods as not ready before it stops, so that the other machines send them no more traffic.
+//! Reports a machine's Pods as not ready before it stops, so that the other machines send them no more traffic.
+//!
+//! The Node's condition stays. A taint for it would outlast a stop of the whole cluster, and evict the Pods at the next start.
 
 use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::future::{join_all, select_ok, try_join_all};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 use trireme_agent::Processes;
 use trireme_client::{Client, Config, ListParams, Patch, PatchParams};
@@ -52,18 +54,15 @@ async fn notify(kubelet: &Process, servers: Option<&[String]>) -> anyhow::Result
     };
     let ((client, pods), _) = select_ok(servers.unwrap_or(&own).iter().map(|server| Box::pin(list(server)))).await?;
 
-    let not_ready = |reason: &str| {
-        let (now, message) = (format!("{:.0}", Timestamp::now()), "node is shutting down");
-        let ready = json!({"type": "Ready", "status": "False", "reason": reason, "message": message, "lastTransitionTime": now});
-        Patch::Strategic(json!({"status": {"conditions": [ready]}}))
-    };
-    let (parameters, for_pods) = (PatchParams::default(), not_ready("NodeShutdown"));
-    client.api::<Node>().patch_status(node, &parameters, &not_ready("KubeletNotReady")).await?;
+    let (now, message) = (format!("{:.0}", Timestamp::now()), "node is shutting down");
+    let ready = json!({"type": "Ready", "status": "False", "reason": "NodeShutdown", "message": message, "lastTransitionTime": now});
+    let (parameters, not_ready) =
+        (PatchParams::default(), Patch::Strategic(json!({"status": {"conditions": [ready]}})));
     let is_running = |pod: &&Pod| pod.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Running"));
     let patches = pods.iter().filter(is_running).map(async |pod| {
         let api = client.namespaced::<Pod>(pod.metadata.namespace.as_deref().unwrap_or_default());
         // It may have been deleted meanwhile.
-        api.patch_status(pod.metadata.name.as_deref().unwrap_or_default(), &parameters, &for_pods).await.is_ok()
+        api.patch_status(pod.metadata.name.as_deref().unwrap_or_default(), &parameters, &not_ready).await.is_ok()
     });
     Ok(join_all(patches).await.contains(&true))
 }

@@ -52,10 +52,8 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
     check_image_load_reports_joined_nodes(&cluster)?;
 
     ensure!(machine.stop(Signal::SIGTERM)?, "the agent failed");
-    let ready = r#"-o jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
-    for object in ["node/east", "pod/on-east"] {
-        ensure!(kubectl(&format!("get {object} {ready}"))?.ok()? == "False", "{object} is still ready");
-    }
+    let ready = kubectl(r#"get pod/on-east -o jsonpath={.status.conditions[?(@.type=="Ready")].status}"#)?.ok()?;
+    ensure!(ready == "False", "a Pod of the stopped node is still an endpoint");
     let links = machine.namespace.ip(&["-brief", "link"])?;
     ensure!(links.lines().count() == 2, "{links}");
     ensure!(
