@@ -65,11 +65,12 @@ pub(crate) fn diagnose_lost_heartbeat(facts: &Facts, node: &Object) -> Option<Di
         diagnosis =
             diagnosis.field(node, "spec.taints", format!("{UNREACHABLE}:NoExecute since {}", time::format(tainted_at)));
     }
+    let check =
+        format!("check that {} is up and that its kubelet is running and can reach the API server", node.name());
     Some(
-        diagnosis.next(format!(
-            "check that {} is up and that its kubelet is running and can reach the API server",
-            node.name()
-        )),
+        diagnosis
+            .next(check)
+            .next("on a joined machine the kubelet connects through the agent; `trireme status` there checks both"),
     )
 }
 

@@ -43,4 +43,5 @@ fn unavailable() -> Diagnosis {
     Diagnosis::new(Component::Store, "NoQuorum", sentence)
         .next("restart store members until a majority is running")
         .next("check the logs and `/readyz` of each member")
+        .next("if most machines of the control plane are lost for good, see `trireme recover --help`")
 }

@@ -11,7 +11,7 @@ cases:
 - about: its kubelet is stopped
   why: Node/n1
   answer: node NodeStatusUnknown
-  says: ["evicted at 2026-01-01T00:56:00Z"]
+  says: ["evicted at 2026-01-01T00:56:00Z", "through the agent"]
   objects:
   - {kind: Node, metadata: {name: n1, uid: n1}, spec: {taints: [{key: node.kubernetes.io/unreachable, effect: NoExecute, timeAdded: "2026-01-01T00:51:00Z"}]}, status: {conditions: [{type: Ready, status: Unknown, reason: NodeStatusUnknown, message: Kubelet stopped posting node status.}]}}
   - {kind: Lease, metadata: {name: n1, namespace: kube-node-lease}, spec: {leaseDurationSeconds: 40, renewTime: "2026-01-01T00:50:00.000000Z"}}
