@@ -38,7 +38,15 @@ impl Lan {
              ip -n {netns} address add {address}/24 dev eth0; ip -n {netns} link set eth0 up
              ip -n {netns} route add default via {NETWORK}.254"
         ))?;
-        Ok(Host { name: name.to_owned(), address, number, agent: None, namespace, directory })
+        Ok(Host {
+            name: name.to_owned(),
+            address,
+            number,
+            binary: trireme_binary()?,
+            agent: None,
+            namespace,
+            directory,
+        })
     }
 }
 
@@ -47,6 +55,8 @@ pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) address: String,
     number: u8,
+    /// The installed `trireme`.
+    pub(crate) binary: PathBuf,
     agent: Option<Child>,
     pub(crate) namespace: Namespace,
     directory: TempDir,
@@ -60,7 +70,7 @@ impl Host {
     /// A command line without the word `trireme`, to run on this host.
     fn command(&self, line: &str) -> anyhow::Result<Command> {
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.namespace.path())).arg(trireme_binary()?);
+        command.arg(format!("--net={}", self.namespace.path())).arg(&self.binary);
         command.args(line.trim_start_matches("trireme ").split_whitespace()).arg("--state-dir").arg(self.state_dir());
         Ok(command)
     }
@@ -82,6 +92,13 @@ impl Host {
             "{command} --foreground --node-name={} --set=kubelet.shared-disk=true {options}",
             self.name
         ))
+    }
+
+    /// Stops the command that [`Self::start`] started, as a service manager would.
+    pub(crate) fn stop(&mut self) -> anyhow::Result<()> {
+        let mut agent = self.agent.take().context("nothing is running")?;
+        kill(Pid::from_raw(agent.id().try_into()?), Signal::SIGTERM)?;
+        agent.wait()?.success().then_some(()).context("the agent failed")
     }
 
     pub(crate) fn status(&self) -> anyhow::Result<Value> {

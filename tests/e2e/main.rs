@@ -47,6 +47,7 @@ mod store_members;
 mod streams;
 mod support;
 mod trace;
+mod upgrade;
 mod volumes;
 mod why;
 mod why_inputs;
