@@ -93,6 +93,10 @@ pub(crate) struct PublishedPort {
 impl Args {
     /// Rejects flags that would have no effect.
     pub(crate) fn validate(&self) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.local.load_balancer_routes || self.local.load_balancer_interface.is_none(),
+            "--load-balancer-interface has no effect with --load-balancer-routes=false"
+        );
         let needs_provider = [
             ("--configure-cloud-routes", self.configure_cloud_routes),
             ("--instances-dir", self.local.instances_dir.is_some()),
@@ -164,6 +168,10 @@ mod tests {
             ("--cloud-provider=local --publish=80=127.0.0.1:8080", "--load-balancer-pool"),
             ("--cloud-provider=local --load-balancer-pool=10.0.0.0/24 --publish=80:8080", "--publish"),
             ("--cloud-provider=local --load-balancer-pool=10.0.0.0/24 --load-balancer-interface=a\nb", "-interface"),
+            (
+                "--cloud-provider=local --load-balancer-pool=10.0.0.0/24 --load-balancer-interface=a --load-balancer-routes=false",
+                "-routes",
+            ),
             ("--cloud-provider=local --configure-cloud-routes", "--cluster-cidr"),
             ("--cloud-provider=local --node-monitor-period=0s", "--node-monitor-period"),
             ("--cloud-provider=local --zone=a/b", "--zone"),
