@@ -125,7 +125,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    if let Some(service) = multicall::invoked_service() {
+    if let Some(service) = multicall::invoked_service(agent::main) {
         return service();
     }
     trireme_service::list_flags_if_requested(<Cli as clap::CommandFactory>::command);

@@ -13,8 +13,10 @@ use crate::binaries;
 
 type Main = fn() -> ExitCode;
 
+/// Its entry point is in this crate, and depends on this module.
+const AGENT: &str = "trireme-agent";
+
 const SERVICES: &[(&str, Main)] = &[
-    ("trireme-agent", crate::agent::main),
     ("trireme-apiserver", trireme_apiserver::main),
     ("trireme-cloud-controller", trireme_cloud_controller::main),
     ("trireme-controllers", trireme_controllers::main),
@@ -30,9 +32,9 @@ const SERVICES: &[(&str, Main)] = &[
 ];
 
 /// The entry point of the service that this process was invoked as.
-pub(crate) fn invoked_service() -> Option<Main> {
+pub(crate) fn invoked_service(agent: Main) -> Option<Main> {
     let argv0 = PathBuf::from(env::args_os().next()?);
-    SERVICES.iter().find(|(name, _)| argv0.ends_with(name)).map(|(_, main)| *main)
+    SERVICES.iter().chain([&(AGENT, agent)]).find(|(name, _)| argv0.ends_with(name)).map(|(_, main)| *main)
 }
 
 /// Links each service's name to this binary, in `root/libexec`. A process that is started through a link has the
@@ -40,7 +42,7 @@ pub(crate) fn invoked_service() -> Option<Main> {
 pub(crate) fn link(root: &Path) -> anyhow::Result<()> {
     let (directory, binary) = (std::path::absolute(root)?.join("libexec"), current_binary()?);
     fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
-    for link in SERVICES.iter().map(|(name, _)| directory.join(name)) {
+    for link in SERVICES.iter().map(|(name, _)| *name).chain([AGENT]).map(|name| directory.join(name)) {
         if !fs::read_link(&link).is_ok_and(|target| target == binary) {
             // The agent may be starting the service right now.
             let new = link.with_extension("new");

@@ -103,7 +103,7 @@ impl Supervisor {
         self.outcome(submission.revision, blocked, now)
     }
 
-    /// Switches to a new plan. Whoever submitted it is waiting, so nothing stays in backoff.
+    /// Switches to a new plan. The command that submitted it is waiting, so nothing stays in backoff.
     fn apply(&mut self, submission: &Submission, now: Instant) {
         let mut previous = std::mem::take(&mut self.entries);
         for process in &submission.plan.processes {
