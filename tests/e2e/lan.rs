@@ -1,8 +1,9 @@
 //! Simulates hosts on one LAN as network namespaces. The test's own namespace is a client on that LAN.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
 
@@ -124,16 +125,24 @@ impl Host {
         sh(&format!("ip link set port{} master lan", self.number)).map(drop)
     }
 
+    /// The agent and its processes, by name.
+    pub(crate) fn pids(&self) -> anyhow::Result<BTreeMap<String, Pid>> {
+        let mut pids = BTreeMap::new();
+        for entry in fs::read_dir(self.state_dir().join("pids"))?.flatten() {
+            if let Some(name) = entry.file_name().to_string_lossy().strip_suffix(".json") {
+                let pid = serde_json::from_slice::<Value>(&fs::read(entry.path())?)?["pid"].as_i64().context("pid")?;
+                pids.insert(name.to_owned(), Pid::from_raw(pid.try_into()?));
+            }
+        }
+        Ok(pids)
+    }
+
     /// Kills every process. No connection is closed, and nothing is released.
     pub(crate) fn power_off(&mut self) -> anyhow::Result<()> {
         self.disconnect()?;
-        let files = fs::read_dir(self.state_dir().join("pids"))?.flatten().map(|entry| entry.path());
-        let mut files = Vec::from_iter(files.filter(|file| file.extension().is_some_and(|e| e == "json")));
         // The agent is first.
-        files.sort();
-        for file in files {
-            let pid = serde_json::from_slice::<Value>(&fs::read(file)?)?["pid"].as_i64().context("pid")?;
-            let _has_exited = kill(Pid::from_raw(pid.try_into()?), Signal::SIGKILL);
+        for pid in self.pids()?.into_values() {
+            let _has_exited = kill(pid, Signal::SIGKILL);
         }
         self.agent.take().map(|mut agent| agent.wait()).transpose()?;
         // Removes the containers and the kernel's state.
@@ -153,13 +162,15 @@ impl Drop for Host {
             let _exited = agent.kill().and_then(|()| agent.wait());
         }
         let _cleaned = self.trireme("down");
+        // They are too long to print: the test's error would be lost among them.
+        let test = std::thread::current().name().unwrap_or_default().replace("::", "-");
+        let copy = Path::new(env!("CARGO_TARGET_TMPDIR")).join("logs").join(test).join(&self.name);
+        let _created = fs::create_dir_all(&copy);
         let logs =
             fs::read_dir(self.state_dir().join("logs")).into_iter().flatten().flatten().map(|entry| entry.path());
         for log in logs.chain([self.directory.path().join("log")]) {
-            let text = fs::read_to_string(&log).unwrap_or_default();
-            let last = Vec::from_iter(text.lines().rev().take(12));
-            eprintln!("--- {}: {}", self.name, log.file_name().unwrap_or_default().display());
-            last.iter().rev().for_each(|line| eprintln!("{line}"));
+            let _absent = fs::copy(&log, copy.join(log.file_name().unwrap_or_default()));
         }
+        eprintln!("the logs of {} are in {}", self.name, copy.display());
     }
 }

@@ -138,7 +138,9 @@ impl Drop for Machine {
     fn drop(&mut self) {
         let _stopped = self.stop(Signal::SIGTERM);
         let _cleaned = self.command("trireme down").and_then(|down| kubectl::run(down, ""));
-        eprintln!("--- {}\n{}", self.name, self.log());
+        let log = self.log();
+        let warnings = Vec::from_iter(log.lines().filter(|line| !line.contains(" INFO ") && !line.contains("level=info")));
+        eprintln!("--- {}\n{}", self.name, warnings[warnings.len().saturating_sub(20)..].join("\n"));
     }
 }
 
