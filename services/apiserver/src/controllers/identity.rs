@@ -26,8 +26,8 @@ const COMPONENT: &str = "kube-apiserver";
 /// The annotation with a replica's address. Each replica writes it to its own Lease for the others.
 const ADDRESS_ANNOTATION: &str = "apiserver.trireme.io/advertise-address";
 const LEASE_SECONDS: i64 = 3600;
-/// How long after its last renewal a replica is dropped from the endpoints.
-const ENDPOINT_TTL: Duration = Duration::from_secs(35);
+/// How long after its last renewal a replica is dropped from the endpoints, as upstream.
+const ENDPOINT_TTL: Duration = Duration::from_secs(15);
 
 /// The controller that renews this replica's identity Lease.
 pub(crate) struct Identity {
@@ -146,6 +146,11 @@ fn is_expired(lease: &Value, now: Timestamp, seconds: i64) -> bool {
     renewed.is_none_or(|renewed| now.as_second() - renewed.as_second() > seconds)
 }
 
+/// Whether there are several replicas, so that one could drop another from the endpoints.
+pub(super) fn has_peers(reader: &dyn Reader, kind: &Kind) -> bool {
+    identity_leases(reader, kind).len() > 1
+}
+
 /// The addresses and ports of the live replicas.
 pub(super) fn live_replicas(reader: &dyn Reader, kind: &Kind, now: Timestamp) -> Vec<(IpAddr, u16)> {
     let ttl_seconds = i64::try_from(ENDPOINT_TTL.as_secs()).unwrap_or(i64::MAX);
@@ -168,7 +173,7 @@ impl BootstrapController for Identity {
     }
 
     fn interval(&self) -> Duration {
-        Duration::from_secs(10)
+        Duration::from_secs(if has_peers(self.objects.reader(), &self.kind) { 5 } else { 10 })
     }
 
     async fn run(&self) -> Result<(), Status> {

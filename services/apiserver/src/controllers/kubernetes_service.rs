@@ -147,7 +147,7 @@ impl BootstrapController for KubernetesService {
     }
 
     fn interval(&self) -> Duration {
-        Duration::from_secs(10)
+        Duration::from_secs(if identity::has_peers(self.objects.reader(), &self.leases) { 2 } else { 10 })
     }
 
     /// A client that reached this server does not need the Service, and upstream writes its endpoints only once it is
