@@ -47,10 +47,14 @@ fn check_recovery(site: &Site, survivor: usize) -> anyhow::Result<()> {
         Ok(())
     })?;
     site.check_load_balancer()?;
-    let mut why = Command::new(trireme_binary()?);
-    why.args(["why", "deployment/web"]).env("KUBECONFIG", site.kubeconfig());
-    let explanation = kubectl::run(why, "")?.stdout;
-    ensure!(explanation.contains("quorum"), "{explanation}");
+    // The API's address may still be moving.
+    poll::until("why to name the quorum", LONG_TIMEOUT, || {
+        let mut why = Command::new(trireme_binary()?);
+        why.args(["why", "deployment/web"]).env("KUBECONFIG", site.kubeconfig());
+        let explanation = kubectl::run(why, "")?.stdout;
+        ensure!(explanation.contains("quorum"), "{explanation}");
+        Ok(())
+    })?;
 
     ensure!(survivor.trireme("recover")?.stderr.contains("add --yes"));
     survivor.trireme("recover --yes")?.ok()?;
