@@ -44,6 +44,16 @@ impl AdminClient {
         self.send(Request::get(path), Bytes::new()).await
     }
 
+    pub(crate) async fn get_opt(&self, path: &str) -> anyhow::Result<Option<Value>> {
+        let response = self.exchange(Request::get(path), Bytes::new()).await?;
+        (response.status() != StatusCode::NOT_FOUND).then(|| parse(&response)).transpose()
+    }
+
+    pub(crate) async fn create(&self, collection: &str, object: &Value) -> anyhow::Result<Value> {
+        let request = Request::post(collection).header(header::CONTENT_TYPE, "application/json");
+        self.send(request, object.to_string().into()).await
+    }
+
     /// The aggregated discovery document of all named groups.
     pub(crate) async fn discovery(&self) -> anyhow::Result<Value> {
         let accept = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";

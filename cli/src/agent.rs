@@ -8,7 +8,7 @@ use clap::Parser as _;
 
 use crate::{
     host::{node_service, prerequisites},
-    lock,
+    lock, requests,
     state::StateDir,
     supervise, teardown, up,
     worker::{self, settings::STATE_DIR},
@@ -20,6 +20,9 @@ use crate::{
 struct Standalone {
     #[command(flatten)]
     options: Options,
+    /// Handle one request from another machine; the kubelet does this.
+    #[arg(long, hide = true)]
+    request: Option<requests::Request>,
 }
 
 /// The command line.
@@ -33,7 +36,10 @@ pub(crate) struct Options {
 /// The entry point of `trireme-agent`.
 pub(crate) fn main() -> ExitCode {
     trireme_service::list_flags_if_requested(<Standalone as clap::CommandFactory>::command);
-    let options = Standalone::parse().options;
+    let Standalone { options, request } = Standalone::parse();
+    if let Some(request) = request {
+        return requests::handle(StateDir::existing(&options.state_dir).as_ref(), request);
+    }
     // `up` has planned a control plane's processes, and may be waiting for them.
     let planned = StateDir::existing(&options.state_dir).filter(|state| !state.is_joined_node());
     crate::terminal::exit_code(planned.map_or_else(|| run(&options), |state| supervise::serve(&state, || Ok(()))))

@@ -28,6 +28,7 @@ mod audit;
 mod backup;
 mod binaries;
 mod cgroup;
+mod cipher;
 mod completions;
 mod control_plane;
 mod cri;
@@ -48,8 +49,11 @@ mod pki;
 mod plugins;
 mod ready;
 mod relay;
+mod remote;
 mod request;
+mod requests;
 mod restore;
+mod rotate;
 mod shell;
 mod shutdown_notice;
 mod state;
@@ -94,6 +98,8 @@ enum Command {
     Remove(control_plane::remove::Remove),
     /// Makes this machine the whole control plane, after the store has lost its quorum for good.
     Recover(control_plane::recover::Options),
+    /// Replaces the cluster's CAs, signing key, encryption key and administrator's token while it runs.
+    RotateKeys(rotate::Options),
     /// Runs a machine in the foreground, with its stored settings.
     Agent(agent::Options),
     /// Saves a running cluster's objects and keys in one file, once or on a schedule.
@@ -145,6 +151,7 @@ fn main() -> ExitCode {
         Command::Leave(options) => control_plane::remove::leave(&options),
         Command::Remove(options) => control_plane::remove::remove(&options),
         Command::Recover(options) => control_plane::recover::run(&options),
+        Command::RotateKeys(options) => rotate::run(&options),
         Command::Agent(options) => agent::run(&options),
         Command::Backup(options) => backup::run(&options),
         Command::Restore(options) => restore::run(&options),

@@ -90,6 +90,13 @@ impl LocalCluster {
         self.joined().map_or_else(|| format!("node-{n}"), |member| member.name.clone())
     }
 
+    /// Whether a Node is one of the first host's.
+    pub(crate) fn is_on_bridge(&self, node: &serde_json::Value) -> bool {
+        let addresses = node["status"]["addresses"].as_array().into_iter().flatten();
+        let mut addresses = addresses.filter_map(|entry| entry["address"].as_str()?.parse::<Ipv4Addr>().ok());
+        addresses.any(|address| address.octets().starts_with(&self.network))
+    }
+
     /// The bridge that joins the nodes.
     pub(crate) fn bridge(&self) -> String {
         format!("trb-{}", self.id)

@@ -12,11 +12,13 @@ use serde_json::Value;
 use trireme_agent::{Processes, probe};
 use trireme_client::leases::{self, WorkerLoad};
 use trireme_cluster::service_name;
+use trireme_pki::rotation::Stage;
 
 use self::control_plane::ControlPlane;
 pub(crate) use self::control_plane::is_ready;
 use crate::{
     admin::{self, AdminClient},
+    backup::keys,
     state::{STATE_DIR, StateDir},
     terminal,
 };
@@ -124,6 +126,10 @@ async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
         let control_plane = ControlPlane::inspect(state).await?;
         (report.problems, report.warnings) = (control_plane.problems(), control_plane.warnings(state));
         report.control_plane = Some(control_plane);
+    }
+    if keys::read(&state.pki_dir()).is_ok_and(|files| Stage::of(&files) != Stage::Settled) {
+        let warning = "the old keys are still accepted, until `trireme rotate-keys --finish`";
+        report.warnings.push(warning.to_owned());
     }
     if cluster.is_some_and(|cluster| cluster.id != state.id()) {
         report.problems.push("the state directory was moved while running; run `trireme up` again".to_owned());

@@ -4,9 +4,10 @@ use std::{collections::BTreeSet, fs, process::Command, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use nix::sys::signal::Signal;
-use trireme_testkit::{Cluster, Options, kubectl, poll, trireme_binary};
+use trireme_testkit::{Cluster, Options, Output, kubectl, poll, trireme_binary};
 
 use crate::{
+    host::sh,
     machines::{self, HOST_IP, MTU, Machine, Router, check_connectivity, deploy_echo_on},
     support::LONG_TIMEOUT,
 };
@@ -49,7 +50,7 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
     ensure!(mtu.trim() == (MTU - 50).to_string(), "{mtu}");
 
     check_provisioner_is_confined(&cluster)?;
-    check_image_load_reports_joined_nodes(&cluster)?;
+    let load_image = check_image_load_reaches_joined_nodes(&cluster)?;
 
     ensure!(machine.stop(Signal::SIGTERM)?, "the agent failed");
     let ready = kubectl(r#"get pod/on-east -o jsonpath={.status.conditions[?(@.type=="Ready")].status}"#)?.ok()?;
@@ -59,19 +60,60 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
     ensure!(
         !fs::read_to_string(machine.state_dir().join("node.json"))?.contains(secret) && !machine.log().contains(secret)
     );
-    Ok(())
+    let output = load_image()?;
+    ensure!(output.code == 0 && output.stderr.contains("not loaded on east: failed to reach"), "{output:?}");
+    check_removal(&cluster, &mut machine, &join_command)
 }
 
-fn check_image_load_reports_joined_nodes(cluster: &Cluster) -> anyhow::Result<()> {
+/// Loads the built-in echo image under another name, and runs it on the joined node.
+fn check_image_load_reaches_joined_nodes(cluster: &Cluster) -> anyhow::Result<impl Fn() -> anyhow::Result<Output>> {
     let directory = tempfile::tempdir()?;
-    let image = |arguments: &[&str]| {
-        let mut command = Command::new(trireme_binary()?);
-        command.arg("image").args(arguments).current_dir(&directory);
+    let (binary, path) = (trireme_binary()?, directory.path().display().to_string());
+    sh(&format!(
+        "cd {path}; {} image export .; mkdir copy; cd copy; tar -xf ../echo.tar
+         sed -i s,trireme.local/echo,trireme.local/copy,g *.json; tar -cf ../copy.tar *",
+        binary.display()
+    ))?;
+    let state = cluster.state().to_owned();
+    let load = move || {
+        let mut command = Command::new(&binary);
+        command.args(["image", "load", "copy.tar", "--state-dir"]).arg(&state).current_dir(&directory);
         kubectl::run(command, "")
     };
-    image(&["export", "."])?.ok()?;
-    let output = image(&["load", "echo.tar", &format!("--state-dir={}", cluster.state().display())])?;
-    ensure!(output.code == 0 && output.stderr.contains("not loaded on the joined nodes east;"), "{output:?}");
+    assert_eq!(load()?.ok()?, "loaded trireme.local/copy:1 on node-1, east\n");
+    cluster.kubectl(r#"run copy --image=trireme.local/copy:1 --overrides={"spec":{"nodeName":"east"}}"#)?.ok()?;
+    cluster.kubectl("wait pod/copy --for=condition=Ready --timeout=120s")?.ok()?;
+    let through_proxy = cluster.kubectl("create --raw /api/v1/nodes/east/proxy/agent/ping -f /dev/null")?;
+    ensure!(through_proxy.stderr.contains("only a machine of the control plane"), "{through_proxy:?}");
+    Ok(load)
+}
+
+/// No certificate of a removed node works, but the machine can join again.
+fn check_removal(cluster: &Cluster, machine: &mut Machine, join_command: &str) -> anyhow::Result<()> {
+    let old = tempfile::tempdir()?;
+    sh(&format!(
+        "cd {}; cp pki/*.pem nodes/1/kubelet/pki/*client* {}",
+        machine.state_dir().display(),
+        old.path().display()
+    ))?;
+    let accepted = || {
+        let is_accepted = |file: &fs::DirEntry| {
+            let flags = format!("--token=none --client-certificate={0} --client-key={0}", file.path().display());
+            cluster.kubectl(&format!("get --raw /api {flags}")).is_ok_and(|output| output.code == 0)
+        };
+        anyhow::Ok(fs::read_dir(&old)?.flatten().filter(is_accepted).count())
+    };
+    assert_eq!(accepted()?, 4);
+    let mut remove = Command::new(trireme_binary()?);
+    remove.args(["remove", "east", "--state-dir"]).arg(cluster.state());
+    kubectl::run(remove, "")?.ok()?;
+    assert_eq!(accepted()?, 0);
+    machine.join(join_command)?;
+    let kubectl = |line: &str| cluster.kubectl(line);
+    kubectl("delete pod/on-east service/on-east --ignore-not-found --force")?.ok()?;
+    deploy_echo_on(&kubectl, "east")?;
+    check_connectivity(&kubectl, &["east", "node-1"])?;
+    assert_eq!(accepted()?, 0);
     Ok(())
 }
 

@@ -82,9 +82,12 @@ impl Host {
 
     /// Starts a command that keeps running, as a service manager would.
     pub(crate) fn start(&mut self, line: &str) -> anyhow::Result<()> {
+        self.spawn(line).map(|agent| self.agent = Some(agent))
+    }
+
+    pub(crate) fn spawn(&self, line: &str) -> anyhow::Result<Child> {
         let log = File::options().create(true).append(true).open(self.directory.path().join("log"))?;
-        self.agent = Some(self.command(line)?.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?);
-        Ok(())
+        Ok(self.command(line)?.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?)
     }
 
     /// Runs a command that `token create` printed. The disk of the machine that runs the tests may be nearly full.

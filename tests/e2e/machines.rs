@@ -139,7 +139,8 @@ impl Drop for Machine {
         let _stopped = self.stop(Signal::SIGTERM);
         let _cleaned = self.command("trireme down").and_then(|down| kubectl::run(down, ""));
         let log = self.log();
-        let warnings = Vec::from_iter(log.lines().filter(|line| !line.contains(" INFO ") && !line.contains("level=info")));
+        let warnings =
+            Vec::from_iter(log.lines().filter(|line| !line.contains(" INFO ") && !line.contains("level=info")));
         eprintln!("--- {}\n{}", self.name, warnings[warnings.len().saturating_sub(20)..].join("\n"));
     }
 }

@@ -25,6 +25,7 @@ mod high_availability;
 mod history;
 mod host;
 mod join;
+mod key_rotation;
 mod kubectl;
 mod lan;
 mod load_balancer;

@@ -105,6 +105,9 @@ fn a_released_cluster_and_its_joined_node_return_with_their_data() -> anyhow::Re
         assert_eq!(poll::until("the volume", LONG_TIMEOUT, read)?, format!("written on {node}\n"));
     }
 
+    let kubelet = read_json(&machine.state_dir().join("pids/kubelet-1.json"))?["arguments"].to_string();
+    assert!(kubelet.contains("--shared-disk=true"), "the upgrade turned on disk eviction");
+
     // A new address shows that the cloud-controller has taken over, and that it can write to its database.
     cluster.kubectl("create service loadbalancer new --tcp=80")?.ok()?;
     cluster.kubectl("wait service/new --for=jsonpath={.status.loadBalancer.ingress} --timeout=120s")?.ok()?;

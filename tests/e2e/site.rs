@@ -161,4 +161,3 @@ fn check_tokens(host: &Host, for_nodes: &str, for_control_plane: &str) -> anyhow
     ensure!(!host.state_dir().join("pki/ca.key").exists());
     Ok(())
 }
-

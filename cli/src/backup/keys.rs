@@ -1,7 +1,6 @@
-//! The files of the PKI directory that a backup contains: those that cannot be generated again. Certificates are
-//! reissued from the CAs.
+//! The files of the PKI directory that cannot be generated again, which backups contain and machines share. Certificates
+//! are reissued from the CAs.
 use std::{
-    collections::BTreeMap,
     fs::{self, DirBuilder, File},
     io::{self, Write as _},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
@@ -9,6 +8,9 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
+use trireme_pki::rotation::{CROSS_CERTIFICATE_FILE, Files, STAGE_FILE};
+
+use crate::state;
 
 const REQUIRED: [&str; 9] = [
     "ca.crt",
@@ -21,13 +23,16 @@ const REQUIRED: [&str; 9] = [
     "encryption.yaml",
     "tokens.csv",
 ];
-/// Exists only where PostgreSQL is bundled.
-const DATABASE_PASSWORD: &str = "database-password";
-
-type Files = BTreeMap<String, String>;
+/// The first exists only where PostgreSQL is bundled, and the others after a rotation.
+const OPTIONAL: [&str; 3] = ["database-password", STAGE_FILE, CROSS_CERTIFICATE_FILE];
+/// Holds all new files while they replace the old ones, since a CA's certificate and key must change together.
+const JOURNAL: &str = "pending.json";
 
 pub(crate) fn read(dir: &Path) -> anyhow::Result<Files> {
-    let optional = dir.join(DATABASE_PASSWORD).exists().then_some(DATABASE_PASSWORD);
+    if let Some(files) = state::read_json(&dir.join(JOURNAL))? {
+        return Ok(files);
+    }
+    let optional = OPTIONAL.into_iter().filter(|name| dir.join(name).exists());
     let read = |name: &str| {
         let path = dir.join(name);
         Ok((name.to_owned(), fs::read_to_string(&path).with_context(|| format!("failed to read {}", path.display()))?))
@@ -61,6 +66,22 @@ pub(crate) fn write(dir: &Path, files: &Files) -> anyhow::Result<()> {
     write_all().with_context(|| format!("failed to write the keys to {}", dir.display()))
 }
 
+/// Replaces the files. If that is interrupted, [`finish_replacing`] completes it.
+pub(crate) fn replace(dir: &Path, files: &Files) -> anyhow::Result<()> {
+    state::write_private(&dir.join(JOURNAL), &serde_json::to_vec(files)?)?;
+    finish_replacing(dir)
+}
+
+pub(crate) fn finish_replacing(dir: &Path) -> anyhow::Result<()> {
+    let journal = dir.join(JOURNAL);
+    let Some(files) = state::read_json::<Files>(&journal)? else { return Ok(()) };
+    for (name, text) in &files {
+        let write = if name.ends_with(".crt") { state::write_atomically } else { state::write_private };
+        write(&dir.join(name), text.as_bytes())?;
+    }
+    fs::remove_file(&journal).with_context(|| journal.display().to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use trireme_pki::Pki;
@@ -80,6 +101,12 @@ mod tests {
             let name = entry.unwrap().file_name();
             assert!(fs::read(original.join(&name)).unwrap() == fs::read(restored.join(&name)).unwrap(), "{name:?}");
         }
+
+        let next = trireme_pki::rotation::advance(&files).unwrap();
+        fs::write(restored.join(JOURNAL), serde_json::to_vec(&next).unwrap()).unwrap();
+        assert!(read(&restored).unwrap() == next, "an interrupted replacement counts as done");
+        finish_replacing(&restored).unwrap();
+        assert!(read(&restored).unwrap() == next && !restored.join(JOURNAL).exists());
 
         files.insert("../outside".to_owned(), String::new());
         assert!(validate(&files).unwrap_err().to_string().contains("is not a file name"));

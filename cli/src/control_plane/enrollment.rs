@@ -5,17 +5,13 @@
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use ring::{
-    aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey},
-    digest::{SHA256, digest},
-};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use trireme_cluster::{SHARED_PORTS, Spec};
 
-use crate::{backup::keys, state::StateDir, up::SharedDatabase};
+use crate::{backup::keys, cipher, state::StateDir, up::SharedDatabase};
 
 /// The key in the Secret.
 pub(crate) const SECRET_KEY: &str = "enrollment";
@@ -49,28 +45,18 @@ impl Enrollment {
         })
     }
 
-    /// Each key encrypts one message, so the nonce is constant.
     pub(crate) fn encrypt(&self, key: &str) -> anyhow::Result<Vec<u8>> {
-        let mut data = serde_json::to_vec(self)?;
-        let sealed =
-            cipher(key)?.seal_in_place_append_tag(Nonce::assume_unique_for_key([0; 12]), Aad::empty(), &mut data);
-        sealed.map(|()| data).map_err(|_| anyhow!("failed to encrypt the keys"))
+        cipher::encrypt(key.as_bytes(), serde_json::to_vec(self)?)
     }
 
-    pub(crate) fn decrypt(mut data: Vec<u8>, key: &str) -> anyhow::Result<Self> {
-        let opened = cipher(key)?.open_in_place(Nonce::assume_unique_for_key([0; 12]), Aad::empty(), &mut data);
-        let text = opened.map_err(|_| anyhow!("the token's last part is wrong; copy the whole command again"))?;
+    pub(crate) fn decrypt(data: Vec<u8>, key: &str) -> anyhow::Result<Self> {
+        let text = cipher::decrypt(key.as_bytes(), data);
+        let text = text.context("the token's last part is wrong; copy the whole command again")?;
         // The parser's error could quote a key.
         let enrollment: Self =
-            serde_json::from_slice(text).ok().context("the cluster runs a newer release than this machine")?;
+            serde_json::from_slice(&text).ok().context("the cluster runs a newer release than this machine")?;
         keys::validate(&enrollment.pki).map(|()| enrollment)
     }
-}
-
-/// The key is random, so it needs no stretching.
-fn cipher(key: &str) -> anyhow::Result<LessSafeKey> {
-    let key = UnboundKey::new(&CHACHA20_POLY1305, digest(&SHA256, key.as_bytes()).as_ref());
-    key.map(LessSafeKey::new).map_err(|_| anyhow!("failed to derive a key"))
 }
 
 /// The name of a token's Secret, Role and RoleBinding in `kube-system`.

@@ -63,7 +63,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     runtime.block_on(async {
         let api = AdminClient::open(&state)?;
         for name in registry::list(&api).await?.keys().filter(|name| **name != member.name) {
-            forget(&api, name, cluster.network).await?;
+            forget(&api, name, &cluster).await?;
         }
         anyhow::Ok(())
     })?;

@@ -1,9 +1,9 @@
 //! `trireme remove` takes another machine out of the cluster, and `trireme leave` this one.
 
-use std::{net::Ipv4Addr, path::PathBuf};
+use std::{fs, net::Ipv4Addr, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
-use serde_json::Value;
+use serde_json::json;
 
 use crate::{
     access::escape,
@@ -13,10 +13,12 @@ use crate::{
         registry,
         store::{Store, address_of},
     },
-    state::{STATE_DIR, StateDir},
+    state::{LocalCluster, STATE_DIR, StateDir},
     status, teardown, terminal,
     worker::settings::{self, NodeSettings},
 };
+
+const ROTATE: &str = "Its disk still has the cluster's keys; `trireme rotate-keys` ends their validity.";
 
 /// The command line of `remove`.
 #[derive(clap::Args)]
@@ -55,39 +57,57 @@ pub(crate) fn remove(options: &Remove) -> anyhow::Result<()> {
             let members = Store::of_machine(&state, Ipv4Addr::LOCALHOST)?.members().await?;
             address = members.iter().find(|member| member.name == name).and_then(address_of);
         }
-        let Some(address) = address else {
-            let path = format!("/api/v1/nodes/{}", escape(name));
-            api.get(&path).await?;
-            api.delete(&path).await?;
-            return terminal::line(format_args!("Removed the node {name}. It registers again if it is still running."));
-        };
+        let Some(address) = address else { return remove_node(&api, &cluster, name).await };
         let was_member = remove_member(&Store::of_machine(&state, Ipv4Addr::LOCALHOST)?, address).await?;
         ensure!(was_member || registered.is_some(), "the control plane has no machine at {address}");
-        forget(&api, registered.as_ref().map_or(name, |(name, _)| name), cluster.network).await?;
-        terminal::line(format_args!("Removed {name} from the control plane. Its disk still has the cluster's keys."))
+        forget(&api, registered.as_ref().map_or(name, |(name, _)| name), &cluster).await?;
+        terminal::line(format_args!("Removed {name} from the control plane. {ROTATE}"))
+    })
+}
+
+/// Revokes a joined node's certificates, and deletes its Node.
+async fn remove_node(api: &AdminClient, cluster: &LocalCluster, name: &str) -> anyhow::Result<()> {
+    let (path, config_maps) = (format!("/api/v1/nodes/{}", escape(name)), "/api/v1/namespaces/kube-system/configmaps");
+    let node = api.get_opt(&path).await?;
+    let is_first_hosts = node.as_ref().is_some_and(|node| cluster.is_on_bridge(node));
+    ensure!(!is_first_hosts, "{name} runs on the first host; use `trireme down --node` there");
+    // The API server revokes what was issued before this object was created.
+    let record = format!("trireme-removed-{name}");
+    api.delete(&format!("{config_maps}/{}", escape(&record))).await?;
+    api.create(config_maps, &json!({"metadata": {"name": record}})).await?;
+    // Times have a resolution of one second, and the machine may join again at once. It also lets all API servers see the
+    // record, before a running kubelet tries to register again.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    api.delete(&path).await?;
+    terminal::line(match node {
+        Some(_) => format!("Removed the node {name}, and revoked its certificates."),
+        None => format!("There is no Node {name}. Revoked any certificates for that name."),
     })
 }
 
 pub(crate) fn leave(options: &Leave) -> anyhow::Result<()> {
     let not_joined = || format!("{} holds no machine that can leave; use --state-dir", options.state_dir.display());
     let state = StateDir::existing(&options.state_dir).with_context(not_joined)?;
-    let next = format!("Delete {} and any --kubelet-dir, which hold its keys and volumes.", state.root().display());
+    let next = format!("Delete {} and any --kubelet-dir, which hold its volumes.", state.root().display());
     if let Some(node) = NodeSettings::read(&state)? {
         stop(&state)?;
+        node.discard_derived_certificates(&state);
+        let _absent = fs::remove_file(node.node_certificate().file);
         return terminal::line(format_args!(
-            "Stopped {0}. On the control plane, run `trireme remove {0}`. {next}",
+            "Stopped {0} and deleted its keys. On the control plane, run `trireme remove {0}`. {next}",
             node.name
         ));
     }
     let cluster = state.cluster()?.with_context(not_joined)?;
-    let member = cluster.member.context("this is the control plane's only machine; `trireme down` stops it")?;
+    let member =
+        cluster.member.as_ref().context("this is the control plane's only machine; `trireme down` stops it")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let other = runtime.block_on(find_other(&state, member.address))?;
     runtime.block_on(async { remove_member(&Store::of_machine(&state, other)?, member.address).await })?;
     // Before its Nodes are deleted, which a kubelet would register again.
     let stopped = stop(&state);
-    runtime.block_on(forget(&AdminClient::open(&state)?.at(other), &member.name, cluster.network))?;
-    stopped.and(terminal::line(format_args!("{} has left the cluster. {next}", member.name)))
+    runtime.block_on(forget(&AdminClient::open(&state)?.at(other), &member.name, &cluster))?;
+    stopped.and(terminal::line(format_args!("{} has left the cluster. {ROTATE} {next}", member.name)))
 }
 
 /// Another machine of the control plane that is ready.
@@ -108,16 +128,14 @@ async fn remove_member(store: &Store, address: Ipv4Addr) -> anyhow::Result<bool>
     store.remove(member.id).await.map(|()| true)
 }
 
-/// Deletes a machine's registration and Nodes. The first host's are all in its bridge's `network`.
-pub(super) async fn forget(api: &AdminClient, name: &str, [a, b, c]: [u8; 3]) -> anyhow::Result<()> {
+/// Deletes a machine's registration and Nodes. The first host may have several.
+pub(super) async fn forget(api: &AdminClient, name: &str, cluster: &LocalCluster) -> anyhow::Result<()> {
     let nodes = api.get("/api/v1/nodes").await?;
     let nodes = nodes["items"].as_array().map_or(&[][..], Vec::as_slice);
-    let is_on_bridge = |node: &Value| {
-        let mut addresses = node["status"]["addresses"].as_array().into_iter().flatten();
-        addresses.any(|entry| entry["address"].as_str().is_some_and(|text| text.starts_with(&format!("{a}.{b}.{c}."))))
-    };
-    let is_first_host = nodes.iter().any(|node| node["metadata"]["name"] == name && is_on_bridge(node));
-    for node in nodes.iter().filter(|node| node["metadata"]["name"] == name || is_first_host && is_on_bridge(node)) {
+    let is_first_host = nodes.iter().any(|node| node["metadata"]["name"] == name && cluster.is_on_bridge(node));
+    for node in
+        nodes.iter().filter(|node| node["metadata"]["name"] == name || is_first_host && cluster.is_on_bridge(node))
+    {
         api.delete(&format!("/api/v1/nodes/{}", node["metadata"]["name"].as_str().unwrap_or_default())).await?;
     }
     registry::unregister(api, name).await

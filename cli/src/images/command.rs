@@ -3,19 +3,18 @@
 use std::{
     fs::{self, File},
     io::{self, Read},
-    os::unix::net::UnixStream,
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 
-use super::{LoadedImages, builtin, docker, pool};
-use crate::{admin::AdminClient, state::StateDir, terminal, tilde};
+use super::{LoadedImages, builtin, docker, local, machines, pool};
+use crate::{state::StateDir, terminal, tilde};
 
 /// The subcommands of `trireme image`.
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
-    /// Loads local images onto every node, including nodes that start later, except for joined machines.
+    /// Loads local images onto every node.
     ///
     /// The target is the cluster running in ./.trireme, or else the Docker Compose cluster.
     Load(Load),
@@ -51,9 +50,6 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<()> {
             for image in &options.images {
                 load(image, &target).with_context(|| format!("failed to load {image}"))?;
             }
-            if let Target::Local(state, _) = &target {
-                warn_about_joined_nodes(state);
-            }
             Ok(())
         }
     }
@@ -79,35 +75,10 @@ fn load(image: &str, target: &Target) -> anyhow::Result<()> {
     }
 }
 
-fn warn_about_joined_nodes(state: &StateDir) {
-    let nodes = match joined_nodes(state) {
-        Ok(nodes) if !nodes.is_empty() => format!("the joined nodes {}", nodes.join(", ")),
-        Err(_) if state.join_address_file().exists() => "joined nodes".to_owned(),
-        _ => return,
-    };
-    eprintln!(
-        "warning: not loaded on {}; use a registry, or put the archive into the directory of `trireme join --images`",
-        terminal::sanitize(&nodes)
-    );
-}
-
-/// The Nodes that `trireme up` does not run.
-fn joined_nodes(state: &StateDir) -> anyhow::Result<Vec<String>> {
-    let (api, runtime) =
-        (AdminClient::open(state)?, tokio::runtime::Builder::new_current_thread().enable_all().build()?);
-    let list = runtime.block_on(async {
-        tokio::time::timeout(trireme_agent::probe::CHECK_TIMEOUT * 2, api.get("/api/v1/nodes")).await
-    })??;
-    let names = list["items"].as_array().into_iter().flatten().filter_map(|node| node["metadata"]["name"].as_str());
-    let cluster = state.cluster()?.unwrap_or_default();
-    let is_local = |name: &str| (1..=u8::MAX).any(|n| cluster.node_name(n) == name && state.node_dir(n).exists());
-    Ok(names.filter(|name| !is_local(name)).map(str::to_owned).collect())
-}
-
 /// The cluster that receives the images.
 enum Target {
-    /// A `trireme up` cluster, with the number and containerd socket of each running node.
-    Local(StateDir, Vec<(u8, PathBuf)>),
+    /// A `trireme up` cluster, or one joined node.
+    Local(StateDir),
     /// Nodes that share this directory.
     Pool(PathBuf),
     /// A Compose cluster, reached through this node container.
@@ -131,26 +102,17 @@ impl Target {
     }
 
     fn local(directory: &Path) -> anyhow::Result<Self> {
-        let no_nodes = || format!("no node is running in {}", directory.display());
-        let state = StateDir::existing(directory).with_context(no_nodes)?;
-        let cluster = state.cluster()?.with_context(no_nodes)?;
-        let sockets = cluster.nodes.keys().map(|n| (*n, state.socket(*n)));
-        let running: Vec<_> = sockets.filter(|(_, socket)| UnixStream::connect(socket).is_ok()).collect();
-        ensure!(!running.is_empty(), no_nodes());
-        Ok(Self::Local(state, running))
+        let state = StateDir::existing(directory);
+        let state = state.with_context(|| format!("no node is running in {}", directory.display()))?;
+        local::running_nodes(&state).map(|_| Self::Local(state))
     }
 
     fn load(&self, archive: &mut dyn Read) -> anyhow::Result<()> {
         let (names, nodes) = match self {
             Self::Compose(container) => return docker::load_via(container, archive),
             Self::Pool(directory) => LoadedImages::new(directory).add(archive, || pool::distribute(directory))?,
-            Self::Local(state, nodes) => {
-                let (loaded, cluster) = (LoadedImages::new(state.root()), state.cluster()?.unwrap_or_default());
-                let sync = |(n, socket): &(u8, PathBuf)| {
-                    loaded.sync(&state.node_dir(*n), socket).map(|()| cluster.node_name(*n))
-                };
-                loaded.add(archive, || nodes.iter().map(sync).collect())?
-            }
+            Self::Local(state) if state.is_joined_node() => local::load(state, archive, |_| Ok(()))?,
+            Self::Local(state) => machines::load(state, archive)?,
         };
         for name in names.iter().map(|name| terminal::sanitize(name)) {
             terminal::line(format_args!("loaded {name} on {}", nodes.join(", ")))?;

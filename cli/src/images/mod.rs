@@ -7,6 +7,8 @@ pub(crate) mod command;
 mod containerd;
 mod docker;
 mod loaded;
+pub(crate) mod local;
+mod machines;
 pub(crate) mod pool;
 
 use std::{

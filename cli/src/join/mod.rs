@@ -165,7 +165,7 @@ async fn register(state: &StateDir, settings: &NodeSettings, client: &Client) ->
     let _lock = lock::try_acquire(state.root())?.context("this node is running; stop it before joining again")?;
     let issued = settings.node_certificate().obtain(client, SIGNING_TIMEOUT).await;
     issued.context("failed to get the node's certificate; check that the controllers are running")?;
-    settings.discard_serving_certificate();
+    settings.discard_derived_certificates(state);
     settings.write(state)
 }
 
@@ -201,6 +201,7 @@ fn node_settings(options: &Options, state: &StateDir, cluster: &Cluster) -> anyh
         cluster: cluster.settings.clone(),
         kubelet_dir: std::path::absolute(kubelet_dir).context("--kubelet-dir")?,
         flags: options.flags.to_arguments()?,
+        manages_disk: true,
     })
 }
 

@@ -16,6 +16,7 @@ use crate::{
     admin::AdminClient,
     manifests,
     membership::registry,
+    rotate,
     state::{self, StateDir},
     worker::{
         address,
@@ -29,6 +30,13 @@ const RBAC: &[u8] = include_bytes!("rbac.yaml");
 pub(super) struct Overrides {
     pub(super) pod_cidr: Option<String>,
     pub(super) resources_endpoint: Option<String>,
+}
+
+/// A token pins one CA, and a machine that joined during a rotation would be left out of it.
+pub(super) async fn check_keys_are_settled(api: &Api) -> anyhow::Result<()> {
+    let is_rotating = get(api, &rotate::record::path()).await?.is_some();
+    ensure!(!is_rotating, "the cluster's keys are being rotated; finish `trireme rotate-keys` first");
+    Ok(())
 }
 
 /// Applies everything but the token, and returns the cluster's CA. `local` is the state directory of a cluster on this

@@ -139,6 +139,7 @@ async fn create(options: &Create) -> anyhow::Result<()> {
     )?;
     let expiration = Some(options.ttl).filter(|ttl| !ttl.is_zero()).map(|ttl| Timestamp::now().checked_add(ttl));
     let expiration = expiration.transpose().context("--ttl is too long")?;
+    prepare::check_keys_are_settled(&api).await?;
     let enrollment = match options.control_plane {
         true => Some(enable_control_plane(local.clone(), address::resolve(&server)?).await?),
         false => None,

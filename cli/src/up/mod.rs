@@ -57,13 +57,22 @@ pub(crate) fn apply_stored(state: &StateDir) -> anyhow::Result<()> {
     bring_up(&Options::stored(state, false)?)
 }
 
+/// Restarts the services whose keys have changed.
+pub(crate) fn apply_keys(state: &StateDir) -> anyhow::Result<()> {
+    let startup = prepare(&Options::stored(state, false)?, Screen::silent)?;
+    // It answers from its cache, which it could not fill while the API server is starting.
+    startup.restart_all_but("dns")?;
+    startup.submit()?;
+    startup.wait(true)
+}
+
 /// Runs the stored specification in the foreground.
 pub(crate) fn serve_stored(state: &StateDir) -> anyhow::Result<()> {
     bring_up(&Options::stored(state, true)?)
 }
 
 fn bring_up(options: &Options) -> anyhow::Result<()> {
-    let startup = match prepare(options) {
+    let startup = match prepare(options, || Screen::new(options.is_internal)) {
         Err(error) if options.foreground => return supervise::resume(&options.state_dir, error),
         startup => startup?,
     };
@@ -88,7 +97,7 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
 }
 
 /// Everything before the processes start.
-fn prepare(options: &Options) -> anyhow::Result<Startup> {
+fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result<Startup> {
     let started = Instant::now();
     let existing = StateDir::existing(&options.state_dir);
     ensure!(
@@ -115,7 +124,7 @@ fn prepare(options: &Options) -> anyhow::Result<Startup> {
     let lock = lock::acquire(state.root())?;
     let store_data = StoreData::check(&state, &spec, &selection)?;
     state.protect_contents()?;
-    let screen = Screen::new(selection.is_internal);
+    let screen = screen();
     screen.progress(&format!("Starting the cluster in {}", state.root().display()));
     if selection.is_complete {
         previous_options::check(&state, &spec)?.iter().for_each(|warning| screen.progress(warning));

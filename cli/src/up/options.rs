@@ -119,7 +119,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "PATH")]
     pub(crate) examples: Option<Option<PathBuf>>,
     #[arg(skip)]
-    is_internal: bool,
+    pub(super) is_internal: bool,
 }
 
 fn component_names() -> PossibleValuesParser {

@@ -8,6 +8,7 @@ use trireme_pki::{CaName, Pki};
 
 use super::{database, loopback, options::Selection, ports::Ports, store_identity::StoreIdentity};
 use crate::{
+    backup::keys,
     host::resolver,
     images, machine,
     state::{LocalCluster, StateDir},
@@ -36,6 +37,7 @@ impl Planned {
         cluster: &LocalCluster,
         ports: &Ports,
     ) -> anyhow::Result<Self> {
+        keys::finish_replacing(&state.pki_dir())?;
         let (pki, processes) = (Pki::open(&state.pki_dir())?, state.processes());
         let running = processes.running()?;
         let previous = processes.plan().filter(|_| !running.is_empty()).unwrap_or_default();

@@ -22,6 +22,7 @@ pub(crate) struct Screen {
     bar: ProgressBar,
     /// Whether standard output belongs to another command.
     is_internal: bool,
+    is_silent: bool,
 }
 
 impl Screen {
@@ -31,11 +32,19 @@ impl Screen {
             bar.set_style(style);
         }
         bar.enable_steady_tick(Duration::from_millis(100));
-        Self { bar, is_internal }
+        Self { bar, is_internal, is_silent: false }
+    }
+
+    /// Prints only warnings.
+    pub(crate) fn silent() -> Self {
+        Self { bar: ProgressBar::hidden(), is_internal: true, is_silent: true }
     }
 
     /// Prints a line of progress.
     pub(crate) fn progress(&self, line: &str) {
+        if self.is_silent && !line.starts_with("warning") {
+            return;
+        }
         // A closed standard error must not interrupt the start.
         let _ignored = self.bar.suspend(|| writeln!(io::stderr(), "{}", terminal::sanitize(line)));
     }

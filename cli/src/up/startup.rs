@@ -69,6 +69,16 @@ impl Startup {
         processes.wake_agent()
     }
 
+    /// Submits the plan without restarting one process, and waits for the others.
+    pub(super) fn restart_all_but(&self, name: &str) -> anyhow::Result<()> {
+        let mut plan = self.complete_plan();
+        plan.processes.iter_mut().for_each(|process| process.is_retained |= process.name == name);
+        supervise::wait_until_applied(&self.state, self.state.processes().submit(plan)?, true)?;
+        let apiserver = Vec::from_iter(self.planned.plan.processes.iter().filter(|p| p.name == "apiserver"));
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(self.wait_for_processes(&apiserver, &[]))
+    }
+
     /// The plan, with the running processes that were not selected.
     fn complete_plan(&self) -> Plan {
         let Planned { plan, previous, obsolete, .. } = &self.planned;

@@ -61,6 +61,9 @@ pub(crate) fn parse_flags(arguments: &[String]) -> anyhow::Result<Spec> {
 /// The node's part of the cluster's specification.
 fn spec(settings: &NodeSettings) -> anyhow::Result<Spec> {
     let mut spec = parse_flags(&settings.flags)?;
+    if !settings.manages_disk && spec.setting("kubelet", "shared-disk").is_none() {
+        spec.set.push("kubelet.shared-disk=true".to_owned().try_into().map_err(anyhow::Error::msg)?);
+    }
     spec.network.pod_cidr = Some(settings.cluster.pod_cidr.clone().try_into().map_err(anyhow::Error::msg)?);
     Ok(spec)
 }
@@ -97,7 +100,7 @@ pub(crate) fn plan_start(
     let detected = address::node_ip(stored.filter(|_| settings.address_is_fixed), &server);
     settings.address = detected.or_else(|error| address::node_ip(stored, &server).map_err(|_| error))?;
     let is_valid = settings.node_certificate().is_valid();
-    ensure!(is_valid, "the node's certificate has expired; join again with a new token");
+    ensure!(is_valid, "the node's certificate has expired or is missing; join again with a new token");
     let (spec, mut machine) = (spec(&settings)?, inspect(state, &settings)?);
     let archives = images::archives(spec.images.as_deref())?;
     machine.nodes.values_mut().try_for_each(machine::prepare_runtime)?;

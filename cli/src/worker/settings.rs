@@ -43,13 +43,17 @@ pub(crate) struct NodeSettings {
     /// Whether `--node-ip` chose the address. Otherwise the agent detects it at each start.
     pub(crate) address_is_fixed: bool,
     pub(crate) server: String,
-    /// The cluster's CA, as PEM.
+    /// The cluster's CA, as PEM. There are two during a rotation.
     #[serde(rename = "authority")]
     pub(crate) ca: String,
     pub(crate) cluster: ClusterSettings,
     pub(crate) kubelet_dir: PathBuf,
     /// The [`super::Flags`] that `join` was given.
     pub(crate) flags: Vec<String>,
+    /// Whether a full disk evicts Pods and removes images by default. Under 1e9fc20 it did not, and an upgrade must not
+    /// evict anything.
+    #[serde(default)]
+    pub(crate) manages_disk: bool,
 }
 
 impl NodeSettings {
@@ -78,9 +82,17 @@ impl NodeSettings {
         Certificate { identity: Identity::kubelet(&self.name), file }
     }
 
-    /// Deletes a serving certificate that an earlier join left, perhaps one of another cluster.
-    pub(crate) fn discard_serving_certificate(&self) {
-        let _absent = std::fs::remove_file(self.kubelet_dir.join("pki/kubelet-server-current.pem"));
+    pub(crate) fn serving_certificate(&self) -> Certificate {
+        let file = self.kubelet_dir.join("pki/kubelet-server-current.pem");
+        Certificate { identity: Identity::kubelet_server(&self.name, &[self.address.to_string()]), file }
+    }
+
+    /// Deletes the certificates that the node obtains with its own. They may be revoked, or of another cluster.
+    pub(crate) fn discard_derived_certificates(&self, state: &StateDir) {
+        let services = Identity::node_agents().map(|identity| state.pki_dir().join(format!("{}.pem", identity.file)));
+        for file in services.into_iter().chain([self.serving_certificate().file]) {
+            let _absent = std::fs::remove_file(file);
+        }
     }
 }
 

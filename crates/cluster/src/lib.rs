@@ -22,7 +22,7 @@ pub mod spec;
 
 pub use components::{COMPONENTS, Component, Port, SHARED_PORTS, Scope, cleanup_commands, ports, store_port_name};
 pub use machine::{Container, ControlPlane, Machine, Member, Node, Role, Worker};
-pub use plan::{AgentSettings, Plan, Process, ReadinessCheck, RequestedCertificate, service_name};
+pub use plan::{AgentSettings, Plan, Process, ReadinessCheck, RequestedCertificate, keys_version, service_name};
 pub use planner::plan;
 pub use setting::Setting;
 pub use spec::Spec;

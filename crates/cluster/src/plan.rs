@@ -8,6 +8,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use trireme_pki::Identity;
 
 use crate::{failover::Failover, pki::StoredIdentity};
@@ -45,6 +46,9 @@ pub struct AgentSettings {
     pub log_files: bool,
     /// Its part in surviving the loss of a machine.
     pub failover: Option<Failover>,
+    /// The [`keys_version`] of the machine.
+    #[serde(default)]
+    pub keys: String,
 }
 
 /// A certificate that a joined node obtains with its own.
@@ -82,6 +86,9 @@ pub struct Process {
     pub requires: Option<ReadinessCheck>,
     /// Whether it is left from an earlier plan, and so keeps running even if its binary has changed.
     pub is_retained: bool,
+    /// The [`keys_version`] that it must have been started with; empty if it uses no keys.
+    #[serde(default)]
+    pub keys: String,
 }
 
 /// A readiness check.
@@ -143,6 +150,7 @@ impl Process {
             ready,
             requires: None,
             is_retained: false,
+            keys: String::new(),
         }
     }
 }
@@ -156,6 +164,12 @@ impl fmt::Display for ReadinessCheck {
             Self::Socket(path) | Self::Files(path) => write!(f, "{}", path.display()),
         }
     }
+}
+
+/// Identifies the cluster's keys by its bundle of CAs, which changes with each stage of a rotation.
+#[must_use]
+pub fn keys_version(bundle: &str) -> String {
+    format!("{:.16x}", Sha256::digest(bundle))
 }
 
 /// The component of a process: its name without the number.

@@ -13,7 +13,7 @@ use crate::{
     AgentSettings, COMPONENTS, Component, ControlPlane, Machine, Node, Plan, Process, ReadinessCheck,
     RequestedCertificate, Role, Scope, Spec, Worker, components,
     failover::{BALANCER_PORTS, Failover},
-    pki, setting,
+    keys_version, pki, setting,
     spec::CLUSTER_DOMAIN,
 };
 
@@ -52,11 +52,12 @@ fn agent_settings(spec: &Spec, machine: &Machine) -> AgentSettings {
         otlp: spec.otlp.clone(),
         log_files: machine.control_plane().is_some(),
         failover: Failover::plan(spec, machine),
+        keys: keys_version(&machine.ca),
     }
 }
 
 /// The link through which the `trireme` binary runs a service.
-fn service_binary(machine: &Machine, service: &str) -> PathBuf {
+pub(crate) fn service_binary(machine: &Machine, service: &str) -> PathBuf {
     machine.root.join(format!("libexec/trireme-{service}"))
 }
 
@@ -91,6 +92,10 @@ impl<'a> Builder<'a> {
         self.process.ready = (self.component.build)(&mut self)?;
         if let Some(otlp) = self.spec.otlp.as_ref().filter(|_| self.process.binary == own_binary) {
             self.flag("otlp-endpoint", otlp);
+        }
+        // Reloading would miss some files, and keep the connections that the old keys authenticated.
+        if self.process.arguments.iter().any(|argument| argument.contains(&*self.machine.pki.to_string_lossy())) {
+            self.process.keys = keys_version(&self.machine.ca);
         }
         if self.component.scope == Scope::Node {
             self.process.namespace = self.node()?.namespace.clone();

@@ -13,6 +13,7 @@ use crate::{
     CaName, Error, Identity, Usage,
     files::{self, Visibility},
     keys,
+    rotation::CROSS_CERTIFICATE_FILE,
 };
 
 const CA_VALIDITY: Duration = Duration::days(3650);
@@ -26,6 +27,8 @@ pub(crate) const CLOCK_SKEW: Duration = Duration::minutes(5);
 pub struct Ca {
     certificate: String,
     issuer: Issuer<'static, KeyPair>,
+    /// What follows a server's certificate in its file.
+    chain: String,
 }
 
 impl std::fmt::Debug for Ca {
@@ -45,13 +48,14 @@ impl Ca {
         let certificate = match files::read(&crt)? {
             Some(pem) => pem,
             None => {
-                let pem = self_sign(name, &key)?;
+                let pem = self_sign(name.common_name(), &key)?;
                 files::write(&crt, pem.as_bytes(), Visibility::Public)?;
                 pem
             }
         };
         let issuer = Issuer::from_ca_cert_pem(&certificate, key).map_err(|e| Error::certificate(name.file(), e))?;
-        Ok(Self { certificate, issuer })
+        let chain = files::read(&dir.join(CROSS_CERTIFICATE_FILE))?.filter(|_| name == CaName::Cluster);
+        Ok(Self { certificate, issuer, chain: chain.unwrap_or_default() })
     }
 
     /// Loads an existing CA's certificate and key.
@@ -69,7 +73,7 @@ impl Ca {
             return Err(unreadable(format!("{name} does not match the certificate")));
         }
         let issuer = Issuer::from_ca_cert_pem(&pem, key).map_err(|e| Error::certificate(&name, e))?;
-        Ok(Self { certificate: pem, issuer })
+        Ok(Self { certificate: pem, issuer, chain: String::new() })
     }
 
     pub(crate) fn key(&self) -> &KeyPair {
@@ -84,24 +88,26 @@ impl Ca {
 
     /// Ensures that `dir` holds a valid certificate for `identity`. An existing one is retained if this CA signed it,
     /// it is valid for another thirty days, and it has the desired subject, usage and addresses; otherwise it is
-    /// reissued. The key is generated only once.
+    /// reissued. The key is replaced only together with the CA.
     ///
     /// # Errors
     /// A file cannot be read or written, or a name cannot be certified.
     pub fn issue(&self, dir: &Path, identity: &Identity) -> Result<(), Error> {
         let (crt, key_file) = paths(dir, &identity.file);
-        let had_key = key_file.exists();
-        let key = load_or_generate_key(&key_file)?;
-        if had_key
-            && let Some(pem) = files::read(&crt)?
-            && is_reusable(&crt, &pem, &self.certificate, identity)?
-        {
-            return Ok(());
+        if let Some(pem) = files::read(&crt)?.filter(|_| key_file.exists()) {
+            match inspect(&crt, &pem, &self.certificate, identity)? {
+                Existing::Reusable => return load_or_generate_key(&key_file).map(drop),
+                Existing::Outdated => {}
+                // The CA may have been replaced because this directory was disclosed.
+                Existing::Foreign => drop(generate_key(&key_file)?),
+            }
         }
+        let key = load_or_generate_key(&key_file)?;
         let signed = certificate_params(identity)?
             .signed_by(&key, &self.issuer)
             .map_err(|e| Error::certificate(&identity.common_name, e))?;
-        files::write(&crt, signed.pem().as_bytes(), Visibility::Public)
+        let chain = if identity.usage == Usage::Server { self.chain.as_str() } else { "" };
+        files::write(&crt, (signed.pem() + chain).as_bytes(), Visibility::Public)
     }
 }
 
@@ -111,25 +117,31 @@ fn paths(dir: &Path, stem: &str) -> (std::path::PathBuf, std::path::PathBuf) {
 
 /// Loads the ECDSA P-256 key in a file, generating it if it is missing.
 pub(crate) fn load_or_generate_key(path: &Path) -> Result<KeyPair, Error> {
-    let name = path.display().to_string();
-    if let Some(pem) = files::read(path)? {
-        return keys::parse_pem(&pem).map_err(|e| Error::certificate(&name, e));
+    match files::read(path)? {
+        Some(pem) => keys::parse_pem(&pem).map_err(|e| Error::certificate(&path.display().to_string(), e)),
+        None => generate_key(path),
     }
-    let key = KeyPair::generate().map_err(|e| Error::certificate(&name, e))?;
+}
+
+fn generate_key(path: &Path) -> Result<KeyPair, Error> {
+    let key = KeyPair::generate().map_err(|e| Error::certificate(&path.display().to_string(), e))?;
     files::write(path, key.serialize_pem().as_bytes(), Visibility::Secret)?;
     Ok(key)
 }
 
-fn self_sign(name: CaName, key: &KeyPair) -> Result<String, Error> {
+pub(crate) fn self_sign(name: &str, key: &KeyPair) -> Result<String, Error> {
+    Ok(ca_params(name).self_signed(key).map_err(|e| Error::certificate(name, e))?.pem())
+}
+
+pub(crate) fn ca_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, name.common_name());
+    params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
     let now = OffsetDateTime::now_utc();
     params.not_before = now - CLOCK_SKEW;
     params.not_after = now + CA_VALIDITY;
-    let signed = params.self_signed(key).map_err(|e| Error::certificate(name.common_name(), e))?;
-    Ok(signed.pem())
+    params
 }
 
 fn certificate_params(identity: &Identity) -> Result<CertificateParams, Error> {
@@ -159,7 +171,14 @@ fn certificate_params(identity: &Identity) -> Result<CertificateParams, Error> {
     Ok(params)
 }
 
-fn is_reusable(path: &Path, pem: &str, ca_pem: &str, identity: &Identity) -> Result<bool, Error> {
+enum Existing {
+    Reusable,
+    Outdated,
+    /// Another CA has signed it.
+    Foreign,
+}
+
+fn inspect(path: &Path, pem: &str, ca_pem: &str, identity: &Identity) -> Result<Existing, Error> {
     let unreadable = |reason: String| Error::Unreadable { path: path.to_owned(), reason };
     let block = x509_parser::pem::parse_x509_pem(pem.as_bytes()).map_err(|e| unreadable(e.to_string()))?.1;
     let ca_block = x509_parser::pem::parse_x509_pem(ca_pem.as_bytes()).map_err(|e| unreadable(e.to_string()))?.1;
@@ -167,18 +186,20 @@ fn is_reusable(path: &Path, pem: &str, ca_pem: &str, identity: &Identity) -> Res
     let ca = ca_block.parse_x509().map_err(|e| unreadable(e.to_string()))?;
     let outlasts_renewal_window =
         certificate.validity().not_after.timestamp() > (OffsetDateTime::now_utc() + RENEW_BEFORE).unix_timestamp();
-    let is_signed_by_ca = certificate.verify_signature(Some(ca.public_key())).is_ok();
+    if certificate.verify_signature(Some(ca.public_key())).is_err() {
+        return Ok(Existing::Foreign);
+    }
     let addresses: Vec<String> = certificate
         .subject_alternative_name()
         .ok()
         .flatten()
         .map(|san| san.value.general_names.iter().filter_map(address_of).collect())
         .unwrap_or_default();
-    Ok(outlasts_renewal_window
-        && is_signed_by_ca
+    let is_reusable = outlasts_renewal_window
         && has_subject(certificate.subject(), identity)
         && has_usage(&certificate, identity.usage)
-        && identity.addresses.iter().all(|a| addresses.contains(a)))
+        && identity.addresses.iter().all(|a| addresses.contains(a));
+    Ok(if is_reusable { Existing::Reusable } else { Existing::Outdated })
 }
 
 /// Whether the subject has exactly the identity's name and group.

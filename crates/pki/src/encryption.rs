@@ -2,30 +2,44 @@
 
 use std::path::Path;
 
-use base64::Engine as _;
-use rand::RngCore as _;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 use crate::{
     Error,
     files::{self, Visibility},
 };
 
-/// Writes an `EncryptionConfiguration` with a new AES-256-GCM key named `key1`, unless the file exists.
+const HEAD: &str = "apiVersion: apiserver.config.k8s.io/v1
+kind: EncryptionConfiguration
+resources:
+- resources:
+  - secrets
+  providers:
+  - aesgcm:
+      keys:
+";
+const TAIL: &str = "  - identity: {}\n";
+
+/// Writes an `EncryptionConfiguration` with a new key named `key1`, unless the file exists.
 pub(crate) fn ensure_config(path: &Path) -> Result<(), Error> {
     if path.exists() {
         return Ok(());
     }
-    let mut key = [0_u8; 32];
-    rand::rng().fill_bytes(&mut key);
-    let secret = base64::engine::general_purpose::STANDARD.encode(key);
-    let text = format!(
-        "apiVersion: apiserver.config.k8s.io/v1\n\
-         kind: EncryptionConfiguration\n\
-         resources:\n\
-         - resources:\n  - secrets\n\
-         \x20 providers:\n\
-         \x20 - aesgcm:\n      keys:\n      - name: key1\n        secret: {secret}\n\
-         \x20 - identity: {{}}\n"
-    );
-    files::write(path, text.as_bytes(), Visibility::Secret)
+    files::write(path, render(&[generate_key("key1")]).as_bytes(), Visibility::Secret)
+}
+
+/// The two lines of a new AES-256-GCM key.
+pub(crate) fn generate_key(name: &str) -> String {
+    format!("      - name: {name}\n        secret: {}\n", STANDARD.encode(rand::random::<[u8; 32]>()))
+}
+
+pub(crate) fn render(keys: &[String]) -> String {
+    format!("{HEAD}{}{TAIL}", keys.concat())
+}
+
+/// The keys of a file that [`render`] wrote.
+pub(crate) fn parse(text: &str) -> Option<Vec<String>> {
+    let lines = Vec::from_iter(text.strip_prefix(HEAD)?.strip_suffix(TAIL)?.split_inclusive('\n'));
+    let is_key = |lines: &[&str]| matches!(lines, [name, secret] if name.starts_with("      - name: ") && secret.starts_with("        secret: "));
+    lines.chunks(2).map(|lines| is_key(lines).then(|| lines.concat())).collect()
 }

@@ -160,6 +160,13 @@ impl Identity {
         Self::client("operator", CaName::Store, "operator", Some("operators"))
     }
 
+    /// A command on a machine of the control plane, as a client of other machines' agents. No signing request can be for
+    /// its group.
+    #[must_use]
+    pub fn machine_operator() -> Self {
+        Self::client("machine-operator", CaName::Cluster, "trireme:operator", Some("system:masters"))
+    }
+
     /// `system:kube-scheduler`.
     #[must_use]
     pub fn scheduler() -> Self {

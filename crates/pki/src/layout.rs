@@ -128,8 +128,7 @@ impl Pki {
         if path.exists() {
             return Ok(());
         }
-        let token = random_secret();
-        files::write(&path, format!("{token},admin,admin,\"system:masters\"\n").as_bytes(), Visibility::Secret)
+        files::write(&path, admin_token_line().as_bytes(), Visibility::Secret)
     }
 
     /// The file with the password of the bundled PostgreSQL, generated if it is missing.
@@ -153,6 +152,11 @@ fn make_private_if_unused(dir: &Path) -> std::io::Result<()> {
         fs::set_permissions(dir, fs::Permissions::from_mode(0o700))?;
     }
     Ok(())
+}
+
+/// A line of the token file, with a new token.
+pub(crate) fn admin_token_line() -> String {
+    format!("{},admin,admin,\"system:masters\"\n", random_secret())
 }
 
 fn random_secret() -> String {

@@ -25,6 +25,7 @@ mod keys;
 mod kubeconfig;
 mod layout;
 mod request;
+pub mod rotation;
 
 pub use crate::compat::root::*;
 pub use ca::Ca;

@@ -91,6 +91,27 @@ impl Request {
             key: info.subject_pki.raw.to_vec(),
         })
     }
+
+    /// Adds Kubernetes' attribute for a user's UID to the subject.
+    ///
+    /// # Errors
+    /// The subject is malformed.
+    pub fn with_uid(self, uid: &str) -> Result<Self, Error> {
+        let mut names = yasna::parse_der(&self.subject, |reader| reader.collect_sequence_of(|name| name.read_der()))
+            .map_err(request_error)?;
+        names.push(yasna::construct_der(|writer| {
+            writer.write_set(|writer| {
+                writer.next().write_sequence(|writer| {
+                    writer.next().write_oid(&ObjectIdentifier::from_slice(&[1, 3, 6, 1, 4, 1, 57683, 2]));
+                    writer.next().write_utf8_string(uid);
+                });
+            });
+        }));
+        let subject = yasna::construct_der(|writer| {
+            writer.write_sequence(|writer| names.iter().for_each(|name| writer.next().write_der(name)));
+        });
+        Ok(Self { subject, ..self })
+    }
 }
 
 impl Name {

@@ -63,7 +63,7 @@ pub fn connect_cri(socket: &Path) -> RuntimeServiceClient<Channel> {
     RuntimeServiceClient::new(connect::unix_channel(&Endpoint::from_static("http://cri.localhost"), socket.into()))
 }
 
-/// Connects to an API server, and verifies its certificate against the CA in the file `ca`.
+/// Connects to an API server, and verifies its certificate against the CAs in the file `ca`.
 ///
 /// # Errors
 /// The file cannot be read, or the connection fails.
@@ -77,7 +77,9 @@ pub(crate) async fn handshake(
     ca: &Path,
 ) -> anyhow::Result<TlsStream<TcpStream>> {
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(ca).with_context(|| ca.display().to_string())?)?;
+    for certificate in CertificateDer::pem_file_iter(ca).with_context(|| ca.display().to_string())? {
+        roots.add(certificate.with_context(|| ca.display().to_string())?)?;
+    }
     let config = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)

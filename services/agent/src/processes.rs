@@ -49,6 +49,8 @@ struct PidFile {
     boot: Option<String>,
     /// The state directory that it was written in.
     root: Option<PathBuf>,
+    #[serde(default)]
+    keys: String,
 }
 
 /// Identifies a file's version. A rebuild gives another file or a later modification time.
@@ -150,6 +152,7 @@ impl Processes {
             ready: Some(process.ready.clone()),
             boot: Some(pid::boot_id()),
             root: Some(self.root.clone()),
+            keys: process.keys.clone(),
         };
         control::write(&self.pid_file(&process.name), &record)
     }
@@ -173,10 +176,10 @@ impl Processes {
     /// How the running process differs from this specification; `None` if it matches or is not running.
     #[must_use]
     pub fn drift(&self, process: &Process) -> Option<&'static str> {
-        let PidFile { program, arguments, file, .. } = self.read_live(&process.name)?;
+        let PidFile { program, arguments, file, keys, .. } = self.read_live(&process.name)?;
         let rebuilt = program != process.binary || FileId::of(&process.binary).is_ok_and(|new| file != Some(new));
         match (file.is_some() && arguments != process.arguments, rebuilt) {
-            (false, false) => None,
+            (false, false) => (!keys.is_empty() && keys != process.keys).then_some("its keys changed"),
             (true, false) => Some("its flags changed"),
             (false, true) => Some("its binary changed"),
             (true, true) => Some("its flags and its binary changed"),

@@ -6,10 +6,20 @@ use trireme_service::{Launcher, report_startup_error};
 
 use crate::{Config, Flags};
 
+#[derive(clap::Parser)]
+#[command(name = "trireme-kubelet", version, about = "Runs the Pods of a node over CRI v1")]
+struct CommandLine {
+    #[command(flatten)]
+    flags: Flags,
+    /// Binary, then each argument, of the command that handles the control plane's requests to this machine's agent
+    #[arg(long, value_name = "WORD")]
+    agent_command: Vec<String>,
+}
+
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let flags: Flags = match trireme_service::parse() {
-        Ok(flags) => flags,
+    let CommandLine { flags, agent_command } = match trireme_service::parse() {
+        Ok(line) => line,
         Err(error) => return report_startup_error("kubelet", &error.into()),
     };
     let config = match Config::resolve(&flags) {
@@ -17,5 +27,5 @@ pub fn main() -> ExitCode {
         Err(error) => return report_startup_error("kubelet", &error.into()),
     };
     let launcher = Launcher::new("kubelet", flags.common).instance(config.node_name.clone());
-    launcher.run(|context| async move { Ok(crate::run(context, config).await?) })
+    launcher.run(|context| async move { Ok(crate::run_with_agent(context, config, agent_command).await?) })
 }

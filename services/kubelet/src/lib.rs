@@ -74,7 +74,12 @@ use volumes::{VolumeManager, VolumeRoot};
 const RUNTIME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the kubelet until shutdown. Pods keep running afterwards.
-pub async fn run(context: Context, mut config: Config) -> Result<()> {
+pub async fn run(context: Context, config: Config) -> Result<()> {
+    run_with_agent(context, config, Vec::new()).await
+}
+
+/// Like [`run`], with the value of `--agent-command`.
+async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec<String>) -> Result<()> {
     node_setup::check_machine(&config)?;
     node_setup::configure_process(&config);
     let cri = Cri::wait_for(&config.runtime_endpoint, RUNTIME_TIMEOUT).await?;
@@ -167,7 +172,8 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     let collector = gc::GarbageCollector::start(host.clone(), pods.clone());
     let eviction = eviction::start(host.clone(), pods.clone(), collector, pressure_tx);
     let (listener, port) = server::bind(&host.config)?;
-    let (handle, serving) = server::serve(host.clone(), pods, context.health.clone(), listener)?;
+    let (handle, serving) =
+        server::serve_with_agent(host.clone(), pods, context.health.clone(), listener, agent_command)?;
     tracing::info!(node = host.config.node_name, port, "serving");
     let server = actix_web::rt::spawn(serving);
     let healthz = tasks::detach(server::healthz::serve(host.config.healthz.0, host.config.healthz.1));

@@ -6,7 +6,7 @@ use trireme_pki::{CaName, Identity};
 
 use crate::{
     ReadinessCheck, Role, containerd,
-    planner::Builder,
+    planner::{Builder, service_binary},
     spec::{CLUSTER_DOMAIN, DEFAULT_POD_CIDR, ProxyMode},
 };
 
@@ -71,6 +71,14 @@ pub(super) fn kubelet(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     } else {
         let identity = Identity::kubelet_server(&node.name, &[node.address.to_string()]);
         b.certificate_flags(["tls-cert-file", "tls-private-key-file"], identity);
+    }
+    let has_other_machines = match &machine.role {
+        Role::ControlPlane(host) => host.member.is_some() && b.n == 1,
+        role => matches!(role, Role::Worker(_)),
+    };
+    if has_other_machines {
+        b.path("agent-command", service_binary(machine, "agent"));
+        b.flag("agent-command", format!("--state-dir={}", machine.root.display()));
     }
     if machine.is_shared() {
         // Such a disk is often nearly full, and loaded images cannot be pulled again.

@@ -10,6 +10,7 @@ use super::bootstrap::BootstrapTokens;
 use super::certificate::CertificateAuthority;
 use super::front_proxy::FrontProxy;
 use super::remote::CachedAuthenticator;
+use super::removed_nodes::RemovedNodes;
 use super::token_file::TokenFile;
 use super::websocket;
 use crate::tokens::ServiceAccountTokens;
@@ -24,6 +25,8 @@ pub(crate) struct Authenticator {
     pub(crate) front_proxy: Option<Arc<FrontProxy>>,
     /// The CA of client certificates, if configured.
     pub(crate) certificates: Option<CertificateAuthority>,
+    /// The nodes whose certificates are revoked.
+    pub(crate) removed_nodes: Option<Arc<RemovedNodes>>,
     /// Static tokens.
     pub(crate) tokens: Arc<TokenFile>,
     /// The API server's own audiences, which are assumed for a token that names none.
@@ -55,11 +58,14 @@ impl Authenticator {
         }
         let mut failure = None;
         if let Some(ca) = &self.certificates
-            && !credentials.certificates.is_empty()
+            && let Some(leaf) = credentials.certificates.first()
         {
             match ca.authenticate(&credentials.certificates) {
                 // A user with an empty name is treated as no credential.
                 Ok(user) if user.name.is_empty() => {}
+                Ok(user) if self.removed_nodes.as_ref().is_some_and(|nodes| nodes.revokes(&user, leaf)) => {
+                    failure = Some(format!("the certificate of {} belongs to a removed node", user.name));
+                }
                 Ok(user) => return Ok(add_authenticated_group(user)),
                 Err(reason) => failure = Some(reason),
             }

@@ -19,6 +19,7 @@ use super::oidc::{self, ServerSettings, Settings};
 use super::policy;
 use super::rbac::Rbac;
 use super::remote::CachedAuthenticator;
+use super::removed_nodes::RemovedNodes;
 use super::token_file::TokenFile;
 use super::token_webhook::TokenWebhook;
 use crate::config::Config;
@@ -62,6 +63,7 @@ pub(crate) fn build(
     let mut authenticator = Authenticator { anonymous, ..Authenticator::default() };
     if let Some(path) = &config.client_ca_file {
         authenticator.certificates = Some(CertificateAuthority::from_file(path)?);
+        authenticator.removed_nodes = RemovedNodes::new(reader.clone(), registry).map(Arc::new);
     }
     if let Some(path) = &config.requestheader_client_ca_file {
         authenticator.front_proxy = Some(Arc::new(FrontProxy {

@@ -11,6 +11,7 @@ use trireme_client::{
 };
 use trireme_pki::{Ca, Request, SigningOptions};
 
+use super::node_requests;
 use super::rules::Signer;
 use super::{APPROVED, FAILED, condition, is_issued, with_condition};
 use crate::cluster::Cluster;
@@ -63,10 +64,16 @@ impl CsrSigner {
         signer: Signer,
         request: &CertificateSigningRequest,
     ) -> Result<CertificateSigningRequest, trireme_pki::Error> {
-        let (spec, requested) = (&request.spec, Request::parse(&request.spec.request.0)?);
+        let (spec, mut requested) = (&request.spec, Request::parse(&request.spec.request.0)?);
         let usages = spec.usages.as_deref().unwrap_or_default();
         if let Some(message) = signer.violation(&requested, usages) {
             return Ok(with_condition(request, FAILED, "SignerValidationFailure", message, self.clock.now_seconds()));
+        }
+        // The API server revokes it together with the node's own.
+        if let Some(node) = spec.username.as_deref().filter(|user| user.starts_with("system:node:"))
+            && node_requests::is_for_agent(&requested)
+        {
+            requested = requested.with_uid(node)?;
         }
         let has = |usage: &str| usages.iter().any(|requested| requested == usage);
         let options = SigningOptions {

@@ -1,9 +1,11 @@
 //! The kubelet's API: logs, exec, attach, port-forward, Pods and metrics.
 //!
 //! Every path, including `/healthz`, needs a client certificate or a token (TokenReview), and permission for
-//! `nodes/<subresource>` (SubjectAccessReview). The unauthenticated health endpoint is in [`healthz`].
+//! `nodes/<subresource>` (SubjectAccessReview). The unauthenticated health endpoint is in [`healthz`]. The exception
+//! is `/agent`, which accepts one certificate.
 
 mod access;
+mod agent;
 mod bridge;
 mod error_channel;
 mod forward;
@@ -55,6 +57,7 @@ pub struct State {
     manager: Address<Manager>,
     authorizer: Authorizer,
     health: Health,
+    agent_command: Arc<[String]>,
 }
 
 /// Binds the port; a port of 0 is chosen by the system.
@@ -78,6 +81,17 @@ pub fn serve(
     health: Health,
     listener: TcpListener,
 ) -> Result<(ServerHandle, impl Future<Output = std::io::Result<()>> + use<>)> {
+    serve_with_agent(host, manager, health, listener, Vec::new())
+}
+
+/// Like [`serve`], with the value of `--agent-command`.
+pub(crate) fn serve_with_agent(
+    host: Arc<Host>,
+    manager: Address<Manager>,
+    health: Health,
+    listener: TcpListener,
+    agent_command: Vec<String>,
+) -> Result<(ServerHandle, impl Future<Output = std::io::Result<()>> + use<>)> {
     let identity = identity(&host.config)?;
     let invalid = |error: trireme_service::Error| Error::Config(error.to_string());
     let client_auth = match &host.config.client_ca {
@@ -86,7 +100,7 @@ pub fn serve(
     };
     let tls = tls::server_config(&identity, &client_auth, tls::ALPN_HTTP).map_err(invalid)?;
     let authorizer = Authorizer::new(&host.config.node_name, host.api.reviews.clone());
-    let state = State { host, manager, authorizer, health };
+    let state = State { host, manager, authorizer, health, agent_command: agent_command.into() };
     let server = trireme_https::serve(listener, &tls, SETTINGS, access::store_peer_identity, move || {
         App::new()
             .app_data(web::Data::new(state.clone()))
@@ -111,6 +125,7 @@ pub fn serve(
             .route("/portForward/{namespace}/{pod}", web::route().to(port_forward))
             .route("/portForward/{namespace}/{pod}/{uid}", web::route().to(port_forward))
             .route("/run/{namespace}/{pod}/{container}", web::post().to(run))
+            .route("/agent/{name}", web::post().to(agent::request))
     })
     .map_err(|error| Error::Config(error.to_string()))?;
     Ok((server.handle(), server))

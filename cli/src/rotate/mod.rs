@@ -1,0 +1,178 @@
+//! `trireme rotate-keys`: replaces the CAs, the service account key, the encryption key and the administrator's token.
+//!
+//! [`trireme_pki::rotation`] computes each stage. This machine switches to it first, then the others of the control plane
+//! one at a time, then the joined nodes. The next stage begins only when all have. The only state is this machine's key
+//! files, and a machine that already has them does nothing, so an interrupted run can be repeated.
+
+pub(crate) mod control_plane;
+pub(crate) mod node;
+pub(crate) mod record;
+mod secrets;
+
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::runtime::Runtime;
+use trireme_pki::rotation::{self, Files, Stage};
+use trireme_service::connect::full_body;
+
+use crate::{
+    admin::AdminClient,
+    backup::keys,
+    lock,
+    membership::registry,
+    remote::{Failure, Remote},
+    state::{STATE_DIR, StateDir},
+    terminal,
+};
+
+/// How long a machine may be unreachable while it restarts its kubelet.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
+/// How many joined nodes switch at once.
+const CONCURRENCY: usize = 8;
+
+/// The command line.
+#[derive(clap::Args)]
+#[command(
+    after_help = "Every machine must be running. Services restart, one machine of the control plane at a time, and \
+                        Pods keep running. If it fails, fix the cause and run it again."
+)]
+pub(crate) struct Options {
+    /// State directory of this machine of the control plane.
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
+    state_dir: PathBuf,
+    /// Stop accepting the old keys.
+    #[arg(long)]
+    finish: bool,
+}
+
+pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    let no_cluster = || format!("there is no control plane in {}; use --state-dir", options.state_dir.display());
+    let state = StateDir::existing(&options.state_dir).with_context(no_cluster)?;
+    let own_name = state.cluster()?.with_context(no_cluster)?.node_name(1);
+    ensure!(state.spec()?.is_some(), "this cluster was started by an earlier release; run `trireme up` first");
+    let _lock = lock::acquire(&state.pki_dir())?;
+    keys::finish_replacing(&state.pki_dir())?;
+    let (machines, mut files) = (Machines::find(&state, &own_name)?, keys::read(&state.pki_dir())?);
+    let (runtime, api) = (&machines.runtime, || AdminClient::open(&state));
+    let recorded = runtime.block_on(record::read(&api()?))?;
+    if let Some(other) = recorded.as_ref().filter(|record| machines.has_server(&record.machine)) {
+        bail!("{} has begun a rotation; continue it there", other.machine);
+    }
+
+    if options.finish {
+        ensure!(recorded.is_some_and(|record| record.can_finish), "run `trireme rotate-keys` without --finish first");
+        if Stage::of(&files) == Stage::Switched {
+            files = rotation::advance(&files)?;
+        }
+        machines.switch_to(&files, "Dropping the old keys")?;
+        for secret in runtime.block_on(secrets::reissue_tokens(&api()?))? {
+            terminal::line(format_args!("The Secret {secret} gets a new token."))?;
+        }
+        runtime.block_on(record::delete(&api()?))?;
+        return terminal::line(
+            "The old keys are no longer accepted. Take a new backup: earlier ones have the old keys.",
+        );
+    }
+    // Before anything changes, in case the keys cannot be rotated.
+    let added = (Stage::of(&files) == Stage::Settled).then(|| rotation::advance(&files)).transpose()?;
+    let is_half_finished = added.is_some() && recorded.as_ref().is_some_and(|record| record.can_finish);
+    ensure!(!is_half_finished, "the last rotation was interrupted; run `trireme rotate-keys --finish` again");
+    runtime.block_on(record::write(&api()?, &own_name, false, recorded.is_some()))?;
+    runtime.block_on(secrets::delete_join_tokens(&api()?))?;
+    files = added.unwrap_or(files);
+    if Stage::of(&files) == Stage::Added {
+        machines.switch_to(&files, "Adding the new keys")?;
+        files = rotation::advance(&files)?;
+    }
+    machines.switch_to(&files, "Switching to the new keys")?;
+    let with_token = runtime.block_on(secrets::rewrite(&api()?))?;
+    runtime.block_on(record::write(&api()?, &own_name, true, true))?;
+    if !rotation::covers_encryption(&files) {
+        eprintln!("warning: pki/encryption.yaml was edited, so its keys were not replaced");
+    }
+    terminal::line(terminal::sanitize(&next_steps(&state, &with_token)))
+}
+
+fn next_steps(state: &StateDir, with_token: &[String]) -> String {
+    let mut text = format!(
+        "The cluster uses the new keys, and still accepts the old ones. Now replace:\n  - every copy of {}\n  - the client \
+         certificates that you have issued\n",
+        state.kubeconfig().display()
+    );
+    text.extend(
+        with_token
+            .iter()
+            .map(|secret| format!("  - every copy of the token in the Secret {secret}, by one from a new Secret\n")),
+    );
+    text + "Pods get new tokens by themselves. In two minutes or later, run `trireme rotate-keys --finish`."
+}
+
+/// This machine and the others.
+struct Machines<'a> {
+    state: &'a StateDir,
+    runtime: Runtime,
+    servers: Vec<Remote>,
+    nodes: Vec<Remote>,
+}
+
+impl<'a> Machines<'a> {
+    /// Fails unless all respond.
+    fn find(state: &'a StateDir, own_name: &str) -> anyhow::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (servers, nodes) = runtime.block_on(async {
+            let remotes = Remote::list(state).await.context("the cluster must be running")?;
+            let is_member = state.cluster()?.is_some_and(|cluster| cluster.member.is_some());
+            let registered =
+                if is_member { registry::list(&AdminClient::open(state)?).await? } else { Default::default() };
+            for name in registered.keys().filter(|name| *name != own_name) {
+                ensure!(remotes.iter().any(|remote| remote.name == *name), unavailable(name, "it has no Node"));
+            }
+            for remote in &remotes {
+                let response = remote.send(state, "ping", full_body(Bytes::new())).await;
+                response.map_err(|failure| anyhow!(unavailable(&remote.name, failure)))?;
+            }
+            anyhow::Ok(remotes.into_iter().partition(|remote| registered.contains_key(&remote.name)))
+        })?;
+        Ok(Self { state, runtime, servers, nodes })
+    }
+
+    fn has_server(&self, name: &str) -> bool {
+        self.servers.iter().any(|server| server.name == name)
+    }
+
+    fn switch_to(&self, files: &Files, description: &str) -> anyhow::Result<()> {
+        eprintln!("{description}");
+        control_plane::apply(self.state, files)?;
+        eprintln!("  ready   this machine");
+        let (keys, bundle) = (Bytes::from(control_plane::encrypt(files)?), Bytes::from(files["ca.crt"].clone()));
+        self.runtime.block_on(async {
+            for server in &self.servers {
+                self.send(server, "keys", &keys).await?;
+            }
+            let nodes = stream::iter(&self.nodes).map(|node| self.send(node, "ca", &bundle));
+            nodes.buffer_unordered(CONCURRENCY).try_collect().await
+        })
+    }
+
+    /// The request restarts the kubelet that serves it, so the response comes from a later attempt.
+    async fn send(&self, remote: &Remote, request: &str, body: &Bytes) -> anyhow::Result<()> {
+        let started = Instant::now();
+        while let Err(failure) = remote.send(self.state, request, full_body(body.clone())).await {
+            let may_be_restarting = matches!(failure, Failure::Connection(_)) && started.elapsed() < RESTART_TIMEOUT;
+            ensure!(may_be_restarting, "{}: {failure}\nFix that, and run the same command again.", remote.name);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        eprintln!("  ready   {}", terminal::sanitize(&remote.name));
+        Ok(())
+    }
+}
+
+fn unavailable(name: &str, reason: impl std::fmt::Display) -> String {
+    format!("{name}: {reason}\nEvery machine needs the new keys. Start or upgrade it, or run `trireme remove {name}`.")
+}
