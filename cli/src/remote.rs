@@ -5,14 +5,19 @@ use std::{net::SocketAddr, time::Duration};
 use anyhow::Context as _;
 use http::{Request, StatusCode, header};
 use http_body_util::BodyExt as _;
+use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
+use trireme_machinery::tree::items;
 use trireme_pki::{CaName, Identity, Pair, Pki};
 use trireme_service::{connect, tls};
 
 use crate::{admin::AdminClient, state::StateDir};
 
+const NODE_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+/// It allows for clock skew.
+const MAX_LEASE_AGE: SignedDuration = SignedDuration::from_mins(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Enough to transfer and import a large image.
 const TIMEOUT: Duration = Duration::from_secs(900);
@@ -20,7 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(900);
 /// Another machine, named after its Node.
 pub(crate) struct Remote {
     pub(crate) name: String,
-    kubelet: Option<SocketAddr>,
+    /// Or why it must not be contacted.
+    kubelet: Result<SocketAddr, &'static str>,
 }
 
 /// Why a request failed.
@@ -43,22 +49,27 @@ impl Remote {
     /// The cluster's other machines.
     pub(crate) async fn list(state: &StateDir) -> anyhow::Result<Vec<Self>> {
         let cluster = state.cluster()?.context("the state directory holds no cluster")?;
-        let nodes = AdminClient::open(state)?.get("/api/v1/nodes").await?;
+        let api = AdminClient::open(state)?;
+        let (nodes, leases) = tokio::try_join!(api.get("/api/v1/nodes"), api.get(NODE_LEASES))?;
         let mut remotes = Vec::new();
-        for node in nodes["items"].as_array().into_iter().flatten() {
+        for node in items(&nodes["items"]) {
             let name = node["metadata"]["name"].as_str().unwrap_or_default().to_owned();
             let is_local = cluster.nodes.keys().any(|n| cluster.node_name(*n) == name);
             // node-1 stands for all nodes of the first host.
             if !is_local && (name == "node-1" || !cluster.is_on_bridge(node)) {
-                remotes.push(Self { name, kubelet: kubelet_address(node) });
+                let kubelet = match is_alive(node, &leases) {
+                    true => kubelet_address(node).ok_or("its Node has no address"),
+                    false => Err("its kubelet does not report to this cluster"),
+                };
+                remotes.push(Self { name, kubelet });
             }
         }
         Ok(remotes)
     }
 
     pub(crate) async fn send(&self, state: &StateDir, name: &str, body: connect::Body) -> Result<String, Failure> {
+        let address = self.kubelet.map_err(|reason| Failure::Rejected(reason.to_owned()))?;
         let exchange = async {
-            let address = self.kubelet.context("its Node has no address")?;
             let pki = Pki::open(&state.pki_dir())?;
             let Pair { cert, key } = pki.issue(&Identity::machine_operator())?;
             let (ca, identity) =
@@ -77,6 +88,15 @@ impl Remote {
             (_, text) => Err(Failure::Rejected(text)),
         }
     }
+}
+
+/// A restored cluster has the original's Nodes and its CA, but must leave those machines alone.
+fn is_alive(node: &Value, leases: &Value) -> bool {
+    let lease = items(&leases["items"]).find(|lease| lease["metadata"]["name"] == node["metadata"]["name"]);
+    let renewed = lease.and_then(|lease| lease["spec"]["renewTime"].as_str()?.parse::<Timestamp>().ok());
+    !items(&node["status"]["conditions"])
+        .any(|condition| condition["type"] == "Ready" && condition["status"] == "Unknown")
+        && renewed.is_some_and(|renewed| Timestamp::now().duration_since(renewed) < MAX_LEASE_AGE)
 }
 
 fn kubelet_address(node: &Value) -> Option<SocketAddr> {

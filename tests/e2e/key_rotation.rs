@@ -74,7 +74,8 @@ fn a_host_and_its_node_get_new_keys_and_reject_the_old_ones() -> anyhow::Result<
     assert!(host.trireme("token create")?.stderr.contains("being rotated"));
     assert_eq!(old_credentials.iter().map(is_accepted).collect::<anyhow::Result<Vec<_>>>()?, [true; 4]);
 
-    host.trireme("rotate-keys --finish")?.ok()?;
+    assert!(host.trireme("rotate-keys --finish")?.stderr.contains("add --force"));
+    host.trireme("rotate-keys --finish --force")?.ok()?;
     assert_eq!(old_credentials.iter().map(is_accepted).collect::<anyhow::Result<Vec<_>>>()?, [false; 4]);
     for token in poll::until("the new tokens", LONG_TIMEOUT, read_tokens)? {
         assert!(is_accepted(&format!("--token={token}"))?);
@@ -112,7 +113,7 @@ fn three_machines_keep_serving_and_resume_an_interrupted_rotation() -> anyhow::R
     site.copy_kubeconfig()?;
     let (writer, started) = (Writer::start(&site.kubeconfig())?, Instant::now());
     let [http, dns] = [Probe::http(&site.load_balancer), Probe::dns(&site.worker)];
-    site.servers[1].trireme("rotate-keys --finish")?.ok()?;
+    site.servers[1].trireme("rotate-keys --finish --force")?.ok()?;
     let [writes, http, dns] = [writer.longest_gap(started), http.longest_gap(started), dns.longest_gap(started)];
     eprintln!("finishing: longest gap of writes {writes:.1?}, the load balancer {http:.1?}, DNS {dns:.1?}");
     site.verify(writer)?;

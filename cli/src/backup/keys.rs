@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use trireme_pki::rotation::{CROSS_CERTIFICATE_FILE, Files, STAGE_FILE};
+use trireme_pki::rotation::{CROSS_CERTIFICATE_FILE, Files, JOURNAL_FILE, STAGE_FILE};
 
 use crate::state;
 
@@ -25,11 +25,9 @@ const REQUIRED: [&str; 9] = [
 ];
 /// The first exists only where PostgreSQL is bundled, and the others after a rotation.
 const OPTIONAL: [&str; 3] = ["database-password", STAGE_FILE, CROSS_CERTIFICATE_FILE];
-/// Holds all new files while they replace the old ones, since a CA's certificate and key must change together.
-const JOURNAL: &str = "pending.json";
 
 pub(crate) fn read(dir: &Path) -> anyhow::Result<Files> {
-    if let Some(files) = state::read_json(&dir.join(JOURNAL))? {
+    if let Some(files) = state::read_json(&dir.join(JOURNAL_FILE))? {
         return Ok(files);
     }
     let optional = OPTIONAL.into_iter().filter(|name| dir.join(name).exists());
@@ -68,12 +66,12 @@ pub(crate) fn write(dir: &Path, files: &Files) -> anyhow::Result<()> {
 
 /// Replaces the files. If that is interrupted, [`finish_replacing`] completes it.
 pub(crate) fn replace(dir: &Path, files: &Files) -> anyhow::Result<()> {
-    state::write_private(&dir.join(JOURNAL), &serde_json::to_vec(files)?)?;
+    state::write_private(&dir.join(JOURNAL_FILE), &serde_json::to_vec(files)?)?;
     finish_replacing(dir)
 }
 
 pub(crate) fn finish_replacing(dir: &Path) -> anyhow::Result<()> {
-    let journal = dir.join(JOURNAL);
+    let journal = dir.join(JOURNAL_FILE);
     let Some(files) = state::read_json::<Files>(&journal)? else { return Ok(()) };
     for (name, text) in &files {
         let write = if name.ends_with(".crt") { state::write_atomically } else { state::write_private };
@@ -103,10 +101,10 @@ mod tests {
         }
 
         let next = trireme_pki::rotation::advance(&files).unwrap();
-        fs::write(restored.join(JOURNAL), serde_json::to_vec(&next).unwrap()).unwrap();
+        fs::write(restored.join(JOURNAL_FILE), serde_json::to_vec(&next).unwrap()).unwrap();
         assert!(read(&restored).unwrap() == next, "an interrupted replacement counts as done");
         finish_replacing(&restored).unwrap();
-        assert!(read(&restored).unwrap() == next && !restored.join(JOURNAL).exists());
+        assert!(read(&restored).unwrap() == next && !restored.join(JOURNAL_FILE).exists());
 
         files.insert("../outside".to_owned(), String::new());
         assert!(validate(&files).unwrap_err().to_string().contains("is not a file name"));

@@ -206,7 +206,13 @@ impl Backup<'_> {
             if let Some(state) = StateDir::existing(&self.options.state_dir).filter(|_| !manifest.files.is_empty()) {
                 manifest.files.write(&state, contents)?;
             }
-            source.download(contents)
+            let revision = source.download(contents)?;
+            // Its Secrets may be encrypted with a key that the manifest lacks.
+            anyhow::ensure!(
+                keys::read(&cluster.pki)? == manifest.pki,
+                "the keys were rotated during the backup; repeat it"
+            );
+            Ok(revision)
         })
     }
 

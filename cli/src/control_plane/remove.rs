@@ -18,13 +18,16 @@ use crate::{
     worker::settings::{self, NodeSettings},
 };
 
-const ROTATE: &str = "Its disk still has the cluster's keys; `trireme rotate-keys` ends their validity.";
+const ROTATE: &str = "Its disk still has the cluster's keys; erase it, or replace them with `trireme rotate-keys`.";
 
 /// The command line of `remove`.
 #[derive(clap::Args)]
 pub(crate) struct Remove {
     /// The machine's Node. A machine of the control plane can also be named by its IP address.
     name: String,
+    /// Revoke a joined node's certificates although its Node is already gone.
+    #[arg(long)]
+    force: bool,
     /// State directory of this machine of the control plane.
     #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
     state_dir: PathBuf,
@@ -57,7 +60,7 @@ pub(crate) fn remove(options: &Remove) -> anyhow::Result<()> {
             let members = Store::of_machine(&state, Ipv4Addr::LOCALHOST)?.members().await?;
             address = members.iter().find(|member| member.name == name).and_then(address_of);
         }
-        let Some(address) = address else { return remove_node(&api, &cluster, name).await };
+        let Some(address) = address else { return remove_node(&api, &cluster, name, options.force).await };
         let was_member = remove_member(&Store::of_machine(&state, Ipv4Addr::LOCALHOST)?, address).await?;
         ensure!(was_member || registered.is_some(), "the control plane has no machine at {address}");
         forget(&api, registered.as_ref().map_or(name, |(name, _)| name), &cluster).await?;
@@ -66,9 +69,13 @@ pub(crate) fn remove(options: &Remove) -> anyhow::Result<()> {
 }
 
 /// Revokes a joined node's certificates, and deletes its Node.
-async fn remove_node(api: &AdminClient, cluster: &LocalCluster, name: &str) -> anyhow::Result<()> {
+async fn remove_node(api: &AdminClient, cluster: &LocalCluster, name: &str, force: bool) -> anyhow::Result<()> {
     let (path, config_maps) = (format!("/api/v1/nodes/{}", escape(name)), "/api/v1/namespaces/kube-system/configmaps");
     let node = api.get_opt(&path).await?;
+    ensure!(
+        node.is_some() || force,
+        "there is no Node {name}; to revoke the certificates of a deleted one, add --force"
+    );
     let is_first_hosts = node.as_ref().is_some_and(|node| cluster.is_on_bridge(node));
     ensure!(!is_first_hosts, "{name} runs on the first host; use `trireme down --node` there");
     // The API server revokes what was issued before this object was created.
@@ -79,10 +86,7 @@ async fn remove_node(api: &AdminClient, cluster: &LocalCluster, name: &str) -> a
     // record, before a running kubelet tries to register again.
     tokio::time::sleep(Duration::from_secs(1)).await;
     api.delete(&path).await?;
-    terminal::line(match node {
-        Some(_) => format!("Removed the node {name}, and revoked its certificates."),
-        None => format!("There is no Node {name}. Revoked any certificates for that name."),
-    })
+    terminal::line(format_args!("Removed the node {name}, and revoked its certificates."))
 }
 
 pub(crate) fn leave(options: &Leave) -> anyhow::Result<()> {

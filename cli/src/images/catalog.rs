@@ -157,7 +157,7 @@ mod tests {
         fs::write(&archives[0], build(&["app:dev"], 1)).unwrap();
         assert_eq!(imports(&loaded, &archives, true), ["pause", "echo", "directory"]);
 
-        loaded.add(&build(&["docker.io/library/app:dev", "trireme.local/echo:1"], 2)[..], || Ok(())).unwrap();
+        loaded.add(&build(&["docker.io/library/app:dev", "trireme.local/echo:1"], 2)[..], |_| Ok(())).unwrap();
         fs::write(&archives[0], build(&["app:dev"], 1)).unwrap();
         assert_eq!(imports(&loaded, &[], false), ["pause"]);
         assert_eq!(imports(&loaded, &archives, false), ["pause"]);
@@ -173,7 +173,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let (loaded, archives) = (LoadedImages::new(root.path()), [root.path().join("all.tar")]);
         fs::write(&archives[0], build(&["app:dev", "db:1"], 1)).unwrap();
-        loaded.add(&build(&["app:dev"], 2)[..], || Ok(())).unwrap();
+        loaded.add(&build(&["app:dev"], 2)[..], |_| Ok(())).unwrap();
         assert_eq!(imports(&loaded, &archives, false), ["pause", "echo", "directory", "loaded"]);
     }
 }

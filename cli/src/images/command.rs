@@ -110,7 +110,7 @@ impl Target {
     fn load(&self, archive: &mut dyn Read) -> anyhow::Result<()> {
         let (names, nodes) = match self {
             Self::Compose(container) => return docker::load_via(container, archive),
-            Self::Pool(directory) => LoadedImages::new(directory).add(archive, || pool::distribute(directory))?,
+            Self::Pool(directory) => LoadedImages::new(directory).add(archive, |_| pool::distribute(directory))?,
             Self::Local(state) if state.is_joined_node() => local::load(state, archive, |_| Ok(()))?,
             Self::Local(state) => machines::load(state, archive)?,
         };

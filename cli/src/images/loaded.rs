@@ -36,12 +36,12 @@ impl LoadedImages {
         &self.directory
     }
 
-    /// Stores an archive and calls `distribute`. If that succeeds, the archive replaces earlier ones with the same
+    /// Stores an archive and calls `distribute` with its file. If that succeeds, the archive replaces earlier ones with the same
     /// image names; otherwise it is removed. Returns the names and the result of `distribute`.
     pub(super) fn add<T>(
         &self,
         input: impl Read,
-        distribute: impl FnOnce() -> anyhow::Result<T>,
+        distribute: impl FnOnce(&Path) -> anyhow::Result<T>,
     ) -> anyhow::Result<(BTreeSet<String>, T)> {
         let _lock = crate::lock::acquire(&self.directory)?;
         let incoming = self.directory.join("incoming");
@@ -50,7 +50,7 @@ impl LoadedImages {
         let earlier = self.archives()?;
         let path = self.directory.join(format!("{:020}{suffix}", Timestamp::now().as_nanosecond()));
         fs::rename(&incoming, &path)?;
-        let result = distribute().inspect_err(|_| drop(fs::remove_file(&path)))?;
+        let result = distribute(&path).inspect_err(|_| drop(fs::remove_file(&path)))?;
         for replaced in earlier.iter().filter(|path| path.to_string_lossy().ends_with(&suffix)) {
             fs::remove_file(replaced)?;
         }
@@ -119,15 +119,15 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let loaded = LoadedImages::new(root.path());
         let [pause, echo] = [0, 1].map(|index| IMAGES[index].archive().unwrap());
-        loaded.add(&pause[..], || Ok(())).unwrap();
-        loaded.add(&echo[..], || Ok(())).unwrap();
+        loaded.add(&pause[..], |_| Ok(())).unwrap();
+        loaded.add(&echo[..], |_| Ok(())).unwrap();
         let before = loaded.archives().unwrap();
 
-        loaded.add::<()>(&pause[..], || anyhow::bail!("rejected")).unwrap_err();
-        loaded.add(&pause[..1000], || Ok(())).unwrap_err();
+        loaded.add::<()>(&pause[..], |_| anyhow::bail!("rejected")).unwrap_err();
+        loaded.add(&pause[..1000], |_| Ok(())).unwrap_err();
         assert_eq!(loaded.archives().unwrap(), before);
 
-        loaded.add(&pause[..], || Ok(())).unwrap();
+        loaded.add(&pause[..], |_| Ok(())).unwrap();
         let after = loaded.archives().unwrap();
         assert_eq!((after.len(), &after[0]), (2, &before[1]));
     }

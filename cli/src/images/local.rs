@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 
 use super::LoadedImages;
 use crate::{state::StateDir, worker::settings::NodeSettings};
@@ -31,8 +31,8 @@ pub(crate) fn load(
     on_stored: impl FnOnce(&Path) -> anyhow::Result<()>,
 ) -> anyhow::Result<(BTreeSet<String>, Vec<String>)> {
     let (loaded, nodes) = (LoadedImages::new(state.root()), running_nodes(state)?);
-    loaded.add(archive, || {
-        on_stored(loaded.archives()?.last().context("the archive is gone")?)?;
+    loaded.add(archive, |file| {
+        on_stored(file)?;
         nodes.into_iter().map(|(name, directory, socket)| loaded.sync(&directory, &socket).map(|()| name)).collect()
     })
 }

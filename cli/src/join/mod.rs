@@ -177,8 +177,12 @@ fn node_settings(options: &Options, state: &StateDir, cluster: &Cluster) -> anyh
     );
     let previous = NodeSettings::read(state)?;
     if let Some(previous) = &previous {
-        let is_same_cluster = ClusterCa::parse(&previous.ca)?.hash == options.ca_hash;
-        ensure!(is_same_cluster, "{root} holds a node of another cluster; stop it and delete that directory first");
+        ensure!(
+            ClusterCa::parse(&previous.ca).is_ok_and(|ca| ca.hash == options.ca_hash),
+            "{root} holds a node of another cluster; stop it and delete that directory first. If it is this cluster and its \
+             keys were rotated, delete only node.json, which keeps the volumes, and add --node-name={}",
+            previous.name
+        );
     }
     if let Some(directory) = options.kubelet_dir.as_ref().filter(|_| previous.is_none()) {
         crate::foreign::check_kubelet_dir(directory)?;

@@ -4,7 +4,7 @@
 //! of a node's serving certificate.
 
 use anyhow::{Context as _, ensure};
-use trireme_pki::rotation::{Files, pem_blocks};
+use trireme_pki::rotation::{Files, Stage, advance, pem_blocks};
 
 use crate::{backup::keys, cipher, lock, state::StateDir, up};
 
@@ -41,12 +41,18 @@ fn decrypt(message: &[u8], own: &Files) -> anyhow::Result<Files> {
     // Its Secrets and certificates depend on them.
     let keeps_current = own_keys.first().is_some_and(|key| files["store-ca.key"].contains(key));
     ensure!(keeps_current, "the request lacks the keys that it uses");
+    let is_finishing = (Stage::of(own), Stage::of(&files)) == (Stage::Switched, Stage::Settled);
+    let needed = if is_finishing { &advance(own)? } else { own };
+    for name in ["tokens.csv", "encryption.yaml"] {
+        let is_kept = needed[name].lines().all(|line| files[name].lines().any(|other| other == line));
+        ensure!(is_kept, "its pki/{name} has lines that the other machines' lack; make those files equal");
+    }
     Ok(files)
 }
 
 #[cfg(test)]
 mod tests {
-    use trireme_pki::{Pki, rotation::advance};
+    use trireme_pki::Pki;
 
     use super::*;
 
@@ -63,5 +69,9 @@ mod tests {
         };
         assert!((1..4).all(|stage| is_accepted(stage, stage - 1) && is_accepted(stage, stage)));
         assert!(!is_accepted(2, 0) && !is_accepted(3, 1) && !is_accepted(0, 2) && !is_accepted(1, 3));
+
+        let mut edited = stages[0].clone();
+        edited.get_mut("tokens.csv").unwrap().push_str("secret,ann,1\n");
+        assert!(decrypt(&encrypt(&stages[1]).unwrap(), &edited).unwrap_err().to_string().contains("pki/tokens.csv"));
     }
 }

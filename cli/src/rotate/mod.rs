@@ -17,10 +17,12 @@ use std::{
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use jiff::Timestamp;
 use tokio::runtime::Runtime;
 use trireme_pki::rotation::{self, Files, Stage};
 use trireme_service::connect::full_body;
 
+use self::record::Record;
 use crate::{
     admin::AdminClient,
     backup::keys,
@@ -33,6 +35,18 @@ use crate::{
 
 /// How long a machine may be unreachable while it restarts its kubelet.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
+/// Kubernetes' clients read their token's file again every minute.
+const TOKEN_RELOAD_SECONDS: i64 = 120;
+/// The API server's flags that name rotated files, apart from the encryption configuration.
+const KEY_FLAGS: [&str; 7] = [
+    "client-ca-file",
+    "requestheader-client-ca-file",
+    "kubelet-certificate-authority",
+    "tls-cert-file",
+    "token-auth-file",
+    "service-account-key-file",
+    "service-account-signing-key-file",
+];
 /// How many joined nodes switch at once.
 const CONCURRENCY: usize = 8;
 
@@ -49,54 +63,79 @@ pub(crate) struct Options {
     /// Stop accepting the old keys.
     #[arg(long)]
     finish: bool,
+    /// Finish without giving Pods two minutes to read their new tokens.
+    #[arg(long, requires = "finish")]
+    force: bool,
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let no_cluster = || format!("there is no control plane in {}; use --state-dir", options.state_dir.display());
     let state = StateDir::existing(&options.state_dir).with_context(no_cluster)?;
     let own_name = state.cluster()?.with_context(no_cluster)?.node_name(1);
-    ensure!(state.spec()?.is_some(), "this cluster was started by an earlier release; run `trireme up` first");
+    let spec = state.spec()?.context("this cluster was started by an earlier release; run `trireme up` first")?;
+    if let Some(flag) = KEY_FLAGS.iter().find(|flag| spec.setting("apiserver", flag).is_some()) {
+        bail!("apiserver.{flag} is set, so the API server would not get the new keys; remove that setting first");
+    }
     let _lock = lock::acquire(&state.pki_dir())?;
     keys::finish_replacing(&state.pki_dir())?;
-    let (machines, mut files) = (Machines::find(&state, &own_name)?, keys::read(&state.pki_dir())?);
-    let (runtime, api) = (&machines.runtime, || AdminClient::open(&state));
-    let recorded = runtime.block_on(record::read(&api()?))?;
+    let (machines, files) = (Machines::find(&state, own_name)?, keys::read(&state.pki_dir())?);
+    let recorded = machines.runtime.block_on(record::read(&AdminClient::open(&state)?))?;
     if let Some(other) = recorded.as_ref().filter(|record| machines.has_server(&record.machine)) {
         bail!("{} has begun a rotation; continue it there", other.machine);
     }
-
     if options.finish {
-        ensure!(recorded.is_some_and(|record| record.can_finish), "run `trireme rotate-keys` without --finish first");
-        if Stage::of(&files) == Stage::Switched {
-            files = rotation::advance(&files)?;
-        }
-        machines.switch_to(&files, "Dropping the old keys")?;
-        for secret in runtime.block_on(secrets::reissue_tokens(&api()?))? {
-            terminal::line(format_args!("The Secret {secret} gets a new token."))?;
-        }
-        runtime.block_on(record::delete(&api()?))?;
-        return terminal::line(
-            "The old keys are no longer accepted. Take a new backup: earlier ones have the old keys.",
-        );
+        return finish(&machines, files, recorded, options.force);
     }
+    if !rotation::covers_encryption(&files) || spec.setting("apiserver", "encryption-provider-config").is_some() {
+        eprintln!("warning: the encryption configuration is your own, so its keys are not replaced");
+    }
+    begin(&machines, files, recorded)
+}
+
+fn begin(machines: &Machines<'_>, files: Files, recorded: Option<Record>) -> anyhow::Result<()> {
+    // The administrator's token changes.
+    let (runtime, api) = (&machines.runtime, || AdminClient::open(machines.state));
     // Before anything changes, in case the keys cannot be rotated.
     let added = (Stage::of(&files) == Stage::Settled).then(|| rotation::advance(&files)).transpose()?;
-    let is_half_finished = added.is_some() && recorded.as_ref().is_some_and(|record| record.can_finish);
+    let is_half_finished = added.is_some() && recorded.as_ref().is_some_and(|record| record.switched.is_some());
     ensure!(!is_half_finished, "the last rotation was interrupted; run `trireme rotate-keys --finish` again");
-    runtime.block_on(record::write(&api()?, &own_name, false, recorded.is_some()))?;
+    let (exists, machine) = (recorded.is_some(), machines.own_name.clone());
+    let names = || machines.servers.iter().map(|server| server.name.clone()).chain([machine.clone()]).collect();
+    let mut record = Record { servers: recorded.map_or_else(names, |record| record.servers), machine, switched: None };
+    runtime.block_on(record::write(&api()?, &record, exists))?;
     runtime.block_on(secrets::delete_join_tokens(&api()?))?;
-    files = added.unwrap_or(files);
+    let mut files = added.unwrap_or(files);
     if Stage::of(&files) == Stage::Added {
         machines.switch_to(&files, "Adding the new keys")?;
         files = rotation::advance(&files)?;
     }
     machines.switch_to(&files, "Switching to the new keys")?;
     let with_token = runtime.block_on(secrets::rewrite(&api()?))?;
-    runtime.block_on(record::write(&api()?, &own_name, true, true))?;
-    if !rotation::covers_encryption(&files) {
-        eprintln!("warning: pki/encryption.yaml was edited, so its keys were not replaced");
+    record.switched = Some(Timestamp::now());
+    runtime.block_on(record::write(&api()?, &record, true))?;
+    terminal::line(terminal::sanitize(&next_steps(machines.state, &with_token)))
+}
+
+fn finish(machines: &Machines<'_>, mut files: Files, recorded: Option<Record>, force: bool) -> anyhow::Result<()> {
+    let (runtime, api) = (&machines.runtime, || AdminClient::open(machines.state));
+    let Some(Record { switched: Some(switched), servers, .. }) = recorded else {
+        bail!("run `trireme rotate-keys` without --finish first")
+    };
+    if Stage::of(&files) == Stage::Switched {
+        let remaining = TOKEN_RELOAD_SECONDS - Timestamp::now().duration_since(switched).as_secs();
+        ensure!(force || remaining <= 0, "Pods may still use their old tokens; wait {remaining} s, or add --force");
+        files = rotation::advance(&files)?;
     }
-    terminal::line(terminal::sanitize(&next_steps(&state, &with_token)))
+    machines.switch_to(&files, "Dropping the old keys")?;
+    for secret in runtime.block_on(secrets::reissue_tokens(&api()?))? {
+        terminal::line(format_args!("The Secret {secret} gets a new token."))?;
+    }
+    runtime.block_on(record::delete(&api()?))?;
+    for name in servers.iter().filter(|name| **name != machines.own_name && !machines.has_server(name)) {
+        let name = terminal::sanitize(name);
+        eprintln!("warning: {name} was removed during the rotation and may have the new keys; rotate them again");
+    }
+    terminal::line("The old keys are no longer accepted. Take a new backup: earlier ones have the old keys.")
 }
 
 fn next_steps(state: &StateDir, with_token: &[String]) -> String {
@@ -105,17 +144,16 @@ fn next_steps(state: &StateDir, with_token: &[String]) -> String {
          certificates that you have issued\n",
         state.kubeconfig().display()
     );
-    text.extend(
-        with_token
-            .iter()
-            .map(|secret| format!("  - every copy of the token in the Secret {secret}, by one from a new Secret\n")),
-    );
+    text.extend(with_token.iter().map(|secret| {
+        format!("  - every copy of the token in the Secret {secret}: create another such Secret, and use its token\n")
+    }));
     text + "Pods get new tokens by themselves. In two minutes or later, run `trireme rotate-keys --finish`."
 }
 
 /// This machine and the others.
 struct Machines<'a> {
     state: &'a StateDir,
+    own_name: String,
     runtime: Runtime,
     servers: Vec<Remote>,
     nodes: Vec<Remote>,
@@ -123,14 +161,14 @@ struct Machines<'a> {
 
 impl<'a> Machines<'a> {
     /// Fails unless all respond.
-    fn find(state: &'a StateDir, own_name: &str) -> anyhow::Result<Self> {
+    fn find(state: &'a StateDir, own_name: String) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (servers, nodes) = runtime.block_on(async {
             let remotes = Remote::list(state).await.context("the cluster must be running")?;
             let is_member = state.cluster()?.is_some_and(|cluster| cluster.member.is_some());
             let registered =
                 if is_member { registry::list(&AdminClient::open(state)?).await? } else { Default::default() };
-            for name in registered.keys().filter(|name| *name != own_name) {
+            for name in registered.keys().filter(|name| **name != own_name) {
                 ensure!(remotes.iter().any(|remote| remote.name == *name), unavailable(name, "it has no Node"));
             }
             for remote in &remotes {
@@ -139,7 +177,7 @@ impl<'a> Machines<'a> {
             }
             anyhow::Ok(remotes.into_iter().partition(|remote| registered.contains_key(&remote.name)))
         })?;
-        Ok(Self { state, runtime, servers, nodes })
+        Ok(Self { state, own_name, runtime, servers, nodes })
     }
 
     fn has_server(&self, name: &str) -> bool {

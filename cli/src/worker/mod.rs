@@ -99,6 +99,9 @@ pub(crate) fn plan_start(
     // The control plane's name or route may be missing for now.
     let detected = address::node_ip(stored.filter(|_| settings.address_is_fixed), &server);
     settings.address = detected.or_else(|error| address::node_ip(stored, &server).map_err(|_| error))?;
+    if stored != Some(settings.address) {
+        settings.write(state)?;
+    }
     let is_valid = settings.node_certificate().is_valid();
     ensure!(is_valid, "the node's certificate has expired or is missing; join again with a new token");
     let (spec, mut machine) = (spec(&settings)?, inspect(state, &settings)?);

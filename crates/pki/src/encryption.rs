@@ -37,9 +37,10 @@ pub(crate) fn render(keys: &[String]) -> String {
     format!("{HEAD}{}{TAIL}", keys.concat())
 }
 
-/// The keys of a file that [`render`] wrote.
+/// The keys of a file that [`render`] wrote, unless a user has added one.
 pub(crate) fn parse(text: &str) -> Option<Vec<String>> {
     let lines = Vec::from_iter(text.strip_prefix(HEAD)?.strip_suffix(TAIL)?.split_inclusive('\n'));
-    let is_key = |lines: &[&str]| matches!(lines, [name, secret] if name.starts_with("      - name: ") && secret.starts_with("        secret: "));
+    let is_generated = |name: &str| name == "      - name: key1\n" || name.starts_with("      - name: rotated-");
+    let is_key = |lines: &[&str]| matches!(lines, [name, secret] if is_generated(name) && secret.starts_with("        secret: "));
     lines.chunks(2).map(|lines| is_key(lines).then(|| lines.concat())).collect()
 }

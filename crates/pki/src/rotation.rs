@@ -17,6 +17,9 @@ pub const STAGE_FILE: &str = "rotation";
 /// The cluster's CA, certified by its predecessor. Servers send it, for the clients that know only the predecessor.
 pub const CROSS_CERTIFICATE_FILE: &str = "ca-cross.crt";
 
+/// Holds all new files while they replace the old ones, since a CA's certificate and key must change together.
+pub const JOURNAL_FILE: &str = "pending.json";
+
 /// How far a rotation has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -82,7 +85,7 @@ pub fn advance(files: &Files) -> Result<Files, Error> {
     let tokens = read("tokens.csv")?.lines().map(|line| format!("{line}\n")).collect();
     next.insert("tokens.csv".to_owned(), step(stage, tokens, layout::admin_token_line()).concat());
     if let Some(keys) = encryption::parse(read("encryption.yaml")?) {
-        let keys = step(stage, keys, encryption::generate_key(&format!("key-{suffix}")));
+        let keys = step(stage, keys, encryption::generate_key(&format!("rotated-{suffix}")));
         next.insert("encryption.yaml".to_owned(), encryption::render(&keys));
     }
     let name = match stage {

@@ -2,12 +2,12 @@
 
 use std::{fs, time::Duration};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use nix::sys::signal::Signal;
 use trireme_certificates::Certificate;
 use trireme_client::{Client, Config};
 use trireme_cluster::{Component, Plan};
-use trireme_pki::Pki;
+use trireme_pki::{Pki, rotation::JOURNAL_FILE};
 use trireme_service::tasks::{self, OnPanic, Tasks};
 
 use crate::Processes;
@@ -41,6 +41,7 @@ fn reissue(processes: &Processes) -> anyhow::Result<()> {
     let directory = processes.root().join("pki");
     // Opening a directory without it would generate another CA.
     fs::metadata(directory.join("ca.key")).context("ca.key")?;
+    ensure!(!directory.join(JOURNAL_FILE).exists(), "a key rotation was interrupted; run it again");
     let (pki, mut has_renewed) = (Pki::open(&directory)?, false);
     for identity in plan.issued() {
         let file = directory.join(format!("{}.crt", identity.file));
