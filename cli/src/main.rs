@@ -21,7 +21,6 @@
 //! network namespaces, tables, cgroups) include the cluster's id.
 #![allow(clippy::print_stderr, reason = "a command-line tool prints; standard output goes through `terminal::line`")]
 
-mod access;
 mod admin;
 mod agent;
 mod audit;
@@ -41,16 +40,15 @@ mod images;
 mod join;
 mod lock;
 mod machine;
-mod manifests;
 mod membership;
 mod multicall;
 mod node;
+mod output;
 mod pki;
 mod plugins;
 mod ready;
 mod relay;
 mod remote;
-mod request;
 mod requests;
 mod restore;
 mod rotate;
@@ -113,7 +111,7 @@ enum Command {
     /// Manages container images without a registry.
     #[command(subcommand)]
     Image(images::command::Command),
-    /// Explains which component is blocking an object, with evidence.
+    /// Explains what is blocking an object, or everything in a namespace, with evidence.
     Why(why::Options),
     /// Shows the distributed trace of an object's latest change.
     Trace(trace::Options),
@@ -158,7 +156,10 @@ fn main() -> ExitCode {
         Command::Node(options) => node::run(&options),
         Command::Image(command) => images::command::run(&command),
         Command::Pki(options) => pki::run(&options),
-        Command::Why(options) => why::run(&options),
+        Command::Why(options) => match why::run(&options) {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
         Command::Trace(options) => trace::run(&options),
         Command::History(options) => history::run(&options),
         Command::Audit(options) => audit::run(&options),

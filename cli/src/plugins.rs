@@ -21,13 +21,22 @@ pub(crate) struct Options {
     dir: PathBuf,
 }
 
-/// Rewrites a plugin invocation: `kubectl-why pod/a` becomes `trireme why pod/a`.
+/// Rewrites a plugin invocation: `kubectl-why pod/a` becomes `trireme why pod/a`. As in kubectl, flags may precede
+/// the command.
 pub(crate) fn rewrite_arguments(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut args: Vec<OsString> = args.into_iter().collect();
     let name = args.first().and_then(|argv0| Path::new(argv0).file_name()).and_then(OsStr::to_str);
     let command = name.and_then(|name| name.strip_prefix("kubectl-")).filter(|name| COMMANDS.contains(name));
     if let Some(command) = command.map(OsString::from) {
         args.insert(1, command);
+    }
+    // Every such flag takes a value.
+    let mut position = 1;
+    while let Some(flag) = args.get(position).and_then(|arg| arg.to_str()).filter(|arg| arg.starts_with('-')) {
+        position += if flag.contains('=') || !flag.starts_with("--") && flag.len() > 2 { 1 } else { 2 };
+    }
+    if args.get(position).is_some_and(|arg| COMMANDS.iter().any(|command| arg == command)) {
+        args[1..=position].rotate_right(1);
     }
     args
 }
@@ -58,6 +67,7 @@ mod tests {
         let rewritten = |args: &[&str]| rewrite_arguments(args.iter().map(OsString::from)).join(OsStr::new(" "));
         assert_eq!(rewritten(&["/usr/local/bin/kubectl-why", "pod/a"]), "/usr/local/bin/kubectl-why why pod/a");
         assert_eq!(rewritten(&["trireme", "why", "pod/a"]), "trireme why pod/a");
+        assert_eq!(rewritten(&["t", "-n", "why", "--as=ann", "audit", "-A"]), "t audit -n why --as=ann -A");
         assert_eq!(rewritten(&["kubectl-other", "x"]), "kubectl-other x");
     }
 

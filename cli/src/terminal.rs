@@ -5,6 +5,8 @@ use std::{
     io::{self, ErrorKind, Write as _},
 };
 
+pub(crate) use trireme_inspect::text::sanitize;
+
 /// Prints a command's error.
 pub(crate) fn exit_code(result: anyhow::Result<()>) -> std::process::ExitCode {
     let Err(error) = result else { return std::process::ExitCode::SUCCESS };
@@ -25,12 +27,6 @@ fn ignore_broken_pipe(result: io::Result<()>) -> anyhow::Result<()> {
     }
 }
 
-/// Sanitizes control characters in text from objects and servers, except newlines and tabs.
-pub(crate) fn sanitize(text: &str) -> String {
-    let is_unsafe = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
-    text.chars().map(|c| if is_unsafe(c) { char::REPLACEMENT_CHARACTER } else { c }).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -39,10 +35,5 @@ mod tests {
     fn only_a_broken_pipe_is_ignored() {
         assert!(ignore_broken_pipe(Err(ErrorKind::BrokenPipe.into())).is_ok());
         assert!(ignore_broken_pipe(Err(ErrorKind::StorageFull.into())).is_err());
-    }
-
-    #[test]
-    fn control_characters_are_replaced() {
-        assert_eq!(sanitize("a\x1b]0;x\x07\u{9b}2J\r\n\tß"), "a\u{fffd}]0;x\u{fffd}\u{fffd}2J\u{fffd}\n\tß");
     }
 }

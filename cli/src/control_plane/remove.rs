@@ -4,9 +4,9 @@ use std::{fs, net::Ipv4Addr, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
+use trireme_inspect::access::escape;
 
 use crate::{
-    access::escape,
     admin::AdminClient,
     host::{node_service, systemd},
     membership::{

@@ -1,20 +1,18 @@
 //! `trireme history KIND/NAME`: the changes of an object, as the recorder has stored them.
 
-pub(crate) mod client;
 pub(crate) mod print;
 pub(crate) mod time;
 
 use anyhow::{bail, ensure};
 use jiff::Timestamp;
-use trireme_machinery::codec::yaml;
+use trireme_inspect::access::{Api, ConnectionFlags, Resources, check_path_segment};
+use trireme_inspect::history::{self as client, Target};
 use trireme_machinery::time::format_micro;
 use trireme_recorder::model::{Action, History};
 
-use self::client::Target;
-pub(crate) use self::print::summary;
-use crate::access::{Api, ConnectionFlags, Resources};
+use crate::output::Output;
 use crate::terminal;
-use crate::why::{self, Output};
+use crate::why;
 
 /// Which changes to list.
 #[derive(clap::Args, Debug)]
@@ -23,7 +21,7 @@ pub(crate) struct Options {
     #[arg(required = true, num_args = 1..=2, value_name = "KIND/NAME")]
     object: Vec<String>,
     /// Print the object as it was at this time: `2026-01-31T12:00:00Z`, or an age such as `10m`.
-    #[arg(long, value_name = "TIME", value_parser = time::parse, conflicts_with_all = ["limit", "skip_status"])]
+    #[arg(long, value_name = "TIME", value_parser = time::parse_end, allow_hyphen_values = true, conflicts_with_all = ["limit", "skip_status"])]
     at: Option<Timestamp>,
     /// Maximum number of changes to list, counted from the latest; 0 lists all.
     #[arg(long, value_name = "N", default_value_t = 50)]
@@ -65,9 +63,9 @@ fn target<'a>(
     let namespaced = resources.by_name(kind).map_or(!cluster_scoped, |resource| resource.namespaced);
     ensure!(!(namespaced && cluster_scoped), "--cluster-scoped does not apply: {resource} is namespaced");
     let namespace = if namespaced { api.namespace.as_str() } else { "" };
-    why::check_path_segment("name", name)?;
-    why::check_path_segment("namespace", namespace)?;
-    Ok(Target { resource, namespace, name })
+    check_path_segment("name", name)?;
+    check_path_segment("namespace", namespace)?;
+    Ok(Target::new(resource, namespace, name))
 }
 
 async fn print_changes(api: &Api, target: &Target<'_>, options: &Options) -> anyhow::Result<()> {
@@ -77,8 +75,8 @@ async fn print_changes(api: &Api, target: &Target<'_>, options: &Options) -> any
         warn_of_gaps(&history);
         bail!("no changes of {target} are recorded{}", retention_hint(&history));
     }
-    if options.output == Output::Json {
-        return terminal::line(serde_json::to_string_pretty(&history)?);
+    if options.output != Output::Text {
+        return options.output.print(&history);
     }
     if history.continue_token.is_some() {
         eprintln!("showing the latest {} changes; --limit=0 shows all", history.changes.len());
@@ -118,10 +116,7 @@ async fn print_object(api: &Api, target: &Target<'_>, at: Timestamp, output: Out
     let (time, user) = (format_micro(change.origin.time), print::user(&change.origin));
     ensure!(change.action != Action::Deleted, "{target} had been deleted at {time} by {user}");
     let Some(object) = history.object else { bail!("revision {} of {target} could not be decoded", change.revision) };
-    match output {
-        Output::Json => terminal::line(serde_json::to_string_pretty(&object)?),
-        Output::Text => terminal::line(terminal::sanitize(yaml::write(&object).trim_end_matches('\n'))),
-    }
+    output.print(&object)
 }
 
 fn retention_hint(history: &History) -> String {

@@ -2,13 +2,10 @@
 
 use console::style;
 use jiff::Timestamp;
+use trireme_inspect::history::summary;
+use trireme_inspect::text::{one_line, sanitize};
 use trireme_machinery::time::format_micro;
-use trireme_recorder::model::{Action, Change, Event, FieldChange, Gap, History, Origin};
-
-use crate::terminal::sanitize;
-
-/// How many fields a summary names.
-const MAX_SUMMARY_FIELDS: usize = 3;
+use trireme_recorder::model::{Action, Change, Event, Gap, History, Origin};
 
 pub(super) fn text(history: &History) -> String {
     let mut entries: Vec<(Timestamp, String)> = history.gaps.iter().map(|gap| (gap.to, self::gap(gap))).collect();
@@ -21,24 +18,6 @@ pub(super) fn text(history: &History) -> String {
     entries.extend(history.events.iter().flatten().map(|event| (event.origin.time, self::event(event))));
     entries.sort_by_key(|(time, _)| *time);
     entries.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join("\n")
-}
-
-/// A one-line summary of a change.
-pub(crate) fn summary(change: &Change) -> String {
-    match change.action {
-        Action::Created => return "created".to_owned(),
-        Action::Deleted => return "deleted".to_owned(),
-        _ if change.fields.is_empty() => return "updated".to_owned(),
-        _ => {}
-    }
-    let is_time = |field: &&FieldChange| field.path.ends_with("Time");
-    let mut fields: Vec<&FieldChange> = change.fields.iter().collect();
-    fields.sort_by_key(|field| (field.path.starts_with("metadata."), is_time(field)));
-    let mut parts: Vec<String> = fields.iter().take(MAX_SUMMARY_FIELDS).map(|field| self::field(field)).collect();
-    if fields.len() > MAX_SUMMARY_FIELDS {
-        parts.push(format!("and {} more", fields.len() - MAX_SUMMARY_FIELDS));
-    }
-    one_line(&parts.join(", "))
 }
 
 pub(crate) fn gap(gap: &Gap) -> String {
@@ -55,16 +34,6 @@ pub(crate) fn user(origin: &Origin) -> String {
         (user, "") => user.to_owned(),
         (user, impersonator) => format!("{user} (impersonated by {impersonator})"),
     })
-}
-
-/// Sanitizes untrusted text, in which a line break could forge another record.
-pub(crate) fn one_line(text: &str) -> String {
-    sanitize(text).replace(['\n', '\t'], " ")
-}
-
-fn field(field: &FieldChange) -> String {
-    let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "(none)".to_owned());
-    format!("{}: {} → {}", field.path, value(&field.before), value(&field.after))
 }
 
 fn change(change: &Change) -> String {

@@ -8,13 +8,15 @@ use http::{Method, Uri};
 use serde_json::{Value, json};
 use trireme_cluster::spec::DEFAULT_POD_CIDR;
 use trireme_diagnosis::Outcome;
+use trireme_inspect::{
+    access::{Api, RequestBody},
+    manifests,
+};
 use trireme_network::overlay::GATEWAY_LABEL;
 use trireme_pki::Identity;
 
 use crate::{
-    access::{Api, RequestBody},
     admin::AdminClient,
-    manifests,
     membership::registry,
     rotate,
     state::{self, StateDir},
@@ -102,7 +104,7 @@ async fn mark_gateway(api: &Api, state: &StateDir, address: Ipv4Addr) -> anyhow:
         }
     };
     let patch = json!({"metadata": {"labels": {GATEWAY_LABEL: address}}});
-    let body = RequestBody { content_type: "application/merge-patch+json", body: patch.to_string().into_bytes() };
+    let body = RequestBody::new("application/merge-patch+json", &patch);
     let response = api.call(Method::PATCH, "/api/v1/nodes/node-1", "application/json", Some(body)).await;
     response.map(drop).map_err(|outcome| anyhow!("failed to label node-1: {outcome}"))
 }
@@ -159,7 +161,7 @@ pub(super) async fn apply(api: &Api, object: &Value) -> anyhow::Result<Value> {
     };
     let resource = format!("{}s", kind.to_lowercase()).replace("policys", "policies");
     let path = format!("/{prefix}/{version}{scope}/{resource}/{name}?fieldManager=trireme&force=true");
-    let body = RequestBody { content_type: "application/apply-patch+yaml", body: object.to_string().into_bytes() };
+    let body = RequestBody::new("application/apply-patch+yaml", &object);
     let response = api.call(Method::PATCH, &path, "application/json", Some(body)).await;
     response.map(|response| response.body).map_err(|outcome| anyhow!("failed to apply {kind} {name}: {outcome}"))
 }

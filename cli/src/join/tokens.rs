@@ -11,6 +11,7 @@ use http::{Method, Uri};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
+use trireme_inspect::access::{Api, ConnectionFlags};
 use trireme_machinery::cidr::Cidr;
 use trireme_service::args::parse_duration;
 
@@ -19,7 +20,6 @@ use super::{
     token::{self, Token},
 };
 use crate::{
-    access::{Api, ConnectionFlags},
     control_plane::{
         enable,
         enrollment::{self, Enrollment},
@@ -121,7 +121,8 @@ impl Target {
                 kubeconfig.clone().or_else(|| std::env::split_paths(&std::env::var_os("KUBECONFIG")?).next())?;
             cluster_state(first.canonicalize().ok()?.parent()?).filter(|state| matches!(state.cluster(), Ok(Some(_))))
         });
-        let access = ConnectionFlags { kubeconfig, context: self.context.clone(), ..ConnectionFlags::default() };
+        let mut access = ConnectionFlags::default();
+        (access.kubeconfig, access.context) = (kubeconfig, self.context.clone());
         Ok((Api::open(&access).await.map_err(|outcome| anyhow!("{outcome}"))?, local))
     }
 }

@@ -16,12 +16,10 @@ use anyhow::{Context as _, anyhow, ensure};
 use http::Method;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use trireme_diagnosis::Outcome;
+use trireme_inspect::access::{Api, ConnectionFlags, RequestBody, escape};
 
 use super::shares::Share;
-use crate::{
-    access::{Api, ConnectionFlags, RequestBody, escape},
-    terminal,
-};
+use crate::terminal;
 
 const JSON: &str = "application/json";
 
@@ -130,7 +128,7 @@ impl Secrets {
             Some(current) if current == secret => return terminal::line(format_args!("secret/{name} unchanged")),
             Some(_) => (Method::PUT, format!("{}/{}", self.collection_path(), escape(name)), "updated"),
         };
-        let body = RequestBody { content_type: JSON, body: serde_json::to_vec(&secret)? };
+        let body = RequestBody::new(JSON, &serde_json::to_value(secret)?);
         let response = self.api.call(method, &path, JSON, Some(body)).await;
         response.map_err(|outcome| anyhow!("failed to write Secret {name}: {outcome}"))?;
         terminal::line(format_args!("secret/{name} {action}"))

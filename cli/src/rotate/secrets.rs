@@ -3,8 +3,9 @@
 use anyhow::Context as _;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
+use trireme_inspect::access::escape;
 
-use crate::{access::escape, admin::AdminClient};
+use crate::admin::AdminClient;
 
 const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
 

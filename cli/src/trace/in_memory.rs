@@ -11,9 +11,9 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use nix::sched::{CloneFlags, setns};
 use serde_json::Value;
+use trireme_inspect::access::Api;
+use trireme_inspect::trace::{Span, decode_spans};
 
-use super::Span;
-use crate::access::Api;
 use crate::state::{LocalCluster, StateDir};
 
 /// The request timeout.
@@ -99,20 +99,6 @@ fn parse_port_name(name: &str) -> Option<(&str, Option<u8>)> {
         _ if name.starts_with("store") && name.ends_with("-health") => Some(("store", None)),
         _ => None,
     }
-}
-
-fn decode_spans(service: &str, body: &Value) -> Vec<Span> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let decode = |span: &Value| Span {
-        id: text(&span["spanId"]),
-        parent: text(&span["parentSpanId"]),
-        service: service.to_owned(),
-        name: text(&span["name"]),
-        start: span["startUnixNanos"].as_u64().unwrap_or_default() / 1000,
-        duration: span["durationMicros"].as_u64().unwrap_or_default(),
-        error: span["error"].as_str().map(str::to_owned),
-    };
-    body.as_array().into_iter().flatten().map(decode).collect()
 }
 
 #[cfg(test)]

@@ -1,28 +1,18 @@
 //! `trireme trace KIND/NAME`: prints the trace of an object's latest apply as a waterfall.
-//!
-//! `find.rs` finds the trace, `jaeger.rs` and `in_memory.rs` fetch its spans, and `times.rs` and `waterfall.rs` format
-//! them.
 
-mod find;
 mod in_memory;
-mod jaeger;
-mod otlp;
-mod times;
-mod waterfall;
 
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
-use serde::Serialize;
 use serde_json::json;
 use trireme_diagnosis::Diagnosis;
+use trireme_inspect::access::{Api, ConnectionFlags, Resource, Resources};
+use trireme_inspect::trace::{self, DEFAULT_JAEGER_URL, Jaeger, Span};
 
-use crate::access::{Api, ConnectionFlags, Resource, Resources};
+use crate::output::Output;
 use crate::terminal;
-use crate::why::{self, Output};
-
-/// Jaeger's default query address.
-const DEFAULT_JAEGER_URL: &str = "http://127.0.0.1:16686";
+use crate::why;
 
 /// The command line.
 #[derive(clap::Args, Debug)]
@@ -46,27 +36,6 @@ pub(crate) struct Options {
     access: ConnectionFlags,
 }
 
-/// A span from any source. Times are microseconds since the epoch.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Span {
-    id: String,
-    /// Empty for a root.
-    parent: String,
-    service: String,
-    name: String,
-    start: u64,
-    duration: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-}
-
-impl Span {
-    fn end(&self) -> u64 {
-        self.start + self.duration
-    }
-}
-
 /// Finds the trace, and prints it.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -78,18 +47,20 @@ async fn show(options: &Options) -> anyhow::Result<()> {
     let api = Api::open(&options.access).await.map_err(api_error)?;
     let resources = Resources::read(&api).await.map_err(api_error)?;
     let resource = resources.by_name(kind).with_context(|| format!("the API server has no resource named {kind:?}"))?;
-    let diagnosis = why::explain_object(&api, &resources, kind, name).await?;
-    let jaeger = jaeger::Jaeger::connect(options.jaeger.as_deref().filter(|url| !url.is_empty())).await?;
+    trireme_inspect::access::check_path_segment("name", name)?;
+    let diagnosis = why::explain_object(&api, &resources, kind, name, None).await?.diagnosis;
+    let jaeger = Jaeger::connect(options.jaeger.as_deref().filter(|url| !url.is_empty())).await?;
     let (id, spans, warning) = fetch_spans(options, &api, resource, name, jaeger.as_ref()).await?;
     match options.output {
-        Output::Json => {
-            let components = times::by_service(&spans);
+        Output::Json | Output::Yaml => {
+            let components = trace::by_service(&spans);
             let report =
                 json!({"trace": id, "spans": spans, "components": components, "gap": warning, "now": diagnosis});
-            terminal::line(serde_json::to_string_pretty(&report)?)
+            options.output.print(&report)
         }
         Output::Text => {
-            let chart = waterfall::draw(&spans, waterfall::width(), options.all);
+            let width = console::Term::stdout().size_checked().map_or(120, |(_, columns)| columns.into());
+            let chart = trace::draw(&spans, width, options.all);
             let warning = warning.map(|warning| format!("\n{warning}")).unwrap_or_default();
             terminal::line(terminal::sanitize(&format!("trace {id}{warning}\n\n{chart}\n{}", status_line(&diagnosis))))
         }
@@ -102,9 +73,9 @@ async fn fetch_spans(
     api: &Api,
     resource: &Resource,
     name: &str,
-    jaeger: Option<&jaeger::Jaeger>,
+    jaeger: Option<&Jaeger>,
 ) -> anyhow::Result<(String, Vec<Span>, Option<String>)> {
-    let id = match (find::intent_trace_id(api, resource, name).await.map_err(api_error)?, jaeger) {
+    let id = match (trace::intent_trace_id(api, resource, name).await.map_err(api_error)?, jaeger) {
         (Some(id), _) => id,
         (None, Some(jaeger)) => jaeger.latest_trace_id(resource, &api.namespace, name).await?,
         (None, None) => {
@@ -124,7 +95,7 @@ async fn fetch_spans(
     if spans.is_empty() {
         bail!("trace {id} was not found; without Jaeger, only recent spans are available");
     }
-    spans.sort_by_key(|span| (span.start, u64::MAX - span.duration));
+    trace::sort(&mut spans);
     Ok((id, spans, warning))
 }
 

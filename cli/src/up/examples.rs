@@ -9,11 +9,12 @@ use anyhow::{Context as _, ensure};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use trireme_agent::POLL_INTERVAL;
+use trireme_inspect::manifests;
 
 use super::options::Options;
 use crate::{
     admin::{self, AdminClient},
-    manifests, terminal,
+    terminal,
 };
 
 const WEB_EXAMPLE: &[u8] = include_bytes!("../../../examples/web.yaml");

@@ -15,10 +15,11 @@ use trireme_cluster::{
     containerd::Containerd,
     spec::{ProxyMode, parse_otlp_endpoint, parse_store_members, parse_zone},
 };
+use trireme_inspect::manifests;
 
 use super::store_data;
 use crate::{
-    manifests, shell,
+    shell,
     state::{STATE_DIR, StateDir},
     tilde,
 };

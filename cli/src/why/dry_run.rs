@@ -7,12 +7,12 @@ use http::Method;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use trireme_diagnosis::{Call, Component, Diagnosis, Facts, Object, Outcome, Purpose, Subject, diagnose};
+use trireme_inspect::access::{Api, RequestBody, Resource, Resources, escape};
+use trireme_inspect::{gather, manifests};
 use trireme_machinery::names;
 use trireme_machinery::status::{Reason, Status};
 
-use super::{client_side, dependencies, gather, is_problem};
-use crate::access::{Api, RequestBody, Resource, Resources, escape};
-use crate::manifests;
+use super::{client_side, dependencies, is_problem};
 
 /// Uses the same field manager as `kubectl apply`, so that field ownership matches.
 const DRY_RUN_QUERY: &str = "dryRun=All&fieldValidation=Strict&fieldManager=kubectl-client-side-apply";
@@ -118,7 +118,7 @@ async fn explain_at(api: &Api, resources: &Resources, subject: Subject, objects:
         }
         Err(outcome) => return diagnose_failed(api, subject, request, outcome).await,
     };
-    let mut facts = gather::facts(api, resource, &subject.namespace, &subject.name).await;
+    let mut facts = gather::facts(api, resources, resource, &subject.namespace, &subject.name).await;
     let pod_change = PodChange::between(facts.subject(), &desired);
     if pod_change != PodChange::Unchanged
         && let Some(diagnosis) = check_pod_template(api, &subject, manifest, objects).await
@@ -131,7 +131,7 @@ async fn explain_at(api: &Api, resources: &Resources, subject: Subject, objects:
         // It is not an error that the object does not exist yet.
         facts.calls.clear();
     }
-    diagnose(&facts)
+    gather::explain(api, resources, facts, None).await.diagnosis
 }
 
 /// Creates or updates the object as a dry run, and returns the result.
@@ -158,7 +158,7 @@ async fn create_or_patch(
         "Pod" => "application/strategic-merge-patch+json",
         _ => "application/merge-patch+json",
     };
-    let body = RequestBody { content_type, body: manifest.to_string().into_bytes() };
+    let body = RequestBody::new(content_type, &manifest);
     let patched = api.call(Method::PATCH, &format!("{path}?{DRY_RUN_QUERY}"), "application/json", Some(body)).await;
     (format!("PATCH {path}?dryRun=All"), patched.map(|response| response.body))
 }
@@ -170,7 +170,7 @@ async fn create(api: &Api, resource: &Resource, namespace: &str, manifest: &Valu
     if let Some(metadata) = manifest.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("resourceVersion");
     }
-    let body = RequestBody { content_type: "application/json", body: manifest.to_string().into_bytes() };
+    let body = RequestBody::new("application/json", &manifest);
     let created =
         api.call(Method::POST, &format!("{collection}?{DRY_RUN_QUERY}"), "application/json", Some(body)).await;
     (format!("POST {collection}?dryRun=All"), created.map(|response| response.body))
@@ -238,7 +238,7 @@ async fn check_pod_template(api: &Api, subject: &Subject, manifest: &Value, obje
     pod["apiVersion"] = json!("v1");
     pod["kind"] = json!("Pod");
     pod["metadata"]["generateName"] = json!(format!("{}-", subject.name));
-    let body = RequestBody { content_type: "application/json", body: pod.to_string().into_bytes() };
+    let body = RequestBody::new("application/json", &pod);
     let path = format!("/api/v1/namespaces/{}/pods", escape(&subject.namespace));
     let result = api.call(Method::POST, &format!("{path}?dryRun=All"), "application/json", Some(body)).await;
     let Err(Outcome::Refused(status)) = result else { return None };

@@ -1,37 +1,46 @@
-//! `trireme why KIND/NAME`: names the component that blocks an object, with evidence.
+//! `trireme why`: names the component that blocks an object, with evidence.
 //!
-//! It reads only through the API, as the calling user. `gather.rs` makes a bounded number of requests, whose failures
-//! are findings too, `trireme-diagnosis` applies the rules, and `dry_run.rs` submits manifests as dry runs.
+//! `trireme-inspect` reads the cluster as the calling user, `trireme-diagnosis` applies the rules, and `dry_run.rs` submits
+//! manifests as dry runs.
 
-mod changes;
 mod client_side;
 mod dependencies;
 mod dry_run;
-mod gather;
 mod print;
 
 use std::path::PathBuf;
+use std::process::ExitCode;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use jiff::Timestamp;
-use trireme_diagnosis::{Call, Component, Diagnosis, Facts, Outcome, Purpose, Subject, diagnose};
-use trireme_machinery::names;
+use trireme_diagnosis::{Call, Component, Diagnosis, Facts, Object, Outcome, Purpose, Report, Scan, Subject, diagnose};
+use trireme_inspect::access::{Api, ConnectionFlags, Resource, Resources, check_path_segment};
+use trireme_inspect::{gather, manifests};
 
-use crate::access::{Api, ConnectionFlags, Resources};
-use crate::{manifests, terminal};
+use crate::output::Output;
+use crate::terminal;
 
 /// The command line.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Options {
-    /// The object, as `KIND/NAME` or `KIND NAME`.
-    #[arg(required_unless_present = "filename", num_args = 1..=2, value_name = "KIND/NAME")]
+    /// The object, as `KIND/NAME` or `KIND NAME`. Without one, everything in the namespace is scanned.
+    #[arg(num_args = 1..=2, value_name = "KIND/NAME")]
     object: Vec<String>,
+    /// Scan all namespaces, and the nodes.
+    #[arg(short = 'A', long, conflicts_with_all = ["object", "filename"])]
+    all_namespaces: bool,
+    /// Follow a connection to the Service from this Pod or workload.
+    #[arg(long, value_name = "KIND/[NAMESPACE/]NAME", requires = "object")]
+    from: Option<String>,
     /// Manifest file or directory to check with a server-side dry run; `-` reads standard input. May be repeated.
     #[arg(short, long, value_name = "FILE", conflicts_with = "object")]
     filename: Vec<PathBuf>,
     /// Read the directories given with `-f` recursively.
-    #[arg(short = 'R', long, conflicts_with = "object")]
+    #[arg(short = 'R', long, requires = "filename")]
     recursive: bool,
+    /// Exit with 1 if there is a fault.
+    #[arg(long)]
+    exit_code: bool,
     /// Output format.
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     output: Output,
@@ -39,40 +48,64 @@ pub(crate) struct Options {
     access: ConnectionFlags,
 }
 
-/// Output format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Output {
-    /// Human-readable text.
-    Text,
-    /// JSON.
-    Json,
+/// Diagnoses the object or the namespace, and prints the result.
+pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let print = |text: String| terminal::line(terminal::sanitize(text.trim_end()));
+    let has_fault = if options.object.is_empty() && options.filename.is_empty() {
+        let scan = runtime.block_on(scan(options))?;
+        match options.output {
+            Output::Text => print(print::scan(&scan, Timestamp::now()))?,
+            output => output.print(&scan)?,
+        }
+        !scan.findings.is_empty()
+    } else {
+        let report = runtime.block_on(explain(options))?;
+        match options.output {
+            Output::Text => print(print::report(&report, Timestamp::now()))?,
+            output => output.print(&report)?,
+        }
+        is_problem(&report.diagnosis)
+    };
+    Ok(if has_fault && options.exit_code { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// Diagnoses the object, and prints the result.
-pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let diagnosis = runtime.block_on(explain(options))?;
-    match options.output {
-        Output::Json => terminal::line(serde_json::to_string_pretty(&diagnosis)?),
-        Output::Text => terminal::line(print::text(&diagnosis, Timestamp::now()).trim_end()),
+/// The error is the diagnosis of why that failed.
+async fn connect(access: &ConnectionFlags) -> Result<(Api, Resources), Diagnosis> {
+    let api = match Api::open(access).await {
+        Ok(api) => api,
+        Err(outcome) => return Err(diagnose_unreachable(outcome, "kubeconfig", None).await),
+    };
+    match Resources::read(&api).await {
+        Ok(resources) => Ok((api, resources)),
+        Err(outcome) => Err(diagnose_unreachable(outcome, "GET /apis", Some(&api)).await),
     }
 }
 
-async fn explain(options: &Options) -> anyhow::Result<Diagnosis> {
-    let api = match Api::open(&options.access).await {
-        Ok(api) => api,
-        Err(outcome) => return Ok(diagnose_unreachable(outcome, "kubeconfig", None).await),
+async fn scan(options: &Options) -> anyhow::Result<Scan> {
+    let (api, resources) = match connect(&options.access).await {
+        Ok(connection) => connection,
+        Err(diagnosis) => return Ok(diagnosis.into()),
     };
-    let resources = match Resources::read(&api).await {
-        Ok(resources) => resources,
-        Err(outcome) => return Ok(diagnose_unreachable(outcome, "GET /apis", Some(&api)).await),
+    let namespace = if options.all_namespaces { "" } else { &api.namespace };
+    check_path_segment("namespace", namespace)?;
+    let response = api.get(&format!("/api/v1/namespaces/{}?limit=1", trireme_inspect::access::escape(namespace))).await;
+    let is_missing = matches!(response, Err(Outcome::Refused(status)) if status.code == 404);
+    ensure!(!is_missing, "the namespace {namespace} does not exist");
+    Ok(gather::scan(&api, &resources, namespace).await)
+}
+
+async fn explain(options: &Options) -> anyhow::Result<Report> {
+    let (api, resources) = match connect(&options.access).await {
+        Ok(connection) => connection,
+        Err(diagnosis) => return Ok(diagnosis.into()),
     };
     if options.filename.is_empty() {
         let (kind, name) = parse_object_ref(&options.object)?;
-        return explain_object(&api, &resources, kind, name).await;
+        return explain_object(&api, &resources, kind, name, options.from.as_deref()).await;
     }
     let namespace = options.access.namespace.as_deref().filter(|namespace| !namespace.is_empty());
-    dry_run::explain(&api, &resources, &manifest_files(options)?, namespace).await
+    dry_run::explain(&api, &resources, &manifest_files(options)?, namespace).await.map(Report::from)
 }
 
 /// Expands the `-f` arguments. Each is an existing path or a comma-separated list.
@@ -87,39 +120,60 @@ fn manifest_files(options: &Options) -> anyhow::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Diagnoses what blocks this object.
+/// Diagnoses what blocks this object, or connections to it `from` another.
 pub(crate) async fn explain_object(
     api: &Api,
     resources: &Resources,
     kind: &str,
     name: &str,
-) -> anyhow::Result<Diagnosis> {
+    from: Option<&str>,
+) -> anyhow::Result<Report> {
+    let (resource, namespace, name) = locate(api, resources, kind, name)?;
+    let mut client = None;
+    if let Some(from) = from {
+        ensure!(resource.name() == "services", "--from needs a Service to connect to");
+        let (kind, name) =
+            from.split_once('/').context("--from: specify a Pod or a workload, such as deployment/web")?;
+        let (resource, namespace, name) = locate(api, resources, kind, name)?;
+        let response =
+            api.get(&resource.path(namespace, name)).await.map_err(|outcome| anyhow!("--from: {outcome}"))?;
+        client = Some(Object(response.body));
+    }
+    let facts = gather::facts(api, resources, resource, namespace, name).await;
+    Ok(gather::explain(api, resources, facts, client.as_ref()).await)
+}
+
+/// The resource, namespace and name of an object. The name may have a namespace, as in `why`'s own output.
+fn locate<'a>(
+    api: &'a Api,
+    resources: &'a Resources,
+    kind: &str,
+    name: &'a str,
+) -> anyhow::Result<(&'a Resource, &'a str, &'a str)> {
     let resource = resources.by_name(kind).with_context(|| format!("the API server has no resource named {kind:?}"))?;
-    let namespace = if resource.namespaced { api.namespace.as_str() } else { "" };
+    let (namespace, name) = match resource.namespaced {
+        true => name.split_once('/').unwrap_or((&api.namespace, name)),
+        false => ("", name),
+    };
     check_path_segment("name", name)?;
     check_path_segment("namespace", namespace)?;
-    let facts = gather::facts(api, resource, namespace, name).await;
-    Ok(changes::cite_preceding_change(api, resources, &facts, diagnose(&facts)).await)
+    ensure!(
+        !name.is_empty() && namespace.is_empty() != resource.namespaced,
+        "specify one object, such as deployment/web"
+    );
+    Ok((resource, namespace, name))
 }
 
 /// Parses `KIND/NAME` or `KIND NAME`.
 pub(crate) fn parse_object_ref(args: &[String]) -> anyhow::Result<(&str, &str)> {
     let parsed = match args {
         [arg] => arg.split_once('/'),
-        [kind, name] => Some((kind.as_str(), name.as_str())),
+        [kind, name] if !kind.contains('/') => Some((kind.as_str(), name.as_str())),
         _ => None,
     };
     match parsed {
         Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok((kind, name)),
         _ => bail!("specify one object, such as deployment/web"),
-    }
-}
-
-/// Checks that a value is a valid segment of a request path.
-pub(crate) fn check_path_segment(field: &str, segment: &str) -> anyhow::Result<()> {
-    match names::is_path_segment(segment).as_slice() {
-        [] => Ok(()),
-        errors => bail!("invalid {field} {segment:?}: it {}", errors.join(", and ")),
     }
 }
 
@@ -164,15 +218,9 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         for (token, reason) in [(None, "Unreachable"), (Some("a\nb"), "KubeconfigInvalid")] {
             let token = token.map(str::to_owned);
-            let access = ConnectionFlags { kubeconfig: Some(file.clone()), token, ..ConnectionFlags::default() };
-            let options = Options {
-                object: vec!["pod/a".into()],
-                filename: Vec::new(),
-                recursive: false,
-                output: Output::Text,
-                access,
-            };
-            assert_eq!(runtime.block_on(explain(&options)).unwrap().reason, reason);
+            let mut access = ConnectionFlags::default();
+            (access.kubeconfig, access.token) = (Some(file.clone()), token);
+            assert_eq!(runtime.block_on(connect(&access)).err().unwrap().reason, reason);
         }
     }
 

@@ -1,41 +1,77 @@
-//! Prints a diagnosis as text.
-
-use std::fmt::Write as _;
+//! Formats a report or a scan as text.
 
 use jiff::Timestamp;
-use trireme_diagnosis::{Component, Diagnosis};
+use trireme_diagnosis::{Component, Diagnosis, Report, Scan};
 use trireme_machinery::time;
 
-use crate::terminal::sanitize;
-
 /// The maximum length of one piece of evidence.
-const MAX_EVIDENCE_CHARS: usize = 400;
+const MAX_EVIDENCE_CHARS: usize = 1200;
+/// How many of the objects that a finding affects are named.
+const MAX_AFFECTED: usize = 5;
 
-/// Formats a diagnosis in a few lines: the component and reason, the evidence, and the remedy.
-pub(super) fn text(diagnosis: &Diagnosis, now: Timestamp) -> String {
-    let mut text = match diagnosis.component {
+/// The component and reason, the evidence and the remedy; then the other findings in short.
+pub(super) fn report(report: &Report, now: Timestamp) -> String {
+    let diagnosis = &report.diagnosis;
+    let mut lines = match report.warnings.len() {
+        count @ 1.. if diagnosis.component == Component::None => {
+            let warnings = if count == 1 { "1 warning".to_owned() } else { format!("{count} warnings") };
+            vec![format!("no fault was found, but {warnings}")]
+        }
+        _ => vec![headline(diagnosis, now)],
+    };
+    lines.push(format!("  {}", diagnosis.sentence));
+    for evidence in &diagnosis.evidence {
+        let excerpt: String = evidence.text.chars().take(MAX_EVIDENCE_CHARS).collect();
+        lines.push(format!("\n  {:?} {}\n    {}", evidence.kind, evidence.reference, excerpt.replace('\n', "\n    ")));
+    }
+    section(&mut lines, "next", &diagnosis.next);
+    for (label, findings) in [("also", &report.other_faults), ("warning", &report.warnings)] {
+        lines.extend(findings.iter().map(|finding| format!("\n{label}: {}", short(finding, now))));
+    }
+    // With a cause, what else was read is of little interest.
+    if diagnosis.component == Component::None && !report.checked.is_empty() {
+        section(&mut lines, "checked", &[report.checked.join(", ")]);
+    }
+    section(&mut lines, "not checked", &report.not_checked);
+    lines.join("\n")
+}
+
+pub(super) fn scan(scan: &Scan, now: Timestamp) -> String {
+    let mut lines = vec![match scan.findings.len() {
+        0 => format!("no fault was found in {} objects", scan.objects),
+        1 => format!("1 fault in {} objects", scan.objects),
+        count => format!("{count} faults in {} objects", scan.objects),
+    }];
+    for finding in &scan.findings {
+        lines.push(format!("\n{}", short(&finding.diagnosis, now)));
+        let (named, others) = finding.affects.split_at(finding.affects.len().min(MAX_AFFECTED));
+        let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        lines.extend((!named.is_empty()).then(|| format!("  affects: {}{more}", named.join(", "))));
+    }
+    section(&mut lines, "not checked", &scan.not_checked);
+    lines.join("\n")
+}
+
+fn headline(diagnosis: &Diagnosis, now: Timestamp) -> String {
+    let text = match diagnosis.component {
         Component::None if diagnosis.is_inconclusive() => "not fully checked".to_owned(),
         Component::None => "nothing is wrong".to_owned(),
         component => format!("{component}: {}", diagnosis.reason),
     };
-    if let Some(since) = diagnosis.since {
-        let age = age(now.duration_since(since).as_secs());
-        text = format!("{text}, since {} ({age})", time::format(since));
+    match diagnosis.since {
+        Some(since) => format!("{text}, since {} ({})", time::format(since), age(now.duration_since(since).as_secs())),
+        None => text,
     }
-    // Writing to a String cannot fail.
-    let _ = writeln!(text, "\n  {}", diagnosis.sentence);
-    for evidence in &diagnosis.evidence {
-        let excerpt: String = evidence.text.chars().take(MAX_EVIDENCE_CHARS).collect();
-        let _ =
-            write!(text, "\n  {:?} {}\n    {}\n", evidence.kind, evidence.reference, excerpt.replace('\n', "\n    "));
-    }
-    if !diagnosis.next.is_empty() {
-        text.push_str("\nnext\n");
-        for step in &diagnosis.next {
-            let _ = writeln!(text, "  {step}");
-        }
-    }
-    sanitize(&text)
+}
+
+/// A finding without its evidence.
+fn short(diagnosis: &Diagnosis, now: Timestamp) -> String {
+    let remedy = diagnosis.next.first().map(|step| format!("\n  next: {step}")).unwrap_or_default();
+    format!("{}\n  {}{remedy}", headline(diagnosis, now), diagnosis.sentence)
+}
+
+fn section(lines: &mut Vec<String>, heading: &str, entries: &[String]) {
+    lines.extend((!entries.is_empty()).then(|| format!("\n{heading}\n  {}", entries.join("\n  "))));
 }
 
 /// `5s ago`, `3m ago`, as kubectl shows ages.

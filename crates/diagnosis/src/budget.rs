@@ -11,20 +11,30 @@ use crate::{pod, workload};
 
 /// Why a budget allows no disruption.
 pub(crate) fn diagnose(facts: &Facts, budget: &Object) -> Option<Diagnosis> {
+    let disallowed = budget.condition("DisruptionAllowed").filter(|condition| condition.status != "True");
+    // A failed sync also leaves observedGeneration behind.
+    if let Some(failed) = disallowed.filter(|condition| condition.reason == "SyncFailed") {
+        let sentence =
+            format!("The controllers cannot compute the allowed disruptions of {budget}: {}", failed.message);
+        let diagnosis = Diagnosis::new(Component::Controllers, "SyncFailed", sentence).condition(budget, &failed);
+        let remedy =
+            "set spec.minAvailable to a number: maxUnavailable and percentages need an owner that can be scaled";
+        return Some(match failed.message.contains("scale") || failed.message.contains("no controllers") {
+            true => Diagnosis { component: Component::Client, ..diagnosis }.next(remedy),
+            false => diagnosis,
+        });
+    }
     if is_unobserved(budget) {
         let diagnosis =
             workload::diagnose_controller(facts, budget, "has not counted its Pods yet, so it allows no evictions");
         return Some(diagnosis.field(budget, "status.observedGeneration", "behind metadata.generation"));
     }
-    let disallowed = budget.condition("DisruptionAllowed").filter(|condition| condition.status != "True")?;
-    if disallowed.reason == "SyncFailed" {
-        let sentence =
-            format!("The controllers cannot compute the allowed disruptions of {budget}: {}", disallowed.message);
-        return Some(Diagnosis::new(Component::Controllers, "SyncFailed", sentence).condition(budget, &disallowed));
-    }
+    let disallowed = disallowed?;
     let is_finished = |pod: &Object| matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
-    let unready: Vec<&Object> =
-        facts.all("Pod").filter(|pod| covers(budget, pod) && !is_finished(pod) && !pod::is_ready(pod)).collect();
+    let unready: Vec<&Object> = facts
+        .in_namespace("Pod", budget.namespace())
+        .filter(|pod| covers(budget, pod) && !is_finished(pod) && !pod::is_ready(pod))
+        .collect();
     // Once these Pods are healthy, the budget may allow a disruption.
     if let Some(cause) = workload::diagnose_pods(facts, &unready) {
         return Some(cause.condition(budget, &disallowed));

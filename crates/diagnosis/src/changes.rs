@@ -5,14 +5,15 @@ use trireme_machinery::{meta, time};
 
 use crate::diagnosis::{Component, Diagnosis, Source};
 use crate::facts::{Facts, Subject};
+use crate::graph::Graph;
 use crate::object::{Object, display_name};
+use crate::references::Reference;
 
 /// An earlier change is too unlikely to be the cause.
 const LOOKBACK: SignedDuration = SignedDuration::from_hours(1);
 /// Conditions and Events round their times down to seconds.
 const ROUNDING: SignedDuration = SignedDuration::from_secs(1);
-const WORKLOAD_KINDS: [&str; 4] = ["Deployment", "StatefulSet", "DaemonSet", "Job"];
-const MAX_RELATED: usize = 4;
+const MAX_RELATED: usize = 12;
 /// Prefixes of control plane users, whose writes only react to other changes and are not cited.
 const CONTROL_PLANE_USERS: [&str; 6] = [
     "system:apiserver",
@@ -38,28 +39,76 @@ pub struct Change {
     pub summary: String,
 }
 
-/// The objects whose changes may explain a fault: the subject, its controller, and the workloads in the evidence.
+/// The objects whose changes may explain a fault: the subject, those in the evidence, and the owners and configuration in
+/// its graph.
 #[must_use]
 pub fn related_objects(facts: &Facts, diagnosis: &Diagnosis) -> Vec<Subject> {
     let Some(subject) = facts.subject().filter(|_| !matches!(diagnosis.component, Component::None | Component::Store))
     else {
         return Vec::new();
     };
-    let is_cited = |object: &&Object| {
-        let prefix = format!("{object} ");
-        diagnosis.evidence.iter().any(|evidence| evidence.reference.starts_with(&prefix))
-    };
-    let workloads = WORKLOAD_KINDS.iter().flat_map(|kind| facts.all(kind)).filter(is_cited);
-    let workloads = workloads.map(|object| in_same_namespace(object, object.kind(), object.name()));
-    let pods = facts.all("Pod").filter(is_cited);
-    let controllers = std::iter::once(subject).chain(pods).filter_map(controller);
+    let cited = Vec::from_iter(diagnosis.evidence.iter().filter_map(|evidence| {
+        let mut words = evidence.reference.split(' ');
+        let (kind, name) = (words.next()?, words.next()?);
+        let (namespace, name) = name.split_once('/').unwrap_or(("", name));
+        facts.find(kind, namespace, name).filter(|_| !matches!(kind, "ReplicaSet" | "Lease"))
+    }));
+    let graph = Graph::of(facts, subject);
+    let pods = cited.iter().copied().filter(|object| object.kind() == "Pod");
+    let controllers = [subject].into_iter().chain(pods).filter_map(controller);
+    let members = graph.members(facts).into_iter().filter(|object| !matches!(object.kind(), "Pod" | "ReplicaSet"));
+    let named =
+        cited.iter().copied().chain(members).map(|object| in_same_namespace(object, object.kind(), object.name()));
+    let references = graph.references(facts).into_iter();
+    let references = references.map(|(_, Reference { kind, namespace, name, .. })| Subject { kind, namespace, name });
     let mut related = vec![facts.about.clone()];
-    for object in workloads.chain(controllers) {
+    for object in controllers.chain(named).chain(references) {
         if related.len() < MAX_RELATED && !related.contains(&object) {
             related.push(object);
         }
     }
     related
+}
+
+/// Whether a change to these fields of an object could cause the fault. A creation or deletion has no fields.
+#[must_use]
+pub fn may_explain(facts: &Facts, diagnosis: &Diagnosis, change: &Change, fields: &[&str]) -> bool {
+    let Subject { kind, namespace, name } = &change.object;
+    let object = facts.find(kind, namespace, name);
+    let is_operators =
+        change.user.starts_with("system:serviceaccount:") && object.is_some_and(|o| meta::controller(&o.0).is_some());
+    let is_configuration = matches!(kind.as_str(), "ConfigMap" | "Secret");
+    // Creating what a Pod needs breaks nothing.
+    if is_operators || is_configuration && change.summary == "created" && change.object != facts.about {
+        return false;
+    }
+    let words: &[&str] = match (diagnosis.component, diagnosis.reason.as_str()) {
+        // Nothing is known about its fields.
+        _ if object.is_some_and(Object::is_custom) => &["spec"],
+        (Component::Image, _) => &["image", "Image", "serviceAccount"],
+        (_, "OOMKilled") => &["resources", "image", "env", "args", "command", "data"],
+        (Component::Scheduler, _) => &[
+            "esources",
+            "ffinity",
+            "node",
+            "olerations",
+            "opology",
+            "taints",
+            "unschedulable",
+            "labels",
+            "replicas",
+            "ports",
+            "volumes",
+            "Name",
+        ],
+        (Component::Workload, _) => &["template", "ontainers", "data", "Data", "volumes"],
+        (_, "NoEndpoints" | "SelectorTooWide" | "BlockedByNetworkPolicy" | "PodSecurity") => &["spec", "labels"],
+        (_, "Finalizer") => &["metadata"],
+        _ => &["spec", "data", "rules", "subjects", "webhooks"],
+    };
+    let is_relevant =
+        |field: &&str| !field.starts_with("metadata.annotations") && words.iter().any(|word| field.contains(word));
+    fields.is_empty() || fields.iter().any(is_relevant)
 }
 
 /// Adds the last change by a user before the fault began, if there is a recent one.

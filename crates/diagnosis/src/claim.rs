@@ -27,7 +27,9 @@ pub(crate) fn diagnose(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
             let sentence = format!("{claim} has lost its volume {}.", claim.text("/spec/volumeName"));
             Some(Diagnosis::new(Component::Volume, "ClaimLost", sentence).field(claim, "status.phase", "Lost"))
         }
-        _ => diagnose_provisioning(facts, claim).or_else(|| Some(diagnose_pending(facts, claim))),
+        _ => diagnose_provisioning(facts, claim)
+            .or_else(|| diagnose_bypassed_scheduler(facts, claim))
+            .or_else(|| Some(diagnose_pending(facts, claim))),
     }
 }
 
@@ -59,8 +61,7 @@ fn claim_names(pod: &Object) -> impl Iterator<Item = String> {
 
 /// The Pods with a volume of the claim.
 pub(crate) fn consumers<'a>(facts: &'a Facts, claim: &'a Object) -> impl Iterator<Item = &'a Object> {
-    let in_namespace = move |pod: &&Object| pod.namespace() == claim.namespace();
-    facts.all("Pod").filter(in_namespace).filter(move |pod| claim_names(pod).any(|name| name == claim.name()))
+    facts.in_namespace("Pod", claim.namespace()).filter(move |pod| claim_names(pod).any(|name| name == claim.name()))
 }
 
 /// Diagnoses the claim that prevents the Pod from being scheduled.
@@ -70,7 +71,7 @@ pub(crate) fn diagnose_pod_claims(facts: &Facts, pod: &Object) -> Option<Diagnos
             // No volume has been requested yet, so no provisioner is late.
             Some(claim) if awaited_consumer(facts, claim).is_some() && !is_statically_provisioned(facts, claim) => None,
             Some(claim) => diagnose(facts, claim),
-            None if facts.lacks("PersistentVolumeClaim", |claim| claim.name() == name) => {
+            None if facts.is_fully_listed("PersistentVolumeClaim") => {
                 let sentence = format!("{pod} names the claim {name}, which does not exist.");
                 let diagnosis = Diagnosis::new(Component::Volume, "PersistentVolumeClaimNotFound", sentence);
                 Some(diagnosis.field(pod, "spec.volumes", name).next("create the claim, in the Pod's namespace"))
@@ -104,6 +105,23 @@ fn diagnose_provisioning(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
         diagnosis
             .next("recreate the claim with what its class supports, or with another class; see the provisioner's log"),
     )
+}
+
+/// Only the scheduler selects the node for such a claim, and a Pod that is created with a node never reaches it.
+fn diagnose_bypassed_scheduler(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
+    let waits = matches!(resolve_class(facts, claim), Class::Found(class) if waits_for_consumer(class));
+    if !waits || !claim.annotation(SELECTED_NODE).is_empty() {
+        return None;
+    }
+    facts.has_all("Pod", claim.namespace());
+    let pod = consumers(facts, claim).find(|pod| pod.is_active() && !pod.text("/spec/nodeName").is_empty())?;
+    let sentence = format!(
+        "{claim} waits for the scheduler to choose a node, but {pod} sets spec.nodeName and bypasses the scheduler."
+    );
+    let (node, diagnosis) =
+        (pod.text("/spec/nodeName"), Diagnosis::new(Component::Client, "SchedulerBypassed", sentence));
+    let diagnosis = diagnosis.since(pod.creation_timestamp()).field(pod, "spec.nodeName", node);
+    Some(diagnosis.next(format!("replace spec.nodeName with the nodeSelector {HOSTNAME_LABEL}: {node}")))
 }
 
 fn diagnose_pending(facts: &Facts, claim: &Object) -> Diagnosis {
@@ -200,7 +218,7 @@ pub(crate) fn awaited_consumer<'a>(facts: &'a Facts, claim: &'a Object) -> Optio
     let is_unbound =
         !matches!(claim.text("/status/phase"), "Bound" | "Lost") && claim.annotation(SELECTED_NODE).is_empty();
     let waits = is_unbound && matches!(resolve_class(facts, claim), Class::Found(class) if waits_for_consumer(class));
-    consumers(facts, claim).find(|pod| waits && pod.text("/spec/nodeName").is_empty())
+    waits.then(|| consumers(facts, claim).find(|pod| pod.text("/spec/nodeName").is_empty()))?
 }
 
 /// A note on the largest available volume, if the claim requests more than that.

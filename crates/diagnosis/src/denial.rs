@@ -64,12 +64,12 @@ fn strip_forbidden_prefix(message: &str) -> &str {
 }
 
 /// An authorizer's message: `User "ann" cannot get resource "pods" in API group "" in the namespace "default"`.
-struct AuthzDenial<'a> {
-    user: &'a str,
-    verb: &'a str,
-    resource: &'a str,
-    group: &'a str,
-    namespace: &'a str,
+pub(crate) struct AuthzDenial<'a> {
+    pub(crate) user: &'a str,
+    pub(crate) verb: &'a str,
+    pub(crate) resource: &'a str,
+    pub(crate) group: &'a str,
+    pub(crate) namespace: &'a str,
 }
 
 impl<'a> AuthzDenial<'a> {
@@ -82,7 +82,7 @@ impl<'a> AuthzDenial<'a> {
         Some(Self { user, verb, resource, group, namespace: between(rest, "namespace \"", "\"").unwrap_or_default() })
     }
 
-    fn to_diagnosis(&self) -> Diagnosis {
+    pub(crate) fn to_diagnosis(&self) -> Diagnosis {
         let Self { user, verb, resource, group, namespace } = self;
         if *user == "system:anonymous" {
             let sentence = "The request has no valid credentials, and anonymous access is denied.";

@@ -108,6 +108,22 @@ impl Diagnosis {
         self
     }
 
+    /// Like [`Self::since`], but also replaces a later time.
+    pub(crate) fn since_earlier(mut self, at: Option<Timestamp>) -> Self {
+        self.since = self.since.into_iter().chain(at).min();
+        self
+    }
+
+    /// Equal for the diagnoses of different objects that lead to the same fault.
+    pub(crate) fn root_cause(&self) -> (Component, String, String) {
+        let origin = self.evidence.first().map_or(&self.sentence, |evidence| &evidence.reference);
+        (self.component, self.reason.clone(), origin.clone())
+    }
+
+    pub(crate) fn with_evidence_of(self, other: Self) -> Self {
+        other.evidence.into_iter().fold(self, |this, e| this.evidence(e.kind, e.reference, e.text))
+    }
+
     /// Appends a sentence that names the cause.
     pub(crate) fn because(mut self, cause: &str) -> Self {
         self.sentence = format!("{}. {cause}", self.sentence.trim_end_matches('.'));

@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use jiff::Timestamp;
+use serde_json::Value;
 use trireme_machinery::status::Status;
 
+use crate::index::{Index, Key};
+use crate::need::{Need, Pending};
 use crate::object::{Object, display_name};
 
 /// The object to diagnose.
@@ -71,7 +74,7 @@ pub enum Outcome {
 pub struct Facts {
     /// The time of the observation.
     pub now: Timestamp,
-    /// The object to diagnose.
+    /// The object to diagnose. For a scan it has no kind and no name.
     pub about: Subject,
     /// Calls that failed.
     pub calls: Vec<Call>,
@@ -81,9 +84,26 @@ pub struct Facts {
     pub expired: Option<(String, Timestamp)>,
     /// Pods of all namespaces, which are read only if [`needs_other_pods`](crate::needs_other_pods).
     pub other_pods: Vec<Object>,
-    objects: BTreeMap<String, Vec<Object>>,
+    objects: Index,
     /// The kinds that were listed completely.
     fully_listed: BTreeSet<String>,
+    /// The evidence that rules have requested, or why it is unavailable.
+    observations: BTreeMap<Need, Result<Object, String>>,
+    pending: Pending,
+}
+
+/// What is known about a named object.
+#[derive(Clone, Copy)]
+pub(crate) enum Lookup<'a> {
+    Found(&'a Object),
+    Missing,
+    Unknown,
+}
+
+impl<'a> Lookup<'a> {
+    pub(crate) fn found(self) -> Option<&'a Object> {
+        if let Self::Found(object) = self { Some(object) } else { None }
+    }
 }
 
 impl fmt::Display for Outcome {
@@ -104,6 +124,10 @@ impl fmt::Display for Outcome {
     }
 }
 
+fn list_need(kind: &str, namespace: &str) -> Need {
+    Need::List { kind: kind.to_owned(), namespace: namespace.to_owned() }
+}
+
 // === impl Facts ===
 
 impl Facts {
@@ -117,8 +141,10 @@ impl Facts {
             failing: Vec::new(),
             expired: None,
             other_pods: Vec::new(),
-            objects: BTreeMap::new(),
+            objects: Index::default(),
             fully_listed: BTreeSet::new(),
+            observations: BTreeMap::new(),
+            pending: Pending::default(),
         }
     }
 
@@ -131,7 +157,6 @@ impl Facts {
 
     /// Adds a partial list of a kind; other objects of that kind may exist.
     pub fn add_some(&mut self, kind: &str, objects: impl IntoIterator<Item = Object>) {
-        let stored = self.objects.entry(kind.to_owned()).or_default();
         for mut object in objects {
             // The items of a list have no kind.
             if object.kind().is_empty()
@@ -139,10 +164,70 @@ impl Facts {
             {
                 fields.insert("kind".to_owned(), kind.into());
             }
-            if !stored.iter().any(|other| !other.uid().is_empty() && other.uid() == object.uid()) {
-                stored.push(object);
-            }
+            self.objects.insert(kind, object);
         }
+    }
+
+    /// Takes the evidence that the rules have requested since the last call.
+    #[must_use]
+    pub fn take_needs(&self) -> BTreeSet<Need> {
+        std::mem::take(&mut self.pending.lock())
+    }
+
+    /// Adds requested evidence, or the reason why it is unavailable.
+    pub fn observe(&mut self, need: Need, mut result: Result<Value, String>) {
+        if let (Need::List { kind, .. }, Ok(Value::Array(items))) = (&need, &mut result) {
+            self.add_some(kind, items.drain(..).map(Object));
+        }
+        self.observations.insert(need, result.map(Object));
+    }
+
+    /// Requests the evidence unless that was done before.
+    pub(crate) fn evidence(&self, need: Need) -> Option<&Object> {
+        let observed = self.observations.get(&need);
+        if observed.is_none() {
+            self.pending.lock().insert(need);
+        }
+        observed?.as_ref().ok()
+    }
+
+    pub(crate) fn observations(&self) -> impl Iterator<Item = (&Need, &Result<Object, String>)> {
+        self.observations.iter()
+    }
+
+    /// Whether all objects of a kind in a namespace are known. Requests them if they are not.
+    pub(crate) fn has_all(&self, kind: &str, namespace: &str) -> bool {
+        self.is_listed_in(kind, namespace) || self.evidence(list_need(kind, namespace)).is_some()
+    }
+
+    fn is_listed_in(&self, kind: &str, namespace: &str) -> bool {
+        let is_in_scope = namespace.is_empty()
+            || namespace == self.about.namespace
+            || self.about.kind.is_empty() && self.about.namespace.is_empty();
+        is_in_scope && self.fully_listed.contains(kind)
+            || self.observations.get(&list_need(kind, namespace)).is_some_and(Result::is_ok)
+    }
+
+    /// Finds an object, and requests it if it is unknown.
+    pub(crate) fn look_up(&self, kind: &str, namespace: &str, name: &str) -> Lookup<'_> {
+        if let Some(object) = self.find(kind, namespace, name) {
+            return Lookup::Found(object);
+        }
+        if self.is_listed_in(kind, namespace) {
+            return self.find(kind, "", name).map_or(Lookup::Missing, Lookup::Found);
+        }
+        match self.evidence(Need::Object {
+            kind: kind.to_owned(),
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+        }) {
+            Some(Object(Value::Null)) => Lookup::Missing,
+            found => found.map_or(Lookup::Unknown, Lookup::Found),
+        }
+    }
+
+    pub(crate) fn is_missing(&self, kind: &str, namespace: &str, name: &str) -> bool {
+        matches!(self.look_up(kind, namespace, name), Lookup::Missing)
     }
 
     /// The object to diagnose, if it could be read.
@@ -156,12 +241,47 @@ impl Facts {
         display_name(&self.about.kind, &self.about.namespace, &self.about.name)
     }
 
-    pub(crate) fn all(&self, kind: &str) -> impl Iterator<Item = &Object> {
-        self.objects.get(kind).into_iter().flatten()
+    pub(crate) fn everything(&self) -> &[Object] {
+        self.objects.all()
+    }
+
+    pub(crate) fn all<'a>(&'a self, kind: &str) -> impl Iterator<Item = &'a Object> + use<'a> {
+        self.objects.get(Key::Kind(kind))
+    }
+
+    pub(crate) fn in_namespace<'a>(
+        &'a self,
+        kind: &str,
+        namespace: &str,
+    ) -> impl Iterator<Item = &'a Object> + use<'a> {
+        self.objects.get(Key::Namespace(kind, namespace))
+    }
+
+    pub(crate) fn with_label<'a>(
+        &'a self,
+        kind: &str,
+        namespace: &str,
+        (key, value): (&str, &str),
+    ) -> impl ExactSizeIterator<Item = &'a Object> + use<'a> {
+        self.objects.get(Key::Label(kind, namespace, key, value))
     }
 
     pub(crate) fn find(&self, kind: &str, namespace: &str, name: &str) -> Option<&Object> {
-        self.all(kind).find(|object| object.name() == name && object.namespace() == namespace)
+        self.objects.get(Key::Name(kind, namespace, name)).next()
+    }
+
+    pub(crate) fn find_by_uid(&self, kind: &str, uid: &str) -> Option<&Object> {
+        self.objects.get(Key::Uid(kind, uid)).next()
+    }
+
+    /// The objects of any kind that name this one as an owner.
+    pub(crate) fn dependents<'a>(&'a self, owner: &Object) -> impl Iterator<Item = &'a Object> + use<'a> {
+        self.objects.get(Key::Owner(owner.uid()))
+    }
+
+    /// The objects of a kind whose controller this is.
+    pub(crate) fn controlled<'a>(&'a self, kind: &str, owner: &Object) -> Vec<&'a Object> {
+        self.dependents(owner).filter(|object| object.kind() == kind && object.is_controlled_by(owner)).collect()
     }
 
     /// Whether the kind was listed completely and no object matches.
@@ -171,12 +291,17 @@ impl Facts {
 
     /// Whether all objects of the kind could be read.
     pub(crate) fn is_fully_listed(&self, kind: &str) -> bool {
-        self.fully_listed.contains(kind)
+        self.is_listed_in(kind, &self.about.namespace)
     }
 
     /// The events of one of these reasons about the object, in no order.
     pub(crate) fn events(&self, object: &Object, reasons: &[&str]) -> impl Iterator<Item = &Object> {
-        self.all("Event").filter(move |event| event.is_about(object) && reasons.contains(&event.text("/reason")))
+        self.all_events(object).filter(move |event| reasons.contains(&event.text("/reason")))
+    }
+
+    pub(crate) fn all_events(&self, object: &Object) -> impl Iterator<Item = &Object> {
+        let ids = BTreeSet::from([object.uid(), object.name()]).into_iter();
+        ids.flat_map(|id| self.objects.get(Key::Regarding(id))).filter(move |event| event.is_about(object))
     }
 
     /// The newest of [`Self::events`].

@@ -26,7 +26,7 @@ pub(crate) fn diagnose(facts: &Facts, object: &Object) -> Diagnosis {
             Diagnosis::new(Component::None, NOT_CHECKED, format!("No fault was found in {object}, but {gap}."));
         let failed = facts.calls.iter().filter(|call| call.purpose == Purpose::Surroundings);
         let diagnosis = failed.fold(diagnosis, |diagnosis, call| diagnosis.call(call, call.outcome.to_string()));
-        let warnings = facts.all("Event").filter(|event| event.is_about(object) && event.text("/type") == "Warning");
+        let warnings = facts.all_events(object).filter(|event| event.text("/type") == "Warning");
         return warnings.max_by_key(|event| event.event_last_seen()).into_iter().fold(diagnosis, Diagnosis::event);
     }
     let diagnosis =

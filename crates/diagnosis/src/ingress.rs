@@ -62,7 +62,7 @@ fn diagnose_backend(facts: &Facts, ingress: &Object, backend: &Value) -> Option<
 
 fn diagnose_missing_certificate(facts: &Facts, ingress: &Object) -> Option<Diagnosis> {
     let mut names = ingress.list("/spec/tls").iter().filter_map(|tls| tls["secretName"].as_str());
-    let name = names.find(|name| facts.lacks("Secret", |secret| secret.name() == *name))?;
+    let name = names.find(|name| facts.is_missing("Secret", ingress.namespace(), name))?;
     let sentence = format!("{ingress} takes its certificate from the Secret {name}, which does not exist.");
     let diagnosis =
         Diagnosis::new(Component::Client, "SecretNotFound", sentence).field(ingress, "spec.tls[*].secretName", name);

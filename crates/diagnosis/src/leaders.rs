@@ -75,7 +75,7 @@ pub(crate) fn has_only_trireme_controllers(facts: &Facts) -> bool {
 }
 
 fn leases(facts: &Facts) -> impl Iterator<Item = &Object> {
-    facts.all("Lease").filter(|lease| lease.namespace() == NAMESPACE)
+    facts.in_namespace("Lease", NAMESPACE)
 }
 
 /// Whether the holder of a leader Lease is alive. Trireme's workers renew a Lease of their own instead.
@@ -103,7 +103,7 @@ fn is_live(facts: &Facts, lease: &Object) -> bool {
 
 /// The Leases of components that report which revision they have applied.
 pub(crate) fn sync_leases<'a>(facts: &'a Facts, role: &'a str) -> impl Iterator<Item = &'a Object> {
-    leases(facts).filter(move |lease| lease.label(ROLE_LABEL) == role)
+    facts.with_label("Lease", NAMESPACE, (ROLE_LABEL, role))
 }
 
 /// How a proxy or DNS server lags.

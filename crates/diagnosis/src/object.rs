@@ -101,6 +101,21 @@ impl Object {
         })
     }
 
+    /// Whether its API group is not one of Kubernetes' own.
+    pub(crate) fn is_custom(&self) -> bool {
+        self.text("/apiVersion").split_once('/').is_some_and(|(group, _)| is_custom_group(group))
+    }
+
+    /// Whether a Pod is neither finished nor terminating.
+    pub(crate) fn is_active(&self) -> bool {
+        self.deletion_timestamp().is_none() && !matches!(self.text("/status/phase"), "Succeeded" | "Failed")
+    }
+
+    /// A Pod's init and regular containers.
+    pub(crate) fn containers(&self) -> impl Iterator<Item = &Value> {
+        self.list("/spec/initContainers").iter().chain(self.list("/spec/containers"))
+    }
+
     /// Whether `owner` is its controller.
     pub(crate) fn is_controlled_by(&self, owner: &Object) -> bool {
         !owner.uid().is_empty() && meta::controller(&self.0).is_some_and(|controller| controller.uid == owner.uid())
@@ -133,6 +148,11 @@ impl Object {
         display_name(self.involved_field("kind"), self.involved_field("namespace"), self.involved_field("name"))
     }
 
+    /// The UID of the event's involved object, or else its name.
+    pub(crate) fn regarding_id(&self) -> &str {
+        Some(self.involved_field("uid")).filter(|uid| !uid.is_empty()).unwrap_or(self.involved_field("name"))
+    }
+
     pub(crate) fn is_about(&self, object: &Object) -> bool {
         match self.involved_field("uid") {
             "" => self.involved_field("kind") == object.kind() && self.involved_field("name") == object.name(),
@@ -162,6 +182,13 @@ impl fmt::Display for Object {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&display_name(self.kind(), self.namespace(), self.name()))
     }
+}
+
+/// Whether an API group is served from CustomResourceDefinitions, as far as its name tells.
+#[must_use]
+pub fn is_custom_group(group: &str) -> bool {
+    let is_extension = ["gateway.networking.k8s.io", "snapshot.storage.k8s.io", "autoscaling.k8s.io"].contains(&group);
+    is_extension || group.contains('.') && !group.ends_with(".k8s.io") && !group.ends_with(".trireme.dev")
 }
 
 /// Formats a kind, namespace and name as `Kind namespace/name`.

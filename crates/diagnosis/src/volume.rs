@@ -24,6 +24,15 @@ pub(crate) fn diagnose(facts: &Facts, volume: &Object) -> Option<Diagnosis> {
             );
             Diagnosis::new(Component::Client, "VolumeReleased", sentence).next(next)
         }
+        "Released" if crate::claim::diagnose_missing_node(facts, volume).is_some() => {
+            let orphaned = crate::claim::diagnose_missing_node(facts, volume)?;
+            let next =
+                format!("bring that node back to delete the data, or: kubectl delete pv {}", quoted(volume.name()));
+            Diagnosis {
+                next: vec![next],
+                ..orphaned.because("Its claim was deleted, but only that node can delete the volume.")
+            }
+        }
         "Released" => {
             let provisioner = match volume.annotation("pv.kubernetes.io/provisioned-by") {
                 "" => "its provisioner",

@@ -1,10 +1,9 @@
 //! Diagnoses a workload: its controller, the creation of its Pods, or the Pods themselves.
 
-use std::collections::BTreeMap;
-
 use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::leaders::{Leader, LeaderState};
+use crate::need::Need;
 use crate::object::Object;
 use crate::text::{pluralize, quoted};
 use crate::{calls, cronjob, deletion, denial, pod};
@@ -27,6 +26,7 @@ pub(crate) fn diagnose(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
         .or_else(|| managed_elsewhere(workload))
         .or_else(|| unobserved(facts, workload))
         .or_else(|| failed_job(facts, workload))
+        .or_else(|| outdated_broken_pod(facts, workload))
         .or_else(|| blocked_dependent(facts, workload))
         .or_else(|| paused_or_suspended(workload))
         .or_else(|| awaits_termination(facts, workload))
@@ -124,7 +124,10 @@ pub(crate) fn diagnose_controller(facts: &Facts, workload: &Object, symptom: &st
     let reason = if matches!(state, LeaderState::Expired(_)) { "ControllersNotRunning" } else { "NotObserved" };
     let sentence = format!("The controller of {workload} {symptom}{outage_note}.");
     let diagnosis = Diagnosis::new(Component::Controllers, reason, sentence).since(workload.last_written());
-    diagnosis.next(format!("check that the {kind} controller is running"))
+    diagnosis.next(match state {
+        LeaderState::Alive => "the controllers renew their Leases; if this lasts, read their logs".to_owned(),
+        _ => format!("check that the {kind} controller is running"),
+    })
 }
 
 pub(crate) fn is_finished(workload: &Object) -> bool {
@@ -137,10 +140,47 @@ fn failed_job(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     let pods = owned_pods(facts, workload);
     let culprit =
         pods.iter().filter(|pod| pod.text("/status/phase") == "Failed").find_map(|pod| pod::diagnose(facts, pod));
-    let diagnosis = culprit.unwrap_or_else(|| {
-        Diagnosis::new(Component::Workload, failed.reason, format!("{workload} failed: {}", failed.message))
-    });
-    Some(diagnosis.condition(workload, &failed))
+    let diagnosis = culprit
+        .or_else(|| diagnose_deleted_pod(facts, workload).filter(|_| failed.reason == "BackoffLimitExceeded"))
+        .unwrap_or_else(|| {
+            Diagnosis::new(Component::Workload, failed.reason, format!("{workload} failed: {}", failed.message))
+        });
+    let diagnosis = diagnosis.condition(workload, &failed);
+    Some(match workload.text("/spec/template/spec/restartPolicy") {
+        "OnFailure" if pods.is_empty() => diagnosis.next(
+            "set spec.template.spec.restartPolicy to Never: with OnFailure, a failed Job's Pod and its log are deleted",
+        ),
+        _ => diagnosis,
+    })
+}
+
+/// The exit of the Pod that a Job created last, if the recorder has it.
+fn diagnose_deleted_pod(facts: &Facts, job: &Object) -> Option<Diagnosis> {
+    let name = facts.latest_event(job, &["SuccessfulCreate"])?.note().split_once("Created pod: ")?.1.to_owned();
+    pod::diagnose_last_exit(facts.evidence(Need::DeletedPod { namespace: job.namespace().to_owned(), name })?)
+}
+
+/// An ordered StatefulSet replaces no Pod while one is unready, not even that one after its template was corrected.
+fn outdated_broken_pod(facts: &Facts, set: &Object) -> Option<Diagnosis> {
+    let revision = set.at("/status/updateRevision").as_str().filter(|_| set.kind() == "StatefulSet")?;
+    let is_outdated = |pod: &&Object| {
+        pod.is_active() && !matches!(pod.label("controller-revision-hash"), hash if hash == revision || hash.is_empty())
+    };
+    let (pod, fault) = owned_pods(facts, set)
+        .into_iter()
+        .filter(is_outdated)
+        .find_map(|pod| Some((pod, pod::diagnose(facts, pod)?)))?;
+    if !matches!(fault.component, Component::Image | Component::Workload | Component::Scheduler | Component::Volume) {
+        return None;
+    }
+    let sentence =
+        format!("{set} has a newer template, but waits for {pod}, which has the previous one, to become ready.");
+    let diagnosis =
+        Diagnosis::new(Component::Client, "OutdatedPodNotReady", sentence).because(&fault.sentence).since(fault.since);
+    let diagnosis =
+        diagnosis.field(pod, "metadata.labels[controller-revision-hash]", format!("not the updateRevision {revision}"));
+    let command = format!("kubectl delete pod {}{}", quoted(pod.name()), crate::text::namespace_arg(pod.namespace()));
+    Some(diagnosis.with_evidence_of(fault).next(command))
 }
 
 /// Diagnoses the objects that the workload owns: other workloads, or Pods.
@@ -150,7 +190,7 @@ fn blocked_dependent(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
         "CronJob" => "Job",
         _ => return diagnose_owned_pods(facts, workload),
     };
-    let mut owned: Vec<&Object> = facts.all(owned_kind).filter(|child| child.is_controlled_by(workload)).collect();
+    let mut owned = facts.controlled(owned_kind, workload);
     // The newest first: that is the one that a rollout waits for.
     let revision =
         |child: &&Object| child.annotation("deployment.kubernetes.io/revision").parse::<i64>().unwrap_or_default();
@@ -174,27 +214,13 @@ fn is_below(existing: usize, desired: i64) -> bool {
 }
 
 fn owned_pods<'a>(facts: &'a Facts, workload: &Object) -> Vec<&'a Object> {
-    facts.all("Pod").filter(|pod| pod.is_controlled_by(workload)).collect()
+    facts.controlled("Pod", workload)
 }
 
 /// The most common diagnosis of these Pods. Terminating ones are skipped, since they are being replaced.
 pub(crate) fn diagnose_pods(facts: &Facts, pods: &[&Object]) -> Option<Diagnosis> {
-    let remaining: Vec<&&Object> = pods.iter().filter(|pod| pod.deletion_timestamp().is_none()).collect();
-    let mut found: BTreeMap<(Component, String), Vec<Diagnosis>> = BTreeMap::new();
-    for diagnosis in remaining.iter().filter_map(|pod| pod::diagnose(facts, pod)) {
-        found.entry((diagnosis.component, diagnosis.reason.clone())).or_default().push(diagnosis);
-    }
-    let most_common = found.into_values().max_by_key(|group| (group.len(), std::cmp::Reverse(group[0].component)))?;
-    let (affected, total) = (most_common.len(), remaining.len());
-    let mut first = most_common.into_iter().next()?;
-    if affected > 1 {
-        first.sentence = format!("{} This affects {affected} of {total} Pods.", with_full_stop(&first.sentence));
-    }
-    Some(first)
-}
-
-fn with_full_stop(sentence: &str) -> String {
-    if sentence.ends_with(['.', '!', '?']) { sentence.to_owned() } else { format!("{sentence}.") }
+    let remaining = Vec::from_iter(pods.iter().copied().filter(|pod| pod.deletion_timestamp().is_none()));
+    pod::diagnose_each_cause(facts, &remaining).into_iter().next()
 }
 
 fn is_suspended(workload: &Object) -> bool {
@@ -269,8 +295,9 @@ fn incomplete(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
         );
     }
     if workload.kind() == "Deployment" {
-        let is_missing =
-            desired_pods(workload) > 0 && facts.lacks("ReplicaSet", |child| child.is_controlled_by(workload));
+        let is_missing = desired_pods(workload) > 0
+            && facts.is_fully_listed("ReplicaSet")
+            && facts.controlled("ReplicaSet", workload).is_empty();
         return is_missing.then(|| diagnose_controller(facts, workload, "has not created a ReplicaSet for it"));
     }
     let existing = owned_pods(facts, workload).into_iter().filter(|pod| pod.deletion_timestamp().is_none()).count();

@@ -4,8 +4,10 @@
 
 use std::path::Path;
 
-use serde_json::Value;
-use trireme_diagnosis::{Call, Component, Diagnosis, Facts, Object, Outcome, Purpose, Subject, diagnose};
+use serde_json::{Value, json};
+use trireme_diagnosis::{
+    Call, Component, Facts, Object, Outcome, Purpose, Report, Subject, diagnose, diagnose_connection, report,
+};
 use trireme_machinery::{codec::yaml, time};
 
 /// The current time in all cases.
@@ -96,21 +98,42 @@ fn call(value: &Value) -> Call {
     Call { request: "GET /x".to_owned(), purpose, outcome }
 }
 
-/// Describes how the diagnosis differs from the expected one.
-fn mismatch(case: &Value, diagnosis: &Diagnosis) -> Option<String> {
-    let found = format!("{} {}", diagnosis.component, diagnosis.reason);
-    let missing_text =
-        list(&case["says"]).map(text).find(|expected| !serde_json::to_string(diagnosis).unwrap().contains(expected));
-    if found == text(&case["answer"]) && missing_text.is_none() {
+/// Runs the rules as `why` does. The case's "observed" has the evidence that they request, by its description.
+fn run(shared: &Value, case: &Value) -> Report {
+    let mut facts = facts(shared, case);
+    let client = list(&case["objects"]).find(|object| object["metadata"]["name"] == case["from"]).cloned().map(Object);
+    loop {
+        let report = client.as_ref().map_or_else(|| report(&facts), |client| diagnose_connection(&facts, client));
+        let needs = facts.take_needs();
+        if needs.is_empty() {
+            return report;
+        }
+        for need in needs {
+            let observed = case["observed"].get(need.to_string()).cloned();
+            facts.observe(need, observed.ok_or_else(|| "unavailable".to_owned()));
+        }
+    }
+}
+
+/// Describes how the report differs from the expected one.
+fn mismatch(case: &Value, report: &Report) -> Option<String> {
+    let found = format!("{} {}", report.diagnosis.component, report.diagnosis.reason);
+    let json = serde_json::to_string(report).unwrap();
+    let missing_text = list(&case["says"]).map(text).find(|expected| !json.contains(expected));
+    let warnings = Value::from_iter(report.warnings.iter().map(|warning| warning.reason.clone()));
+    if found == text(&case["answer"])
+        && missing_text.is_none()
+        && case.get("warns").is_none_or(|warns| *warns == warnings)
+    {
         return None;
     }
-    Some(format!("{}: {found}, without {missing_text:?}: {diagnosis:#?}", text(&case["about"])))
+    Some(format!("{}: {found}, without {missing_text:?}: {json}", text(&case["about"])))
 }
 
 fn check(file: &Path) -> (usize, Vec<String>) {
     let parsed = yaml::parse(&std::fs::read(file).unwrap()).unwrap().value;
     let cases: Vec<&Value> = list(&parsed["cases"]).collect();
-    let check_case = |case: &&Value| mismatch(case, &diagnose(&facts(&parsed["shared"], case)));
+    let check_case = |case: &&Value| mismatch(case, &run(&parsed["shared"], case));
     (cases.len(), cases.iter().filter_map(check_case).collect())
 }
 
@@ -141,4 +164,24 @@ fn unreadable_objects_are_not_reported_as_missing() {
     assert_eq!(diagnose(&facts).component, Component::None);
     facts.add("Node", []);
     assert_eq!(diagnose(&facts).component, Component::Node);
+}
+
+#[test]
+fn a_scan_groups_objects_by_their_root_cause() {
+    let pod = |name: &str, node: &str| {
+        let metadata = json!({"name": name, "namespace": name, "uid": name, "labels": {"app": "web"}});
+        let status = json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]});
+        Object(json!({"metadata": metadata, "spec": {"nodeName": node}, "status": status}))
+    };
+    let node = |name: &str, ready: &str| {
+        Object(
+            json!({"metadata": {"name": name, "uid": name}, "status": {"conditions": [{"type": "Ready", "status": ready}]}}),
+        )
+    };
+    let mut facts = Facts::new(time::parse(NOW).unwrap(), Subject::default());
+    facts.add("Node", [node("up", "True"), node("down", "Unknown")]);
+    facts.add("Pod", [pod("a", "down"), pod("b", "up"), pod("c", "down"), pod("d", "gone")]);
+    let scan = trireme_diagnosis::scan(&facts);
+    let affected = Vec::from_iter(scan.findings.iter().map(|finding| finding.affects.join(", ")));
+    assert_eq!((scan.objects, affected), (6, vec!["Node down, Pod a/a, Pod c/c".to_owned(), "Pod d/d".to_owned()]));
 }

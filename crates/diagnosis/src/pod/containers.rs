@@ -1,13 +1,16 @@
 //! Containers that are waiting, or running but not ready.
 
+use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::time;
+use trireme_machinery::tree::items;
 
 use super::handlers;
+use super::logs::{mentions, mount_of};
 use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::object::Object;
-use crate::text::quoted;
+use crate::text::{between, quoted};
 
 /// The waiting reasons of an unavailable image.
 const IMAGE_REASONS: [&str; 7] = [
@@ -28,8 +31,7 @@ pub(super) fn container_statuses(pod: &Object) -> impl Iterator<Item = &Value> {
 
 /// The spec of an init or regular container, or null.
 pub(super) fn container_spec<'a>(pod: &'a Object, name: &str) -> &'a Value {
-    let mut containers = pod.list("/spec/initContainers").iter().chain(pod.list("/spec/containers"));
-    containers.find(|container| container["name"] == name).unwrap_or(&Value::Null)
+    pod.containers().find(|container| container["name"] == name).unwrap_or(&Value::Null)
 }
 
 /// The image that a pull error is about: that of an image volume, or else the container's own.
@@ -51,11 +53,81 @@ pub(super) fn is_being_created(status: &Value) -> bool {
 }
 
 /// Diagnoses a container that cannot start.
-pub(super) fn diagnose_waiting(_: &Facts, pod: &Object) -> Option<Diagnosis> {
-    container_statuses(pod).find_map(|status| diagnose_waiting_container(pod, status))
+pub(super) fn diagnose_waiting(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+    container_statuses(pod)
+        .find_map(|status| diagnose_waiting_container(facts, pod, status))
+        .map(|diagnosis| diagnosis.since(first_failure(facts, pod)))
 }
 
-fn diagnose_waiting_container(pod: &Object, status: &Value) -> Option<Diagnosis> {
+/// When the Pod's containers first failed. One that has never been ready has failed since it was scheduled.
+pub(super) fn first_failure(facts: &Facts, pod: &Object) -> Option<Timestamp> {
+    let events = facts.events(pod, &["Failed", "BackOff", "ErrImageNeverPull", "InspectFailed"]);
+    let unready = pod.condition("ContainersReady").filter(|ready| ready.status != "True").and_then(|ready| ready.since);
+    events.filter_map(Object::event_first_seen).chain(unready).min()
+}
+
+/// Explains a missing image by the pull policy and by what the node has.
+fn explain_image(facts: &Facts, pod: &Object, container: &Value, message: &str, diagnosis: Diagnosis) -> Diagnosis {
+    let [name, image, policy] =
+        ["name", "image", "imagePullPolicy"].map(|key| container[key].as_str().unwrap_or_default());
+    let (field, tagged) = (
+        format!("spec.containers[{name}]"),
+        if image.rsplit('/').next().is_some_and(|last| last.contains(':')) {
+            image.to_owned()
+        } else {
+            format!("{image}:latest")
+        },
+    );
+    let is_same =
+        |known: &Value| known.as_str().is_some_and(|known| known == tagged || known.ends_with(&format!("/{tagged}")));
+    let node = facts.find("Node", "", pod.text("/spec/nodeName"));
+    let is_present =
+        node.is_some_and(|node| node.list("/status/images").iter().any(|entry| items(&entry["names"]).any(is_same)));
+    let is_unauthorized = mentions(&message.to_lowercase(), &["unauthorized", "denied", "forbidden", "authoriz"]);
+    match policy {
+        "Always" if is_present => diagnosis
+            .because("Its node has the image, but imagePullPolicy is Always, the default for the tag latest.")
+            .next(format!("set {field}.imagePullPolicy to IfNotPresent, or use another tag")),
+        "Never" => {
+            diagnosis.next(format!("correct {field}.image, or load the image: trireme image load {}", quoted(image)))
+        }
+        _ if is_unauthorized => diagnosis.next(format!(
+            "correct {field}.image; a private image needs a Secret for its registry in spec.imagePullSecrets"
+        )),
+        "Always" if tagged.ends_with(":latest") => {
+            diagnosis.next(format!("correct {field}.image; for a loaded image, set imagePullPolicy to IfNotPresent"))
+        }
+        _ => diagnosis.next("check the image name, the registry and the Pod's imagePullSecrets"),
+    }
+}
+
+/// Explains a command that cannot be run by a volume that hides it, or by a whole command line in one word.
+pub(super) fn explain_command(pod: &Object, container: &str, message: &str, mut diagnosis: Diagnosis) -> Diagnosis {
+    let spec = container_spec(pod, container);
+    let command = between(message, "exec: \"", "\"").or(spec["command"][0].as_str()).unwrap_or_default();
+    let (cause, remedy) = match mount_of(pod, spec, command) {
+        Some((path, _)) if message.contains("permission denied") => (
+            format!("It is in the volume at {path}, and not executable."),
+            "set the volume's defaultMode to 0755".to_owned(),
+        ),
+        Some((path, volume)) => (
+            format!(
+                "The volume {} is mounted at {path}, and hides what the image has there.",
+                volume["name"].as_str().unwrap_or_default()
+            ),
+            "mount single files with subPath, or use another mountPath".to_owned(),
+        ),
+        None if command.contains(' ') => (
+            "No shell splits its command into words.".to_owned(),
+            format!("write spec.containers[{container}].command as a list of words"),
+        ),
+        None => return diagnosis.next(format!("correct spec.containers[{container}].command, or the image")),
+    };
+    diagnosis.next.insert(0, remedy);
+    diagnosis.because(&cause)
+}
+
+fn diagnose_waiting_container(facts: &Facts, pod: &Object, status: &Value) -> Option<Diagnosis> {
     let waiting = &status["state"]["waiting"];
     let text = |field: &str| waiting[field].as_str().unwrap_or_default();
     let (name, reason, message) = (status["name"].as_str().unwrap_or_default(), text("reason"), text("message"));
@@ -75,7 +147,7 @@ fn diagnose_waiting_container(pod: &Object, status: &Value) -> Option<Diagnosis>
     };
     match reason {
         _ if IMAGE_REASONS.contains(&reason) => cannot_start(Component::Image, &format!("{image} is not available"))
-            .map(|diagnosis| diagnosis.next("check the image name, the registry and the Pod's imagePullSecrets")),
+            .map(|diagnosis| explain_image(facts, pod, container_spec(pod, name), message, diagnosis)),
         "CreateContainerConfigError" if lacks_configuration(message) => {
             cannot_start(Component::Volume, "a referenced ConfigMap, Secret or key is missing").map(|diagnosis| {
                 diagnosis.next("create it in the Pod's namespace; the container then starts automatically")
@@ -90,6 +162,7 @@ fn diagnose_waiting_container(pod: &Object, status: &Value) -> Option<Diagnosis>
         "CreateContainerConfigError" => cannot_start(Component::Workload, "its configuration is invalid"),
         "CreateContainerError" | "RunContainerError" if is_command_error(message) => {
             cannot_start(Component::Workload, "its command cannot be run")
+                .map(|diagnosis| explain_command(pod, name, message, diagnosis))
         }
         "CreateContainerError" | "RunContainerError" => cannot_start(Component::Runtime, "the runtime fails"),
         "PostStartHookError" => {
@@ -149,7 +222,7 @@ pub(super) fn diagnose_unready(facts: &Facts, pod: &Object) -> Option<Diagnosis>
             Diagnosis::new(Component::Workload, "ContainersNotReady", sentence).since(started)
         }
     };
-    let diagnosis = handlers::add_probe_advice(diagnosis, pod, name, probe, failure.map_or("", Object::note));
+    let diagnosis = handlers::add_probe_advice(facts, diagnosis, pod, name, probe, failure.map_or("", Object::note));
     let diagnosis = match pod.condition("ContainersReady") {
         Some(condition) => diagnosis.condition(pod, &condition),
         None => diagnosis,

@@ -4,7 +4,9 @@ use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::time;
 
-use super::containers::{container_spec, container_statuses, is_command_error, logs_command, probe_failure};
+use super::containers::{
+    container_spec, container_statuses, explain_command, first_failure, is_command_error, logs_command, probe_failure,
+};
 use super::handlers;
 use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
@@ -104,7 +106,12 @@ impl<'a> Exit<'a> {
             "OOMKilled" => diagnosis
                 .next("raise resources.limits.memory and requests.memory, or reduce the container's memory use"),
             // A container that never ran has no log.
+            _ if !self.ran() && component == Component::Workload => explain_command(pod, container, message, diagnosis),
             _ if !self.ran() => diagnosis,
+            _ if *code == 0 => diagnosis
+                .because("Its command has nothing left to do, and restartPolicy: Always starts it again.")
+                .next("keep the command running in the foreground, or run it as a Job")
+                .next(logs_command(pod, container, previous)),
             _ => diagnosis.next(logs_command(pod, container, previous)),
         }
     }
@@ -122,22 +129,25 @@ fn describe_oom(pod: &Object, container: &str) -> String {
 
 /// A container has exited and is waiting to restart, or has restarted recently.
 pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
-    container_statuses(pod).find_map(|status| {
-        let restarts = status["restartCount"].as_i64().unwrap_or_default();
-        let current = Exit::parse(status, "state").filter(|exit| exit.code != 0);
-        let exit = current.or_else(|| Exit::parse(status, "lastState")).filter(|exit| exit.reason != STATUS_UNKNOWN)?;
-        let started = status["state"]["running"]["startedAt"].as_str().and_then(|at| time::parse(at).ok());
-        let is_done = status["state"]["terminated"]["exitCode"] == 0;
-        if is_done {
-            return None;
-        }
-        if let Some(started) = started.filter(|at| facts.age(*at) > STABLE_AFTER_SECS) {
-            return exit.is_recurring_oom(facts, pod, restarts, started).then(|| exit.to_diagnosis(pod, restarts));
-        }
-        let has_recovered = status["ready"] == true && restarts <= TOLERATED_RESTARTS
-            || started.is_some_and(|started| exit.is_obsolete(facts, pod, restarts, started));
-        diagnose_killed(facts, pod, &exit).or_else(|| (!has_recovered).then(|| exit.to_diagnosis(pod, restarts)))
-    })
+    container_statuses(pod)
+        .find_map(|status| {
+            let restarts = status["restartCount"].as_i64().unwrap_or_default();
+            let current = Exit::parse(status, "state").filter(|exit| exit.code != 0);
+            let exit =
+                current.or_else(|| Exit::parse(status, "lastState")).filter(|exit| exit.reason != STATUS_UNKNOWN)?;
+            let started = status["state"]["running"]["startedAt"].as_str().and_then(|at| time::parse(at).ok());
+            let is_done = status["state"]["terminated"]["exitCode"] == 0;
+            if is_done {
+                return None;
+            }
+            if let Some(started) = started.filter(|at| facts.age(*at) > STABLE_AFTER_SECS) {
+                return exit.is_recurring_oom(facts, pod, restarts, started).then(|| exit.to_diagnosis(pod, restarts));
+            }
+            let has_recovered = status["ready"] == true && restarts <= TOLERATED_RESTARTS
+                || started.is_some_and(|started| exit.is_obsolete(facts, pod, restarts, started));
+            diagnose_killed(facts, pod, &exit).or_else(|| (!has_recovered).then(|| exit.to_diagnosis(pod, restarts)))
+        })
+        .map(|diagnosis| diagnosis.since_earlier(first_failure(facts, pod)))
 }
 
 /// The kubelet killed the container because its postStart hook or a probe failed.
@@ -173,7 +183,7 @@ fn diagnose_killed(facts: &Facts, pod: &Object, exit: &Exit<'_>) -> Option<Diagn
     let sentence = format!("Container {} of {pod} {outcome} because its {description} fails{detail}", exit.container);
     let diagnosis = Diagnosis::new(Component::Workload, "Unhealthy", sentence).event(event);
     let diagnosis = failure.into_iter().fold(diagnosis, Diagnosis::event);
-    let diagnosis = handlers::add_probe_advice(diagnosis, pod, exit.container, &probe, &detail);
+    let diagnosis = handlers::add_probe_advice(facts, diagnosis, pod, exit.container, &probe, &detail);
     Some(
         diagnosis
             .next(format!("check the {probe} probe's settings and that the application responds in time"))
@@ -197,6 +207,13 @@ pub(crate) fn restart_note(pod: &Object) -> String {
         ))
     });
     restarted.collect()
+}
+
+/// The last failure of a deleted Pod. Its final exit may only be the signal that stopped it.
+pub(crate) fn diagnose_last_exit(pod: &Object) -> Option<Diagnosis> {
+    let exits =
+        container_statuses(pod).flat_map(|status| ["lastState", "state"].map(|state| Exit::parse(status, state)));
+    exits.flatten().find(|exit| exit.code != 0).map(|exit| Diagnosis { next: Vec::new(), ..exit.to_diagnosis(pod, 0) })
 }
 
 /// The exit that made the Pod fail.

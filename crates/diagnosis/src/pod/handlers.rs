@@ -4,6 +4,7 @@ use serde_json::Value;
 use trireme_machinery::time;
 
 use super::containers::{container_spec, container_statuses, logs_command};
+use super::sockets::{Sockets, resolve_port};
 use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::object::Object;
@@ -54,6 +55,7 @@ pub(super) fn describe_probe(pod: &Object, container: &str, kind: &str) -> Strin
 
 /// Adds the settings of a failing probe that are the likely cause. `failure` is the kubelet's message, if there is one.
 pub(super) fn add_probe_advice(
+    facts: &Facts,
     diagnosis: Diagnosis,
     pod: &Object,
     container: &str,
@@ -67,6 +69,10 @@ pub(super) fn add_probe_advice(
         return diagnosis.next(format!("the probe times out after {seconds} s: raise {kind}Probe.timeoutSeconds"));
     }
     let Some(port) = port(probe) else { return diagnosis };
+    let refused = resolve_port(pod, port).filter(|_| failure.contains("refused"));
+    if let Some((number, sockets)) = refused.and_then(|number| Some((number, Sockets::of(facts, pod)?))) {
+        return sockets.explain(diagnosis, "TCP", number, &format!("the port of {kind}Probe"));
+    }
     if ports.iter().any(|declared| declared["containerPort"] == *port || declared["name"] == *port) {
         return diagnosis;
     }

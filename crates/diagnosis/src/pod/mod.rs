@@ -4,10 +4,15 @@ mod containers;
 mod exits;
 mod filters;
 mod handlers;
+pub(crate) mod logs;
 mod neighbors;
+mod progress;
 mod rejection;
 mod sandbox;
 mod scheduling;
+pub(crate) mod sockets;
+
+use std::collections::BTreeMap;
 
 use trireme_machinery::time;
 
@@ -16,27 +21,64 @@ use crate::facts::Facts;
 use crate::node;
 use crate::object::Object;
 
-pub(crate) use exits::restart_note;
+pub(crate) use exits::{diagnose_last_exit, restart_note};
 pub(crate) use handlers::pre_stop_note;
 pub use neighbors::needs_other_pods;
 
 type Rule = fn(&Facts, &Object) -> Option<Diagnosis>;
 
 /// The steps in order. Start-up events count only while a container has yet to start.
-const STEPS: [Rule; 9] = [
+const STEPS: [Rule; 12] = [
     scheduling::diagnose,
     diagnose_node,
     rejection::diagnose,
     containers::diagnose_waiting,
     handlers::diagnose_pending_post_start,
     sandbox::diagnose,
+    progress::diagnose_remount,
     exits::diagnose,
     sandbox::diagnose_pulling,
     containers::diagnose_unready,
+    progress::diagnose_sidecar,
+    progress::diagnose_resize,
 ];
 
 /// Diagnoses a Pod.
 pub(crate) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+    find_fault(facts, pod).map(|diagnosis| with_log(facts, pod, diagnosis))
+}
+
+/// One diagnosis for each kind of fault among these Pods, the most common first.
+pub(crate) fn diagnose_each_cause(facts: &Facts, pods: &[&Object]) -> Vec<Diagnosis> {
+    let mut groups: BTreeMap<(Component, String), (usize, &Object, Diagnosis)> = BTreeMap::new();
+    for (pod, fault) in pods.iter().filter_map(|pod| Some((*pod, find_fault(facts, pod)?))) {
+        let since = fault.since;
+        let (count, _, first) = groups.entry((fault.component, fault.reason.clone())).or_insert((0, pod, fault));
+        *count += 1;
+        first.since = first.since.into_iter().chain(since).min();
+    }
+    let mut groups = Vec::from_iter(groups.into_values());
+    groups.sort_by_key(|(count, ..)| std::cmp::Reverse(*count));
+    let describe = |(count, pod, fault)| match with_log(facts, pod, fault) {
+        diagnosis if count > 1 => diagnosis.because(&format!("This affects {count} of {} Pods.", pods.len())),
+        diagnosis => diagnosis,
+    };
+    groups.into_iter().map(describe).collect()
+}
+
+fn with_log(facts: &Facts, pod: &Object, diagnosis: Diagnosis) -> Diagnosis {
+    let is_applications = diagnosis.component == Component::Workload
+        && matches!(
+            diagnosis.reason.as_str(),
+            "CrashLoopBackOff" | "Error" | "Unhealthy" | "PodInitializing" | "ContainersNotReady"
+        );
+    match is_applications.then(|| logs::Log::of_failing_container(facts, pod)).flatten() {
+        Some(log) => log.explain(facts, diagnosis),
+        None => diagnosis,
+    }
+}
+
+fn find_fault(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     match pod.text("/status/phase") {
         "Succeeded" => None,
         "Failed" => Some(diagnose_failed(facts, pod)),
@@ -96,7 +138,9 @@ fn diagnose_readiness_gates(pod: &Object) -> Option<Diagnosis> {
         }
         None => {
             let reason = if ready.reason.is_empty() { "NotReady" } else { ready.reason };
-            Diagnosis::new(Component::Kubelet, reason, format!("{pod} is not Ready: {}", ready.message))
+            let sentence = format!("{pod} is not Ready: {}", ready.message);
+            Diagnosis::new(Component::Workload, reason, sentence)
+                .because("The cause is unknown: no container reports a failure.")
         }
     };
     Some(diagnosis.condition(pod, &ready))

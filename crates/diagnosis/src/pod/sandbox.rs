@@ -72,7 +72,7 @@ fn has_started(pod: &Object) -> bool {
     is_running || container_statuses(pod).any(|status| !is_being_created(status))
 }
 
-fn diagnose_failure(pod: &Object, event: &Object) -> Diagnosis {
+pub(super) fn diagnose_failure(pod: &Object, event: &Object) -> Diagnosis {
     let (reason, note) = (event.text("/reason"), event.note());
     let default_component =
         FAILURES.iter().find(|(name, _)| *name == reason).map_or(Component::Kubelet, |(_, component)| *component);
@@ -101,6 +101,7 @@ fn volume_advice(note: &str) -> &'static str {
         ("VolumeAttachment", "check that the CSI driver's attacher is running: kubectl get volumeattachments"),
         ("AttachVolume.Attach", "check the log of the CSI driver's controller plugin"),
         ("rpc error", "check the log of the CSI driver's node plugin on the Pod's node"),
+        ("does not exist", "create or restore that path on the Pod's node"),
     ];
     let matched = causes.into_iter().find(|(text, _)| note.contains(text));
     matched.map_or("check that the volume's source and keys exist in the Pod's namespace", |(_, advice)| advice)

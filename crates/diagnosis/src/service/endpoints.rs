@@ -16,31 +16,32 @@ use crate::{pod, workload};
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
 /// The Service's selector, if it has one.
-fn selector(service: &Object) -> Option<Selector> {
+pub(crate) fn selector(service: &Object) -> Option<Selector> {
     let labels = service.at("/spec/selector").as_object().filter(|selector| !selector.is_empty())?;
     Selector::from_label_selector(&serde_json::json!({ "matchLabels": labels })).ok()
 }
 
 /// The selected Pods, except for finished and terminating ones, which never become endpoints.
-fn selected_pods<'a>(facts: &'a Facts, service: &Object, selector: &Selector) -> Vec<&'a Object> {
-    let in_namespace = |object: &&Object| object.namespace() == service.namespace();
-    let is_active = |pod: &&Object| {
-        pod.deletion_timestamp().is_none() && !matches!(pod.text("/status/phase"), "Succeeded" | "Failed")
-    };
-    let selects = |pod: &&Object| selector.matches(&pod.labels());
-    facts.all("Pod").filter(in_namespace).filter(selects).filter(is_active).collect()
+pub(crate) fn selected_pods<'a>(facts: &'a Facts, service: &Object) -> Vec<&'a Object> {
+    let labels = service.at("/spec/selector").as_object().into_iter().flatten();
+    let labels = Vec::from_iter(labels.map(|(key, value)| (key.as_str(), value.as_str().unwrap_or_default())));
+    let candidates = labels
+        .iter()
+        .map(|label| facts.with_label("Pod", service.namespace(), *label))
+        .min_by_key(ExactSizeIterator::len);
+    let has_all = |pod: &Object| labels.iter().all(|(key, value)| pod.at("/metadata/labels")[key] == *value);
+    candidates.into_iter().flatten().filter(|pod| has_all(pod) && pod.is_active()).collect()
 }
 
 /// The Pods that receive the Service's traffic.
 pub(super) fn ready_pods<'a>(facts: &'a Facts, service: &Object) -> Vec<&'a Object> {
-    let Some(selector) = selector(service) else { return Vec::new() };
-    selected_pods(facts, service, &selector).into_iter().filter(|pod| pod::is_ready(pod)).collect()
+    selected_pods(facts, service).into_iter().filter(|pod| pod::is_ready(pod)).collect()
 }
 
 /// Checks that the Service selects a ready Pod.
 pub(super) fn diagnose_selector(facts: &Facts, service: &Object) -> Option<Diagnosis> {
     let selector = selector(service)?;
-    let pods = selected_pods(facts, service, &selector);
+    let pods = selected_pods(facts, service);
     let ready = pods.iter().filter(|pod| pod::is_ready(pod)).count();
     if pods.is_empty() {
         return facts.is_fully_listed("Pod").then(|| diagnose_no_pods(facts, service, &selector));
@@ -59,12 +60,14 @@ pub(super) fn diagnose_selector(facts: &Facts, service: &Object) -> Option<Diagn
 /// No Pod has the labels. The workload that would create one may itself be blocked.
 fn diagnose_no_pods(facts: &Facts, service: &Object, selector: &Selector) -> Diagnosis {
     let workloads = ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job"];
-    let in_namespace = |object: &&Object| object.namespace() == service.namespace();
     let matches_template = |object: &&Object| {
         object.at("/spec/template/metadata/labels").as_object().is_some_and(|labels| selector.matches(labels))
     };
-    let workloads: Vec<&Object> =
-        workloads.iter().flat_map(|kind| facts.all(kind)).filter(in_namespace).filter(matches_template).collect();
+    let workloads: Vec<&Object> = workloads
+        .iter()
+        .flat_map(|kind| facts.in_namespace(kind, service.namespace()))
+        .filter(matches_template)
+        .collect();
     if let Some(diagnosis) = workloads.iter().find_map(|owner| workload::diagnose(facts, owner)) {
         return diagnosis.field(service, "spec.selector", format!("{selector} selects no Pods yet"));
     }
@@ -91,7 +94,7 @@ fn add_closest_match(facts: &Facts, service: &Object, selector: &Selector, diagn
         let has_any_key = selector.requirements().iter().any(|requirement| !pod.label(&requirement.key).is_empty());
         has_any_key && !selector.matches(&pod.labels())
     };
-    let Some(pod) = facts.all("Pod").filter(|pod| pod.namespace() == service.namespace()).find(has_key) else {
+    let Some(pod) = facts.in_namespace("Pod", service.namespace()).find(has_key) else {
         return diagnosis;
     };
     let labels: Vec<String> = selector
@@ -104,13 +107,15 @@ fn add_closest_match(facts: &Facts, service: &Object, selector: &Selector, diagn
 
 /// The ports that containers declare.
 fn declared_ports<'a>(pods: &[&'a Object]) -> impl Iterator<Item = &'a Value> {
-    let containers = |pod: &'a Object| pod.list("/spec/containers").iter().chain(pod.list("/spec/initContainers"));
-    pods.iter().copied().flat_map(containers).flat_map(|container| container["ports"].as_array().into_iter().flatten())
+    pods.iter()
+        .copied()
+        .flat_map(Object::containers)
+        .flat_map(|container| container["ports"].as_array().into_iter().flatten())
 }
 
 /// A target port that the Pods do not declare, although they declare others. Only a hint, since declaring is optional.
 pub(super) fn undeclared_port_hint(facts: &Facts, service: &Object) -> Option<String> {
-    let pods = selected_pods(facts, service, &selector(service)?);
+    let pods = selected_pods(facts, service);
     let declared: BTreeSet<i64> = declared_ports(&pods).filter_map(|port| port["containerPort"].as_i64()).collect();
     let target_ports = service.list("/spec/ports").iter().filter_map(|port| port["targetPort"].as_i64());
     let undeclared = target_ports.into_iter().find(|port| !declared.contains(port)).filter(|_| !declared.is_empty())?;
@@ -134,18 +139,16 @@ fn diagnose_named_port(service: &Object, pods: &[&Object]) -> Option<Diagnosis> 
 
 /// The Service's slices.
 pub(super) fn slices<'a>(facts: &'a Facts, service: &'a Object) -> impl Iterator<Item = &'a Object> {
-    let belongs_to_service =
-        |slice: &&Object| slice.namespace() == service.namespace() && slice.label(SERVICE_NAME_LABEL) == service.name();
-    facts.all("EndpointSlice").filter(belongs_to_service)
+    facts.with_label("EndpointSlice", service.namespace(), (SERVICE_NAME_LABEL, service.name()))
 }
 
 /// Checks that the slices list a ready Pod.
 pub(super) fn diagnose_slices(facts: &Facts, service: &Object) -> Option<Diagnosis> {
-    if !facts.is_fully_listed("EndpointSlice") {
+    if !facts.is_fully_listed("EndpointSlice") || !facts.has_all("EndpointSlice", service.namespace()) {
         return None;
     }
     // Without a running controller, a slice may still list a deleted or unready Pod.
-    let is_ready = |uid: &Value| facts.all("Pod").any(|pod| *uid == pod.uid() && pod::is_ready(pod));
+    let is_ready = |uid: &Value| facts.find_by_uid("Pod", uid.as_str().unwrap_or_default()).is_some_and(pod::is_ready);
     let is_serving = |endpoint: &Value| {
         let uid = &endpoint["targetRef"]["uid"];
         endpoint["conditions"]["ready"] != false && (uid.is_null() || !facts.is_fully_listed("Pod") || is_ready(uid))

@@ -1,18 +1,22 @@
 //! Diagnoses a Service: its selector, Pods, EndpointSlices and NetworkPolicies, the nodes' rules, and its DNS name.
 
 mod endpoints;
+mod listeners;
 mod load_balancer;
-mod network_policy;
+pub(crate) mod network_policy;
 mod programmed;
 
 use crate::diagnosis::Diagnosis;
 use crate::facts::Facts;
 use crate::object::Object;
+use crate::references;
+
+pub(crate) use endpoints::{selected_pods, selector};
 
 type Rule = fn(&Facts, &Object) -> Option<Diagnosis>;
 
 /// The steps in order. An external address does not depend on endpoints, so it comes first.
-const STEPS: [Rule; 7] = [
+const STEPS: [Rule; 8] = [
     load_balancer::diagnose_pending,
     endpoints::diagnose_selector,
     endpoints::diagnose_slices,
@@ -20,14 +24,27 @@ const STEPS: [Rule; 7] = [
     programmed::diagnose_proxies,
     programmed::diagnose_dns,
     load_balancer::diagnose_port_error,
+    listeners::diagnose,
 ];
 
 /// Diagnoses an unreachable Service.
 pub(crate) fn diagnose(facts: &Facts, service: &Object) -> Option<Diagnosis> {
     if service.text("/spec/type") == "ExternalName" {
-        return programmed::diagnose_dns(facts, service);
+        let missing = references::of(service).first().and_then(|target| target.diagnose_missing(facts, service));
+        return missing.or_else(|| programmed::diagnose_dns(facts, service));
     }
     STEPS.iter().find_map(|step| step(facts, service))
+}
+
+/// A fault that is not one of its Pods, for a report about those Pods.
+pub(crate) fn diagnose_own_fault(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+    let has_ready_pod = !endpoints::ready_pods(facts, service).is_empty();
+    has_ready_pod.then(|| diagnose(facts, service))?
+}
+
+/// A port that its Pods may not serve.
+pub(crate) fn warning(facts: &Facts, object: &Object) -> Option<Diagnosis> {
+    (object.kind() == "Service").then(|| listeners::warning(facts, object))?
 }
 
 /// Diagnoses only the backends, for a client that connects to the Pods directly, as an ingress controller does.

@@ -53,11 +53,11 @@ pub(super) fn diagnose(facts: &Facts, service: &Object) -> Option<Diagnosis> {
 /// Names the policies that block some clients of an otherwise healthy Service.
 pub(super) fn hint(facts: &Facts, service: &Object) -> Option<String> {
     let view = NamespaceView::new(facts, service)?;
-    let (mut blocking, mut clients) = (Vec::new(), BTreeSet::new());
+    let (pods, mut blocking, mut clients) = (Vec::from_iter(view.pods()), Vec::new(), BTreeSet::new());
     // One Pod per port: the replicas of a workload share their labels.
     let targets = || view.ports.iter().filter_map(|targets| targets.first());
     for (to, port) in targets() {
-        for from in view.pods.iter().filter(|pod| !view.is_backend(pod)) {
+        for from in pods.iter().filter(|pod| !view.is_backend(pod)) {
             for direction in [Direction::Egress, Direction::Ingress] {
                 let policies =
                     Connection { from, to, port: *port }.blocked_by(direction, &view.policies, &view.namespaces);
@@ -83,7 +83,7 @@ pub(super) fn hint(facts: &Facts, service: &Object) -> Option<String> {
 }
 
 /// `NetworkPolicy default/a` or `NetworkPolicies default/a, default/b`.
-fn describe_policies<'a>(policies: impl IntoIterator<Item = &'a Policy>) -> String {
+pub(crate) fn describe_policies<'a>(policies: impl IntoIterator<Item = &'a Policy>) -> String {
     let names: BTreeSet<String> = policies.into_iter().map(ToString::to_string).collect();
     let kind = if names.len() == 1 { "NetworkPolicy" } else { "NetworkPolicies" };
     format!("{kind} {}", Vec::from_iter(names).join(", "))
@@ -93,22 +93,22 @@ fn describe_policies<'a>(policies: impl IntoIterator<Item = &'a Policy>) -> Stri
 type Target = (Pod, PortRange);
 
 /// The Service's namespace, as policies see it.
-struct NamespaceView {
+struct NamespaceView<'f> {
+    facts: &'f Facts,
+    namespace: String,
     policies: Vec<Policy>,
-    pods: Vec<Pod>,
     has_all_pods: bool,
     namespaces: Namespaces,
     /// The targets of each Service port.
     ports: Vec<Vec<Target>>,
 }
 
-impl NamespaceView {
+impl<'f> NamespaceView<'f> {
     /// `None` unless there are policies and all could be read: a missing one might allow what the others block.
-    fn new(facts: &Facts, service: &Object) -> Option<Self> {
+    fn new(facts: &'f Facts, service: &Object) -> Option<Self> {
         let namespace = service.namespace();
-        let objects =
-            |kind| facts.all(kind).filter(move |object| object.namespace() == namespace).map(|object| &object.0);
-        let policies: Vec<Policy> = objects("NetworkPolicy").map(Policy::parse).collect();
+        let policies =
+            Vec::from_iter(facts.in_namespace("NetworkPolicy", namespace).map(|policy| Policy::parse(&policy.0)));
         if policies.is_empty() || !facts.is_fully_listed("NetworkPolicy") {
             return None;
         }
@@ -122,11 +122,16 @@ impl NamespaceView {
         let labels = facts.find("Namespace", "", namespace).map(|object| trireme_netpol::labels(&object.0));
         Some(Self {
             policies,
-            pods: objects("Pod").filter_map(Pod::parse).collect(),
+            facts,
+            namespace: namespace.to_owned(),
             has_all_pods: facts.is_fully_listed("Pod"),
             namespaces: labels.map(|labels| (namespace.to_owned(), labels)).into_iter().collect(),
             ports: service.list("/spec/ports").iter().map(targets).collect(),
         })
+    }
+
+    fn pods(&self) -> impl Iterator<Item = Pod> {
+        self.facts.in_namespace("Pod", &self.namespace).filter_map(|pod| Pod::parse(&pod.0))
     }
 
     fn is_backend(&self, pod: &Pod) -> bool {
@@ -145,9 +150,7 @@ impl NamespaceView {
 
     fn is_closed(&self, backend: &Pod, port: PortRange) -> bool {
         let may_exist = |peer: &Peer| match peer {
-            Peer::InNamespace(..) if self.has_all_pods => {
-                self.pods.iter().any(|pod| peer.matches(pod, &self.namespaces))
-            }
+            Peer::InNamespace(..) if self.has_all_pods => self.pods().any(|pod| peer.matches(&pod, &self.namespaces)),
             _ => true,
         };
         let admits_a_client = |rule: &Rule| rule.peers.as_ref().is_none_or(|peers| peers.iter().any(may_exist));
@@ -155,7 +158,7 @@ impl NamespaceView {
     }
 }
 
-fn target_port(port: &Value) -> Option<Port> {
+pub(crate) fn target_port(port: &Value) -> Option<Port> {
     let protocol = Protocol::from_port(port)?;
     if let Some(name) = port["targetPort"].as_str() {
         return Some(Port::Named(protocol, name.to_owned()));

@@ -44,8 +44,7 @@ pub(super) fn diagnose_dns(facts: &Facts, service: &Object) -> Option<Diagnosis>
         return Some(diagnose_lag(Component::Dns, ["DnsSilent", "DnsBehind"], "cluster DNS", &impact, lease, lag));
     }
     let dns = facts.find("Service", DNS_SERVICE.0, DNS_SERVICE.1).filter(|dns| dns.uid() != service.uid())?;
-    let is_server = |pod: &&Object| pod.namespace() == DNS_SERVICE.0 && pod.label("k8s-app") == DNS_SERVICE.1;
-    let mut servers = facts.all("Pod").filter(is_server).peekable();
+    let mut servers = facts.with_label("Pod", DNS_SERVICE.0, ("k8s-app", DNS_SERVICE.1)).peekable();
     servers.peek()?;
     if servers.any(pod::is_ready) {
         return None;

@@ -26,7 +26,7 @@ pub(crate) struct ApplyConfiguration<'a> {
     context: &'a Context,
     target: &'a Target,
     subresource: &'a str,
-    desired: Value,
+    pub(super) desired: Value,
     /// Fields that appear twice in the body.
     duplicates: Vec<String>,
     pub(crate) options: WriteOptions,

@@ -10,6 +10,9 @@ use super::engine::Engine;
 use crate::types::trace::Origin;
 use crate::types::{Context, Stored, UserInfo};
 
+/// The metadata that operators maintain on the objects that they reconcile.
+const BOOKKEEPING: [&str; 2] = ["finalizers", "annotations"];
+
 impl Engine {
     /// Returns the cause stored with the version that `context` writes. `old` is the previous version (`None` for a
     /// create), and `new` the resulting object (`None` for a delete).
@@ -30,7 +33,10 @@ impl Engine {
             // joins it.
             Origin::Unattributed => {
                 let object = new.or(old.map(|(_, value)| value))?;
-                if let Some(found) = self.infer_cause(context, previous, object) {
+                // An operator's finalizer, annotations and status are its reaction to the object.
+                let is_reaction = old.zip(new).is_some_and(|((_, old), new)| !differs_beyond(old, new, &BOOKKEEPING));
+                let own = || previous.copied().filter(|cause| is_reaction && self.is_recent(context, cause));
+                if let Some(found) = self.infer_cause(context, previous, object).or_else(own) {
                     return Some(Cause { cause: found.intent, cause_time: now, inferred: true, ..found });
                 }
             }
@@ -44,15 +50,25 @@ impl Engine {
         Some(cause)
     }
 
-    /// Infers the cause of an untraced write: the object's intent, or else its owner's, if it is recent. A service
+    /// Infers the cause of an untraced write: the intent of the object or of its owner, if it is recent. A service
     /// account's write counts as a reaction only if the object has a controller.
     pub(super) fn infer_cause(&self, context: &Context, previous: Option<&Cause>, object: &Value) -> Option<Cause> {
         if !is_component(&context.user) && meta::controller(object).is_none() {
             return None;
         }
-        let cutoff = nanos(context.now) - duration_nanos(self.trace_window);
-        let is_recent = |cause: &Cause| cause.intent.is_some() && cause.intent_time >= cutoff;
-        previous.copied().filter(is_recent).or_else(|| self.owner_cause(context, object).filter(is_recent))
+        let own = previous.copied().filter(|cause| self.is_recent(context, cause));
+        // A status or a binding follows from the object itself, but a change to it follows from its owner's latest.
+        let follows_object =
+            !matches!(context.info.subresource.as_str(), "" | "scale") || context.user.node_name().is_some();
+        if own.is_some() && follows_object {
+            return own;
+        }
+        let owners = self.owner_cause(context, object).filter(|cause| self.is_recent(context, cause));
+        owners.into_iter().chain(own).max_by_key(|cause| cause.intent_time)
+    }
+
+    fn is_recent(&self, context: &Context, cause: &Cause) -> bool {
+        cause.intent.is_some() && cause.intent_time >= nanos(context.now) - duration_nanos(self.trace_window)
     }
 
     /// The cause of the object's controller.
@@ -93,10 +109,15 @@ pub(super) fn is_component(user: &UserInfo) -> bool {
 
 /// Whether anything changed other than the status, managed fields and the API server's counters.
 fn changes_intent(old: &Value, new: &Value) -> bool {
+    differs_beyond(old, new, &[])
+}
+
+/// Like [`changes_intent`], but also ignores these fields of the metadata.
+fn differs_beyond(old: &Value, new: &Value, ignored: &[&str]) -> bool {
     fn entries_except<'a>(map: Option<&'a Map<String, Value>>, excluded: &[&str]) -> Vec<(&'a String, &'a Value)> {
         map.into_iter().flatten().filter(|(key, _)| !excluded.contains(&key.as_str())).collect()
     }
-    let ignored_metadata = ["managedFields", "resourceVersion", "generation"];
+    let ignored_metadata = [ignored, &["managedFields", "resourceVersion", "generation"]].concat();
     entries_except(tree::map(old, &["metadata"]), &ignored_metadata)
         != entries_except(tree::map(new, &["metadata"]), &ignored_metadata)
         || entries_except(old.as_object(), &["status", "metadata"])

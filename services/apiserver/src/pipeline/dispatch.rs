@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use serde_json::Value;
-use tracing::Instrument as _;
+use tracing::{Instrument as _, Span};
 use trireme_kinds::Kind;
 use trireme_machinery::status::{Status, cause};
 use trireme_machinery::{go, names};
@@ -166,9 +166,11 @@ impl Engine {
 
     async fn handle_patch(&self, context: &Context, target: &Target, request: &Request) -> Result<ApiResponse, Status> {
         let body_target = target_of_body(target, request)?;
+        let mut span = Span::none();
         let (mut change, options): (Box<dyn Change + '_>, _) =
             if options::media_type(&request.content_type) == apply::APPLY_MEDIA_TYPE {
                 let configuration = ApplyConfiguration::read(self, context, &body_target, request)?;
+                span = self.open_deferred_span(context, &configuration.desired);
                 let options = configuration.options.clone();
                 (Box::new(configuration), options)
             } else {
@@ -177,7 +179,7 @@ impl Engine {
                 let options = patch.options.clone();
                 (Box::new(patch), options)
             };
-        self.handle_change(context, target, request, &mut *change, &options).await
+        self.handle_change(context, target, request, &mut *change, &options).instrument(span).await
     }
 
     async fn handle_change(

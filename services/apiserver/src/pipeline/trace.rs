@@ -13,8 +13,10 @@ use trireme_telemetry::attributes::{
 };
 use trireme_telemetry::{Cause, Hop, Kind, Parent, SpanExt as _, TraceParent};
 
+use super::apply::APPLY_MEDIA_TYPE;
 use super::causes::{is_component, may_be_controller};
 use super::engine::Engine;
+use crate::input::options::media_type;
 use crate::types::trace::Origin;
 use crate::types::user::MONITORING;
 use crate::types::{Context, Request, Stored};
@@ -41,7 +43,7 @@ impl Engine {
         let span = span_builder(request, context).parent(parent).links(link.as_slice()).start();
         if parent != Parent::Root || !writes_objects(request) || !may_be_controller(user) {
             context.trace.set_span(&span, Origin::Client);
-        } else if request.info.name.is_empty() && self.is_stored(request) && request.info.verb == "create" {
+        } else if self.creates_object(request) {
             context.trace.defer(span.clone());
         } else {
             let existing = self.cached_object(request);
@@ -64,8 +66,15 @@ impl Engine {
         self.cache.get(&target.kind.storage, &self.key(&target.kind, &target.namespace, &target.name))
     }
 
-    fn is_stored(&self, request: &Request) -> bool {
-        request.info.subresource.is_empty()
+    /// Whether the request's body is a new object, as that of a server-side apply may be.
+    fn creates_object(&self, request: &Request) -> bool {
+        let is_new = match request.info.verb.as_str() {
+            "create" => request.info.name.is_empty(),
+            "patch" => media_type(&request.content_type) == APPLY_MEDIA_TYPE && self.cached_object(request).is_none(),
+            _ => false,
+        };
+        is_new
+            && request.info.subresource.is_empty()
             && self.target(&request.info).is_ok_and(|target| !target.kind.storage.is_empty())
     }
 

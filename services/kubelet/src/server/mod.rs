@@ -16,6 +16,7 @@ mod relay;
 mod remote;
 mod running_pods;
 mod runtime;
+mod sockets;
 mod spdy;
 mod stats;
 mod websocket;
@@ -116,6 +117,7 @@ pub(crate) fn serve_with_agent(
             .route("/debug/spans", web::get().to(health_endpoint))
             .route("/livez", web::get().to(health_endpoint))
             .route("/readyz", web::get().to(health_endpoint))
+            .route("/sockets/{namespace}/{pod}", web::get().to(pod_sockets))
             .route("/stats/summary", web::get().to(stats))
             .route("/containerLogs/{namespace}/{pod}/{container}", web::get().to(container_logs))
             .route("/exec/{namespace}/{pod}/{container}", web::route().to(exec))
@@ -247,6 +249,21 @@ async fn running_container_id(cri: &Cri, pod: &Pod, container: &str) -> std::res
     match state.latest(container) {
         Some(run) if run.stage == Stage::Running => Ok(run.id.clone()),
         _ => Err(text_response(500, format!("container not found (\"{container}\")"))),
+    }
+}
+
+async fn pod_sockets(state: Data, request: HttpRequest, path: web::Path<ContainerPath>) -> HttpResponse {
+    authorize_or_return!(state, request);
+    let uid = match find_pod(&state, &path).await {
+        Ok(pod) => view::uid(&pod).to_owned(),
+        Err(response) => return response,
+    };
+    let containers = state.host.cri.list_containers(Some(&uid)).await.unwrap_or_default();
+    let (ids, cgroups) =
+        (Vec::from_iter(containers.into_iter().map(|container| container.id)), state.host.cgroups.reader());
+    match trireme_service::tasks::blocking(move || sockets::list(&cgroups, &uid, &ids)).await {
+        Ok(Some(sockets)) => HttpResponse::Ok().json(sockets),
+        _ => text_response(500, "no container of the Pod is running\n"),
     }
 }
 

@@ -86,6 +86,7 @@ fn audit_filter(request: &Parts, namespace: Option<String>) -> Result<AuditFilte
         resource: parse_param(request, "resource")?,
         namespace,
         name: parse_param(request, "name")?,
+        subresource: parse_param(request, "subresource")?,
         since: parse_param(request, "since")?,
         until: parse_param(request, "until")?,
         limit: limit(request, MAX_AUDIT_RECORDS)?,

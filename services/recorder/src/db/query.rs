@@ -63,6 +63,7 @@ pub(crate) struct AuditFilter {
     pub(crate) resource: Option<String>,
     pub(crate) namespace: Option<String>,
     pub(crate) name: Option<String>,
+    pub(crate) subresource: Option<String>,
     pub(crate) since: Option<Timestamp>,
     pub(crate) until: Option<Timestamp>,
     pub(crate) limit: usize,
@@ -169,6 +170,7 @@ impl Db {
             .push_opt("AND resource = ?", text(&filter.resource))
             .push_opt("AND namespace = ?", text(&filter.namespace))
             .push_opt("AND name = ?", text(&filter.name))
+            .push_opt("AND subresource = ?", text(&filter.subresource))
             .push("ORDER BY time_us DESC LIMIT ?", filter.limit as i64 + 1);
         // Only the time is indexed, to keep inserts cheap, so a rare filter reads the whole period.
         let rows = with_timeout(async { Ok(statement.fetch_all(self.0.pool()).await?) }).await?;

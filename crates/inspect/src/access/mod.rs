@@ -24,34 +24,47 @@ use trireme_diagnosis::Outcome;
 use trireme_machinery::status::{Reason, Status};
 use trireme_service::tasks;
 
-pub(crate) use self::options::ConnectionFlags;
-pub(crate) use self::resources::{Resource, Resources, escape};
+pub use self::options::ConnectionFlags;
+pub use self::resources::{Resource, Resources, escape};
 
 /// The default request timeout. It is short, so that `why` finds an unresponsive component quickly.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client for the API server.
-pub(crate) struct Api {
+pub struct Api {
     client: kube::Client,
     timeout: Duration,
+    /// `--request-timeout`, which overrides `timeout`.
+    chosen_timeout: Option<Duration>,
     /// The API server's URL.
-    pub(crate) server: http::Uri,
+    pub server: http::Uri,
     /// The default namespace.
-    pub(crate) namespace: String,
+    pub namespace: String,
     /// The expired credential, if any.
-    pub(crate) expired_credential: Option<(String, Timestamp)>,
+    pub expired_credential: Option<(String, Timestamp)>,
 }
 
 /// A successful response.
-pub(crate) struct Response {
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Value,
+#[non_exhaustive]
+pub struct Response {
+    /// Its headers.
+    pub headers: HeaderMap,
+    /// Its JSON.
+    pub body: Value,
 }
 
 /// A request body and its content type.
-pub(crate) struct RequestBody {
-    pub(crate) content_type: &'static str,
-    pub(crate) body: Vec<u8>,
+pub struct RequestBody {
+    content_type: &'static str,
+    body: Vec<u8>,
+}
+
+impl RequestBody {
+    /// A JSON value, sent as this content type.
+    #[must_use]
+    pub fn new(content_type: &'static str, value: &Value) -> Self {
+        Self { content_type, body: value.to_string().into_bytes() }
+    }
 }
 
 impl Api {
@@ -59,7 +72,7 @@ impl Api {
     ///
     /// # Errors
     /// The kubeconfig is unusable.
-    pub(crate) async fn open(options: &ConnectionFlags) -> Result<Self, Outcome> {
+    pub async fn open(options: &ConnectionFlags) -> Result<Self, Outcome> {
         // This fails harmlessly if a provider is already installed.
         let _already_installed = rustls::crypto::ring::default_provider().install_default();
         let flags = options.clone();
@@ -70,11 +83,19 @@ impl Api {
             transport::client(&config, proxy).map_err(|e| Outcome::Unusable(connect_error::error_chain(&e)))?;
         let expired = expiry::expired_credential(&config.auth_info, Timestamp::now());
         let namespace = config.default_namespace;
-        Ok(Self { client, timeout: TIMEOUT, server: config.cluster_url, namespace, expired_credential: expired })
+        Ok(Self {
+            client,
+            timeout: TIMEOUT,
+            chosen_timeout: options.request_timeout,
+            server: config.cluster_url,
+            namespace,
+            expired_credential: expired,
+        })
     }
 
-    /// Sets the timeout of later requests.
-    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+    /// Sets the default timeout of later requests.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
@@ -82,7 +103,7 @@ impl Api {
     ///
     /// # Errors
     /// The request was rejected or got no response.
-    pub(crate) async fn get(&self, path: &str) -> Result<Response, Outcome> {
+    pub async fn get(&self, path: &str) -> Result<Response, Outcome> {
         self.call(Method::GET, path, "application/json", None).await
     }
 
@@ -90,7 +111,7 @@ impl Api {
     ///
     /// # Errors
     /// The request was rejected or got no response.
-    pub(crate) async fn call(
+    pub async fn call(
         &self,
         method: Method,
         path: &str,
@@ -109,9 +130,20 @@ impl Api {
     ///
     /// # Errors
     /// The request got no response.
-    pub(crate) async fn get_text(&self, path: &str) -> Result<String, Outcome> {
+    pub async fn get_text(&self, path: &str) -> Result<String, Outcome> {
         let (_, _, body) = self.send(Method::GET, path, "*/*", None).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
+    }
+
+    /// `GET path`, as text.
+    ///
+    /// # Errors
+    /// The request was rejected or got no response.
+    pub async fn get_plain(&self, path: &str) -> Result<String, Outcome> {
+        match self.send(Method::GET, path, "application/json, */*", None).await? {
+            (200, _, body) => Ok(String::from_utf8_lossy(&body).into_owned()),
+            (code, _, body) => Err(classify_response(code, serde_json::from_slice(&body).ok(), &body)),
+        }
     }
 
     async fn send(
@@ -136,10 +168,22 @@ impl Api {
             let body = body.collect().await.map_err(|e| connect_error::classify(&e))?.to_bytes();
             Ok((head.status.as_u16(), head.headers, body.to_vec()))
         };
-        match tokio::time::timeout(self.timeout, exchange).await {
+        let timeout = self.chosen_timeout.unwrap_or(self.timeout);
+        match tokio::time::timeout(if timeout.is_zero() { Duration::MAX } else { timeout }, exchange).await {
             Ok(result) => result,
-            Err(_) => Err(Outcome::Silence(format!("no response within {} s", self.timeout.as_secs()))),
+            Err(_) => Err(Outcome::Silence(format!("no response within {} s", timeout.as_secs_f64()))),
         }
+    }
+}
+
+/// Checks that a value is a valid segment of a request path.
+///
+/// # Errors
+/// It is not, as with `..`.
+pub fn check_path_segment(field: &str, segment: &str) -> anyhow::Result<()> {
+    match trireme_machinery::names::is_path_segment(segment).as_slice() {
+        [] => Ok(()),
+        errors => anyhow::bail!("invalid {field} {segment:?}: it {}", errors.join(", and ")),
     }
 }
 

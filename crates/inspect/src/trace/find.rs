@@ -9,7 +9,7 @@ const INTENT_HEADER: &str = "trireme-intent";
 
 /// The trace ID of the latest write that changed more than the object's status; `None` if the API server does not
 /// report it.
-pub(super) async fn intent_trace_id(api: &Api, resource: &Resource, name: &str) -> Result<Option<String>, Outcome> {
+pub async fn intent_trace_id(api: &Api, resource: &Resource, name: &str) -> Result<Option<String>, Outcome> {
     let response = api.get(&resource.path(&api.namespace, name)).await?;
     let header = response.headers.get(INTENT_HEADER).and_then(|value| value.to_str().ok());
     Ok(header.and_then(|value| value.split('-').nth(1)).map(str::to_owned))

@@ -2,14 +2,13 @@
 
 use futures::future::join_all;
 use trireme_diagnosis::{
-    Change, Component, Diagnosis, Facts, Outcome, Subject, cite_change, note_incomplete_history, note_missing_history,
-    related_objects,
+    Change, Component, Diagnosis, Facts, Outcome, Subject, cite_change, may_explain, note_incomplete_history,
+    note_missing_history, related_objects,
 };
 use trireme_recorder::model::{Action, History};
 
 use crate::access::{Api, Resources};
-use crate::history::client::{self, Target};
-use crate::history::summary;
+use crate::history::{self, Target, summary};
 
 /// How many of an object's latest changes are considered.
 const MAX_CHANGES: &str = "20";
@@ -20,7 +19,7 @@ pub(super) async fn cite_preceding_change(
     facts: &Facts,
     diagnosis: Diagnosis,
 ) -> Diagnosis {
-    if !client::has_recorder(resources) || diagnosis.component == Component::Recorder {
+    if !history::has_recorder(resources) || diagnosis.component == Component::Recorder {
         return diagnosis;
     }
     let objects = related_objects(facts, &diagnosis);
@@ -30,7 +29,7 @@ pub(super) async fn cite_preceding_change(
         match result {
             Ok(history) => {
                 is_complete &= is_complete_since_last_change(&history);
-                changes.extend(attributed_changes(object, history));
+                changes.extend(relevant_changes(facts, &diagnosis, object, history));
             }
             // The caller is not authorized to read that object.
             Err(Outcome::Refused(status)) if status.code < 500 => {}
@@ -46,8 +45,8 @@ pub(super) async fn cite_preceding_change(
 async fn history_of(api: &Api, resources: &Resources, object: &Subject) -> Result<History, Outcome> {
     let Some(resource) = resources.by_name(&object.kind) else { return Ok(History::default()) };
     let namespace = if resource.namespaced { object.namespace.as_str() } else { "" };
-    let target = Target { resource: resource.name(), namespace, name: &object.name };
-    client::history(api, &target, &[("skipStatus", "true"), ("limit", MAX_CHANGES)]).await
+    let target = Target::new(resource.name(), namespace, &object.name);
+    history::history(api, &target, &[("skipStatus", "true"), ("limit", MAX_CHANGES)]).await
 }
 
 /// Whether no change can have followed the last one with a known user.
@@ -58,19 +57,17 @@ fn is_complete_since_last_change(history: &History) -> bool {
     history.recorded_until.is_none() && !has_gap
 }
 
-fn attributed_changes(object: &Subject, history: History) -> Vec<Change> {
-    let attributed = history
-        .changes
-        .into_iter()
-        .filter(|change| change.action != Action::Observed && !change.origin.user.is_empty());
-    let changes = attributed.map(|change| Change {
-        object: object.clone(),
-        revision: change.revision,
-        time: change.origin.time,
-        summary: summary(&change),
-        user: change.origin.user,
+fn relevant_changes(facts: &Facts, diagnosis: &Diagnosis, object: &Subject, history: History) -> Vec<Change> {
+    let attributed =
+        history.changes.iter().filter(|change| change.action != Action::Observed && !change.origin.user.is_empty());
+    let relevant = attributed.filter_map(|recorded| {
+        let (time, user, summary) = (recorded.origin.time, recorded.origin.user.clone(), summary(recorded));
+        let change = Change { object: object.clone(), revision: recorded.revision, time, user, summary };
+        let fields = recorded.fields.iter().filter(|_| recorded.action == Action::Updated);
+        let fields = Vec::from_iter(fields.map(|field| field.path.as_str()));
+        may_explain(facts, diagnosis, &change, &fields).then_some(change)
     });
-    changes.collect()
+    relevant.collect()
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ const EXTENSIONS: [&str; 3] = [".json", ".yaml", ".yml"];
 const MAX_BYTES: u64 = 64 << 20;
 
 /// Reads the objects in a file, in a directory's files, or on standard input (`-`), in order.
-pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<Value>> {
+pub fn read(path: &Path) -> anyhow::Result<Vec<Value>> {
     let mut objects = Vec::new();
     for file in files(path, false)? {
         objects.extend(parse(&file.display().to_string(), &load(&file)?)?);
@@ -25,7 +25,7 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<Value>> {
 }
 
 /// Parses the objects in `bytes`, skipping empty documents and flattening lists. `source` names the input in errors.
-pub(crate) fn parse(source: &str, bytes: &[u8]) -> anyhow::Result<Vec<Value>> {
+pub fn parse(source: &str, bytes: &[u8]) -> anyhow::Result<Vec<Value>> {
     let mut objects = Vec::new();
     for (index, mut document) in documents(&decode(bytes)).context(source.to_owned())?.into_iter().enumerate() {
         normalize_numbers(&mut document);
@@ -35,7 +35,7 @@ pub(crate) fn parse(source: &str, bytes: &[u8]) -> anyhow::Result<Vec<Value>> {
 }
 
 /// Expands a `-f` argument to files, sorted by name.
-pub(crate) fn files(path: &Path, recursive: bool) -> anyhow::Result<Vec<PathBuf>> {
+pub fn files(path: &Path, recursive: bool) -> anyhow::Result<Vec<PathBuf>> {
     let is_url = path.starts_with("http:") || path.starts_with("https:");
     ensure!(!is_url, "URLs are not supported; download the manifest first");
     if path == Path::new("-") || !path.is_dir() {
@@ -65,7 +65,7 @@ fn list(directory: &Path, recursive: bool) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Reads a file, or standard input for `-`, up to the size limit.
-pub(crate) fn load(file: &Path) -> anyhow::Result<Vec<u8>> {
+pub fn load(file: &Path) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut fill = |input: &mut dyn Read| input.take(MAX_BYTES + 1).read_to_end(&mut bytes);
     let size = match file == Path::new("-") {
@@ -78,7 +78,7 @@ pub(crate) fn load(file: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark. Invalid sequences become U+FFFD.
-pub(crate) fn decode(bytes: &[u8]) -> String {
+pub fn decode(bytes: &[u8]) -> String {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let units = rest.chunks(2).map(|pair| pair.try_into().map_or(0xfffd, unit));
         String::from_utf16_lossy(&units.collect::<Vec<_>>())
@@ -91,7 +91,7 @@ pub(crate) fn decode(bytes: &[u8]) -> String {
 }
 
 /// Parses the first YAML document of `text`. The last of two equal keys wins.
-pub(crate) fn yaml_document(text: &str) -> anyhow::Result<Value> {
+pub fn yaml_document(text: &str) -> anyhow::Result<Value> {
     ensure!(!text.contains('\0'), "found a NUL byte; save the file as UTF-8, or as UTF-16 with a byte order mark");
     let parsed = yaml::parse(text.trim_start_matches('\u{feff}').as_bytes()).map_err(|error| {
         // These two messages quote the input.

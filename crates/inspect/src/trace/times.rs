@@ -8,13 +8,13 @@ use super::Span;
 
 /// The time of one component in a trace, in microseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct ComponentTime {
+pub struct ComponentTime {
     pub(super) service: String,
     pub(super) micros: u64,
 }
 
 /// The components by time taken, longest first. A component's concurrent work counts once.
-pub(super) fn by_service(spans: &[Span]) -> Vec<ComponentTime> {
+pub fn by_service(spans: &[Span]) -> Vec<ComponentTime> {
     let mut children: HashMap<&str, Vec<Interval>> = HashMap::new();
     for span in spans {
         children.entry(&span.parent).or_default().push((span.start, span.end()));

@@ -1,8 +1,9 @@
 //! Draws a trace as text, with one line and one bar per span.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::fmt::Write as _;
 
+use super::outline::outline;
 use super::{Span, times};
 
 /// The minimum width of the time axis.
@@ -13,16 +14,8 @@ const NAME_WIDTH: usize = 52;
 const DURATION_WIDTH: usize = 9;
 /// Leaf spans shorter than the trace's duration divided by this are omitted.
 const SHORT_SPAN_DIVISOR: u64 = 500;
-/// Name prefixes of the spans within a service that get their own line.
-const STEP_PREFIXES: [&str; 2] = ["cri.", "nft "];
-
-/// The terminal's width.
-pub(super) fn width() -> usize {
-    console::Term::stdout().size_checked().map_or(120, |(_, columns)| columns.into())
-}
-
 /// Renders the waterfall and each component's time.
-pub(super) fn draw(spans: &[Span], width: usize, show_all: bool) -> String {
+pub fn draw(spans: &[Span], width: usize, show_all: bool) -> String {
     let begin = spans.iter().map(|span| span.start).min().unwrap_or_default();
     let end = spans.iter().map(Span::end).max().unwrap_or_default();
     let total = (end - begin).max(1);
@@ -60,30 +53,6 @@ pub(super) fn draw(spans: &[Span], width: usize, show_all: bool) -> String {
         );
     }
     text
-}
-
-/// Selects the spans that hand work to another component, and those that failed. Omits the store's spans, recorded
-/// Events and no-op reconciliations.
-fn outline(spans: &[Span], min_duration: u64) -> Vec<Span> {
-    let by_id: HashMap<&str, &Span> = spans.iter().map(|span| (span.id.as_str(), span)).collect();
-    let parent = |span: &Span| by_id.get(span.parent.as_str()).copied();
-    let parent_ids: HashSet<&str> = spans.iter().map(|span| span.parent.as_str()).collect();
-    let is_visible = |span: &Span| {
-        let is_entry = parent(span).is_none_or(|parent| parent.service != span.service);
-        let is_step = STEP_PREFIXES.iter().any(|step| span.name.starts_with(step));
-        let is_idle = span.duration < min_duration && !parent_ids.contains(span.id.as_str());
-        let is_noise = span.service == "store" || span.name.ends_with("/events") || span.name == "watch.dispatch";
-        span.error.is_some() || (is_entry || is_step) && !is_idle && !is_noise
-    };
-    let mut visible: Vec<Span> = spans.iter().filter(|span| is_visible(span)).cloned().collect();
-    let ids: HashSet<String> = visible.iter().map(|span| span.id.clone()).collect();
-    for span in &mut visible {
-        // The closest ancestor that is also shown.
-        let ancestors = std::iter::successors(by_id.get(span.parent.as_str()).copied(), |span| parent(span));
-        let ancestor = ancestors.into_iter().find(|span| ids.contains(&span.id));
-        span.parent = ancestor.map(|span| span.id.clone()).unwrap_or_default();
-    }
-    visible
 }
 
 /// Shortens a request to its verb and resource: `POST deployments`, `PATCH pods/status`.

@@ -4,9 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use http::StatusCode;
+use bytes::Bytes;
+use http::{Request, Response, StatusCode, Uri, header};
+use http_body_util::BodyExt as _;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use trireme_service::connect;
 
 use super::{DEFAULT_JAEGER_URL, Span, otlp};
 use crate::access::{Resource, escape};
@@ -19,14 +23,25 @@ const CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(1);
 /// Traces fetched per operation in a search.
 const SEARCH_DEPTH: u32 = 100;
 
+/// Gets an `http://` URL. Proxy variables do not apply.
+async fn get(url: Uri) -> anyhow::Result<Response<Bytes>> {
+    let authority = url.authority().context("the URL has no host")?;
+    let host = authority.host().trim_matches(['[', ']']);
+    let stream = TcpStream::connect((host, authority.port_u16().unwrap_or(80))).await.context("failed to connect")?;
+    let request = Request::get(url.path_and_query().map_or("/", |path| path.as_str()));
+    let request = request.header(header::HOST, authority.as_str()).body(connect::full_body(Bytes::new()))?;
+    let (head, body) = connect::send(Box::new(stream), request).await?.into_parts();
+    Ok(Response::from_parts(head, body.collect().await?.to_bytes()))
+}
+
 /// A reachable Jaeger query service.
-pub(super) struct Jaeger {
+pub struct Jaeger {
     url: String,
 }
 
 impl Jaeger {
     /// Connects to `url`, or to the local Jaeger if there is one.
-    pub(super) async fn connect(url: Option<&str>) -> anyhow::Result<Option<Self>> {
+    pub async fn connect(url: Option<&str>) -> anyhow::Result<Option<Self>> {
         let jaeger = Self { url: url.unwrap_or(DEFAULT_JAEGER_URL).trim_end_matches('/').to_owned() };
         let is_supported = jaeger.url.starts_with("http://") && !jaeger.url.contains('@');
         ensure!(is_supported, "--jaeger (TRIREME_JAEGER) must be an http:// URL without credentials");
@@ -39,7 +54,7 @@ impl Jaeger {
     }
 
     /// The spans of a trace; empty if Jaeger does not have it.
-    pub(super) async fn trace(&self, id: &str) -> anyhow::Result<Vec<Span>> {
+    pub async fn trace(&self, id: &str) -> anyhow::Result<Vec<Span>> {
         let response = self.get(&format!("traces/{}", escape(id))).await?;
         Ok(otlp::spans(&response["result"]).map(|(span, _)| span).collect())
     }
@@ -47,12 +62,7 @@ impl Jaeger {
     /// The ID of the latest trace that wrote the object.
     ///
     /// Jaeger 2.13 ignores attributes in a v3 search, so this searches by operation and filters the results.
-    pub(super) async fn latest_trace_id(
-        &self,
-        resource: &Resource,
-        namespace: &str,
-        name: &str,
-    ) -> anyhow::Result<String> {
+    pub async fn latest_trace_id(&self, resource: &Resource, namespace: &str, name: &str) -> anyhow::Result<String> {
         let group_resource = resource.name();
         let mut attributes = BTreeMap::from([("k8s.resource", group_resource.as_str()), ("k8s.object.name", name)]);
         attributes.extend(resource.namespaced.then_some(("k8s.namespace.name", namespace)));
@@ -74,7 +84,7 @@ impl Jaeger {
     /// Returns null for 404, which is also how Jaeger reports an empty result.
     async fn get(&self, path: &str) -> anyhow::Result<Value> {
         let exchange = async {
-            let response = crate::request::get(format!("{}/api/v3/{path}", self.url).parse()?).await?;
+            let response = get(format!("{}/api/v3/{path}", self.url).parse()?).await?;
             let (status, body) = (response.status(), response.into_body());
             match status {
                 StatusCode::OK => serde_json::from_slice(&body).context("the response is not JSON"),

@@ -1,9 +1,11 @@
 //! Resolves the names that users give resources: `po`, `pods`, `Pod`, `deployments.apps`.
 
+use std::collections::{HashMap, HashSet};
+
 use http::Method;
 use serde_json::Value;
 use trireme_diagnosis::Outcome;
-use trireme_machinery::gvk;
+use trireme_machinery::{gvk, tree::items};
 
 use super::Api;
 
@@ -13,34 +15,45 @@ const ACCEPT: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDis
 
 /// A resource of the API.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Resource {
-    pub(crate) group: String,
-    pub(crate) version: String,
-    pub(crate) plural: String,
-    pub(crate) kind: String,
-    pub(crate) namespaced: bool,
+#[non_exhaustive]
+pub struct Resource {
+    /// Empty for the core group.
+    pub group: String,
+    /// As in `v1`.
+    pub version: String,
+    /// As in `deployments`.
+    pub plural: String,
+    /// As in `Deployment`.
+    pub kind: String,
+    /// Whether its objects are in namespaces.
+    pub namespaced: bool,
+    /// As in `scale`.
+    pub subresources: Vec<String>,
+    /// Whether an earlier group has a kind of the same name.
+    pub(crate) is_ambiguous: bool,
+    can_list: bool,
     singular: String,
     short_names: Vec<String>,
 }
 
 /// All resources, in the API server's order.
 #[derive(Debug, Default)]
-pub(crate) struct Resources(Vec<Resource>);
+pub struct Resources(Vec<Resource>);
 
 /// Escapes text for use in a URL.
-pub(crate) fn escape(text: &str) -> String {
+pub fn escape(text: &str) -> String {
     let is_unreserved = |b: u8| b.is_ascii_alphanumeric() || b"-._~".contains(&b);
     text.bytes().map(|b| if is_unreserved(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
 }
 
 impl Resource {
     /// The qualified name, such as `deployments.apps`.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         if self.group.is_empty() { self.plural.clone() } else { format!("{}.{}", self.plural, self.group) }
     }
 
     /// The path of an object, or of all in the namespace when the name is empty.
-    pub(crate) fn path(&self, namespace: &str, name: &str) -> String {
+    pub fn path(&self, namespace: &str, name: &str) -> String {
         let mut path = gvk::path(&self.group, &self.version);
         if self.namespaced && !namespace.is_empty() {
             path = format!("{path}/namespaces/{}", escape(namespace));
@@ -65,26 +78,37 @@ impl Resources {
     ///
     /// # Errors
     /// The request was rejected or got no response.
-    pub(crate) async fn read(api: &Api) -> Result<Self, Outcome> {
+    pub async fn read(api: &Api) -> Result<Self, Outcome> {
         let (core, groups) =
             tokio::join!(api.call(Method::GET, "/api", ACCEPT, None), api.call(Method::GET, "/apis", ACCEPT, None));
-        let mut resources = Vec::new();
+        let mut resources: Vec<Resource> = Vec::new();
         for list in [core?.body, groups?.body] {
             if list["kind"] != "APIGroupDiscoveryList" {
                 return Err(Outcome::Stranger(format!("discovery returned a {}", list["kind"])));
             }
             resources.extend(list["items"].as_array().into_iter().flatten().flat_map(group_resources));
         }
+        let mut first_group = HashMap::new();
+        for resource in resources.iter_mut().filter(|resource| resource.group != "events.k8s.io") {
+            let group = first_group.entry(resource.kind.clone()).or_insert_with(|| resource.group.clone());
+            resource.is_ambiguous = *group != resource.group;
+        }
         Ok(Self(resources))
     }
 
+    /// The preferred version of each resource that can be listed.
+    pub(crate) fn listable(&self) -> impl Iterator<Item = &Resource> {
+        let mut seen = HashSet::new();
+        self.0.iter().filter(move |resource| resource.can_list && seen.insert(resource.name()))
+    }
+
     /// Resolves a resource name given by the user.
-    pub(crate) fn by_name(&self, query: &str) -> Option<&Resource> {
+    pub fn by_name(&self, query: &str) -> Option<&Resource> {
         self.0.iter().find(|resource| resource.has_name(query))
     }
 
     /// The resource of a manifest's `apiVersion` and `kind`.
-    pub(crate) fn by_kind(&self, api_version: &str, kind: &str) -> Option<&Resource> {
+    pub fn by_kind(&self, api_version: &str, kind: &str) -> Option<&Resource> {
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         self.0.iter().find(|r| r.group == group && r.version == version && r.kind == kind)
     }
@@ -102,6 +126,9 @@ fn group_resources(group: &Value) -> Vec<Resource> {
                 plural: text(&resource["resource"]),
                 kind: text(&resource["responseKind"]["kind"]),
                 namespaced: resource["scope"] == "Namespaced",
+                subresources: items(&resource["subresources"]).map(|sub| text(&sub["subresource"])).collect(),
+                is_ambiguous: false,
+                can_list: items(&resource["verbs"]).any(|verb| verb == "list"),
                 singular: text(&resource["singularResource"]),
                 short_names: resource["shortNames"].as_array().into_iter().flatten().map(text).collect(),
             });

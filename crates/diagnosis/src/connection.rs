@@ -1,0 +1,137 @@
+//! Follows a connection from a Pod to a Service: DNS, egress, the Service, ingress and the listener.
+
+use trireme_netpol::{Connection, Direction, Namespaces, Peer, Pod, Policy, PortRange, Protocol, Rule};
+
+use crate::diagnosis::{Component, Diagnosis};
+use crate::facts::Facts;
+use crate::object::Object;
+use crate::report::{self, Report};
+use crate::service;
+use crate::service::network_policy::{describe_policies, target_port};
+
+const STEPS: [&str; 5] = ["DNS", "egress", "the Service", "ingress", "the listener"];
+
+/// Diagnoses connections to the subject, which must be a Service, from a Pod or from a Pod of a workload.
+#[must_use]
+pub fn diagnose_connection(facts: &Facts, client: &Object) -> Report {
+    let mut report = crate::report(facts);
+    let Some(service) = facts.subject().filter(|_| report.diagnosis.component != Component::Store) else {
+        return report;
+    };
+    facts.has_all("ReplicaSet", client.namespace());
+    facts.has_all("Pod", client.namespace());
+    let Some(pod) = crate::graph::Graph::of(facts, client).samples.first().copied() else {
+        let diagnosis = Diagnosis::new(Component::Client, "NoClient", format!("{client} has no running Pod."));
+        return diagnosis.into();
+    };
+    let mut faults = faults(facts, pod, service).into_iter();
+    report.diagnosis = match faults.next() {
+        Some(first) => first,
+        None if report.diagnosis.is_inconclusive() => report.diagnosis,
+        None => {
+            let sentence = format!("Nothing blocks connections from {pod} to {service}.");
+            let hint = (pod.namespace() != service.namespace())
+                .then(|| format!("from another namespace, its name is {}.{}", service.name(), service.namespace()));
+            hint.into_iter().fold(Diagnosis::new(Component::None, "Healthy", sentence), Diagnosis::next)
+        }
+    };
+    report.other_faults = faults.collect();
+    report.checked = STEPS.map(str::to_owned).into();
+    report.not_checked = report::not_checked(facts);
+    report
+}
+
+/// In the order in which a connection meets them.
+pub(crate) fn faults(facts: &Facts, client: &Object, service: &Object) -> Vec<Diagnosis> {
+    let blocked = |direction| diagnose_policies(facts, client, service, direction);
+    facts.has_all("Pod", service.namespace());
+    facts.has_all("EndpointSlice", service.namespace());
+    let ingress = blocked(Direction::Ingress);
+    let own =
+        service::diagnose(facts, service).filter(|own| ingress.is_none() || own.reason != "BlockedByNetworkPolicy");
+    [diagnose_dns_egress(facts, client), blocked(Direction::Egress), own, ingress].into_iter().flatten().collect()
+}
+
+/// `None` unless all could be read, since a missing one might allow what the others block.
+fn policies(facts: &Facts, namespace: &str) -> Option<Vec<Policy>> {
+    let parse = |policy: &Object| Policy::parse(&policy.0);
+    facts
+        .has_all("NetworkPolicy", namespace)
+        .then(|| facts.in_namespace("NetworkPolicy", namespace).map(parse).collect())
+}
+
+/// The Pod's policies let no query reach the cluster's DNS, wherever that runs.
+pub(crate) fn diagnose_dns_egress(facts: &Facts, object: &Object) -> Option<Diagnosis> {
+    let pod = Pod::parse(&object.0).filter(|_| !matches!(object.text("/spec/dnsPolicy"), "None" | "Default"))?;
+    let mut isolating = policies(facts, &pod.namespace)?;
+    isolating.retain(|policy| policy.isolates(&pod, Direction::Egress));
+    let may_be_dns = |peer: &Peer| !matches!(peer, Peer::InNamespace(namespace, _) if namespace != "kube-system");
+    let allows = |rule: &Rule| {
+        let has_named_port =
+            rule.ports.iter().flatten().any(|port| matches!(port, trireme_netpol::Port::Named(Protocol::Udp, _)));
+        (has_named_port || rule.allows_port(&pod, PortRange::single(Protocol::Udp, 53)))
+            && rule.peers.as_ref().is_none_or(|peers| peers.iter().any(may_be_dns))
+    };
+    if isolating.is_empty()
+        || isolating.iter().filter_map(|policy| policy.rules(Direction::Egress)).flatten().any(allows)
+    {
+        return None;
+    }
+    let names = describe_policies(&isolating);
+    let sentence =
+        format!("{names} lets {object} send nothing to the cluster's DNS on port 53/UDP, so it resolves no name.");
+    let diagnosis = with_rules(
+        facts,
+        Diagnosis::new(Component::Client, "DnsBlockedByNetworkPolicy", sentence),
+        &isolating,
+        "egress",
+    );
+    Some(diagnosis.next(format!("add a rule for UDP and TCP port 53 to spec.egress of {names}")))
+}
+
+/// The policies block one of the Service's ports on all of its Pods.
+fn diagnose_policies(facts: &Facts, client: &Object, service: &Object, direction: Direction) -> Option<Diagnosis> {
+    let (from, is_egress) = (Pod::parse(&client.0)?, direction == Direction::Egress);
+    let policies = policies(facts, if is_egress { client.namespace() } else { service.namespace() })
+        .filter(|all| !all.is_empty())?;
+    let labels =
+        |name: &str| Some((name.to_owned(), trireme_netpol::labels(&facts.look_up("Namespace", "", name).found()?.0)));
+    let [own, other] = [client.namespace(), service.namespace()].map(labels);
+    let namespaces = Namespaces::from([own?, other?]);
+    let backends =
+        Vec::from_iter(service::selected_pods(facts, service).into_iter().filter_map(|pod| Pod::parse(&pod.0)));
+    let (port, blocking) = service.list("/spec/ports").iter().filter_map(target_port).find_map(|port| {
+        let block = |to: &Pod| {
+            let port = to.resolve(&port)?;
+            Some((port, Connection { from: &from, to, port }.blocked_by(direction, &policies, &namespaces)))
+        };
+        let blocks = Vec::from_iter(backends.iter().filter_map(block));
+        blocks.iter().all(|(_, policies)| !policies.is_empty()).then(|| blocks.into_iter().next())?
+    })?;
+    let (names, field) = (describe_policies(blocking.iter().copied()), if is_egress { "egress" } else { "ingress" });
+    let port = format!("{}/{}", port.first, port.protocol);
+    let sentence = format!("No {field} rule of {names} allows {client} to reach the Pods of {service} on port {port}.");
+    let diagnosis =
+        with_rules(facts, Diagnosis::new(Component::Client, "BlockedByNetworkPolicy", sentence), blocking, field);
+    Some(diagnosis.next(format!(
+        "add a rule for port {port}, which is the Pods' and not the Service's, to spec.{field} of {names}"
+    )))
+}
+
+fn with_rules<'a>(
+    facts: &Facts,
+    diagnosis: Diagnosis,
+    policies: impl IntoIterator<Item = &'a Policy>,
+    field: &str,
+) -> Diagnosis {
+    let objects =
+        policies.into_iter().filter_map(|policy| facts.find("NetworkPolicy", &policy.namespace, &policy.name));
+    objects.fold(diagnosis, |diagnosis, policy| {
+        let rules = policy.at(&format!("/spec/{field}"));
+        diagnosis.field(
+            policy,
+            &format!("spec.{field}"),
+            if rules.is_null() { "empty".to_owned() } else { rules.to_string() },
+        )
+    })
+}

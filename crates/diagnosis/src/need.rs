@@ -1,0 +1,65 @@
+//! The evidence that rules request while they run.
+//!
+//! A rule that lacks a log or a referenced object asks [`Facts`](crate::Facts) for it and carries on without it. The caller
+//! fetches what was requested and runs the rules again, so only the evidence that matters is read.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use jiff::Timestamp;
+
+use crate::object::display_name;
+
+/// A piece of evidence, and the JSON value that [`Facts::observe`](crate::Facts::observe) expects for it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the fields identify an object")]
+pub enum Need {
+    /// An object, or null if it does not exist. The kind may have a group, as in `Issuer.cert-manager.io`. The metadata of a
+    /// ConfigMap or Secret is enough.
+    Object { kind: String, namespace: String, name: String },
+    /// An array of all objects of a kind.
+    List { kind: String, namespace: String },
+    /// The end of a container's log, as a string.
+    Log { namespace: String, pod: String, container: String, previous: bool },
+    /// An array of the sockets on which a Pod listens, from its kubelet.
+    Sockets { node: String, namespace: String, pod: String },
+    /// An array of a user's latest audit records, oldest first.
+    Requests { user: String, namespace: String, since: Timestamp },
+    /// A deleted Pod as it last was, from the recorder.
+    DeletedPod { namespace: String, name: String },
+    /// Whether objects of this kind have the subresource `status`.
+    HasStatus { kind: String },
+}
+
+impl fmt::Display for Need {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Object { kind, namespace, name } => f.write_str(&display_name(kind, namespace, name)),
+            Self::List { kind, .. } => write!(f, "the list of {kind} objects"),
+            Self::Log { pod, container, previous: true, .. } => write!(f, "the previous log of {pod}/{container}"),
+            Self::Log { pod, container, .. } => write!(f, "the log of {pod}/{container}"),
+            Self::Sockets { pod, .. } => write!(f, "the sockets of {pod}"),
+            Self::Requests { user, .. } => write!(f, "the requests of {user}"),
+            Self::DeletedPod { name, .. } => write!(f, "the deleted Pod {name}"),
+            Self::HasStatus { kind } => write!(f, "the definition of {kind}"),
+        }
+    }
+}
+
+/// The needs that are not met yet. Rules record them through a shared reference.
+#[derive(Debug, Default)]
+pub(crate) struct Pending(Mutex<BTreeSet<Need>>);
+
+impl Pending {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeSet<Need>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Clone for Pending {
+    fn clone(&self) -> Self {
+        Self(Mutex::new(self.lock().clone()))
+    }
+}

@@ -1,0 +1,200 @@
+//! Reads the end of a failing container's log, and explains the errors that come from how the Pod is set up.
+
+use serde_json::Value;
+use trireme_machinery::tree::items;
+
+use super::containers::{container_spec, container_statuses};
+use crate::diagnosis::Diagnosis;
+use crate::facts::Facts;
+use crate::need::Need;
+use crate::object::Object;
+
+/// How many lines are quoted as evidence, and how much of each.
+const QUOTED_LINES: usize = 4;
+const MAX_LINE_CHARS: usize = 300;
+const ERROR_WORDS: [&str; 12] = [
+    "error",
+    "fatal",
+    "panic",
+    "exception",
+    "fail",
+    "denied",
+    "refused",
+    "cannot",
+    "can't",
+    "not found",
+    "no such",
+    "invalid",
+];
+
+/// The end of one container's log.
+pub(crate) struct Log<'a> {
+    pod: &'a Object,
+    /// The container's spec.
+    pub(crate) container: &'a Value,
+    is_previous: bool,
+    lines: Vec<String>,
+}
+
+pub(crate) fn mentions(text: &str, patterns: &[&str]) -> bool {
+    patterns.iter().any(|pattern| text.contains(pattern))
+}
+
+impl<'a> Log<'a> {
+    /// The log of the run that failed, for the first container that is neither ready nor done.
+    pub(crate) fn of_failing_container(facts: &Facts, pod: &'a Object) -> Option<Self> {
+        let has_run =
+            |status: &&Value| !status["state"]["waiting"].is_object() || status["lastState"]["terminated"].is_object();
+        let is_done = |status: &Value| status["state"]["terminated"]["exitCode"] == 0 && status["restartCount"] == 0;
+        let candidates = || container_statuses(pod).filter(has_run).filter(|status| !is_done(status));
+        let status = candidates()
+            .find(|status| status["ready"] != true)
+            .or_else(|| candidates().find(|s| s["restartCount"] != 0))?;
+        let name = status["name"].as_str()?;
+        let read = |previous| {
+            let (namespace, pod, container) = (pod.namespace().to_owned(), pod.name().to_owned(), name.to_owned());
+            let text = facts.evidence(Need::Log { namespace, pod, container, previous })?.0.as_str()?;
+            Some((previous, Vec::from_iter(text.lines().map(clean).filter(|line| !line.is_empty()))))
+                .filter(|(_, lines)| !lines.is_empty())
+        };
+        let has_restarted = status["state"]["running"].is_object() && status["lastState"]["terminated"].is_object();
+        let (is_previous, lines) = has_restarted.then(|| read(true)).flatten().or_else(|| read(false))?;
+        Some(Self { pod, container: container_spec(pod, name), is_previous, lines })
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.container["name"].as_str().unwrap_or_default()
+    }
+
+    pub(crate) fn lines(&self) -> impl DoubleEndedIterator<Item = &str> {
+        self.lines.iter().map(String::as_str)
+    }
+
+    pub(crate) fn add_evidence(&self, diagnosis: Diagnosis) -> Diagnosis {
+        let field = format!("{}log of {}", if self.is_previous { "previous " } else { "" }, self.name());
+        diagnosis.field(self.pod, &field, self.lines[self.lines.len().saturating_sub(QUOTED_LINES)..].join("\n"))
+    }
+
+    /// Quotes the last error, and names its cause if that is in the Pod's spec.
+    pub(super) fn explain(&self, facts: &Facts, diagnosis: Diagnosis) -> Diagnosis {
+        let mut diagnosis = self.add_evidence(diagnosis);
+        let known = self.lines().rev().find_map(|line| Some((line, Some(self.interpret(facts, line)?))));
+        let error =
+            || self.lines().rev().find(|line| mentions(&line.to_lowercase(), &ERROR_WORDS)).map(|line| (line, None));
+        let Some((line, cause)) = known.or_else(error) else { return diagnosis };
+        diagnosis = diagnosis.because(&format!("Its log says: {line}"));
+        if let Some((cause, remedy)) = cause {
+            diagnosis = diagnosis.because(&cause);
+            diagnosis.next.insert(0, remedy);
+        }
+        diagnosis
+    }
+
+    /// The cause of an error, and its remedy.
+    fn interpret(&self, facts: &Facts, line: &str) -> Option<(String, String)> {
+        let (pod, text) = (self.pod, line.to_lowercase());
+        let setting = |name: &str| match &self.container["securityContext"][name] {
+            Value::Null => &pod.at("/spec/securityContext")[name],
+            value => value,
+        };
+        let mount = self.mount_in(line);
+        let pair = |cause: &str, remedy: &str| Some((cause.to_owned(), remedy.to_owned()));
+        if text.contains("exec format error") {
+            let node = facts
+                .find("Node", "", pod.text("/spec/nodeName"))
+                .map(|node| node.text("/status/nodeInfo/architecture"));
+            let architecture = node.filter(|name| !name.is_empty()).unwrap_or("that of its node");
+            let remedy = format!("build the image for {architecture}; a script needs a #! line");
+            return pair(
+                "Its command is built for another architecture, or is a script without an interpreter.",
+                &remedy,
+            );
+        }
+        if text.contains("read-only file system") {
+            return match mount {
+                Some((path, volume)) => pair(
+                    &format!(
+                        "The volume {} at {path} is read-only, as a ConfigMap or Secret always is.",
+                        volume["name"].as_str()?
+                    ),
+                    "write elsewhere, or copy the files into an emptyDir volume first",
+                ),
+                None if setting("readOnlyRootFilesystem") == true => {
+                    pair("It has readOnlyRootFilesystem.", "mount an emptyDir volume where it writes")
+                }
+                None => None,
+            };
+        }
+        if mentions(&text, &["permission denied", "operation not permitted", "eacces"]) {
+            let user =
+                setting("runAsUser").as_i64().map_or_else(|| "its image's user".to_owned(), |id| format!("user {id}"));
+            return match mount {
+                _ if mentions(&text, &["bind", "listen"]) => pair(
+                    &format!("It runs as {user}, who may not bind a port below 1024."),
+                    "use a higher port, and set the Service's targetPort to it",
+                ),
+                Some((path, volume)) if volume["hostPath"].is_object() => pair(
+                    &format!(
+                        "It runs as {user}, who lacks permission in the hostPath volume at {path}; fsGroup does not apply there."
+                    ),
+                    "change the directory's owner on the node or in an init container, or use a PersistentVolumeClaim",
+                ),
+                Some((path, volume)) if volume["configMap"].is_object() || volume["secret"].is_object() => pair(
+                    &format!("The files at {path} have the volume's defaultMode, which is 0644 unless it is set."),
+                    &format!("set defaultMode of the volume {}; a script needs 0755", volume["name"].as_str()?),
+                ),
+                Some((path, _)) => pair(
+                    &format!("It runs as {user}, who lacks permission in the volume at {path}."),
+                    "set spec.securityContext.fsGroup, or change the owner in an init container",
+                ),
+                None => None,
+            };
+        }
+        if mentions(&text, &["address already in use", "address in use", "eaddrinuse"]) {
+            return match pod.at("/spec/hostNetwork") == true {
+                true => pair(
+                    "It uses its node's network, where the port is taken.",
+                    "use another port, or remove hostNetwork",
+                ),
+                false if pod.containers().count() > 1 => {
+                    pair("The containers of a Pod share its ports.", "give each container its own port")
+                }
+                false => None,
+            };
+        }
+        if text.contains("refused")
+            && mentions(&text, &["127.0.0.1", "localhost", "::1"])
+            && pod.containers().count() == 1
+        {
+            return pair("In a Pod, localhost is that Pod itself.", "connect to the name of a Service instead");
+        }
+        let (path, volume) =
+            mount.filter(|_| mentions(&text, &["no such file", "not found", "cannot find", "enoent"]))?;
+        let cause = format!(
+            "The volume {} is mounted at {path}, and hides what the image has there.",
+            volume["name"].as_str()?
+        );
+        pair(&cause, "mount single files with subPath, or use another mountPath")
+    }
+
+    /// The deepest mount whose path the text has, and its volume.
+    fn mount_in(&self, text: &str) -> Option<(&'a str, &'a Value)> {
+        let paths = text.split(|c: char| c.is_whitespace() || "\"'`:,()[]".contains(c));
+        paths.filter_map(|path| mount_of(self.pod, self.container, path)).next()
+    }
+}
+
+/// The path and volume of the deepest mount that contains a file.
+pub(super) fn mount_of<'a>(pod: &'a Object, container: &'a Value, file: &str) -> Option<(&'a str, &'a Value)> {
+    let mounts =
+        items(&container["volumeMounts"]).filter_map(|mount| Some((mount["mountPath"].as_str()?, &mount["name"])));
+    let (path, name) =
+        mounts.filter(|(path, _)| std::path::Path::new(file).starts_with(path)).max_by_key(|(path, _)| path.len())?;
+    Some((path, pod.list("/spec/volumes").iter().find(|volume| volume["name"] == *name)?))
+}
+
+/// The application writes the log, so nothing in it may reach a terminal as a control sequence.
+fn clean(line: &str) -> String {
+    let escape = |c: char| if c.is_control() && c != '\t' { c.escape_default().to_string() } else { c.to_string() };
+    line.trim().chars().take(MAX_LINE_CHARS).map(escape).collect()
+}

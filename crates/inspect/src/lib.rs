@@ -1,0 +1,16 @@
+//! Reads a cluster through its API, as the calling user, and changes nothing.
+//!
+//! | module | concern |
+//! |---|---|
+//! | [`access`] | the kubeconfig, requests and discovery |
+//! | [`gather`] | the facts and evidence for `trireme-diagnosis` |
+//! | [`history`] | the recorder's API |
+//! | [`trace`] | finds, fetches and outlines an object's trace |
+//! | [`manifests`] | reads files as kubectl does |
+
+pub mod access;
+pub mod gather;
+pub mod history;
+pub mod manifests;
+pub mod text;
+pub mod trace;
