@@ -96,7 +96,8 @@ async fn infers_causes_for_a_stock_scheduler_and_kubelet() {
 #[tokio::test]
 async fn infers_an_operators_cause_from_the_owner() {
     let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    create_pod(&cluster).await;
+    let maps = "/api/v1/namespaces/a/configmaps".to_owned();
     let role = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"});
     let subject = json!({"kind": "ServiceAccount", "namespace": "ops", "name": "operator"});
     let binding = json!({"metadata": {"name": "operator"}, "roleRef": role, "subjects": [subject]});
@@ -129,6 +130,10 @@ async fn infers_an_operators_cause_from_the_owner() {
         assert!([200, 201].contains(&response.status), "{}", response.text);
         assert_ne!(trace_id(traceparent(&response)), trace_id(APPLY_TRACEPARENT), "{method}");
     }
+    // A status is always a reaction.
+    let status = "{\"status\":{\"message\":\"seen\"}}";
+    let reported = cluster.send("PATCH", "/api/v1/namespaces/a/pods/p/status", &headers, status).await;
+    assert_eq!(trace_id(traceparent(&reported)), trace_id(APPLY_TRACEPARENT), "{}", reported.text);
     // A human user's write is not a reaction either.
     let by_user = cluster.merge_patch(&format!("{maps}/child"), &json!({"data": {"k": "2"}})).await;
     assert_ne!(trace_id(traceparent(&by_user)), trace_id(APPLY_TRACEPARENT));

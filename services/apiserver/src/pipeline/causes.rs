@@ -51,9 +51,9 @@ impl Engine {
     }
 
     /// Infers the cause of an untraced write: the intent of the object or of its owner, if it is recent. A service
-    /// account's write counts as a reaction only if the object has a controller.
+    /// account's write counts as a reaction only if it is to the status, or the object has a controller.
     pub(super) fn infer_cause(&self, context: &Context, previous: Option<&Cause>, object: &Value) -> Option<Cause> {
-        if !is_component(&context.user) && meta::controller(object).is_none() {
+        if !is_component(&context.user) && context.info.subresource != "status" && meta::controller(object).is_none() {
             return None;
         }
         let own = previous.copied().filter(|cause| self.is_recent(context, cause));
