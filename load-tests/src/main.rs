@@ -6,6 +6,7 @@
 //! - `tracing` ([`tracing`]): the overhead of recording traces;
 //! - `workers` ([`workers`]): how throughput and memory scale with the number of controller workers;
 //! - `recorder` ([`recorder`]): the recorder's overhead, and how its queries scale;
+//! - `scan` ([`scan`]): how a scan by `trireme why` scales with the number of Pods;
 //! - `api` ([`api`]): the API server compared with kube-apiserver;
 //! - `scheduler` ([`scheduler`]): the scheduler compared with kube-scheduler;
 //! - `store` ([`store`]): the store compared with etcd;
@@ -21,6 +22,7 @@ mod memory;
 mod pods;
 mod proxy;
 mod recorder;
+mod scan;
 mod scheduler;
 mod startup;
 mod store;
@@ -60,6 +62,8 @@ enum Benchmark {
     Workers(workers::Options),
     /// Write throughput with and without the recorder, and history queries as the database grows.
     Recorder(recorder::Options),
+    /// The duration of `trireme why` for a namespace with 500 and with 5,000 Pods.
+    Scan,
     /// Trireme's API server compared with kube-apiserver, each with its own store.
     Api(api::Options),
     /// Trireme's scheduler compared with kube-scheduler.
@@ -81,6 +85,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Tracing { rounds } => runtime.block_on(tracing::measure(rounds)),
         Benchmark::Workers(options) => runtime.block_on(workers::measure(&options)),
         Benchmark::Recorder(options) => runtime.block_on(recorder::measure(&options)),
+        Benchmark::Scan => scan::measure(),
         Benchmark::Api(options) => runtime.block_on(api::measure(&options)),
         Benchmark::Scheduler(options) => runtime.block_on(scheduler::measure(&options)),
         Benchmark::Store(options) => runtime.block_on(store::measure(&options)),

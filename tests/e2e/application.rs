@@ -35,6 +35,14 @@ fn the_example_chart_runs_scales_and_keeps_its_rows() -> anyhow::Result<()> {
         })
     };
     wait_for_entry("migrated to revision 1")?;
+    // The autoscaler has no metrics at first.
+    poll::until("a scan without findings", CRON_JOB_TIMEOUT, || {
+        let mut why = Command::new(trireme_binary()?);
+        why.args(["why", "--all-namespaces", "--exit-code"]).env("KUBECONFIG", cluster.kubeconfig());
+        let output = kubectl::run(why, "")?;
+        ensure!(output.code == 0 && output.stdout.contains("no fault was found"), "{output:?}");
+        Ok(())
+    })?;
 
     let api = Api::new(&cluster.kubeconfig())?;
     under_load(&address, || {
