@@ -161,7 +161,7 @@ pub(super) async fn apply(api: &Api, object: &Value) -> anyhow::Result<Value> {
     };
     let resource = format!("{}s", kind.to_lowercase()).replace("policys", "policies");
     let path = format!("/{prefix}/{version}{scope}/{resource}/{name}?fieldManager=trireme&force=true");
-    let body = RequestBody::new("application/apply-patch+yaml", &object);
+    let body = RequestBody::new("application/apply-patch+yaml", object);
     let response = api.call(Method::PATCH, &path, "application/json", Some(body)).await;
     response.map(|response| response.body).map_err(|outcome| anyhow!("failed to apply {kind} {name}: {outcome}"))
 }

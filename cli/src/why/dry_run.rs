@@ -158,7 +158,7 @@ async fn create_or_patch(
         "Pod" => "application/strategic-merge-patch+json",
         _ => "application/merge-patch+json",
     };
-    let body = RequestBody::new(content_type, &manifest);
+    let body = RequestBody::new(content_type, manifest);
     let patched = api.call(Method::PATCH, &format!("{path}?{DRY_RUN_QUERY}"), "application/json", Some(body)).await;
     (format!("PATCH {path}?dryRun=All"), patched.map(|response| response.body))
 }

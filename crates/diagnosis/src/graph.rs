@@ -6,7 +6,7 @@ use trireme_machinery::labels::Selector;
 use trireme_machinery::meta;
 
 use crate::facts::{Facts, Lookup};
-use crate::object::Object;
+use crate::object::{Object, is_custom_group};
 use crate::references::{self, Reference};
 use crate::service;
 
@@ -66,7 +66,8 @@ pub(crate) fn owners<'a>(facts: &'a Facts, object: &'a Object) -> Vec<&'a Object
     let controller = |object: &&'a Object| {
         let owner = meta::controller(&object.0)?;
         // A custom kind may have the name of a built-in one.
-        let qualified = owner.api_version.split_once('/').map(|(group, _)| format!("{}.{group}", owner.kind));
+        let qualified = owner.api_version.split_once('/').filter(|(group, _)| is_custom_group(group));
+        let qualified = qualified.map(|(group, _)| format!("{}.{group}", owner.kind));
         let known = facts.find(owner.kind, object.namespace(), owner.name).filter(|found| found.uid() == owner.uid);
         known.or_else(|| {
             match facts.look_up(qualified.as_deref().unwrap_or(owner.kind), object.namespace(), owner.name) {

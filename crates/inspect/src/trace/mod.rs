@@ -1,5 +1,6 @@
 //! Finds an object's trace, fetches its spans from Jaeger, and draws them.
 
+mod critical_path;
 mod find;
 mod jaeger;
 mod otlp;

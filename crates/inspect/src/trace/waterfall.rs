@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 
+use super::critical_path::critical_path;
 use super::outline::outline;
 use super::{Span, times};
 
@@ -14,13 +15,20 @@ const NAME_WIDTH: usize = 52;
 const DURATION_WIDTH: usize = 9;
 /// Leaf spans shorter than the trace's duration divided by this are omitted.
 const SHORT_SPAN_DIVISOR: u64 = 500;
-/// Renders the waterfall and each component's time.
+/// Renders the critical path, or all spans, and each component's time.
 pub fn draw(spans: &[Span], width: usize, show_all: bool) -> String {
-    let begin = spans.iter().map(|span| span.start).min().unwrap_or_default();
-    let end = spans.iter().map(Span::end).max().unwrap_or_default();
-    let total = (end - begin).max(1);
+    let extent = |spans: &[Span]| {
+        let begin = spans.iter().map(|span| span.start).min().unwrap_or_default();
+        (begin, (spans.iter().map(Span::end).max().unwrap_or_default() - begin).max(1))
+    };
+    let mut visible = spans.to_vec();
+    if !show_all {
+        visible =
+            critical_path(&outline(spans, 0)).unwrap_or_else(|| outline(spans, extent(spans).1 / SHORT_SPAN_DIVISOR));
+    }
+    // A span that is not shown must not stretch the axis.
+    let (begin, total) = extent(&visible);
     let axis_width = width.saturating_sub(SERVICE_WIDTH + NAME_WIDTH + DURATION_WIDTH + 4).max(MIN_AXIS_WIDTH);
-    let visible: Vec<Span> = if show_all { spans.to_vec() } else { outline(spans, total / SHORT_SPAN_DIVISOR) };
     let mut text = String::new();
     for (depth, span) in depth_first(&visible) {
         let name = truncate(&format!("{}{}", "  ".repeat(depth.min(12)), short_name(&span.name)), NAME_WIDTH);
@@ -39,12 +47,13 @@ pub fn draw(spans: &[Span], width: usize, show_all: bool) -> String {
     if spans.iter().all(|span| !span.parent.is_empty()) {
         let _ = writeln!(text, "{:<SERVICE_WIDTH$} the root span is not available", "");
     }
-    let omitted = spans.len() - visible.len();
+    let omitted = spans.len() - visible.iter().filter(|span| !span.service.is_empty()).count();
     if omitted > 0 {
         let _ = writeln!(text, "{:<SERVICE_WIDTH$} {omitted} more spans (use --all to show them)", "");
     }
     let _ = writeln!(text, "\ntotal {}; time by component:", format_duration(total));
-    for component in times::by_service(spans) {
+    let during = Vec::from_iter(spans.iter().filter(|span| span.start <= begin + total).cloned());
+    for component in times::by_service(&during) {
         let _ = writeln!(
             text,
             "  {:<SERVICE_WIDTH$} {:>DURATION_WIDTH$}",
