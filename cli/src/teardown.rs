@@ -6,6 +6,7 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use anyhow::{Context as _, anyhow};
@@ -26,6 +27,8 @@ use crate::{
 
 /// Directories that containerd and the CNI plugins create outside the state directory, children first.
 const SHARED_DIRECTORIES: [&str; 3] = ["/run/containerd/runc/k8s.io", "/var/lib/cni/results", "/var/lib/cni"];
+/// A killed process closes its sockets shortly before it has exited.
+const EXIT_DELAY: Duration = Duration::from_secs(1);
 
 /// Stops the cluster or joined node. Returns the number of processes stopped.
 pub(crate) fn stop(state: &StateDir) -> anyhow::Result<usize> {
@@ -81,8 +84,7 @@ pub(crate) fn stop_processes(
     for names in services.chunk_by(|a, b| stage(a) == stage(b)) {
         errors.record(processes.stop(names));
     }
-    let running = runtimes.iter().filter(|runtime| processes.pid(runtime).is_some());
-    stop_pods(&Vec::from_iter(running.filter_map(|runtime| socket(runtime))), errors);
+    stop_pods(processes, &runtimes, socket, errors);
     errors.record(processes.stop(&runtimes));
 }
 
@@ -100,10 +102,23 @@ fn remove_shared_files(state: &StateDir) {
     }
 }
 
-/// Stops the Pods of the container runtimes at these sockets concurrently.
-pub(crate) fn stop_pods(sockets: &[PathBuf], errors: &mut Errors) {
+/// Stops the Pods of these container runtimes concurrently. The containers of a runtime that is dead, or dies meanwhile,
+/// are left to be stopped through their cgroups.
+pub(crate) fn stop_pods(
+    processes: &Processes,
+    runtimes: &[String],
+    socket: impl Fn(&str) -> Option<PathBuf>,
+    errors: &mut Errors,
+) {
+    let stop = |pid: i32, socket: PathBuf| {
+        cri::remove_pods(&socket).or_else(|error| {
+            std::thread::sleep(EXIT_DELAY);
+            if trireme_agent::pid::is_running(pid) { Err(error) } else { Ok(()) }
+        })
+    };
+    let running = runtimes.iter().filter_map(|runtime| processes.pid(runtime).zip(socket(runtime)));
     std::thread::scope(|scope| {
-        for thread in Vec::from_iter(sockets.iter().map(|socket| scope.spawn(|| cri::remove_pods(socket)))) {
+        for thread in Vec::from_iter(running.map(|(pid, socket)| scope.spawn(move || stop(pid, socket)))) {
             let stopped = thread.join().unwrap_or_else(|_| Err(anyhow!("the thread panicked")));
             errors.record(stopped.context("containerd failed to stop its Pods"));
         }

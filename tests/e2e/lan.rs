@@ -144,10 +144,18 @@ impl Host {
     pub(crate) fn power_off(&mut self) -> anyhow::Result<()> {
         self.disconnect()?;
         // The agent is first.
-        for pid in self.pids()?.into_values() {
-            let _has_exited = kill(pid, Signal::SIGKILL);
+        let pids = self.pids()?;
+        for pid in pids.values() {
+            let _has_exited = kill(*pid, Signal::SIGKILL);
         }
         self.agent.take().map(|mut agent| agent.wait()).transpose()?;
+        poll::until("the processes to exit", LONG_TIMEOUT, || {
+            for (name, pid) in &pids {
+                let stat = fs::read_to_string(format!("/proc/{pid}/stat"));
+                ensure!(!stat.is_ok_and(|stat| !stat.contains(") Z ")), "{name} is running");
+            }
+            Ok(())
+        })?;
         // Removes the containers and the kernel's state.
         self.trireme("down")?.ok().map(drop)
     }

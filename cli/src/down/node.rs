@@ -22,9 +22,7 @@ pub(super) fn remove(state: &StateDir, name: &str) -> anyhow::Result<()> {
     let (runtime, services): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| service_name(name) == "containerd");
     processes.stop(&services)?;
     let mut errors = Errors::default();
-    if runtime.iter().any(|name| processes.pid(name).is_some()) {
-        teardown::stop_pods(&[state.socket(n)], &mut errors);
-    }
+    teardown::stop_pods(&processes, &runtime, |_| Some(state.socket(n)), &mut errors);
     errors.record(processes.stop(&runtime));
     let stopped = errors.record(cgroup::kill_node(&cluster.id, n, cri::MAX_GRACE_PERIOD)).unwrap_or_default();
     errors.record(teardown::unmount_below(&[state.node_dir(n), state.socket(n).with_extension("")]));
