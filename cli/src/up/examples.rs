@@ -1,30 +1,15 @@
 //! Applies `./examples` or the built-in example, or the manifests given with `--examples`.
 
-use std::{
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
-use trireme_agent::POLL_INTERVAL;
+use serde_json::Value;
 use trireme_inspect::manifests;
 
-use super::options::Options;
-use crate::{
-    admin::{self, AdminClient},
-    terminal,
-};
+use super::{apply, options::Options};
+use crate::terminal;
 
 const WEB_EXAMPLE: &[u8] = include_bytes!("../../../examples/web.yaml");
-const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// How long a new custom resource kind or ServiceAccount may take to appear.
-const APPLY_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for a namespace's default ServiceAccount, which the controller workers create once they have started.
-const DEFAULT_ACCOUNT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The characters to escape in a path segment.
-const PATH_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
 
 /// The objects to apply.
 #[derive(Default)]
@@ -62,104 +47,15 @@ fn load_from(local: &Path, options: &Options, is_first_start: bool) -> anyhow::R
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<Value>> {
-    let objects = manifests::read(path)?;
+    let objects = apply::read(path)?;
     ensure!(!objects.is_empty(), "the manifests contain no objects");
-    for object in &objects {
-        let metadata = &object["metadata"];
-        ensure!(!text(&metadata["name"]).is_empty(), "a {} has no metadata.name", text(&object["kind"]));
-        let is_valid = matches!(metadata["annotations"], Value::Null | Value::Object(_))
-            && matches!(metadata["namespace"], Value::Null | Value::String(_));
-        ensure!(is_valid, "{}: the namespace must be a string and annotations a map", display_name(object));
-    }
     Ok(objects)
-}
-
-/// `kind/name`.
-fn display_name(object: &Value) -> String {
-    format!("{}/{}", text(&object["kind"]).to_lowercase(), text(&object["metadata"]["name"]))
-}
-
-/// Applies the objects in order. Returns the name and API path of each Deployment.
-pub(super) async fn apply(api: &AdminClient, objects: &[Value]) -> anyhow::Result<Vec<(String, String)>> {
-    let mut deployments = Vec::new();
-    for object in objects {
-        let path = apply_one(api, object).await.with_context(|| format!("failed to apply {}", display_name(object)))?;
-        if object["apiVersion"] == "apps/v1" && object["kind"] == "Deployment" {
-            deployments.push((display_name(object), path));
-        }
-    }
-    Ok(deployments)
-}
-
-/// Checks that the Deployment at `path` is available.
-pub(super) async fn check_available(api: &AdminClient, path: &str) -> anyhow::Result<()> {
-    let deployment = api.get(path).await?;
-    let is_current = deployment["status"]["observedGeneration"] == deployment["metadata"]["generation"];
-    ensure!(is_current, "the Deployment controller has not observed it");
-    admin::check_condition(&deployment, "Available")
-}
-
-async fn apply_one(api: &AdminClient, object: &Value) -> anyhow::Result<String> {
-    let started = Instant::now();
-    loop {
-        let error = match resolve_path(api, object).await {
-            Ok((path, namespace)) => match api.apply(&path, &with_last_applied(object, namespace)).await {
-                Err(error) if error.to_string().contains("error looking up service account") => error,
-                result => return result.map(|_| path),
-            },
-            Err(error) => error,
-        };
-        let timeout =
-            if error.to_string().contains("/default: ") { DEFAULT_ACCOUNT_TIMEOUT } else { APPLY_RETRY_TIMEOUT };
-        if started.elapsed() >= timeout {
-            return Err(error);
-        }
-        tokio::time::sleep(POLL_INTERVAL * 5).await;
-    }
-}
-
-/// The object's API path and, for a namespaced kind, its namespace.
-async fn resolve_path<'a>(api: &AdminClient, object: &'a Value) -> anyhow::Result<(String, Option<&'a str>)> {
-    let escape = |segment: &str| utf8_percent_encode(segment, PATH_SEGMENT).to_string();
-    let base = match text(&object["apiVersion"]).split_once('/') {
-        Some((group, version)) => format!("/apis/{}/{}", escape(group), escape(version)),
-        None => format!("/api/{}", escape(text(&object["apiVersion"]))),
-    };
-    let unknown_kind = || format!("no matches for kind {} in version {}", object["kind"], object["apiVersion"]);
-    let discovery = api.get(&base).await.with_context(unknown_kind)?;
-    let mut resources = discovery["resources"].as_array().into_iter().flatten();
-    let resource = resources.find(|r| r["kind"] == object["kind"] && !text(&r["name"]).contains('/'));
-    let resource = resource.with_context(unknown_kind)?;
-    let specified = object["metadata"]["namespace"].as_str().filter(|namespace| !namespace.is_empty());
-    let namespace = (resource["namespaced"] == true).then_some(specified.unwrap_or("default"));
-    let scope = namespace.map(|namespace| format!("/namespaces/{}", escape(namespace))).unwrap_or_default();
-    Ok((format!("{base}{scope}/{}/{}", text(&resource["name"]), escape(text(&object["metadata"]["name"]))), namespace))
-}
-
-/// Adds the annotation that `kubectl apply` expects on an existing object, in the form that kubectl writes.
-fn with_last_applied(object: &Value, namespace: Option<&str>) -> Value {
-    let mut object = object.clone();
-    let mut annotations = object["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
-    annotations.remove(LAST_APPLIED);
-    if let Some(metadata) = object["metadata"].as_object_mut() {
-        metadata.insert("annotations".to_owned(), annotations.into());
-        metadata.remove("namespace");
-        metadata.remove("managedFields");
-        metadata.extend(namespace.map(|namespace| ("namespace".to_owned(), json!(namespace))));
-    }
-    object.sort_all_objects();
-    object["metadata"]["annotations"][LAST_APPLIED] = json!(format!("{object}\n"));
-    object
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::up::options::options;
+    use crate::up::{apply::display_name, options::options};
 
     #[test]
     fn the_example_is_applied_once_and_later_only_on_request() {

@@ -5,9 +5,11 @@
 //! | `options`, `preflight`, `store_data` | read and check the input |
 //! | `relocate`, `instance`, `ports`, `store_identity`, `database` | update the state directory |
 //! | `planning` | plan the processes, and write their files and certificates |
-//! | `startup` | wait until they are ready, import images, apply the examples |
+//! | `startup` | wait until they are ready, import images, apply the `addons` and `examples` |
 
+mod addons;
 mod aggregated_api;
+mod apply;
 mod database;
 mod examples;
 mod instance;
@@ -119,6 +121,7 @@ fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result
     let is_first_start =
         selection.is_complete && nodes > 0 && !stored.as_ref().is_some_and(|s| s.was_up || s.member.is_some());
     let examples = examples::load(options, is_first_start)?;
+    let addons = addons::Addons::load(&spec, &selection)?;
 
     let state = StateDir::open(&options.state_dir)?;
     let lock = lock::acquire(state.root())?;
@@ -169,6 +172,7 @@ fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result
         cluster,
         planned,
         archives,
+        addons,
         examples,
         screen,
         started,

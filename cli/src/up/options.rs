@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The options that are fields of the specification.
-const SPEC_OPTIONS: [&str; 16] = [
+const SPEC_OPTIONS: &[&str] = &[
     "zone",
     "nodes",
     "controllers",
@@ -39,6 +39,7 @@ const SPEC_OPTIONS: [&str; 16] = [
     "no_recorder",
     "no_console",
     "images",
+    "manifests",
     "registry_hosts",
     "runtime_handler",
     "cgroup_driver",
@@ -117,6 +118,9 @@ pub(crate) struct Options {
     /// beside the binary's directory, such as target/images, if it exists].
     #[arg(long, value_name = "DIR")]
     images: Option<PathBuf>,
+    /// Directory of manifests (*.yaml, *.yml, *.json) to apply at every start, before the cluster is reported ready.
+    #[arg(long, value_name = "DIR")]
+    manifests: Option<PathBuf>,
     #[command(flatten)]
     containerd: Containerd,
     /// Apply the manifests in this directory or file. Without a value: ./examples if it exists, else the built-in
@@ -223,6 +227,7 @@ impl Options {
         (spec.metrics_server, spec.recorder) = (!self.no_metrics_server, !self.no_recorder);
         spec.console = !self.no_console;
         (spec.otlp, spec.images) = (self.otlp.clone(), self.images.clone());
+        spec.manifests.clone_from(&self.manifests);
         (spec.containerd, spec.set) = (self.containerd.clone(), self.set.clone());
         spec
     }
@@ -232,6 +237,7 @@ impl Options {
 fn absolute(mut spec: Spec, base: &Path) -> anyhow::Result<Spec> {
     let resolve = |path: &Path| std::path::absolute(base.join(tilde::expand(path)));
     spec.images = spec.images.as_deref().map(resolve).transpose().context("images")?;
+    spec.manifests = spec.manifests.as_deref().map(resolve).transpose().context("manifests")?;
     if spec.containerd.registry_hosts.is_some() {
         let directories =
             spec.containerd.registry_directories().iter().map(|d| resolve(d)).collect::<Result<Vec<_>, _>>();

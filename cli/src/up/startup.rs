@@ -13,8 +13,10 @@ use trireme_agent::{NAME as AGENT, probe};
 use trireme_cluster::{Component, Plan, Process, Spec, failover::Server};
 
 use super::{
+    addons::Addons,
     aggregated_api::{METRICS_SERVER, RECORDER},
-    examples::{self, Examples},
+    apply::{self, Owner},
+    examples::Examples,
     options::Selection,
     planning::Planned,
     screen::Screen,
@@ -45,6 +47,7 @@ pub(super) struct Startup {
     pub(super) cluster: LocalCluster,
     pub(super) planned: Planned,
     pub(super) archives: Vec<PathBuf>,
+    pub(super) addons: Addons,
     pub(super) examples: Examples,
     pub(super) screen: Screen,
     pub(super) started: Instant,
@@ -128,6 +131,7 @@ impl Startup {
             for server in [METRICS_SERVER, RECORDER].iter().filter(|_| selection.has("apiserver")) {
                 server.wait_or_clean_up(&api, &available, &processes, &self.screen).await?;
             }
+            self.addons.apply(&api, &self.screen).await?;
             self.apply_examples(&api, &names, is_full_cluster).await
         })?;
         ready::ensure_running(&names, &processes)?;
@@ -225,8 +229,10 @@ impl Startup {
     async fn apply_examples(&self, api: &AdminClient, started: &[&str], is_full_cluster: bool) -> anyhow::Result<()> {
         let processes = self.state.processes();
         let applied = async {
-            for (name, path) in examples::apply(api, &self.examples.objects).await?.iter().filter(|_| is_full_cluster) {
-                let check = async || examples::check_available(api, path).await;
+            for (name, path) in
+                apply::all(api, &self.examples.objects, Owner::User).await?.iter().filter(|_| is_full_cluster)
+            {
+                let check = async || apply::check_available(api, path).await;
                 self.screen
                     .step_async(name, ready::poll_until(name, started, &processes, ROLLOUT_TIMEOUT, check))
                     .await?;

@@ -57,6 +57,9 @@ pub struct Spec {
     /// A directory of image archives to import.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub images: Option<PathBuf>,
+    /// A directory of manifests to apply at every start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub manifests: Option<PathBuf>,
     /// The options of the nodes' containerd.
     pub containerd: Containerd,
     /// Flags of services.
@@ -132,6 +135,7 @@ impl Default for Spec {
             recorder: true,
             console: true,
             images: None,
+            manifests: None,
             containerd: Containerd::default(),
             set: Vec::new(),
         }

@@ -1,0 +1,3 @@
+//! The add-ons of `trireme up`.
+
+mod manifests;
