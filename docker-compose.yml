@@ -551,6 +551,33 @@ services:
     deploy:
       replicas: 0
 
+  # Installs Traefik in the cluster, and is healthy from then on: docker compose --profile ingress up --detach --wait
+  ingress:
+    <<: *service
+    image: trireme.local/cli:0.1.0
+    profiles: [ingress]
+    restart: "no"
+    init: true
+    depends_on:
+      node: *healthy
+    security_opt: ["no-new-privileges:true", "label:disable"]
+    environment:
+      HOME: /tmp
+      KUBECONFIG: /pki/cli.kubeconfig
+      NO_PROXY: balancer
+      no_proxy: balancer
+    # `up --wait` fails when a container exits, even successfully.
+    command: [sh, -c, "sh /ingress/install.sh /crds && touch /tmp/installed && exec sleep infinity"]
+    tmpfs: [/tmp]
+    volumes:
+      - pki-cli:/pki:ro
+      - ./cli/src/up/addons/ingress:/ingress:ro
+      - ${TRIREME_GATEWAY_API_CRDS:-./cli/src/up/addons/ingress}:/crds:ro
+    healthcheck:
+      <<: *health
+      test: [CMD, test, -f, /tmp/installed]
+      start_period: 10m
+
   # docker compose run --rm -T backup > cluster.backup. See docs/backup.md.
   backup: &backup
     <<: *service

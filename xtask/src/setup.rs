@@ -1,5 +1,6 @@
 //! Installs the system packages and tools that a command needs and the host lacks.
 
+pub(crate) mod addons;
 mod apt;
 mod plan;
 mod python;

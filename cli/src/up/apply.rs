@@ -61,6 +61,12 @@ pub(super) async fn all(api: &AdminClient, objects: &[Value], owner: Owner) -> a
     Ok(deployments)
 }
 
+/// Whether `up` has applied this object.
+pub(super) fn was_applied(object: &Value) -> bool {
+    let mut entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();
+    entries.any(|entry| entry["manager"] == "trireme")
+}
+
 /// Checks that the Deployment at `path` is available.
 pub(super) async fn check_available(api: &AdminClient, path: &str) -> anyhow::Result<()> {
     let deployment = api.get(path).await?;

@@ -121,7 +121,10 @@ fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result
     let is_first_start =
         selection.is_complete && nodes > 0 && !stored.as_ref().is_some_and(|s| s.was_up || s.member.is_some());
     let examples = examples::load(options, is_first_start)?;
-    let addons = addons::Addons::load(&spec, &selection)?;
+    let addons = match stored.as_ref().and_then(LocalCluster::joined) {
+        Some(_) => addons::Addons::none_on_joined_machine(&spec),
+        None => addons::Addons::load(&spec, &selection, nodes)?,
+    };
 
     let state = StateDir::open(&options.state_dir)?;
     let lock = lock::acquire(state.root())?;
@@ -145,6 +148,7 @@ fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result
              and each loadBalancerIP must be changed"
         ));
     }
+    addons.check(&state, &cluster)?;
     let ports = Ports::choose(&state, &cluster, &spec, selection.has("store"))?;
     if let Some(database) = database {
         database.save(&state)?;

@@ -40,6 +40,9 @@ const SPEC_OPTIONS: &[&str] = &[
     "no_console",
     "images",
     "manifests",
+    "ingress",
+    "gateway_api_crds",
+    "registry",
     "registry_hosts",
     "runtime_handler",
     "cgroup_driver",
@@ -121,6 +124,15 @@ pub(crate) struct Options {
     /// Directory of manifests (*.yaml, *.yml, *.json) to apply at every start, before the cluster is reported ready.
     #[arg(long, value_name = "DIR")]
     manifests: Option<PathBuf>,
+    /// Install Traefik for Ingresses and the Gateway API. Downloads the Gateway API's CRDs unless the cluster has them.
+    #[arg(long)]
+    ingress: bool,
+    /// Read the Gateway API's CRDs from this copy of config/crd/standard of its release 1.5.1.
+    #[arg(long, value_name = "DIR", requires = "ingress")]
+    gateway_api_crds: Option<PathBuf>,
+    /// Run an image registry at localhost:PORT, for this host and its nodes [default port: 5000].
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "5000")]
+    registry: Option<u16>,
     #[command(flatten)]
     containerd: Containerd,
     /// Apply the manifests in this directory or file. Without a value: ./examples if it exists, else the built-in
@@ -228,6 +240,8 @@ impl Options {
         spec.console = !self.no_console;
         (spec.otlp, spec.images) = (self.otlp.clone(), self.images.clone());
         spec.manifests.clone_from(&self.manifests);
+        spec.gateway_api_crds.clone_from(&self.gateway_api_crds);
+        (spec.ingress, spec.registry) = (self.ingress, self.registry);
         (spec.containerd, spec.set) = (self.containerd.clone(), self.set.clone());
         spec
     }
@@ -238,6 +252,7 @@ fn absolute(mut spec: Spec, base: &Path) -> anyhow::Result<Spec> {
     let resolve = |path: &Path| std::path::absolute(base.join(tilde::expand(path)));
     spec.images = spec.images.as_deref().map(resolve).transpose().context("images")?;
     spec.manifests = spec.manifests.as_deref().map(resolve).transpose().context("manifests")?;
+    spec.gateway_api_crds = spec.gateway_api_crds.as_deref().map(resolve).transpose().context("gatewayApiCrds")?;
     if spec.containerd.registry_hosts.is_some() {
         let directories =
             spec.containerd.registry_directories().iter().map(|d| resolve(d)).collect::<Result<Vec<_>, _>>();

@@ -6,7 +6,7 @@ use trireme_cloud_controller::inventory;
 use trireme_cluster::{Component, ControlPlane, Node, Plan, Role, Spec, service_name};
 use trireme_pki::{CaName, Pki};
 
-use super::{database, loopback, options::Selection, ports::Ports, store_identity::StoreIdentity};
+use super::{addons, database, loopback, options::Selection, ports::Ports, store_identity::StoreIdentity};
 use crate::{
     backup::keys,
     host::resolver,
@@ -103,7 +103,9 @@ fn control_plane(state: &StateDir, spec: &Spec, cluster: &LocalCluster) -> anyho
     let mut host = ControlPlane::new(cluster.host_address(), token, peer_urls);
     host.member.clone_from(&cluster.member);
     if cluster.joined().is_none() {
-        host.relay_flags = loopback::relay_flags(spec, cluster.nodes.values().any(|host_network| !host_network));
+        let has_namespaces = cluster.nodes.values().any(|host_network| !host_network);
+        host.relay_flags = loopback::relay_flags(spec, has_namespaces);
+        host.relay_flags.extend(spec.registry.filter(|_| has_namespaces).map(addons::registry::relay_flag));
     }
     for service in DATABASE_USERS {
         host.database_flags.insert(service, database::flags(state, service)?);

@@ -46,6 +46,7 @@ fn read(state: &StateDir) -> anyhow::Result<BTreeSet<String>> {
 fn specified_options(spec: &Spec) -> BTreeSet<String> {
     let flags = [
         ("--controllers", spec.controllers > 1),
+        ("--ingress (Traefik stays installed)", spec.ingress),
         ("--manifests", spec.manifests.is_some()),
         ("--otlp", spec.otlp.is_some()),
         ("--proxy-mode", spec.network.proxy_mode != ProxyMode::default()),

@@ -131,7 +131,8 @@ impl Startup {
             for server in [METRICS_SERVER, RECORDER].iter().filter(|_| selection.has("apiserver")) {
                 server.wait_or_clean_up(&api, &available, &processes, &self.screen).await?;
             }
-            self.addons.apply(&api, &self.screen).await?;
+            self.addons.apply(&api, cluster, &self.screen).await?;
+            self.addons.wait(&api, self, &names).await?;
             self.apply_examples(&api, &names, is_full_cluster).await
         })?;
         ready::ensure_running(&names, &processes)?;

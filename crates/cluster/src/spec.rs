@@ -60,6 +60,14 @@ pub struct Spec {
     /// A directory of manifests to apply at every start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub manifests: Option<PathBuf>,
+    /// Whether Traefik is installed, for Ingresses and the Gateway API.
+    pub ingress: bool,
+    /// A directory with the Gateway API's CRDs, which are otherwise downloaded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gateway_api_crds: Option<PathBuf>,
+    /// The loopback port of the local image registry, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub registry: Option<u16>,
     /// The options of the nodes' containerd.
     pub containerd: Containerd,
     /// Flags of services.
@@ -136,6 +144,9 @@ impl Default for Spec {
             console: true,
             images: None,
             manifests: None,
+            ingress: false,
+            gateway_api_crds: None,
+            registry: None,
             containerd: Containerd::default(),
             set: Vec::new(),
         }
@@ -189,6 +200,8 @@ impl Spec {
             );
         }
         self.zone.as_deref().map(parse_zone).transpose().map_err(|error| anyhow!("zone: {error}"))?;
+        ensure!(self.registry.is_none_or(|port| port >= 1024), "the registry needs a port from 1024 to 65535");
+        ensure!(self.ingress || self.gateway_api_crds.is_none(), "gatewayApiCrds needs `ingress: true`");
         for name in &self.api.names {
             let is_dns_name = names::is_dns1123_subdomain(name.strip_prefix("*.").unwrap_or(name)).is_empty();
             ensure!(is_dns_name || name.parse::<IpAddr>().is_ok(), "api.names: {name:?} is no DNS name or IP address");
@@ -361,6 +374,8 @@ mod tests {
             ("network: {podCIDR: 10.96.0.0/12}", "overlaps"),
             ("network: {podCIDR: 10.0.0.0/25}", "from /8 to /24"),
             ("network: {serviceCIDR: 10.0.0.0/29}", "from /12 to /28"),
+            ("registry: 80", "from 1024"),
+            ("gatewayApiCrds: /crds", "needs `ingress: true`"),
             ("api: {names: ['https://api.example']}", "no DNS name"),
         ] {
             assert!(resolve(text, None).unwrap_err().contains(expected), "{text}");

@@ -21,6 +21,9 @@ pub(super) const UPSTREAM: &str = "package(trireme-kinds) or package(trireme-api
 pub(super) const CGROUP_V2: &str = "package(trireme-cli) and test(/^node::machine::/)";
 /// Tests that take minutes each. They are left out of their own suites, to keep CI short.
 pub(super) const SLOW: &str = "(test(=bad_input::long_lists_are_validated_quickly) \
+    or test(=addons::ingress::traefik_serves_an_ingress_and_an_http_route) \
+    or test(=addons::ingress::the_compose_profiles_script_installs_the_same) \
+    or test(=addons::tilt::tilt_builds_deploys_and_updates_an_application) \
     or test(=trace::a_hop_that_drops_the_cause_is_detected) \
     or test(=helm_chart::a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback) \
     or test(=helm_chart::machines_join_a_hosted_cluster) \
@@ -118,7 +121,8 @@ mod tests {
     #[test]
     fn every_slow_test_exists() {
         for filter in SLOW.split("test(=").skip(1) {
-            let (module, name) = filter.split(')').next().and_then(|path| path.split_once("::")).unwrap();
+            let (module, name) = filter.split(')').next().and_then(|path| path.rsplit_once("::")).unwrap();
+            let module = module.replace("::", "/");
             let exists = ["tests/e2e", "tests/compose", "services/apiserver/tests"].iter().any(|directory| {
                 let source = std::fs::read_to_string(paths::root().join(format!("{directory}/{module}.rs")));
                 source.is_ok_and(|source| source.contains(&format!("fn {name}(")))

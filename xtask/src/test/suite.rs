@@ -147,6 +147,7 @@ impl Suite {
                 cache_go_clients()?;
                 setup::install_e2e_prerequisites()?;
                 ensure_application_image()?;
+                setup::addons::e2e()?;
                 setup::web::browser()?;
                 tools::JAEGER.ensure()?;
                 nextest::prepare()
@@ -154,7 +155,10 @@ impl Suite {
             Self::Golden | Self::Situations => golden::prepare(),
             Self::Conformance => conformance::prepare_quick(),
             Self::ConformancePods => conformance::prepare_sample(),
-            Self::Slow => [Self::Unit, Self::Compose, Self::E2e].into_iter().try_for_each(Self::prepare),
+            Self::Slow => {
+                [Self::Unit, Self::Compose, Self::E2e].into_iter().try_for_each(Self::prepare)?;
+                setup::addons::slow()
+            }
         }
     }
 

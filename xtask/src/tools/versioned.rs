@@ -63,6 +63,12 @@ impl Tool {
         accepted: [3, 5, 0]..[4, 0, 0],
         source: Source::Conda { package: "traefik=3.7" },
     };
+    pub(crate) const TILT: Self = Self {
+        name: "tilt",
+        version_arguments: &["version"],
+        accepted: [0, 33, 0]..[1, 0, 0],
+        source: Source::Conda { package: "tilt=0.36" },
+    };
     pub(crate) const NEXTEST: Self = Self {
         name: "cargo-nextest",
         version_arguments: &["--version"],
