@@ -129,6 +129,7 @@ impl Node for Driver {
         request: Request<pb::NodePublishVolumeRequest>,
     ) -> Reply<pb::NodePublishVolumeResponse> {
         let target = request.into_inner().target_path;
+        assert!(target.ends_with("/volumes/kubernetes.io~csi/disk/mount"), "{target}");
         fs::create_dir(&target)?;
         mount(Some(&self.data), target.as_str(), None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
         self.record("publish".into())
@@ -138,7 +139,10 @@ impl Node for Driver {
         &self,
         request: Request<pb::NodeUnpublishVolumeRequest>,
     ) -> Reply<pb::NodeUnpublishVolumeResponse> {
-        umount2(request.into_inner().target_path.as_str(), MntFlags::empty()).unwrap();
+        let target = request.into_inner().target_path;
+        if Path::new(&target).exists() {
+            umount2(target.as_str(), MntFlags::empty()).unwrap();
+        }
         self.record("unpublish".into())
     }
 
@@ -198,6 +202,17 @@ fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
     let in_use = kubectl("get node node-1 -o jsonpath={.status.volumesInUse}")?;
     assert_eq!(in_use, r#"["kubernetes.io/csi/disk.example.com^vol-1"]"#);
 
+    // The record of the first releases, after a reboot.
+    let uid = kubectl("get pod on-node-1 -o jsonpath={.metadata.uid}")?;
+    let volumes = cluster.state().join(format!("nodes/1/kubelet/pods/{uid}/volumes/kubernetes.io~csi"));
+    let record = fs::read_to_string(volumes.join("data/volume.json"))?;
+    cluster.kill("kubelet-1")?;
+    umount2(&volumes.join("disk/mount"), MntFlags::empty())?;
+    fs::remove_dir_all(volumes.join("disk"))?;
+    fs::write(volumes.join("data/volume.json"), record.replace(r#","directory":"disk""#, ""))?;
+    cluster.start()?;
+    poll::until("the volume has moved", LONG_TIMEOUT, || Ok(fs::read(volumes.join("disk/mount/rows"))?))?;
+
     cluster.apply(&POD.replace("NODE", "node-2"))?;
     wait_for_diagnosis(&cluster, "pod/on-node-2", "Volume is already used by pod(s) on-node-1")?;
 
@@ -227,7 +242,7 @@ fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
     })?;
 
     let stage = |node| format!(r#"{node}: stage vol-1 {{"lun": "{node}"}} {{"password": "hunter2"}}"#);
-    let first = [&stage(1), "1: publish", "1: unpublish", "1: unstage"];
+    let first = [&stage(1), "1: publish", "1: unpublish", &stage(1), "1: publish", "1: unpublish", "1: unstage"];
     let second = [&stage(2), "2: publish", "2: expand 2147483648", "2: unpublish", "2: unstage"];
     assert_eq!(*calls.lock().unwrap(), [&first[..], &second[..]].concat());
     Ok(())

@@ -15,6 +15,7 @@ pub(crate) use resources::{CgroupPolicy, EvictionPolicy, ImageGcPolicy};
 
 use crate::cgroup::{self, Driver};
 use crate::error::{Error, Result};
+use crate::host_paths::HostPaths;
 use crate::pod::backoff;
 use crate::pod::images::records::Verification;
 use crate::thresholds::Thresholds;
@@ -27,6 +28,8 @@ use std::time::Duration;
 use trireme_client::ClientArgs;
 use trireme_machinery::quantity::Quantity;
 
+const POD_LOG_DIR: &str = "/var/log/pods";
+const LOG_LINK_DIR: &str = "/var/log/containers";
 const TAINT_EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
 /// The resolved configuration.
@@ -56,7 +59,7 @@ pub struct Config {
     pub local_path_dir: Option<PathBuf>,
     /// Directory of container logs.
     pub pod_log_dir: PathBuf,
-    /// Directory of links to logs for log collectors; set only if the logs are in their default directory.
+    /// Directory of links to logs for log collectors; set only if Pods find the logs in their default directory.
     pub container_log_links: Option<PathBuf>,
     /// The directory or file of static Pod manifests.
     pub manifests: Option<PathBuf>,
@@ -104,6 +107,7 @@ pub struct Config {
     pub verification: Verification,
     /// Maximum age of a cause whose trace a sync joins.
     pub trace_window: Duration,
+    pub(crate) host_paths: HostPaths,
     pub(crate) eviction: EvictionPolicy,
     pub(crate) image_gc: ImageGcPolicy,
     pub(crate) cgroups: CgroupPolicy,
@@ -146,8 +150,7 @@ impl Config {
         let taints = taints(&flags, &file)?;
         let max_restart_backoff = max_restart_backoff(&file)?;
         let oom_score_adj = oom_score_adj(&flags, &file)?;
-        let default_logs = Path::new("/var/log/pods");
-        let pod_log_dir = flags.pod_log_dir.or(file.pod_logs_dir).unwrap_or_else(|| default_logs.to_owned());
+        let pod_log_dir = flags.pod_log_dir.or(file.pod_logs_dir).unwrap_or_else(|| POD_LOG_DIR.into());
         let cert = flags.tls_cert_file.or(file.tls_cert_file);
         let key = flags.tls_private_key_file.or(file.tls_private_key_file);
         if cert.is_some() != key.is_some() {
@@ -198,7 +201,7 @@ impl Config {
             provider_id: flags.provider_id.or(file.provider_id),
             root_dir: flags.root_dir,
             local_path_dir: flags.local_path_dir,
-            container_log_links: (pod_log_dir == default_logs).then(|| PathBuf::from("/var/log/containers")),
+            container_log_links: (pod_log_dir == Path::new(POD_LOG_DIR)).then(|| LOG_LINK_DIR.into()),
             pod_log_dir,
             manifests: flags.pod_manifest_path.or(file.static_pod_path),
             cgroup_root: flags.cgroup_root.or(file.cgroup_root).unwrap_or_else(|| "/".into()),
@@ -240,6 +243,7 @@ impl Config {
                 false => flags.allowed_unsafe_sysctls,
             },
             verification,
+            host_paths: HostPaths::default(),
             eviction: settings.eviction()?,
             image_gc: settings.image_gc()?,
             cgroups,
@@ -268,6 +272,12 @@ impl Config {
             fail_cgroup_v1: file.fail_cgroup_v1,
             warnings,
         })
+    }
+
+    pub(crate) fn with_host_paths(self, host_paths: HostPaths) -> Self {
+        let are_logs_standard = host_paths.actual(POD_LOG_DIR.as_ref()) == self.pod_log_dir;
+        let container_log_links = are_logs_standard.then(|| host_paths.actual(LOG_LINK_DIR.as_ref()));
+        Self { host_paths, container_log_links, ..self }
     }
 }
 

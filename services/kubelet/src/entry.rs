@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use trireme_service::{Launcher, report_startup_error};
 
+use crate::host_paths::{HostPaths, Mapping};
 use crate::{Config, Flags};
 
 #[derive(clap::Parser)]
@@ -14,16 +15,19 @@ struct CommandLine {
     /// Binary, then each argument, of the command that handles the control plane's requests to this machine's agent
     #[arg(long, value_name = "WORD")]
     agent_command: Vec<String>,
+    /// Where this node has a standard path that hostPath volumes name, such as /var/log/pods=/srv/logs. Repeatable
+    #[arg(long, value_name = "STANDARD=ACTUAL")]
+    host_path: Vec<Mapping>,
 }
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let CommandLine { flags, agent_command } = match trireme_service::parse() {
+    let CommandLine { flags, agent_command, host_path } = match trireme_service::parse() {
         Ok(line) => line,
         Err(error) => return report_startup_error("kubelet", &error.into()),
     };
     let config = match Config::resolve(&flags) {
-        Ok(config) => config,
+        Ok(config) => config.with_host_paths(HostPaths::new(host_path)),
         Err(error) => return report_startup_error("kubelet", &error.into()),
     };
     let launcher = Launcher::new("kubelet", flags.common).instance(config.node_name.clone());

@@ -30,6 +30,7 @@ pub mod error;
 mod eviction;
 mod gc;
 pub mod host;
+mod host_paths;
 mod log_rotation;
 pub mod manager;
 pub mod mirror;
@@ -88,10 +89,10 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
         version = cri.identity().version,
         "connected to the container runtime"
     );
-    let volumes = VolumeRoot::open(&config.root_dir)?;
+    let volumes = VolumeRoot::open(&config.root_dir)?.of_node(config.host_paths.clone());
     volumes::create_private_dir(&config.pod_log_dir)?;
-    if let Some(links) = config.container_log_links.clone()
-        && let Err(error) = tasks::blocking(move || pod::runtime::container_files::remove_dangling_links(&links)).await
+    if let Some((links, paths)) = config.container_log_links.clone().zip(Some(config.host_paths.clone()))
+        && let Err(error) = tasks::blocking(move || pod::runtime::container_files::open_links(&links, &paths)).await
     {
         tracing::warn!(%error, "failed to remove dangling log links");
     }
@@ -129,7 +130,7 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     }
     let (objects, events) = (api.objects.clone(), api.events.clone());
     let (changed, changes) = mpsc::channel(256);
-    let csi = client.as_ref().map(|client| csi::Csi::start(volumes.root_dir(), &config.node_name, client, &api.events));
+    let csi = client.as_ref().map(|client| csi::Csi::start_in(&volumes, &config.node_name, client, &api.events));
     let volume_manager = start_volume_manager(&config, &volumes, &machine, &api, csi.transpose()?, changed.clone());
     let stats = stats::StatsProvider::start(stats::Sources {
         node_name: config.node_name.clone(),

@@ -3,6 +3,7 @@
 use super::driver::{self, CallError, Driver};
 use crate::blocking;
 use crate::error::{Error, Result};
+use crate::host_paths::HostPaths;
 use crate::volumes::create_private_dir;
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
 use std::collections::{BTreeMap, HashMap};
@@ -30,6 +31,7 @@ pub(super) struct RegisteredDrivers {
 
 pub(super) struct Registry {
     dir: PathBuf,
+    host_paths: HostPaths,
     sockets: HashMap<PathBuf, Socket>,
     registered: watch::Sender<RegisteredDrivers>,
 }
@@ -54,11 +56,19 @@ enum State {
 }
 
 impl Registry {
-    pub(super) fn start(root_dir: &Path) -> Result<(Address<Self>, watch::Receiver<RegisteredDrivers>)> {
+    pub(super) fn start(
+        root_dir: &Path,
+        host_paths: HostPaths,
+    ) -> Result<(Address<Self>, watch::Receiver<RegisteredDrivers>)> {
         let dir = root_dir.join("plugins_registry");
         create_private_dir(&dir)?;
         let (registered, receiver) = watch::channel(RegisteredDrivers::default());
-        let create = move || Self { dir: dir.clone(), sockets: HashMap::new(), registered: registered.clone() };
+        let create = move || Self {
+            dir: dir.clone(),
+            host_paths: host_paths.clone(),
+            sockets: HashMap::new(),
+            registered: registered.clone(),
+        };
         Ok((actor::spawn("plugin registry", create, Limits::default()), receiver))
     }
 
@@ -80,7 +90,7 @@ impl Registry {
             let socket = self.sockets.entry(path.clone()).or_insert(new);
             if matches!(socket.state, State::Due(due) if due <= now) {
                 socket.state = State::Registering;
-                let registration = register(path.clone()).into_actor(self);
+                let registration = register(path.clone(), self.host_paths.clone()).into_actor(self);
                 ctx.spawn(registration.map(move |outcome, registry, _| registry.finish(&path, identity, outcome)));
             }
         }
@@ -150,13 +160,14 @@ fn find_sockets(dir: &Path) -> HashMap<PathBuf, Identity> {
 }
 
 /// Performs the registration handshake, and notifies the plugin of success or failure.
-async fn register(socket: PathBuf) -> Result<Driver> {
+async fn register(socket: PathBuf, host_paths: HostPaths) -> Result<Driver> {
     let mut plugin = RegistrationClient::new(driver::channel(&socket, HANDSHAKE_TIMEOUT)?);
     let info = plugin.get_info(InfoRequest {}).await.map_err(CallError)?.into_inner();
     let outcome = async {
         validate(&info)?;
         let endpoint = info.endpoint.strip_prefix("unix://").unwrap_or(&info.endpoint);
-        Driver::connect(info.name.clone(), if endpoint.is_empty() { &socket } else { Path::new(endpoint) }).await
+        let endpoint = if endpoint.is_empty() { socket } else { host_paths.actual(endpoint.as_ref()) };
+        Driver::connect(info.name.clone(), &endpoint).await
     }
     .await;
     let error = outcome.as_ref().err().map(ToString::to_string).unwrap_or_default();

@@ -17,6 +17,8 @@ pub(super) struct BoundVolume {
     pub(super) claim: PersistentVolumeClaim,
     pub(super) spec: PersistentVolumeSpec,
     pub(super) read_only: bool,
+    /// The name of the directory in which a CSI driver mounts it.
+    pub(super) directory: String,
 }
 
 /// Looks up the volume behind a claim. Returns `None` for a volume that uses no claim.
@@ -40,7 +42,17 @@ pub(super) async fn resolve(pod: &Pod, volume: &Volume, objects: &dyn Objects) -
     let gid = metadata.annotations.as_ref().and_then(|annotations| annotations.get(GID_ANNOTATION)?.parse().ok());
     let claimed =
         ClaimRef { namespace: namespace.to_owned(), claim: name, volume: metadata.name.unwrap_or_default(), gid };
-    Ok(Some(BoundVolume { claim_ref: claimed, claim, spec, read_only }))
+    let directory = directory_name(pod, volume, &claimed);
+    Ok(Some(BoundVolume { claim_ref: claimed, claim, spec, read_only, directory }))
+}
+
+/// The PersistentVolume's name, as upstream, unless another of the Pod's volumes has that directory.
+fn directory_name(pod: &Pod, volume: &Volume, claimed: &ClaimRef) -> String {
+    let mut earlier = super::needs::volumes(pod).take_while(|other| other.name != volume.name);
+    let is_taken = earlier
+        .any(|other| other.persistent_volume_claim.as_ref().is_some_and(|c| c.claim_name == claimed.claim))
+        || super::needs::volumes(pod).any(|other| other.csi.is_some() && other.name == claimed.volume);
+    if is_taken { format!("{}~{}", claimed.volume, volume.name) } else { claimed.volume.clone() }
 }
 
 /// Checks the volume's node affinity. The scheduler has already done so, unless the Pod was created with a `nodeName`.

@@ -59,7 +59,8 @@ pub struct VolumeManager {
 impl VolumeManager {
     /// Starts the actor.
     pub fn start(dependencies: Dependencies) -> Self {
-        let plugins: Arc<[_]> = plugins::built_in(dependencies.local_path_dir.clone(), dependencies.csi.clone()).into();
+        let plugins: Arc<[_]> =
+            plugins::built_in(&dependencies.root, dependencies.local_path_dir.clone(), dependencies.csi.clone()).into();
         let dependencies = Arc::new(dependencies);
         let create = move || Manager {
             dependencies: dependencies.clone(),

@@ -92,7 +92,7 @@ impl VolumeRoot {
         objects: &dyn Objects,
         mut credentials: Option<&mut Credentials>,
     ) -> Result<Volumes> {
-        let (plugins, uid) = (plugins::built_in(None, None), view::uid(pod));
+        let (plugins, uid) = (plugins::built_in(self, None, None), view::uid(pod));
         self.make_pod_dirs(uid)?;
         let mut volumes = Volumes::new();
         for volume in needs::volumes(pod) {

@@ -2,6 +2,7 @@
 
 use super::{mountinfo, removal};
 use crate::error::{Error, Result};
+use crate::host_paths::HostPaths;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Component, Path, PathBuf};
 
@@ -9,6 +10,8 @@ use std::path::{Component, Path, PathBuf};
 #[derive(Debug, Clone)]
 pub struct VolumeRoot {
     root: PathBuf,
+    /// Set for a running kubelet, whose directories Pods may mount.
+    pub(super) node: Option<HostPaths>,
 }
 
 impl VolumeRoot {
@@ -20,7 +23,15 @@ impl VolumeRoot {
         let pods = root.join("pods");
         create_private_dir(&pods)?;
         restrict_mode(&pods)?;
-        Ok(Self { root })
+        Ok(Self { root, node: None })
+    }
+
+    pub(crate) fn of_node(self, host_paths: HostPaths) -> Self {
+        Self { node: Some(host_paths), ..self }
+    }
+
+    pub(crate) fn host_paths(&self) -> HostPaths {
+        self.node.clone().unwrap_or_default()
     }
 
     /// The canonical path of `--root-dir`.
@@ -51,7 +62,19 @@ impl VolumeRoot {
 
     /// The directory that holds a Pod's volumes of one plugin, each under its name in the Pod's spec.
     pub(super) fn plugin_dir(&self, uid: &str, plugin: &str) -> PathBuf {
-        self.pod_dir(uid).join("volumes").join(plugin.replace('/', "~"))
+        // Backup agents search `volumes`, so it has only upstream's directories.
+        let parent = if plugin.starts_with("kubernetes.io/") { "volumes" } else { "plugins" };
+        self.pod_dir(uid).join(parent).join(plugin.replace('/', "~"))
+    }
+
+    /// Moves a plugin's directory from `volumes`, where the first releases had all of them.
+    pub(super) fn migrate(&self, uid: &str, plugin: &str) {
+        let (old, new) =
+            (self.pod_dir(uid).join("volumes").join(plugin.replace('/', "~")), self.plugin_dir(uid, plugin));
+        // Without its record, a volume is set up again.
+        if old != new && std::fs::rename(&old, new).is_err() {
+            let _absent = removal::remove(&old);
+        }
     }
 
     /// Unmounts everything below a Pod's directory and removes it. The contents of mounts are never deleted.

@@ -81,9 +81,14 @@ impl State {
         for uid in root.pods() {
             let pod = state.pods.entry(uid.clone()).or_default();
             for plugin in plugins {
+                root.migrate(&uid, plugin.name());
                 for entry in std::fs::read_dir(root.plugin_dir(&uid, plugin.name())).into_iter().flatten().flatten() {
                     let Ok(name) = entry.file_name().into_string() else { continue };
                     let mounted = plugin.recover(&entry.path());
+                    // It may be only the mount point of a PersistentVolume with the name of one of the Pod's volumes.
+                    if mounted.is_none() && pod.volumes.contains_key(&name) {
+                        continue;
+                    }
                     let persistent_volume =
                         mounted.as_ref().and_then(|mounted| Some(mounted.claim_ref.as_ref()?.volume.clone()));
                     let plugin = Some(plugin.clone());

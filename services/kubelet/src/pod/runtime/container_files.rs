@@ -3,6 +3,7 @@
 //! They are removed with the container. Otherwise a Pod that keeps restarting would fill the disk.
 
 use crate::cri::state::ContainerState;
+use crate::host_paths::HostPaths;
 use crate::log_rotation;
 use crate::pod::spec::termination;
 use crate::pod::view;
@@ -69,10 +70,14 @@ pub(in crate::pod) fn pod_log_links(links: &Path, logs: &Path) -> Vec<PathBuf> {
     list_links(links).into_iter().filter(|(_, target)| target.starts_with(logs)).map(|(link, _)| link).collect()
 }
 
-/// Removes dangling links, left by Pods that were deleted while the kubelet was down. Must not run during log rotation,
-/// which briefly renames logs.
-pub(crate) fn remove_dangling_links(links: &Path) {
-    let is_missing = |target: &Path| std::fs::metadata(target).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+/// Creates the directory of links, and removes those of Pods that were deleted while the kubelet was down. Must not run
+/// during log rotation, which briefly renames logs.
+pub(crate) fn open_links(links: &Path, paths: &HostPaths) {
+    if let Err(error) = std::fs::create_dir_all(links) {
+        tracing::warn!(%error, path = %links.display(), "failed to create the directory of log links");
+    }
+    let is_missing =
+        |target: &Path| std::fs::metadata(paths.actual(target)).is_err_and(|error| error.kind() == ErrorKind::NotFound);
     remove(
         &list_links(links)
             .into_iter()
@@ -156,10 +161,10 @@ mod tests {
         assert_eq!(names(&links), ["b_n_c-id.log"]);
         // Another process's file, and a Pod that was removed without the kubelet noticing.
         fs::write(links.join("mine.log"), "").unwrap();
-        remove_dangling_links(&links);
+        open_links(&links, &HostPaths::default());
         assert_eq!(names(&links), ["b_n_c-id.log", "mine.log"]);
         fs::remove_dir_all(dir.path().join("pods")).unwrap();
-        remove_dangling_links(&links);
+        open_links(&links, &HostPaths::default());
         assert_eq!(names(&links), ["mine.log"]);
     }
 

@@ -59,10 +59,10 @@ pub(crate) async fn remove_pod(host: &Host, pod: &Pod, state: &PodState) -> Resu
 
 /// Removes a Pod's log directory and the links into it. A failure is only logged, and garbage collection retries.
 pub(crate) async fn remove_logs(host: &Host, directory: PathBuf) -> Result<()> {
-    let links = host.config.container_log_links.clone();
+    let (links, target) = (host.config.container_log_links.clone(), host.config.host_paths.standard(&directory));
     blocking::run(move || {
         if let Some(links) = links {
-            container_files::remove(&container_files::pod_log_links(&links, &directory));
+            container_files::remove(&container_files::pod_log_links(&links, &target));
         }
         if let Err(error) = std::fs::remove_dir_all(&directory)
             && error.kind() != ErrorKind::NotFound

@@ -67,7 +67,7 @@ pub(in crate::pod) async fn start(
     drop(start_guard);
     event("Started", "Container started");
     if let Some(links) = &host.config.container_log_links {
-        let log = log_root.join(container::log_path(&container.name, restart_count));
+        let log = host.config.host_paths.standard(&log_root).join(container::log_path(&container.name, restart_count));
         if let Err(error) = container_files::link_log(links, pod, &container.name, &id, &log) {
             tracing::debug!(%error, "failed to link container log");
         }
@@ -131,6 +131,8 @@ async fn build_config(
         &mut mounts,
         host.features.borrow().read_only_below.contains(&handler),
     )?;
+    let host_paths = host.config.host_paths.clone();
+    let mounts = blocking::run(move || Ok(host_paths.complete(mounts))).await?;
     let target = (role == Role::Ephemeral).then(|| target_container_id(pod, container, state)).flatten();
     let image_user = ImageUser::from_image(Some(&images.main));
     let mut config = container::config(

@@ -6,21 +6,22 @@ mod host_path;
 mod persistent;
 mod projected;
 
+use super::VolumeRoot;
 use super::plugin::Plugin;
 use crate::csi::Csi;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 /// All plugins. `local_path_dir` is `--local-path-dir`.
-pub(super) fn built_in(local_path_dir: Option<PathBuf>, csi: Option<Csi>) -> Vec<Arc<dyn Plugin>> {
+pub(super) fn built_in(root: &VolumeRoot, local_path_dir: Option<PathBuf>, csi: Option<Csi>) -> Vec<Arc<dyn Plugin>> {
     let mut plugins: Vec<Arc<dyn Plugin>> = vec![
         Arc::new(projected::FilePlugin::Projected),
         Arc::new(projected::FilePlugin::ConfigMap),
         Arc::new(projected::FilePlugin::Secret),
         Arc::new(projected::FilePlugin::DownwardApi),
         Arc::new(empty_dir::EmptyDir),
-        Arc::new(host_path::HostPath),
-        Arc::new(persistent::NodeLocal { local_path_dir }),
+        Arc::new(host_path::HostPath(root.host_paths())),
+        Arc::new(persistent::NodeLocal { local_path_dir, node: root.node.clone() }),
     ];
     // Last, since the built-in local-path driver's volumes are CSI volumes too.
     plugins.extend(csi.map(|csi| Arc::new(csi::CsiPlugin(csi)) as Arc<dyn Plugin>));

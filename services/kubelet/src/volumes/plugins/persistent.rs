@@ -1,14 +1,16 @@
 //! PersistentVolumes that are a path on this node: `local`, `hostPath` and the built-in local-path driver.
 //!
-//! The runtime bind mounts the data directly. The Pod's directory holds only a record of the volume, so removing that
-//! directory can never delete the data.
+//! The runtime bind mounts the data directly. The Pod's directory has a record of the volume and, for backup agents, a
+//! mount at upstream's path.
 
 use crate::error::{Error, Result};
+use crate::host_paths::{HostPaths, KUBELET_DIR};
 use crate::volumes::plugin::{Mounter, Plugin, Request, Sharing, Source};
 use crate::volumes::volume::{ClaimRef, Kind, Mounted};
-use crate::volumes::{create_private_dir, host_path, ownership};
+use crate::volumes::{create_private_dir, host_path, mountinfo, ownership};
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, PersistentVolumeSpec};
+use nix::mount::MsFlags;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::os::unix::fs::FileTypeExt as _;
@@ -17,8 +19,11 @@ use trireme_client::csi::LOCAL_PATH_DRIVER;
 
 const RECORD_FILE: &str = "volume.json";
 
+#[derive(Clone)]
 pub(super) struct NodeLocal {
     pub(super) local_path_dir: Option<PathBuf>,
+    /// Without it, nothing is mounted in the Pod's directory.
+    pub(super) node: Option<HostPaths>,
 }
 
 /// Written once the volume is set up, so that a restarted kubelet does not change its ownership again.
@@ -59,31 +64,57 @@ impl Plugin for NodeLocal {
         let read_only = bound.read_only || driver_read_only;
         Ok(Some(Box::new(NodeLocalMounter {
             record: Record { location, claimed: bound.claim_ref.clone(), read_only },
-            local_path_dir: self.local_path_dir.clone(),
+            plugin: self.clone(),
             fs_group: ownership::FsGroup::from_pod(request.pod)?,
         })))
     }
 
     fn recover(&self, dir: &Path) -> Option<Mounted> {
         let record: Record = serde_json::from_slice(&fs::read(dir.join(RECORD_FILE)).ok()?).ok()?;
-        record.locate(self.local_path_dir.as_deref()).ok()
+        let mounted = record.locate(self.local_path_dir.as_deref()).ok()?;
+        self.expose(&record, &mounted, dir).ok().map(|()| mounted)
+    }
+}
+
+impl NodeLocal {
+    /// Mounts the data where upstream's plugin for its type would. `dir` is the record's.
+    fn expose(&self, record: &Record, mounted: &Mounted, dir: &Path) -> Result<()> {
+        let (Some(node), Some(pod_dir)) = (&self.node, dir.ancestors().nth(3)) else { return Ok(()) };
+        let volume = &record.claimed.volume;
+        let (path, is_protected) = match record.location {
+            Location::HostPath(_) => return Ok(()),
+            Location::LocalPath(_) => (format!("volumes/kubernetes.io~csi/{volume}/mount"), false),
+            // Deleting a state directory must not delete data that is outside it.
+            Location::Local(_) => (format!("volumes/kubernetes.io~local-volume/{volume}"), node.is_moved(KUBELET_DIR)),
+        };
+        let target = pod_dir.join(path);
+        create_private_dir(&target)?;
+        let mount = |flags| {
+            nix::mount::mount(Some(&mounted.path), &target, None::<&str>, MsFlags::MS_BIND | flags, None::<&str>)
+                .map_err(|errno| Error::io("mount", &target, errno.into()))
+        };
+        if !mountinfo::is_mount(&target)? {
+            mount(MsFlags::empty())?;
+        }
+        if is_protected { mount(MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY) } else { Ok(()) }
     }
 }
 
 struct NodeLocalMounter {
     record: Record,
-    local_path_dir: Option<PathBuf>,
+    plugin: NodeLocal,
     fs_group: Option<ownership::FsGroup>,
 }
 
 impl Mounter for NodeLocalMounter {
     fn set_up(&self, dir: &Path, sharing: Sharing) -> Result<Mounted> {
-        let mounted = self.record.locate(self.local_path_dir.as_deref())?;
+        let mounted = self.record.locate(self.plugin.local_path_dir.as_deref())?;
         // As upstream: never for hostPath, and not while another Pod is working on the files.
         let manages_ownership = mounted.kind == Kind::Persistent && !mounted.read_only && sharing == Sharing::Exclusive;
         if let Some(fs_group) = self.fs_group.filter(|_| manages_ownership) {
             fs_group.apply(&mounted.path)?;
         }
+        self.plugin.expose(&self.record, &mounted, dir)?;
         self.record.write(dir)?;
         Ok(mounted)
     }

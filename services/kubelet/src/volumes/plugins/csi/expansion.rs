@@ -115,6 +115,7 @@ mod tests {
 
     fn expanded_volume(access_mode: &str, status: Value) -> BoundVolume {
         BoundVolume {
+            directory: "pv".into(),
             claim_ref: ClaimRef { namespace: "n".into(), claim: "c".into(), volume: "pv".into(), gid: None },
             claim: from_value(json!({"status": status})).unwrap(),
             spec: from_value(json!({"capacity": {"storage": "2Gi"}, "accessModes": [access_mode]})).unwrap(),

@@ -1,12 +1,13 @@
 //! The calls to a driver that set a volume up and release it. They run on the volume manager's blocking threads.
 
 use super::expansion::{self, ExpansionReason};
-use super::record::{Record, target_path};
+use super::record::Record;
 use super::spec::{Features, Parameters, Spec};
 use crate::csi::{CallError, Capability, Csi, Driver};
 use crate::error::{Error, Result};
 use crate::pod::view;
 use crate::volumes::claim::BoundVolume;
+use crate::volumes::mountinfo;
 use crate::volumes::ownership::FsGroup;
 use crate::volumes::plugin::{Mounter, Sharing};
 use crate::volumes::volume::Mounted;
@@ -54,7 +55,13 @@ impl Mount {
         let stored = Record::read(dir)?;
         let mut record = stored.clone().unwrap_or_else(|| self.new_record());
         if !record.is_mounted(dir) {
-            if stored.is_none() {
+            // The first releases named the mount point after the Pod's volume. One that is in use cannot move.
+            let directory = self.new_record().directory;
+            if record.directory != directory && !mountinfo::is_mount(&record.target_path(dir)).unwrap_or(true) {
+                unpublish(&self.driver, &record, dir).await?;
+                record.directory = directory;
+            }
+            if stored.as_ref() != Some(&record) {
                 record.write(dir)?;
             }
             if self.spec.persistent.is_some() {
@@ -64,16 +71,16 @@ impl Mount {
             if needs_staging {
                 self.stage(&staging_path).await?;
             }
-            self.publish(dir, &staging_path).await?;
+            self.publish(&record.target_path(dir), &staging_path).await?;
         } else if self.spec.driver_spec.requires_republish == Some(true) {
-            self.publish(dir, &staging_path).await?;
+            self.publish(&record.target_path(dir), &staging_path).await?;
         }
         if !record.is_published && self.spec.manages_ownership(self.features()) {
-            FsGroup::from_pod(&self.pod)?.map_or(Ok(()), |group| group.apply(&target_path(dir)))?;
+            FsGroup::from_pod(&self.pod)?.map_or(Ok(()), |group| group.apply(&record.target_path(dir)))?;
         }
         record.is_published = true;
         if let Some(bound) = &self.spec.persistent {
-            record.size = self.resize(bound, record.size, dir, &staging_path).await;
+            record.size = self.resize(bound, record.size, &record.target_path(dir), &staging_path).await;
         }
         if stored.as_ref() != Some(&record) {
             record.write(dir)?;
@@ -91,6 +98,7 @@ impl Mount {
             is_block: self.spec.is_block(),
             is_published: false,
             size: bound.map_or(0, expansion::reported_size),
+            directory: bound.map(|bound| bound.directory.clone()),
         }
     }
 
@@ -126,12 +134,12 @@ impl Mount {
         self.driver.stage(request).await
     }
 
-    async fn publish(&self, dir: &Path, staging_path: &str) -> Result<(), CallError> {
+    async fn publish(&self, target: &Path, staging_path: &str) -> Result<(), CallError> {
         let request = pb::NodePublishVolumeRequest {
             volume_id: self.spec.source.volume_handle.clone(),
             publish_context: self.publish_context.clone().unwrap_or_default(),
             staging_target_path: staging_path.to_owned(),
-            target_path: path_to_string(&target_path(dir)),
+            target_path: path_to_string(target),
             volume_capability: Some(self.spec.capability(self.features())),
             readonly: self.spec.is_read_only(),
             secrets: self.secrets.publish.clone(),
@@ -141,13 +149,13 @@ impl Mount {
     }
 
     /// Expands the volume if needed, and returns its size. After a failure the Pod keeps the volume at its old size.
-    async fn resize(&self, bound: &BoundVolume, size: i64, dir: &Path, staging_path: &str) -> i64 {
+    async fn resize(&self, bound: &BoundVolume, size: i64, target: &Path, staging_path: &str) -> i64 {
         let Some(reason) = expansion::expansion_reason(bound, size).filter(|_| !self.spec.is_read_only()) else {
             return size;
         };
         let request = pb::NodeExpandVolumeRequest {
             volume_id: self.spec.source.volume_handle.clone(),
-            volume_path: path_to_string(&target_path(dir)),
+            volume_path: path_to_string(target),
             capacity_range: Some(pb::CapacityRange { required_bytes: expansion::size(bound) }),
             staging_target_path: staging_path.to_owned(),
             volume_capability: Some(self.spec.capability(self.features())),
@@ -191,8 +199,7 @@ pub(super) fn tear_down(csi: &Csi, dir: &Path) -> Result<()> {
         let driver = csi.driver(&record.id.driver)?;
         let staged = csi.staging.lock(&record.id)?;
         let volume_id = record.id.handle.clone();
-        let target_path = path_to_string(&target_path(dir));
-        driver.unpublish(pb::NodeUnpublishVolumeRequest { volume_id: volume_id.clone(), target_path }).await?;
+        unpublish(&driver, &record, dir).await?;
         if record.claimed.is_some() && staged.remove_user(&record.user_id(dir))? {
             if driver.supports(Capability::StageUnstageVolume) {
                 let staging_target_path = path_to_string(&staged.staging_path());
@@ -205,6 +212,11 @@ pub(super) fn tear_down(csi: &Csi, dir: &Path) -> Result<()> {
         }
         Record::remove(dir)
     })
+}
+
+async fn unpublish(driver: &Driver, record: &Record, dir: &Path) -> Result<(), CallError> {
+    let (volume_id, target_path) = (record.id.handle.clone(), path_to_string(&record.target_path(dir)));
+    driver.unpublish(pb::NodeUnpublishVolumeRequest { volume_id, target_path }).await
 }
 
 fn path_to_string(path: &Path) -> String {

@@ -24,14 +24,17 @@ pub(super) struct Record {
     pub(super) is_published: bool,
     /// The size in bytes that this node knows the volume to have.
     pub(super) size: i64,
-}
-
-/// Where the driver publishes the volume of `dir`.
-pub(super) fn target_path(dir: &Path) -> PathBuf {
-    dir.join("mount")
+    /// The directory of the mount point, beside the record's. Without it, the mount point is in the record's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) directory: Option<String>,
 }
 
 impl Record {
+    /// Where the driver publishes the volume whose record is in `dir`.
+    pub(super) fn target_path(&self, dir: &Path) -> PathBuf {
+        self.directory.as_ref().map_or_else(|| dir.to_owned(), |name| dir.with_file_name(name)).join("mount")
+    }
+
     /// `None` if the driver has not been called for this directory.
     pub(super) fn read(dir: &Path) -> Result<Option<Self>> {
         let file = dir.join(RECORD_FILE);
@@ -45,6 +48,7 @@ impl Record {
     /// Replaces the record atomically and durably: a volume whose record is lost would never be released.
     pub(super) fn write(&self, dir: &Path) -> Result<()> {
         create_private_dir(dir)?;
+        self.target_path(dir).parent().map_or(Ok(()), create_private_dir)?;
         let (file, temporary) = (dir.join(RECORD_FILE), dir.join(RECORD_FILE).with_extension("tmp"));
         let write = || -> io::Result<()> {
             let mut writer = File::create(&temporary)?;
@@ -61,12 +65,12 @@ impl Record {
 
     /// A record outlives a reboot, and a mount does not.
     pub(super) fn is_mounted(&self, dir: &Path) -> bool {
-        self.is_published && mountinfo::is_mount(&target_path(dir)).unwrap_or_default()
+        self.is_published && mountinfo::is_mount(&self.target_path(dir)).unwrap_or_default()
     }
 
     pub(super) fn mounted(&self, dir: &Path) -> Mounted {
         let kind = if self.is_block { Kind::Block } else { Kind::Persistent };
-        Mounted { path: target_path(dir), read_only: self.read_only, kind, claim_ref: self.claimed.clone() }
+        Mounted { path: self.target_path(dir), read_only: self.read_only, kind, claim_ref: self.claimed.clone() }
     }
 
     /// Distinguishes this use of a staged volume from all others; one Pod may have several.

@@ -173,6 +173,7 @@ mod tests {
     fn persistent(access_mode: &str, fs_type: &str, driver_spec: Value) -> Spec {
         let csi = json!({"driver": "d", "volumeHandle": "h", "fsType": fs_type});
         let bound = BoundVolume {
+            directory: "pv".into(),
             claim_ref: ClaimRef { namespace: "n".into(), claim: "c".into(), volume: "pv".into(), gid: None },
             claim: Default::default(),
             spec: from_value(json!({"csi": csi, "accessModes": [access_mode], "mountOptions": ["noatime"]})).unwrap(),
