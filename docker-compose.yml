@@ -305,6 +305,7 @@ services:
       <<: *health
       test: [CMD, wget, --no-proxy, -qO, /dev/null, "http://127.0.0.1:9153/readyz"]
     deploy:
+      replicas: ${TRIREME_DNS:-1}
       resources:
         limits:
           memory: 256m
@@ -373,6 +374,7 @@ services:
       <<: *health
       test: [CMD, wget, --no-proxy, -qO, /dev/null, "http://127.0.0.1:10258/readyz"]
     deploy:
+      replicas: ${TRIREME_CLOUD_CONTROLLER:-1}
       resources:
         limits:
           memory: 256m
@@ -479,6 +481,7 @@ services:
       - --resources-endpoint=https://balancer:6444
       - --instances-dir=/instances
       - --kubelet-dir=/var/lib/kubelet
+      - --disable=${TRIREME_DISABLE:-}
       - --registry-hosts=/etc/containerd/certs.d
       - --set=local-path.default-storage-class=${TRIREME_DEFAULT_STORAGE_CLASS:-true}
       - --set=network.cluster-cidr=${TRIREME_NETWORK:-10.87}.128.0/18
@@ -498,7 +501,7 @@ services:
     stop_grace_period: 50s
     healthcheck:
       <<: *health
-      test: [CMD, wget, --no-proxy, -qO, /dev/null, "http://127.0.0.1:10248/readyz", "http://127.0.0.1:10256/readyz", "http://127.0.0.1:10261/readyz", "http://127.0.0.1:10262/readyz"]
+      test: [CMD, wget, --no-proxy, -qO, /dev/null, --input-file=/run/trireme-readiness]
     deploy:
       resources:
         limits:

@@ -53,7 +53,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         return up::serve_stored(&state);
     }
     ensure!(state.is_joined_node(), not_joined());
-    prerequisites::check_node()?;
+    prerequisites::check_node(&worker::replacements(&state)?)?;
     serve_worker(&state)
 }
 

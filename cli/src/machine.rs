@@ -11,7 +11,11 @@ use anyhow::{Context as _, ensure};
 use trireme_agent::environment;
 use trireme_cluster::{COMPONENTS, Machine, Node, Plan, Role, Spec, service_name};
 
-use crate::{binaries, host::features, multicall, state};
+use crate::{
+    binaries,
+    host::{cni, features},
+    multicall, state,
+};
 
 /// This machine, with every component selected. Creates the links to the services in `root`.
 pub(crate) fn inspect(role: Role, root: &Path) -> anyhow::Result<Machine> {
@@ -34,8 +38,8 @@ pub(crate) fn cni_plugins() -> PathBuf {
 
 /// Creates the directories of a node's containerd, and finds out which snapshotter works there.
 pub(crate) fn prepare_runtime(node: &mut Node) -> anyhow::Result<()> {
-    let [containerd, cni] = ["containerd", "cni"].map(|name| node.directory.join(name));
-    for directory in [containerd.as_path(), &cni].into_iter().chain(node.socket.parent()) {
+    let containerd = node.directory.join("containerd");
+    for directory in [containerd.as_path()].into_iter().chain(node.socket.parent()) {
         fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
     }
     node.has_overlay = features::supports_overlay(&containerd).context("failed to probe for overlayfs")?;
@@ -70,14 +74,14 @@ fn check_flags(plan: &Plan, spec: &Spec, root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes the plan's files that have changed.
+/// Writes the plan's files that have changed, and prepares its CNI directories.
 pub(crate) fn write_files(plan: &Plan) -> anyhow::Result<()> {
     for (path, text) in plan.files.iter().filter(|(path, text)| !fs::read(path).is_ok_and(|old| old == text.as_bytes()))
     {
         path.parent().map_or(Ok(()), fs::create_dir_all).with_context(|| path.display().to_string())?;
         state::write_private(path, text.as_bytes())?;
     }
-    Ok(())
+    plan.cni.iter().try_for_each(cni::prepare)
 }
 
 #[cfg(test)]

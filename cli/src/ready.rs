@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use trireme_agent::{POLL_INTERVAL, Processes, probe};
-use trireme_cluster::Process;
+use trireme_cluster::{Process, Replacements};
 
 /// Waits until `process` is ready. It may depend on any of `started`, so the wait fails as soon as one of them exits.
 pub(crate) async fn wait(
@@ -19,6 +19,11 @@ pub(crate) async fn wait(
         }
         result => result,
     }
+}
+
+/// Checks that a Node is Ready. Without the built-in network, it need only exist: the user has yet to install one.
+pub(crate) fn check_node(node: &serde_json::Value, components: &Replacements) -> anyhow::Result<()> {
+    if components.replaces("network") { Ok(()) } else { crate::admin::check_condition(node, "Ready") }
 }
 
 /// Polls `check` until it passes, the timeout expires or one of `started` exits.

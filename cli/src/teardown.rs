@@ -5,6 +5,7 @@
 
 use std::{
     fs,
+    os::unix::net::UnixStream,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -15,7 +16,7 @@ use nix::{
     mount::{MntFlags, umount2},
 };
 use trireme_agent::Processes;
-use trireme_cluster::{Component, service_name};
+use trireme_cluster::{CNI_CONFIGURATION, Component, Plan, ReadinessCheck, service_name};
 
 use crate::{
     binaries, cgroup, cri,
@@ -86,6 +87,18 @@ pub(crate) fn stop_processes(
     }
     stop_pods(processes, &runtimes, socket, errors);
     errors.record(processes.stop(&runtimes));
+    for socket in external_runtimes(&plan).filter(|socket| UnixStream::connect(socket).is_ok()) {
+        errors.record(cri::remove_pods(socket).context("the container runtime failed to stop its Pods"));
+    }
+}
+
+/// The sockets of the runtimes that the plan's kubelets use, if it has none of its own.
+fn external_runtimes(plan: &Plan) -> impl Iterator<Item = &Path> {
+    let has_own = plan.processes.iter().any(|process| service_name(&process.name) == "containerd");
+    plan.processes.iter().filter_map(move |process| match &process.requires {
+        Some(ReadinessCheck::Socket(socket)) if !has_own => Some(socket.as_path()),
+        _ => None,
+    })
 }
 
 /// Releases the host network and, after the last cluster, removes the files that all clusters share.
@@ -151,7 +164,10 @@ fn clean_up_nodes(state: &StateDir, location: &StateDir, cluster: Option<&LocalC
 /// Runs the cleanup of the host-network node's proxy and network agent, since only they know everything that they
 /// created. The other nodes' state disappears with their namespaces.
 fn clean_up_agents(state: &StateDir, id: &str, errors: &mut Errors) {
-    for (service, arguments) in trireme_cluster::cleanup_commands(&state.node_dir(1), &machine::cni_plugins(), id) {
+    let (directory, plugins) = (state.node_dir(1), machine::cni_plugins());
+    let had_external_runtime = Path::new(CNI_CONFIGURATION).join(format!("10-trireme-{id}.conflist")).exists();
+    let configuration = if had_external_runtime { CNI_CONFIGURATION.into() } else { directory.join("cni") };
+    for (service, arguments) in trireme_cluster::cleanup_commands(&directory, [&configuration, &plugins], id) {
         errors.record(multicall::run(service, &arguments));
     }
 }

@@ -60,6 +60,8 @@ pub(crate) const KUBE_SCHEDULER: GoBinary =
     GoBinary::kubernetes("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler");
 /// The baseline for benchmarks of Trireme's proxy.
 pub(crate) const KUBE_PROXY: GoBinary = GoBinary::kubernetes("kube-proxy", "k8s.io/kubernetes/cmd/kube-proxy");
+/// The DNS server that must work in place of Trireme's.
+pub(crate) const COREDNS: GoBinary = GoBinary::new("coredns", "v1.14.6", "github.com/coredns/coredns");
 /// Upstream components that must work in place of Trireme's own, or as a client of its store.
 pub(crate) const COMPONENTS: [GoBinary; 5] = [
     GoBinary::new("etcdctl", "v3.7.3", "go.etcd.io/etcd/etcdctl/v3"),

@@ -69,6 +69,7 @@ fn combine(mut spec: Spec, options: Spec) -> Spec {
     (spec.nodes, spec.store_members, spec.api.port) = (1, None, None);
     (spec.zone, spec.images, spec.containerd) = (options.zone, options.images, options.containerd);
     spec.otlp = options.otlp.or(spec.otlp);
+    spec.components = options.components.inherit(&spec.components);
     spec.set.extend(options.set);
     spec
 }

@@ -2,6 +2,7 @@
 //!
 //! They are created idempotently with `ip` and `nft`, and their names contain the cluster's ID.
 
+pub(crate) mod cni;
 pub(crate) mod features;
 pub(crate) mod firewall;
 pub(crate) mod network_owner;

@@ -1,9 +1,9 @@
 //! Checks that a host can run nodes, and names a remedy for each missing prerequisite.
 
-use std::path::Path;
+use std::{os::unix::net::UnixStream, path::Path};
 
-use anyhow::bail;
-use trireme_cluster::{COMPONENTS, Component, Scope};
+use anyhow::{Context as _, bail};
+use trireme_cluster::{COMPONENTS, Component, Replacements, Scope};
 
 use super::{features, firewall};
 use crate::binaries;
@@ -12,8 +12,14 @@ use crate::binaries;
 const NETWORK_TOOLS: [&str; 3] = ["ip", "nft", "nsenter"];
 
 /// Checks that this host can run a whole node.
-pub(crate) fn check_node() -> anyhow::Result<()> {
-    check(|_| true)
+pub(crate) fn check_node(replacements: &Replacements) -> anyhow::Result<()> {
+    check(|name| !replacements.replaces(name))
+}
+
+/// Checks that an external runtime is running.
+pub(crate) fn check_runtime(replacements: &Replacements) -> anyhow::Result<()> {
+    let Some(socket) = replacements.runtime_socket() else { return Ok(()) };
+    UnixStream::connect(socket).map(drop).with_context(|| format!("no container runtime at {}", socket.display()))
 }
 
 /// Checks that this host can run the selected components on a node. The error has one missing item per line.

@@ -21,10 +21,11 @@ use k8s_openapi::api::core::v1::Node;
 use tokio::runtime::Runtime;
 use trireme_agent::POLL_INTERVAL;
 use trireme_client::Client;
+use trireme_cluster::Replacements;
 
 use self::{discovery::Cluster, token::Token};
 use crate::{
-    admin::{self, AdminClient},
+    admin::AdminClient,
     agent,
     control_plane::{self, join::Applicant},
     host::{node_service as service, prerequisites, systemd},
@@ -66,7 +67,7 @@ pub(crate) struct Options {
     /// Directory for the node's certificates, images and volumes.
     #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
     state_dir: PathBuf,
-    /// The kubelet's root directory. CSI drivers expect /var/lib/kubelet [default: in the state directory].
+    /// The kubelet's root directory [default: in the state directory].
     #[arg(long, value_name = "DIR")]
     kubelet_dir: Option<PathBuf>,
     /// Also run the control plane here, with a token from `trireme token create --control-plane`.
@@ -86,9 +87,11 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         (false, Some(_)) => bail!("this token is for the control plane; add --control-plane, or use a token for nodes"),
         _ => {}
     }
-    prerequisites::check_node()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let cluster = runtime.block_on(discovery::discover(&options.server, &token, &options.ca_hash))?;
+    let components = options.flags.components.clone().inherit(&cluster.settings.components);
+    prerequisites::check_node(&components)?;
+    prerequisites::check_runtime(&components)?;
     let state = StateDir::open(&options.state_dir)?;
     let as_service = !options.foreground && systemd::is_available();
     let settings = node_settings(options, &state, &cluster)?;
@@ -136,7 +139,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         return agent::serve_worker(&state);
     }
     service::start(&state)?;
-    runtime.block_on(wait_until_ready(&cluster.client, name))?;
+    runtime.block_on(wait_until_ready(&cluster.client, name, &components))?;
     terminal::line(format_args!("Joined as {name} ({address}). It runs as {}, and starts at boot.", service::UNIT))
 }
 
@@ -209,11 +212,10 @@ fn node_settings(options: &Options, state: &StateDir, cluster: &Cluster) -> anyh
     })
 }
 
-async fn wait_until_ready(client: &Client, name: &str) -> anyhow::Result<()> {
+async fn wait_until_ready(client: &Client, name: &str, components: &Replacements) -> anyhow::Result<()> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
-        let check =
-            async { admin::check_condition(&client.get_json(&format!("/api/v1/nodes/{name}")).await?, "Ready") };
+        let check = async { ready::check_node(&client.get_json(&format!("/api/v1/nodes/{name}")).await?, components) };
         match check.await {
             Ok(()) => return Ok(()),
             Err(error) if Instant::now() >= deadline => {

@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::{Method, Uri};
 use serde_json::{Value, json};
-use trireme_cluster::spec::DEFAULT_POD_CIDR;
+use trireme_cluster::{Replacements, spec::DEFAULT_POD_CIDR};
 use trireme_diagnosis::Outcome;
 use trireme_inspect::{
     access::{Api, RequestBody},
@@ -61,7 +61,11 @@ pub(super) async fn prepare_cluster(
         let range = state.spec()?.and_then(|spec| spec.network.pod_cidr).map(|range| range.to_string());
         overrides.pod_cidr = overrides.pod_cidr.or(range.filter(|range| range != DEFAULT_POD_CIDR));
     }
-    let settings = resolve_settings(api, overrides).await?;
+    let mut settings = resolve_settings(api, overrides).await?;
+    if let Some(spec) = local.map(StateDir::spec).transpose()?.flatten() {
+        settings.node_dns &= !spec.is_disabled("dns");
+        settings.components = Replacements::default().inherit(&spec.components);
+    }
 
     for mut object in manifests::parse("rbac.yaml", RBAC)? {
         if let Some(agents) = object.pointer_mut("/rules/1/resourceNames").and_then(Value::as_array_mut)
@@ -134,6 +138,7 @@ async fn discover(api: &Api) -> anyhow::Result<ClusterSettings> {
         cluster_dns: dns.unwrap_or_else(|| Ipv4Addr::from(u32::from(api_ip).saturating_add(9))),
         node_dns: dns.is_none(),
         resources_endpoint: None,
+        components: Replacements::default(),
     })
 }
 

@@ -1,6 +1,6 @@
 //! `trireme node`: runs a node in its own container, as in the Compose file. Its processes share the container's network.
 
-mod machine;
+pub(crate) mod machine;
 mod pool;
 
 use std::{net::Ipv4Addr, path::PathBuf};
@@ -8,7 +8,9 @@ use std::{net::Ipv4Addr, path::PathBuf};
 use anyhow::Context as _;
 use trireme_agent::Processes;
 use trireme_cloud_controller::inventory;
-use trireme_cluster::{Container, Machine, Node, Role, Setting, Spec, containerd::Containerd};
+use trireme_cluster::{
+    Container, Machine, Node, Plan, ReadinessCheck, Replacements, Role, Setting, Spec, containerd::Containerd,
+};
 
 pub(crate) use self::pool::NodePool;
 use crate::{errors::Errors, images, supervise, teardown, terminal, tilde};
@@ -18,7 +20,10 @@ const SOCKET: &str = "/run/containerd/containerd.sock";
 /// The resolver for Pods that use the node's (`dnsPolicy: Default`). This container's own resolver listens on loopback,
 /// which Pods cannot reach.
 const RESOLV_CONF: &str = "nameserver 10.96.0.10\n";
-const PROXY_HEALTH_PORT: u16 = 10_256;
+/// The readiness endpoints of the services that run, one on each line, for the container's health check.
+const READINESS_URLS: &str = "/run/trireme-readiness";
+/// The proxy's health port, which is also kube-proxy's.
+pub(crate) const PROXY_HEALTH_PORT: u16 = 10_256;
 
 /// The command line.
 #[derive(clap::Args)]
@@ -46,6 +51,8 @@ pub(crate) struct Options {
     images: Option<PathBuf>,
     #[command(flatten)]
     containerd: Containerd,
+    #[command(flatten)]
+    components: Replacements,
     /// Set a flag of a service, such as kubelet.max-pods=50. Repeatable.
     #[arg(long, value_parser = tilde::parse_setting)]
     set: Vec<Setting>,
@@ -64,8 +71,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     terminal::line(format_args!("starting node {name} at {address}"))?;
     let mut spec = Spec::default();
     (spec.containerd, spec.set) = (options.containerd.clone(), options.set.clone());
+    spec.components = options.components.clone();
     let plan = crate::machine::plan(&spec, &inspect(options, &name, address, directory.clone())?)?;
     crate::machine::write_files(&plan)?;
+    std::fs::write(READINESS_URLS, readiness_urls(&plan)).context(READINESS_URLS)?;
     if let Some(instances) = &options.instances_dir {
         inventory::register(instances, &name, inventory::Entry { address, proxy_health_port: PROXY_HEALTH_PORT })?;
     }
@@ -73,6 +82,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         (images::archives_or_default(options.images.as_deref())?, images::LoadedImages::new(&options.dir));
     let processes = Processes::new(&directory);
     let import_images = move || {
+        if spec.is_disabled("containerd") {
+            return Ok(());
+        }
         images::Catalog::open(&loaded, &archives)?.import(&directory, SOCKET.as_ref())?;
         images::pool::serve(loaded, &directory, SOCKET.as_ref())
     };
@@ -86,6 +98,14 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     prepared?;
     // Only after an orderly stop: a node that crashed has not been removed.
     options.instances_dir.as_ref().map_or(Ok(()), |instances| inventory::deregister(instances, &name))
+}
+
+fn readiness_urls(plan: &Plan) -> String {
+    let urls = plan.processes.iter().filter_map(|process| match process.ready {
+        ReadinessCheck::Http(_, port) => Some(format!("http://127.0.0.1:{port}/readyz\n")),
+        _ => None,
+    });
+    urls.collect()
 }
 
 fn inspect(options: &Options, name: &str, address: Ipv4Addr, directory: PathBuf) -> anyhow::Result<Machine> {

@@ -120,7 +120,7 @@ fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result
     };
     let is_first_start =
         selection.is_complete && nodes > 0 && !stored.as_ref().is_some_and(|s| s.was_up || s.member.is_some());
-    let examples = examples::load(options, is_first_start)?;
+    let examples = examples::load(options, is_first_start && spec.components.can_run_examples())?;
     let addons = match stored.as_ref().and_then(LocalCluster::joined) {
         Some(_) => addons::Addons::none_on_joined_machine(&spec),
         None => addons::Addons::load(&spec, &selection, nodes)?,

@@ -11,7 +11,7 @@ use clap::{
     builder::{PossibleValue, PossibleValuesParser},
 };
 use trireme_cluster::{
-    COMPONENTS, Scope, Setting, Spec,
+    COMPONENTS, Replacements, Scope, Setting, Spec,
     containerd::Containerd,
     spec::{ProxyMode, parse_otlp_endpoint, parse_store_members, parse_zone},
 };
@@ -31,6 +31,7 @@ const SPEC_OPTIONS: &[&str] = &[
     "controllers",
     "store_members",
     "api_port",
+    "api_name",
     "otlp",
     "proxy_mode",
     "set",
@@ -46,6 +47,9 @@ const SPEC_OPTIONS: &[&str] = &[
     "registry_hosts",
     "runtime_handler",
     "cgroup_driver",
+    "disable",
+    "container_runtime_endpoint",
+    "cloud_provider",
 ];
 
 /// The argument that selects this cluster in a suggested command; empty for the default.
@@ -87,6 +91,9 @@ pub(crate) struct Options {
     /// API server port [default: the previous port, else 6443, else a free port].
     #[arg(long, value_name = "PORT")]
     api_port: Option<u16>,
+    /// More DNS names or IP addresses for the API server's certificate (comma-separated) [default: the previous ones].
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    api_name: Vec<String>,
     /// OTLP/gRPC endpoint for traces, such as `http://127.0.0.1:4317`.
     #[arg(long, value_name = "URL", value_parser = parse_otlp_endpoint)]
     otlp: Option<String>,
@@ -135,6 +142,8 @@ pub(crate) struct Options {
     registry: Option<u16>,
     #[command(flatten)]
     containerd: Containerd,
+    #[command(flatten)]
+    components: Replacements,
     /// Apply the manifests in this directory or file. Without a value: ./examples if it exists, else the built-in
     /// example.
     #[arg(long, value_name = "PATH")]
@@ -171,13 +180,6 @@ impl Selection {
     pub(super) fn is_only(&self, component: &str) -> bool {
         self.components.iter().eq([&component])
     }
-
-    /// Whether the specification switches a component off.
-    pub(super) fn is_disabled(spec: &Spec, component: &str) -> bool {
-        component == "metrics-server" && !spec.metrics_server
-            || component == "recorder" && !spec.recorder
-            || component == "console" && !spec.console
-    }
 }
 
 impl Options {
@@ -197,7 +199,7 @@ impl Options {
 
     pub(super) fn selection(&self, spec: &Spec) -> Selection {
         let names = COMPONENTS.iter().map(|component| component.name);
-        let components = names.filter(|name| self.allows(name) && !Selection::is_disabled(spec, name)).collect();
+        let components = names.filter(|name| self.allows(name) && !spec.is_disabled(name)).collect();
         Selection { components, is_complete: self.only.is_empty(), is_internal: self.is_internal }
     }
 
@@ -214,8 +216,9 @@ impl Options {
                 spec = previous.clone();
             }
             spec.zone = self.zone.clone().or(previous.zone);
+            spec.api.names = if self.api_name.is_empty() { previous.api.names } else { self.api_name.clone() };
             // Only a file can specify them.
-            (spec.api.names, spec.api.address) = (previous.api.names, previous.api.address);
+            spec.api.address = previous.api.address;
             spec.network.load_balancer_pool = previous.network.load_balancer_pool;
             return spec.resolve(stored.as_ref());
         };
@@ -237,7 +240,7 @@ impl Options {
         (spec.api.port, spec.network.proxy_mode) = (self.api_port, self.proxy_mode);
         spec.default_storage_class = !self.no_default_storage_class;
         (spec.metrics_server, spec.recorder) = (!self.no_metrics_server, !self.no_recorder);
-        spec.console = !self.no_console;
+        (spec.console, spec.components) = (!self.no_console, self.components.clone());
         (spec.otlp, spec.images) = (self.otlp.clone(), self.images.clone());
         spec.manifests.clone_from(&self.manifests);
         spec.gateway_api_crds.clone_from(&self.gateway_api_crds);

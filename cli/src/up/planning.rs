@@ -11,6 +11,7 @@ use crate::{
     backup::keys,
     host::resolver,
     images, machine,
+    node::PROXY_HEALTH_PORT,
     state::{LocalCluster, StateDir},
 };
 
@@ -47,7 +48,7 @@ impl Planned {
         (machine.id, machine.ports) = (cluster.id.clone(), ports.all());
         machine.ca = pki.ca(CaName::Cluster).certificate().to_owned();
         machine.retained = existing.iter().filter_map(|name| Component::of(name)).map(|c| c.name).collect();
-        machine.retained.retain(|name| !Selection::is_disabled(spec, name));
+        machine.retained.retain(|name| !spec.is_disabled(name));
         machine.selected.retain(|name| match *name {
             // Without it, API servers watch the store.
             "nats" => selection.has("nats") && machine.installed.contains_key("nats-server"),
@@ -73,8 +74,8 @@ impl Planned {
         }
         // A node stays in the inventory until `down --node` removes it.
         for (n, node) in machine.nodes.iter().filter(|_| machine.runs("cloud-controller")) {
-            let entry =
-                inventory::Entry { address: node.address, proxy_health_port: ports.get(&format!("proxy-{n}"))? };
+            let port = if spec.is_disabled("proxy") { PROXY_HEALTH_PORT } else { ports.get(&format!("proxy-{n}"))? };
+            let entry = inventory::Entry { address: node.address, proxy_health_port: port };
             inventory::register(&state.inventory_dir(), &node.name, entry)?;
         }
         let known = existing.into_iter().chain(processes.names()?);
@@ -119,6 +120,8 @@ fn node(state: &StateDir, cluster: &LocalCluster, n: u8, selection: &Selection) 
     node.namespace = (cluster.nodes.get(&n) == Some(&false)).then(|| cluster.namespace(n));
     if selection.has("containerd") {
         machine::prepare_runtime(&mut node)?;
+    }
+    if selection.has("containerd") || selection.has("kubelet") {
         node.resolv_conf = match cluster.joined() {
             Some(_) => resolver::upstream_conf(),
             None => loopback::write_resolv_conf(state, cluster.host_address())?,
@@ -133,7 +136,7 @@ fn is_obsolete(name: &str, plan: &Plan, spec: &Spec, selection: &Selection) -> b
         _ if plan.has(name) => false,
         "controllers" => selection.has("controllers"),
         "relay" => selection.has("containerd") && !selection.is_internal,
-        component => Selection::is_disabled(spec, component),
+        component => spec.is_disabled(component),
     }
 }
 

@@ -15,8 +15,12 @@ pub(super) fn check(
     if has_node_components {
         let checked = prerequisites::check(|name| selection.has(name));
         checked.map_err(|error| anyhow!("{error}\nUse --nodes 0 to start only the control plane."))?;
+        prerequisites::check_runtime(&spec.components)?;
     }
     let running = state.map(|state| state.processes().running()).transpose()?.unwrap_or_default();
+    if let Some(stored) = state.filter(|_| !running.is_empty()).map(StateDir::spec).transpose()?.flatten() {
+        check_node_components(&stored, spec)?;
+    }
     let has_store = selection.has("store")
         || spec.setting("apiserver", "etcd-servers").is_some()
         || running.iter().any(|name| service_name(name) == "store");
@@ -24,6 +28,22 @@ pub(super) fn check(
         has_store || !selection.has("apiserver"),
         "the API server needs a running store; use --only store,apiserver"
     );
+    Ok(())
+}
+
+/// Running Pods depend on their runtime and network, and the rules of two proxies would conflict.
+fn check_node_components(running: &Spec, spec: &Spec) -> anyhow::Result<()> {
+    let is_changed = |name| running.is_disabled(name) != spec.is_disabled(name);
+    for (option, is_changed) in [
+        ("--disable network", is_changed("network")),
+        ("--disable proxy", is_changed("proxy")),
+        ("--container-runtime-endpoint", running.components.runtime_socket() != spec.components.runtime_socket()),
+    ] {
+        ensure!(
+            !is_changed,
+            "`{option}` differs from the running cluster's; repeat its options, or run `trireme down` first"
+        );
+    }
     Ok(())
 }
 

@@ -54,6 +54,12 @@ fn specified_options(spec: &Spec) -> BTreeSet<String> {
         ("--no-metrics-server", !spec.metrics_server),
         ("--no-recorder", !spec.recorder),
         ("--no-console", !spec.console),
+        ("--container-runtime-endpoint", spec.is_disabled("containerd")),
+        ("--cloud-provider", spec.components.has_cloud_provider()),
+        ("--disable network", spec.is_disabled("network")),
+        ("--disable proxy", spec.is_disabled("proxy")),
+        ("--disable dns", spec.is_disabled("dns")),
+        ("--disable cloud-controller", spec.is_disabled("cloud-controller") && !spec.components.has_cloud_provider()),
     ];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned());
     flags.chain(spec.set.iter().map(|setting| format!("--set {}.{}", setting.service, setting.flag))).collect()

@@ -23,7 +23,7 @@ use super::{
     store_data,
 };
 use crate::{
-    admin::{self, AdminClient},
+    admin::AdminClient,
     host::network_owner,
     images,
     lock::{self, Lock},
@@ -111,8 +111,9 @@ impl Startup {
             let api = AdminClient::open(state)?;
             if selection.has("kubelet") && selection.has("apiserver") {
                 for (_, name) in &self.planned.nodes {
-                    let check =
-                        async || admin::check_condition(&api.get(&format!("/api/v1/nodes/{name}")).await?, "Ready");
+                    let check = async || {
+                        ready::check_node(&api.get(&format!("/api/v1/nodes/{name}")).await?, &self.spec.components)
+                    };
                     self.screen
                         .step_async(name, ready::poll_until(name, &names, &processes, READY_TIMEOUT, check))
                         .await?;
@@ -133,7 +134,7 @@ impl Startup {
             }
             self.addons.apply(&api, cluster, &self.screen).await?;
             self.addons.wait(&api, self, &names).await?;
-            self.apply_examples(&api, &names, is_full_cluster).await
+            self.apply_examples(&api, &names, is_full_cluster && self.spec.components.can_run_examples()).await
         })?;
         ready::ensure_running(&names, &processes)?;
         let network = if selection.is_complete { network_owner::summary(cluster) } else { String::new() };
@@ -199,6 +200,11 @@ impl Startup {
         for (_, name) in self.planned.nodes.iter().filter(|_| spec.zone.is_some() && self.selection.has("kubelet")) {
             let labels = json!({"metadata": {"labels": {"topology.kubernetes.io/zone": spec.zone}}});
             api.merge(&format!("/api/v1/nodes/{name}"), &labels).await?;
+        }
+        // `why` would report an expired Lease as a proxy that has failed.
+        for (_, name) in self.planned.nodes.iter().filter(|_| spec.is_disabled("proxy")) {
+            api.delete(&format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/trireme-proxy-{name}"))
+                .await?;
         }
         let Some(member) = &self.cluster.member else { return Ok(()) };
         let server =

@@ -10,7 +10,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use clap::Parser as _;
 use trireme_agent::POLL_INTERVAL;
 use trireme_certificates::Certificate;
-use trireme_cluster::{Machine, Node, Plan, Role, Setting, Spec, Worker, containerd::Containerd, spec};
+use trireme_cluster::{Machine, Node, Plan, Replacements, Role, Setting, Spec, Worker, containerd::Containerd, spec};
 
 use self::settings::NodeSettings;
 use crate::{host::resolver, images, machine, state::StateDir, tilde};
@@ -29,6 +29,8 @@ pub(crate) struct Flags {
     images: Option<PathBuf>,
     #[command(flatten)]
     containerd: Containerd,
+    #[command(flatten)]
+    pub(crate) components: Replacements,
     /// Set a flag of a service, such as kubelet.max-pods=50. Repeatable.
     #[arg(long, value_name = "SERVICE.FLAG=VALUE", value_parser = tilde::parse_setting)]
     set: Vec<Setting>,
@@ -38,6 +40,7 @@ impl Flags {
     /// The arguments that reproduce these options in any working directory.
     pub(crate) fn to_arguments(&self) -> anyhow::Result<Vec<String>> {
         let mut arguments = self.containerd.to_arguments()?;
+        arguments.extend(self.components.to_arguments());
         arguments.extend(self.otlp.iter().map(|url| format!("--otlp={url}")));
         arguments.extend(self.zone.iter().map(|zone| format!("--zone={zone}")));
         if let Some(directory) = &self.images {
@@ -54,18 +57,24 @@ pub(crate) fn parse_flags(arguments: &[String]) -> anyhow::Result<Spec> {
     let flags = Flags::try_parse_from(args).map_err(|error| anyhow!("invalid flags in node.json: {error}"))?;
     let mut spec = Spec::default();
     (spec.otlp, spec.zone, spec.images) = (flags.otlp, flags.zone, flags.images);
-    (spec.containerd, spec.set) = (flags.containerd, flags.set);
+    (spec.containerd, spec.components, spec.set) = (flags.containerd, flags.components, flags.set);
     Ok(spec)
 }
 
 /// The node's part of the cluster's specification.
 fn spec(settings: &NodeSettings) -> anyhow::Result<Spec> {
     let mut spec = parse_flags(&settings.flags)?;
+    spec.components = spec.components.inherit(&settings.cluster.components);
     if !settings.manages_disk && spec.setting("kubelet", "shared-disk").is_none() {
         spec.set.push("kubelet.shared-disk=true".to_owned().try_into().map_err(anyhow::Error::msg)?);
     }
     spec.network.pod_cidr = Some(settings.cluster.pod_cidr.clone().try_into().map_err(anyhow::Error::msg)?);
     Ok(spec)
+}
+
+/// The built-in components that the node does not run.
+pub(crate) fn replacements(state: &StateDir) -> anyhow::Result<Replacements> {
+    Ok(spec(&NodeSettings::read(state)?.context("node.json is missing")?)?.components)
 }
 
 fn inspect(state: &StateDir, settings: &NodeSettings) -> anyhow::Result<Machine> {
@@ -114,8 +123,10 @@ pub(crate) fn plan_start(
         plan.requested.iter().map(|r| Certificate { identity: r.identity.clone(), file: r.file.clone() });
     let (certificates, state): (Vec<_>, _) = (certificates.collect(), state.clone());
     let prepare = move || {
-        let loaded = images::LoadedImages::new(state.root());
-        images::Catalog::open(&loaded, &archives)?.import(&state.node_dir(1), &state.socket(1))?;
+        if !spec.is_disabled("containerd") {
+            let loaded = images::LoadedImages::new(state.root());
+            images::Catalog::open(&loaded, &archives)?.import(&state.node_dir(1), &state.socket(1))?;
+        }
         while !certificates.iter().all(Certificate::is_valid) {
             std::thread::sleep(POLL_INTERVAL * 5);
         }

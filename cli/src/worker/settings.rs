@@ -7,6 +7,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use trireme_certificates::Certificate;
+use trireme_cluster::Replacements;
 use trireme_pki::Identity;
 
 use super::ca_hash::ClusterCa;
@@ -31,6 +32,9 @@ pub(crate) struct ClusterSettings {
     pub(crate) node_dns: bool,
     /// The API server's gRPC endpoint. Without it nodes use REST, whose watch events carry no trace context.
     pub(crate) resources_endpoint: Option<String>,
+    /// The components that no node runs.
+    #[serde(default)]
+    pub(crate) components: Replacements,
 }
 
 /// The contents of `node.json`.

@@ -102,6 +102,11 @@ impl Containerd {
         }
     }
 
+    /// Whether an option is set that only the built-in containerd reads.
+    pub(crate) fn has_own_options(&self) -> bool {
+        self.registry_hosts.is_some() || !self.runtime_handler.is_empty()
+    }
+
     /// The arguments that reproduce these options in any working directory.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use trireme_pki::Identity;
 
-use crate::{failover::Failover, pki::StoredIdentity};
+use crate::{CniDirectories, failover::Failover, pki::StoredIdentity};
 
 /// Everything that one machine runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +25,9 @@ pub struct Plan {
     /// The files to write before the processes start.
     #[serde(skip)]
     pub files: BTreeMap<PathBuf, String>,
+    /// The CNI directories to prepare before the processes start.
+    #[serde(skip)]
+    pub cni: Vec<CniDirectories>,
     /// The certificates that this machine issues with the CAs' keys.
     pub(crate) issued: Vec<StoredIdentity>,
     /// The certificates that it requests from the cluster.

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use trireme_pki::{CaName, Credentials, Identity, Kubeconfig, Pair};
 
 use crate::{
-    AgentSettings, COMPONENTS, Component, ControlPlane, Machine, Node, Plan, Process, ReadinessCheck,
+    AgentSettings, COMPONENTS, CniDirectories, Component, ControlPlane, Machine, Node, Plan, Process, ReadinessCheck,
     RequestedCertificate, Role, Scope, Spec, Worker, components,
     failover::{BALANCER_PORTS, Failover},
     keys_version, pki, setting,
@@ -33,7 +33,11 @@ pub fn plan(spec: &Spec, machine: &Machine) -> anyhow::Result<Plan> {
         plan.issue(Identity::front_proxy_client());
         plan.issue(Identity::operator());
     }
-    for component in COMPONENTS.iter().filter(|component| machine.selected.contains(component.name)) {
+    let is_planned = |name| machine.selected.contains(name) && !spec.is_disabled(name);
+    if is_planned("containerd") {
+        plan.cni = machine.nodes.values().map(|node| CniDirectories::of(spec, machine, node)).collect();
+    }
+    for component in COMPONENTS.iter().filter(|component| is_planned(component.name)) {
         for n in component.replicas(spec, machine) {
             let process = Builder::new(spec, machine, &mut plan, component, n).build()?;
             plan.processes.push(process);

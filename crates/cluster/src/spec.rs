@@ -11,7 +11,7 @@ use anyhow::{anyhow, ensure};
 use serde::{Deserialize, Deserializer, Serialize, de};
 use trireme_machinery::{cidr::Cidr, names};
 
-use crate::{Setting, containerd::Containerd};
+use crate::{Replacements, Setting, containerd::Containerd};
 
 /// The version of the format.
 const VERSION: u32 = 1;
@@ -70,6 +70,8 @@ pub struct Spec {
     pub registry: Option<u16>,
     /// The options of the nodes' containerd.
     pub containerd: Containerd,
+    /// The built-in components that are replaced.
+    pub components: Replacements,
     /// Flags of services.
     pub set: Vec<Setting>,
 }
@@ -148,6 +150,7 @@ impl Default for Spec {
             gateway_api_crds: None,
             registry: None,
             containerd: Containerd::default(),
+            components: Replacements::default(),
             set: Vec::new(),
         }
     }
@@ -199,6 +202,11 @@ impl Spec {
                 "api.address is in the loadBalancerPool"
             );
         }
+        ensure!(
+            self.nodes <= 1 || !self.is_disabled("containerd"),
+            "an external container runtime serves one node, not {}",
+            self.nodes
+        );
         self.zone.as_deref().map(parse_zone).transpose().map_err(|error| anyhow!("zone: {error}"))?;
         ensure!(self.registry.is_none_or(|port| port >= 1024), "the registry needs a port from 1024 to 65535");
         ensure!(self.ingress || self.gateway_api_crds.is_none(), "gatewayApiCrds needs `ingress: true`");
@@ -208,6 +216,17 @@ impl Spec {
         }
         (self.network.pod_cidr, self.network.service_cidr) = (Some(AddressRange(pods)), Some(AddressRange(services)));
         Ok(self)
+    }
+
+    /// Whether a component is switched off or replaced.
+    #[must_use]
+    pub fn is_disabled(&self, component: &str) -> bool {
+        match component {
+            "metrics-server" => !self.metrics_server,
+            "recorder" => !self.recorder,
+            "console" => !self.console,
+            _ => self.components.replaces(component),
+        }
     }
 
     /// The last value that the user set for a flag of a service.

@@ -7,6 +7,7 @@ pub(crate) mod container;
 mod kit;
 pub(crate) mod list;
 mod nodes;
+mod stock_network;
 mod suite;
 mod testbed;
 
@@ -43,6 +44,10 @@ pub(crate) struct Options {
     /// The proxy mode of the nodes.
     #[arg(long, value_name = "MODE", value_parser = ["nftables", "iptables"])]
     proxy_mode: Option<String>,
+    /// Run kube-proxy, CoreDNS and the reference CNI plugins in place of the built-in components.
+    #[allow(clippy::doc_markdown, reason = "this is help text")]
+    #[arg(long, conflicts_with_all = ["quick", "extended", "netpol", "proxy_mode", "update"])]
+    stock_network: bool,
     /// Run only the tests whose names contain this text. Repeatable.
     #[arg(long, value_name = "TEXT")]
     filter: Vec<String>,
@@ -87,6 +92,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let tests = options.select(&all)?;
     if !container::is_inside() {
         prepare(&tests)?;
+        if options.stock_network {
+            stock_network::prepare()?;
+        }
         test::build_tests()?;
         if options.extended {
             return container::exec(&env::current_exe()?, env::args_os().skip(1));
@@ -146,7 +154,10 @@ pub(crate) fn pass_list_path(list_name: Option<&str>) -> PathBuf {
 
 /// Runs the tests with their log in `conformance/NAME` of the target directory. Concurrent runs need different names.
 fn execute(name: &str, tests: &[&Test], options: &Options) -> anyhow::Result<()> {
-    let testbed = Testbed::start(tests, options.proxy_mode.as_deref())?;
+    let testbed = match options.stock_network {
+        true => Testbed::with_stock_network()?,
+        false => Testbed::start(tests, options.proxy_mode.as_deref())?,
+    };
     let results = testbed.run(&paths::target().join("conformance").join(name), tests, options.processes)?;
     let passed = results.into_iter().filter_map(|(name, outcome)| (outcome == Outcome::Passed).then_some(name));
     let passed = BTreeSet::from_iter(passed);

@@ -45,7 +45,7 @@ impl<'a> Nodes<'a> {
 }
 
 /// The host's address on an instance's node network.
-fn host_address(instance: &Path) -> anyhow::Result<Ipv4Addr> {
+pub(super) fn host_address(instance: &Path) -> anyhow::Result<Ipv4Addr> {
     let text = std::fs::read_to_string(instance).with_context(|| instance.display().to_string())?;
     let instance: serde_json::Value = serde_json::from_str(&text)?;
     let octet = |n: usize| instance["network"][n].as_u64().and_then(|octet| u8::try_from(octet).ok());

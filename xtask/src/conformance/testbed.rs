@@ -7,6 +7,7 @@ use super::{
     kit::Kit,
     need_nodes,
     nodes::{self, Nodes, RegistryGuard},
+    stock_network,
     suite::Suite,
 };
 use crate::{cluster::Cluster, tools::CONTAINERD};
@@ -20,10 +21,20 @@ pub(crate) struct Testbed {
 impl Testbed {
     /// Starts a cluster, with nodes if one of the tests needs them.
     pub(crate) fn start(tests: &[&Test], proxy_mode: Option<&str>) -> anyhow::Result<Self> {
+        Self::up(need_nodes(tests), proxy_mode.map(|mode| format!("--proxy-mode={mode}")))
+    }
+
+    /// Starts a cluster whose nodes have the components of [`stock_network`].
+    pub(crate) fn with_stock_network() -> anyhow::Result<Self> {
+        let testbed = Self::up(true, Some(stock_network::ARGUMENT.to_owned()))?;
+        stock_network::install(&testbed.cluster).map(|()| testbed)
+    }
+
+    fn up(has_nodes: bool, argument: Option<String>) -> anyhow::Result<Self> {
         let kit = Kit::in_cache();
-        let nodes = need_nodes(tests).then(|| Nodes::prepare(&kit)).transpose()?;
+        let nodes = has_nodes.then(|| Nodes::prepare(&kit)).transpose()?;
         let mut arguments = nodes.as_ref().map_or_else(|| vec!["--nodes=0".to_owned()], Nodes::arguments);
-        arguments.extend(proxy_mode.map(|mode| format!("--proxy-mode={mode}")));
+        arguments.extend(argument);
         // The host's containerd may be too old for some tests, such as those of image volumes.
         let cluster = Cluster::up_with(&CONTAINERD, arguments)?;
         Ok(Self { registry: nodes.map(|nodes| nodes.serve_images(&cluster)).transpose()?, cluster })

@@ -2,22 +2,23 @@
 
 use std::{net::Ipv4Addr, path::Path};
 
+use anyhow::ensure;
 use trireme_pki::{CaName, Identity};
 
 use crate::{
-    ReadinessCheck, Role, containerd,
+    CniDirectories, ReadinessCheck, Role, containerd, node_paths,
     planner::{Builder, service_binary},
     spec::{CLUSTER_DOMAIN, DEFAULT_POD_CIDR, ProxyMode},
 };
 
 pub(super) fn containerd(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     let (node, machine) = (b.node()?, b.machine);
-    let directory = node.directory.join("containerd");
+    let (directory, cni) = (node.directory.join("containerd"), CniDirectories::of(b.spec, machine, node));
     let (name, text) = b.spec.containerd.configuration(&containerd::Node {
         root: &directory.join("root"),
         socket: &node.socket,
-        cni: &node.directory.join("cni"),
-        cni_plugins: &machine.cni_plugins,
+        cni: &cni.configuration,
+        cni_plugins: &cni.plugins,
         stream_port: b.port("containerd-stream")?,
         // A container must not load profiles into its host's kernel.
         apparmor: !matches!(machine.role, Role::Container(_)),
@@ -42,21 +43,32 @@ pub(super) fn network(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     let is_proxy = matches!(&b.machine.role, Role::Container(container) if !container.has_network_identity);
     connect(b, if is_proxy { Identity::proxy() } else { Identity::network() })?;
     let [pods, _] = b.spec.network.ranges()?;
-    b.flags(&network_flags(&b.node()?.directory, &b.machine.cni_plugins, &b.machine.id, &pods.to_string()));
+    let (node, machine) = (b.node()?, b.machine);
+    let configuration = CniDirectories::of(b.spec, machine, node).configuration;
+    b.flags(&network_flags(&node.directory, [&configuration, &machine.cni_plugins], &machine.id, &pods.to_string()));
     b.health("network")
 }
 
 pub(super) fn kubelet(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     let (node, machine) = (b.node()?, b.machine);
+    let socket = b.spec.components.runtime_socket().unwrap_or(&node.socket);
+    if b.spec.is_disabled("containerd") {
+        ensure!(node.namespace.is_none(), "an external container runtime needs a node that uses the host's network");
+        let has_options = b.spec.images.is_some() || b.spec.containerd.has_own_options();
+        ensure!(!has_options, "--images, --registry-hosts and --runtime-handler do not apply to an external runtime");
+    }
     // It exits if its runtime is unavailable.
-    b.process.requires = Some(ReadinessCheck::Socket(node.socket.clone()));
+    b.process.requires = Some(ReadinessCheck::Socket(socket.to_owned()));
     connect(b, Identity::kubelet(&node.name))?;
     b.flag("node-ip", node.address);
     b.path("root-dir", &node.kubelet_dir);
     b.path("local-path-dir", node.directory.join("local-path"));
-    b.path("pod-log-dir", node.directory.join("pod-logs"));
+    b.path("pod-log-dir", node_paths::pod_logs(node));
+    for (standard, actual) in node_paths::moved(b.spec, machine, node) {
+        b.flag("host-path", format!("{standard}={}", actual.display()));
+    }
     b.path("pod-manifest-path", node.directory.join("manifests"));
-    b.flag("container-runtime-endpoint", format!("unix://{}", node.socket.display()));
+    b.flag("container-runtime-endpoint", format!("unix://{}", socket.display()));
     b.flag("cgroup-root", &node.cgroup);
     b.flag("cgroup-driver", b.spec.containerd.cgroup_driver.name());
     b.flag("port", b.port("kubelet")?);
@@ -91,7 +103,7 @@ pub(super) fn kubelet(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
         Role::Worker(_) => false,
         Role::Container(container) => container.has_cloud_controller,
     };
-    if has_cloud_controller {
+    if has_cloud_controller && !b.spec.is_disabled("cloud-controller") || b.spec.components.has_cloud_provider() {
         b.flag("cloud-provider", "external");
     }
     b.health("kubelet-health")
@@ -131,9 +143,14 @@ pub(super) fn cluster_dns(b: &Builder<'_>) -> anyhow::Result<Ipv4Addr> {
 }
 
 /// The flags that identify what the network agent owns.
-fn network_flags(node_directory: &Path, cni_plugins: &Path, id: &str, pod_cidr: &str) -> Vec<String> {
+fn network_flags(
+    node_directory: &Path,
+    [configuration, cni_plugins]: [&Path; 2],
+    id: &str,
+    pod_cidr: &str,
+) -> Vec<String> {
     vec![
-        format!("--cni-conf-dir={}", node_directory.join("cni").display()),
+        format!("--cni-conf-dir={}", configuration.display()),
         format!("--cni-bin-dir={}", cni_plugins.display()),
         format!("--ipam-dir={}", node_directory.join("ipam").display()),
         format!("--instance={id}"),
@@ -147,12 +164,13 @@ fn proxy_flags(id: &str, pod_cidr: &str) -> Vec<String> {
 }
 
 /// The services and arguments that remove the interfaces and rules of a node in the host's network. They are found by
-/// the cluster's ID, so this works after the specification was deleted.
+/// the cluster's ID, so this works after the specification was deleted. `cni` has the directories of the configuration
+/// and the plugins.
 #[must_use]
-pub fn cleanup_commands(node_directory: &Path, cni_plugins: &Path, id: &str) -> [(&'static str, Vec<String>); 2] {
+pub fn cleanup_commands(node_directory: &Path, cni: [&Path; 2], id: &str) -> [(&'static str, Vec<String>); 2] {
     let cleanup = |arguments: Vec<String>| [arguments, vec!["--cleanup".to_owned()]].concat();
     [
-        ("trireme-network", cleanup(network_flags(node_directory, cni_plugins, id, DEFAULT_POD_CIDR))),
+        ("trireme-network", cleanup(network_flags(node_directory, cni, id, DEFAULT_POD_CIDR))),
         ("trireme-proxy", cleanup(proxy_flags(id, DEFAULT_POD_CIDR))),
     ]
 }
