@@ -12,6 +12,8 @@ use crate::object::{Condition, Object};
 
 /// The namespace of node Leases.
 const LEASE_NAMESPACE: &str = "kube-node-lease";
+/// The taint of a node that waits for its cloud provider.
+pub(crate) const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 /// The taint of a node without a heartbeat. Pods that do not tolerate it are evicted.
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// The default toleration time that admission gives a Pod.
@@ -32,7 +34,17 @@ const NETWORK_MESSAGES: [&str; 3] = ["network not ready", "NetworkReady=false", 
 
 /// Diagnoses a node that is the subject.
 pub(crate) fn diagnose(facts: &Facts, node: &Object) -> Option<Diagnosis> {
-    fault(facts, node).map(|diagnosis| with_eviction(node, diagnosis)).or_else(|| diagnose_proxy(facts, node))
+    let fault = fault(facts, node).map(|diagnosis| with_eviction(node, diagnosis));
+    fault.or_else(|| diagnose_uninitialized(node)).or_else(|| diagnose_proxy(facts, node))
+}
+
+/// No cloud controller manager has initialized the node.
+pub(crate) fn diagnose_uninitialized(node: &Object) -> Option<Diagnosis> {
+    node.list("/spec/taints").iter().find(|taint| taint["key"] == UNINITIALIZED)?;
+    let sentence = format!("{node} takes no Pods, because no cloud controller manager has initialized it.");
+    let diagnosis = Diagnosis::new(Component::CloudController, "NodeUninitialized", sentence);
+    let diagnosis = diagnosis.since(node.creation_timestamp()).field(node, "spec.taints", UNINITIALIZED);
+    Some(diagnosis.next("check that the provider's cloud controller manager is running, and knows this machine"))
 }
 
 /// Finds a fault that prevents the node from running its Pods or reporting their status.

@@ -117,7 +117,11 @@ fn diagnose_node(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     if is_ready(pod) {
         None
     } else {
-        node::fault(facts, node).filter(|diagnosis| diagnosis.component != Component::Node)
+        // The Pods that install a network run without one.
+        let needs_network = pod.at("/spec/hostNetwork") != true;
+        node::fault(facts, node).filter(|fault| {
+            fault.component != Component::Node && (needs_network || fault.component != Component::Network)
+        })
     }
 }
 

@@ -16,7 +16,8 @@ use crate::text::quoted;
 use crate::{claim, deletion, node};
 
 /// The taints of unhealthy nodes.
-const UNHEALTHY_TAINTS: [&str; 2] = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];
+const UNHEALTHY_TAINTS: [&str; 3] =
+    ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready", node::UNINITIALIZED];
 const NODE_TERMS: &str = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
 
 pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
@@ -153,7 +154,7 @@ fn all_nodes_unhealthy(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     if !nodes.iter().all(is_unhealthy) {
         return None;
     }
-    nodes.iter().find_map(|node| node::fault(facts, node))
+    nodes.iter().find_map(|node| node::fault(facts, node).or_else(|| node::diagnose_uninitialized(node)))
 }
 
 /// Whether the node matches the Pod's node selector and required node affinity.

@@ -70,7 +70,7 @@ fn diagnose_lag(
             let diagnosis = Diagnosis::new(component, expired_reason, sentence).since(at);
             diagnosis
                 .field(lease, "spec.renewTime", at.map(time::format).unwrap_or_default())
-                .next(format!("check that the {component_name} is running"))
+                .next(format!("check that the {component_name} is running; if another has replaced it, delete {lease}"))
         }
         Lag::Behind(at) => {
             let sentence =

@@ -36,6 +36,12 @@ cases:
   why: Node/n1
   answer: network NetworkPluginNotReady
   objects: [{kind: Node, metadata: {name: n1, uid: n1}, status: {conditions: [{type: Ready, status: "False", reason: KubeletNotReady, message: "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady message:Network plugin returns error: cni plugin not initialized"}]}}]
+- about: the Pod that installs the network plugin fails for a reason of its own
+  why: Pod/default/cni
+  answer: workload CrashLoopBackOff
+  objects:
+  - {kind: Node, metadata: {name: n1, uid: n1}, status: {conditions: [{type: Ready, status: "False", reason: KubeletNotReady, message: "container runtime network not ready: NetworkReady=false"}]}}
+  - {kind: Pod, metadata: {name: cni, namespace: default, uid: c}, spec: {nodeName: n1, hostNetwork: true, containers: [{name: c}]}, status: {phase: Running, containerStatuses: [{name: c, restartCount: 3, state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {exitCode: 1, reason: Error}}}]}}
 - about: its disk is full
   why: Node/n1
   answer: node DiskPressure

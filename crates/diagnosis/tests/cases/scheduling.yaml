@@ -92,6 +92,12 @@ cases:
   - *tainted
   - {kind: Lease, metadata: {name: n1, namespace: kube-node-lease}, spec: {leaseDurationSeconds: 40, renewTime: "2026-01-01T00:40:00.000000Z"}}
   - {kind: Node, metadata: {name: n1, uid: n1}, spec: {taints: [{key: node.kubernetes.io/unreachable, effect: NoSchedule}]}, status: {conditions: [{type: Ready, status: Unknown, reason: NodeStatusUnknown, message: Kubelet stopped posting node status.}]}}
+- about: no cloud controller manager has initialized the node
+  why: Pod/default/p
+  answer: cloud-controller NodeUninitialized
+  objects:
+  - *tainted
+  - {kind: Node, metadata: {name: n1, uid: n1}, spec: {taints: [{key: node.cloudprovider.kubernetes.io/uninitialized, value: "true", effect: NoSchedule}]}, status: {conditions: [{type: Ready, status: "True"}]}}
 - about: every node is cordoned
   why: Pod/default/p
   answer: scheduler NodeUnschedulable
