@@ -33,6 +33,7 @@ pub(crate) struct Options {
 struct Components {
     /// Run all controllers, or those in a list such as `garbagecollector,namespace`.
     #[arg(long, value_name = "LIST", num_args = 0..=1, require_equals = true, default_missing_value = "*")]
+    #[arg(value_parser = |list: &str| trireme_controllers::check_controllers(list).map(|()| list.to_owned()))]
     controllers: Option<String>,
     /// Run the scheduler.
     #[arg(long)]
@@ -80,6 +81,15 @@ fn install(dir: &Path, links: &[(&str, PathBuf)], components: &str) -> anyhow::R
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_misspelled_controller_is_rejected() {
+        let parse = |list: &str| <crate::Cli as clap::Parser>::try_parse_from(["trireme", "envtest", list]).map(drop);
+        parse("--controllers").unwrap();
+        parse("--controllers=*,garbagecollector,-job-controller").unwrap();
+        let error = parse("--controllers=namespace,garbagecolector").unwrap_err().to_string();
+        assert!(error.contains(r#"named "garbagecolector""#) && error.contains("garbage-collector"), "{error}");
+    }
 
     #[test]
     fn links_are_replaced_but_files_are_not() {

@@ -54,6 +54,17 @@ pub(crate) fn unknown(entries: &[String]) -> Vec<&str> {
     names.filter(|name| *name != "*" && resolve(name).is_none()).collect()
 }
 
+/// Checks a value of `--controllers`.
+///
+/// # Errors
+/// It has an unknown name. The message lists the known ones.
+pub fn check_controllers(list: &str) -> Result<(), String> {
+    let entries = Vec::from_iter(list.split(',').map(str::to_owned));
+    let Some(name) = unknown(&entries).into_iter().next() else { return Ok(()) };
+    let known = Vec::from_iter(NAMES.iter().map(|names| names[0]));
+    Err(format!("there is no controller named {name:?}; the names are {}", known.join(", ")))
+}
+
 #[cfg(test)]
 mod tests {
     #[test]

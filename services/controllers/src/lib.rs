@@ -61,6 +61,7 @@ use trireme_client::{Client, Config as ClientConfig, Controller, Reconciler, Tas
 use trireme_service::Context;
 use trireme_service::health::Scope;
 
+pub use catalog::check_controllers;
 use certificates::signer::SigningConfig;
 use cluster::Cluster;
 pub use config::Config;
