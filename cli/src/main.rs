@@ -12,6 +12,7 @@
 //! trireme pki      generates only the keys and certificates
 //! trireme envtest  stands in for the binaries of controller-runtime's envtest
 //! trireme console  signs the user in to the web console
+//! trireme dump     saves a cluster's logs, objects and diagnoses, without secrets
 //! trireme why      explains which component is blocking an object, in any cluster
 //! trireme trace    shows the trace of an object's latest change
 //! trireme history  lists an object's changes and their users
@@ -32,9 +33,11 @@ mod cgroup;
 mod cipher;
 mod completions;
 mod console;
+mod container;
 mod control_plane;
 mod cri;
 mod down;
+mod dump;
 mod envtest;
 mod errors;
 mod foreign;
@@ -42,6 +45,7 @@ mod history;
 mod host;
 mod images;
 mod join;
+mod kubeconfig;
 mod lock;
 mod machine;
 mod membership;
@@ -60,6 +64,7 @@ mod shell;
 mod shutdown_notice;
 mod state;
 mod status;
+mod sudo;
 mod supervise;
 mod teardown;
 mod terminal;
@@ -89,6 +94,8 @@ enum Command {
     Status(status::Options),
     /// Stops a cluster and removes its networks and mounts. Its data is preserved.
     Down(down::Options),
+    /// Prints a cluster's kubeconfig, or merges it into yours.
+    Kubeconfig(kubeconfig::Options),
     /// Manages the bootstrap tokens that other machines use to join.
     #[command(subcommand)]
     Token(join::tokens::Command),
@@ -110,6 +117,9 @@ enum Command {
     Restore(restore::Options),
     /// Runs a node's services in the foreground, as the entry point of a node container.
     Node(node::Options),
+    /// Runs `up --foreground`, as the entry point of the `cluster` image.
+    #[command(hide = true)]
+    Container(container::Options),
     /// Creates or renews the keys and certificates of a cluster.
     Pki(pki::Options),
     /// Manages container images without a registry.
@@ -123,6 +133,8 @@ enum Command {
     History(history::Options),
     /// Lists requests to the API server.
     Audit(audit::Options),
+    /// Saves a cluster's logs, objects, diagnoses, history and traces in a directory, without secrets.
+    Dump(dump::Options),
     /// Prints and opens a one-time link to the web console.
     Console(console::Options),
     /// Prints a directory for KUBEBUILDER_ASSETS, with which controller-runtime's envtest runs on Trireme.
@@ -156,6 +168,7 @@ fn main() -> ExitCode {
         Command::Completions(options) => completions::run(&options, &Cli::command()),
         Command::Relay(options) => relay::run(&options),
         Command::Down(options) => down::run(&options),
+        Command::Kubeconfig(options) => kubeconfig::run(&options),
         Command::Token(command) => join::tokens::run(&command),
         Command::Join(options) => join::run(&options),
         Command::Leave(options) => control_plane::remove::leave(&options),
@@ -166,6 +179,7 @@ fn main() -> ExitCode {
         Command::Backup(options) => backup::run(&options),
         Command::Restore(options) => restore::run(&options),
         Command::Node(options) => node::run(&options),
+        Command::Container(options) => container::run(&options),
         Command::Image(command) => images::command::run(&command),
         Command::Pki(options) => pki::run(&options),
         Command::Why(options) => match why::run(&options) {
@@ -175,6 +189,7 @@ fn main() -> ExitCode {
         Command::Trace(options) => trace::run(&options),
         Command::History(options) => history::run(&options),
         Command::Audit(options) => audit::run(&options),
+        Command::Dump(options) => dump::run(&options),
         Command::Console(options) => console::run(&options),
         Command::Envtest(options) => envtest::run(&options),
         Command::EnvtestCompanion(options) => envtest::api_server::run_companion(&options),

@@ -113,6 +113,11 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
     }))
 }
 
+/// The report as text.
+pub(crate) async fn text(state: &StateDir) -> anyhow::Result<String> {
+    inspect(state).await.map(|report| render(&report))
+}
+
 async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
     let mut report = Report { state_dir: state.root().to_owned(), ..Report::default() };
     let (cluster, processes) = (state.cluster()?, state.processes());

@@ -12,6 +12,8 @@
 //!
 //! `TRIREME_RECORD=KUBECONFIG` records them again against that cluster.
 
+mod dump;
+
 use std::{fmt::Write as _, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context as _, bail};

@@ -6,7 +6,7 @@
 mod client_side;
 mod dependencies;
 mod dry_run;
-mod print;
+pub(crate) mod print;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -36,7 +36,7 @@ pub(super) fn report(report: &Report, now: Timestamp) -> String {
     lines.join("\n")
 }
 
-pub(super) fn scan(scan: &Scan, now: Timestamp) -> String {
+pub(crate) fn scan(scan: &Scan, now: Timestamp) -> String {
     let mut lines = vec![match scan.findings.len() {
         0 => format!("no fault was found in {} objects", scan.objects),
         1 => format!("1 fault in {} objects", scan.objects),

@@ -6,7 +6,8 @@ use anyhow::{anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
 use trireme_diagnosis::Outcome;
 use trireme_history::{
-    AUDIT_LOG, AUDIT_LOGS, Action, AuditLog, Change, FieldChange, GROUP, HISTORIES, History, TRACES, Trace, VERSION,
+    AUDIT_LOG, AUDIT_LOGS, Action, AuditLog, Change, FieldChange, GROUP, HISTORIES, History, TIMELINE, TIMELINES,
+    TRACES, Timeline, Trace, VERSION,
 };
 
 use crate::access::{Api, ConnectionFlags, Resources, escape};
@@ -40,7 +41,9 @@ pub async fn connect(access: &ConnectionFlags) -> anyhow::Result<(Api, Resources
     Ok((api.with_timeout(QUERY_TIMEOUT), resources))
 }
 
-pub(crate) fn has_recorder(resources: &Resources) -> bool {
+/// Whether the cluster serves the recorder's API.
+#[must_use]
+pub fn has_recorder(resources: &Resources) -> bool {
     resources.by_kind(&format!("{GROUP}/{VERSION}"), "History").is_some()
 }
 
@@ -62,6 +65,11 @@ pub async fn history(api: &Api, target: &Target<'_>, query: &[(&str, &str)]) -> 
 /// An empty namespace selects the whole cluster.
 pub async fn audit_log(api: &Api, namespace: &str, query: &[(&str, &str)]) -> Result<AuditLog, Outcome> {
     get(api, namespace, &format!("{AUDIT_LOGS}/{AUDIT_LOG}"), query).await
+}
+
+/// A page of the recent changes and Events. An empty namespace selects the whole cluster.
+pub async fn timeline(api: &Api, namespace: &str, query: &[(&str, &str)]) -> Result<Timeline, Outcome> {
+    get(api, namespace, &format!("{TIMELINES}/{TIMELINE}"), query).await
 }
 
 /// The spans of a trace that the caller may see.

@@ -1,0 +1,330 @@
+//! Removes secrets from objects and text. No I/O.
+//!
+//! [`Secrets::strip`] removes the fields of an object that can hold any value, and remembers the values. A [`Redactor`]
+//! then replaces the remembered values, and anything that looks like a credential, in every text of the dump.
+
+use std::{collections::BTreeSet, sync::LazyLock};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use regex::{Captures, Regex, RegexBuilder};
+use serde_json::Value;
+use trireme_inspect::access::escape;
+use trireme_machinery::tree;
+
+pub(super) const REDACTED: &str = "(redacted)";
+/// Shorter values, such as `true` and `5432`, occur in every log.
+const MIN_VALUE_BYTES: usize = 6;
+const MAX_WORD_BYTES: usize = 12;
+/// A line of a longer value is searched for by itself from this length.
+const MIN_LINE_BYTES: usize = 16;
+/// Larger values, such as Helm's releases, are searched for by their lines only.
+const MAX_VALUE_BYTES: usize = 8 << 10;
+/// The end of a name whose value is a credential.
+const SENSITIVE: &str = "(?:passw(?:or)?d|passphrase|[-_.]pass|[-_.]pwd|secret|token|credentials?|cookie|dsn\
+    |(?:api|access|secret|private|signing|encryption|license|master)[-_.]?key|key-data)";
+
+static SENSITIVE_NAME: LazyLock<Regex> =
+    LazyLock::new(|| compile(&format!("(?i-u)(?:{SENSITIVE}|^pass|^auth|authorization|_key)$")));
+/// The last group that matches is the credential.
+static CREDENTIAL: LazyLock<Regex> = LazyLock::new(|| {
+    let value = r#"(?:\\"([^"]+?)\\"|"((?:[^"\\\n]|\\.)+)"|'([^'\n]+)'|([^\s"'\\{\[][^\s"']*))"#;
+    let patterns = [
+        r"(-----BEGIN [A-Z ]*PRIVATE KEY-----(?s:.*?)(?:-----END [A-Z ]*PRIVATE KEY-----|\z))",
+        // PEM in base64, a JWT, and the tokens of some well-known services.
+        r"(LS0tLS1CRUdJTi[A-Za-z0-9+/=]+)",
+        r"(eyJ[A-Za-z0-9_-]{8,}\.[A-Za-z0-9_-]{8,}\.[A-Za-z0-9_-]*)",
+        r"(?-u:\b)((?:gh[pousr]_|github_pat_|glpat-|xox[abp]-)[A-Za-z0-9_-]{16,}|(?:AKIA|ASIA)[A-Z0-9]{16})",
+        // A bootstrap token.
+        r"(?-u:\b)[a-z0-9]{6}\.([a-z0-9]{16})(?-u:\b)",
+        r#"://[^\s:/@"']*:([^\s/"']+)@"#,
+        r#"(?i-u:authorization)[\\"']*[:=][ \\"'\[]*(?:[A-Za-z]+ )?([A-Za-z0-9._~+/=-]{8,})"#,
+        r"(?i-u:bearer) ([A-Za-z0-9._~+/=-]{16,})",
+        &format!(r#"(?:(?i-u:{SENSITIVE})|"auth)\\?["']?[ \t]*[:=][ \t]*{value}"#),
+        &format!(r"--[a-z-]*?(?i-u:{SENSITIVE}) {value}"),
+    ];
+    compile(&patterns.join("|"))
+});
+
+#[allow(clippy::expect_used, reason = "the patterns are constants, which the tests compile")]
+fn compile(pattern: &str) -> Regex {
+    Regex::new(pattern).expect("invalid pattern")
+}
+
+fn credential<'a>(captures: &Captures<'a>) -> Option<regex::Match<'a>> {
+    captures.iter().flatten().last()
+}
+
+/// The values that must not appear in a dump.
+#[derive(Default)]
+pub(super) struct Secrets {
+    confidential: BTreeSet<String>,
+    /// The other values that were removed from objects. Most are harmless, but Events and logs quote them.
+    withheld: BTreeSet<String>,
+    public: BTreeSet<String>,
+}
+
+impl Secrets {
+    /// Remembers a secret in the forms in which it is usually logged.
+    pub(super) fn add(&mut self, value: &[u8]) {
+        let text = String::from_utf8_lossy(value);
+        let trimmed = text.trim();
+        if (MIN_VALUE_BYTES..=MAX_VALUE_BYTES).contains(&trimmed.len()) {
+            let json = Value::from(trimmed).to_string();
+            let escaped = [json[1..json.len() - 1].to_owned(), escape(trimmed)];
+            self.confidential.extend([trimmed.to_owned(), STANDARD.encode(value)].into_iter().chain(escaped));
+        }
+        let lines = text.lines().map(str::trim).filter(|line| !line.starts_with("-----"));
+        let lines = lines.filter(|line| (MIN_LINE_BYTES..=MAX_VALUE_BYTES).contains(&line.len()));
+        self.confidential.extend(lines.map(str::to_owned));
+        self.add_found_in(&text);
+    }
+
+    /// Remembers the credentials in a text, such as a configuration file.
+    pub(super) fn add_found_in(&mut self, text: &str) {
+        for found in CREDENTIAL.captures_iter(text).filter_map(|captures| credential(&captures)) {
+            let found = found.as_str().trim_end_matches([',', ';']);
+            let decoded = percent_encoding::percent_decode_str(found).decode_utf8_lossy();
+            let forms = [found, &decoded].into_iter().chain(found.lines().filter(|line| !line.starts_with("-----")));
+            let forms = forms.filter(|form| (MIN_VALUE_BYTES..=MAX_VALUE_BYTES).contains(&form.len()));
+            self.confidential.extend(forms.map(str::to_owned));
+        }
+    }
+
+    /// Remembers a variable's value if its name or content suggests a credential.
+    pub(super) fn add_variable(&mut self, name: &str, value: &str) {
+        // A field named `secret` usually names a Secret.
+        if name != "secret" && SENSITIVE_NAME.is_match(name) {
+            self.add(value.as_bytes());
+        } else {
+            self.add_found_in(value);
+        }
+    }
+
+    /// Replaces a string, or all strings in a list or map.
+    fn withhold(&mut self, name: &str, value: &mut Value) {
+        match value {
+            Value::String(text) if !text.is_empty() && text != REDACTED => {
+                self.add_variable(name, text);
+                if (MIN_VALUE_BYTES..=MAX_VALUE_BYTES).contains(&text.len()) {
+                    self.withheld.insert(text.clone());
+                }
+                REDACTED.clone_into(text);
+            }
+            Value::Array(items) => items.iter_mut().for_each(|item| self.withhold(name, item)),
+            Value::Object(fields) => fields.iter_mut().for_each(|(name, value)| self.withhold(name, value)),
+            _ => {}
+        }
+    }
+
+    /// Removes the confidential and free-form values of an object, and of any objects that it embeds.
+    pub(super) fn strip(&mut self, object: &mut Value) {
+        tree::remove(object, &["metadata", "managedFields"]);
+        match object["kind"].as_str() {
+            Some("Secret") => self.strip_secret(object),
+            Some("ConfigMap") => {
+                for key in ["data", "binaryData"] {
+                    object.get_mut(key).into_iter().for_each(|data| self.withhold("", data));
+                }
+            }
+            _ => {}
+        }
+        let item_name = object["name"].as_str().unwrap_or_default().to_owned();
+        for (key, value) in object.as_object_mut().into_iter().flatten() {
+            match (key.as_str(), value) {
+                ("command" | "args" | "extraArgs", Value::Array(words)) => self.strip_command(key == "command", words),
+                ("command" | "args" | "extraArgs" | "script", value) => self.withhold("", value),
+                ("env" | "extraEnv" | "envVars" | "httpHeaders", Value::Array(variables)) => {
+                    for variable in variables {
+                        let name = variable["name"].as_str().unwrap_or_default().to_owned();
+                        let value = if variable.is_object() { variable.get_mut("value") } else { Some(variable) };
+                        value.into_iter().for_each(|value| self.withhold(&name, value));
+                    }
+                }
+                ("env" | "extraEnv" | "envVars" | "headers", value @ Value::Object(_)) => self.withhold("", value),
+                ("value", value) if SENSITIVE_NAME.is_match(&item_name) => self.withhold(&item_name, value),
+                (_, value @ Value::String(_)) if SENSITIVE_NAME.is_match(key) => self.withhold(key, value),
+                // kubectl and other tools keep a copy of the object in an annotation.
+                ("annotations", Value::Object(annotations)) => {
+                    for (name, value) in annotations {
+                        let is_document = |text: &str| text.starts_with(['{', '[']) || text.contains('\n');
+                        if SENSITIVE_NAME.is_match(name) || value.as_str().is_some_and(is_document) {
+                            self.withhold(name, value);
+                        }
+                    }
+                }
+                (_, Value::Array(items)) => items.iter_mut().for_each(|item| self.strip(item)),
+                (_, value) => self.strip(value),
+            }
+        }
+    }
+
+    fn strip_secret(&mut self, secret: &mut Value) {
+        // These keys of the built-in types are public, and the first would hide a namespace's name everywhere.
+        let is_built_in = secret["type"].as_str().is_some_and(|kind| kind.contains("kubernetes.io/"));
+        let is_public = |key: &str| is_built_in && matches!(key, "namespace" | "token-id" | "auth-extra-groups");
+        for field in ["data", "stringData"] {
+            for (key, value) in secret.get_mut(field).and_then(Value::as_object_mut).into_iter().flatten() {
+                let text = value.as_str().filter(|_| !is_public(key)).unwrap_or_default();
+                self.add(&STANDARD.decode(text).ok().filter(|_| field == "data").unwrap_or_else(|| text.into()));
+                *value = REDACTED.into();
+            }
+        }
+        let annotations = tree::get_mut(secret, &["metadata", "annotations"]).and_then(Value::as_object_mut);
+        annotations.into_iter().flatten().for_each(|(_, value)| *value = REDACTED.into());
+    }
+
+    /// Keeps the binary and the names of long flags.
+    fn strip_command(&mut self, has_binary: bool, words: &mut [Value]) {
+        let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte));
+        let mut flag = String::new();
+        for (index, word) in words.iter_mut().enumerate() {
+            let Some(text) = word.as_str().map(str::to_owned) else {
+                self.withhold("", word);
+                continue;
+            };
+            let is_flag =
+                |name: &str| is_plain(name) && (name.starts_with("--") || name.starts_with('-') && name.len() == 2);
+            let previous = std::mem::take(&mut flag);
+            match text.split_once('=') {
+                _ if SENSITIVE_NAME.is_match(&previous) => self.withhold(&previous, word),
+                None if is_flag(&text) => flag = text,
+                None if index == 0 && has_binary && is_plain(&text) => {}
+                Some((name, value)) if is_flag(name) => {
+                    self.withhold(name, &mut value.into());
+                    *word = format!("{name}={REDACTED}").into();
+                }
+                _ => self.withhold("", word),
+            }
+        }
+    }
+
+    /// Notes an object's name, which a variable or argument may repeat.
+    pub(super) fn add_public(&mut self, name: &str) {
+        self.public.insert(name.to_owned());
+    }
+
+    pub(super) fn redactor(&self) -> anyhow::Result<Redactor> {
+        // Logs would be unreadable without words such as `server`.
+        let is_word =
+            |value: &str| value.len() <= MAX_WORD_BYTES && value.bytes().all(|byte| byte.is_ascii_lowercase());
+        let withheld = self.withheld.difference(&self.public).filter(|value| !is_word(value));
+        Redactor::new(self.confidential.iter().chain(withheld))
+    }
+}
+
+/// Replaces secrets in text.
+pub(super) struct Redactor(Option<Regex>);
+
+impl Redactor {
+    fn new<'a>(values: impl Iterator<Item = &'a String>) -> anyhow::Result<Self> {
+        let mut values = Vec::from_iter(values.filter(|value| !REDACTED.contains(value.as_str())));
+        // The first alternative that matches wins.
+        values.sort_by_key(|value| std::cmp::Reverse(value.len()));
+        let pattern = Vec::from_iter(values.iter().map(|value| regex::escape(value))).join("|");
+        let build = || RegexBuilder::new(&pattern).size_limit(1 << 30).dfa_size_limit(64 << 20).build();
+        // Its error could quote the pattern.
+        let regex = (!values.is_empty()).then(build).transpose().map_err(|_| anyhow::anyhow!("too many secrets"))?;
+        Ok(Self(regex))
+    }
+
+    pub(super) fn text(&self, text: &str) -> String {
+        let text = self.0.as_ref().map_or(text.into(), |known| known.replace_all(text, REDACTED));
+        let replace = |captures: &Captures<'_>| {
+            let whole = captures.get_match();
+            let found = credential(captures).unwrap_or(whole);
+            format!("{}{REDACTED}{}", &text[whole.start()..found.start()], &text[found.end()..whole.end()])
+        };
+        CREDENTIAL.replace_all(&text, replace).into_owned()
+    }
+
+    /// Redacts each string, since YAML would fold and escape them.
+    pub(super) fn value(&self, value: &mut Value) {
+        match value {
+            Value::String(text) => *text = self.text(text),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.value(item)),
+            Value::Object(fields) => fields.values_mut().for_each(|value| self.value(value)),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn credentials_are_recognized_in_text() {
+        let redactor = Secrets::default().redactor().unwrap();
+        for text in [
+            "connecting to postgres://me:hunter2@db/x",
+            "redis://:hun@ter2hunter2@db",
+            "DB_PASSWORD=hunter2 run",
+            r#"{"client_secret": "a \" hunter2", "b": 1}"#,
+            r#"msg="{\"apiKey\":\"a hunter2\"}""#,
+            "tool --token hunter2",
+            "Authorization: Basic hunter2hunter2",
+            "abcdef.hunter2hunter2ab",
+            "eyJhbGciOiJ9.eyJhunter2xx.c2ln",
+            "-----BEGIN EC PRIVATE KEY-----\nhunter2\n-----END EC PRIVATE KEY-----",
+            "-----BEGIN PRIVATE KEY-----\nhunter2",
+        ] {
+            let redacted = redactor.text(text);
+            assert!(!redacted.contains("hunter2") && redacted.contains(REDACTED), "{redacted}");
+        }
+        for text in [r#"secret "db" not found"#, "--token-auth-file=/pki/tokens.csv", "https://127.0.0.1:6443/a@b"] {
+            assert_eq!(redactor.text(text), text);
+        }
+    }
+
+    #[test]
+    fn a_secrets_values_are_found_in_each_encoding() {
+        let (password, file) = ("p@ss \"wörd\"", "user = me\npassword = in-a-file\nthe-second-long-line\n");
+        let data = json!({"a": STANDARD.encode(password), "b": STANDARD.encode(file), "c": STANDARD.encode("true")});
+        let mut secrets = Secrets::default();
+        secrets.strip(&mut json!({"kind": "Secret", "data": data}));
+        let redactor = secrets.redactor().unwrap();
+        let base64 = STANDARD.encode(password);
+        for text in [password, &base64, r#"p@ss \"wörd\""#, &escape(password), "in-a-file", "the-second-long-line"] {
+            assert_eq!(redactor.text(&format!("true <{text}>")), "true <(redacted)>");
+        }
+    }
+
+    #[test]
+    fn free_form_values_are_removed_and_structure_is_kept() {
+        let container = json!({
+            "image": "web:1",
+            "command": ["/bin/web", "-phunter2", "--db=hunter2-a", "--verbose", "--password", "--hunter2-b"],
+            "env": [{"name": "A", "value": "hunter2-c"}, {"name": "B", "valueFrom": {"secretKeyRef": {"key": "k"}}}],
+            "livenessProbe": {"httpGet": {"httpHeaders": [{"name": "X", "value": "hunter2-d"}]}},
+        });
+        let mut object = json!({
+            "metadata": {"annotations": {"last-applied": "{\"a\":\"hunter2-e\"}", "team": "shop"}},
+            "spec": {
+                "containers": [container], "adminPassword": "hunter2-f", "volumes": [{"secret": {"secretName": "db"}}],
+                "extra": [{"kind": "Secret", "stringData": {"a": "hunter2-g"}}, {"kind": "ConfigMap", "data": {"a": "hunter2"}}],
+            },
+        });
+        let mut secrets = Secrets::default();
+        secrets.strip(&mut object);
+        let text = object.to_string();
+        assert!(!text.contains("hunter2"), "{text}");
+        for kept in
+            ["web:1", "/bin/web", "--db=(redacted)", "--verbose", r#""key":"k""#, "shop", r#""secretName":"db""#]
+        {
+            assert!(text.contains(kept), "{kept}: {text}");
+        }
+        let log = secrets.redactor().unwrap().text("-phunter2 --hunter2-b hunter2-c hunter2-f hunter2-g");
+        assert!(!log.contains("hunter2"), "{log}");
+    }
+
+    #[test]
+    fn words_and_names_stay_in_logs_unless_they_are_passwords() {
+        let env = json!([{"name": "A", "value": "kube-system"}, {"name": "PASSWORD", "value": "swordfish"}]);
+        let mut secrets = Secrets::default();
+        secrets.strip(&mut json!({"args": ["server"], "env": env}));
+        secrets.add_public("kube-system");
+        assert_eq!(secrets.redactor().unwrap().text("server kube-system swordfish"), "server kube-system (redacted)");
+    }
+}
