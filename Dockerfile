@@ -1,4 +1,5 @@
-# The images of docker-compose.yml, one target per service. All share the layer with the `trireme` multi-call binary.
+# The images of docker-compose.yml, one target per service, and `cluster`, which runs a whole cluster in one container. All share
+# the layer with the `trireme` multi-call binary.
 #
 # PROGRAMS names the stage that provides the binaries: `compiled` builds them, and `prebuilt` takes them from `bin` in the build
 # context, which is how the tests avoid a second build.
@@ -98,15 +99,28 @@ RUN for plugin in why trace history; do ln -s trireme "/usr/local/bin/kubectl-$p
 USER 65532:65532
 CMD ["bash"]
 
-FROM base AS node
+FROM base AS node-packages
 RUN apt-get update -qq \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-        conntrack containernetworking-plugins iproute2 iptables iputils-arping kmod mount nftables runc \
-    && rm -rf /var/lib/apt/lists/* \
-    && echo 'runtime-endpoint: unix:///run/containerd/containerd.sock' > /etc/crictl.yaml
+        conntrack containernetworking-plugins iproute2 iptables iputils-arping kmod mount nftables runc tini \
+    && rm -rf /var/lib/apt/lists/*
 COPY --from=programs /programs/bin/containerd /programs/bin/containerd-shim-runc-v2 /programs/bin/ctr /programs/bin/crictl \
     /usr/local/bin/
 COPY --from=programs /programs/bin/trireme /usr/local/bin/
+
+FROM node-packages AS cluster
+COPY --from=kubectl /bin/kubectl /usr/local/bin/
+# The link lets `docker exec CONTAINER trireme status` find the cluster.
+RUN install -d /etc/trireme/manifests && ln -s /var/lib/trireme /.trireme
+ENV KUBECONFIG=/var/lib/trireme/kubeconfig
+# containerd cannot keep its images on overlayfs.
+VOLUME /var/lib/trireme
+EXPOSE 6443
+# containerd's shims are orphans, which an init must reap.
+ENTRYPOINT ["tini", "-s", "--", "trireme", "container"]
+
+FROM node-packages AS node
+RUN echo 'runtime-endpoint: unix:///run/containerd/containerd.sock' > /etc/crictl.yaml
 ENV TRIREME_NODES_DIR=/var/lib/trireme
 # Certificates mounted at /usr/local/share/ca-certificates join the system bundle before containerd reads it.
 # update-ca-certificates would start several processes for each certificate, which takes minutes on a busy machine.

@@ -9,7 +9,7 @@ permissions:
 
 env:
   # Dockerfile targets, each published as REGISTRY/OWNER/REPOSITORY/TARGET:TAG.
-  TARGETS: store apiserver scheduler controllers dns metrics-server cloud-controller recorder console pki node cli
+  TARGETS: store apiserver scheduler controllers dns metrics-server cloud-controller recorder console pki node cli cluster
   REGISTRY: ghcr.io
 
 jobs:

@@ -1,9 +1,9 @@
 //! Tests of `docker-compose.yml` as users start it, and of the bus against NATS.
 //!
 //! They need a Docker Engine that has the file's images and whose published ports are reachable. `cargo xtask compose`
-//! runs them in a private one. The tests of `bus`, `cloud_database`, `migrations` and `recorder_database` start their
-//! own servers and can run at any time. The others share one stack, which the first test starts and each test leaves
-//! intact, so they must run one at a time.
+//! runs them in a private one. The tests of `bus`, `cloud_database`, `migrations`, `one_container` and
+//! `recorder_database` start their own servers and can run at any time. The others share one stack, which the first
+//! test starts and each test leaves intact, so they must run one at a time.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests fail by panicking")]
 
 mod apply;
@@ -16,6 +16,7 @@ mod images;
 mod jaeger;
 mod load_balancer;
 mod migrations;
+mod one_container;
 mod postgres;
 mod recorder_database;
 mod registry;

@@ -28,6 +28,7 @@ pub(crate) fn build_for_tests(engine: &Engine) -> anyhow::Result<()> {
         let (image, context) = (format!("trireme.test/{target}:1"), paths::root().join("tests/compose"));
         build_from_binaries(&docker, "tests/compose/Dockerfile", target, &image, &context)?;
     }
+    build_from_binaries(&docker, "Dockerfile", "cluster", "trireme.test/cluster:1", &paths::target().join("compose"))?;
     // Removes the images that these tags pointed to before. A user's engine is not pruned, since it has unrelated
     // dangling images.
     output(engine.docker().args(["image", "prune", "--force"]))?;
