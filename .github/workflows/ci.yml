@@ -64,3 +64,16 @@ jobs:
         run: |
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask test --no-skips --only "$SUITES"
           sudo chown -R "$USER" target ~/.cargo ~/.cache/trireme/tools
+      # The action that users run, as docs/operators.md shows it.
+      - uses: ./.github/actions/cluster
+        if: matrix.name == 'nodes'
+        with:
+          binary: target/debug/trireme
+          args: --examples examples/web.yaml
+      - name: Use the action's cluster
+        if: matrix.name == 'nodes'
+        run: |
+          kubectl rollout status deployment/web --timeout=60s
+          sudo "$TRIREME" dump --state-dir "$TRIREME_STATE"
+          test -s trireme-dump/why.txt
+          sudo "$TRIREME" down --state-dir "$TRIREME_STATE"
