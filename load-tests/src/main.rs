@@ -11,6 +11,7 @@
 //! - `scheduler` ([`scheduler`]): the scheduler compared with kube-scheduler;
 //! - `store` ([`store`]): the store compared with etcd;
 //! - `control-plane` ([`control_plane`]): how the whole control plane scales, compared with Kubernetes;
+//! - `envtest` ([`envtest`]): the start and stop of envtest, compared with etcd and kube-apiserver;
 //! - `proxy` ([`proxy`]): how the cost of an endpoint change scales with the number of Services.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command that prints")]
 
@@ -18,6 +19,7 @@ mod api;
 mod console;
 mod control_plane;
 mod cpu;
+mod envtest;
 mod harness;
 mod memory;
 mod pods;
@@ -75,6 +77,8 @@ enum Benchmark {
     Store(store::Options),
     /// The cost of creating and deleting Pods as the cluster grows, compared with Kubernetes.
     ControlPlane(control_plane::Options),
+    /// The start and stop of controller-runtime's envtest, compared with etcd and kube-apiserver.
+    Envtest(envtest::Options),
     /// The cost of one endpoint change as the number of Services grows.
     Proxy(proxy::Options),
 }
@@ -94,6 +98,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Scheduler(options) => runtime.block_on(scheduler::measure(&options)),
         Benchmark::Store(options) => runtime.block_on(store::measure(&options)),
         Benchmark::ControlPlane(options) => runtime.block_on(control_plane::measure(&options)),
+        Benchmark::Envtest(options) => envtest::measure(&options),
         Benchmark::Proxy(options) => runtime.block_on(proxy::measure(&options)),
     }
 }
