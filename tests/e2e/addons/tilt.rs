@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use trireme_testkit::{Cluster, installed, poll};
+use trireme_testkit::{Cluster, installed, poll, trireme_binary};
 
 use super::{run, stand_in};
 use crate::support::{self, KillOnDrop, LONG_TIMEOUT, without_add_ons};
@@ -26,11 +26,15 @@ fn tilt_builds_deploys_and_updates_an_application() -> anyhow::Result<()> {
     let tiltfile = fs::read_to_string(project.join("Tiltfile"))?;
     fs::write(project.join("Tiltfile"), format!("version_settings(check_updates=False)\n{tiltfile}"))?;
 
+    let kubeconfig = home.path().join("kubeconfig");
+    let mut merge = Command::new(trireme_binary()?);
+    run(merge.args(["kubeconfig", "--merge", "--state-dir"]).arg(cluster.state()).env("KUBECONFIG", &kubeconfig))?;
+
     let log = home.path().join("tilt.log");
     let mut tilt = Command::new(installed("bin/tilt"));
-    tilt.args(["up", "--stream", "--port=0"]).current_dir(&project).env_clear();
+    tilt.args(["up", "--context=trireme", "--stream", "--port=0"]).current_dir(&project).env_clear();
     tilt.env("PATH", "/usr/bin:/bin").env("HOME", home.path()).env("TILT_DISABLE_ANALYTICS", "1");
-    tilt.env("KUBECONFIG", cluster.kubeconfig()).env("DOCKER_HOST", &socket);
+    tilt.env("KUBECONFIG", &kubeconfig).env("DOCKER_HOST", &socket);
     let output = File::create(&log)?;
     let _tilt = KillOnDrop(tilt.stdout(output.try_clone()?).stderr(output).spawn().context("tilt")?);
     // Through Tilt's port forward.
