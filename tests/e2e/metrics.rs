@@ -1,11 +1,13 @@
-//! The built-in metrics server, through `kubectl top` and the aggregated API.
+//! The built-in metrics server, through `kubectl top` and the aggregated API, and the components' own metrics.
+
+mod prometheus;
 
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use trireme_testkit::{Cluster, Options, kubectl, poll};
 
-use crate::support::{LONG_TIMEOUT, WEB, items, wait_for_ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, http_get, items, wait_for_ready_pods};
 
 #[test]
 fn usage_is_served_to_authorized_users() -> anyhow::Result<()> {
@@ -29,9 +31,58 @@ fn usage_is_served_to_authorized_users() -> anyhow::Result<()> {
     wait_for_top(&cluster, "pods --as alice", r"^(web-.*\n){2}$")?;
     assert!(cluster.kubectl("get podmetrics --all-namespaces --as alice")?.stderr.contains("(Forbidden)"));
     check_only_front_proxy_connects(&cluster)?;
+    check_component_metrics(&cluster)?;
 
     cluster.kill("kubelet-2")?;
     wait_for_top(&cluster, "nodes", r"^node-1 +\d+m.*\nnode-2 +<unknown>.*\n$")
+}
+
+/// Series that kube-prometheus' rules and dashboards use, with upstream's labels and buckets.
+fn check_component_metrics(cluster: &Cluster) -> anyhow::Result<()> {
+    let get = |path: &str| cluster.kubectl(&format!("get --raw {path}"))?.ok();
+    let kubelets = |path: &str| -> anyhow::Result<String> {
+        ["node-1", "node-2"].iter().map(|node| get(&format!("/api/v1/nodes/{node}/proxy{path}"))).collect()
+    };
+    let scheduler = cluster.port("scheduler")?;
+    poll::until("the components' metrics", LONG_TIMEOUT, || {
+        let apiserver = get("/metrics")?;
+        let kubelet = kubelets("/metrics")? + &kubelets("/metrics/slis")?;
+        let scheduler = http_get("127.0.0.1", scheduler, "/metrics")?;
+        for (text, name, labels, expected) in [
+            (&apiserver, "kubernetes_build_info", r#"major="1" minor="37""#, Some(1.0)),
+            (&apiserver, "apiserver_request_sli_duration_seconds_bucket", r#"verb="POST" le="1.25""#, None),
+            (&apiserver, "apiserver_client_certificate_expiration_seconds_count", "", None),
+            (&apiserver, "apiserver_client_certificate_expiration_seconds_bucket", r#"le="604800""#, Some(0.0)),
+            (&kubelet, "kubelet_node_name", r#"node="node-2""#, Some(1.0)),
+            (&kubelet, "kubelet_running_pods", "", Some(2.0)),
+            (&kubelet, "kubelet_running_containers", r#"container_state="running""#, Some(2.0)),
+            (&kubelet, "kubelet_pod_start_duration_seconds_bucket", r#"le="3600""#, Some(2.0)),
+            (&kubelet, "kubelet_pod_worker_duration_seconds_count", r#"operation_type="create""#, Some(2.0)),
+            (&kubelet, "kubelet_runtime_operations_total", "", None),
+            (&kubelet, "kubelet_cgroup_manager_duration_seconds_count", r#"operation_type="create""#, None),
+            (&kubelet, "kubelet_pleg_relist_duration_seconds_count", "", None),
+            (&kubelet, "kubelet_pleg_relist_interval_seconds_count", "", None),
+            // Each Pod has a volume for its service account token.
+            (&kubelet, "volume_manager_total_volumes", r#"state="actual_state_of_world""#, Some(2.0)),
+            (&kubelet, "storage_operation_duration_seconds_count", r#"operation_name="volume_mount""#, None),
+            (&kubelet, "rest_client_requests_total", r#"code="200" method="GET""#, None),
+            (&kubelet, "kubernetes_healthcheck", r#"name="ping" type="readyz""#, Some(2.0)),
+            (&scheduler, "scheduler_scheduling_attempt_duration_seconds_count", r#"result="scheduled""#, Some(2.0)),
+            (&scheduler, "rest_client_request_duration_seconds_count", r#"verb="POST""#, None),
+        ] {
+            let total = sum(text, name, labels);
+            let is_right = total.is_some_and(|total| expected.map_or(total > 0.0, |expected| total == expected));
+            ensure!(is_right, "{name} with {labels} is {total:?}, not {expected:?}");
+        }
+        Ok(())
+    })
+}
+
+/// The sum of a metric's series that have these space-separated labels, if there are any.
+fn sum(text: &str, name: &str, labels: &str) -> Option<f64> {
+    let series = text.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
+    let series = series.filter(|line| labels.split(' ').all(|label| line.contains(label)));
+    series.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).reduce(|a: f64, b| a + b)
 }
 
 /// Waits until the rows of `kubectl top` match.

@@ -68,6 +68,12 @@ impl Certificate {
         self.validity().is_some_and(|validity| Timestamp::now() < validity.not_after)
     }
 
+    /// When the certificate expires, if the file holds one that a CA has issued for the identity.
+    #[must_use]
+    pub fn expiry(&self) -> Option<Timestamp> {
+        self.validity().map(|validity| validity.not_after)
+    }
+
     /// Requests a certificate for a new key, waits up to `timeout` for it, and replaces the file.
     ///
     /// # Errors
@@ -80,6 +86,11 @@ impl Certificate {
 
     /// Obtains a certificate whenever the current one is invalid or has used 70 to 90 % of its lifetime. Never returns.
     pub async fn keep_renewed(self, client: Client) {
+        self.keep_renewed_with(&client, || {}).await;
+    }
+
+    /// Like [`Self::keep_renewed`], and calls `on_failure` after each failed attempt.
+    pub async fn keep_renewed_with(&self, client: &Client, on_failure: impl Fn()) {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         // Spreads the renewals of nodes that joined together.
         let fraction = rand::random_range(0.7..0.9);
@@ -91,9 +102,12 @@ impl Certificate {
                 continue;
             }
             let file = self.file.display();
-            match self.obtain(&client, APPROVAL_TIMEOUT).await {
+            match self.obtain(client, APPROVAL_TIMEOUT).await {
                 Ok(()) => tracing::info!(%file, "renewed certificate"),
-                Err(error) => tracing::warn!(%file, %error, "failed to renew certificate"),
+                Err(error) => {
+                    tracing::warn!(%file, %error, "failed to renew certificate");
+                    on_failure();
+                }
             }
             // Also after a success: with a wrong clock, every new certificate is due at once.
             tokio::time::sleep(backoff.next_delay()).await;

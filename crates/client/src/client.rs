@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -21,6 +21,7 @@ use crate::context::{self, Effect, Write};
 use crate::error::Error;
 use crate::key::ObjectKey;
 use crate::object::{ApiResource, MetaObject, Object};
+use crate::request_metrics::RequestMetrics;
 use crate::token::Bearer;
 use crate::transport::grpc::Grpc;
 use crate::transport::rest::Rest;
@@ -41,6 +42,7 @@ struct Inner {
     /// `--kube-api-qps`. The mutex is fair, so requests get their tokens in order and only the first one sleeps.
     limiter: Option<Arc<tokio::sync::Mutex<TokenBucket>>>,
     config: Config,
+    metrics: RequestMetrics,
     /// The groups and versions of extension API servers, which only REST reaches.
     aggregated: RwLock<BTreeSet<(String, String)>>,
 }
@@ -57,8 +59,8 @@ impl Client {
         let grpc = endpoint.map(|endpoint| Grpc::new(&config, endpoint, bearer.clone())).transpose()?;
         let limiter =
             config.qps.filter(|qps| *qps > 0.0).map(|qps| Arc::new(TokenBucket::new(qps, config.burst).into()));
-        let aggregated = RwLock::default();
-        Ok(Self { inner: Arc::new(Inner { rest, grpc, bearer, limiter, config, aggregated }) })
+        let (metrics, aggregated) = (RequestMetrics::new(&config), RwLock::default());
+        Ok(Self { inner: Arc::new(Inner { rest, grpc, bearer, limiter, config, metrics, aggregated }) })
     }
 
     /// A client with another token, which shares this one's connections and rate limit.
@@ -70,6 +72,7 @@ impl Client {
             bearer: Some(bearer),
             limiter: base.limiter.clone(),
             config: base.config.clone(),
+            metrics: base.metrics.clone(),
             aggregated: RwLock::default(),
         };
         Self { inner: Arc::new(inner) }
@@ -153,6 +156,7 @@ impl Client {
 
     async fn call(&self, mut request: Request) -> Result<Response, Error> {
         request.fence = request.fence.or_else(context::current_fence);
+        let started = Instant::now();
         self.throttle().await;
         if request.is_write() {
             context::check_lease()?;
@@ -162,6 +166,7 @@ impl Client {
         if self.detect_aggregated(&request.resource, &result) {
             result = self.inner.rest.call(&request, trace).instrument(span.clone()).await;
         }
+        self.inner.metrics.record(&request, &result, started);
         match &result {
             Ok(response) => {
                 for warning in self.warnings_to_log(response) {
@@ -191,12 +196,14 @@ impl Client {
     }
 
     async fn call_list(&self, request: &Request) -> Result<ListResponse, Error> {
+        let started = Instant::now();
         self.throttle().await;
         let (span, trace) = start_span(request);
         let mut result = self.transport(&request.resource).list(request, trace).instrument(span.clone()).await;
         if self.detect_aggregated(&request.resource, &result) {
             result = self.inner.rest.list(request, trace).instrument(span.clone()).await;
         }
+        self.inner.metrics.record(request, &result, started);
         if let Err(error) = &result {
             record_error(&span, error);
         }
@@ -204,8 +211,11 @@ impl Client {
     }
 
     pub(crate) async fn watch(&self, request: &Request) -> Result<WatchStream, Error> {
+        let started = Instant::now();
         self.throttle().await;
-        self.transport(&request.resource).watch(request).await
+        let result = self.transport(&request.resource).watch(request).await;
+        self.inner.metrics.record(request, &result, started);
+        result
     }
 
     /// Applies the rate limit, except to heartbeats.
@@ -228,13 +238,7 @@ fn start_span(request: &Request) -> (tracing::Span, Option<TraceParent>) {
         None if context::is_span_skipped() && request.is_write() => Parent::Root,
         None => return (tracing::Span::none(), None),
     };
-    let verb = match request.verb {
-        "create" => "POST",
-        "update" => "PUT",
-        "patch" => "PATCH",
-        "delete" | "deletecollection" => "DELETE",
-        _ => "GET",
-    };
+    let verb = request.http_method();
     let mut name = format!("{verb} {}", request.resource.plural);
     if !request.subresource.is_empty() {
         name = format!("{name}/{}", request.subresource);

@@ -42,6 +42,7 @@ mod object;
 mod params;
 pub mod placement;
 mod queue;
+mod request_metrics;
 mod runtime;
 mod scope;
 mod service_accounts;

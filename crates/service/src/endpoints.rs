@@ -24,8 +24,8 @@ use crate::access::Guard;
 use crate::connect::{self, Duplex};
 use crate::evicting_tasks::EvictingTasks;
 use crate::health::Health;
-use crate::process;
 use crate::tls::CertificateDer;
+use crate::{KUBERNETES_VERSION, process};
 
 pub use crate::compat::endpoints::*;
 
@@ -55,6 +55,12 @@ impl EndpointResponse {
     /// A plain text response.
     pub fn text(status: u16, body: impl Into<String>) -> Self {
         Self { status, content_type: "text/plain; charset=utf-8", body: body.into() }
+    }
+
+    /// A response in Prometheus' text format.
+    #[must_use]
+    pub fn metrics(body: String) -> Self {
+        Self { status: 200, content_type: "text/plain; version=0.0.4; charset=utf-8", body }
     }
 
     /// A JSON response.
@@ -102,11 +108,12 @@ pub struct Tls {
     pub guard: Option<Guard>,
 }
 
-/// Serves `/livez`, `/readyz`, `/healthz` (each with `/<check>`), `/metrics` and `/debug/spans` (`?trace=<id>`).
-/// Returns `None` for other paths.
+/// Serves `/livez`, `/readyz`, `/healthz` (each with `/<check>`), `/metrics`, `/metrics/slis` and `/debug/spans`
+/// (`?trace=<id>`). Returns `None` for other paths.
 pub async fn handle(health: &Health, path: &str, query: &str) -> Option<EndpointResponse> {
     match path {
         "/metrics" => Some(metrics()),
+        "/metrics/slis" => Some(EndpointResponse::metrics(health.sli_metrics())),
         "/debug/spans" => Some(spans(query)),
         _ => health.handle(path, query).await,
     }
@@ -115,13 +122,17 @@ pub async fn handle(health: &Health, path: &str, query: &str) -> Option<Endpoint
 /// The metrics of this process.
 #[must_use]
 pub fn metrics() -> EndpointResponse {
+    let mut numbers = KUBERNETES_VERSION.trim_start_matches('v').split('.');
+    let (major, minor) = (numbers.next().unwrap_or_default(), numbers.next().unwrap_or_default());
     let body = format!(
-        "{}{}# TYPE trireme_build_info gauge\ntrireme_build_info{{version=\"{}\"}} 1\n",
+        "{}{}# TYPE trireme_build_info gauge\ntrireme_build_info{{version=\"{}\"}} 1\n\
+         # TYPE kubernetes_build_info gauge\n\
+         kubernetes_build_info{{git_version={KUBERNETES_VERSION:?},major={major:?},minor={minor:?}}} 1\n",
         trireme_telemetry::metrics_text(),
         process::metrics(),
         env!("CARGO_PKG_VERSION")
     );
-    EndpointResponse { status: 200, content_type: "text/plain; version=0.0.4; charset=utf-8", body }
+    EndpointResponse::metrics(body)
 }
 
 fn spans(query: &str) -> EndpointResponse {
@@ -138,61 +149,82 @@ pub fn serve(
     debug_endpoints: DebugEndpoints,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, ()> {
+    let router: Router = Arc::new(move |path, query| {
+        let (health, debug_endpoints) = (health.clone(), debug_endpoints.clone());
+        Box::pin(async move {
+            match debug_endpoints.render(path) {
+                None => handle(&health, path, query).await,
+                response => response,
+            }
+        })
+    });
+    let (config, guard) = tls.map_or((None, None), |tls| (Some(tls.config), tls.guard));
     Box::pin(async move {
-        let mut connections = EvictingTasks::new(MAX_CONNECTIONS);
-        let readers = Arc::new(Semaphore::new(MAX_READERS));
-        loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = shutdown.cancelled() => return,
-            };
-            let (stream, peer) = match accepted {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    // Most likely out of file descriptors, so accepts will keep failing until some are closed.
-                    tracing::warn!(%error, "failed to accept a connection");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                    continue;
-                }
-            };
-            let (tls, shutdown) = (tls.clone(), shutdown.clone());
-            let (health, debug_endpoints, readers) = (health.clone(), debug_endpoints.clone(), Arc::clone(&readers));
-            let state = ConnectionState {
-                health,
-                debug_endpoints,
-                trusted: true,
-                authorization: None,
-                readers,
-                slot: Arc::default(),
-            };
-            connections.spawn(async move {
-                tokio::select! {
-                    () = serve_connection(stream, peer, tls, state) => {}
-                    () = shutdown.cancelled() => {}
-                }
-            });
-        }
+        shutdown.run_until_cancelled(accept(listener, config, guard, router)).await;
     })
+}
+
+/// Responds to a path and a query, or returns `None` for an unknown path.
+pub type Router = Arc<dyn for<'a> Fn(&'a str, &'a str) -> BoxFuture<'a, Option<EndpointResponse>> + Send + Sync>;
+
+/// Serves `router` to the callers that `guard` authorizes, with TLS if given, until the future is dropped.
+pub fn serve_guarded(
+    listener: TcpListener,
+    tls: Option<Arc<rustls::ServerConfig>>,
+    guard: Guard,
+    router: Router,
+) -> BoxFuture<'static, ()> {
+    Box::pin(accept(listener, tls, Some(guard), router))
+}
+
+async fn accept(listener: TcpListener, tls: Option<Arc<rustls::ServerConfig>>, guard: Option<Guard>, router: Router) {
+    let mut connections = EvictingTasks::new(MAX_CONNECTIONS);
+    let readers = Arc::new(Semaphore::new(MAX_READERS));
+    loop {
+        let (stream, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                // Most likely out of file descriptors, so accepts will keep failing until some are closed.
+                tracing::warn!(%error, "failed to accept a connection");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        let state = ConnectionState {
+            router: Arc::clone(&router),
+            trusted: guard.is_some(),
+            guard: guard.clone(),
+            chain: Arc::default(),
+            readers: Arc::clone(&readers),
+            slot: Arc::default(),
+        };
+        connections.spawn(serve_connection(stream, peer, tls.clone(), state));
+    }
 }
 
 /// The state for serving one connection.
 #[derive(Clone)]
 struct ConnectionState {
-    health: Health,
-    debug_endpoints: DebugEndpoints,
+    router: Router,
     /// Whether the client may read the private endpoints.
     trusted: bool,
-    /// The guard and the client's certificate chain.
-    authorization: Option<(Guard, Arc<[CertificateDer<'static>]>)>,
+    guard: Option<Guard>,
+    /// The client's certificate chain.
+    chain: Arc<[CertificateDer<'static>]>,
     readers: Arc<Semaphore>,
     /// The connection's reader slot for large responses, held until it closes.
     slot: Arc<OnceLock<OwnedSemaphorePermit>>,
 }
 
-async fn serve_connection(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>, mut state: ConnectionState) {
+async fn serve_connection(
+    stream: TcpStream,
+    peer: SocketAddr,
+    tls: Option<Arc<rustls::ServerConfig>>,
+    mut state: ConnectionState,
+) {
     let served = async {
-        let Some(Tls { config, guard }) = tls else {
-            state.trusted = stream.local_addr().is_ok_and(|local| is_local(peer.ip(), local.ip()));
+        let Some(config) = tls else {
+            state.trusted |= stream.local_addr().is_ok_and(|local| is_local(peer.ip(), local.ip()));
             return serve_http(stream, state).await;
         };
         let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream))
@@ -200,8 +232,8 @@ async fn serve_connection(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>,
             .map_err(|_| "TLS handshake timed out".to_owned())?
             .map_err(|error| error.to_string())?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        state.trusted = guard.is_some() || !chain.is_empty();
-        state.authorization = guard.map(|guard| (guard, Arc::from(chain)));
+        state.trusted |= !chain.is_empty();
+        state.chain = Arc::from(chain);
         serve_http(stream, state).await
     };
     if let Err(error) = served.await {
@@ -209,8 +241,8 @@ async fn serve_connection(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>,
     }
 }
 
-/// Without TLS clients cannot authenticate, so metrics and spans, which expose object names, are served only to this
-/// host.
+/// Without TLS or a guard clients cannot authenticate, so metrics and spans, which expose object names, are served only
+/// to this host.
 fn is_local(peer: IpAddr, local: IpAddr) -> bool {
     peer.is_loopback() || peer == local
 }
@@ -233,7 +265,7 @@ async fn serve_http(stream: impl Duplex + 'static, state: ConnectionState) -> Re
 async fn respond(request: &Request<hyper::body::Incoming>, state: &ConnectionState) -> Response<Full<Bytes>> {
     let path = request.uri().path();
     let query = request.uri().query().unwrap_or("");
-    let private = path == "/metrics" || path.starts_with(DEBUG_PREFIX);
+    let private = path.starts_with("/metrics") || path.starts_with(DEBUG_PREFIX);
     let reply = if let Some(denial) = state.check_access(request).await {
         denial
     } else if request.method() != Method::GET && request.method() != Method::HEAD {
@@ -242,10 +274,8 @@ async fn respond(request: &Request<hyper::body::Incoming>, state: &ConnectionSta
         EndpointResponse::text(403, "this endpoint requires a client certificate, or a local client over plain HTTP\n")
     } else if private && !state.acquire_slot() {
         EndpointResponse::text(503, "too many concurrent requests for this endpoint\n")
-    } else if let Some(reply) = state.debug_endpoints.render(path) {
-        reply
     } else {
-        handle(&state.health, path, query).await.unwrap_or_else(|| EndpointResponse::text(404, "404 page not found\n"))
+        (state.router)(path, query).await.unwrap_or_else(|| EndpointResponse::text(404, "404 page not found\n"))
     };
     let body = if request.method() == Method::HEAD { String::new() } else { reply.body };
     let mut response = Response::new(Full::new(Bytes::from(body)));
@@ -259,8 +289,7 @@ async fn respond(request: &Request<hyper::body::Incoming>, state: &ConnectionSta
 impl ConnectionState {
     /// Returns the guard's error response if it denies the request.
     async fn check_access(&self, request: &Request<hyper::body::Incoming>) -> Option<EndpointResponse> {
-        let (guard, chain) = self.authorization.as_ref()?;
-        guard.check(chain, request.method(), request.uri().path(), request.headers()).await
+        self.guard.as_ref()?.check(&self.chain, request.method(), request.uri().path(), request.headers()).await
     }
 
     fn acquire_slot(&self) -> bool {
@@ -280,10 +309,13 @@ mod tests {
     fn connection_state(readers: &Arc<Semaphore>) -> ConnectionState {
         let health = Health::new(CancellationToken::new());
         ConnectionState {
-            health,
-            debug_endpoints: DebugEndpoints::default(),
+            router: Arc::new(move |path, query| {
+                let health = health.clone();
+                Box::pin(async move { handle(&health, path, query).await })
+            }),
             trusted: true,
-            authorization: None,
+            guard: None,
+            chain: Arc::default(),
             readers: Arc::clone(readers),
             slot: Arc::default(),
         }

@@ -1,4 +1,4 @@
-//! A bounded set of tasks that evicts the oldest.
+//! A bounded set of tasks that evicts the oldest. Dropping it aborts them all.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -30,6 +30,12 @@ impl EvictingTasks {
             oldest.abort();
         }
         self.running.push_back(crate::tasks::detach(task).abort_handle());
+    }
+}
+
+impl Drop for EvictingTasks {
+    fn drop(&mut self) {
+        self.running.iter().for_each(AbortHandle::abort);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Named health checks, with the output format of Kubernetes' components.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 
 use crate::endpoints::EndpointResponse;
@@ -39,6 +39,15 @@ struct Entry {
     name: String,
     scope: Scope,
     check: Check,
+    /// The results so far, by endpoint.
+    results: Arc<Mutex<BTreeMap<String, Results>>>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Results {
+    is_passing: bool,
+    successes: u64,
+    errors: u64,
 }
 
 /// A check whose result is set explicitly with [`Flag::pass`] and [`Flag::fail`].
@@ -68,7 +77,8 @@ impl Health {
         C: Fn() -> F + Send + Sync + 'static,
         F: Future<Output = Result<(), String>> + Send + 'static,
     {
-        let entry = Entry { name: name.into(), scope, check: Arc::new(move || Box::pin(check())) };
+        let check: Check = Arc::new(move || Box::pin(check()));
+        let entry = Entry { name: name.into(), scope, check, results: Arc::default() };
         let mut checks = self.checks.write();
         match checks.iter_mut().find(|other| other.name == entry.name) {
             Some(other) => *other = entry,
@@ -109,6 +119,23 @@ impl Health {
         })
     }
 
+    /// The results of the checks that were requested so far, as upstream's `/metrics/slis` reports them.
+    pub(crate) fn sli_metrics(&self) -> String {
+        let mut gauges = "# TYPE kubernetes_healthcheck gauge\n".to_owned();
+        let mut counters = "# TYPE kubernetes_healthchecks_total counter\n".to_owned();
+        for Entry { name, results, .. } in self.checks.read().iter() {
+            for (endpoint, results) in results.lock().iter() {
+                let value = u8::from(results.is_passing);
+                gauges += &format!("kubernetes_healthcheck{{name={name:?},type={endpoint:?}}} {value}\n");
+                for (status, count) in [("success", results.successes), ("error", results.errors)] {
+                    let labels = format!("name={name:?},status={status:?},type={endpoint:?}");
+                    counters += &format!("kubernetes_healthchecks_total{{{labels}}} {count}\n");
+                }
+            }
+        }
+        gauges + &counters
+    }
+
     async fn respond(&self, endpoint: &str, check: Option<&str>, query: &str) -> Option<EndpointResponse> {
         let live_only = match endpoint {
             "livez" | "healthz" => true,
@@ -119,7 +146,7 @@ impl Health {
         checks.retain(|entry| entry.scope == Scope::Live || !live_only);
         if let Some(name) = check {
             let entry = checks.into_iter().find(|entry| entry.name == name)?;
-            return Some(match entry.run().await {
+            return Some(match entry.run(endpoint).await {
                 Ok(()) => EndpointResponse::text(200, "ok"),
                 Err(error) => EndpointResponse::text(500, format!("internal server error: {error}\n")),
             });
@@ -129,10 +156,15 @@ impl Health {
 }
 
 impl Entry {
-    async fn run(&self) -> Result<(), String> {
-        tokio::time::timeout(CHECK_TIMEOUT, (self.check)())
+    async fn run(&self, endpoint: &str) -> Result<(), String> {
+        let result = tokio::time::timeout(CHECK_TIMEOUT, (self.check)())
             .await
-            .unwrap_or_else(|_| Err(format!("timed out after {CHECK_TIMEOUT:?}")))
+            .unwrap_or_else(|_| Err(format!("timed out after {CHECK_TIMEOUT:?}")));
+        let mut results = self.results.lock();
+        let results = results.entry(endpoint.to_owned()).or_default();
+        results.is_passing = result.is_ok();
+        *(if result.is_ok() { &mut results.successes } else { &mut results.errors }) += 1;
+        result
     }
 }
 
@@ -151,7 +183,7 @@ async fn summary(endpoint: &str, checks: &[Entry], query: &str) -> EndpointRespo
             lines += &format!("[+]{name} excluded: ok\n");
             continue;
         }
-        match entry.run().await {
+        match entry.run(endpoint).await {
             Ok(()) => lines += &format!("[+]{name} ok\n"),
             Err(error) => {
                 // This endpoint is public, so the reason appears only on the check's own endpoint and in the log.
@@ -212,6 +244,25 @@ mod tests {
     async fn get(health: &Health, path: &str, query: &str) -> (u16, String) {
         let response = health.handle(path, query).await.unwrap();
         (response.status, response.body)
+    }
+
+    #[tokio::test]
+    async fn results_are_counted_by_endpoint() {
+        let health = Health::new(CancellationToken::new());
+        let etcd = health.add_manual_check("etcd", Scope::Live);
+        get(&health, "/livez", "").await;
+        get(&health, "/readyz", "").await;
+        etcd.pass();
+        get(&health, "/readyz/etcd", "").await;
+        let text = health.sli_metrics();
+        for line in [
+            r#"kubernetes_healthcheck{name="etcd",type="livez"} 0"#,
+            r#"kubernetes_healthcheck{name="etcd",type="readyz"} 1"#,
+            r#"kubernetes_healthchecks_total{name="etcd",status="error",type="readyz"} 1"#,
+            r#"kubernetes_healthchecks_total{name="etcd",status="success",type="readyz"} 1"#,
+        ] {
+            assert!(text.lines().any(|other| other == line), "{line} is not in {text}");
+        }
     }
 
     #[tokio::test]

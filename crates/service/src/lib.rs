@@ -53,3 +53,6 @@ pub use host::{hostname, node_name, reachable_address};
 pub use run::{Launcher, report_startup_error, run_main};
 pub use serving::ServingArgs;
 pub use tokio_util::sync::CancellationToken;
+
+/// The version of Kubernetes that the components implement.
+pub const KUBERNETES_VERSION: &str = "v1.37.2";

@@ -306,6 +306,12 @@ impl Cluster {
         self.informers.get_or_start(start)
     }
 
+    /// An unshared informer of the Leases in which components advertise their metrics.
+    pub(crate) fn metrics_leases(&self) -> Informer<Lease> {
+        let leases = Informer::builder(&self.reader).namespace(trireme_monitoring::NAMESPACE);
+        leases.labels(trireme_monitoring::LABEL).start(&self.tasks)
+    }
+
     pub(crate) fn device_classes(&self) -> Informer<DeviceClass> {
         let start = || Informer::builder(&self.reader).start(&self.tasks);
         self.informers.get_or_start(start)

@@ -58,6 +58,7 @@ use anyhow::Context as _;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::ReplicationController;
 use trireme_client::{Client, Config as ClientConfig, Controller, Reconciler, Tasks, delegation};
+use trireme_monitoring::Publisher;
 use trireme_service::Context;
 use trireme_service::health::Scope;
 
@@ -75,6 +76,10 @@ const COMPONENT: &str = "kube-controller-manager";
 /// # Errors
 /// The flags contradict each other, a file cannot be read, or the port is in use.
 pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
+    run_with(config, context, Vec::new()).await
+}
+
+async fn run_with(config: Config, context: Context, publishers: Vec<Publisher>) -> anyhow::Result<()> {
     if let Some(warning) = config.warning() {
         tracing::warn!("{warning}");
     }
@@ -89,6 +94,7 @@ pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
     client.record_spans(&tasks);
     let guard = delegation::guard(&config.serving, &tasks)?;
     context.serve_secure_endpoints(&config.serving, config.secure_port, guard).await?;
+    publishers.into_iter().for_each(|publisher| publisher.start(&context, &client));
 
     let leases = config.leader_elect.then(|| leases::Leases::start(&client, &config, &tasks)).transpose()?;
     let workers = config.concurrent_syncs;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use trireme_client::{Client, Clock, Config, SyncReporter, Tasks, synced};
+use trireme_monitoring::{Component, Publisher};
 use trireme_service::Context;
 use trireme_service::health::Scope;
 use trireme_service::tasks::OnPanic;
@@ -53,6 +54,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     tracing::info!(address = %local, "serving DNS");
 
     let mut registrar = instance(&args, &host, local)?.map(|instance| {
+        Publisher::new(Component::DNS, instance.address).start(&context, &client);
         (
             Registrar::new(&client, instance, informers.state()),
             context.health.add_manual_check("registered", Scope::Ready),

@@ -17,6 +17,14 @@ use trireme_pki::Identity;
 /// The timeout for the first request to be approved and signed, as upstream.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(3600);
 
+/// The names of a rotated certificate's metrics: its remaining lifetime, and its failed renewals.
+const CLIENT_METRICS: [&str; 2] =
+    ["kubelet_certificate_manager_client_ttl_seconds", "kubelet_certificate_manager_client_expiration_renew_errors"];
+const SERVER_METRICS: [&str; 2] =
+    ["kubelet_certificate_manager_server_ttl_seconds", "kubelet_server_expiration_renew_errors"];
+/// How often the remaining lifetime is updated.
+const TTL_INTERVAL: Duration = Duration::from_secs(15);
+
 /// Performs TLS bootstrapping: requests a client certificate with `--bootstrap-kubeconfig` and writes the
 /// `--kubeconfig` file, unless a valid certificate exists.
 pub(crate) async fn bootstrap(config: &Config) -> Result<()> {
@@ -68,7 +76,7 @@ pub(crate) fn start_rotation(
         return Ok(());
     };
     if config.rotate_certificates && client.config().identity.is_some() {
-        tasks.spawn("client certificate", client_certificate(config)?.keep_renewed(client.clone()));
+        tasks.spawn("client certificate", rotate(client_certificate(config)?, client.clone(), CLIENT_METRICS));
     } else if config.rotate_certificates {
         tracing::warn!("ignoring --rotate-certificates, since the kubeconfig has no client certificate");
     }
@@ -77,9 +85,25 @@ pub(crate) fn start_rotation(
         let certificate = Certificate { identity, file: pki_file(config, "kubelet-server-current.pem")? };
         certificate.ensure_placeholder().map_err(|error| Error::Config(error.to_string()))?;
         config.tls = Some((certificate.file.clone(), certificate.file.clone()));
-        tasks.spawn("serving certificate", certificate.keep_renewed(client.clone()));
+        tasks.spawn("serving certificate", rotate(certificate, client.clone(), SERVER_METRICS));
     }
     Ok(())
+}
+
+async fn rotate(certificate: Certificate, client: Client, [ttl, errors]: [&'static str; 2]) {
+    let errors = metrics::counter!(errors);
+    let report_ttl = async {
+        loop {
+            if let Some(expiry) = certificate.expiry() {
+                metrics::gauge!(ttl).set(expiry.duration_since(k8s_openapi::jiff::Timestamp::now()).as_secs() as f64);
+            }
+            tokio::time::sleep(TTL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        () = certificate.keep_renewed_with(&client, || errors.increment(1)) => {}
+        () = report_ttl => {}
+    }
 }
 
 fn client_certificate(config: &Config) -> Result<Certificate> {

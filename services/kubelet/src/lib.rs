@@ -114,6 +114,7 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     let driver = resolve_cgroup_driver(&config, &cri).await;
     config.cgroup_driver = Some(driver);
     let machine = node::discover(&config)?;
+    metrics::gauge!("kubelet_node_name", "node" => config.node_name.clone()).set(1);
     certificates::start_rotation(&mut config, &machine.ips, client.as_ref(), &tasks)?;
     let cgroups = Cgroups::with_policy(&config.cgroup_root, driver, config.cgroups.clone())?;
     let (network_tx, network) = watch::channel(node::runtime::Condition::default().network);

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Interval, MissedTickBehavior};
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Status};
-use trireme_proto::runtime::v1::ContainerEventResponse;
+use trireme_proto::runtime::v1::{self as pb, ContainerEventResponse};
 use trireme_service::actor::{self, Limits};
 
 pub use crate::compat::pleg::*;
@@ -40,6 +40,7 @@ pub async fn relist(cri: Cri, changed: mpsc::Sender<ChangedPods>, last_relist: w
             changed: changed.clone(),
             last_relist: last_relist.clone(),
             previous: Snapshot::new(),
+            last_started: None,
             ticks,
         }
     };
@@ -56,6 +57,7 @@ struct Relister {
     changed: mpsc::Sender<ChangedPods>,
     last_relist: watch::Sender<Option<Instant>>,
     previous: Snapshot,
+    last_started: Option<Instant>,
     ticks: Interval,
 }
 
@@ -76,7 +78,15 @@ impl Handler<Relist> for Relister {
 
     fn handle(&mut self, _: Relist, ctx: &mut Context<Self>) {
         let (cri, changed) = (self.cri.clone(), self.changed.clone());
-        let relist = async move { (snapshot(&cri).await, changed.reserve_owned().await) };
+        let started = Instant::now();
+        if let Some(last) = self.last_started.replace(started) {
+            metrics::histogram!("kubelet_pleg_relist_interval_seconds").record(started - last);
+        }
+        let relist = async move {
+            let outcome = (snapshot(&cri).await, changed.reserve_owned().await);
+            metrics::histogram!("kubelet_pleg_relist_duration_seconds").record(started.elapsed());
+            outcome
+        };
         ctx.wait(relist.into_actor(self).map(|outcome, relister, ctx| match outcome {
             (Ok(current), Ok(permit)) => {
                 relister.last_relist.send_replace(Some(Instant::now()));
@@ -94,10 +104,28 @@ impl Handler<Relist> for Relister {
 
 async fn snapshot(cri: &Cri) -> Result<Snapshot> {
     let (sandboxes, containers) = tokio::try_join!(cri.list_pod_sandboxes(None), cri.list_containers(None))?;
+    record_counts(&sandboxes, &containers);
     let pod_uid = |labels: HashMap<String, String>| labels.get(names::POD_UID).cloned().unwrap_or_default();
     let sandboxes = sandboxes.into_iter().map(|item| (item.id, (pod_uid(item.labels), item.state)));
     let containers = containers.into_iter().map(|item| (item.id, (pod_uid(item.labels), item.state)));
     Ok(sandboxes.chain(containers).collect())
+}
+
+fn record_counts(sandboxes: &[pb::PodSandbox], containers: &[pb::Container]) {
+    use pb::ContainerState::{ContainerCreated, ContainerExited, ContainerRunning, ContainerUnknown};
+    let ready = sandboxes.iter().filter(|sandbox| sandbox.state() == pb::PodSandboxState::SandboxReady);
+    let pods: BTreeSet<_> = ready.filter_map(|sandbox| sandbox.labels.get(names::POD_UID)).collect();
+    metrics::gauge!("kubelet_running_pods").set(pods.len() as f64);
+    let states = [
+        (ContainerCreated, "created"),
+        (ContainerRunning, "running"),
+        (ContainerExited, "exited"),
+        (ContainerUnknown, "unknown"),
+    ];
+    for (state, name) in states {
+        let count = containers.iter().filter(|container| container.state() == state).count();
+        metrics::gauge!("kubelet_running_containers", "container_state" => name).set(count as f64);
+    }
 }
 
 fn difference(before: &Snapshot, after: &Snapshot) -> ChangedPods {

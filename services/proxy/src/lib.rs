@@ -24,6 +24,7 @@ mod iptables;
 mod mode;
 pub mod nft;
 pub mod plan;
+mod programming_latency;
 pub mod ruleset;
 mod run;
 mod schedule;

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use tokio::sync::{SetOnce, oneshot, watch};
 use trireme_client::{Client, Clock, Config, Informer, SyncReporter, Tasks, synced};
+use trireme_monitoring::{Component, Publisher};
 use trireme_service::Context;
 use trireme_service::actor::Address;
 use trireme_service::health::Scope;
@@ -50,6 +51,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let max_lag = 2 * args.nftables_sync_period;
     add_health_checks(&context, &progress, &stores, max_lag);
     context.serve_endpoints(&args.healthz_bind_address, None).await?;
+    Publisher::on_node(Component::PROXY, nodes.store(), stores.node_name.clone()).start(&context, &client);
 
     let (health_checks, checks) = watch::channel(health_check::HealthChecks::new());
     let node_ports = options.node_ports.clone();

@@ -13,6 +13,7 @@ use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::jiff::Timestamp;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use trireme_client::{Informer, SyncReporter, Triggers};
@@ -21,6 +22,7 @@ use trireme_service::actor::{self, Address, Limits, Timer};
 
 use crate::actor::{SyncActor, SyncRules, VerifyRules};
 use crate::catalog::Catalog;
+use crate::programming_latency::ProgrammingLatency;
 use crate::sync::{Progress, Syncer, retry_backoff};
 use crate::tamper::TamperWatch;
 
@@ -61,6 +63,7 @@ pub(crate) struct Scheduler {
     syncer: Address<SyncActor>,
     events: BoxStream<'static, Option<Triggers>>,
     tamper: TamperWatch,
+    latency: ProgrammingLatency,
     barriers: Vec<oneshot::Sender<()>>,
     pending: Option<Pending>,
     sync_timer: Timer,
@@ -78,13 +81,14 @@ struct Pending {
 impl Dependencies {
     /// The causes of the informers' events, each of which is first recorded in the catalog. An item is `None` when
     /// one of the informers has stopped.
-    fn subscribe(&self, catalog: &Catalog) -> BoxStream<'static, Option<Triggers>> {
+    fn subscribe(&self, catalog: &Catalog, latency: ProgrammingLatency) -> BoxStream<'static, Option<Triggers>> {
         let (service_catalog, slice_catalog) = (catalog.clone(), catalog.clone());
         let services = self.services.subscribe().into_stream().map(move |event| {
             service_catalog.record_service(event.change);
             Triggers::from(event.cause)
         });
         let slices = self.slices.subscribe().into_stream().map(move |event| {
+            latency.observe(&event.change);
             slice_catalog.record_slice(event.change);
             Triggers::from(event.cause)
         });
@@ -104,8 +108,10 @@ impl Scheduler {
     ) -> Address<Self> {
         let create = move || {
             let (catalog, create_syncer) = (Catalog::default(), create_syncer.clone());
+            let latency = ProgrammingLatency::new(Timestamp::now());
             Self {
-                events: dependencies.subscribe(&catalog),
+                events: dependencies.subscribe(&catalog, latency.clone()),
+                latency,
                 syncer: SyncActor::spawn(move || create_syncer().with_catalog(catalog.clone())),
                 tamper: TamperWatch::new(dependencies.table.clone()),
                 barriers: Vec::new(),
@@ -165,6 +171,7 @@ impl Scheduler {
             match result {
                 Ok(transactions) => {
                     this.tamper.record_own_transactions(transactions);
+                    this.latency.record(Timestamp::now());
                     this.acknowledge_barriers();
                     if transactions > 0 {
                         this.dependencies.lease.changed();

@@ -1,17 +1,31 @@
 //! The entry point, shared by this crate's binary and the `trireme` multi-call binary.
 
+use std::net::IpAddr;
 use std::process::ExitCode;
 
+use trireme_monitoring::{Component, Publisher};
 use trireme_service::{Launcher, report_startup_error};
 
 use crate::Config;
 
+#[derive(clap::Parser)]
+#[command(name = "trireme-scheduler", about = "Assigns Pods to nodes.", disable_version_flag = true)]
+struct Flags {
+    #[command(flatten)]
+    config: Config,
+    /// Address at which Pods can scrape the metrics while a monitoring Service selects this component; 0.0.0.0 uses the
+    /// source address of the default route. Without it, such a Service does not find this instance.
+    #[arg(long, value_name = "IP")]
+    metrics_advertise_address: Option<IpAddr>,
+}
+
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let config: Config = match trireme_service::parse() {
-        Ok(config) => config,
+    let Flags { config, metrics_advertise_address } = match trireme_service::parse() {
+        Ok(flags) => flags,
         Err(error) => return report_startup_error("scheduler", &error.into()),
     };
+    let publisher = metrics_advertise_address.map(|address| Publisher::new(Component::SCHEDULER, address));
     Launcher::new("scheduler", config.common.clone())
-        .run(|context| async move { Ok(crate::run(context, config).await?) })
+        .run(|context| async move { Ok(crate::run_with(context, config, publisher).await?) })
 }

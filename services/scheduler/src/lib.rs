@@ -46,11 +46,16 @@ pub use entry::main;
 pub use error::Error;
 
 use trireme_client::{Client, Clock, ShardLease, Tasks, delegation, leases};
+use trireme_monitoring::Publisher;
 use trireme_service::Context;
 use trireme_service::health::Scope;
 
 /// Runs the scheduler until shutdown.
 pub async fn run(context: Context, config: Config) -> Result<(), Error> {
+    run_with(context, config, None).await
+}
+
+async fn run_with(context: Context, config: Config, publisher: Option<Publisher>) -> Result<(), Error> {
     let client = Client::new(trireme_client::Config::from_args(&config.client, "kube-scheduler")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     client.record_spans(&tasks);
@@ -58,6 +63,7 @@ pub async fn run(context: Context, config: Config) -> Result<(), Error> {
     reachable.fail("waiting for the API server");
     let guard = delegation::guard(&config.serving, &tasks)?;
     context.serve_secure_endpoints(&config.serving, config.secure_port, guard).await?;
+    publisher.into_iter().for_each(|publisher| publisher.start(&context, &client));
 
     let host_name = trireme_service::hostname()?;
     let settings = leases::Settings::single("trireme-scheduler-0", host_name.clone()).duration(config.claim_duration);

@@ -38,6 +38,17 @@ pub struct Request {
 }
 
 impl Request {
+    /// The method of the equivalent REST request.
+    pub(crate) fn http_method(&self) -> &'static str {
+        match self.verb {
+            "create" => "POST",
+            "update" => "PUT",
+            "patch" => "PATCH",
+            "delete" | "deletecollection" => "DELETE",
+            _ => "GET",
+        }
+    }
+
     /// A request without options and body.
     #[must_use]
     pub fn new(verb: &'static str, resource: &ApiResource, namespace: &str, name: &str) -> Self {

@@ -165,12 +165,29 @@ pub(super) fn controllers(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck>
     b.path("service-account-private-key-file", b.pki_file("sa.key"));
     b.ca("cluster-signing-cert-file", CaName::Cluster);
     b.path("cluster-signing-key-file", b.pki_file("ca.key"));
+    if advertise_metrics(b)? && b.n == 1 {
+        let address = |n| Ok(format!("{LOOPBACK}:{}", b.assigned_port(&store_port_name("store-health", n))?));
+        let members = (1..=u8::MAX).take(b.control_plane()?.store_peer_urls.len());
+        b.flag("store-metrics-addresses", members.map(address).collect::<anyhow::Result<Vec<_>>>()?.join(","));
+    }
     b.health("controllers")
 }
 
 pub(super) fn scheduler(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     b.connect(Identity::scheduler())?;
+    advertise_metrics(b)?;
     b.health("scheduler")
+}
+
+/// Lets monitoring Services find the process. Returns whether Pods can reach this machine: without nodes it has no
+/// bridge.
+fn advertise_metrics(b: &mut Builder<'_>) -> anyhow::Result<bool> {
+    let host = b.control_plane()?;
+    let is_reachable = host.member.is_some() || !b.machine.nodes.is_empty();
+    if is_reachable {
+        b.flag("metrics-advertise-address", host.address());
+    }
+    Ok(is_reachable)
 }
 
 /// Listens on the address at which Pods reach the machine.

@@ -47,6 +47,8 @@ struct VerifiedChain {
     user: UserInfo,
     /// From verification until the earliest certificate expiry, in seconds since the epoch.
     valid: RangeInclusive<i64>,
+    /// The expiry of the client's own certificate.
+    not_after: i64,
 }
 
 impl CertificateAuthority {
@@ -79,15 +81,18 @@ impl CertificateAuthority {
     fn authenticate_at(&self, chain: &[CertificateDer<'_>], now: i64) -> Result<UserInfo, String> {
         let (chain_verifier, digest) = (self.chain_verifier.get(), digest(chain));
         if let Some(verified) = chain_verifier.verified.get(&digest).filter(|verified| verified.valid.contains(&now)) {
+            record_expiration(verified.not_after - now);
             return Ok(verified.user);
         }
         chain_verifier.verify_at(chain, now)?;
         let leaf = chain.first().ok_or("no certificate")?;
         let user = user_of(leaf)?;
+        let not_after = Peer::from_certificate(leaf).map_err(|e| e.to_string())?.not_after;
+        record_expiration(not_after - now);
         // A chain whose expiry cannot be read is verified every time.
         if let Some(expiry) = earliest_expiry(chain) {
             let valid = now..=expiry.min(chain_verifier.next_expiry(now));
-            chain_verifier.verified.put_without_ttl(digest, VerifiedChain { user: user.clone(), valid });
+            chain_verifier.verified.put_without_ttl(digest, VerifiedChain { user: user.clone(), valid, not_after });
         }
         Ok(user)
     }
@@ -119,6 +124,10 @@ impl ChainVerifier {
         let now = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(now).unwrap_or_default()));
         verifier.verify_client_cert(leaf, intermediates, now).map(|_| ()).map_err(|e| e.to_string())
     }
+}
+
+fn record_expiration(remaining_seconds: i64) {
+    metrics::histogram!("apiserver_client_certificate_expiration_seconds").record(remaining_seconds as f64);
 }
 
 /// A verifier that trusts these roots.

@@ -147,6 +147,10 @@ impl Availability {
         if existing.is_some_and(matches) {
             return Ok(());
         }
+        if !verdict.available && existing.is_some_and(|condition| condition["status"] == "True") {
+            let labels = [("name", name.to_owned()), ("reason", verdict.reason.to_owned())];
+            metrics::counter!("aggregator_unavailable_apiservice_total", &labels).increment(1);
+        }
         let mut change = |value: &mut Value| {
             conditions::set(value, AVAILABLE, verdict.available, verdict.reason, &verdict.message, &now);
             Ok(())

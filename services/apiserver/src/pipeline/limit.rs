@@ -45,6 +45,7 @@ impl Limits {
     pub(crate) async fn admit(&self, context: &Context, flow: Option<&Flow>) -> Result<Permit, Status> {
         match (self, flow) {
             (Self::PriorityAndFairness(_), Some(flow)) => {
+                let _wait = context.start_wait();
                 match flow.acquire_seats(&context.user, &context.info).await {
                     Ok(seats) => Ok(Permit { _seats: Some(seats), _permit: None }),
                     Err(retry_after) => Err(too_many_requests(&context.info, retry_after)),

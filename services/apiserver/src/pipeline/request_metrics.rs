@@ -2,37 +2,75 @@
 //!
 //! Series are never removed, so no label takes a value that a client can choose freely.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::time::Duration;
 
-use metrics::Label;
+use metrics::{Counter, Histogram, Label};
 use trireme_kinds::Registry;
+use trireme_machinery::status::Status;
 
 use super::apply;
+use super::limit::TOO_MANY_REQUESTS;
+use crate::error::timed_out;
 use crate::input::options::media_type;
 use crate::types::{Request, RequestInfo};
 
-/// Records a response with this code.
-pub(super) fn record(kinds: &Registry, request: &Request, code: u16, elapsed: Duration) {
+const LABEL_NAMES: [&str; 7] = ["component", "group", "version", "resource", "subresource", "scope", "verb"];
+
+/// The series that a response updates.
+struct Series {
+    total: Counter,
+    duration: Histogram,
+    sli_duration: Histogram,
+}
+
+thread_local! {
+    /// The series by their joined label values and code. This costs less than three lookups in the recorder.
+    static SERIES: RefCell<HashMap<(String, &'static str, u16), Series>> = RefCell::default();
+}
+
+/// Records a response with this code. `waited` is the part of `elapsed` that the server is not responsible for.
+pub(super) fn record(kinds: &Registry, request: &Request, code: u16, elapsed: Duration, waited: Duration) {
+    let values = label_values(kinds, request);
+    let dry_run = request.param("dryRun").map_or("", |value| if value == "All" { "All" } else { "invalid" });
+    let register = || {
+        let mut labels = labels(values);
+        let sli_duration = metrics::histogram!("apiserver_request_sli_duration_seconds", labels.clone());
+        labels.insert(1, Label::new("dry_run", dry_run));
+        let duration = metrics::histogram!("apiserver_request_duration_seconds", labels.clone());
+        labels.push(Label::new("code", code.to_string()));
+        Series { total: metrics::counter!("apiserver_request_total", labels), duration, sli_duration }
+    };
+    SERIES.with_borrow_mut(|all| {
+        let series = all.entry((values.join(" "), dry_run, code)).or_insert_with(register);
+        series.total.increment(1);
+        series.duration.record(elapsed);
+        series.sli_duration.record(elapsed.saturating_sub(waited));
+    });
+}
+
+/// Counts a request if the server ended it to protect itself: at a concurrency limit, or at its deadline.
+pub(super) fn record_termination(kinds: &Registry, request: &Request, status: &Status) {
+    if status.message == TOO_MANY_REQUESTS || (status.code == 504 && status.message == timed_out().message) {
+        let mut labels = labels(label_values(kinds, request));
+        labels.push(Label::new("code", status.code.to_string()));
+        metrics::counter!("apiserver_request_terminations_total", labels).increment(1);
+    }
+}
+
+/// The values of [`LABEL_NAMES`].
+fn label_values<'a>(kinds: &Registry, request: &'a Request) -> [&'a str; 7] {
     let info = &request.info;
-    let kind = kinds.by_resource(&info.group, &info.version, &info.resource);
-    let has_subresource = kind.as_ref().is_some_and(|kind| kind.subresource(&info.subresource).is_some());
-    let label = |name: &str, is_known: bool| if is_known { name.to_owned() } else { String::new() };
-    let mut labels = vec![
-        Label::new("component", if kind.is_some() { "apiserver" } else { "" }),
-        Label::new(
-            "dry_run",
-            request.param("dryRun").map_or("", |value| if value == "All" { "All" } else { "invalid" }),
-        ),
-        Label::new("group", label(&info.group, kind.is_some())),
-        Label::new("version", label(&info.version, kind.is_some())),
-        Label::new("resource", label(&info.resource, kind.is_some())),
-        Label::new("subresource", label(&info.subresource, has_subresource)),
-        Label::new("scope", scope(info)),
-        Label::new("verb", verb(request)),
-    ];
-    metrics::histogram!("apiserver_request_duration_seconds", labels.clone()).record(elapsed);
-    labels.push(Label::new("code", code.to_string()));
-    metrics::counter!("apiserver_request_total", labels).increment(1);
+    let Some(kind) = kinds.by_resource(&info.group, &info.version, &info.resource) else {
+        return ["", "", "", "", "", scope(info), verb(request)];
+    };
+    let subresource = if kind.subresource(&info.subresource).is_some() { info.subresource.as_str() } else { "" };
+    ["apiserver", &info.group, &info.version, &info.resource, subresource, scope(info), verb(request)]
+}
+
+fn labels(values: [&str; 7]) -> Vec<Label> {
+    LABEL_NAMES.into_iter().zip(values).map(|(name, value)| Label::new(name, value.to_owned())).collect()
 }
 
 fn verb(request: &Request) -> &'static str {

@@ -288,7 +288,10 @@ impl Engine {
         let code = outcome.as_ref().map_or_else(|status| status.code, ApiResponse::code);
         context.disarm_audit_guard();
         end_trace(call, outcome, code);
-        request_metrics::record(&self.kinds(), request, code, arrived_at.elapsed());
+        request_metrics::record(&self.kinds(), request, code, arrived_at.elapsed(), context.waited());
+        if let Err(status) = outcome {
+            request_metrics::record_termination(&self.kinds(), request, status);
+        }
         let record = self.audit.as_ref().and_then(|audit| {
             let audit_span = span.in_scope(|| context.child_span("audit"));
             audit.response_record(context, request, outcome, code, audit_span)

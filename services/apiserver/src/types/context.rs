@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -54,6 +54,8 @@ pub struct Context {
     /// Whether the API server itself makes the request, so that authorization and admission do not apply.
     pub(crate) internal: bool,
     written_revision: AtomicI64,
+    /// The nanoseconds that it has waited in a queue and for admission webhooks.
+    waited: AtomicU64,
     object_names: Mutex<ObjectNames>,
     request_object: Mutex<Option<Value>>,
     empty_fields: Mutex<Empties>,
@@ -95,6 +97,18 @@ pub(crate) struct ObjectNames {
     pub(crate) resource_version: String,
 }
 
+/// A wait in a queue or for admission webhooks.
+pub(crate) struct Wait<'a> {
+    total: &'a AtomicU64,
+    started: Instant,
+}
+
+impl Drop for Wait<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_add(self.started.elapsed().as_nanos().try_into().unwrap_or_default(), Ordering::Relaxed);
+    }
+}
+
 // === impl Context ===
 
 impl Context {
@@ -115,6 +129,7 @@ impl Context {
             flow: None,
             internal: false,
             written_revision: AtomicI64::new(0),
+            waited: AtomicU64::new(0),
             object_names: Mutex::default(),
             request_object: Mutex::default(),
             empty_fields: Mutex::default(),
@@ -123,6 +138,16 @@ impl Context {
             annotations: Mutex::default(),
             audit_guard: Mutex::default(),
         }
+    }
+
+    /// Starts a wait that does not count towards the server's latency SLI. It ends when the result is dropped.
+    pub(crate) fn start_wait(&self) -> Wait<'_> {
+        Wait { total: &self.waited, started: Instant::now() }
+    }
+
+    /// The total of the waits that have ended.
+    pub(crate) fn waited(&self) -> Duration {
+        Duration::from_nanos(self.waited.load(Ordering::Relaxed))
     }
 
     /// A context with the API server's own identity, for bootstrap controllers and for a subresource's own reads and

@@ -4,6 +4,7 @@ mod plan;
 
 use std::sync::Arc;
 
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use trireme_client::{
     Action, Change, Client, Controller, DeleteParams, Object, ObjectKey, PostParams, ReconcileError, Reconciler, Store,
@@ -11,7 +12,7 @@ use trireme_client::{
 
 use crate::cluster::Cluster;
 use crate::common::label_index;
-use crate::endpointslice::{selector, services_of};
+use crate::endpointslice::{components, selector, services_of};
 use crate::slim::Pod;
 
 const NAME: &str = "endpoints";
@@ -20,6 +21,7 @@ struct EndpointsReconciler {
     client: Client,
     services: Store<Service>,
     pods: Store<Pod>,
+    leases: Store<Lease>,
     endpoints: Store<Endpoints>,
 }
 
@@ -27,15 +29,18 @@ struct EndpointsReconciler {
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (services, pods, endpoints) = (cluster.services(), cluster.pods(), cluster.endpoints());
     let (services_for_pod, services_for_endpoints) = (services.store(), services.store());
+    let (leases, services_for_lease) = (cluster.metrics_leases(), services.store());
     let controller = cluster
         .controller(NAME)
         .watch(&services, |service| vec![service.key()])
         .depends_on(&pods, move |change| services_of(change, &services_for_pod))
+        .depends_on(&leases, move |change| components::services_of(change, &services_for_lease))
         .watch_changes(&endpoints, move |change| affected_keys(change, &services_for_endpoints));
     let reconciler = EndpointsReconciler {
         client: cluster.client.clone(),
         services: services.store(),
         pods: pods.store(),
+        leases: leases.store(),
         endpoints: endpoints.store(),
     };
     (controller, Arc::new(reconciler))
@@ -78,7 +83,8 @@ impl Reconciler for EndpointsReconciler {
         };
         let Some(selector) = selector(&service) else { return Ok(Action::Done) };
         let pods = label_index::select(&self.pods, &key.namespace, &selector);
-        let Some(next) = plan::plan(&service, &pods, existing.as_deref()) else { return Ok(Action::Done) };
+        let components = components::select(&self.leases, &service, &pods);
+        let Some(next) = plan::plan(&service, &pods, &components, existing.as_deref()) else { return Ok(Action::Done) };
         let result = match existing {
             Some(_) => api.update(&PostParams::default(), &next).await,
             None => api.create(&PostParams::default(), &next).await,

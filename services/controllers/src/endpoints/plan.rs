@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use trireme_client::Object;
 
 use crate::common::pods;
+use crate::endpointslice::components::ComponentEndpoint;
 use crate::endpointslice::ports;
 use crate::slim::Pod;
 
@@ -29,8 +30,13 @@ pub(super) fn is_managed(endpoints: &Endpoints) -> bool {
 }
 
 /// The Service's new Endpoints, or `None` if they are unchanged.
-pub(super) fn plan(service: &Service, selected: &[Arc<Pod>], existing: Option<&Endpoints>) -> Option<Endpoints> {
-    let (subsets, truncated) = truncate(subsets(service, selected));
+pub(super) fn plan(
+    service: &Service,
+    selected: &[Arc<Pod>],
+    components: &[ComponentEndpoint<'_>],
+    existing: Option<&Endpoints>,
+) -> Option<Endpoints> {
+    let (subsets, truncated) = truncate(subsets(service, selected, components));
     let mut labels = service.metadata.labels.clone().unwrap_or_default();
     labels.remove(HEADLESS);
     if ports::is_headless(service) {
@@ -61,7 +67,7 @@ type PortKey = (String, i32, String);
 type Group = (Vec<EndpointPort>, Vec<EndpointAddress>, Vec<EndpointAddress>);
 
 /// Addresses with the same ports share a subset.
-fn subsets(service: &Service, selected: &[Arc<Pod>]) -> Vec<EndpointSubset> {
+fn subsets(service: &Service, selected: &[Arc<Pod>], components: &[ComponentEndpoint<'_>]) -> Vec<EndpointSubset> {
     let spec = service.spec.clone().unwrap_or_default();
     let publish_not_ready = spec.publish_not_ready_addresses.unwrap_or(false);
     let service_ports = spec.ports.clone().unwrap_or_default();
@@ -87,6 +93,17 @@ fn subsets(service: &Service, selected: &[Arc<Pod>]) -> Vec<EndpointSubset> {
         let group = groups.entry(key).or_insert_with(|| (pod_ports, Vec::new(), Vec::new()));
         if publish_not_ready || pods::is_ready(pod) { group.1.push(address) } else { group.2.push(address) }
     }
+    for (target, port) in components.iter().filter(|(target, _)| target.address.is_ipv6() == is_ipv6(service)) {
+        let port = EndpointPort {
+            name: port.name.clone().filter(|n| !n.is_empty()),
+            port: target.address.port().into(),
+            protocol: Some("TCP".to_owned()),
+            app_protocol: port.app_protocol.clone(),
+        };
+        let group = groups.entry(vec![port_key(&port)]).or_insert_with(|| (vec![port], Vec::new(), Vec::new()));
+        let (ip, node_name) = (target.address.ip().to_string(), target.node.clone());
+        group.1.push(EndpointAddress { ip, node_name, ..EndpointAddress::default() });
+    }
     let sorted = |mut addresses: Vec<EndpointAddress>| {
         addresses.sort_by_key(|a| a.ip.parse::<std::net::IpAddr>().ok());
         Some(addresses).filter(|a| !a.is_empty())
@@ -110,10 +127,12 @@ fn is_endpoint(pod: &Pod, publish_not_ready: bool) -> bool {
     !pods::is_finished(pod) && !ports::pod_ips(pod).is_empty() && (publish_not_ready || !pod.is_deleting())
 }
 
+fn is_ipv6(service: &Service) -> bool {
+    service.spec.as_ref().and_then(|s| s.ip_families.as_ref()?.first()).is_some_and(|f| f == "IPv6")
+}
+
 fn address(service: &Service, pod: &Pod) -> Option<EndpointAddress> {
-    let family = service.spec.as_ref().and_then(|s| s.ip_families.as_ref()?.first());
-    let is_ipv6 = family.is_some_and(|f| f == "IPv6");
-    let ip = ports::pod_ips(pod).into_iter().find(|ip| ip.is_ipv6() == is_ipv6)?;
+    let ip = ports::pod_ips(pod).into_iter().find(|ip| ip.is_ipv6() == is_ipv6(service))?;
     Some(EndpointAddress {
         ip: ip.to_string(),
         hostname: ports::hostname(pod, service),
@@ -170,7 +189,7 @@ mod tests {
     fn ready_and_unready_addresses() {
         let service = service(json!([{"port": 80}]));
         let pods = [pod("b", "10.0.0.10", false), pod("c", "10.0.0.9", true), pod("a", "10.0.0.10", true)];
-        let endpoints = plan(&service, &pods, None).unwrap();
+        let endpoints = plan(&service, &pods, &[], None).unwrap();
         let value = serde_json::to_value(&endpoints).unwrap();
         assert_eq!(value["metadata"]["labels"], json!({MANAGED_BY: MANAGER, "tier": "front"}));
         let subset = &value["subsets"][0];
@@ -178,11 +197,11 @@ mod tests {
         let ips: Vec<_> = subset["addresses"].as_array().unwrap().iter().map(|a| a["ip"].as_str().unwrap()).collect();
         assert_eq!(ips, ["10.0.0.9", "10.0.0.10"]);
         assert_eq!(subset["notReadyAddresses"][0]["targetRef"]["name"], "b");
-        assert_eq!(plan(&service, &pods, Some(&endpoints)), None);
+        assert_eq!(plan(&service, &pods, &[], Some(&endpoints)), None);
     }
 
     #[test]
     fn without_pods_there_are_no_subsets() {
-        assert_eq!(plan(&service(json!([{"port": 80}])), &[], None).unwrap().subsets, None);
+        assert_eq!(plan(&service(json!([{"port": 80}])), &[], &[], None).unwrap().subsets, None);
     }
 }

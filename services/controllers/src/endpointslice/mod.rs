@@ -1,11 +1,13 @@
 //! Maintains the EndpointSlices of Services.
 
+pub(crate) mod components;
 pub(crate) mod mirroring;
 mod plan;
 pub(crate) mod ports;
 
 use std::sync::Arc;
 
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use trireme_client::{
@@ -24,6 +26,7 @@ struct Slices {
     client: Client,
     services: Store<Service>,
     pods: Store<Pod>,
+    leases: Store<Lease>,
     nodes: Store<Node>,
     slices: Store<EndpointSlice>,
     max_endpoints: usize,
@@ -33,16 +36,19 @@ struct Slices {
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (services, pods, nodes, slices) = (cluster.services(), cluster.pods(), cluster.nodes(), cluster.slices());
     let service_store = services.store();
+    let (leases, services_for_lease) = (cluster.metrics_leases(), services.store());
     let controller = cluster
         .controller(NAME)
         .watch(&services, |service| vec![service.key()])
         .depends_on(&pods, move |change| services_of(change, &service_store))
+        .depends_on(&leases, move |change| components::services_of(change, &services_for_lease))
         .watch(&slices, service_of)
         .reads(&nodes);
     let reconciler = Slices {
         client: cluster.client.clone(),
         services: services.store(),
         pods: pods.store(),
+        leases: leases.store(),
         nodes: nodes.store(),
         slices: slices.store(),
         max_endpoints: cluster.config.max_endpoints_per_slice.max(1),
@@ -122,6 +128,7 @@ impl Reconciler for Slices {
         let plan = plan::plan(&Observed {
             service: &service,
             pods: &pods,
+            components: &components::select(&self.leases, &service, &pods),
             slices: &slices,
             node: &node,
             max_endpoints: self.max_endpoints,

@@ -10,6 +10,7 @@ use k8s_openapi::api::discovery::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use trireme_client::Object;
 
+use super::components::ComponentEndpoint;
 use super::ports;
 use crate::common::{names, owner, pods};
 use crate::slim::Pod;
@@ -26,6 +27,8 @@ pub(super) struct Observed<'a> {
     pub(super) service: &'a Service,
     /// The pods that the Service selects.
     pub(super) pods: &'a [Arc<Pod>],
+    /// The components that the Service selects.
+    pub(super) components: &'a [ComponentEndpoint<'a>],
     /// The Service's slices that this controller manages.
     pub(super) slices: &'a [Arc<EndpointSlice>],
     pub(super) node: &'a dyn Fn(&str) -> Option<Arc<Node>>,
@@ -99,6 +102,20 @@ fn plan_family(observed: &Observed<'_>, family: &'static str, plan: &mut Plan) {
         if let Some(endpoint) = endpoint(service, pod, node.as_deref(), family) {
             group.1.push(endpoint);
         }
+    }
+    for (target, port) in observed.components.iter().filter(|(t, _)| t.address.is_ipv6() == (family == "IPv6")) {
+        let ports = vec![EndpointPort {
+            name: Some(port.name.clone().unwrap_or_default()),
+            port: Some(target.address.port().into()),
+            protocol: Some("TCP".to_owned()),
+            app_protocol: port.app_protocol.clone(),
+        }];
+        desired.entry(port_key(&ports)).or_insert_with(|| (ports, Vec::new())).1.push(Endpoint {
+            addresses: vec![target.address.ip().to_string()],
+            conditions: Some(EndpointConditions { ready: Some(true), serving: Some(true), terminating: Some(false) }),
+            node_name: target.node.clone(),
+            ..Endpoint::default()
+        });
     }
     let family_slices = observed.slices.iter().filter(|s| s.address_type == family);
     let mut existing: BTreeMap<PortKey, Vec<&EndpointSlice>> = BTreeMap::new();
@@ -356,7 +373,15 @@ mod tests {
 
     fn run(service: &Service, pods: &[Arc<Pod>], slices: &[EndpointSlice], max_endpoints: usize) -> Plan {
         let slices: Vec<_> = slices.iter().cloned().map(Arc::new).collect();
-        plan(&Observed { service, pods, slices: &slices, node: &node, max_endpoints, trigger_time: None })
+        plan(&Observed {
+            components: &[],
+            service,
+            pods,
+            slices: &slices,
+            node: &node,
+            max_endpoints,
+            trigger_time: None,
+        })
     }
 
     fn stored(mut slice: EndpointSlice) -> EndpointSlice {

@@ -3,6 +3,7 @@
 //! The kubelet creates the cgroup of each Pod with the Pod's limits, and the runtime creates those of its containers
 //! below it. Everything here blocks.
 
+mod disk_io;
 mod driver;
 mod files;
 mod limit;
@@ -112,8 +113,8 @@ impl Cgroups {
 
     fn ensure(&self, path: &Path, limits: &Limits) -> Result<()> {
         let path = self.driver.actual_path(path);
-        self.hierarchy.create(&path)?;
-        self.hierarchy.apply(&path, limits)
+        timed("create", || self.hierarchy.create(&path))?;
+        timed("update", || self.hierarchy.apply(&path, limits))
     }
 
     fn pods_path(&self) -> PathBuf {
@@ -176,7 +177,7 @@ impl Cgroups {
     /// Removes the cgroup of a Pod that has stopped.
     pub fn remove(&self, pod: &Pod) -> Result<()> {
         let path = self.driver.actual_path(&self.pod_path(pod));
-        self.hierarchy.remove(&path).or_else(|_| {
+        timed("destroy", || self.hierarchy.remove(&path)).or_else(|_| {
             // A container start that was cancelled can leave a `runc init` behind, unknown to the runtime.
             self.hierarchy.kill(&path);
             self.hierarchy.remove(&path)
@@ -204,8 +205,16 @@ impl Cgroups {
 
     /// Removes one of the [`Cgroups::orphans`].
     pub fn remove_at(&self, path: &Path) -> Result<()> {
-        self.hierarchy.remove(path)
+        timed("destroy", || self.hierarchy.remove(path))
     }
+}
+
+fn timed(operation: &'static str, work: impl FnOnce() -> Result<()>) -> Result<()> {
+    let started = std::time::Instant::now();
+    let result = work();
+    metrics::histogram!("kubelet_cgroup_manager_duration_seconds", "operation_type" => operation)
+        .record(started.elapsed());
+    result
 }
 
 impl std::fmt::Debug for Cgroups {

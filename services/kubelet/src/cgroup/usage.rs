@@ -2,6 +2,7 @@
 //!
 //! The files are the same whichever runtime made the cgroups, and older runtimes report only a part of them over CRI.
 
+use super::disk_io::{self, Disks};
 use super::limit::{self, UNLIMITED};
 use super::{Driver, files};
 use k8s_openapi::jiff::Timestamp;
@@ -17,6 +18,7 @@ pub(crate) struct Usage {
     pub(crate) cpu: Option<Cpu>,
     pub(crate) memory: Option<Memory>,
     pub(crate) threads: Option<u64>,
+    pub(crate) disks: Disks,
 }
 
 /// Times are cumulative, in nanoseconds.
@@ -129,7 +131,19 @@ impl Reader {
             cpu,
             memory,
             threads: self.read_number("pids", path, "pids.current"),
+            disks: self.disks(path),
         })
+    }
+
+    fn disks(&self, path: &Path) -> Disks {
+        let read = |file| self.read_text("blkio", path, file);
+        if self.unified {
+            return disk_io::parse_v2(&read("io.stat"));
+        }
+        disk_io::parse_v1(
+            &read("blkio.throttle.io_serviced_recursive"),
+            &read("blkio.throttle.io_service_bytes_recursive"),
+        )
     }
 
     fn cpu_v1(&self, path: &Path) -> Option<Cpu> {

@@ -114,10 +114,14 @@ impl Cri {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        let started = std::time::Instant::now();
         let response = match tokio::time::timeout(timeout, future).await {
             Ok(response) => response.map(Response::into_inner),
             Err(_) => Err(Status::deadline_exceeded(format!("{method}: no response within {} s", timeout.as_secs()))),
         };
+        metrics::counter!("kubelet_runtime_operations_total", "operation_type" => method).increment(1);
+        metrics::histogram!("kubelet_runtime_operations_duration_seconds", "operation_type" => method)
+            .record(started.elapsed().as_secs_f64());
         if let Err(status) = &response {
             metrics::counter!("kubelet_runtime_operations_errors_total", "operation_type" => method).increment(1);
             tracing::debug!(method, code = ?status.code(), message = status.message(), "CRI call failed");
@@ -136,11 +140,8 @@ impl Cri {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let started = std::time::Instant::now();
         span.attribute(RPC_METHOD, method);
         let response = self.call(method, timeout, future).instrument(span.clone()).await;
-        metrics::histogram!("kubelet_runtime_operations_duration_seconds", "operation_type" => method)
-            .record(started.elapsed().as_secs_f64());
         if let Err(error) = &response {
             span.fail(error.to_string());
         }

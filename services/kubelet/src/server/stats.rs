@@ -34,6 +34,10 @@ pub(super) async fn named_metrics(state: &State, name: &str) -> HttpResponse {
             metrics(Ok(resource::render(snapshot.ok().as_ref())))
         }
         "cadvisor" => metrics(stats.snapshot(Detail::Everything).await.map(|snapshot| cadvisor::render(&snapshot))),
+        "slis" => {
+            let response = trireme_service::endpoints::handle(&state.health, "/metrics/slis", "").await;
+            metrics(Ok(response.map(|response| response.body).unwrap_or_default()))
+        }
         "probes" => metrics(stats.probe_metrics().await),
         _ => text_response(404, "404 page not found\n"),
     }

@@ -65,6 +65,7 @@ fn add_usage(out: &mut Exposition, labels: &Labels<'_>, usage: &Usage) {
         let family = counter("container_cpu_usage_seconds_total", "CPU time used.");
         out.add(family, &[labels, &[("cpu", "total")]].concat(), seconds(cpu.total), time);
     }
+    add_disks(out, labels, usage);
     let general = [
         (gauge("container_last_seen", "When the container was last measured."), Some(usage.time.as_second() as f64)),
         (gauge("container_threads", "Threads in the container."), float(usage.threads)),
@@ -73,6 +74,22 @@ fn add_usage(out: &mut Exposition, labels: &Labels<'_>, usage: &Usage) {
     for (family, value) in cpu.chain(usage.memory.into_iter().flat_map(memory_samples)).chain(general) {
         if let Some(value) = value {
             out.add(family, labels, value, time);
+        }
+    }
+}
+
+fn add_disks(out: &mut Exposition, labels: &Labels<'_>, usage: &Usage) {
+    for (number, disk) in &usage.disks {
+        let link = std::fs::read_link(format!("/sys/dev/block/{number}")).unwrap_or_default();
+        let device = link.file_name().map_or_else(|| number.clone(), |name| format!("/dev/{}", name.display()));
+        let labels = [labels, &[("device", device.as_str())]].concat();
+        for (family, value) in [
+            (counter("container_fs_reads_total", "Completed reads."), disk.reads),
+            (counter("container_fs_writes_total", "Completed writes."), disk.writes),
+            (counter("container_fs_reads_bytes_total", "Bytes read."), disk.read_bytes),
+            (counter("container_fs_writes_bytes_total", "Bytes written."), disk.written_bytes),
+        ] {
+            out.add(family, &labels, value as f64, Some(usage.time));
         }
     }
 }

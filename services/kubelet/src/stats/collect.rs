@@ -211,7 +211,7 @@ fn runtime_usage(id: &str, stats: &pb::ContainerStats) -> Option<Usage> {
             major_page_faults: value(&memory.major_page_faults),
             ..Memory::default()
         }),
-        threads: None,
+        ..Usage::default()
     })
 }
 

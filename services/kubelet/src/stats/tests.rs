@@ -17,6 +17,7 @@ fn at(second: i64) -> Timestamp {
 
 fn usage(id: &str, cpu_seconds: u64, working_set: u64) -> Option<Usage> {
     Some(Usage {
+        disks: Default::default(),
         id: id.into(),
         time: at(1_700_000_100),
         cpu: Some(Cpu { total: cpu_seconds * 1_000_000_000, nano_cores: Some(5), ..Cpu::default() }),

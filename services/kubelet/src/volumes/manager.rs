@@ -216,6 +216,7 @@ impl Manager {
             self.set_up(uid, name, ctx);
         }
         self.state.pods.values().for_each(|pod| pod.publish());
+        self.record_counts();
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
@@ -226,6 +227,27 @@ impl Manager {
                 manager.reconcile(ctx);
             })
         });
+    }
+
+    fn record_counts(&self) {
+        // Upstream's name for the plugin of a volume that none has matched yet.
+        const UNKNOWN: &str = "N/A";
+        let names = self.plugins.iter().map(|plugin| plugin.name()).chain([UNKNOWN]);
+        let mut counts: Vec<(&str, u32, u32)> = names.map(|name| (name, 0, 0)).collect();
+        for pod in self.state.pods.values() {
+            for volume in pod.volumes.values() {
+                let name = volume.plugin.as_ref().map_or(UNKNOWN, |plugin| plugin.name());
+                if let Some((_, desired, actual)) = counts.iter_mut().find(|(other, ..)| *other == name) {
+                    *desired += u32::from(pod.desired.is_some());
+                    *actual += u32::from(volume.mounted.is_some());
+                }
+            }
+        }
+        for (name, desired, actual) in counts {
+            for (state, count) in [("desired_state_of_world", desired), ("actual_state_of_world", actual)] {
+                metrics::gauge!("volume_manager_total_volumes", "plugin_name" => name, "state" => state).set(count);
+            }
+        }
     }
 
     fn prepare(&mut self, uid: String, name: String, ctx: &mut Context<Self>) {
@@ -317,7 +339,9 @@ impl Manager {
         }
         let pod_uid = uid.clone();
         let work = blocking::run(move || {
-            releases.iter().try_for_each(|(plugin, dir, sharing)| plugin.tear_down(dir, *sharing))?;
+            releases.iter().try_for_each(|(plugin, dir, sharing)| {
+                operation::timed(&**plugin, "volume_unmount", || plugin.tear_down(dir, *sharing))
+            })?;
             root.tear_down(&pod_uid)
         });
         ctx.spawn(work.into_actor(self).map(move |outcome, manager, ctx| {

@@ -55,9 +55,22 @@ impl Prepared {
     /// Sets the volume up on the node. Blocks.
     pub(super) fn set_up(&self, root: &VolumeRoot, uid: &str, sharing: Sharing) -> Result<Mounted> {
         let dir = root.plugin_dir(uid, self.plugin.name()).join(&self.volume);
-        let outcome = root.make_pod_dirs(uid).and_then(|()| self.mounter.set_up(&dir, sharing));
+        let outcome = root
+            .make_pod_dirs(uid)
+            .and_then(|()| timed(&*self.plugin, "volume_mount", || self.mounter.set_up(&dir, sharing)));
         outcome.map_err(|error| mount_error("SetUp", self.persistent_volume.as_ref().unwrap_or(&self.volume), &error))
     }
+}
+
+/// Runs a plugin's operation on the node, and records its duration.
+pub(super) fn timed<T>(plugin: &dyn Plugin, operation: &'static str, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let started = std::time::Instant::now();
+    let result = work();
+    let status = if result.is_ok() { "success" } else { "fail-unknown" };
+    let labels =
+        [("migrated", "false"), ("operation_name", operation), ("status", status), ("volume_plugin", plugin.name())];
+    metrics::histogram!("storage_operation_duration_seconds", &labels).record(started.elapsed());
+    result
 }
 
 fn mount_error(step: &str, volume: &str, error: &Error) -> Error {

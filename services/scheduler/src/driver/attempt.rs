@@ -34,10 +34,11 @@ impl Scheduler {
                 record_attempt("scheduled");
                 let _entered = span.entered();
                 let _reserve = trireme_telemetry::span("reserve").attribute(NODE, node.clone()).start();
-                self.reserve(queued, node, reservations);
+                self.reserve(queued, node, reservations, started);
             }
             Err((unschedulable, victims)) => {
                 record_attempt("unschedulable");
+                self.record_attempt_duration("unschedulable", started);
                 let message = unschedulable.to_string();
                 span.fail(message.clone());
                 tracing::debug!(pod = %pod.key(), "{message}");
@@ -49,6 +50,13 @@ impl Scheduler {
                 self.queue.add_unschedulable(queued, unschedulable.plugins, Instant::now());
             }
         }
+    }
+
+    /// Records an attempt's duration, including its binding cycle.
+    pub(super) fn record_attempt_duration(&self, result: &'static str, started: Instant) {
+        let profile = self.deps.scheduler_name.clone();
+        metrics::histogram!("scheduler_scheduling_attempt_duration_seconds", "profile" => profile, "result" => result)
+            .record(started.elapsed());
     }
 
     /// The span `schedule <pod>`, a child of the write that queued the Pod.

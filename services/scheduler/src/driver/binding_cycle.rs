@@ -29,16 +29,24 @@ pub(super) struct Placement {
     /// The lease epoch under which the node was chosen. Under a later one, its resources may belong to another Pod.
     epoch: Option<i64>,
     span: tracing::Span,
+    /// When the attempt began.
+    started: Instant,
     pub(super) deadline: Instant,
 }
 
 impl Scheduler {
     /// Reserves the node's resources and the plugins' for the Pod, and starts its binding cycle.
-    pub(super) fn reserve(&mut self, queued: QueuedPod, node: String, reservations: Vec<Box<dyn Reservation>>) {
+    pub(super) fn reserve(
+        &mut self,
+        queued: QueuedPod,
+        node: String,
+        reservations: Vec<Box<dyn Reservation>>,
+        started: Instant,
+    ) {
         self.cache.assume(queued.pod.clone(), &node);
         reservations.iter().for_each(|reservation| reservation.reserve(&mut self.cache));
         let (epoch, span, deadline) = (self.leader_epoch, tracing::Span::current(), Instant::now() + PERMIT_TIMEOUT);
-        let placement = Box::new(Placement { queued, node, reservations, epoch, span, deadline });
+        let placement = Box::new(Placement { queued, node, reservations, epoch, span, started, deadline });
         if placement.reservations.is_empty() { self.bind(placement) } else { self.pre_bind(placement) }
     }
 
@@ -128,6 +136,7 @@ impl Scheduler {
                 let QueuedPod { pod, since, .. } = &placement.queued;
                 metrics::histogram!("scheduler_pod_scheduling_sli_duration_seconds")
                     .record(since.elapsed().as_secs_f64());
+                self.record_attempt_duration("scheduled", placement.started);
                 self.queue.done(pod.uid());
             }
             Err(failure) => self.unreserve(placement, failure),
@@ -146,9 +155,10 @@ impl Scheduler {
     /// Releases the Pod's reservations, requeues the Pods that can use them, and requeues the Pod unless it was
     /// deleted.
     fn unreserve(&mut self, placement: Placement, failure: Failure) {
-        let Placement { queued, node, reservations, span, .. } = placement;
+        let Placement { queued, node, reservations, span, started, .. } = placement;
         let (pod, Failure { pod_deleted, reason }) = (queued.pod.clone(), failure);
         record_attempt("error");
+        self.record_attempt_duration("error", started);
         span.fail(reason.clone());
         reservations.iter().rev().for_each(|reservation| reservation.unreserve(&mut self.cache));
         let bound_meanwhile = self.cache.pod(pod.uid()).is_some() && !self.cache.is_assumed(pod.uid());

@@ -57,6 +57,8 @@ impl Call<'_> {
         span.attribute("configuration", webhook.configuration.clone());
         span.attribute("webhook", webhook.name.clone());
         let deadline = context.deadline.min(Instant::now() + webhook.timeout.unwrap_or(TIMEOUT));
+        // Validating webhooks run in parallel, so their caller measures them together.
+        let _wait = self.mutating.then(|| context.start_wait());
         let response = clients.post::<ReviewResponse>(target, request.into(), deadline, true).instrument(span).await;
         let response = response.map_err(|reason| CallError::CallFailed(format!("failed to call webhook: {reason}")))?;
         let verdict = response

@@ -95,6 +95,7 @@ impl Plugin for ValidatingAdmissionWebhook {
         let calls = matching.iter().enumerate();
         let calls =
             calls.map(|(index, (webhook, matched, objects))| self.invoke(index, webhook, attributes, matched, objects));
+        let _wait = attributes.context.start_wait();
         join_all(calls).await.into_iter().collect()
     }
 }

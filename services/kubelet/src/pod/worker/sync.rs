@@ -20,7 +20,7 @@ use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tracing::Instrument as _;
 use trireme_service::backoff::exponential;
@@ -71,6 +71,7 @@ pub struct PodSyncer {
     pub(super) tracker: StatusTracker,
     resizer: Resizer,
     failed_syncs: u32,
+    has_synced: bool,
 }
 
 impl PodSyncer {
@@ -85,6 +86,7 @@ impl PodSyncer {
             desired,
             state: WorkerState::Running,
             failed_syncs: 0,
+            has_synced: false,
         }
     }
 
@@ -101,9 +103,17 @@ impl PodSyncer {
     /// Runs one sync.
     pub async fn sync(&mut self, results: &Results, on_probe: &probe::OutcomeCallback) -> Next {
         self.tracker.probes.send_replace(results.clone());
+        let (started, has_changed) = (Instant::now(), self.desired.borrow().has_changed());
         let desired = self.desired.borrow_and_update().clone();
         self.tracker.trace.observe_cause(&desired.cause);
-        let outcome = if desired.must_stop() || self.state != WorkerState::Running {
+        let is_stopping = desired.must_stop() || self.state != WorkerState::Running;
+        let operation = match std::mem::replace(&mut self.has_synced, true) {
+            _ if is_stopping => "kill",
+            false => "create",
+            true if has_changed => "update",
+            true => "sync",
+        };
+        let outcome = if is_stopping {
             self.stop(&desired, on_probe).await
         } else {
             let (mut changes, starting) = (self.desired.clone(), self.executor.start_lock.clone());
@@ -121,6 +131,8 @@ impl PodSyncer {
                 () = interrupt => Ok(Next::IMMEDIATELY),
             }
         };
+        metrics::histogram!("kubelet_pod_worker_duration_seconds", "operation_type" => operation)
+            .record(started.elapsed());
         self.tracker.trace.finish(outcome.as_ref().err());
         match outcome {
             Ok(mut next) => {

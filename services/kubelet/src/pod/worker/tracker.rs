@@ -52,6 +52,7 @@ pub(super) struct StatusTracker {
     /// The object that the last status was sent to. A mirror Pod that was created again needs it too.
     reported_to: Option<Target>,
     write_tracker: WriteTracker,
+    first_seen: std::time::Instant,
 }
 
 pub(super) struct PodFailure {
@@ -70,6 +71,7 @@ impl StatusTracker {
             reported_to: Target::for_pod(desired),
             resize_error: None,
             write_tracker: WriteTracker::default(),
+            first_seen: std::time::Instant::now(),
             previous,
             host,
         }
@@ -183,6 +185,10 @@ impl StatusTracker {
         }
         let span = self.trace.span(&desired.pod);
         self.trace.observe_status(&desired.pod, &status);
+        let was_pending = self.previous.phase.as_deref().is_none_or(|phase| phase == "Pending");
+        if was_pending && status.phase.as_deref() == Some("Running") {
+            metrics::histogram!("kubelet_pod_start_duration_seconds").record(self.first_seen.elapsed());
+        }
         self.previous = status;
         self.send(desired, span, false);
     }
