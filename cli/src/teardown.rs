@@ -87,16 +87,20 @@ pub(crate) fn stop_processes(
     }
     stop_pods(processes, &runtimes, socket, errors);
     errors.record(processes.stop(&runtimes));
-    for socket in external_runtimes(&plan).filter(|socket| UnixStream::connect(socket).is_ok()) {
+    for socket in external_runtimes(processes, &plan).filter(|socket| UnixStream::connect(socket).is_ok()) {
         errors.record(cri::remove_pods(socket).context("the container runtime failed to stop its Pods"));
     }
 }
 
-/// The sockets of the runtimes that the plan's kubelets use, if it has none of its own.
-fn external_runtimes(plan: &Plan) -> impl Iterator<Item = &Path> {
+/// The sockets of the runtimes that the plan's kubelets use, if it has none of its own. A plan that was copied with the
+/// state directory describes the original's kubelets.
+fn external_runtimes<'a>(processes: &Processes, plan: &'a Plan) -> impl Iterator<Item = &'a Path> {
+    let links = processes.directory().with_file_name("libexec");
     let has_own = plan.processes.iter().any(|process| service_name(&process.name) == "containerd");
     plan.processes.iter().filter_map(move |process| match &process.requires {
-        Some(ReadinessCheck::Socket(socket)) if !has_own => Some(socket.as_path()),
+        Some(ReadinessCheck::Socket(socket)) if !has_own && process.binary.starts_with(&links) => {
+            Some(socket.as_path())
+        }
         _ => None,
     })
 }

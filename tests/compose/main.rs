@@ -20,6 +20,7 @@ mod one_container;
 mod postgres;
 mod recorder_database;
 mod registry;
+mod replacements;
 mod restart;
 mod scale;
 mod slow_store;

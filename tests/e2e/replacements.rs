@@ -11,7 +11,11 @@ use nix::mount::{MsFlags, mount};
 use serde_json::json;
 use trireme_testkit::{Cluster, Output, kubectl, poll, trireme_binary};
 
-use crate::support::{KillOnDrop, LONG_TIMEOUT, is_ready, wait_for, wait_for_ready_pods, without_add_ons};
+use crate::{
+    host::sh,
+    machines::{self, HOST_IP, Router},
+    support::{KillOnDrop, LONG_TIMEOUT, is_ready, wait_for, wait_for_ready_pods, without_add_ons},
+};
 
 const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: web, labels: {app: web}},
     spec: {containers: [{name: c, image: 'trireme.local/echo:1'}]}}";
@@ -104,8 +108,43 @@ fn a_node_uses_an_external_runtime_and_waits_for_an_external_cloud_provider() ->
         ctr.arg("--address").arg(socket).args(["--namespace", "k8s.io", "containers", "list", "--quiet"]);
         anyhow::Ok(kubectl::run(ctr, "")?.ok()?.lines().count())
     };
+    // A copy of the state directory has the same plan.
+    let copy = tempfile::tempdir()?;
+    let (state, binary, copy) = (cluster.state(), trireme_binary()?, copy.path().display());
+    sh(&format!(
+        "cp -a {0}/pids {0}/instance.json {copy}; {1} down --state-dir {copy}",
+        state.display(),
+        binary.display()
+    ))?;
     assert_eq!(containers()?, 2);
     cluster.stop()?;
     assert_eq!((containers()?, fs::read_dir("/etc/cni/net.d")?.count()), (0, 0));
     Ok(())
+}
+
+#[test]
+fn a_joined_machine_adds_its_choices_to_the_clusters() -> anyhow::Result<()> {
+    // The test has its own mounts.
+    for directory in ["/etc/cni/net.d", "/opt/cni/bin"] {
+        fs::create_dir_all(directory)?;
+        mount(Some("tmpfs"), directory, Some("tmpfs"), MsFlags::empty(), None::<&str>)?;
+    }
+    let router = Router::new()?;
+    let cluster = Cluster::up(without_add_ons("--no-console --disable=proxy,dns"))?;
+    let command = machines::run_token_command(&cluster.kubeconfig(), &format!("create --address={HOST_IP}"))?;
+    let mut machine = router.add_machine("east", 81)?;
+    machine.join(&format!("{command} --disable=network"))?;
+    let wait_until = |ready: bool| {
+        wait_for(&cluster, "the Node's condition", |api| {
+            ensure!(is_ready(&api.get("/api/v1/nodes/east")?) == ready);
+            Ok(())
+        })
+    };
+    wait_until(false)?;
+    let plan = fs::read_to_string(machine.state_dir().join("pids/agent.plan"))?;
+    assert!(!["proxy", "network", "dns"].iter().any(|name| plan.contains(&format!("libexec/trireme-{name}"))));
+    assert!(plan.contains("libexec/trireme-kubelet") && Path::new("/opt/cni/bin/bridge").exists());
+    let network = json!({"cniVersion": "1.0.0", "name": "other", "plugins": [{"type": "bridge"}]});
+    fs::write("/etc/cni/net.d/other.conflist", network.to_string())?;
+    wait_until(true)
 }

@@ -68,6 +68,8 @@ pub(crate) async fn enroll(state: &StateDir, applicant: Applicant, enrollment: E
 fn combine(mut spec: Spec, options: Spec) -> Spec {
     (spec.nodes, spec.store_members, spec.api.port) = (1, None, None);
     (spec.zone, spec.images, spec.containerd) = (options.zone, options.images, options.containerd);
+    // The first machine applies the add-ons.
+    (spec.manifests, spec.ingress, spec.gateway_api_crds, spec.registry) = (None, false, None, None);
     spec.otlp = options.otlp.or(spec.otlp);
     spec.components = options.components.inherit(&spec.components);
     spec.set.extend(options.set);

@@ -103,10 +103,10 @@ async fn dump(
         objects.missing.push("some objects: timed out".to_owned());
     }
     let archive = Archive::new(&options.directory, secrets.redactor()?, std::mem::take(&mut objects.missing));
-    let may_save_pod_logs = objects.has_secrets || options.unsafe_pod_logs;
+    let may_save_pod_logs = objects.has_secrets && objects.lists.contains_key("pods") || options.unsafe_pod_logs;
     if !may_save_pod_logs {
         archive
-            .note("Pod logs and diagnoses: the Secrets to remove could not be read; see --unsafe-pod-logs".to_owned());
+            .note("Pod logs and diagnoses: the secrets to remove could not be read; see --unsafe-pod-logs".to_owned());
     }
     match state {
         Some(state) => local::component_logs(state, &archive),

@@ -228,13 +228,19 @@ impl Redactor {
     }
 
     pub(super) fn text(&self, text: &str) -> String {
-        let text = self.0.as_ref().map_or(text.into(), |known| known.replace_all(text, REDACTED));
-        let replace = |captures: &Captures<'_>| {
-            let whole = captures.get_match();
-            let found = credential(captures).unwrap_or(whole);
-            format!("{}{REDACTED}{}", &text[whole.start()..found.start()], &text[found.end()..whole.end()])
-        };
-        CREDENTIAL.replace_all(&text, replace).into_owned()
+        // Both search the original text: a known value may be the label by which a credential is recognized.
+        let known = self.0.iter().flat_map(|known| known.find_iter(text));
+        let labelled = CREDENTIAL.captures_iter(text).map(|found| credential(&found).unwrap_or(found.get_match()));
+        let mut ranges = Vec::from_iter(known.chain(labelled).map(|found| found.range()));
+        ranges.sort_by_key(|range| range.start);
+        let (mut redacted, mut end) = (String::new(), 0);
+        for range in ranges {
+            if range.start >= end {
+                redacted.extend([&text[end..range.start], REDACTED]);
+            }
+            end = end.max(range.end);
+        }
+        redacted + &text[end..]
     }
 
     /// Redacts each string, since YAML would fold and escape them.
@@ -253,6 +259,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_known_value_does_not_hide_a_credentials_label() {
+        let redactor = Redactor::new(["password".to_owned(), "hunter".to_owned()].iter()).unwrap();
+        assert_eq!(redactor.text("a password=hunter22 b"), format!("a {REDACTED}={REDACTED} b"));
+    }
 
     #[test]
     fn credentials_are_recognized_in_text() {

@@ -5,7 +5,7 @@ mod pool;
 
 use std::{net::Ipv4Addr, path::PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use trireme_agent::Processes;
 use trireme_cloud_controller::inventory;
 use trireme_cluster::{
@@ -60,6 +60,7 @@ pub(crate) struct Options {
 
 /// Runs a node until SIGTERM or SIGINT, and then stops its Pods.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    ensure!(!options.components.replaces("dns"), "--disable=dns: a node runs no DNS; under Compose, set TRIREME_DNS=0");
     let (name, address, _lock) = options.pool.acquire(&options.dir)?;
     let directory = options.dir.join(&name).canonicalize().context("--dir")?;
     if let Some(target) = &options.kubelet_dir {

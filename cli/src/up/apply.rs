@@ -16,8 +16,11 @@ use crate::admin::{self, AdminClient};
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// How long a new custom resource kind or ServiceAccount may take to appear.
 const APPLY_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for a namespace's default ServiceAccount, which the controller workers create once they have started.
-const DEFAULT_ACCOUNT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same for a namespace's default ServiceAccount, which the controller workers create once they have started, and
+/// for a webhook whose Pod is starting.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+const WEBHOOK_ERROR: &str = "failed calling webhook";
+const TRANSIENT_ERRORS: [&str; 2] = ["error looking up service account", WEBHOOK_ERROR];
 /// The characters to escape in a path segment.
 const PATH_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
 
@@ -35,7 +38,8 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Value>> {
     let objects = manifests::read(path)?;
     for object in &objects {
         let metadata = &object["metadata"];
-        ensure!(!text(&metadata["name"]).is_empty(), "a {} has no metadata.name", text(&object["kind"]));
+        let has_name = !text(&metadata["name"]).is_empty();
+        ensure!(has_name, "{}: a {} has no metadata.name", path.display(), text(&object["kind"]));
         let is_valid = matches!(metadata["annotations"], Value::Null | Value::Object(_))
             && matches!(metadata["namespace"], Value::Null | Value::String(_));
         ensure!(is_valid, "{}: the namespace must be a string and annotations a map", display_name(object));
@@ -80,13 +84,13 @@ async fn apply_one(api: &AdminClient, object: &Value, owner: Owner) -> anyhow::R
     loop {
         let error = match resolve_path(api, object).await {
             Ok((path, namespace)) => match api.apply(&path, &request_body(object, namespace, owner)).await {
-                Err(error) if error.to_string().contains("error looking up service account") => error,
+                Err(error) if TRANSIENT_ERRORS.iter().any(|text| error.to_string().contains(text)) => error,
                 result => return result.map(|_| path),
             },
             Err(error) => error,
         };
-        let timeout =
-            if error.to_string().contains("/default: ") { DEFAULT_ACCOUNT_TIMEOUT } else { APPLY_RETRY_TIMEOUT };
+        let needs_startup = ["/default: ", WEBHOOK_ERROR].iter().any(|text| error.to_string().contains(text));
+        let timeout = if needs_startup { STARTUP_TIMEOUT } else { APPLY_RETRY_TIMEOUT };
         if started.elapsed() >= timeout {
             return Err(error);
         }

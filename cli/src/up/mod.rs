@@ -123,7 +123,14 @@ fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result
     let examples = examples::load(options, is_first_start && spec.components.can_run_examples())?;
     let addons = match stored.as_ref().and_then(LocalCluster::joined) {
         Some(_) => addons::Addons::none_on_joined_machine(&spec),
-        None => addons::Addons::load(&spec, &selection, nodes)?,
+        None => match addons::Addons::load(&spec, &selection, nodes) {
+            // At boot, a cluster without its add-ons is of more use than none.
+            Err(error) if options.is_stored => {
+                eprintln!("warning: not applying the add-ons: {}", terminal::sanitize(&format!("{error:#}")));
+                addons::Addons::default()
+            }
+            addons => addons?,
+        },
     };
 
     let state = StateDir::open(&options.state_dir)?;

@@ -150,6 +150,10 @@ pub(crate) struct Options {
     pub(crate) examples: Option<Option<PathBuf>>,
     #[arg(skip)]
     pub(super) is_internal: bool,
+    #[arg(skip)]
+    pub(super) is_stored: bool,
+    #[arg(skip)]
+    changes_nodes: bool,
 }
 
 fn component_names() -> PossibleValuesParser {
@@ -188,7 +192,20 @@ impl Options {
         let matches = Self::augment_args(clap::Command::new("up")).try_get_matches_from(["up", "--no-examples"])?;
         let (state_dir, config) = (state.root().to_owned(), Some(state.spec_file()));
         let defaults = Self::from_arg_matches(&matches)?;
-        Ok(Self { state_dir, config, foreground, is_internal: !foreground, database_url: None, ..defaults })
+        Ok(Self {
+            state_dir,
+            config,
+            foreground,
+            is_internal: !foreground,
+            is_stored: true,
+            database_url: None,
+            ..defaults
+        })
+    }
+
+    /// The same, for the cloud-controller's requests. They run in the services' environment.
+    pub(super) fn for_node_change(state: &StateDir) -> anyhow::Result<Self> {
+        Ok(Self { changes_nodes: true, ..Self::stored(state, false)? })
     }
 
     /// Whether `--only` allows the component.

@@ -123,7 +123,7 @@ impl HostPaths {
     }
 
     /// Whether this node has the standard path elsewhere.
-    pub(crate) fn is_moved(&self, standard: &str) -> bool {
+    fn is_moved(&self, standard: &str) -> bool {
         self.0.iter().any(|mapping| mapping.standard == Path::new(standard))
     }
 }

@@ -32,6 +32,8 @@ pub(super) struct Addons {
     ingress: Option<Ingress>,
     /// The registry's port.
     registry: Option<u16>,
+    /// Whether the built-in StorageClass is the default.
+    has_storage_class: bool,
     /// Whether the registry of an earlier run is unwanted.
     stops_registry: bool,
     manifests: Vec<Value>,
@@ -50,6 +52,7 @@ impl Addons {
         Ok(Self {
             ingress: ingress.transpose().context("--gateway-api-crds")?,
             registry: spec.registry.filter(|_| selection.is_complete),
+            has_storage_class: spec.default_storage_class,
             stops_registry: selection.is_complete && spec.registry.is_none(),
             manifests: manifests.unwrap_or_default(),
         })
@@ -71,7 +74,7 @@ impl Addons {
     /// The user's manifests come last, since they may use the others.
     pub(super) async fn apply(&self, api: &AdminClient, cluster: &LocalCluster, screen: &Screen) -> anyhow::Result<()> {
         if let Some(port) = self.registry {
-            registry::install(api, port, cluster, screen).await.context("--registry")?;
+            registry::install(api, port, self.has_storage_class, cluster, screen).await.context("--registry")?;
         } else if self.stops_registry {
             registry::stop(api, screen).await.context("failed to stop the registry")?;
         }

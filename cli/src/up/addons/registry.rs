@@ -17,6 +17,7 @@ use crate::{
     },
 };
 
+const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 const MANIFEST: &str = include_str!("registry.yaml");
 const HOSTING: &str = "/api/v1/namespaces/kube-public/configmaps/local-registry-hosting";
 pub(super) const DEPLOYMENT: &str = "/apis/apps/v1/namespaces/trireme-registry/deployments/registry";
@@ -44,10 +45,17 @@ pub(super) fn check(port: u16, state: &StateDir, cluster: &LocalCluster) -> anyh
 pub(super) async fn install(
     api: &AdminClient,
     port: u16,
+    has_own_class: bool,
     cluster: &LocalCluster,
     screen: &Screen,
 ) -> anyhow::Result<()> {
     let manifest = MANIFEST.replace("$PORT", &port.to_string()).replace("$NODE", &cluster.node_name(1));
+    let classes = api.get("/apis/storage.k8s.io/v1/storageclasses").await?;
+    let is_default = |class: &serde_json::Value| class["metadata"]["annotations"][DEFAULT_CLASS] == "true";
+    ensure!(
+        has_own_class || classes["items"].as_array().into_iter().flatten().any(is_default),
+        "the registry's volume needs a default StorageClass"
+    );
     apply::all(api, &manifests::parse("registry.yaml", manifest.as_bytes())?, Owner::Up).await?;
     let nodes = api.get("/api/v1/nodes").await?;
     let names = nodes["items"].as_array().into_iter().flatten().filter_map(|node| node["metadata"]["name"].as_str());

@@ -21,7 +21,7 @@ pub(super) fn built_in(root: &VolumeRoot, local_path_dir: Option<PathBuf>, csi: 
         Arc::new(projected::FilePlugin::DownwardApi),
         Arc::new(empty_dir::EmptyDir),
         Arc::new(host_path::HostPath(root.host_paths())),
-        Arc::new(persistent::NodeLocal { local_path_dir, node: root.node.clone() }),
+        Arc::new(persistent::NodeLocal { local_path_dir, is_exposed: root.node.is_some() }),
     ];
     // Last, since the built-in local-path driver's volumes are CSI volumes too.
     plugins.extend(csi.map(|csi| Arc::new(csi::CsiPlugin(csi)) as Arc<dyn Plugin>));

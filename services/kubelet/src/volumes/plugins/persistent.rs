@@ -4,7 +4,7 @@
 //! mount at upstream's path.
 
 use crate::error::{Error, Result};
-use crate::host_paths::{HostPaths, KUBELET_DIR};
+use crate::host_paths::KUBELET_DIR;
 use crate::volumes::plugin::{Mounter, Plugin, Request, Sharing, Source};
 use crate::volumes::volume::{ClaimRef, Kind, Mounted};
 use crate::volumes::{create_private_dir, host_path, mountinfo, ownership};
@@ -22,8 +22,8 @@ const RECORD_FILE: &str = "volume.json";
 #[derive(Clone)]
 pub(super) struct NodeLocal {
     pub(super) local_path_dir: Option<PathBuf>,
-    /// Without it, nothing is mounted in the Pod's directory.
-    pub(super) node: Option<HostPaths>,
+    /// Whether the data is mounted in the Pod's directory.
+    pub(super) is_exposed: bool,
 }
 
 /// Written once the volume is set up, so that a restarted kubelet does not change its ownership again.
@@ -79,13 +79,15 @@ impl Plugin for NodeLocal {
 impl NodeLocal {
     /// Mounts the data where upstream's plugin for its type would. `dir` is the record's.
     fn expose(&self, record: &Record, mounted: &Mounted, dir: &Path) -> Result<()> {
-        let (Some(node), Some(pod_dir)) = (&self.node, dir.ancestors().nth(3)) else { return Ok(()) };
+        let Some(pod_dir) = dir.ancestors().nth(3).filter(|_| self.is_exposed) else { return Ok(()) };
         let volume = &record.claimed.volume;
         let (path, is_protected) = match record.location {
             Location::HostPath(_) => return Ok(()),
             Location::LocalPath(_) => (format!("volumes/kubernetes.io~csi/{volume}/mount"), false),
             // Deleting a state directory must not delete data that is outside it.
-            Location::Local(_) => (format!("volumes/kubernetes.io~local-volume/{volume}"), node.is_moved(KUBELET_DIR)),
+            Location::Local(_) => {
+                (format!("volumes/kubernetes.io~local-volume/{volume}"), !pod_dir.starts_with(KUBELET_DIR))
+            }
         };
         let target = pod_dir.join(path);
         create_private_dir(&target)?;
