@@ -1,5 +1,5 @@
-//! Handles a request that [`crate::remote`] sent from another machine. The kubelet has authenticated it, and passes the
-//! body on standard input.
+//! Handles a request that [`crate::remote`] sent from another machine, which the kubelet has authenticated, or one of
+//! this machine's cloud-controller. The body is on standard input.
 
 use std::{
     io::{self, Read as _},
@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Context as _;
 
-use crate::{images, rotate, state::StateDir, terminal};
+use crate::{images, rotate, state::StateDir, terminal, up::pooled};
 
 /// The limit for anything but an image archive.
 const MAX_BODY: u64 = 1 << 20;
@@ -23,6 +23,12 @@ pub(crate) enum Request {
     Ca,
     /// Switches a machine of the control plane to a set of keys.
     Keys,
+    /// Responds with the nodes of NodePools.
+    ListNodes,
+    /// Starts a node of a NodePool.
+    CreateNode,
+    /// Stops a node of a NodePool, and deletes its files.
+    DeleteNode,
 }
 
 /// Prints the response or the error on standard output.
@@ -36,6 +42,9 @@ pub(crate) fn handle(state: Option<&StateDir>, request: Request) -> ExitCode {
         Request::Images => images::local::load(state, &mut io::stdin(), |_| Ok(())).map(|(_, nodes)| nodes.join(", ")),
         Request::Ca => rotate::node::accept(state, String::from_utf8(body()?)?).map(|()| String::new()),
         Request::Keys => rotate::control_plane::accept(state, body()?).map(|()| String::new()),
+        Request::ListNodes => Ok(serde_json::to_string(&pooled::list(state)?)?),
+        Request::CreateNode => pooled::create(state, serde_json::from_slice(&body()?)?).map(|()| String::new()),
+        Request::DeleteNode => pooled::delete(state, &String::from_utf8(body()?)?).map(|()| String::new()),
     });
     let code = if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     terminal::line(result.unwrap_or_else(|error| format!("{error:#}"))).map_or(ExitCode::FAILURE, |()| code)

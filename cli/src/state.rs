@@ -67,12 +67,26 @@ pub(crate) struct LocalCluster {
     /// This machine's place in a control plane of several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) member: Option<Member>,
+    /// Those of the nodes that belong to a NodePool.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) pooled: BTreeMap<u8, PooledNode>,
+}
+
+/// A node of a NodePool, as the cloud-controller has requested it.
+#[derive(Debug, Clone, Serialize, Deserialize, PartialEq, Eq)]
+pub(crate) struct PooledNode {
+    pub(crate) name: String,
+    /// What it offers to Pods.
+    pub(crate) resources: BTreeMap<String, String>,
+    /// Whether the agent has its processes, and the node its images.
+    #[serde(default)]
+    pub(crate) is_started: bool,
 }
 
 impl Default for LocalCluster {
     fn default() -> Self {
-        let (id, network, nodes) = Default::default();
-        Self { version: 1, id, network, store_members: 1, nodes, was_up: false, member: None }
+        let (id, network, nodes, pooled) = Default::default();
+        Self { version: 1, id, network, store_members: 1, nodes, was_up: false, member: None, pooled }
     }
 }
 
@@ -87,7 +101,13 @@ impl LocalCluster {
     }
 
     pub(crate) fn node_name(&self, n: u8) -> String {
-        self.joined().map_or_else(|| format!("node-{n}"), |member| member.name.clone())
+        let name = self.joined().map(|member| &member.name).or(self.pooled.get(&n).map(|node| &node.name));
+        name.cloned().unwrap_or_else(|| format!("node-{n}"))
+    }
+
+    /// The number of a pool's node.
+    pub(crate) fn pooled_number(&self, name: &str) -> Option<u8> {
+        self.pooled.iter().find(|(_, node)| node.name == name).map(|(n, _)| *n)
     }
 
     /// Whether a Node is one of the first host's.

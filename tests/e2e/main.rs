@@ -36,6 +36,7 @@ mod metrics;
 mod network_policy;
 mod node_failures;
 mod node_paths;
+mod node_pools;
 mod node_pressure;
 mod overload;
 mod pod_features;

@@ -1,6 +1,6 @@
 //! `trireme down`: stops a cluster, one of its nodes, or some of its processes.
 
-mod node;
+pub(crate) mod node;
 
 use std::path::PathBuf;
 

@@ -139,6 +139,18 @@ pub(crate) fn disconnect_node(cluster: &LocalCluster, n: u8) -> anyhow::Result<(
     Ok(())
 }
 
+/// Removes the network namespace of node `n`, and its link to the bridge.
+pub(crate) fn remove_node(cluster: &LocalCluster, n: u8) -> anyhow::Result<()> {
+    let (veth, namespace) = (veth_name(cluster, n), cluster.namespace(n));
+    if has_link(&veth) {
+        run("ip", &["link", "del", &veth])?;
+    }
+    if has_netns(&namespace) {
+        run("ip", &["netns", "del", &namespace])?;
+    }
+    Ok(())
+}
+
 /// Removes every namespace, link and table on this host whose name contains a cluster's ID, including those of its
 /// network agent and proxy. Every removal is attempted, and a missing object is not an error.
 pub(crate) fn remove(id: &str, errors: &mut Errors) {

@@ -48,14 +48,14 @@ pub(super) fn update(
             nodes.entry(1).and_modify(|node| *node = host_network);
         }
     }
-    let LocalCluster { was_up, member, .. } = stored.clone().unwrap_or_default();
+    let LocalCluster { was_up, member, pooled, .. } = stored.clone().unwrap_or_default();
     let id = state.id();
     let network = match stored {
         Some(stored) if nodes.is_empty() || host::has_link(&stored.bridge()) => stored.network,
         // A copy, or any other interface, may have taken it while this cluster was down.
         stored => find_free_network(&id, spec, stored.map(|stored| stored.network))?,
     };
-    let cluster = LocalCluster { id, network, store_members, nodes, was_up, member, ..LocalCluster::default() };
+    let cluster = LocalCluster { id, network, store_members, nodes, was_up, member, pooled, ..LocalCluster::default() };
     state.write_cluster(&cluster)?;
     Ok(cluster)
 }

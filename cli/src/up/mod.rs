@@ -5,6 +5,7 @@
 //! | `options`, `preflight`, `store_data` | read and check the input |
 //! | `relocate`, `instance`, `ports`, `store_identity`, `database` | update the state directory |
 //! | `planning` | plan the processes, and write their files and certificates |
+//! | `pooled` | add or remove one node of a NodePool |
 //! | `startup` | wait until they are ready, import images, apply the `addons` and `examples` |
 
 mod addons;
@@ -16,6 +17,7 @@ mod instance;
 mod loopback;
 mod options;
 mod planning;
+pub(crate) mod pooled;
 mod ports;
 mod preflight;
 mod previous_options;

@@ -169,6 +169,8 @@ pub(super) struct Selection {
     pub(super) is_complete: bool,
     /// Whether another command applies the stored specification, in whose environment the services do not belong.
     pub(super) is_internal: bool,
+    /// Whether that command adds or removes a node.
+    pub(super) changes_nodes: bool,
 }
 
 impl Selection {
@@ -217,7 +219,12 @@ impl Options {
     pub(super) fn selection(&self, spec: &Spec) -> Selection {
         let names = COMPONENTS.iter().map(|component| component.name);
         let components = names.filter(|name| self.allows(name) && !spec.is_disabled(name)).collect();
-        Selection { components, is_complete: self.only.is_empty(), is_internal: self.is_internal }
+        Selection {
+            components,
+            is_complete: self.only.is_empty(),
+            is_internal: self.is_internal,
+            changes_nodes: self.changes_nodes,
+        }
     }
 
     /// The specification in the file or the options. `existing` is the state directory of a cluster.

@@ -53,7 +53,7 @@ impl Planned {
             // Without it, API servers watch the store.
             "nats" => selection.has("nats") && machine.installed.contains_key("nats-server"),
             // Restarting only the proxy or the network agent must not restart the relay, which the kubelets use.
-            "relay" if selection.is_internal => !machine.retained.contains("relay"),
+            "relay" if selection.is_internal && !selection.changes_nodes => !machine.retained.contains("relay"),
             "relay" => selection.has("containerd") || selection.is_any_on_node() && !machine.retained.contains("relay"),
             name => selection.has(name),
         });
@@ -118,6 +118,7 @@ fn node(state: &StateDir, cluster: &LocalCluster, n: u8, selection: &Selection) 
     let (name, address) = (cluster.node_name(n), cluster.node_address(n));
     let mut node = Node::new(name, address, state.node_dir(n), state.socket(n), cluster.cgroup(n));
     node.namespace = (cluster.nodes.get(&n) == Some(&false)).then(|| cluster.namespace(n));
+    node.allocatable = cluster.pooled.get(&n).map(|pooled| pooled.resources.clone()).unwrap_or_default();
     if selection.has("containerd") {
         machine::prepare_runtime(&mut node)?;
     }

@@ -197,7 +197,8 @@ impl Startup {
     async fn register(&self, api: &AdminClient, started: &[&str]) -> anyhow::Result<()> {
         let Self { state, spec, .. } = self;
         // A kubelet sets its labels only on a new Node.
-        for (_, name) in self.planned.nodes.iter().filter(|_| spec.zone.is_some() && self.selection.has("kubelet")) {
+        let fixed = self.planned.nodes.iter().filter(|(n, _)| !self.cluster.pooled.contains_key(n));
+        for (_, name) in fixed.filter(|_| spec.zone.is_some() && self.selection.has("kubelet")) {
             let labels = json!({"metadata": {"labels": {"topology.kubernetes.io/zone": spec.zone}}});
             api.merge(&format!("/api/v1/nodes/{name}"), &labels).await?;
         }

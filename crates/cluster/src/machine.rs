@@ -134,6 +134,8 @@ pub struct Node {
     pub cgroup: String,
     /// The resolver configuration for Pods, if they cannot use the machine's.
     pub resolv_conf: Option<PathBuf>,
+    /// What it offers to Pods, by resource, if it belongs to a pool.
+    pub allocatable: BTreeMap<String, String>,
     /// Whether overlayfs works in its directory.
     pub has_overlay: bool,
 }
@@ -242,6 +244,7 @@ impl Node {
             socket,
             cgroup,
             resolv_conf: None,
+            allocatable: BTreeMap::new(),
             has_overlay: true,
         }
     }

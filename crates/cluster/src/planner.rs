@@ -137,6 +137,12 @@ impl<'a> Builder<'a> {
         self.process.arguments.extend(flags.iter().map(ToString::to_string));
     }
 
+    /// Lets the process make requests to this machine's agent.
+    pub(crate) fn agent_command(&mut self) {
+        self.path("agent-command", service_binary(self.machine, "agent"));
+        self.flag("agent-command", format!("--state-dir={}", self.machine.root.display()));
+    }
+
     /// Runs another project's binary.
     pub(crate) fn run_installed(&mut self, name: &str) {
         self.process.binary = self.machine.installed.get(name).cloned().unwrap_or_else(|| name.into());

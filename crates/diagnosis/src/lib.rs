@@ -55,6 +55,7 @@ mod leaders;
 mod namespace;
 mod need;
 mod node;
+mod node_pool;
 mod object;
 mod pod;
 mod recorder;
@@ -111,21 +112,22 @@ pub fn report(facts: &Facts) -> Report {
 
 /// Applies the rules for the object's kind. `depth` counts the custom resources through which it was reached.
 fn find_fault(facts: &Facts, object: &Object, depth: usize) -> Option<Diagnosis> {
-    let found = deletion::diagnose(facts, object).or_else(|| match object.kind() {
-        "Pod" => pod::diagnose(facts, object),
-        "Node" => node::diagnose(facts, object).or_else(|| budget::diagnose_cordoned(facts, object)),
-        "Service" => service::diagnose(facts, object),
-        "PersistentVolumeClaim" => {
-            diagnose_unscheduled_consumer(facts, object).or_else(|| claim::diagnose(facts, object))
-        }
-        "HorizontalPodAutoscaler" => autoscaler::diagnose(facts, object),
-        "APIService" => recorder::diagnose(object).or_else(|| generic::diagnose(facts, object, depth)),
-        "Ingress" => ingress::diagnose(facts, object),
-        "PersistentVolume" => volume::diagnose(facts, object),
-        "PodDisruptionBudget" => budget::diagnose(facts, object),
-        kind if workload::is_workload(kind) => workload::diagnose(facts, object),
-        _ => generic::diagnose(facts, object, depth),
-    });
+    let found =
+        node_pool::diagnose(object).or_else(|| deletion::diagnose(facts, object)).or_else(|| match object.kind() {
+            "Pod" => pod::diagnose(facts, object),
+            "Node" => node::diagnose(facts, object).or_else(|| budget::diagnose_cordoned(facts, object)),
+            "Service" => service::diagnose(facts, object),
+            "PersistentVolumeClaim" => {
+                diagnose_unscheduled_consumer(facts, object).or_else(|| claim::diagnose(facts, object))
+            }
+            "HorizontalPodAutoscaler" => autoscaler::diagnose(facts, object),
+            "APIService" => recorder::diagnose(object).or_else(|| generic::diagnose(facts, object, depth)),
+            "Ingress" => ingress::diagnose(facts, object),
+            "PersistentVolume" => volume::diagnose(facts, object),
+            "PodDisruptionBudget" => budget::diagnose(facts, object),
+            kind if workload::is_workload(kind) => workload::diagnose(facts, object),
+            _ => generic::diagnose(facts, object, depth),
+        });
     found.map(|diagnosis| webhook::explain(facts, diagnosis))
 }
 

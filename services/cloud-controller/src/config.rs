@@ -60,6 +60,9 @@ pub(crate) struct LocalArgs {
     /// Directory with one file for each running instance; without it Nodes are not managed
     #[arg(long, value_name = "DIR")]
     pub(crate) instances_dir: Option<PathBuf>,
+    /// Binary, then each argument, of the agent that starts and deletes nodes; without it there are no NodePools
+    #[arg(long, value_name = "WORD", requires = "instances_dir")]
+    pub(crate) agent_command: Vec<String>,
     /// How long an instance's file must be missing before the instance counts as removed
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub(crate) instance_removal_delay: Duration,

@@ -3,7 +3,7 @@
 //! | module | concern |
 //! |---|---|
 //! | `provider` | the interfaces of a cloud provider |
-//! | `controllers` | the service, node, node lifecycle and route controllers, which know only those interfaces |
+//! | `controllers` | the service, node, node lifecycle, node pool and route controllers, which know only those interfaces |
 //! | `local` | the provider for nodes that share a host or a network |
 //! | [`inventory`] | the files through which `trireme up` and `trireme node` report their instances to that provider |
 //!

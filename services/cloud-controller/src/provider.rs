@@ -1,11 +1,13 @@
 //! The interfaces of a cloud provider. Every call must be idempotent, because it may be repeated, even by a former
 //! leader.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use tracing::Instrument as _;
 use trireme_machinery::cidr::Cidr;
 use trireme_telemetry::{Kind, SpanExt as _, span};
@@ -18,6 +20,7 @@ pub(crate) const ERRORS_METRIC: &str = "trireme_cloud_provider_errors_total";
 pub(crate) struct Provider {
     pub(crate) load_balancers: Option<Arc<dyn LoadBalancers>>,
     pub(crate) instances: Option<Arc<dyn Instances>>,
+    pub(crate) machines: Option<Arc<dyn Machines>>,
     pub(crate) routes: Option<Arc<dyn Routes>>,
 }
 
@@ -89,6 +92,23 @@ pub(crate) struct InstanceMetadata {
     pub(crate) region: String,
     pub(crate) zone: String,
     pub(crate) address: Ipv4Addr,
+}
+
+/// The instances of node pools, identified by their Node's name.
+#[async_trait]
+pub(crate) trait Machines: Send + Sync {
+    /// The instances, and whether the creation of each has finished.
+    async fn list(&self) -> anyhow::Result<BTreeMap<String, bool>>;
+    async fn create(&self, request: &InstanceRequest) -> anyhow::Result<()>;
+    /// Returns once the instance's Pods have stopped.
+    async fn delete(&self, name: &str) -> anyhow::Result<()>;
+}
+
+#[derive(Debug, serde::Serialize)]
+pub(crate) struct InstanceRequest {
+    pub(crate) name: String,
+    /// What it offers to Pods.
+    pub(crate) resources: BTreeMap<String, Quantity>,
 }
 
 /// Routes to the Nodes' Pod CIDRs.

@@ -108,6 +108,8 @@ pub struct Config {
     /// Maximum age of a cause whose trace a sync joins.
     pub trace_window: Duration,
     pub(crate) host_paths: HostPaths,
+    /// The most that Pods are offered of each resource.
+    pub(crate) allocatable: Vec<(String, Quantity)>,
     pub(crate) eviction: EvictionPolicy,
     pub(crate) image_gc: ImageGcPolicy,
     pub(crate) cgroups: CgroupPolicy,
@@ -244,6 +246,7 @@ impl Config {
             },
             verification,
             host_paths: HostPaths::default(),
+            allocatable: Vec::new(),
             eviction: settings.eviction()?,
             image_gc: settings.image_gc()?,
             cgroups,

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use trireme_machinery::quantity::Quantity;
 use trireme_service::{Launcher, report_startup_error};
 
 use crate::host_paths::{HostPaths, Mapping};
@@ -18,16 +19,26 @@ struct CommandLine {
     /// Where this node has a standard path that hostPath volumes name, such as /var/log/pods=/srv/logs. Repeatable
     #[arg(long, value_name = "STANDARD=ACTUAL")]
     host_path: Vec<Mapping>,
+    /// Offer Pods at most this much cpu or memory, and reserve the rest of the machine. Repeatable
+    #[arg(long, value_name = "RESOURCE=AMOUNT", value_parser = parse_allocatable)]
+    allocatable: Vec<(String, Quantity)>,
+}
+
+fn parse_allocatable(text: &str) -> Result<(String, Quantity), &'static str> {
+    let pair = text.split_once('=').filter(|(resource, _)| matches!(*resource, "cpu" | "memory"));
+    let pair = pair.and_then(|(resource, amount)| Some((resource.to_owned(), Quantity::parse(amount).ok()?)));
+    pair.filter(|(_, amount)| amount.milli_value() > 0)
+        .ok_or("expected cpu or memory and an amount, such as memory=4Gi")
 }
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let CommandLine { flags, agent_command, host_path } = match trireme_service::parse() {
+    let CommandLine { flags, agent_command, host_path, allocatable } = match trireme_service::parse() {
         Ok(line) => line,
         Err(error) => return report_startup_error("kubelet", &error.into()),
     };
     let config = match Config::resolve(&flags) {
-        Ok(config) => config.with_host_paths(HostPaths::new(host_path)),
+        Ok(config) => Config { allocatable, ..config.with_host_paths(HostPaths::new(host_path)) },
         Err(error) => return report_startup_error("kubelet", &error.into()),
     };
     let launcher = Launcher::new("kubelet", flags.common).instance(config.node_name.clone());

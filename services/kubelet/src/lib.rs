@@ -113,6 +113,7 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     node_setup::report_warnings(&config, &*api.events);
     let driver = resolve_cgroup_driver(&config, &cri).await;
     config.cgroup_driver = Some(driver);
+    node::reserve_surplus(&mut config)?;
     let machine = node::discover(&config)?;
     metrics::gauge!("kubelet_node_name", "node" => config.node_name.clone()).set(1);
     certificates::start_rotation(&mut config, &machine.ips, client.as_ref(), &tasks)?;

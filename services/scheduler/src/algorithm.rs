@@ -166,6 +166,14 @@ impl<'a> CycleState<'a> {
         ))
     }
 
+    /// Runs Filter on one node of the snapshot.
+    pub(crate) fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
+        if self.node_names.as_ref().is_some_and(|names| !names.contains(node.name())) {
+            return Err(Rejection::unresolvable("the Pod names other nodes"));
+        }
+        self.checks.iter().try_for_each(|entry| entry.check.check(node))
+    }
+
     /// Runs the filters that discount evicted Pods, on a copy of a node from which these Pods were removed.
     pub(crate) fn check_after_eviction(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
         let mut checks = self.checks.iter().filter(|entry| entry.discounts_evicted_pods);

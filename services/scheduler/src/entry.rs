@@ -17,15 +17,18 @@ struct Flags {
     /// source address of the default route. Without it, such a Service does not find this instance.
     #[arg(long, value_name = "IP")]
     metrics_advertise_address: Option<IpAddr>,
+    /// Grow NodePools for unschedulable Pods, and shrink them by their idle nodes.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    node_pools: Option<bool>,
 }
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let Flags { config, metrics_advertise_address } = match trireme_service::parse() {
+    let Flags { config, metrics_advertise_address, node_pools } = match trireme_service::parse() {
         Ok(flags) => flags,
         Err(error) => return report_startup_error("scheduler", &error.into()),
     };
     let publisher = metrics_advertise_address.map(|address| Publisher::new(Component::SCHEDULER, address));
     Launcher::new("scheduler", config.common.clone())
-        .run(|context| async move { Ok(crate::run_with(context, config, publisher).await?) })
+        .run(|context| async move { Ok(crate::run_with(context, config, publisher, node_pools == Some(true)).await?) })
 }

@@ -10,6 +10,8 @@
 //! One supervised actor (`driver`) owns the queue and the cache. It receives informer events, schedules one Pod at a
 //! time, and never waits for the network: bindings and status updates are written by tasks.
 //!
+//! The `autoscaler` sizes NodePools with the same filters.
+//!
 //! Invariants:
 //! - Only the holder of the lease schedules, and only once its informers have caught up with that lease. All its writes
 //!   are fenced, and losing the lease pauses it.
@@ -20,6 +22,7 @@
 //! Not implemented: dynamic resources, extenders, profiles, resizing in place.
 
 pub mod algorithm;
+mod autoscaler;
 pub mod cache;
 mod compat;
 mod config;
@@ -52,10 +55,15 @@ use trireme_service::health::Scope;
 
 /// Runs the scheduler until shutdown.
 pub async fn run(context: Context, config: Config) -> Result<(), Error> {
-    run_with(context, config, None).await
+    run_with(context, config, None, false).await
 }
 
-async fn run_with(context: Context, config: Config, publisher: Option<Publisher>) -> Result<(), Error> {
+async fn run_with(
+    context: Context,
+    config: Config,
+    publisher: Option<Publisher>,
+    sizes_pools: bool,
+) -> Result<(), Error> {
     let client = Client::new(trireme_client::Config::from_args(&config.client, "kube-scheduler")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     client.record_spans(&tasks);
@@ -75,6 +83,7 @@ async fn run_with(context: Context, config: Config, publisher: Option<Publisher>
         tasks: tasks.clone(),
         scheduler_name: config.scheduler_name,
         host_name,
+        sizes_pools,
         trace_window: config.trace_window,
     });
     let reached = context.shutdown.run_until_cancelled(client.wait_until_reachable()).await;

@@ -176,7 +176,19 @@ pub(super) fn controllers(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck>
 pub(super) fn scheduler(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     b.connect(Identity::scheduler())?;
     advertise_metrics(b)?;
+    if has_node_pools(b) {
+        b.flag("node-pools", true);
+    }
     b.health("scheduler")
+}
+
+/// The nodes of pools run on the cloud-controller's host, each with its own containerd.
+fn has_node_pools(b: &Builder<'_>) -> bool {
+    let is_one_host = b.machine.control_plane().is_some_and(|host| host.member.is_none());
+    is_one_host
+        && !b.machine.nodes.is_empty()
+        && b.machine.runs("cloud-controller")
+        && !b.spec.is_disabled("containerd")
 }
 
 /// Lets monitoring Services find the process. Returns whether Pods can reach this machine: without nodes it has no
@@ -239,6 +251,9 @@ pub(super) fn cloud_controller(b: &mut Builder<'_>) -> anyhow::Result<ReadinessC
     }
     if host.member.is_some() || pool.is_some() {
         b.flag("load-balancer-routes", false);
+    }
+    if has_node_pools(b) {
+        b.agent_command();
     }
     b.health("cloud-controller")
 }

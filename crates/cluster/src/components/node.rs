@@ -7,7 +7,7 @@ use trireme_pki::{CaName, Identity};
 
 use crate::{
     CniDirectories, ReadinessCheck, Role, containerd, node_paths,
-    planner::{Builder, service_binary},
+    planner::Builder,
     spec::{CLUSTER_DOMAIN, DEFAULT_POD_CIDR, ProxyMode},
 };
 
@@ -89,14 +89,17 @@ pub(super) fn kubelet(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
         role => matches!(role, Role::Worker(_)),
     };
     if has_other_machines {
-        b.path("agent-command", service_binary(machine, "agent"));
-        b.flag("agent-command", format!("--state-dir={}", machine.root.display()));
+        b.agent_command();
     }
     if machine.is_shared() {
         // Such a disk is often nearly full, and loaded images cannot be pulled again.
         b.flag("shared-disk", true);
     }
-    b.spec.zone.iter().for_each(|zone| b.flag("node-labels", format!("topology.kubernetes.io/zone={zone}")));
+    node.allocatable.iter().for_each(|(resource, amount)| b.flag("allocatable", format!("{resource}={amount}")));
+    // A pool has zones of its own.
+    for zone in b.spec.zone.iter().filter(|_| node.allocatable.is_empty()) {
+        b.flag("node-labels", format!("topology.kubernetes.io/zone={zone}"));
+    }
     // A kubelet that waits for a cloud-controller would keep its taint forever without one.
     let has_cloud_controller = match &machine.role {
         Role::ControlPlane(host) => machine.runs("cloud-controller") && host.member.is_none(),

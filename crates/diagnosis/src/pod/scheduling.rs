@@ -13,7 +13,7 @@ use crate::facts::Facts;
 use crate::leaders::{Leader, LeaderState};
 use crate::object::{Condition, Object};
 use crate::text::quoted;
-use crate::{claim, deletion, node};
+use crate::{claim, deletion, node, node_pool};
 
 /// The taints of unhealthy nodes.
 const UNHEALTHY_TAINTS: [&str; 3] =
@@ -31,7 +31,9 @@ pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
         return Some(diagnosis);
     }
     match pod.condition("PodScheduled").filter(|condition| condition.status == "False") {
-        Some(condition) => Some(diagnose_unschedulable(facts, pod, &condition)),
+        Some(condition) => {
+            Some(node_pool::explain_scale_up(facts, pod, diagnose_unschedulable(facts, pod, &condition)))
+        }
         None => Some(diagnose_unprocessed(facts, pod)),
     }
 }

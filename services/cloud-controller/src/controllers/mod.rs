@@ -2,6 +2,7 @@
 
 mod lifecycle;
 mod node;
+mod pool;
 mod route;
 mod service;
 
@@ -42,6 +43,9 @@ pub(crate) fn spawn(cluster: &Cluster, provider: Provider, args: &Args) {
     if let Some(instances) = provider.instances {
         node::spawn(cluster, instances.clone());
         lifecycle::spawn(cluster, instances, args.node_monitor_period);
+    }
+    if let Some(machines) = provider.machines {
+        pool::spawn(cluster, machines);
     }
     if let (Some(routes), Some(cluster_cidr), true) = (provider.routes, args.cluster_cidr, args.configure_cloud_routes)
     {

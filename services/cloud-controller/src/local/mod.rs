@@ -14,6 +14,7 @@ mod addresses;
 mod instances;
 mod iproute;
 mod load_balancers;
+mod machines;
 mod pod_routes;
 mod publisher;
 mod router;
@@ -38,6 +39,9 @@ pub(crate) async fn start(args: &LocalArgs, services: Store<Service>, tasks: &Ta
     let mut provider = Provider { routes: Some(Arc::new(PodRoutes)), ..Provider::default() };
     if let Some(directory) = &args.instances_dir {
         provider.instances = Some(Arc::new(Inventory::start(directory, args)?));
+    }
+    if !args.agent_command.is_empty() {
+        provider.machines = Some(Arc::new(machines::Agent(args.agent_command.clone())));
     }
     if let Some(pool) = args.load_balancer_pool {
         provider.load_balancers = Some(Arc::new(LocalLoadBalancers {

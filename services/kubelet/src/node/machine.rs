@@ -42,6 +42,21 @@ pub fn discover(config: &Config) -> Result<Machine> {
     Ok(Machine { ips: addresses(config)?, milli_cpu, memory, storage, allocatable })
 }
 
+/// Reserves what the machine has beyond `--allocatable`.
+pub(crate) fn reserve_surplus(config: &mut Config) -> Result<()> {
+    for (resource, limit) in config.allocatable.clone() {
+        let (is_cpu, offered) = (resource == "cpu", discover(config)?.allocatable);
+        let amount = |quantity: &Quantity| if is_cpu { quantity.milli_value() } else { quantity.value() };
+        let text = |amount: i64| format!("{amount}{}", if is_cpu { "m" } else { "" });
+        let surplus = (if is_cpu { offered.milli_cpu } else { offered.memory } - amount(&limit)).max(0);
+        config.reserved.push((resource.clone(), text(surplus)));
+        let reserved = config.cgroups.reserved.entry(resource).or_default();
+        *reserved =
+            Quantity::parse(&text(amount(reserved) + surplus)).map_err(|error| Error::Config(error.to_string()))?;
+    }
+    Ok(())
+}
+
 /// Parses a quantity, or a percentage of `total` if the resource has one.
 fn parse_amount(text: &str, total: Option<i64>, milli: bool) -> Option<i64> {
     if let Some(percent) = text.strip_suffix('%') {

@@ -12,4 +12,5 @@ mod transitions;
 mod updater;
 
 pub use machine::discover;
+pub(crate) use machine::reserve_surplus;
 pub use register::Registration;

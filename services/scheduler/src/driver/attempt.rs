@@ -1,8 +1,5 @@
 //! One scheduling attempt: filter, score and reserve, then start the binding cycle or report the failure.
 
-use std::sync::Arc;
-
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use tokio::time::Instant;
 use trireme_client::trigger;
 use trireme_telemetry::SpanExt as _;
@@ -14,9 +11,9 @@ use crate::algorithm::{self, CycleState};
 use crate::diagnosis::Unschedulable;
 use crate::equivalence::NodeResults;
 use crate::framework::{Reservation, SchedulingInput};
-use crate::model::{NodeInfo, selector};
+use crate::model::NodeInfo;
 use crate::plugins::Profile;
-use crate::preemption::{self, Budget, Victims};
+use crate::preemption::{self, Victims};
 use crate::queue::QueuedPod;
 
 /// The node for a Pod, and the plugins' reservations on it.
@@ -117,21 +114,11 @@ fn preempt(
     if unschedulable.no_nodes() || unschedulable.refusal.is_some() {
         return None;
     }
-    let budgets: Vec<Budget> = informers.budgets.store().list().iter().map(budget_of).collect();
-    let outcome = preemption::find(profile, input, unschedulable, &budgets);
+    let outcome = preemption::find(profile, input, unschedulable, &informers.list_budgets());
     unschedulable.preemption = outcome.message;
     outcome.victims
 }
 
 pub(super) fn record_attempt(result: &'static str) {
     metrics::counter!("scheduler_schedule_attempts_total", "result" => result).increment(1);
-}
-
-fn budget_of(budget: &Arc<PodDisruptionBudget>) -> Budget {
-    let label_selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-    Budget {
-        namespace: budget.metadata.namespace.clone().unwrap_or_default(),
-        selector: selector(label_selector),
-        allowed: budget.status.as_ref().map_or(0, |status| status.disruptions_allowed.map_or(0, i64::from)),
-    }
 }

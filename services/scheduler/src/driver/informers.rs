@@ -10,21 +10,23 @@ use trireme_client::{Change, Client, Event, Informer, Tasks, Triggers, TypedReso
 
 use super::storage::StorageInformers;
 use super::{Scheduler, replicas};
+use crate::cache::Cache;
 use crate::hints::{ClusterEvent, StorageEvent};
-use crate::model::{PodInfo, SlimPod, trim_node, trim_replica_set};
+use crate::model::{PodInfo, SlimPod, selector, trim_node, trim_replica_set};
+use crate::preemption::Budget;
 
 /// The scheduler's informers.
 #[derive(Debug, Clone)]
-pub(super) struct Informers {
-    pub(super) pods: Informer<SlimPod>,
-    pub(super) nodes: Informer<Node>,
+pub(crate) struct Informers {
+    pub(crate) pods: Informer<SlimPod>,
+    pub(crate) nodes: Informer<Node>,
     pub(super) namespaces: Informer<Namespace>,
     pub(super) services: Informer<Service>,
     pub(super) replication_controllers: Informer<ReplicationController>,
     pub(super) replica_sets: Informer<ReplicaSet>,
     pub(super) stateful_sets: Informer<StatefulSet>,
     pub(super) budgets: Informer<PodDisruptionBudget>,
-    pub(super) storage: StorageInformers,
+    pub(crate) storage: StorageInformers,
 }
 
 impl Informers {
@@ -62,6 +64,36 @@ impl Informers {
             self.budgets.refresh(),
             self.storage.sync_to_latest(),
         );
+    }
+
+    pub(crate) fn list_budgets(&self) -> Vec<Budget> {
+        self.budgets.store().list().iter().map(budget_of).collect()
+    }
+
+    /// A new cache with the nodes, the bound Pods and the storage objects.
+    pub(crate) fn to_cache(&self) -> Cache {
+        let mut cache = Cache::default();
+        self.nodes.store().list().into_iter().for_each(|node| cache.set_node(node));
+        for namespace in self.namespaces.store().list() {
+            cache.set_namespace(
+                namespace.metadata.name.as_deref().unwrap_or_default(),
+                namespace.metadata.labels.as_ref(),
+            );
+        }
+        for pod in self.pods.store().list().iter().filter(|pod| !pod.0.node_name().is_empty()) {
+            cache.set_pod(pod.0.clone());
+        }
+        self.storage.list().for_each(|event| cache.storage_mut().apply(&event));
+        cache
+    }
+}
+
+fn budget_of(budget: &Arc<PodDisruptionBudget>) -> Budget {
+    let label_selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    Budget {
+        namespace: budget.metadata.namespace.clone().unwrap_or_default(),
+        selector: selector(label_selector),
+        allowed: budget.status.as_ref().map_or(0, |status| status.disruptions_allowed.map_or(0, i64::from)),
     }
 }
 

@@ -38,8 +38,9 @@ use crate::plugins::Profile;
 use crate::queue::Queue;
 
 use binding_cycle::Placement;
-use informers::Informers;
+pub(crate) use informers::Informers;
 use inputs::{Input, Inputs, TaskResult};
+pub(crate) use report::truncate_note;
 
 /// The maximum number of bindings in flight, and the capacity of the channel for their results.
 const MAX_BINDINGS: usize = 100;
@@ -55,6 +56,7 @@ pub(crate) struct Dependencies {
     pub(crate) tasks: Tasks,
     pub(crate) scheduler_name: String,
     pub(crate) host_name: String,
+    pub(crate) sizes_pools: bool,
     pub(crate) trace_window: Duration,
 }
 
@@ -123,6 +125,9 @@ impl Scheduler {
         let informers = Informers::start(&deps.client, &deps.tasks);
         let instance = format!("{}-{}", deps.scheduler_name, deps.host_name);
         let recorder = SeriesRecorder::new(&deps.client, &deps.scheduler_name, &instance, &deps.clock, &deps.tasks);
+        if deps.sizes_pools {
+            deps.tasks.spawn("autoscaler", crate::autoscaler::run(deps.clone(), informers.clone(), recorder.clone()));
+        }
         let (runtime, writes) = (Handle::current(), TaskTracker::new());
         // A closed tracker still accepts tasks, and can be waited for whenever it is empty.
         writes.close();

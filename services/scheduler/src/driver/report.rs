@@ -151,7 +151,7 @@ fn condition<'p>(pod: &'p SharedPod, name: &str) -> Option<&'p PodCondition> {
     conditions.into_iter().flatten().find(|condition| condition.type_ == name)
 }
 
-fn truncate_note(message: &str) -> String {
+pub(crate) fn truncate_note(message: &str) -> String {
     const ELLIPSIS: &str = " ...";
     if message.len() <= MAX_NOTE_LENGTH {
         return message.to_owned();

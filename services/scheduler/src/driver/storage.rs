@@ -10,9 +10,9 @@ use crate::hints::StorageEvent;
 type Events = BoxStream<'static, (StorageEvent, Triggers)>;
 
 #[derive(Debug, Clone)]
-pub(super) struct StorageInformers {
+pub(crate) struct StorageInformers {
     claims: Informer<PersistentVolumeClaim>,
-    volumes: Informer<PersistentVolume>,
+    pub(crate) volumes: Informer<PersistentVolume>,
     classes: Informer<StorageClass>,
     drivers: Informer<CSIDriver>,
     csi_nodes: Informer<CSINode>,
@@ -43,6 +43,28 @@ impl StorageInformers {
             self.capacities.refresh(),
             self.attachments.refresh(),
         );
+    }
+
+    /// Waits for the first lists of the claims and volumes.
+    pub(crate) async fn synced(&self) {
+        tokio::join!(self.claims.synced(), self.volumes.synced());
+    }
+
+    /// An event for each object that exists.
+    pub(super) fn list(&self) -> impl Iterator<Item = StorageEvent> {
+        fn added<K: Cacheable>(informer: &Informer<K>, tag: fn(Change<K>) -> StorageEvent) -> Vec<StorageEvent> {
+            informer.store().list().into_iter().map(Change::Added).map(tag).collect()
+        }
+        let events = [
+            added(&self.claims, StorageEvent::Claim),
+            added(&self.volumes, StorageEvent::Volume),
+            added(&self.classes, StorageEvent::Class),
+            added(&self.drivers, StorageEvent::Driver),
+            added(&self.csi_nodes, StorageEvent::CsiNode),
+            added(&self.capacities, StorageEvent::Capacity),
+            added(&self.attachments, StorageEvent::Attachment),
+        ];
+        events.into_iter().flatten()
     }
 
     /// Subscribes to all events, each with its cause.

@@ -19,6 +19,7 @@ fn start(api: &MockApi, holdings: watch::Receiver<Arc<Holdings>>) -> Address<Sch
         tasks: Tasks::default(),
         scheduler_name: "default-scheduler".to_owned(),
         host_name: "host".to_owned(),
+        sizes_pools: false,
         trace_window: Duration::from_secs(600),
     })
 }

@@ -47,6 +47,7 @@ struct Summary {
     start_time: Option<Timestamp>,
     is_terminating: bool,
     is_preempted: bool,
+    is_node_bound: bool,
 }
 
 /// A PersistentVolumeClaim that a Pod uses.
@@ -187,6 +188,28 @@ impl PodInfo {
         self.summary.start_time
     }
 
+    /// Whether it belongs to its node, as a DaemonSet's Pod does.
+    pub(crate) fn is_node_bound(&self) -> bool {
+        self.summary.is_node_bound
+    }
+
+    /// Whether it is waiting for a node that no preemption is freeing.
+    pub(crate) fn is_unschedulable(&self) -> bool {
+        let mut conditions = self.pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        conditions.any(|condition| condition.reason.as_deref() == Some("Unschedulable"))
+            && self.node_name().is_empty()
+            && self.nominated_node().is_empty()
+            && !self.is_terminating()
+            && !self.is_node_bound()
+    }
+
+    /// The same Pod under another UID, as another node would have it.
+    pub(crate) fn copy_for(&self, node: &str) -> Self {
+        let mut copy = self.clone();
+        copy.summary.uid = format!("{}/{node}", self.uid()).into();
+        copy
+    }
+
     /// Whether its preemption policy lets it evict other Pods.
     pub fn may_preempt(&self) -> bool {
         self.spec().and_then(|spec| spec.preemption_policy.as_deref()) != Some("Never")
@@ -211,6 +234,7 @@ impl Summary {
             priority: spec.priority.unwrap_or_default(),
             start_time: started.or(metadata.creation_timestamp.as_ref()).map(|time| time.0),
             is_terminating: metadata.deletion_timestamp.is_some(),
+            is_node_bound: trireme_node_pools::is_node_bound(metadata),
             is_preempted: conditions.any(|condition| {
                 condition.type_ == "DisruptionTarget"
                     && condition.status == "True"

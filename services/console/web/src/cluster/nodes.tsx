@@ -13,6 +13,8 @@ import { isReady, nextEviction } from "./model";
 const MAX_NODES = 48;
 const MAX_PODS = 60;
 const UNSCHEDULED = "<none>";
+const POOL_LABEL = "trireme.dev/node-pool";
+const DRAINING_TAINT = "trireme.dev/draining";
 
 interface Dot {
   name: string;
@@ -65,6 +67,7 @@ export function Nodes({ pods, activePod }: { pods: List<Row>; activePod?: string
 
 function NodeCard(props: { name: string; node?: Node; dots: Dot[]; activePod?: string }): JSX.Element {
   const { name, node, dots } = props;
+  const pool = node?.metadata.labels?.[POOL_LABEL];
   const isLost = node && !isReady(node);
   const isActive = (dot: Dot): boolean => `${dot.namespace}/${dot.name}` === props.activePod;
   return (
@@ -77,6 +80,12 @@ function NodeCard(props: { name: string; node?: Node; dots: Dot[]; activePod?: s
         )}
         {isLost && <span class="badge bad">Not ready</span>}
         {node?.spec?.unschedulable && <span class="badge warn">Cordoned</span>}
+        {node?.spec?.taints?.some((it) => it.key === DRAINING_TAINT) && <span class="badge warn">Draining</span>}
+        {pool && (
+          <a class="badge" href={`/resources/nodepools.nodes.trireme.dev/${pool}`} title="Node pool">
+            {pool}
+          </a>
+        )}
         <span class="muted">{count(dots.length, "Pod")}</span>
       </header>
       {isLost && <Countdown node={node} />}

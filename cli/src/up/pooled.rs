@@ -1,0 +1,145 @@
+//! Starts and deletes the nodes of NodePools, for the cloud-controller. Each request can be repeated after a crash.
+
+use std::{collections::BTreeMap, fs, ops::RangeInclusive};
+
+use anyhow::{Context as _, ensure};
+use trireme_agent::NAME as AGENT;
+use trireme_cluster::{Component, Scope};
+use trireme_machinery::{names, quantity::Quantity};
+
+use super::{Options, Screen, Startup, prepare, startup::READY_TIMEOUT};
+use crate::{
+    down, host, images, lock, ready,
+    state::{LocalCluster, PooledNode, StateDir},
+    supervise,
+};
+
+/// Their numbers lie between those of `--nodes` and the addresses of load balancers.
+const NUMBERS: RangeInclusive<u8> = 101..=126;
+/// The memory that a node leaves to the host at least. It covers the kubelet's eviction threshold.
+const HOST_MEMORY: i64 = 256 << 20;
+
+fn cluster(state: &StateDir) -> anyhow::Result<LocalCluster> {
+    state.cluster()?.context("the state directory holds no cluster")
+}
+
+/// Whether each node has been started, by name.
+pub(crate) fn list(state: &StateDir) -> anyhow::Result<BTreeMap<String, bool>> {
+    Ok(cluster(state)?.pooled.into_values().map(|node| (node.name, node.is_started)).collect())
+}
+
+pub(crate) fn create(state: &StateDir, node: PooledNode) -> anyhow::Result<()> {
+    check(&node)?;
+    let n = record(state, node)?;
+    let startup = replan(state)?;
+    let mut cluster = startup.cluster.clone();
+    if cluster.pooled.get(&n).context("the node was deleted")?.is_started {
+        return Ok(());
+    }
+    let (processes, [kubelet, runtime]) =
+        (state.processes(), ["kubelet", "containerd"].map(|name| format!("{name}-{n}")));
+    // A Pod must not start before the images are there.
+    processes.hold(&kubelet)?;
+    submit(&startup, Some(n))?;
+    let containerd = startup.planned.plan.processes.iter().find(|process| process.name == runtime);
+    let ready = ready::wait(containerd.context("containerd is not planned")?, &[], &processes, READY_TIMEOUT);
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(ready)?;
+    let (loaded, directory, socket) = (images::LoadedImages::new(state.root()), state.node_dir(n), state.socket(n));
+    images::Catalog::open(&loaded, &startup.archives)?.import(&directory, &socket)?;
+    loaded.sync(&directory, &socket)?;
+    processes.release(&kubelet)?;
+    processes.wake_agent()?;
+    cluster.pooled.entry(n).and_modify(|node| node.is_started = true);
+    state.write_cluster(&cluster)
+}
+
+fn check(node: &PooledNode) -> anyhow::Result<()> {
+    ensure!(names::is_dns1123_subdomain(&node.name).is_empty(), "{:?} is not a node's name", node.name);
+    let cpus = i64::try_from(std::thread::available_parallelism()?.get())?;
+    let memory = i64::try_from(nix::sys::sysinfo::sysinfo()?.ram_total())? - HOST_MEMORY;
+    for (name, amount) in &node.resources {
+        let quantity = Quantity::parse(amount).with_context(|| format!("{name} {amount:?}"))?;
+        match name.as_str() {
+            "cpu" => {
+                ensure!(quantity.milli_value() <= cpus * 1000, "a node cannot have {amount} CPUs: this host has {cpus}")
+            }
+            "memory" => ensure!(
+                quantity.value() <= memory,
+                "a node cannot have {amount} of memory: this host can offer {}Mi",
+                memory >> 20
+            ),
+            _ => anyhow::bail!("unknown resource {name:?}"),
+        }
+    }
+    Ok(())
+}
+
+/// Gives the node a number, unless it has one.
+fn record(state: &StateDir, node: PooledNode) -> anyhow::Result<u8> {
+    let _lock = lock::acquire(state.root())?;
+    let mut cluster = cluster(state)?;
+    ensure!(state.processes().pid(AGENT).is_some(), "the agent is not running; run `trireme up`");
+    if let Some(n) = cluster.pooled_number(&node.name) {
+        return Ok(n);
+    }
+    let free = NUMBERS.into_iter().find(|n| !cluster.nodes.contains_key(n));
+    let n = free.with_context(|| format!("this host runs at most {} nodes of pools", NUMBERS.len()))?;
+    cluster.nodes.insert(n, false);
+    cluster.pooled.insert(n, node);
+    state.write_cluster(&cluster).map(|()| n)
+}
+
+pub(crate) fn delete(state: &StateDir, name: &str) -> anyhow::Result<()> {
+    let lock = lock::acquire(state.root())?;
+    let mut cluster = cluster(state)?;
+    let Some(n) = cluster.pooled_number(name) else { return Ok(()) };
+    let suffix = format!("-{name}");
+    down::node::stop(state, &cluster, n)?;
+    host::remove_node(&cluster, n)?;
+    let (directory, volumes) = (state.node_dir(n), state.node_dir(n).join("local-path"));
+    // Such as that of a PersistentVolume that was deleted with the reclaim policy Retain.
+    if fs::read_dir(&volumes).is_ok_and(|mut entries| entries.next().is_some()) {
+        let retained = state.root().join("nodes").join(format!("{name}-volumes"));
+        fs::rename(&volumes, &retained).with_context(|| retained.display().to_string())?;
+        eprintln!("moved the remaining volumes of {name} to {}", retained.display());
+    }
+    for directory in [directory, state.socket(n).with_extension("")].iter().filter(|directory| directory.exists()) {
+        fs::remove_dir_all(directory).with_context(|| directory.display().to_string())?;
+    }
+    cluster.nodes.remove(&n);
+    cluster.pooled.remove(&n);
+    state.write_cluster(&cluster)?;
+    drop(lock);
+    submit(&replan(state)?, None)?;
+    let credentials = fs::read_dir(state.pki_dir())?.flatten();
+    let is_its_own =
+        |file: &fs::DirEntry| file.path().file_stem().is_some_and(|stem| stem.to_string_lossy().ends_with(&suffix));
+    Ok(credentials.filter(is_its_own).try_for_each(|file| fs::remove_file(file.path()))?)
+}
+
+/// Plans the stored cluster, and creates its nodes' namespaces. The result holds the lock.
+fn replan(state: &StateDir) -> anyhow::Result<Startup> {
+    prepare(&Options::for_node_change(state)?, Screen::silent)
+}
+
+/// Adds the processes of a new node to the agent's plan, and restarts the relay, which listens in every node's namespace.
+/// The other processes are left as they are.
+fn submit(startup: &Startup, added: Option<u8>) -> anyhow::Result<()> {
+    let (mut plan, processes) = (startup.planned.plan.clone(), startup.state.processes());
+    let is_added = |name: &str| {
+        let component = Component::of(name).filter(|component| component.scope == Scope::Node);
+        component.zip(added).is_some_and(|(component, n)| component.process_name(n) == name)
+    };
+    plan.processes.retain(|process| process.name == "relay" || is_added(&process.name));
+    // The node that had this number may have been held.
+    let mut own = plan.processes.iter().filter(|it| is_added(&it.name) && !it.name.starts_with("kubelet"));
+    own.try_for_each(|process| processes.release(&process.name))?;
+    let mut others = startup.planned.previous.processes.clone();
+    others.retain(|process| process.name != "relay" && !is_added(&process.name));
+    others.iter_mut().for_each(|process| process.is_retained = true);
+    plan.processes.splice(..0, others);
+    plan.agent = startup.planned.previous.agent.clone();
+    let revision = processes.submit(plan)?;
+    processes.wake_agent()?;
+    supervise::wait_until_applied(&startup.state, revision, false)
+}

@@ -1,0 +1,219 @@
+//! Decides which of a pool's nodes are created, drained and removed.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::jiff::Timestamp;
+use trireme_node_pools::{IDLE_ANNOTATION, NodePool, STARTING_LABEL, ZONE_LABEL, ZONES_ANNOTATION, is_draining, label};
+
+use crate::objects::NodeExt as _;
+
+/// How long a new node may take to become Ready before it counts as unhealthy.
+const STARTUP_SECS: i64 = 300;
+/// The taints with which a Ready node does not take Pods yet.
+const STARTUP_TAINTS: [&str; 3] = [
+    "node.kubernetes.io/not-ready",
+    "node.kubernetes.io/unreachable",
+    "node.cloudprovider.kubernetes.io/uninitialized",
+];
+
+/// The state of the whole cluster.
+pub(super) struct Facts<'a> {
+    pub(super) nodes: &'a [Arc<Node>],
+    /// The nodes that hold a local volume.
+    pub(super) pinned: &'a HashSet<String>,
+    pub(super) now: Timestamp,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Step<'a> {
+    /// Creates a Node in this zone.
+    Create(&'a str),
+    /// Removes the label of a starting node.
+    FinishStartup(&'a Node),
+    /// Taints the node, for this reason.
+    StartDrain(&'a Node, &'static str),
+    CancelDrain(&'a Node),
+    /// Evicts the node's Pods, and removes it once they are gone.
+    Drain(&'a Node),
+    /// Removes a node whose Pods cannot confirm that they have stopped.
+    Remove(&'a Node),
+}
+
+/// The reason and the message of a pool that is not Ready.
+pub(super) type Problem = (&'static str, String);
+
+pub(super) fn is_starting(node: &Node) -> bool {
+    !label(node, STARTING_LABEL).is_empty()
+}
+
+impl Facts<'_> {
+    /// The fault may then be the control plane's or the network's.
+    fn are_most_unreachable(&self) -> bool {
+        let is_unknown = |node: &&Arc<Node>| node.condition("Ready").is_some_and(|ready| ready.status == "Unknown");
+        self.nodes.iter().filter(is_unknown).filter(|node| !is_starting(node)).count() * 2 > self.nodes.len()
+    }
+
+    /// How long the node has not been Ready, beyond its time to start.
+    fn unhealthy_secs(&self, node: &Node) -> Option<i64> {
+        let (since, allowance) = match is_starting(node) {
+            true => (node.metadata.creation_timestamp.as_ref()?, STARTUP_SECS),
+            false => (node.condition("Ready")?.last_transition_time.as_ref()?, 0),
+        };
+        Some(self.now.duration_since(since.0).as_secs() - allowance).filter(|seconds| *seconds >= 0 && !node.is_ready())
+    }
+
+    /// Whether a node is being removed, or its replacement is starting.
+    fn is_replacing(&self) -> bool {
+        let is_on_time = |node: &Node| is_starting(node) && self.unhealthy_secs(node).is_none();
+        self.nodes.iter().any(|node| is_draining(node) && !node.is_ready() || is_on_time(node))
+    }
+}
+
+/// The next steps for one pool, and what is wrong with it. Only one pool in each round `may_replace` a node.
+pub(super) fn plan<'a>(pool: &'a NodePool, facts: &Facts<'a>, may_replace: bool) -> (Vec<Step<'a>>, Option<Problem>) {
+    let members = facts.nodes.iter().map(AsRef::as_ref).filter(|node| pool.owns(node));
+    let (draining, mut active): (Vec<&Node>, Vec<&Node>) = members.partition(|node| is_draining(node));
+    let (size, is_pinned) = (pool.size(), |node: &Node| facts.pinned.contains(node.name()));
+    let (mut steps, mut problems) = (Vec::new(), Vec::<Problem>::new());
+    for node in active.iter().filter(|node| is_starting(node)) {
+        match node.is_ready() && !STARTUP_TAINTS.iter().any(|taint| node.has_taint(taint)) {
+            true => steps.push(Step::FinishStartup(node)),
+            false => problems.push(("Starting", format!("node {} is starting", node.name()))),
+        }
+    }
+    let mut leaving = 0;
+    for node in draining {
+        if is_pinned(node) || node.is_ready() && active.len() < size {
+            steps.push(Step::CancelDrain(node));
+            active.push(node);
+            continue;
+        }
+        leaving += 1;
+        problems.push(("Draining", format!("node {} is being removed", node.name())));
+        match node.is_ready() {
+            true => steps.push(Step::Drain(node)),
+            false if !facts.are_most_unreachable() => steps.push(Step::Remove(node)),
+            false => {}
+        }
+    }
+
+    let mut zones = Vec::from_iter(active.iter().map(|node| label(node, ZONE_LABEL)));
+    for _ in active.len()..size.min(pool.spec.max_size.saturating_sub(leaving)) {
+        let Some(zone) = next_zone(pool, &zones) else { break };
+        zones.push(zone);
+        steps.push(Step::Create(zone));
+        problems.push(("Starting", "a node is starting".to_owned()));
+    }
+    // The node that the scheduler chose goes first, then those that do not work, then the newest.
+    let mut removable = Vec::from_iter(active.iter().copied().filter(|node| !is_pinned(node)));
+    removable.sort_by_key(|node| {
+        let created = node.metadata.creation_timestamp.as_ref().map(|time| time.0);
+        (node.name() != pool.annotation(IDLE_ANNOTATION), node.is_ready(), std::cmp::Reverse(created), node.name())
+    });
+    let surplus = active.len().saturating_sub(size);
+    steps.extend(removable.iter().take(surplus).map(|node| Step::StartDrain(node, "the pool is shrinking")));
+    if let Some(node) = active.iter().find(|node| is_pinned(node)).filter(|_| surplus > removable.len()) {
+        problems.insert(0, ("LocalVolume", format!("node {} holds a local volume, so it is not removed", node.name())));
+    }
+
+    let mut may_replace = may_replace && active.len() == size && !facts.is_replacing();
+    for (node, seconds) in active.iter().filter_map(|node| Some((node, facts.unhealthy_secs(node)?))) {
+        let (reason, consequence) = if is_pinned(node) {
+            ("LocalVolume", "it holds a local volume, so it is not replaced".to_owned())
+        } else if facts.are_most_unreachable() {
+            ("MostNodesUnreachable", "no node is replaced while most are unreachable".to_owned())
+        } else {
+            if seconds >= pool.spec.unhealthy_seconds && std::mem::take(&mut may_replace) {
+                steps.push(Step::StartDrain(node, "it is unhealthy"));
+            }
+            ("NodeUnhealthy", format!("it is replaced after {} s", pool.spec.unhealthy_seconds))
+        };
+        problems.insert(0, (reason, format!("node {} is not Ready; {consequence}", node.name())));
+    }
+    (steps, problems.into_iter().next())
+}
+
+/// A zone that lacks nodes that the scheduler wants, else the emptiest.
+fn next_zone<'a>(pool: &'a NodePool, existing: &[&str]) -> Option<&'a str> {
+    pool.spec.zones.iter().map(String::as_str).min_by_key(|zone| {
+        let count = existing.iter().filter(|other| *other == zone).count();
+        let wanted = pool.annotation(ZONES_ANNOTATION).split(',').filter(|other| other == zone).count();
+        (count >= wanted, count)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::from_json;
+
+    /// Plans a pool of this size. A node is its name, its Ready status and any of `draining`, `starting`, `pinned` and
+    /// `foreign`. Each has been in that state for a minute, and is in the zone `a`.
+    fn run(replicas: usize, annotations: serde_json::Value, nodes: &[&str]) -> (String, &'static str) {
+        let spec = json!({"replicas": replicas, "maxSize": 3, "zones": ["a", "b"], "unhealthySeconds": 30});
+        let pool: NodePool =
+            from_json(&json!({"metadata": {"name": "p", "uid": "p", "annotations": annotations}, "spec": spec}));
+        let node = |text: &&str| {
+            let (words, since) = (Vec::from_iter(text.split(' ')), "2026-01-01T00:00:00Z");
+            let mut node = json!(pool.new_node(words[0], "a"));
+            node["metadata"]["creationTimestamp"] = since.into();
+            node["status"] =
+                json!({"conditions": [{"type": "Ready", "status": words[1], "lastTransitionTime": since}]});
+            node["metadata"]["labels"][STARTING_LABEL] = if words.contains(&"starting") { "true" } else { "" }.into();
+            if words.contains(&"draining") {
+                node["spec"]["taints"] = json!([{"key": trireme_node_pools::DRAINING_TAINT, "effect": "NoSchedule"}]);
+            }
+            if words.contains(&"foreign") {
+                node["metadata"]["ownerReferences"] = json!([]);
+            }
+            Arc::new(from_json::<Node>(&node))
+        };
+        let pinned = nodes.iter().filter(|text| text.contains("pinned")).map(|text| text[..1].to_owned()).collect();
+        let (nodes, now) = (Vec::from_iter(nodes.iter().map(node)), "2026-01-01T00:01:00Z".parse().unwrap());
+        let (steps, problem) = plan(&pool, &Facts { nodes: &nodes, pinned: &pinned, now }, true);
+        let steps = steps.iter().map(|step| match step {
+            Step::Create(zone) => format!("create {zone}"),
+            Step::FinishStartup(node) => format!("started {}", node.name()),
+            Step::StartDrain(node, _) => format!("taint {}", node.name()),
+            Step::CancelDrain(node) => format!("untaint {}", node.name()),
+            Step::Drain(node) => format!("drain {}", node.name()),
+            Step::Remove(node) => format!("remove {}", node.name()),
+        });
+        (Vec::from_iter(steps).join(", "), problem.map_or("", |(reason, _)| reason))
+    }
+
+    #[test]
+    fn a_pool_reaches_its_size_without_losing_a_volume() {
+        for (replicas, nodes, steps, reason) in [
+            (9, &["x True"][..], "create b, create a", "Starting"),
+            (1, &["x True starting"], "started x", ""),
+            (1, &["x True", "y False"], "taint y", "NodeUnhealthy"),
+            (0, &["x True pinned", "y True"], "taint y", "LocalVolume"),
+            (0, &["x True draining"], "drain x", "Draining"),
+            (1, &["x True draining"], "untaint x", ""),
+            (0, &["x True draining pinned"], "untaint x", "LocalVolume"),
+        ] {
+            assert_eq!(run(replicas, json!({}), nodes), (steps.to_owned(), reason), "{nodes:?}");
+        }
+        assert_eq!(run(3, json!({ZONES_ANNOTATION: "a,a"}), &["x True"]).0, "create a, create b");
+        assert_eq!(run(1, json!({IDLE_ANNOTATION: "y"}), &["x True", "y True"]).0, "taint y");
+    }
+
+    #[test]
+    fn one_unhealthy_node_is_replaced_at_a_time() {
+        let healthy = ["m True foreign", "n True foreign"];
+        for (nodes, others, steps, reason) in [
+            (["x Unknown", "y Unknown"], &healthy[..], "taint x", "NodeUnhealthy"),
+            (["x Unknown draining", "y Unknown"], &healthy, "remove x, create b", "NodeUnhealthy"),
+            (["x False starting", "y Unknown"], &healthy, "", "NodeUnhealthy"),
+            (["x Unknown pinned", "y True"], &healthy, "", "LocalVolume"),
+            (["x Unknown", "y Unknown"], &healthy[..1], "", "MostNodesUnreachable"),
+        ] {
+            assert_eq!(run(2, json!({}), &[&nodes[..], others].concat()), (steps.to_owned(), reason), "{nodes:?}");
+        }
+    }
+}
