@@ -246,6 +246,7 @@ services:
       balancer: *healthy
     command:
       - --kubeconfig=/pki/scheduler.kubeconfig
+      - --metrics-advertise-address=0.0.0.0
       - --resources-endpoint=https://balancer:6444
     volumes: ["pki-scheduler:/pki:ro"]
     healthcheck:
@@ -268,6 +269,7 @@ services:
       balancer: *healthy
     command:
       - --kubeconfig=/pki/controllers.kubeconfig
+      - --metrics-advertise-address=0.0.0.0
       - --resources-endpoint=https://balancer:6444
       - --use-service-account-credentials=true
       - --allocate-node-cidrs=true

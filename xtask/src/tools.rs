@@ -6,7 +6,7 @@ use std::{fs, path::PathBuf};
 
 use anyhow::Context as _;
 
-pub(crate) use self::versioned::{Tool, cargo_install};
+pub(crate) use self::versioned::{Tool, cargo_install, conda_install};
 use crate::{
     host, paths,
     run::{command, output, run as execute},

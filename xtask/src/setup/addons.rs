@@ -23,6 +23,10 @@ pub(crate) fn e2e() -> anyhow::Result<()> {
 /// For the `slow` suite.
 pub(crate) fn slow() -> anyhow::Result<()> {
     Tool::TILT.ensure()?;
+    // Debian's build has no Kubernetes discovery, and conda-forge's reports no version.
+    if !paths::cache().join("tools/prometheus/bin/prometheus").exists() {
+        tools::conda_install("prometheus", "prometheus=2.34")?;
+    }
     unpack_package("busybox-static")?;
     link_gateway_api_crds()
 }

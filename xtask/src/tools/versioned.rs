@@ -133,7 +133,7 @@ pub(crate) fn cargo_install(name: &str, version: &str) -> anyhow::Result<PathBuf
 }
 
 /// Installs a conda-forge package into the cache, and returns the path of its binary.
-fn conda_install(name: &str, package: &str) -> anyhow::Result<PathBuf> {
+pub(crate) fn conda_install(name: &str, package: &str) -> anyhow::Result<PathBuf> {
     setup::require(
         host::find("micromamba").is_some(),
         &format!("needs {package} in PATH, or micromamba to install it"),

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use crate::machines::{host, spec};
 
 const COMPOSE_FILE: &str = include_str!("../../../../docker-compose.yml");
-/// Flags that differ in a container: addresses, paths and memory limits.
-const CONTAINER_SPECIFIC: [&str; 27] = [
+/// Flags that differ in a container: addresses, paths, memory limits, and what needs the host's agent.
+const CONTAINER_SPECIFIC: [&str; 31] = [
     "--advertise-address",
     "--advertise-client-urls",
+    "--agent-command",
     "--bind-address",
     "--cluster-cidr",
     "--data-dir",
@@ -27,13 +28,16 @@ const CONTAINER_SPECIFIC: [&str; 27] = [
     "--listen-peer-urls",
     "--load-balancer-interface",
     "--load-balancer-pool",
+    "--metrics-advertise-address",
     "--nats-url",
+    "--node-pools",
     "--port",
     "--publish",
     "--quota-backend-bytes",
     "--resources-endpoint",
     "--resources-port",
     "--secure-port",
+    "--store-metrics-addresses",
 ];
 
 /// Selects the flags that must match.
