@@ -6,6 +6,7 @@ use super::register::{Registration, SyncState};
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, WrapFuture as _};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use std::future::ready;
 use std::sync::Arc;
 use std::task::{self, Poll};
 use std::time::Duration;
@@ -38,7 +39,7 @@ impl Registration {
 pub(super) struct Updater {
     registration: Arc<Registration>,
     state: SyncState,
-    /// Changes of the runtime's health and of the pressure conditions.
+    /// Changes of the runtime's health and of the pressure conditions, and the first relist.
     changes: BoxStream<'static, ()>,
     timer: Timer,
     backoff: Backoff,
@@ -52,9 +53,11 @@ impl Updater {
     fn new(registration: Arc<Registration>) -> Self {
         let runtime = WatchStream::from_changes(registration.runtime.clone()).map(drop);
         let pressure = WatchStream::from_changes(registration.pressure.clone()).map(drop);
+        // A Node that was registered before the first relist is NotReady until the next sync.
+        let first_relist = WatchStream::new(registration.last_look.clone()).filter(|at| ready(at.is_some())).take(1);
         Self {
             state: SyncState::default(),
-            changes: stream::select(runtime, pressure).fuse().boxed(),
+            changes: stream::select(stream::select(runtime, pressure), first_relist.map(drop)).fuse().boxed(),
             timer: Timer::default(),
             backoff: Backoff::new(MIN_BACKOFF, registration.config.status_frequency),
             registration,
