@@ -86,7 +86,18 @@ fn an_apply_that_does_not_fit_is_one_trace_and_the_pool_shrinks_afterwards() -> 
     cluster.apply(&WORKLOAD.replace("600m", "'2000'"))?;
     wait_for_diagnosis(&cluster, "deployment/work", &["cloud-controller: FailedScaleUp", "cannot have 4096 CPUs"])?;
     wait_for_diagnosis(&cluster, "nodepool/huge", &["cloud-controller: CreateFailed"])?;
-    cluster.kubectl("delete nodepool huge --timeout=120s")?.ok()?;
+    cluster.apply(
+        &POOL
+            .replace("name: batch", "name: invalid")
+            .replace("workload:", "a b:")
+            .replace("maxSize: 3", "maxSize: 1\n  minSize: 1"),
+    )?;
+    wait_for_diagnosis(
+        &cluster,
+        "nodepool/invalid",
+        &["CreateFailed", "Node \"invalid\" is invalid: metadata.labels"],
+    )?;
+    cluster.kubectl("delete nodepool invalid huge --timeout=120s")?.ok()?;
     wait_for_nodes(&cluster, 0, "").map(drop)
 }
 

@@ -28,8 +28,10 @@ use crate::provider::Machines;
 
 /// Holds a deleted pool until its nodes are drained.
 const FINALIZER: &str = "trireme.dev/node-pool";
-/// How often a pool is checked while it drains, waits for a node or has failed.
+/// How often a node's Pods are checked while it drains.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a pool with any other problem is checked.
+const WAIT_INTERVAL: Duration = Duration::from_secs(10);
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) fn spawn(cluster: &Cluster, provider: Arc<dyn Machines>) {
@@ -40,7 +42,7 @@ pub(super) fn spawn(cluster: &Cluster, provider: Arc<dyn Machines>) {
         let pools = Informer::<NodePool>::builder(&client).start(&tasks);
         let key = || ObjectKey::new("", "node-pools");
         let controller = controller
-            .watch(&pools, move |_| vec![key()])
+            .watch_changes(&pools, move |change| Vec::from_iter((!is_status_update(change)).then(key)))
             .depends_on(&nodes, move |change| Vec::from_iter(is_relevant(change).then(key)))
             .initial_key(key())
             .resync(RESYNC_INTERVAL)
@@ -49,6 +51,11 @@ pub(super) fn spawn(cluster: &Cluster, provider: Arc<dyn Machines>) {
         let reconciler = PoolController { client, pools: pools.store(), nodes: nodes.store(), events, provider };
         controller.run(1, Arc::new(reconciler)).await;
     });
+}
+
+fn is_status_update(change: &Change<NodePool>) -> bool {
+    matches!(change, Change::Updated { old, new } if old.status != new.status
+        && old.metadata.generation == new.metadata.generation && old.metadata.finalizers == new.metadata.finalizers)
 }
 
 fn is_relevant(change: &Change<Node>) -> bool {
@@ -101,11 +108,12 @@ impl PoolController {
         }
         let pinned = self.pinned_nodes().await?;
         let facts = Facts { nodes: &nodes, pinned: &pinned, now: Timestamp::now() };
-        let (mut may_replace, mut is_settled, mut result) = (true, true, Ok(()));
+        let (mut may_replace, mut delays, mut result) = (true, Vec::new(), Ok(()));
         for pool in &pools {
             let (steps, problem) = plan::plan(pool, &facts, may_replace);
             may_replace &= !steps.iter().any(|step| matches!(step, Step::StartDrain(..) | Step::Create(_)));
-            is_settled &= problem.is_none();
+            let is_draining = steps.iter().any(|step| matches!(step, Step::Drain(_)));
+            delays.extend(problem.as_ref().map(|_| if is_draining { RETRY_INTERVAL } else { WAIT_INTERVAL }));
             let members = Vec::from_iter(nodes.iter().map(AsRef::as_ref).filter(|node| pool.owns(node)));
             // One pool's failure does not hold up the others.
             result = result.and(self.reconcile_pool(pool, &members, &instances, &steps, problem).await);
@@ -116,7 +124,7 @@ impl PoolController {
             tracing::info!(instance = name, "deleting an instance that has no Node in a pool");
             self.delete_instance(name).await?;
         }
-        result.map(|()| if is_settled { Action::Done } else { Action::RequeueAfter(RETRY_INTERVAL) })
+        result.map(|()| delays.into_iter().min().map_or(Action::Done, Action::RequeueAfter))
     }
 
     /// `instances` has whether each has been started.

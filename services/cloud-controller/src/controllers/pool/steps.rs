@@ -1,6 +1,6 @@
 //! Carries out the steps of a pool's plan.
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, Taint};
 use serde_json::json;
 use std::collections::HashSet;
@@ -21,7 +21,9 @@ impl PoolController {
             // The Node comes first, so that no instance exists without a record.
             Step::Create(zone) => {
                 let name = names::generate(&format!("{}-", pool.name()));
-                self.client.api().create(&PostParams::default(), &pool.new_node(&name, zone)).await?;
+                let created = self.client.api().create(&PostParams::default(), &pool.new_node(&name, zone)).await;
+                // With the random name, each attempt would change the pool's status.
+                created.map_err(|error| anyhow!("{}", error.to_string().replace(&name, pool.name())))?;
                 event("CreatedNode", format!("Created node {name} in zone {zone}"));
             }
             Step::FinishStartup(node) => {
