@@ -120,7 +120,7 @@ mod error {
 mod host {
     use crate::admission;
     use crate::host::{Host, Machine};
-    use crate::pod::spec::downward::DownwardValues;
+    use crate::model::downward::DownwardValues;
 
     impl Machine {
         #[doc(hidden)]
@@ -186,7 +186,7 @@ pub(crate) mod node_lease {
 pub(crate) mod node_runtime {
     use crate::cri::Cri;
     use crate::host::{Features, Network};
-    use crate::node::runtime::{Condition, poll_status};
+    use crate::runtime_health::{Condition, poll_status};
     use tokio::sync::watch;
 
     #[doc(hidden)]
@@ -217,6 +217,17 @@ pub(crate) mod pleg {
 }
 
 pub(crate) mod pod {
+    pub use crate::model::{MINIMUM_GRACE_SECONDS, backoff, expand, failure, qos, resources, view};
+
+    /// The desired state of a Pod.
+    pub mod desired {
+        pub use crate::desired::*;
+    }
+
+    /// The worker of a Pod.
+    pub mod worker {
+        pub use crate::worker::*;
+    }
 
     #[doc(hidden)]
     pub use crate::pod::images::keyring;
@@ -234,7 +245,7 @@ pub(crate) mod pod {
     pub use crate::pod::spec::dns;
 
     #[doc(hidden)]
-    pub use crate::pod::spec::downward as fields;
+    pub use crate::model::downward as fields;
 
     #[doc(hidden)]
     pub use crate::pod::spec::env;
@@ -252,11 +263,11 @@ pub(crate) mod pod {
     pub use crate::pod::status::reporter as report;
 
     #[doc(hidden)]
-    pub use crate::pod::worker::sync;
+    pub use crate::worker::sync;
 }
 
 pub(crate) mod pod_backoff {
-    use crate::pod::backoff::{ActiveBackoff, MAX_DELAY};
+    use crate::model::backoff::{ActiveBackoff, MAX_DELAY};
     use std::time::Duration;
 
     #[doc(hidden)]
@@ -269,12 +280,12 @@ pub(crate) mod pod_backoff {
 }
 
 pub(crate) mod pod_images {
-    use crate::pod::failure::StartError;
+    use crate::model::failure::StartError;
     use crate::pod::images::{Puller, Pulls};
     use k8s_openapi::api::core::v1::{Container, Pod};
 
     #[doc(hidden)]
-    pub use crate::pod::failure::StartError as Refused;
+    pub use crate::model::failure::StartError as Refused;
 
     impl Puller {
         #[doc(hidden)]
@@ -344,7 +355,7 @@ pub(crate) mod pod_plan_restart {
 }
 
 pub(crate) mod pod_resources {
-    use crate::pod::resources::whole_units;
+    use crate::model::resources::whole_units;
     use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
     use std::collections::BTreeMap;
 
@@ -371,7 +382,7 @@ mod pod_spec_dns {
 }
 
 pub(crate) mod pod_spec_downward {
-    use crate::pod::spec::downward::DownwardValues;
+    use crate::model::downward::DownwardValues;
 
     #[doc(hidden)]
     #[deprecated(note = "renamed to `DownwardValues`")]
@@ -445,7 +456,7 @@ pub(crate) mod pod_status {
 }
 
 mod pod_status_reporter {
-    use crate::pod::desired::Desired;
+    use crate::desired::Desired;
     use crate::pod::status::reporter::Target;
 
     impl Target {
@@ -460,16 +471,16 @@ mod pod_status_reporter {
 pub(crate) mod pod_worker {
 
     #[doc(hidden)]
-    pub use crate::pod::worker::SyncRequest as Wake;
+    pub use crate::worker::SyncRequest as Wake;
 
     #[doc(hidden)]
-    pub use crate::pod::worker::OnTerminated as Farewell;
+    pub use crate::worker::OnTerminated as Farewell;
 }
 
 pub(crate) mod pod_worker_sync {
 
     #[doc(hidden)]
-    pub use crate::pod::worker::sync::PodSyncer as Life;
+    pub use crate::worker::sync::PodSyncer as Life;
 }
 
 pub(crate) mod probe {
@@ -504,7 +515,7 @@ mod probe_http {
 }
 
 pub(crate) mod server_logs {
-    use crate::server::logs::{LogFile, Options, Parameters};
+    use crate::logs::{LogFile, Options, Parameters};
 
     #[doc(hidden)]
     #[deprecated(note = "renamed to `LogFile`")]

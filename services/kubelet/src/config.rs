@@ -11,12 +11,12 @@ mod tests;
 
 pub use flags::Flags;
 pub use resources::ResourceFlags;
-pub(crate) use resources::{CgroupPolicy, EvictionPolicy, ImageGcPolicy};
+pub(crate) use resources::{EvictionPolicy, ImageGcPolicy};
 
-use crate::cgroup::{self, Driver};
+use crate::cgroup::{self, CgroupPolicy, Driver};
 use crate::error::{Error, Result};
 use crate::host_paths::HostPaths;
-use crate::pod::backoff;
+use crate::model::backoff;
 use crate::pod::images::records::Verification;
 use crate::thresholds::Thresholds;
 use file::{File, duration};

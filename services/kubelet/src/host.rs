@@ -5,73 +5,20 @@ use crate::api::Api;
 use crate::cgroup::Cgroups;
 use crate::config::Config;
 use crate::cri::Cri;
+use crate::model::downward::DownwardValues;
 use crate::pod::images::Puller;
 use crate::pod::spec::dns::Resolver;
-use crate::pod::spec::downward::DownwardValues;
 use crate::pod::status::reporter::Reporter;
 use crate::pressure::Pressure;
 use crate::stats::StatsProvider;
 use crate::volumes::{VolumeManager, VolumeRoot};
 use k8s_openapi::api::core::v1::Service;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::watch;
 use trireme_client::Informer;
 
-/// The machine's addresses and capacity, measured when the kubelet starts.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Machine {
-    /// Addresses of the node, the primary one first.
-    pub ips: Vec<String>,
-    /// CPU capacity in millicores.
-    pub milli_cpu: i64,
-    /// Bytes of memory.
-    pub memory: i64,
-    /// Capacity in bytes of the file system that holds `--root-dir`.
-    pub storage: i64,
-    /// The share of these that Pods may use.
-    pub allocatable: Allocatable,
-}
-
-impl Machine {
-    /// The values of the downward API for a Pod with these addresses.
-    pub fn downward_values(&self, pod_ips: &[String]) -> DownwardValues {
-        DownwardValues {
-            node_ips: self.ips.clone(),
-            pod_ips: pod_ips.to_vec(),
-            node_milli_cpu: self.allocatable.milli_cpu,
-            node_memory: self.allocatable.memory,
-            node_storage: self.allocatable.storage,
-        }
-    }
-}
-
-/// The resources that are available to Pods.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Allocatable {
-    /// CPU in millicores.
-    pub milli_cpu: i64,
-    /// Bytes of memory.
-    pub memory: i64,
-    /// Bytes of ephemeral storage.
-    pub storage: i64,
-    /// The maximum number of Pods.
-    pub pods: i64,
-}
-
-/// Whether the Pod network is ready, with the runtime's message if it is not.
-pub type Network = Result<(), String>;
-
-/// The features that the runtime reports; older runtimes report none.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Features {
-    /// It supports `supplementalGroupsPolicy`.
-    pub groups_policy: bool,
-    /// The runtime handlers that support recursive read-only mounts.
-    pub read_only_below: BTreeSet<String>,
-    /// Handlers that support user namespaces.
-    pub user_namespaces: BTreeSet<String>,
-}
+pub use crate::capacity::{Allocatable, Machine};
+pub use crate::runtime_health::{Features, Network};
 
 /// The node, as Pods see it.
 pub struct Host {

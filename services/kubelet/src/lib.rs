@@ -8,6 +8,15 @@
 //! - Node-wide actors write statuses, manage [`volumes`], measure usage ([`stats`]), evict Pods and collect garbage.
 //! - [`pleg`] reports changes in the runtime, [`node`] maintains the Node and its Lease, and [`server`] serves HTTPS.
 //!
+//! # Layers
+//! A module imports only those before it.
+//! 1. Without I/O of their own: `error`, `blocking`, `files`, `host_paths`, `thresholds`, `model`, `capacity`, `pressure`.
+//! 2. The node's interfaces: `cri`, `runtime_health`, `logs`, `log_rotation`, `pleg`, `api`, `cgroup`, `csi`, `volumes`.
+//! 3. Decisions about one Pod: `admission`, `desired`, `probe`, `pod`.
+//! 4. What the workers share: `config`, `certificates`, `stats`, `host`.
+//! 5. Running Pods: `containers`, `worker`, `mirror`, `manager`, `sources`.
+//! 6. The node as a whole: `node`, `node_setup`, `gc`, `eviction`, `server`.
+//!
 //! # Invariants
 //! - The runtime is the source of truth. A worker holds no state that it cannot recover, so containers keep running
 //!   when the kubelet restarts and are adopted by their labels.
@@ -19,32 +28,42 @@
 pub mod admission;
 pub mod api;
 mod blocking;
+mod capacity;
 mod certificates;
 pub mod cgroup;
 mod compat;
 pub mod config;
+mod containers;
 pub mod cri;
 pub mod csi;
+mod desired;
 mod entry;
 pub mod error;
 mod eviction;
+mod files;
 mod gc;
 pub mod host;
 mod host_paths;
+#[cfg(test)]
+mod layers;
 mod log_rotation;
+mod logs;
 pub mod manager;
 pub mod mirror;
+mod model;
 pub mod node;
 mod node_setup;
 pub mod pleg;
 pub mod pod;
 pub mod pressure;
 pub mod probe;
+mod runtime_health;
 pub mod server;
 pub mod sources;
 pub mod stats;
 pub mod thresholds;
 pub mod volumes;
+mod worker;
 
 pub use config::{Config, Flags};
 pub use entry::main;
@@ -90,9 +109,9 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
         "connected to the container runtime"
     );
     let volumes = VolumeRoot::open(&config.root_dir)?.of_node(config.host_paths.clone());
-    volumes::create_private_dir(&config.pod_log_dir)?;
+    files::create_private_dir(&config.pod_log_dir)?;
     if let Some((links, paths)) = config.container_log_links.clone().zip(Some(config.host_paths.clone()))
-        && let Err(error) = tasks::blocking(move || pod::runtime::container_files::open_links(&links, &paths)).await
+        && let Err(error) = tasks::blocking(move || containers::container_files::open_links(&links, &paths)).await
     {
         tracing::warn!(%error, "failed to remove dangling log links");
     }
@@ -118,10 +137,10 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     metrics::gauge!("kubelet_node_name", "node" => config.node_name.clone()).set(1);
     certificates::start_rotation(&mut config, &machine.ips, client.as_ref(), &tasks)?;
     let cgroups = Cgroups::with_policy(&config.cgroup_root, driver, config.cgroups.clone())?;
-    let (network_tx, network) = watch::channel(node::runtime::Condition::default().network);
-    let (runtime_tx, runtime) = watch::channel(node::runtime::Condition::default());
+    let (network_tx, network) = watch::channel(runtime_health::Condition::default().network);
+    let (runtime_tx, runtime) = watch::channel(runtime_health::Condition::default());
     // Admission needs the features immediately, even for Pods that are already running. `node::runtime` refreshes them.
-    let features = node::runtime::features(&runtime_status(&cri).await);
+    let features = runtime_health::features(&runtime_status(&cri).await);
     let (features_tx, features) = watch::channel(features);
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let (relist_tx, last_relist) = watch::channel(None);
@@ -132,7 +151,9 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     }
     let (objects, events) = (api.objects.clone(), api.events.clone());
     let (changed, changes) = mpsc::channel(256);
-    let csi = client.as_ref().map(|client| csi::Csi::start_in(&volumes, &config.node_name, client, &api.events));
+    let csi = client.as_ref().map(|client| {
+        csi::Csi::start_in(volumes.root_dir(), volumes.host_paths(), &config.node_name, client, &api.events)
+    });
     let volume_manager = start_volume_manager(&config, &volumes, &machine, &api, csi.transpose()?, changed.clone());
     let stats = stats::StatsProvider::start(stats::Sources {
         node_name: config.node_name.clone(),
@@ -172,7 +193,7 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     let spawn = |name: &'static str, task: futures::future::BoxFuture<'static, ()>| {
         context.tasks.spawn_until_shutdown(name, OnPanic::Shutdown, task);
     };
-    spawn("runtime status", Box::pin(node::runtime::poll_status(cri.clone(), runtime_tx, network_tx, features_tx)));
+    spawn("runtime status", Box::pin(runtime_health::poll_status(cri.clone(), runtime_tx, network_tx, features_tx)));
     spawn("node allocatable", Box::pin(node_setup::enforce_allocatable(host.clone())));
     let pods = start_pods(&context, &host, client, &tasks, (runtime.clone(), relist_tx), (changed, changes));
     let collector = gc::GarbageCollector::start(host.clone(), pods.clone());
@@ -257,7 +278,7 @@ fn start_pods(
     host: &Arc<Host>,
     client: Option<Client>,
     tasks: &Tasks,
-    (runtime, relist_tx): (watch::Receiver<node::runtime::Condition>, watch::Sender<Option<std::time::Instant>>),
+    (runtime, relist_tx): (watch::Receiver<runtime_health::Condition>, watch::Sender<Option<std::time::Instant>>),
     (changed, mut changes): (mpsc::Sender<pleg::ChangedPods>, mpsc::Receiver<pleg::ChangedPods>),
 ) -> trireme_service::actor::Address<manager::Manager> {
     let config = &host.config;
@@ -299,7 +320,7 @@ fn register(
     host: &Arc<Host>,
     api: &Api,
     port: u16,
-    runtime: watch::Receiver<node::runtime::Condition>,
+    runtime: watch::Receiver<runtime_health::Condition>,
     last_relist: pleg::LastRelist,
 ) {
     let ready = context.health.add_manual_check("runtime", Scope::Ready);

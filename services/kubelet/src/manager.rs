@@ -6,12 +6,12 @@
 use crate::admission::{self, resize};
 use crate::blocking;
 use crate::cri::names;
+use crate::desired::{Desired, Eviction};
 use crate::host::Host;
 use crate::mirror::{self, Mirrors, key};
-use crate::pod::desired::{Desired, Eviction};
-use crate::pod::qos::{self, Class};
-use crate::pod::worker::{self, SyncRequest, Worker};
-use crate::pod::{resources, view};
+use crate::model::qos::{self, Class};
+use crate::model::{resources, view};
+use crate::worker::{self, SyncRequest, Worker};
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, MessageResult, WrapFuture as _};
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

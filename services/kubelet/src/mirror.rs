@@ -5,7 +5,7 @@
 
 use crate::api::{Api, Nodes, Pods};
 use crate::error::Error;
-use crate::pod::view;
+use crate::model::view;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;

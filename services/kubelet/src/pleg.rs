@@ -3,7 +3,7 @@
 
 use crate::cri::{Cri, names};
 use crate::error::{Error, Result};
-use crate::node::runtime::Condition;
+use crate::runtime_health::Condition;
 use actix::{
     Actor, ActorContext as _, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, WrapFuture as _,
 };

@@ -1,7 +1,7 @@
 //! The node's pressure conditions, and the admission of Pods while they last.
 
-use crate::pod::qos::{self, Class};
-use crate::pod::view::{self, spec};
+use crate::model::qos::{self, Class};
+use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{Pod, Taint};
 use trireme_client::placement::tolerates;
 

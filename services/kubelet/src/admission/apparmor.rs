@@ -1,6 +1,6 @@
 //! AppArmor: which profile confines a container, and whether this machine can confine one at all.
 
-use crate::pod::view::{self, spec};
+use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod};
 
 pub use crate::compat::admission_apparmor::*;

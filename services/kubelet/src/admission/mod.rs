@@ -9,13 +9,11 @@ pub(crate) mod node;
 pub mod resize;
 pub mod sysctls;
 
-use crate::host::Allocatable;
-use crate::pod::resources::pod_request;
-use crate::pod::spec::security;
-use crate::pod::view;
+use crate::capacity::Allocatable;
+use crate::model::resources::pod_request;
+use crate::model::view;
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
-use trireme_proto::runtime::v1::SupplementalGroupsPolicy;
 
 pub use crate::compat::admission::*;
 
@@ -69,7 +67,9 @@ fn check_confinement(pod: &Pod, node: NodeCapabilities<'_>) -> Option<Rejection>
     if let Some(message) = apparmor::rejection_message(pod, node.apparmor) {
         return reject("AppArmor", message);
     }
-    if security::groups_policy(pod) == SupplementalGroupsPolicy::Strict && !node.groups_policy {
+    let groups_policy =
+        view::spec(pod).security_context.as_ref().and_then(|it| it.supplemental_groups_policy.as_deref());
+    if groups_policy == Some("Strict") && !node.groups_policy {
         let message = "SupplementalGroupsPolicy=Strict is not supported in this node";
         return reject("SupplementalGroupsPolicyNotSupported", message);
     }

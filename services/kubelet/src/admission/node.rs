@@ -3,7 +3,7 @@
 //! The scheduler checks the same, but it never sees a Pod that is created with a `nodeName`.
 
 use super::{Rejection, insufficient_resource, needs_admission, predicate_failed};
-use crate::pod::view::{self, spec};
+use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::json;
 use std::collections::BTreeMap;

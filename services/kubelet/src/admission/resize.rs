@@ -3,9 +3,9 @@
 //! A Pod's worker gets the Pod with the resources that are allocated to it. They differ from the spec while a resize is
 //! pending. The status is the record of the allocation, so it survives a restart of the kubelet.
 
-use crate::host::Allocatable;
-use crate::pod::resources::pod_request;
-use crate::pod::view::{self, spec};
+use crate::capacity::Allocatable;
+use crate::model::resources::pod_request;
+use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 //! Many others affect the whole node, and the runtime does not check them.
 
 use crate::error::{Error, Result};
-use crate::pod::view::spec;
+use crate::model::view::spec;
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 use super::object_cache::{ObjectCache, SYNC_TIMEOUT};
 use super::{Api, Events, Nodes, Objects, Pods};
 use crate::error::{Error, Result};
-use crate::pod::view::{self, Role};
+use crate::model::view::{self, Role};
 use async_trait::async_trait;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, PodCertificateRequest};

@@ -2,7 +2,7 @@
 
 use super::{Api, Events, Objects};
 use crate::error::{Error, Result};
-use crate::pod::view;
+use crate::model::view;
 use async_trait::async_trait;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};

@@ -5,7 +5,7 @@
 
 use super::{Hierarchy, Limits, v2};
 use crate::error::{Error, Result};
-use crate::pod::resources::CPU_PERIOD;
+use crate::model::resources::CPU_PERIOD;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

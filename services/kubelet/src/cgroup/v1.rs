@@ -2,7 +2,7 @@
 
 use super::{Hierarchy, Limits, files};
 use crate::error::{Error, Result};
-use crate::pod::resources::CPU_PERIOD;
+use crate::model::resources::CPU_PERIOD;
 use std::path::{Path, PathBuf};
 
 /// The legacy (v1) hierarchy, with one mount per group of controllers.

@@ -1,6 +1,7 @@
 //! The settings that protect the node: reservations, eviction, image garbage collection and cgroups.
 
 use super::file::duration;
+use crate::cgroup::CgroupPolicy;
 use crate::error::{Error, Result};
 use crate::thresholds::{Amount, Signal, Thresholds, split_pairs};
 use serde::Deserialize;
@@ -105,16 +106,6 @@ pub(crate) struct ImageGcPolicy {
     pub(crate) min_age: Duration,
     /// An image that has been unused for longer is removed, however much space is free.
     pub(crate) max_age: Option<Duration>,
-}
-
-#[derive(Debug, Clone, Default)]
-pub(crate) struct CgroupPolicy {
-    /// The sum of `systemReserved` and `kubeReserved`, by resource.
-    pub(crate) reserved: BTreeMap<String, Quantity>,
-    /// Whether the cgroup of all Pods is limited to the unreserved resources.
-    pub(crate) enforce_allocatable: bool,
-    pub(crate) pod_pids_limit: Option<i64>,
-    pub(crate) single_process_oom_kill: Option<bool>,
 }
 
 /// Resolves each setting from its flag, else from the file, else from its default.

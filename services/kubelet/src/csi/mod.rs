@@ -14,7 +14,7 @@ pub(crate) use staging::{Staging, VolumeId};
 
 use crate::api::Events;
 use crate::error::{Error, Result};
-use crate::volumes::VolumeRoot;
+use crate::host_paths::HostPaths;
 use k8s_openapi::api::core::v1::Node;
 use registry::{RegisteredDrivers, Registry};
 use reporter::{ReportVolumes, Reporter};
@@ -40,17 +40,18 @@ pub struct Csi {
 impl Csi {
     /// Creates the plugin directories below `root_dir` and starts the actors.
     pub fn start(root_dir: &Path, node_name: &str, client: &Client, events: &Arc<dyn Events>) -> Result<Self> {
-        Self::start_in(&VolumeRoot::open(root_dir)?, node_name, client, events)
+        Self::start_in(root_dir, HostPaths::default(), node_name, client, events)
     }
 
     pub(crate) fn start_in(
-        root: &VolumeRoot,
+        root_dir: &Path,
+        host_paths: HostPaths,
         node_name: &str,
         client: &Client,
         events: &Arc<dyn Events>,
     ) -> Result<Self> {
-        let staging = Staging::open(root.root_dir())?;
-        let (registry, registered) = Registry::start(root.root_dir(), root.host_paths())?;
+        let staging = Staging::open(root_dir)?;
+        let (registry, registered) = Registry::start(root_dir, host_paths)?;
         let (client, node_name, events) = (client.clone(), node_name.to_owned(), events.clone());
         let reporter = Reporter::start(reporter::Sources {
             client: client.clone(),

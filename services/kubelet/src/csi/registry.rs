@@ -3,8 +3,8 @@
 use super::driver::{self, CallError, Driver};
 use crate::blocking;
 use crate::error::{Error, Result};
+use crate::files::create_private_dir;
 use crate::host_paths::HostPaths;
-use crate::volumes::create_private_dir;
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
 use std::collections::{BTreeMap, HashMap};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};

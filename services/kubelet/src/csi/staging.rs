@@ -4,7 +4,7 @@
 //! first call to its driver until after the last. The directory holds the staging path and one file for each user.
 
 use crate::error::{Error, Result};
-use crate::volumes::create_private_dir;
+use crate::files::create_private_dir;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

@@ -1,7 +1,7 @@
 //! A Pod's own local storage limits: the `sizeLimit` of an emptyDir, and `ephemeral-storage`.
 
-use crate::pod::resources;
-use crate::pod::view::{self, spec};
+use crate::model::resources;
+use crate::model::view::{self, spec};
 use crate::stats::model::PodStats;
 use crate::thresholds::Resource;
 use k8s_openapi::api::core::v1::{Container, Pod};

@@ -2,9 +2,9 @@
 
 use super::monitor::Shortage;
 use crate::cgroup::Usage;
-use crate::pod::desired::Eviction;
-use crate::pod::view::{self, spec};
-use crate::pod::{qos, resources};
+use crate::desired::Eviction;
+use crate::model::view::{self, spec};
+use crate::model::{qos, resources};
 use crate::stats::model::{ContainerStats, Filesystem, PodStats, Snapshot};
 use crate::thresholds::{Resource, Signal};
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};

@@ -3,12 +3,12 @@
 use super::images::{self, History, Inventory, Removal};
 use super::pods;
 use crate::blocking;
+use crate::containers::gc;
+use crate::desired::Desired;
 use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::manager::{ListPods, Manager};
-use crate::pod::desired::Desired;
-use crate::pod::runtime::gc;
-use crate::pod::view;
+use crate::model::view;
 use crate::stats::model::Filesystem;
 use actix::{
     Actor, ActorFutureExt as _, AsyncContext as _, AtomicResponse, Context, Handler, Message, ResponseActFuture,

@@ -1,7 +1,7 @@
 //! Decides which Pods' containers and log directories can be removed.
 
-use crate::pod::desired::Desired;
-use crate::pod::view;
+use crate::desired::Desired;
+use crate::model::view;
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
 

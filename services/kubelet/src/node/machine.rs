@@ -1,9 +1,9 @@
 //! Measures the machine's capacity and finds its addresses.
 
+use crate::capacity::{Allocatable, Machine};
 use crate::cgroup::{Driver, memory_limit};
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::host::{Allocatable, Machine};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
 use std::path::Path;

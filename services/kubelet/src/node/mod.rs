@@ -6,7 +6,6 @@ mod info;
 pub mod lease;
 mod machine;
 mod register;
-pub mod runtime;
 mod status;
 mod transitions;
 mod updater;
@@ -14,3 +13,8 @@ mod updater;
 pub use machine::discover;
 pub(crate) use machine::reserve_surplus;
 pub use register::Registration;
+
+/// The health of the container runtime.
+pub mod runtime {
+    pub use crate::runtime_health::*;
+}

@@ -1,15 +1,15 @@
 //! Registers the Node and maintains its status, which is computed every few seconds and written when it changes.
 
-use super::runtime::Condition;
 use super::status::{self, Inputs};
 use super::{cloud, transitions};
 use crate::api::{Events, Nodes};
+use crate::capacity::Machine;
 use crate::config::Config;
 use crate::cri::Cri;
 use crate::error::{Error, Result};
-use crate::host::Machine;
 use crate::pleg::LastRelist;
 use crate::pressure::Pressure;
+use crate::runtime_health::Condition;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::jiff::Timestamp;

@@ -1,11 +1,11 @@
 //! The status of the node.
 
 use super::info;
-use super::runtime::Condition;
+use crate::capacity::{Allocatable, Machine};
 use crate::config::Config;
 use crate::cri::{Cri, Identity};
-use crate::host::{Allocatable, Machine};
 use crate::pressure::Pressure;
+use crate::runtime_health::Condition;
 use k8s_openapi::api::core::v1::{
     ContainerImage, DaemonEndpoint, NodeAddress, NodeCondition, NodeDaemonEndpoints, NodeStatus,
 };
@@ -132,7 +132,7 @@ fn ready(inputs: &Inputs<'_>) -> NodeCondition {
         None => problems.push("PLEG is not healthy: pleg has yet to be successful".into()),
         Some(at) if at.elapsed() > RELIST_THRESHOLD => problems.push(format!(
             "PLEG is not healthy: pleg was last seen active {} ago; threshold is 3m0s",
-            crate::pod::backoff::go_duration(at.elapsed())
+            crate::model::backoff::go_duration(at.elapsed())
         )),
         Some(_) => {}
     }

@@ -4,7 +4,7 @@ use super::spec::{container, dns, downward, env, sandbox, security};
 use super::{plan, resources, view};
 use crate::admission::{self, sysctls::Allowlist};
 use crate::api::Standalone;
-use crate::host::Allocatable;
+use crate::capacity::Allocatable;
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::jiff::Timestamp;
 use serde::de::{Deserialize, Deserializer, Error as _, Visitor, value};
@@ -33,14 +33,14 @@ enum Handling {
 type Fields = &'static [(&'static str, Handling)];
 
 const POD: Fields = &[
-    ("activeDeadlineSeconds", ReadIn("pod/worker")),
+    ("activeDeadlineSeconds", ReadIn("worker")),
     ("affinity", ReadIn("admission")),
     ("automountServiceAccountToken", ControlPlane),
     ("containers", Changes(r#"[{"name": "other"}]"#)),
     ("dnsConfig", Changes(r#"{"searches": ["example.com"]}"#)),
     ("dnsPolicy", Changes(r#""None""#)),
     ("enableServiceLinks", ReadIn("pod/spec")),
-    ("ephemeralContainers", ReadIn("pod/helpers")),
+    ("ephemeralContainers", ReadIn("model")),
     ("evictionResponders", Dropped(r#"[{"name": "example.com/responder"}]"#)),
     ("hostAliases", ReadIn("pod/spec")),
     ("hostIPC", Changes("true")),
@@ -72,7 +72,7 @@ const POD: Fields = &[
     ("setHostnameAsFQDN", Changes("false")),
     ("shareProcessNamespace", Changes("true")),
     ("subdomain", Changes(r#""other""#)),
-    ("terminationGracePeriodSeconds", ReadIn("pod/runtime")),
+    ("terminationGracePeriodSeconds", ReadIn("containers")),
     ("tolerations", ReadIn("admission")),
     ("topologySpreadConstraints", ControlPlane),
     ("volumes", ReadIn("volumes")),
@@ -101,7 +101,7 @@ const CONTAINER: Fields = &[
     ("envFrom", Changes(r#"[{"configMapRef": {"name": "m"}}]"#)),
     ("image", Changes(r#""other""#)),
     ("imagePullPolicy", ReadIn("pod/images")),
-    ("lifecycle", ReadIn("pod/runtime")),
+    ("lifecycle", ReadIn("containers")),
     ("livenessProbe", ReadIn("probe")),
     ("name", Changes(r#""other""#)),
     ("ports", Changes(r#"[{"containerPort": 80, "hostPort": 80}]"#)),
@@ -149,8 +149,8 @@ const VOLUME_MOUNT: Fields = &[
 ];
 
 const LIFECYCLE: Fields = &[
-    ("postStart", ReadIn("pod/runtime")),
-    ("preStop", ReadIn("pod/runtime")),
+    ("postStart", ReadIn("containers")),
+    ("preStop", ReadIn("containers")),
     ("stopSignal", Changes(r#""SIGUSR1""#)),
 ];
 
@@ -171,7 +171,7 @@ const PROBE: Fields = &[
     ("periodSeconds", ReadIn("probe")),
     ("successThreshold", ReadIn("probe")),
     ("tcpSocket", ReadIn("probe")),
-    ("terminationGracePeriodSeconds", ReadIn("pod/runtime")),
+    ("terminationGracePeriodSeconds", ReadIn("containers")),
     ("timeoutSeconds", ReadIn("probe")),
 ];
 

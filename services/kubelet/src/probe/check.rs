@@ -3,7 +3,7 @@
 use super::http::{self, Target};
 use crate::cri::Cri;
 use crate::error::Error;
-use crate::pod::expand::expand;
+use crate::model::expand::expand;
 use k8s_openapi::api::core::v1::{Container, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use std::time::Duration;

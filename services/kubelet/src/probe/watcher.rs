@@ -4,7 +4,7 @@ use super::{Check, Failure, Kind, Observation, Observer, Outcome, Results};
 use crate::api::Events;
 use crate::cri::Cri;
 use crate::cri::state::{PodState, Stage};
-use crate::pod::view;
+use crate::model::view;
 use async_trait::async_trait;
 use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{Container, Pod, Probe};

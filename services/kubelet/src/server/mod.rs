@@ -10,8 +10,6 @@ mod bridge;
 mod error_channel;
 mod forward;
 pub mod healthz;
-mod log_watch;
-pub mod logs;
 mod relay;
 mod remote;
 mod running_pods;
@@ -21,19 +19,24 @@ mod spdy;
 mod stats;
 mod websocket;
 
+/// Reads the logs of containers.
+pub mod logs {
+    pub use crate::logs::*;
+}
+
 use crate::config::Config;
 use crate::cri::Cri;
 use crate::cri::state::Stage;
 use crate::error::{Error, Result};
 use crate::host::Host;
+use crate::logs::{LogFile, Options};
 use crate::manager::{Manager, Query};
-use crate::pod::view;
+use crate::model::view;
 use access::Authorizer;
 use actix_web::dev::ServerHandle;
 use actix_web::http::header::ContentType;
 use actix_web::{App, HttpRequest, HttpResponse, web};
 use k8s_openapi::api::core::v1::Pod;
-use logs::{LogFile, Options};
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;

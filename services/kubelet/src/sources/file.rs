@@ -4,7 +4,7 @@ use super::manifest;
 use crate::error::{Error, Result};
 use crate::manager::{FromFiles, Manager, StartCount};
 use crate::mirror;
-use crate::pod::view;
+use crate::model::view;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 //! A Pod that the API server would reject can have no mirror Pod, and would run unseen by kubectl.
 
 use crate::error::{Error, Result};
-use crate::pod::view;
+use crate::model::view;
 use k8s_openapi::api::core::v1::{Pod, Toleration};
 use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;

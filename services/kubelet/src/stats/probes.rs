@@ -1,7 +1,7 @@
 //! `/metrics/probes`.
 
 use super::exposition::{Exposition, Family, Labels, counter, histogram};
-use crate::pod::view;
+use crate::model::view;
 use crate::probe::{Kind, Observation};
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@
 use super::trust;
 use crate::api::Objects;
 use crate::error::{Error, Result};
-use crate::pod::view::{self, spec};
+use crate::model::view::{self, spec};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{PodCertificateRequest, PodCertificateRequestSpec};
 use k8s_openapi::api::core::v1::{Pod, PodCertificateProjection};

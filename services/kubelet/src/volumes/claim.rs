@@ -3,7 +3,7 @@
 use super::volume::ClaimRef;
 use crate::api::Objects;
 use crate::error::{Error, Result};
-use crate::pod::view;
+use crate::model::view;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod, Volume};
 use trireme_client::placement::node_term;
 

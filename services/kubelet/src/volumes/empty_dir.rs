@@ -2,8 +2,8 @@
 
 use super::{ownership, tmpfs};
 use crate::error::{Error, Result};
-use crate::pod::resources;
-use crate::pod::spec::downward::DownwardValues;
+use crate::model::downward::DownwardValues;
+use crate::model::resources;
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Pod};
 use std::ffi::OsString;
 use std::path::Path;

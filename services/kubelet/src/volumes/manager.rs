@@ -13,8 +13,8 @@ use crate::api::{Events, Objects};
 use crate::blocking;
 use crate::csi::Csi;
 use crate::error::{Error, Result};
-use crate::pod::spec::downward::DownwardValues;
-use crate::pod::view;
+use crate::model::downward::DownwardValues;
+use crate::model::view;
 use actix::{
     Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, MessageResult, SpawnHandle,
     WrapFuture as _,

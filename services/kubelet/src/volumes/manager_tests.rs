@@ -3,7 +3,7 @@
 use super::{Dependencies, VolumeManager, VolumeRoot, Volumes};
 use crate::api::{Events, Objects};
 use crate::error::{Error, Result};
-use crate::pod::view;
+use crate::model::view;
 use async_trait::async_trait;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret};

@@ -11,6 +11,7 @@ mod credentials;
 mod devices;
 mod empty_dir;
 mod host_path;
+pub(crate) mod image_volumes;
 mod manager;
 mod mountinfo;
 mod mounts;
@@ -36,7 +37,6 @@ pub use devices::devices;
 pub use manager::{Dependencies, VolumeManager};
 pub use needs::warm;
 pub use root::VolumeRoot;
-pub(crate) use root::create_private_dir;
 pub use volume::{ClaimRef, Kind, Mounted, Volumes};
 
 #[cfg(test)]

@@ -2,12 +2,15 @@
 
 use super::{Kind, Mounted, VolumeRoot, Volumes, nested, subpath};
 use crate::error::{Error, Result};
-use crate::pod::expand::expand;
-use crate::pod::spec::env::Env;
-use crate::pod::view;
+use crate::model::expand::expand;
+use crate::model::view;
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
+use std::collections::BTreeMap;
 use std::path::Path;
 use trireme_proto::runtime::v1 as pb;
+
+/// The variables of a container, which a subPathExpr may name.
+pub(super) type Env = BTreeMap<String, String>;
 
 impl VolumeRoot {
     /// The mounts of a container: its volumes, and the Pod's /etc/hosts unless it has its own. Blocks.
@@ -17,7 +20,7 @@ impl VolumeRoot {
         let mut mounts_etc_hosts = false;
         for (index, mount) in container.volume_mounts.iter().flatten().enumerate() {
             mounts_etc_hosts |= mount.mount_path == "/etc/hosts";
-            if let Some(image) = crate::pod::spec::image_volumes::mount(pod, mount, env)? {
+            if let Some(image) = super::image_volumes::mount(pod, mount, env)? {
                 mounts.push(image);
                 continue;
             }

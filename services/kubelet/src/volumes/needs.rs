@@ -1,7 +1,7 @@
 //! The volumes that a Pod needs, and the API objects that they refer to.
 
 use crate::api::Objects;
-use crate::pod::view::{self, spec};
+use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, Volume, VolumeProjection};
 use std::collections::BTreeSet;
 

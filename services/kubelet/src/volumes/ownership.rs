@@ -1,7 +1,7 @@
 //! Ownership and modes of volumes: `fsGroup` and `fsGroupChangePolicy`.
 
 use crate::error::{Error, Result};
-use crate::pod::view::spec;
+use crate::model::view::spec;
 use k8s_openapi::api::core::v1::Pod;
 use std::fs;
 use std::io::ErrorKind;

@@ -5,8 +5,8 @@ use super::credentials::Credentials;
 use super::trust;
 use crate::api::Objects;
 use crate::error::{Error, Result};
-use crate::pod::spec::downward::{self, DownwardValues};
-use crate::pod::view::spec;
+use crate::model::downward::{self, DownwardValues};
+use crate::model::view::spec;
 use k8s_openapi::api::core::v1::{
     ConfigMap, ConfigMapVolumeSource, Container, DownwardAPIVolumeFile, DownwardAPIVolumeSource, KeyToPath, Pod,
     PodCertificateProjection, ProjectedVolumeSource, Secret, SecretVolumeSource, ServiceAccountTokenProjection,

@@ -11,7 +11,7 @@ use super::mountinfo;
 use super::volume::Mounted;
 use crate::api::Objects;
 use crate::error::Result;
-use crate::pod::spec::downward::DownwardValues;
+use crate::model::downward::DownwardValues;
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use std::path::Path;

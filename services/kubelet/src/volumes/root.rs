@@ -2,8 +2,9 @@
 
 use super::{mountinfo, removal};
 use crate::error::{Error, Result};
+use crate::files::{PRIVATE_DIR_MODE, create_private_dir};
 use crate::host_paths::HostPaths;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Component, Path, PathBuf};
 
 /// The directory of Pods on this node.
@@ -87,18 +88,6 @@ impl VolumeRoot {
         mountinfo::unmount_below(&dir)?;
         removal::remove(&dir).map_err(|errno| Error::io("remove", &dir, errno.into()))
     }
-}
-
-/// The mode of the kubelet's directories: owned by root, readable by its group.
-const PRIVATE_DIR_MODE: u32 = 0o750;
-
-/// Creates a directory and its missing parents, accessible only to root and its group.
-pub(crate) fn create_private_dir(dir: &Path) -> Result<()> {
-    std::fs::DirBuilder::new()
-        .recursive(true)
-        .mode(PRIVATE_DIR_MODE)
-        .create(dir)
-        .map_err(|error| Error::io("create", dir, error))
 }
 
 /// Restricts the mode of an existing directory.

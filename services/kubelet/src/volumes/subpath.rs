@@ -26,7 +26,7 @@ pub(super) fn prepare(volume: &Path, sub_path: &str, mount_point: &Path) -> Resu
     let fd = open(volume, &parts).map_err(|errno| Error::io("open subPath in", volume, errno.into()))?;
     let stat = nix::sys::stat::fstat(fd.as_fd()).map_err(|errno| Error::io("stat", volume, errno.into()))?;
     if let Some(parent) = mount_point.parent() {
-        super::root::create_private_dir(parent)?;
+        crate::files::create_private_dir(parent)?;
     }
     if mountinfo::is_mount(mount_point)? {
         if is_same_inode(mount_point, &stat) {

@@ -1,7 +1,7 @@
 use super::*;
 use crate::api::Objects;
 use crate::error::{Error, Result};
-use crate::pod::spec::downward::DownwardValues;
+use crate::model::downward::DownwardValues;
 use async_trait::async_trait;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec, TokenRequestStatus};
 use k8s_openapi::api::core::v1::{ConfigMap, EmptyDirVolumeSource, Pod, Secret};

@@ -2,7 +2,7 @@
 
 use crate::api::Objects;
 use crate::error::Result;
-use crate::pod::view::{self, spec};
+use crate::model::view::{self, spec};
 use futures::future::join_all;
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};

@@ -203,7 +203,7 @@ impl std::fmt::Debug for Credential {
 pub(super) mod tests {
     use super::*;
 
-    pub(in crate::pod) fn secret(namespace: &str, auths: &serde_json::Value) -> Secret {
+    pub(crate) fn secret(namespace: &str, auths: &serde_json::Value) -> Secret {
         let config = serde_json::json!({"auths": auths}).to_string();
         serde_json::from_value(serde_json::json!({
             "metadata": {"namespace": namespace, "name": "pull", "uid": format!("uid-{namespace}")},

@@ -5,8 +5,8 @@ use super::records::Records;
 use crate::api::{Events, Objects};
 use crate::cri::Cri;
 use crate::error::Error;
-use crate::pod::backoff::{Backoffs, go_duration};
-use crate::pod::failure::{StartError, StartFailure};
+use crate::model::backoff::{Backoffs, go_duration};
+use crate::model::failure::{StartError, StartFailure};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::jiff::Timestamp;
 use std::collections::HashMap;
@@ -220,10 +220,10 @@ impl Puller {
 
     /// The credentials for an image in the Pod's pull Secrets.
     async fn credentials(&self, pod: &Pod, image: &str) -> Vec<Credential> {
-        let names = crate::pod::view::spec(pod).image_pull_secrets.as_deref().unwrap_or_default();
+        let names = crate::model::view::spec(pod).image_pull_secrets.as_deref().unwrap_or_default();
         let (mut keyring, mut missing) = (Keyring::default(), Vec::new());
         for reference in names.iter().filter(|reference| !reference.name.is_empty()) {
-            match self.objects.secret(crate::pod::view::namespace(pod), &reference.name).await {
+            match self.objects.secret(crate::model::view::namespace(pod), &reference.name).await {
                 Ok(secret) => {
                     if let Err(error) = keyring.add(&secret) {
                         tracing::info!(error, secret = reference.name, "failed to parse pull secret");

@@ -1,7 +1,7 @@
 //! Decides what to start and what to kill. Everything here is a pure function.
 
 mod planner;
-pub(super) mod resize;
+pub(crate) mod resize;
 pub mod restart;
 
 pub use crate::compat::pod_plan::*;

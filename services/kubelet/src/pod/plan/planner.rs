@@ -6,7 +6,7 @@
 use super::{resize, restart};
 use crate::cri::names::container_hash;
 use crate::cri::state::{ContainerState, PodState, Stage};
-use crate::pod::view::{self, spec};
+use crate::model::view::{self, spec};
 use crate::probe::Results;
 use k8s_openapi::api::core::v1::{Container, Pod};
 

@@ -1,7 +1,7 @@
 //! Restart policies and restart rules.
 
 use crate::cri::state::{ContainerState, PodState, Stage};
-use crate::pod::view::{self, spec};
+use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, Pod, PodSpec};
 
 pub use crate::compat::pod_plan_restart::*;
@@ -40,13 +40,13 @@ fn init_and_regular(pod: &Pod) -> impl Iterator<Item = &Container> {
 }
 
 /// Whether any container has a `RestartAllContainers` rule.
-pub(in crate::pod) fn can_restart_all(pod: &Pod) -> bool {
+pub(crate) fn can_restart_all(pod: &Pod) -> bool {
     let mut rules = init_and_regular(pod).flat_map(|container| container.restart_policy_rules.iter().flatten());
     rules.any(|rule| rule.action == RESTART_ALL)
 }
 
 /// A container whose exit matches a `RestartAllContainers` rule.
-pub(in crate::pod) fn restart_all_trigger<'a>(pod: &Pod, state: &'a PodState) -> Option<&'a ContainerState> {
+pub(crate) fn restart_all_trigger<'a>(pod: &Pod, state: &'a PodState) -> Option<&'a ContainerState> {
     init_and_regular(pod).find_map(|container| {
         let exited = state.latest(&container.name).filter(|run| run.stage == Stage::Exited)?;
         (matching_rule(container, exited.exit_code)?.action == RESTART_ALL).then_some(exited)

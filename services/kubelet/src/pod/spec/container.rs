@@ -5,7 +5,7 @@ use super::security::{self, ImageUser};
 use super::termination;
 use crate::cri::names;
 use crate::error::{Error, Result};
-use crate::pod::{resources, view};
+use crate::model::{resources, view};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use std::path::{Path, PathBuf};
 use trireme_proto::runtime::v1 as pb;

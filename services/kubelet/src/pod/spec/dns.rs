@@ -1,7 +1,7 @@
 //! The resolv.conf, /etc/hosts and host name of a Pod.
 
 use crate::error::{Error, Result};
-use crate::pod::view::{self, spec};
+use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::Pod;
 use std::path::{Path, PathBuf};
 use trireme_machinery::names;

@@ -1,12 +1,12 @@
 //! The environment of a container.
 
-use super::downward::{self, DownwardValues};
 use super::env_file;
 use crate::api::Objects;
 use crate::blocking;
 use crate::error::{Error, Result};
-use crate::pod::expand::expand;
-use crate::pod::view;
+use crate::model::downward::{self, DownwardValues};
+use crate::model::expand::expand;
+use crate::model::view;
 use crate::volumes::Volumes;
 use k8s_openapi::api::core::v1::{ConfigMap, Container, EnvVarSource, Pod, Secret, Service};
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -2,11 +2,11 @@
 
 pub mod container;
 pub mod dns;
-pub mod downward;
 pub mod env;
 mod env_file;
-pub(crate) mod image_volumes;
 pub mod sandbox;
 pub mod security;
-pub(super) mod termination;
-pub(super) mod user_namespace;
+pub(crate) mod termination;
+pub(crate) mod user_namespace;
+
+pub use crate::model::downward;

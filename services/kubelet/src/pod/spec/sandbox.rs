@@ -2,10 +2,10 @@
 
 use super::security;
 use crate::admission::sysctls::normalized;
+use crate::api::Objects;
 use crate::cri::names;
 use crate::error::{Error, Result};
-use crate::host::Host;
-use crate::pod::view::{self, spec};
+use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::Pod;
 use std::path::PathBuf;
 use trireme_proto::runtime::v1 as pb;
@@ -33,16 +33,16 @@ pub struct NodeSettings {
 }
 
 /// The runtime handler of the Pod's RuntimeClass, or an empty string for the default.
-pub(in crate::pod) async fn runtime_handler(host: &Host, pod: &Pod) -> Result<String> {
+pub(crate) async fn runtime_handler(objects: &dyn Objects, pod: &Pod) -> Result<String> {
     match spec(pod).runtime_class_name.as_deref().unwrap_or_default() {
         "" => Ok(String::new()),
-        class => host.api.objects.runtime_handler(class).await,
+        class => objects.runtime_handler(class).await,
     }
 }
 
 /// Returns an error message if the Pod has a resource claim. DRA is unsupported, and the Pod must not run without its
 /// devices.
-pub(in crate::pod) fn unsupported_claim(pod: &Pod) -> Option<String> {
+pub(crate) fn unsupported_claim(pod: &Pod) -> Option<String> {
     let implicit = pod.status.as_ref().and_then(|status| status.extended_resource_claim_status.as_ref());
     let explicit = spec(pod).resource_claims.iter().flatten().map(|claim| &claim.name);
     let name = explicit.chain(implicit.map(|claim| &claim.resource_claim_name)).next()?;

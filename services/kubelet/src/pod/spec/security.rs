@@ -3,7 +3,7 @@
 use super::user_namespace;
 use crate::admission::apparmor;
 use crate::error::{Error, Result};
-use crate::pod::view::{self, spec};
+use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{Container, Pod, SELinuxOptions, SeccompProfile};
 use std::path::Path;
 use trireme_proto::runtime::v1 as pb;

@@ -1,7 +1,7 @@
 //! Termination messages.
 
 use crate::cri::state::{ContainerState, PodState, Stage};
-use crate::server::logs;
+use crate::logs;
 use std::io::{Error, ErrorKind, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ const MAX_LOG_BYTES: usize = 2048;
 const MAX_LOG_LINES: usize = 80;
 
 /// Adds to each exited container its termination message or the end of its log. Blocks.
-pub(in crate::pod) fn add_messages(state: &mut PodState, pod_dir: &Path) {
+pub(crate) fn add_messages(state: &mut PodState, pod_dir: &Path) {
     for run in state.containers.iter_mut().filter(|run| run.stage == Stage::Exited) {
         if let Some(contents) = termination_message(run, pod_dir).filter(|contents| !contents.is_empty()) {
             if !run.message.is_empty() {
@@ -25,13 +25,13 @@ pub(in crate::pod) fn add_messages(state: &mut PodState, pod_dir: &Path) {
 }
 
 /// The directory of a container's termination message files.
-pub(in crate::pod) fn directory(pod_dir: &Path, container: &str) -> PathBuf {
+pub(crate) fn directory(pod_dir: &Path, container: &str) -> PathBuf {
     pod_dir.join("containers").join(container)
 }
 
 /// The file that the kubelet created for a container. A volume that the Pod mounts at that path does not count: it
 /// could be any file of the node, or block its reader.
-pub(in crate::pod) fn file(pod_dir: &Path, run: &ContainerState) -> Option<PathBuf> {
+pub(crate) fn file(pod_dir: &Path, run: &ContainerState) -> Option<PathBuf> {
     let container_dir = directory(pod_dir, &run.name);
     // The root directory may have had another path when the container was created.
     let relative_dir = container_dir.strip_prefix(pod_dir.parent()?.parent()?).ok()?;
@@ -74,7 +74,7 @@ fn read(path: &Path) -> std::io::Result<String> {
 
 /// A Pod state with one failed container.
 #[cfg(test)]
-pub(in crate::pod) fn failed_pod_state(mounts: &[&Path]) -> PodState {
+pub(crate) fn failed_pod_state(mounts: &[&Path]) -> PodState {
     let container_path = "/dev/termination-log";
     let run = ContainerState {
         id: "i".into(),

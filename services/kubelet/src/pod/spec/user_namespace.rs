@@ -58,13 +58,13 @@ impl Record {
 }
 
 /// The error for a runtime handler that cannot create user namespaces.
-pub(in crate::pod) fn unsupported(handler: &str) -> Error {
+pub(crate) fn unsupported(handler: &str) -> Error {
     let runtime = if handler.is_empty() { "runtime".to_owned() } else { format!("RuntimeClass handler \"{handler}\"") };
     Error::Pod(format!("can't set `spec.hostUsers: false`, {runtime} does not support user namespaces"))
 }
 
 /// The user namespace of a Pod, which is allocated on first use. Blocks.
-pub(in crate::pod) fn get_or_allocate(root: &VolumeRoot, uid: &str) -> Result<pb::UserNamespace> {
+pub(crate) fn get_or_allocate(root: &VolumeRoot, uid: &str) -> Result<pb::UserNamespace> {
     let read_id_file = |path| read_optional(Path::new(path)).map(Option::unwrap_or_default);
     allocate_in(root, uid, allowed_blocks(&read_id_file("/etc/subuid")?, &read_id_file("/etc/subgid")?)?)
 }

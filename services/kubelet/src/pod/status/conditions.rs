@@ -2,8 +2,8 @@
 
 use super::generate::{Inputs, truncate_to_seconds};
 use crate::admission::resize::PendingResize;
+use crate::model::view::{self, spec};
 use crate::pod::plan::{check_sandbox, resize, restart};
-use crate::pod::view::{self, spec};
 use k8s_openapi::api::core::v1::{ContainerStatus, PodCondition, PodStatus};
 
 /// Condition types that only the kubelet writes.
@@ -88,7 +88,7 @@ fn all_restarting(inputs: &Inputs<'_>, status: &PodStatus) -> ConditionState {
 }
 
 /// Sets `DisruptionTarget` on a Pod that was evicted for node pressure. A Job's failure policy can match it.
-pub(in crate::pod) fn mark_disrupted(inputs: &Inputs<'_>, status: &mut PodStatus, message: &str) {
+pub(crate) fn mark_disrupted(inputs: &Inputs<'_>, status: &mut PodStatus, message: &str) {
     const TYPE: &str = "DisruptionTarget";
     let state =
         ConditionState { type_: TYPE, status: true, reason: TERMINATION_BY_KUBELET, message: message.to_owned() };
@@ -107,7 +107,7 @@ pub(super) fn is_kubelet_owned(condition: &PodCondition) -> bool {
 }
 
 /// The conditions of a resize that is not finished. `error` is why the last attempt to apply it failed.
-pub(in crate::pod) fn resize_conditions(
+pub(crate) fn resize_conditions(
     inputs: &Inputs<'_>,
     pending: Option<&PendingResize>,
     error: Option<&str>,

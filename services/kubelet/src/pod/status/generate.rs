@@ -2,9 +2,9 @@
 
 use super::conditions;
 use crate::cri::state::{ContainerState as Observed, PodState, Stage};
-use crate::pod::failure::StartFailure;
+use crate::model::failure::StartFailure;
+use crate::model::view::{self, Role, spec};
 use crate::pod::plan::{resize, restart};
-use crate::pod::view::{self, Role, spec};
 use crate::probe::Results;
 use k8s_openapi::api::core::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
@@ -53,7 +53,7 @@ fn time_from_nanos(at: i64) -> Option<Time> {
 pub fn generate(inputs: &Inputs<'_>) -> PodStatus {
     let Inputs { pod, previous, .. } = *inputs;
     let mut status = PodStatus {
-        qos_class: previous.qos_class.clone().or_else(|| Some(crate::pod::qos::class(pod).to_string())),
+        qos_class: previous.qos_class.clone().or_else(|| Some(crate::model::qos::class(pod).to_string())),
         start_time: previous.start_time.clone().or_else(|| Some(truncate_to_seconds(inputs.now))),
         observed_generation: pod.metadata.generation,
         ..PodStatus::default()

@@ -6,9 +6,9 @@
 use super::conditions::{RESIZE_TYPES, is_kubelet_disruption, is_kubelet_owned};
 use super::write_tracker::WriteTracker;
 use crate::api::Pods;
+use crate::desired::Desired;
 use crate::error::{Error, Result};
-use crate::pod::desired::Desired;
-use crate::pod::view;
+use crate::model::view;
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, WrapFuture as _};
 use k8s_openapi::api::core::v1::{PodCondition, PodStatus};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! emptyDir volumes.
 
 use crate::error::Result;
-use crate::pod::spec::downward::DownwardValues;
+use crate::model::downward::DownwardValues;
 use crate::volumes::empty_dir;
 use crate::volumes::plugin::{Mounter, Plugin, Request, Sharing, Source};
 use crate::volumes::volume::{Kind, Mounted};

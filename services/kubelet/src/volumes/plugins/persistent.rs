@@ -4,10 +4,11 @@
 //! mount at upstream's path.
 
 use crate::error::{Error, Result};
+use crate::files::create_private_dir;
 use crate::host_paths::KUBELET_DIR;
 use crate::volumes::plugin::{Mounter, Plugin, Request, Sharing, Source};
 use crate::volumes::volume::{ClaimRef, Kind, Mounted};
-use crate::volumes::{create_private_dir, host_path, mountinfo, ownership};
+use crate::volumes::{host_path, mountinfo, ownership};
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, PersistentVolumeSpec};
 use nix::mount::MsFlags;

@@ -11,7 +11,7 @@ mod spec;
 
 use crate::csi::Csi;
 use crate::error::{Error, Result};
-use crate::pod::view;
+use crate::model::view;
 use crate::volumes::plugin::{Mounter, Plugin, Request, Sharing, Source};
 use crate::volumes::volume::Mounted;
 use async_trait::async_trait;

@@ -5,7 +5,7 @@ use super::record::Record;
 use super::spec::{Features, Parameters, Spec};
 use crate::csi::{CallError, Capability, Csi, Driver};
 use crate::error::{Error, Result};
-use crate::pod::view;
+use crate::model::view;
 use crate::volumes::claim::BoundVolume;
 use crate::volumes::mountinfo;
 use crate::volumes::ownership::FsGroup;

@@ -2,8 +2,9 @@
 
 use crate::csi::VolumeId;
 use crate::error::{Error, Result};
+use crate::files::create_private_dir;
+use crate::volumes::mountinfo;
 use crate::volumes::volume::{ClaimRef, Kind, Mounted};
-use crate::volumes::{create_private_dir, mountinfo};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};

@@ -2,7 +2,7 @@
 
 use crate::csi::VolumeId;
 use crate::error::{Error, Result};
-use crate::pod::view;
+use crate::model::view;
 use crate::volumes::claim::BoundVolume;
 use crate::volumes::ownership;
 use crate::volumes::plugin::Source;

@@ -5,8 +5,8 @@
 //! state.
 
 use super::sync::{Next, PodSyncer};
+use crate::desired::Desired;
 use crate::host::Host;
-use crate::pod::desired::Desired;
 use crate::probe::{Outcome, OutcomeCallback, Results};
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, SpawnHandle, WrapFuture as _};
 use std::sync::Arc;

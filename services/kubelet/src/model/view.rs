@@ -136,5 +136,5 @@ pub fn grace_seconds(pod: &Pod) -> i64 {
     pod.metadata
         .deletion_grace_period_seconds
         .or(spec(pod).termination_grace_period_seconds)
-        .unwrap_or(crate::pod::MINIMUM_GRACE_SECONDS)
+        .unwrap_or(crate::model::MINIMUM_GRACE_SECONDS)
 }

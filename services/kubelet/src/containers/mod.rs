@@ -3,8 +3,8 @@
 pub(crate) mod container_files;
 pub(crate) mod gc;
 mod hooks;
-pub(super) mod kill;
-pub(super) mod resizer;
-pub(super) mod restart_all;
-pub(super) mod sandbox;
-pub(super) mod start;
+pub(crate) mod kill;
+pub(crate) mod resizer;
+pub(crate) mod restart_all;
+pub(crate) mod sandbox;
+pub(crate) mod start;

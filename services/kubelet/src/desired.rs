@@ -1,7 +1,7 @@
 //! The desired state of a Pod, as the manager publishes it to the Pod's worker.
 
-use super::view;
 use crate::admission::resize::PendingResize;
+use crate::model::view;
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
 use trireme_telemetry::Cause;
@@ -59,7 +59,7 @@ impl Desired {
     }
 
     /// The grace period of its containers, in seconds.
-    pub(in crate::pod) fn grace_seconds(&self) -> i64 {
+    pub(crate) fn grace_seconds(&self) -> i64 {
         let limit = self.evicted.as_ref().map_or(i64::MAX, |eviction| eviction.grace_seconds);
         view::grace_seconds(&self.pod).min(limit).max(1)
     }

@@ -4,7 +4,7 @@
 //! such as an exit or a probe result, open a new trace with a link.
 
 use crate::error::Error;
-use crate::pod::view;
+use crate::model::view;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::jiff::Timestamp;
 use std::time::Duration;

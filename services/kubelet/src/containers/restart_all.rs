@@ -6,15 +6,15 @@ use crate::blocking;
 use crate::cri::state::{ContainerState, PodState};
 use crate::error::Result;
 use crate::host::Host;
+use crate::model::view;
 use crate::pod::plan::KillReason;
 use crate::pod::spec::container;
-use crate::pod::view;
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::Pod;
 use std::path::PathBuf;
 
 /// Kills the containers with these IDs without a grace period, and removes them in the given order.
-pub(in crate::pod) async fn kill_and_remove(host: &Host, pod: &Pod, state: &PodState, ids: &[String]) -> Result<()> {
+pub(crate) async fn kill_and_remove(host: &Host, pod: &Pod, state: &PodState, ids: &[String]) -> Result<()> {
     let alive = state.alive().filter(|run| ids.contains(&run.id));
     try_join_all(alive.map(|run| kill::container(host, pod, run, "", None, KillReason::Other, Some(0)))).await?;
     for run in ids.iter().filter_map(|id| state.containers.iter().find(|run| run.id == *id)) {

@@ -5,21 +5,21 @@ use crate::cgroup::Usage;
 use crate::cri::state::PodState;
 use crate::error::{Error, Result};
 use crate::host::Host;
+use crate::model::resources::{self, PodLimits};
+use crate::model::view;
 use crate::pod::plan::resize;
-use crate::pod::resources::{self, PodLimits};
-use crate::pod::view;
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
 
 #[derive(Default)]
-pub(in crate::pod) struct Resizer {
+pub(crate) struct Resizer {
     /// The limits last written to the Pod's cgroup.
     applied: Option<PodLimits>,
 }
 
 impl Resizer {
     /// Brings cgroups in line with the Pod. Containers whose policy demands a restart are left to the plan.
-    pub(in crate::pod) async fn apply(&mut self, host: &Arc<Host>, pod: &Arc<Pod>, state: &PodState) -> Result<()> {
+    pub(crate) async fn apply(&mut self, host: &Arc<Host>, pod: &Arc<Pod>, state: &PodState) -> Result<()> {
         let (limits, outdated) = (resources::pod_limits(pod), resize::outdated_containers(pod, state));
         if state.sandboxes.is_empty() || (outdated.is_empty() && self.applied == Some(limits)) {
             return Ok(());

@@ -1,10 +1,10 @@
 //! Image volumes: the kubelet pulls the image, and the runtime mounts it read-only.
 
-use super::env::Env;
+use super::mounts::Env;
 use crate::cri::Identity;
 use crate::error::{Error, Result};
-use crate::pod::expand::expand;
-use crate::pod::view::spec;
+use crate::model::expand::expand;
+use crate::model::view::spec;
 use k8s_openapi::api::core::v1::{Container, ImageVolumeSource, Pod, VolumeMount};
 use std::path::{Component, Path};
 use trireme_proto::runtime::v1 as pb;
@@ -19,7 +19,7 @@ fn source<'a>(pod: &'a Pod, volume: &str) -> Option<&'a ImageVolumeSource> {
 /// The images that a container mounts, each once.
 ///
 /// Each is wrapped in a `Container` of the same name, so that it is pulled and reported like the container's own image.
-pub(in crate::pod) fn images_to_pull(pod: &Pod, container: &Container) -> Vec<Container> {
+pub(crate) fn images_to_pull(pod: &Pod, container: &Container) -> Vec<Container> {
     let mut images = Vec::new();
     for source in container.volume_mounts.iter().flatten().filter_map(|mount| source(pod, &mount.name)) {
         let image = Container {
@@ -36,7 +36,7 @@ pub(in crate::pod) fn images_to_pull(pod: &Pod, container: &Container) -> Vec<Co
 }
 
 /// Fails for a runtime that is known to be too old. An unknown one that lacks support rejects the empty host path.
-pub(in crate::pod) fn check_runtime(runtime: &Identity) -> Result<()> {
+pub(crate) fn check_runtime(runtime: &Identity) -> Result<()> {
     let Identity { name, version, .. } = runtime;
     let Some((_, (major, minor))) = MIN_VERSIONS.into_iter().find(|(candidate, _)| candidate == name) else {
         return Ok(());
@@ -63,7 +63,7 @@ pub(crate) fn mount(pod: &Pod, mount: &VolumeMount, env: &Env) -> Result<Option<
 }
 
 /// Points the mounts of `reference` to the image that was pulled for it.
-pub(in crate::pod) fn set_image_id(mounts: &mut [pb::Mount], reference: &str, id: &str) {
+pub(crate) fn set_image_id(mounts: &mut [pb::Mount], reference: &str, id: &str) {
     let images = mounts.iter_mut().filter_map(|mount| mount.image.as_mut());
     for image in images.filter(|image| image.user_specified_image == reference) {
         id.clone_into(&mut image.image);

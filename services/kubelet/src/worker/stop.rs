@@ -3,12 +3,12 @@
 use super::sync::{Next, PodSyncer, WorkerState};
 use super::tracker::{SyncContext, read_pod_state};
 use crate::blocking;
+use crate::containers::{gc, kill};
 use crate::cri::state::PodState;
+use crate::desired::Desired;
 use crate::error::{Error, Result};
 use crate::host::Host;
-use crate::pod::desired::Desired;
-use crate::pod::runtime::{gc, kill};
-use crate::pod::view;
+use crate::model::view;
 use crate::probe::{self, Watchers};
 use tokio::sync::watch;
 use tracing::Instrument as _;

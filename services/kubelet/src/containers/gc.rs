@@ -5,8 +5,8 @@ use crate::blocking;
 use crate::cri::state::{PodState, Stage};
 use crate::error::{Error, Result};
 use crate::host::Host;
+use crate::model::view;
 use crate::pod::spec::container;
-use crate::pod::view;
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::{HashMap, HashSet};
 use std::io::ErrorKind;
@@ -17,7 +17,7 @@ use trireme_service::tasks;
 const MAX_RETAINED_ATTEMPTS: usize = 2;
 
 /// Removes old attempts of containers with their files, and sandboxes that were replaced and are empty.
-pub(in crate::pod) async fn remove_old_attempts(host: &Host, pod: &Pod, state: &PodState) -> Result<()> {
+pub(crate) async fn remove_old_attempts(host: &Host, pod: &Pod, state: &PodState) -> Result<()> {
     let (cri, dir) = (&host.cri, host.volumes.pod_dir(view::uid(pod)));
     let config = &host.config;
     let directories =

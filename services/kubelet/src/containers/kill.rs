@@ -4,9 +4,9 @@ use super::hooks;
 use crate::cri::state::{ContainerState, PodState};
 use crate::error::Result;
 use crate::host::Host;
-use crate::pod::MINIMUM_GRACE_SECONDS;
+use crate::model::MINIMUM_GRACE_SECONDS;
+use crate::model::view;
 use crate::pod::plan::KillReason;
-use crate::pod::view;
 use futures::FutureExt as _;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Lifecycle, Pod};
@@ -19,7 +19,7 @@ struct GracePeriod {
 }
 
 /// Stops one container.
-pub(in crate::pod) async fn container(
+pub(crate) async fn container(
     host: &Host,
     pod: &Pod,
     run: &ContainerState,
@@ -107,7 +107,7 @@ fn grace_seconds(pod: &Pod, spec: &Container, run: &ContainerState, reason: Kill
 
 /// Stops everything in a Pod: containers, then sidecars from the last to the first, then the sandboxes.
 /// All preStop hooks start at once, so that a sidecar can begin to drain; only its stop signal waits for its turn.
-pub(in crate::pod) async fn pod(host: &Host, pod: &Pod, state: &PodState, grace_override: Option<i64>) -> Result<()> {
+pub(crate) async fn pod(host: &Host, pod: &Pod, state: &PodState, grace_override: Option<i64>) -> Result<()> {
     let ip = state.ips().first().cloned().unwrap_or_default();
     let sidecar_names: Vec<&str> = view::init_containers(pod)
         .iter()

@@ -6,14 +6,15 @@ use crate::blocking;
 use crate::cri::state::{ContainerState, PodState, Stage};
 use crate::error::Error;
 use crate::host::Host;
-use crate::pod::failure::{StartError, StartFailure};
+use crate::model::failure::{StartError, StartFailure};
+use crate::model::view::{self, Role};
 use crate::pod::images::Pulls;
 use crate::pod::plan::KillReason;
 use crate::pod::spec::container::{self, Parts};
+use crate::pod::spec::env;
 use crate::pod::spec::security::{self, ImageUser};
-use crate::pod::spec::{env, image_volumes};
-use crate::pod::view::{self, Role};
 use crate::volumes::Volumes;
+use crate::volumes::image_volumes;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -30,7 +31,7 @@ struct Images {
 
 /// Starts a container. An error becomes its waiting state. `starting` is locked while the runtime starts it.
 #[allow(clippy::too_many_arguments, reason = "the container, its Pod's resources and the worker's state")]
-pub(in crate::pod) async fn start(
+pub(crate) async fn start(
     host: &Host,
     pod: &Pod,
     (role, container): (Role, &Container),
@@ -125,7 +126,7 @@ async fn build_config(
     for (reference, id) in &images.image_mounts {
         image_volumes::set_image_id(&mut mounts, reference, id);
     }
-    let handler = crate::pod::spec::sandbox::runtime_handler(host, pod).await?;
+    let handler = crate::pod::spec::sandbox::runtime_handler(&*host.api.objects, pod).await?;
     security::apply_recursive_read_only(
         container,
         &mut mounts,

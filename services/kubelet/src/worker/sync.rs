@@ -6,14 +6,14 @@
 use super::deadline;
 use super::executor::Executor;
 use super::tracker::{PodFailure, StatusTracker, SyncContext, read_pod_state};
+use crate::containers::gc;
+use crate::containers::resizer::Resizer;
 use crate::cri::state::PodState;
 use crate::error::Result;
 use crate::host::Host;
+use crate::model::view;
 use crate::pod::plan::resize;
 use crate::pod::plan::{self, Plan};
-use crate::pod::runtime::gc;
-use crate::pod::runtime::resizer::Resizer;
-use crate::pod::view;
 use crate::probe::{self, Results, Watchers};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::jiff::Timestamp;
@@ -27,7 +27,7 @@ use trireme_service::backoff::exponential;
 
 pub use crate::compat::pod_worker_sync::*;
 #[doc(hidden)]
-pub use crate::pod::desired::Desired;
+pub use crate::desired::Desired;
 
 /// The lifecycle stage of a Pod on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

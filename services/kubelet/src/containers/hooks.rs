@@ -12,7 +12,7 @@ use std::time::Duration;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs a hook to completion.
-pub(in crate::pod) async fn run(
+pub(crate) async fn run(
     cri: &Cri,
     container: &Container,
     container_id: &str,

@@ -1,9 +1,11 @@
 //! Logs of containers, in the format that CRI runtimes write: `<time> <stdout|stderr> <P|F> <text>`.
 
-use super::log_watch::{Watch, WatchEvent};
+mod watch;
+
+use self::watch::{Watch, WatchEvent};
 use crate::cri::Cri;
 use crate::cri::state::Stage;
-use crate::pod::view;
+use crate::model::view;
 use bytes::Bytes;
 use futures::Stream;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};

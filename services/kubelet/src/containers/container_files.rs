@@ -5,8 +5,8 @@
 use crate::cri::state::ContainerState;
 use crate::host_paths::HostPaths;
 use crate::log_rotation;
+use crate::model::view;
 use crate::pod::spec::termination;
-use crate::pod::view;
 use k8s_openapi::api::core::v1::Pod;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ const MAX_NAME_LENGTH: usize = 255;
 const SUFFIX: &str = ".log";
 
 /// Links a log into the directory where log collectors look.
-pub(in crate::pod) fn link_log(links: &Path, pod: &Pod, container: &str, id: &str, log: &Path) -> std::io::Result<()> {
+pub(crate) fn link_log(links: &Path, pod: &Pod, container: &str, id: &str, log: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(links)?;
     match std::os::unix::fs::symlink(log, link_path(links, pod, container, id)) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
@@ -31,17 +31,17 @@ fn link_path(links: &Path, pod: &Pod, container: &str, id: &str) -> PathBuf {
 }
 
 /// The directories that hold a container's files.
-pub(in crate::pod) struct Directories<'a> {
+pub(crate) struct Directories<'a> {
     /// The directory of log links, if there is one.
-    pub(in crate::pod) links: Option<&'a Path>,
+    pub(crate) links: Option<&'a Path>,
     /// The root of all Pods' logs.
-    pub(in crate::pod) logs: &'a Path,
+    pub(crate) logs: &'a Path,
     /// The Pod's directory.
-    pub(in crate::pod) pod: &'a Path,
+    pub(crate) pod: &'a Path,
 }
 
 /// All files of one container.
-pub(in crate::pod) fn list(directories: &Directories<'_>, pod: &Pod, run: &ContainerState) -> Vec<PathBuf> {
+pub(crate) fn list(directories: &Directories<'_>, pod: &Pod, run: &ContainerState) -> Vec<PathBuf> {
     let log = Path::new(&run.log_path);
     let mut files = Vec::new();
     files.extend(directories.links.map(|links| link_path(links, pod, &run.name, &run.id)));
@@ -54,7 +54,7 @@ pub(in crate::pod) fn list(directories: &Directories<'_>, pod: &Pod, run: &Conta
 }
 
 /// Removes files, and only logs failures.
-pub(in crate::pod) fn remove(files: &[PathBuf]) {
+pub(crate) fn remove(files: &[PathBuf]) {
     for file in files {
         match std::fs::remove_file(file) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -66,7 +66,7 @@ pub(in crate::pod) fn remove(files: &[PathBuf]) {
 }
 
 /// The links to the logs of one Pod.
-pub(in crate::pod) fn pod_log_links(links: &Path, logs: &Path) -> Vec<PathBuf> {
+pub(crate) fn pod_log_links(links: &Path, logs: &Path) -> Vec<PathBuf> {
     list_links(links).into_iter().filter(|(_, target)| target.starts_with(logs)).map(|(link, _)| link).collect()
 }
 

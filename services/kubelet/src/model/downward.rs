@@ -1,8 +1,8 @@
 //! The downward API: fields of a Pod and resources of its containers, as text.
 
 use crate::error::{Error, Result};
-use crate::pod::resources::{milli, whole_units};
-use crate::pod::view::{self, spec};
+use crate::model::resources::{milli, whole_units};
+use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{Container, ObjectFieldSelector, Pod, ResourceFieldSelector, ResourceRequirements};
 use std::collections::BTreeMap;
 use trireme_machinery::go::quote;

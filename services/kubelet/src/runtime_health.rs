@@ -1,7 +1,7 @@
 //! Polls the runtime's health: every few seconds, and more often while it or its network is not ready.
 
 use crate::cri::Cri;
-use crate::host::{Features, Network};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
 use trireme_proto::runtime::v1 as pb;
@@ -10,6 +10,20 @@ pub use crate::compat::node_runtime::*;
 
 const HEALTHY_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const UNHEALTHY_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Whether the Pod network is ready, with the runtime's message if it is not.
+pub type Network = Result<(), String>;
+
+/// The features that the runtime reports; older runtimes report none.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Features {
+    /// It supports `supplementalGroupsPolicy`.
+    pub groups_policy: bool,
+    /// The runtime handlers that support recursive read-only mounts.
+    pub read_only_below: BTreeSet<String>,
+    /// Handlers that support user namespaces.
+    pub user_namespaces: BTreeSet<String>,
+}
 
 /// The health that the runtime reports.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! `activeDeadlineSeconds`, which may be set or shortened while the Pod runs.
 
-use crate::pod::desired::Desired;
-use crate::pod::view::spec;
+use crate::desired::Desired;
+use crate::model::view::spec;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use std::time::Duration;

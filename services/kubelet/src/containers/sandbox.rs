@@ -3,17 +3,17 @@
 use crate::blocking;
 use crate::error::{Error, Result};
 use crate::host::Host;
+use crate::model::view;
 use crate::pod::spec::{container, sandbox, user_namespace};
-use crate::pod::view;
 use k8s_openapi::api::core::v1::Pod;
 use trireme_proto::runtime::v1 as pb;
 
 /// The sandbox that containers are started in.
 #[derive(Debug, Clone)]
-pub(in crate::pod) struct Sandbox {
-    pub(in crate::pod) id: String,
-    pub(in crate::pod) config: pb::PodSandboxConfig,
-    pub(in crate::pod) ips: Vec<String>,
+pub(crate) struct Sandbox {
+    pub(crate) id: String,
+    pub(crate) config: pb::PodSandboxConfig,
+    pub(crate) ips: Vec<String>,
 }
 
 impl Sandbox {
@@ -23,7 +23,7 @@ impl Sandbox {
 }
 
 /// Creates a sandbox. A failure is also recorded as an event.
-pub(in crate::pod) async fn create(host: &Host, pod: &Pod, attempt: u32) -> Result<Sandbox> {
+pub(crate) async fn create(host: &Host, pod: &Pod, attempt: u32) -> Result<Sandbox> {
     if let Some((reason, message)) = blocking_reason(host, pod) {
         host.api.events.pod(pod, None, true, reason, message.clone());
         return Err(Error::Pod(message));
@@ -53,7 +53,7 @@ fn blocking_reason(host: &Host, pod: &Pod) -> Option<(&'static str, String)> {
 }
 
 async fn run(host: &Host, pod: &Pod, attempt: u32) -> Result<(String, pb::PodSandboxConfig)> {
-    let handler = sandbox::runtime_handler(host, pod).await?;
+    let handler = sandbox::runtime_handler(&*host.api.objects, pod).await?;
     let config = config(host, pod, attempt).await?;
     let logs = &config.log_directory;
     std::fs::create_dir_all(logs).map_err(|error| Error::io("create", logs, error))?;
@@ -61,7 +61,7 @@ async fn run(host: &Host, pod: &Pod, attempt: u32) -> Result<(String, pb::PodSan
 }
 
 /// The config of a sandbox, which the runtime also needs for each container.
-pub(in crate::pod) async fn config(host: &Host, pod: &Pod, attempt: u32) -> Result<pb::PodSandboxConfig> {
+pub(crate) async fn config(host: &Host, pod: &Pod, attempt: u32) -> Result<pb::PodSandboxConfig> {
     let (hostname, domain) = host.resolver.hostname(pod)?;
     let settings = sandbox::NodeSettings {
         log_directory: container::log_directory(&host.config.pod_log_dir, pod),
@@ -78,7 +78,7 @@ async fn pod_user_namespace(host: &Host, pod: &Pod) -> Result<Option<pb::UserNam
     if !view::has_user_namespace(pod) {
         return Ok(None);
     }
-    let handler = sandbox::runtime_handler(host, pod).await?;
+    let handler = sandbox::runtime_handler(&*host.api.objects, pod).await?;
     if !host.features.borrow().user_namespaces.contains(&handler) {
         return Err(user_namespace::unsupported(&handler));
     }

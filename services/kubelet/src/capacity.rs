@@ -1,0 +1,44 @@
+//! The machine's capacity, and the share of it that Pods may use.
+
+use crate::model::downward::DownwardValues;
+
+/// The machine's addresses and capacity, measured when the kubelet starts.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Machine {
+    /// Addresses of the node, the primary one first.
+    pub ips: Vec<String>,
+    /// CPU capacity in millicores.
+    pub milli_cpu: i64,
+    /// Bytes of memory.
+    pub memory: i64,
+    /// Capacity in bytes of the file system that holds `--root-dir`.
+    pub storage: i64,
+    /// The share of these that Pods may use.
+    pub allocatable: Allocatable,
+}
+
+impl Machine {
+    /// The values of the downward API for a Pod with these addresses.
+    pub fn downward_values(&self, pod_ips: &[String]) -> DownwardValues {
+        DownwardValues {
+            node_ips: self.ips.clone(),
+            pod_ips: pod_ips.to_vec(),
+            node_milli_cpu: self.allocatable.milli_cpu,
+            node_memory: self.allocatable.memory,
+            node_storage: self.allocatable.storage,
+        }
+    }
+}
+
+/// The resources that are available to Pods.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Allocatable {
+    /// CPU in millicores.
+    pub milli_cpu: i64,
+    /// Bytes of memory.
+    pub memory: i64,
+    /// Bytes of ephemeral storage.
+    pub storage: i64,
+    /// The maximum number of Pods.
+    pub pods: i64,
+}
