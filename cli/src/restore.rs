@@ -119,7 +119,7 @@ fn restore_state_directory(options: &Options) -> anyhow::Result<()> {
         let (mut spec, ranges) = (Spec::default(), backup.manifest.ranges.clone().unwrap_or_default());
         (spec.network.pod_cidr, spec.network.service_cidr) = (ranges.pod_cidr, ranges.service_cidr);
         spec.api.names.clone_from(&backup.manifest.api_names);
-        up::record_restored(&state, &spec, options.store_members, backup.network)
+        up::record_restored(&state, &spec, options.store_members, backup.network, backup.manifest.pooled.clone())
     })?;
     eprintln!("{}", backup.manifest.files.omissions());
     let nodes = backup.manifest.nodes.filter(|nodes| *nodes != 1).map(|nodes| format!(" --nodes {nodes}"));

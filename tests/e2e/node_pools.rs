@@ -81,6 +81,10 @@ fn an_apply_that_does_not_fit_is_one_trace_and_the_pool_shrinks_afterwards() -> 
     wait_for_diagnosis(&cluster, "deployment/work", &["NodePool batch is at its maxSize of 1"])?;
     cluster.kubectl("delete deployment work")?.ok()?;
     wait_for_nodes(&cluster, 0, "")?;
+    cluster.kubectl(r#"patch nodepool batch --type=merge -p {"spec":{"minSize":1}}"#)?.ok()?;
+    wait_for_nodes(&cluster, 1, "")?;
+    cluster.kubectl("delete nodepool batch --cascade=orphan --timeout=120s")?.ok()?;
+    wait_for_nodes(&cluster, 0, "")?;
 
     cluster.apply(&POOL.replace("name: batch", "name: huge").replace("cpu: 1,", "cpu: 4096,"))?;
     cluster.apply(&WORKLOAD.replace("600m", "'2000'"))?;

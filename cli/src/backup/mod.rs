@@ -194,7 +194,8 @@ impl Backup<'_> {
         let manifest = Manifest {
             created: Timestamp::now(),
             trireme: env!("CARGO_PKG_VERSION").to_owned(),
-            nodes: cluster.local.as_ref().map(|local| local.nodes.len()),
+            nodes: cluster.local.as_ref().map(|local| local.nodes.len() - local.pooled.len()),
+            pooled: cluster.local.as_ref().map(|local| local.pooled.clone()).unwrap_or_default(),
             instance: cluster.local.as_ref().map(|local| local.id.clone()),
             network: cluster.local.as_ref().map(|local| local.network),
             ranges: cluster.spec.as_ref().map(|spec| spec.network.clone()),

@@ -8,6 +8,10 @@ use trireme_cluster::Member;
 use super::peer_url;
 use crate::{admin::AdminClient, lock, membership, membership::store::Store, state::StateDir, up};
 
+const NODE_POOLS: &str = "/apis/nodes.trireme.dev/v1alpha1/nodepools";
+const NODE_POOL_DEFINITION: &str =
+    "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/nodepools.nodes.trireme.dev";
+
 /// Moves the host's store, bus and DNS to `address`, which restarts the control plane. Pods keep running. Does nothing
 /// if that was done before.
 pub(crate) fn run(state: &StateDir, address: Ipv4Addr) -> anyhow::Result<()> {
@@ -26,11 +30,18 @@ pub(crate) fn run(state: &StateDir, address: Ipv4Addr) -> anyhow::Result<()> {
             "{address} is not this host's own address; specify that with --address"
         );
         up::SharedDatabase::read(state)?;
-        eprintln!("Moving the control plane to {address}, which restarts it. Pods keep running.");
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let api = AdminClient::open(state)?;
+            let pools = api.get_opt(NODE_POOLS).await?.unwrap_or_default();
+            ensure!(
+                cluster.pooled.is_empty() && pools["items"][0].is_null(),
+                "a control plane of several machines has no NodePools; delete them first"
+            );
+            api.delete(NODE_POOL_DEFINITION).await?;
+            eprintln!("Moving the control plane to {address}, which restarts it. Pods keep running.");
             let store = Store::of_machine(state, Ipv4Addr::LOCALHOST)?;
             let id = store.members().await?.first().context("the store lists no member")?.id;
-            membership::registry::clear(&AdminClient::open(state)?).await?;
+            membership::registry::clear(&api).await?;
             store.set_peer_url(id, peer_url(address, state.port("store-peer")?)).await
         })?;
         cluster.member = Some(Member::first(address));

@@ -8,7 +8,7 @@ use trireme_machinery::cidr::Cidr;
 
 use crate::{
     host::{self, network_owner},
-    state::{LocalCluster, StateDir},
+    state::{LocalCluster, PooledNode, StateDir},
 };
 
 /// The stored cluster, updated from the specification. `owner_file` names the cluster that uses the host's network.
@@ -67,11 +67,21 @@ pub(crate) fn record_restored(
     spec: &Spec,
     store_members: u8,
     network: Option<[u8; 3]>,
+    pooled: BTreeMap<u8, PooledNode>,
 ) -> anyhow::Result<()> {
     let id = state.id();
     let network = network.map_or_else(|| find_free_network(&id, spec, None), Ok)?;
     state.write_spec(spec)?;
-    state.write_cluster(&LocalCluster { id, network, store_members, was_up: true, ..LocalCluster::default() })
+    let nodes = pooled.keys().map(|n| (*n, false)).collect();
+    state.write_cluster(&LocalCluster {
+        id,
+        network,
+        store_members,
+        nodes,
+        pooled,
+        was_up: true,
+        ..LocalCluster::default()
+    })
 }
 
 /// A /24 of 10.200.0.0/13 that no interface, Pod or Service uses: `preferred`, else the next one from a start that the ID selects.

@@ -103,6 +103,8 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
 /// Everything before the processes start.
 fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result<Startup> {
     let started = Instant::now();
+    // The specification that it writes back must not be older than another command's.
+    let early_lock = options.changes_nodes.then(|| lock::acquire(&options.state_dir)).transpose()?;
     let existing = StateDir::existing(&options.state_dir);
     ensure!(
         !existing.as_ref().is_some_and(StateDir::is_joined_node),
@@ -136,7 +138,7 @@ fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result
     };
 
     let state = StateDir::open(&options.state_dir)?;
-    let lock = lock::acquire(state.root())?;
+    let lock = early_lock.map_or_else(|| lock::acquire(state.root()), Ok)?;
     let store_data = StoreData::check(&state, &spec, &selection)?;
     state.protect_contents()?;
     let screen = screen();

@@ -153,7 +153,7 @@ pub(crate) struct Options {
     #[arg(skip)]
     pub(super) is_stored: bool,
     #[arg(skip)]
-    changes_nodes: bool,
+    pub(super) changes_nodes: bool,
 }
 
 fn component_names() -> PossibleValuesParser {

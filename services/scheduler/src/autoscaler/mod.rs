@@ -132,7 +132,7 @@ impl Autoscaler {
         for pod in pods {
             members.get_mut(pod.0.node_name()).into_iter().for_each(|(_, node)| node.add_pod(pod.0.clone()));
         }
-        members.retain(|_, (_, node)| shrink::is_idle(node));
+        members.retain(|_, (pool, node)| shrink::is_idle(node) || pool.failure().is_some() && node.allowed_pods == 0);
         let mut idle_since = self.idle_since.lock();
         idle_since.retain(|name, _| members.contains_key(name));
         members.retain(|name, (pool, _)| {

@@ -107,11 +107,12 @@ impl PoolController {
             return Ok(Action::Done);
         }
         let pinned = self.pinned_nodes().await?;
-        let facts = Facts { nodes: &nodes, pinned: &pinned, now: Timestamp::now() };
+        let facts = Facts { pools: &pools, nodes: &nodes, pinned: &pinned, now: Timestamp::now() };
         let (mut may_replace, mut delays, mut result) = (true, Vec::new(), Ok(()));
         for pool in &pools {
             let (steps, problem) = plan::plan(pool, &facts, may_replace);
-            may_replace &= !steps.iter().any(|step| matches!(step, Step::StartDrain(..) | Step::Create(_)));
+            may_replace &= pool.failure().is_some()
+                || !steps.iter().any(|step| matches!(step, Step::StartDrain(..) | Step::Create(_)));
             let is_draining = steps.iter().any(|step| matches!(step, Step::Drain(_)));
             delays.extend(problem.as_ref().map(|_| if is_draining { RETRY_INTERVAL } else { WAIT_INTERVAL }));
             let members = Vec::from_iter(nodes.iter().map(AsRef::as_ref).filter(|node| pool.owns(node)));
@@ -121,8 +122,14 @@ impl PoolController {
         let is_member =
             |name: &str| nodes.iter().any(|node| node.name() == name && pools.iter().any(|pool| pool.owns(node)));
         for name in instances.keys().filter(|name| !is_member(name) && !pinned.contains(*name)) {
-            tracing::info!(instance = name, "deleting an instance that has no Node in a pool");
-            self.delete_instance(name).await?;
+            let removed = match self.nodes.find("", name) {
+                Some(node) => self.execute(None, &plan::plan_orphan(&node)).await,
+                None => self.delete_instance(name).await,
+            };
+            if let Err(error) = removed {
+                tracing::warn!(node = name, error = format!("{error:#}"), "failed to remove a node that has no pool");
+            }
+            delays.push(RETRY_INTERVAL);
         }
         result.map(|()| delays.into_iter().min().map_or(Action::Done, Action::RequeueAfter))
     }
@@ -152,7 +159,7 @@ impl PoolController {
         }
         let mut result = Ok(());
         for step in steps {
-            if let Err(error) = self.execute(pool, step).await {
+            if let Err(error) = self.execute(Some(pool), step).await {
                 let reason = if matches!(step, Step::Create(_)) { CREATE_FAILED } else { "RemoveFailed" };
                 problem = Some((reason, format!("{error:#}")));
             }

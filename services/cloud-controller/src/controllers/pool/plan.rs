@@ -20,6 +20,7 @@ const STARTUP_TAINTS: [&str; 3] = [
 
 /// The state of the whole cluster.
 pub(super) struct Facts<'a> {
+    pub(super) pools: &'a [Arc<NodePool>],
     pub(super) nodes: &'a [Arc<Node>],
     /// The nodes that hold a local volume.
     pub(super) pinned: &'a HashSet<String>,
@@ -66,7 +67,8 @@ impl Facts<'_> {
 
     /// Whether a node is being removed, or its replacement is starting.
     fn is_replacing(&self) -> bool {
-        let is_on_time = |node: &Node| is_starting(node) && self.unhealthy_secs(node).is_none();
+        let has_failed = |node: &Node| self.pools.iter().any(|pool| pool.owns(node) && pool.failure().is_some());
+        let is_on_time = |node: &Node| is_starting(node) && self.unhealthy_secs(node).is_none() && !has_failed(node);
         self.nodes.iter().any(|node| is_draining(node) && !node.is_ready() || is_on_time(node))
     }
 }
@@ -135,6 +137,15 @@ pub(super) fn plan<'a>(pool: &'a NodePool, facts: &Facts<'a>, may_replace: bool)
     (steps, problems.into_iter().next())
 }
 
+/// The next step for a Node that has an instance but has lost its pool.
+pub(super) fn plan_orphan(node: &Node) -> Step<'_> {
+    match (is_draining(node), node.is_ready()) {
+        (false, _) => Step::StartDrain(node, "it has no pool"),
+        (true, true) => Step::Drain(node),
+        (true, false) => Step::Remove(node),
+    }
+}
+
 /// A zone that lacks nodes that the scheduler wants, else the emptiest.
 fn next_zone<'a>(pool: &'a NodePool, existing: &[&str]) -> Option<&'a str> {
     pool.spec.zones.iter().map(String::as_str).min_by_key(|zone| {
@@ -174,7 +185,7 @@ mod tests {
         };
         let pinned = nodes.iter().filter(|text| text.contains("pinned")).map(|text| text[..1].to_owned()).collect();
         let (nodes, now) = (Vec::from_iter(nodes.iter().map(node)), "2026-01-01T00:01:00Z".parse().unwrap());
-        let (steps, problem) = plan(&pool, &Facts { nodes: &nodes, pinned: &pinned, now }, true);
+        let (steps, problem) = plan(&pool, &Facts { pools: &[], nodes: &nodes, pinned: &pinned, now }, true);
         let steps = steps.iter().map(|step| match step {
             Step::Create(zone) => format!("create {zone}"),
             Step::FinishStartup(node) => format!("started {}", node.name()),

@@ -15,11 +15,15 @@ use crate::objects::NodeExt as _;
 use crate::provider::{self, InstanceRequest};
 
 impl PoolController {
-    pub(super) async fn execute(&self, pool: &NodePool, step: &Step<'_>) -> anyhow::Result<()> {
-        let event = |reason, message: String| self.events.event(pool, EventType::Normal, reason, message);
+    pub(super) async fn execute(&self, pool: Option<&NodePool>, step: &Step<'_>) -> anyhow::Result<()> {
+        let event = |reason, message: String| {
+            tracing::info!(reason, "{message}");
+            pool.into_iter().for_each(|pool| self.events.event(pool, EventType::Normal, reason, &message));
+        };
         match *step {
             // The Node comes first, so that no instance exists without a record.
             Step::Create(zone) => {
+                let pool = pool.context("a node needs a pool")?;
                 let name = names::generate(&format!("{}-", pool.name()));
                 let created = self.client.api().create(&PostParams::default(), &pool.new_node(&name, zone)).await;
                 // With the random name, each attempt would change the pool's status.
