@@ -18,7 +18,7 @@ fn proto_files(dir: &Path, out: &mut Vec<PathBuf>) -> std::io::Result<()> {
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?);
     let mut files = Vec::new();
-    for dir in ["trireme", "etcd", "cri", "csi", "kms"] {
+    for dir in ["trireme", "etcd", "cri", "csi", "devices", "kms"] {
         let dir = root.join(dir);
         println!("cargo:rerun-if-changed={}", dir.display());
         if dir.exists() {

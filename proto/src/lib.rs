@@ -74,6 +74,16 @@ pub mod csi {
     }
 }
 
+/// The protocol between a kubelet and a device plugin.
+pub mod deviceplugin {
+    tonic::include_proto!("v1beta1");
+}
+
+/// A kubelet's list of the devices of its containers.
+pub mod podresources {
+    tonic::include_proto!("v1");
+}
+
 /// The registration of plugins with a kubelet.
 pub mod pluginregistration {
     tonic::include_proto!("pluginregistration");

@@ -18,6 +18,7 @@ mod containers;
 mod csi;
 mod custom_resources;
 mod degraded;
+mod devices;
 mod dns;
 mod docs;
 mod drop_in;

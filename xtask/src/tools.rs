@@ -60,6 +60,9 @@ pub(crate) const KUBE_SCHEDULER: GoBinary =
     GoBinary::kubernetes("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler");
 /// The baseline for benchmarks of Trireme's proxy.
 pub(crate) const KUBE_PROXY: GoBinary = GoBinary::kubernetes("kube-proxy", "k8s.io/kubernetes/cmd/kube-proxy");
+/// Upstream's device plugin for tests.
+pub(crate) const SAMPLE_DEVICE_PLUGIN: GoBinary =
+    GoBinary::kubernetes("sample-device-plugin", "k8s.io/kubernetes/test/images/sample-device-plugin");
 /// The DNS server that must work in place of Trireme's.
 pub(crate) const COREDNS: GoBinary = GoBinary::new("coredns", "v1.14.6", "github.com/coredns/coredns");
 /// Upstream components that must work in place of Trireme's own, or as a client of its store.

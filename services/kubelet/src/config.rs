@@ -14,6 +14,7 @@ pub use resources::ResourceFlags;
 pub(crate) use resources::{EvictionPolicy, ImageGcPolicy};
 
 use crate::cgroup::{self, CgroupPolicy, Driver};
+use crate::devices::Devices;
 use crate::error::{Error, Result};
 use crate::host_paths::HostPaths;
 use crate::model::backoff;
@@ -108,6 +109,8 @@ pub struct Config {
     /// Maximum age of a cause whose trace a sync joins.
     pub trace_window: Duration,
     pub(crate) host_paths: HostPaths,
+    /// Set once the kubelet runs. It is here because `Host` and `Registration` are released, and cannot gain a field.
+    pub(crate) devices: Option<Devices>,
     /// The most that Pods are offered of each resource.
     pub(crate) allocatable: Vec<(String, Quantity)>,
     pub(crate) eviction: EvictionPolicy,
@@ -247,6 +250,7 @@ impl Config {
             verification,
             host_paths: HostPaths::default(),
             allocatable: Vec::new(),
+            devices: None,
             eviction: settings.eviction()?,
             image_gc: settings.image_gc()?,
             cgroups,

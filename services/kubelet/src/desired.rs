@@ -1,5 +1,6 @@
 //! The desired state of a Pod, as the manager publishes it to the Pod's worker.
 
+use crate::admission::preemption;
 use crate::admission::resize::PendingResize;
 use crate::model::view;
 use k8s_openapi::api::core::v1::Pod;
@@ -39,6 +40,11 @@ pub struct Eviction {
 impl Eviction {
     /// The grace period of an eviction that cannot wait.
     pub(crate) const IMMEDIATE_GRACE_SECONDS: i64 = 1;
+
+    /// The reason of the Pod's status.
+    pub(crate) fn reason(&self) -> &'static str {
+        if self.message == preemption::MESSAGE { "Preempting" } else { "Evicted" }
+    }
 }
 
 impl Desired {

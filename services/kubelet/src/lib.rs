@@ -11,11 +11,12 @@
 //! # Layers
 //! A module imports only those before it.
 //! 1. Without I/O of their own: `error`, `blocking`, `files`, `host_paths`, `thresholds`, `model`, `capacity`, `pressure`.
-//! 2. The node's interfaces: `cri`, `runtime_health`, `logs`, `log_rotation`, `pleg`, `api`, `cgroup`, `csi`, `volumes`.
+//! 2. The node's interfaces: `cri`, `runtime_health`, `logs`, `log_rotation`, `pleg`, `api`, `cgroup`, `csi`, `volumes`,
+//!    `unix_grpc`, `devices`.
 //! 3. Decisions about one Pod: `admission`, `desired`, `probe`, `pod`.
 //! 4. What the workers share: `config`, `certificates`, `stats`, `host`.
 //! 5. Running Pods: `containers`, `worker`, `mirror`, `manager`, `sources`.
-//! 6. The node as a whole: `node`, `node_setup`, `gc`, `eviction`, `server`.
+//! 6. The node as a whole: `node`, `node_setup`, `gc`, `eviction`, `server`, `pod_resources`.
 //!
 //! # Invariants
 //! - The runtime is the source of truth. A worker holds no state that it cannot recover, so containers keep running
@@ -37,6 +38,7 @@ mod containers;
 pub mod cri;
 pub mod csi;
 mod desired;
+mod devices;
 mod entry;
 pub mod error;
 mod eviction;
@@ -55,6 +57,7 @@ pub mod node;
 mod node_setup;
 pub mod pleg;
 pub mod pod;
+mod pod_resources;
 pub mod pressure;
 pub mod probe;
 mod runtime_health;
@@ -62,6 +65,7 @@ pub mod server;
 pub mod sources;
 pub mod stats;
 pub mod thresholds;
+mod unix_grpc;
 pub mod volumes;
 mod worker;
 
@@ -166,6 +170,9 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
         volumes: volume_manager.clone(),
     });
     let (pressure_tx, pressure) = watch::channel(eviction::initial_pressure(&config, &stats).await?);
+    let (devices, registration) = devices::Devices::start(volumes.root_dir())?;
+    context.tasks.spawn_until_shutdown("device plugins", OnPanic::Shutdown, registration);
+    config.devices = Some(devices.clone());
     let host = Arc::new(Host {
         puller: Puller::new(cri.clone(), objects, events, config.parallel_pulls, records),
         reporter: Reporter::start(api.pods.clone()),
@@ -196,6 +203,7 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     spawn("runtime status", Box::pin(runtime_health::poll_status(cri.clone(), runtime_tx, network_tx, features_tx)));
     spawn("node allocatable", Box::pin(node_setup::enforce_allocatable(host.clone())));
     let pods = start_pods(&context, &host, client, &tasks, (runtime.clone(), relist_tx), (changed, changes));
+    spawn("pod resources", Box::pin(pod_resources::serve(host.volumes.root_dir(), devices, pods.clone())?));
     let collector = gc::GarbageCollector::start(host.clone(), pods.clone());
     let eviction = eviction::start(host.clone(), pods.clone(), collector, pressure_tx);
     let (listener, port) = server::bind(&host.config)?;

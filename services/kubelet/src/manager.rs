@@ -3,7 +3,7 @@
 //! Only the manager decides a Pod's [`Desired`] state, and only workers change the runtime. Once all sources have been
 //! read, a Pod that exists only in the runtime gets a worker too, which stops it.
 
-use crate::admission::{self, resize};
+use crate::admission::{self, preemption, resize};
 use crate::blocking;
 use crate::cri::names;
 use crate::desired::{Desired, Eviction};
@@ -193,6 +193,7 @@ impl Handler<NodeChanged> for Manager {
     type Result = ();
 
     fn handle(&mut self, NodeChanged(node): NodeChanged, _: &mut Self::Context) {
+        self.host.config.devices.iter().zip(&node).for_each(|(devices, node)| devices.recall(node));
         self.node = node;
     }
 }
@@ -236,10 +237,7 @@ impl Handler<Evict> for Manager {
     type Result = ();
 
     fn handle(&mut self, Evict { uid, eviction }: Evict, _: &mut Self::Context) {
-        if let Some(entry) = self.entries.get(&uid) {
-            entry.desired.send_modify(|desired| desired.evicted = desired.evicted.take().or(Some(eviction)));
-            entry.trigger_sync();
-        }
+        self.evict(&uid, eviction);
     }
 }
 
@@ -307,6 +305,13 @@ impl Entry {
 }
 
 impl Manager {
+    fn evict(&self, uid: &str, eviction: Eviction) {
+        if let Some(entry) = self.entries.get(uid) {
+            entry.desired.send_modify(|desired| desired.evicted = desired.evicted.take().or(Some(eviction)));
+            entry.trigger_sync();
+        }
+    }
+
     fn has_mirror_uid(&self, pod: &Pod, uid: &str) -> bool {
         self.mirrors.get(&key(pod)).is_some_and(|mirror| view::uid(mirror) == uid)
     }
@@ -401,10 +406,21 @@ impl Manager {
         };
         let others = self.admitted_except(&uid);
         let pressure = *self.host.pressure.borrow();
-        let rejected = pressure
-            .rejection(&pod)
-            .or_else(|| admission::check_pod(&pod, &others, self.host.capabilities()))
-            .or_else(|| admission::node::check(&pod, &others, self.node.as_ref()?));
+        let check = |others: &[Arc<Pod>]| {
+            let rejection = admission::check_pod(&pod, others, self.host.capabilities());
+            rejection.or_else(|| admission::node::check(&pod, others, self.node.as_ref()?))
+        };
+        let mut rejected = pressure.rejection(&pod).or_else(|| check(&others));
+        if rejected.as_ref().is_some_and(|(reason, _)| reason.starts_with("OutOf")) {
+            // Those that are being evicted make room already.
+            let staying = Vec::from_iter(self.all_desired().filter(Desired::is_active).map(|desired| desired.pod));
+            if let Some(victims) = preemption::victims(&pod, &staying, |others| check(others).is_none()) {
+                let eviction =
+                    Eviction { message: preemption::MESSAGE.into(), grace_seconds: i64::MAX, is_disruption: true };
+                victims.iter().for_each(|victim| self.evict(view::uid(victim), eviction.clone()));
+                rejected = None;
+            }
+        }
         self.start_worker(Desired { rejected, mirror, ..Desired::new(pod, cause) });
         if let Some(entry) = self.entries.get_mut(&uid) {
             entry.resized = resized;

@@ -150,6 +150,7 @@ impl Suite {
                 setup::addons::e2e()?;
                 setup::web::browser()?;
                 tools::JAEGER.ensure()?;
+                tools::SAMPLE_DEVICE_PLUGIN.ensure()?;
                 nextest::prepare()
             }
             Self::Golden | Self::Situations => golden::prepare(),

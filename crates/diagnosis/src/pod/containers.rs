@@ -167,6 +167,10 @@ fn diagnose_waiting_container(facts: &Facts, pod: &Object, status: &Value) -> Op
         "CreateContainerConfigError" if message.starts_with("failed to sync ") => {
             cannot_start(Component::Kubelet, "its kubelet cannot read a referenced object")
         }
+        "CreateContainerConfigError" if message.starts_with("the device plugin of ") => {
+            let diagnosis = cannot_start(Component::Node, "its devices are not available");
+            diagnosis.map(|it| it.next("check the log of the device plugin's Pod on that node"))
+        }
         "CreateContainerConfigError" if message.starts_with("image volumes need ") => {
             cannot_start(Component::Runtime, "its node's runtime is too old")
         }

@@ -42,6 +42,13 @@ cases:
   objects:
   - {kind: Node, metadata: {name: n1, uid: n1}, status: {conditions: [{type: Ready, status: "False", reason: KubeletNotReady, message: "container runtime network not ready: NetworkReady=false"}]}}
   - {kind: Pod, metadata: {name: cni, namespace: default, uid: c}, spec: {nodeName: n1, hostNetwork: true, containers: [{name: c}]}, status: {phase: Running, containerStatuses: [{name: c, restartCount: 3, state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {exitCode: 1, reason: Error}}}]}}
+- about: its device plugin has not registered
+  why: Pod/default/gpu
+  answer: node CreateContainerConfigError
+  says: ["the device plugin of example.com/gpu is not registered"]
+  objects:
+  - {kind: Node, metadata: {name: n1, uid: n1}, status: {conditions: [{type: Ready, status: "True"}]}}
+  - {kind: Pod, metadata: {name: gpu, namespace: default, uid: g}, spec: {nodeName: n1, containers: [{name: c}]}, status: {phase: Pending, containerStatuses: [{name: c, state: {waiting: {reason: CreateContainerConfigError, message: the device plugin of example.com/gpu is not registered}}}]}}
 - about: its disk is full
   why: Node/n1
   answer: node DiskPressure

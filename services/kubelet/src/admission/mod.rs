@@ -6,6 +6,7 @@
 pub mod apparmor;
 mod host_ports;
 pub(crate) mod node;
+pub(crate) mod preemption;
 pub mod resize;
 pub mod sysctls;
 

@@ -153,6 +153,13 @@ async fn build_config(
         },
     )?;
     config.devices = crate::volumes::devices(container, volumes)?;
+    if let Some(devices) = &host.config.devices {
+        devices
+            .prepare(pod, container)
+            .await?
+            .into_iter()
+            .for_each(|response| crate::devices::apply(response, &mut config));
+    }
     if let Some(resources) = config.linux.as_mut().and_then(|linux| linux.resources.as_mut()) {
         host.cgroups.apply_node_settings(resources);
     }

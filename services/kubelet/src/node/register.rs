@@ -128,7 +128,14 @@ impl Registration {
         {
             return Ok(false);
         }
-        untraced(self.nodes.patch_status(&self.config.node_name, status_patch(status))).await?;
+        let mut patch = status_patch(status);
+        let names = Vec::from_iter(
+            self.config.devices.iter().flat_map(|devices| devices.inventory.borrow().clone().into_keys()),
+        );
+        if !names.is_empty() {
+            patch["metadata"] = json!({"annotations": {crate::devices::RESOURCES_ANNOTATION: names.join(",")}});
+        }
+        untraced(self.nodes.patch_status(&self.config.node_name, patch)).await?;
         Ok(true)
     }
 

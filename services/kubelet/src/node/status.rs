@@ -59,10 +59,15 @@ pub(super) fn generate(inputs: Inputs<'_>) -> NodeStatus {
         resources.retain(|name, _| name != "ephemeral-storage" || inputs.config.eviction.enforce_storage_limits);
         resources
     };
+    let (mut capacity, mut allocatable) = (resources(&capacity), resources(allocatable));
+    for (name, resource) in inputs.config.devices.iter().flat_map(|devices| devices.inventory.borrow().clone()) {
+        capacity.insert(name.clone(), Quantity(resource.devices.len().to_string()));
+        allocatable.insert(name, Quantity(resource.healthy().count().to_string()));
+    }
     NodeStatus {
         addresses: Some(internal.chain([hostname]).collect()),
-        capacity: Some(resources(&capacity)),
-        allocatable: Some(resources(allocatable)),
+        capacity: Some(capacity),
+        allocatable: Some(allocatable),
         conditions: Some(conditions(&inputs)),
         daemon_endpoints: Some(NodeDaemonEndpoints {
             kubelet_endpoint: Some(DaemonEndpoint { port: inputs.port.into() }),

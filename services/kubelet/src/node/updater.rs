@@ -39,7 +39,7 @@ impl Registration {
 pub(super) struct Updater {
     registration: Arc<Registration>,
     state: SyncState,
-    /// Changes of the runtime's health and of the pressure conditions, and the first relist.
+    /// Changes of the runtime's health, the pressure conditions and the devices, and the first relist.
     changes: BoxStream<'static, ()>,
     timer: Timer,
     backoff: Backoff,
@@ -55,9 +55,13 @@ impl Updater {
         let pressure = WatchStream::from_changes(registration.pressure.clone()).map(drop);
         // A Node that was registered before the first relist is NotReady until the next sync.
         let first_relist = WatchStream::new(registration.last_look.clone()).filter(|at| ready(at.is_some())).take(1);
+        let inventory = registration.config.devices.as_ref().map(|devices| devices.inventory.subscribe());
+        let devices = stream::iter(inventory).flat_map(WatchStream::new).map(drop);
         Self {
             state: SyncState::default(),
-            changes: stream::select(stream::select(runtime, pressure), first_relist.map(drop)).fuse().boxed(),
+            changes: stream::select(stream::select(runtime, pressure), stream::select(first_relist.map(drop), devices))
+                .fuse()
+                .boxed(),
             timer: Timer::default(),
             backoff: Backoff::new(MIN_BACKOFF, registration.config.status_frequency),
             registration,

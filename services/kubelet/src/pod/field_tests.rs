@@ -148,11 +148,8 @@ const VOLUME_MOUNT: Fields = &[
     ("subPathExpr", ReadIn("volumes")),
 ];
 
-const LIFECYCLE: Fields = &[
-    ("postStart", ReadIn("containers")),
-    ("preStop", ReadIn("containers")),
-    ("stopSignal", Changes(r#""SIGUSR1""#)),
-];
+const LIFECYCLE: Fields =
+    &[("postStart", ReadIn("containers")), ("preStop", ReadIn("containers")), ("stopSignal", Changes(r#""SIGUSR1""#))];
 
 const ENV_SOURCE: Fields = &[
     ("configMapKeyRef", Changes(r#"{"name": "m", "key": "k"}"#)),

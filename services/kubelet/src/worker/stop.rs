@@ -33,6 +33,10 @@ impl PodSyncer {
                 return Err(Error::Pod("containers still run after they were stopped".into()));
             }
             self.tracker.probe_watchers = Watchers::default();
+            // Before the status, from which the scheduler learns that they are free.
+            if let Some(devices) = &host.config.devices {
+                devices.release(view::uid(pod)).await?;
+            }
             if desired.rejected.is_none() {
                 self.tracker.report(desired, self.tracker.status(ctx, &state));
             }

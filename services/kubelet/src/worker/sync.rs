@@ -237,7 +237,7 @@ impl PodSyncer {
     /// Why the Pod must be stopped although its containers could keep running.
     fn failure(&self, desired: &Desired) -> Option<PodFailure> {
         if let Some(eviction) = &desired.evicted {
-            return Some(PodFailure { reason: "Evicted", message: eviction.message.clone() });
+            return Some(PodFailure { reason: eviction.reason(), message: eviction.message.clone() });
         }
         let message = "Pod was active on the node longer than the specified deadline".to_owned();
         let is_expired = deadline::remaining(&desired.pod, self.start_time())?.is_zero();

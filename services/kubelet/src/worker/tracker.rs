@@ -99,7 +99,7 @@ impl StatusTracker {
         };
         let mut status = status::generate(&inputs);
         if let Some(eviction) = ctx.desired.evicted.as_ref().filter(|eviction| eviction.is_disruption)
-            && status.reason.as_deref() == Some("Evicted")
+            && status.reason.as_deref() == Some(eviction.reason())
         {
             conditions::mark_disrupted(&inputs, &mut status, &eviction.message);
         }

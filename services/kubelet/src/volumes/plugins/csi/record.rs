@@ -2,12 +2,12 @@
 
 use crate::csi::VolumeId;
 use crate::error::{Error, Result};
-use crate::files::create_private_dir;
+use crate::files::{create_private_dir, write_durably};
 use crate::volumes::mountinfo;
 use crate::volumes::volume::{ClaimRef, Kind, Mounted};
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 const RECORD_FILE: &str = "volume.json";
@@ -50,14 +50,7 @@ impl Record {
     pub(super) fn write(&self, dir: &Path) -> Result<()> {
         create_private_dir(dir)?;
         self.target_path(dir).parent().map_or(Ok(()), create_private_dir)?;
-        let (file, temporary) = (dir.join(RECORD_FILE), dir.join(RECORD_FILE).with_extension("tmp"));
-        let write = || -> io::Result<()> {
-            let mut writer = File::create(&temporary)?;
-            writer.write_all(&serde_json::to_vec(self)?)?;
-            writer.sync_all()?;
-            fs::rename(&temporary, &file)
-        };
-        write().map_err(|error| Error::io("write", &file, error))
+        write_durably(&dir.join(RECORD_FILE), self)
     }
 
     pub(super) fn remove(dir: &Path) -> Result<()> {
