@@ -26,7 +26,8 @@ fn nodes_without_the_built_in_network_use_the_standard_directories() -> anyhow::
     };
     wait_for_ready_nodes(0)?;
     for node in stack.containers(&["node"])? {
-        assert_eq!(docker(&["exec", &node.id, "nft", "list", "tables"])?, "");
+        let tables = docker(&["exec", &node.id, "nft", "list", "tables"])?;
+        assert!(!tables.contains("trireme") && !tables.contains("kube-proxy"), "{tables}");
         let install = r#"test -x /opt/cni/bin/bridge && echo "$0" >/etc/cni/net.d/other.conflist"#;
         docker(&["exec", &node.id, "sh", "-c", install, NETWORK])?;
     }

@@ -73,6 +73,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let mut spec = Spec::default();
     (spec.containerd, spec.set) = (options.containerd.clone(), options.set.clone());
     spec.components = options.components.clone();
+    // The Compose file sets flags of the network and the proxy whether or not they run.
+    for Setting { service, flag, .. } in spec.set.extract_if(.., |it| options.components.replaces(&it.service)) {
+        eprintln!("note: --set {service}.{flag} has no effect, since {service} is disabled");
+    }
     let plan = crate::machine::plan(&spec, &inspect(options, &name, address, directory.clone())?)?;
     crate::machine::write_files(&plan)?;
     std::fs::write(READINESS_URLS, readiness_urls(&plan)).context(READINESS_URLS)?;
