@@ -18,6 +18,7 @@ mod containers;
 mod csi;
 mod custom_resources;
 mod degraded;
+mod device_allocation;
 mod devices;
 mod dns;
 mod docs;

@@ -42,6 +42,21 @@ impl Env {
         Self { functions: &FUNCTIONS, variables: BTreeMap::new(), find_object: None, bind_enabled: false }
     }
 
+    /// The environment of device selectors: `device`, with its driver, attributes and capacities by domain and name.
+    #[must_use]
+    pub fn device_selector() -> Self {
+        let by_domain = |value: Type| Type::map(Type::String, Type::map(Type::String, value));
+        let fields = [
+            ("driver", Type::String),
+            ("attributes", by_domain(Type::Dyn)),
+            ("capacity", by_domain(Type::opaque("kubernetes.Quantity"))),
+            ("allowMultipleAllocations", Type::Bool),
+        ];
+        let fields = fields.map(|(name, ty)| (Arc::from(name), ty)).into();
+        let device = ObjectType { name: "kubernetes.DRADevice".into(), fields, open: false };
+        Self::kubernetes().bindings().variable("device", Type::Object(Arc::new(device)))
+    }
+
     /// Adds a variable. Its name may have dots.
     #[must_use]
     pub fn variable(mut self, name: &str, ty: Type) -> Self {

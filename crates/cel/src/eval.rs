@@ -287,7 +287,7 @@ impl<'a> Evaluator<'a> {
     /// Looks up a key; `None` if it is absent. In a `presence_test`, a value that cannot have keys also gives `None`.
     fn find(&mut self, operand: &Value, key: &Value, presence_test: bool) -> Result<Option<Value>, Error> {
         match (operand, key) {
-            (Value::Map(map), key) => Ok(map.get(&Key::new(key)?).cloned()),
+            (Value::Map(map), key) => Ok(map.find(&Key::new(key)?)),
             (Value::Fields(fields), Value::String(name)) => fields.get(name, self.meter).transpose(),
             (Value::List(list), key) => {
                 let index = match Key::new(key) {

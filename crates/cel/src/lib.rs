@@ -54,7 +54,7 @@ pub use error::Error;
 pub use estimate::{Range, Sizes};
 pub use expression::Expression;
 pub use interrupt::Interrupt;
-pub use library::{authorizer, is_request_uri};
+pub use library::{authorizer, is_request_uri, semver};
 pub use meter::{Meter, limit};
 pub use names::{escape, unescape};
 pub use pattern::compile as pattern;

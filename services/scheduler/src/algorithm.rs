@@ -180,6 +180,18 @@ impl<'a> CycleState<'a> {
         checks.try_for_each(|entry| entry.check.check_after_eviction(node, evicted))
     }
 
+    /// See [`Check::error`].
+    pub(crate) fn error(&self) -> Option<String> {
+        self.checks.iter().find_map(|entry| {
+            entry.check.error().map(|error| format!("running {:?} filter plugin: {error}", entry.plugin))
+        })
+    }
+
+    /// See [`Check::post_filter`].
+    pub(crate) fn post_filter(&self) -> Option<Box<dyn Reservation>> {
+        self.checks.iter().find_map(|entry| entry.check.post_filter())
+    }
+
     /// The reservations that the plugins need on the chosen node.
     pub fn reservations(&self, node: &NodeInfo) -> Vec<Box<dyn Reservation>> {
         self.checks.iter().filter_map(|entry| entry.check.reserve(node)).collect()

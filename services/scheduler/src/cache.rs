@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 
+use crate::devices::Devices;
 use crate::model::{LabelMap, NodeInfo, PodInfo, Storage};
 use crate::snapshot::Snapshot;
 
@@ -146,6 +147,14 @@ impl Cache {
     /// Mutable access to the storage objects. This copies them if a snapshot is still alive.
     pub fn storage_mut(&mut self) -> &mut Storage {
         self.snapshot.storage_mut()
+    }
+
+    pub(crate) fn devices(&self) -> &Devices {
+        self.snapshot.devices()
+    }
+
+    pub(crate) fn devices_mut(&mut self) -> &mut Devices {
+        self.snapshot.devices_mut()
     }
 
     /// A snapshot in which nominated Pods of equal or higher priority count against their nodes. If there are any, this

@@ -23,6 +23,8 @@ pub(crate) struct EquivalenceCache(Lru<Signature, NodeResults, MAX_SIGNATURES>);
 struct Signature {
     requests: Resources,
     scoring_requests: Resources,
+    /// The requested resources that a DeviceClass provides.
+    device_resources: Vec<String>,
     ports: Vec<HostPort>,
     node_name: String,
     node_selection: NodeSelection,
@@ -71,6 +73,7 @@ impl Signature {
         Self {
             requests: pod.requests.clone(),
             scoring_requests: pod.scoring_requests.clone(),
+            device_resources: snapshot.devices().extended_resources(pod).into_iter().map(str::to_owned).collect(),
             ports: pod.ports.clone(),
             node_name: pod.node_name().to_owned(),
             node_selection: NodeSelection::from_pod(pod),

@@ -109,6 +109,17 @@ pub trait Check {
     fn reserve(&self, _node: &NodeInfo) -> Option<Box<dyn Reservation>> {
         None
     }
+
+    /// A fault that the checks so far have met. It fails the attempt, even if other nodes have passed.
+    fn error(&self) -> Option<String> {
+        None
+    }
+
+    /// The writes that may make the Pod schedulable after no node has passed (PostFilter). They take the place of
+    /// preemption, and run as Reserve, PreBind and Unreserve.
+    fn post_filter(&self) -> Option<Box<dyn Reservation>> {
+        None
+    }
 }
 
 /// Resources that a plugin reserves for a Pod, from the choice of its node until it is bound.
@@ -125,7 +136,16 @@ pub trait Reservation: Send + Sync {
     /// The writes that must precede the binding. They hold a bind slot, so any waiting belongs in [`Self::permit`].
     fn pre_bind(&self, client: &Client) -> PreBind;
 
-    /// Whether the Pod may be bound now. Called after PreBind, and again whenever a storage object changes.
+    /// The revision up to which the cache must have the ResourceClaims before PreBind is over, whatever its result.
+    fn claims_revision(&self) -> i64 {
+        0
+    }
+
+    /// Called once PreBind has succeeded.
+    fn pre_bound(&self, _cache: &mut Cache) {}
+
+    /// Whether the Pod may be bound now. Called after PreBind, and again whenever a storage object or a ResourceClaim
+    /// changes.
     fn permit(&self, cache: &Cache, node: &NodeInfo) -> Permit;
 }
 

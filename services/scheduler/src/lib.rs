@@ -10,7 +10,7 @@
 //! One supervised actor (`driver`) owns the queue and the cache. It receives informer events, schedules one Pod at a
 //! time, and never waits for the network: bindings and status updates are written by tasks.
 //!
-//! The `autoscaler` sizes NodePools with the same filters.
+//! The `autoscaler` sizes NodePools with the same filters, and `devices` allocates ResourceClaims.
 //!
 //! Invariants:
 //! - Only the holder of the lease schedules, and only once its informers have caught up with that lease. All its writes
@@ -19,13 +19,14 @@
 //!   the same resources.
 //! - An unschedulable Pod is retried after an event that may help it, and after five minutes in any case.
 //!
-//! Not implemented: dynamic resources, extenders, profiles, resizing in place.
+//! Not implemented: extenders, profiles, resizing in place.
 
 pub mod algorithm;
 mod autoscaler;
 pub mod cache;
 mod compat;
 mod config;
+mod devices;
 pub mod diagnosis;
 mod driver;
 mod entry;

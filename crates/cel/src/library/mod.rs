@@ -17,6 +17,7 @@ mod strings;
 mod times;
 
 pub use kubernetes::authorizer;
+pub use kubernetes::semver::semver;
 pub use kubernetes::urls::is_request_uri;
 
 use jiff::Timestamp;

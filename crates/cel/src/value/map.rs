@@ -67,6 +67,7 @@ pub struct Map {
     object_type: Option<Arc<ObjectType>>,
     weight: u64,
     height: usize,
+    has_empty_default: bool,
 }
 
 impl Map {
@@ -75,7 +76,18 @@ impl Map {
     pub fn new(entries: BTreeMap<Key, Value>) -> Self {
         let weight = entries.iter().fold(1, |sum: u64, (key, value)| sum.saturating_add(entry_weight(key, value)));
         let height = 1 + entries.values().map(Value::height).max().unwrap_or(0);
-        Self { entries: Arc::new(entries), object_type: None, weight, height }
+        Self { entries: Arc::new(entries), object_type: None, weight, height, has_empty_default: false }
+    }
+
+    /// Makes a lookup of a missing key give an empty map. Such a key is still not `in` this map.
+    #[must_use]
+    pub fn with_empty_default(self) -> Self {
+        Self { has_empty_default: true, ..self }
+    }
+
+    /// The value that an expression finds for a key.
+    pub(crate) fn find(&self, key: &Key) -> Option<Value> {
+        self.get(key).cloned().or_else(|| self.has_empty_default.then(|| Value::Map(Self::new(BTreeMap::new()))))
     }
 
     /// An object: its fields are the keys.

@@ -3,9 +3,9 @@
 //! Upstream: `k8s.io/dynamic-resource-allocation/cel`.
 
 use std::rc::Rc;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
-use trireme_cel::{Env, ObjectType, Sizes, Type};
+use trireme_cel::{Env, Sizes, Type};
 use trireme_machinery::field::{self, ErrorList};
 
 use super::common::check_max_items;
@@ -19,19 +19,7 @@ const MAX_COST: u64 = 1_000_000;
 /// The maximum number of attributes and capacities of a device.
 const MAX_ATTRIBUTES: u64 = 32;
 
-/// `device`, with its driver, attributes and capacities by domain and name.
-static ENV: LazyLock<Env> = LazyLock::new(|| {
-    let by_domain = |value: Type| Type::map(Type::String, Type::map(Type::String, value));
-    let fields = [
-        ("driver", Type::String),
-        ("attributes", by_domain(Type::Dyn)),
-        ("capacity", by_domain(Type::opaque("kubernetes.Quantity"))),
-        ("allowMultipleAllocations", Type::Bool),
-    ];
-    let fields = fields.map(|(name, ty)| (Arc::from(name), ty)).into();
-    let device = ObjectType { name: "kubernetes.DRADevice".into(), fields, open: false };
-    Env::kubernetes().bindings().variable("device", Type::Object(Arc::new(device)))
-});
+static ENV: LazyLock<Env> = LazyLock::new(Env::device_selector);
 
 struct DeviceSizes;
 

@@ -19,6 +19,13 @@ use crate::queue::QueuedPod;
 /// The node for a Pod, and the plugins' reservations on it.
 type Selection = (String, Vec<Box<dyn Reservation>>);
 
+/// Why no node was selected.
+enum NoNode {
+    /// None is feasible. Preemption or a plugin's writes may change that.
+    Unschedulable(Box<Unschedulable>, Option<Victims>, Option<Box<dyn Reservation>>),
+    Error(String),
+}
+
 impl Scheduler {
     pub(super) fn attempt(&mut self, queued: QueuedPod) {
         let started = Instant::now();
@@ -33,7 +40,15 @@ impl Scheduler {
                 let _reserve = trireme_telemetry::span("reserve").attribute(NODE, node.clone()).start();
                 self.reserve(queued, node, reservations, started);
             }
-            Err((unschedulable, victims)) => {
+            Err(NoNode::Error(message)) => {
+                record_attempt("error");
+                self.record_attempt_duration("error", started);
+                span.fail(message.clone());
+                tracing::debug!(pod = %pod.key(), "{message}");
+                span.in_scope(|| self.report_failure(&pod, report::Reason::SchedulerError, message, None));
+                self.queue.requeue_after_error(queued, Instant::now());
+            }
+            Err(NoNode::Unschedulable(unschedulable, victims, release)) => {
                 record_attempt("unschedulable");
                 self.record_attempt_duration("unschedulable", started);
                 let message = unschedulable.to_string();
@@ -44,6 +59,7 @@ impl Scheduler {
                 }
                 let _entered = span.entered();
                 self.report_failure(&pod, report::Reason::Unschedulable, message, victims);
+                release.into_iter().for_each(|release| self.post_filter(&pod, release));
                 self.queue.add_unschedulable(queued, unschedulable.plugins, Instant::now());
             }
         }
@@ -71,7 +87,7 @@ impl Scheduler {
     }
 
     /// Finds the best node.
-    fn select_node(&mut self, pod: &SharedPod) -> Result<Selection, (Box<Unschedulable>, Option<Victims>)> {
+    fn select_node(&mut self, pod: &SharedPod) -> Result<Selection, NoNode> {
         let replicas = replicas::selector_for(pod, &self.informers);
         let Self { cache, profile, equivalence, informers, next_start_node: start, tie_break: tie_breaker, .. } = self;
         cache.with_snapshot_for(pod, |snapshot| {
@@ -80,13 +96,13 @@ impl Scheduler {
             let results = equivalence.results(input).unwrap_or(&mut unshared);
             let filter_span =
                 trireme_telemetry::span("filter").attribute("nodes", snapshot.iter_nodes().len() as i64).start();
-            let filtered = filter_span.in_scope(|| {
-                let state = CycleState::new(profile, input)?;
-                state.filter_with_cache(results, start).map(|feasible| (state, feasible.nodes))
-            });
-            let (state, feasible) = filtered.map_err(|mut unschedulable| {
-                let victims = preempt(profile, input, informers, &mut unschedulable);
-                (unschedulable, victims)
+            let (state, feasible) = filter_span.in_scope(|| {
+                let state = CycleState::new(profile, input).map_err(|why| NoNode::Unschedulable(why, None, None))?;
+                match (state.filter_with_cache(results, start), state.error()) {
+                    (_, Some(error)) => Err(NoNode::Error(error)),
+                    (Ok(feasible), None) => Ok((state, feasible.nodes)),
+                    (Err(unschedulable), None) => Err(post_filter(profile, &state, input, informers, unschedulable)),
+                }
             })?;
             drop(filter_span);
             let _score = trireme_telemetry::span("score").attribute("nodes", feasible.len() as i64).start();
@@ -105,18 +121,22 @@ fn nominated_node<'a>(input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> 
     feasible.iter().copied().find(|node| node.slot == nominated.slot)
 }
 
-fn preempt(
+/// Looks for a claim to release, or else for victims.
+fn post_filter(
     profile: &Profile,
+    state: &CycleState<'_>,
     input: SchedulingInput<'_>,
     informers: &Informers,
-    unschedulable: &mut Unschedulable,
-) -> Option<Victims> {
-    if unschedulable.no_nodes() || unschedulable.refusal.is_some() {
-        return None;
+    mut unschedulable: Box<Unschedulable>,
+) -> NoNode {
+    let (release, mut victims) = (state.post_filter(), None);
+    if release.is_some() {
+        unschedulable.preemption = "releasing a ResourceClaim".to_owned();
+    } else if !unschedulable.no_nodes() {
+        let outcome = preemption::find(profile, input, &unschedulable, &informers.list_budgets());
+        (unschedulable.preemption, victims) = (outcome.message, outcome.victims);
     }
-    let outcome = preemption::find(profile, input, unschedulable, &informers.list_budgets());
-    unschedulable.preemption = outcome.message;
-    outcome.victims
+    NoNode::Unschedulable(unschedulable, victims, release)
 }
 
 pub(super) fn record_attempt(result: &'static str) {

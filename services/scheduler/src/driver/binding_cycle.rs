@@ -1,21 +1,23 @@
 //! The binding cycle of a Pod that has a node: PreBind, Permit, Bind, and Unreserve if one of them fails.
 //!
 //! PreBind and Bind are writes, made by tasks that each hold a bind slot. Permit can take minutes, while a volume is
-//! provisioned, so the actor evaluates it on events and a waiting Pod holds no slot.
+//! provisioned or a device attached, so the actor evaluates it on events and a waiting Pod holds no slot.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::Instrument as _;
-use trireme_client::{Triggers, context};
+use trireme_client::{Client, EventType, Fence, ShardLease, Triggers, context};
 use trireme_telemetry::SpanExt as _;
 
 use super::attempt::record_attempt;
 use super::bind::{Binder, Failure, LEASE_LOST, failed};
+use super::devices::DeviceInformers;
 use super::inputs::TaskResult;
-use super::{Scheduler, report};
+use super::{Scheduler, SharedPod, report};
 use crate::framework::{Permit, Reservation};
 use crate::hints::ClusterEvent;
+use crate::plugins::dynamic_resources;
 use crate::queue::QueuedPod;
 
 /// Kubernetes' default `bindTimeoutSeconds`.
@@ -54,31 +56,64 @@ impl Scheduler {
         let Some(fence) = self.fence(&placement.queued.pod) else {
             return self.unreserve(*placement, failed(LEASE_LOST));
         };
-        let client = &self.deps.client;
-        let steps: Vec<_> = placement
-            .reservations
-            .iter()
-            .map(|reservation| (reservation.plugin(), reservation.pre_bind(client)))
-            .collect();
         let span = placement.span.in_scope(|| trireme_telemetry::span("pre-bind").start());
-        let writes = async move {
-            for (plugin, step) in steps {
-                step.await.map_err(|error| failed(plugin_failure(plugin, &error.to_string())))?;
+        let (client, devices) = (self.deps.client.clone(), self.informers.devices.clone());
+        let lease = self.deps.lease.clone();
+        self.write_in_slot(async move {
+            let writes = write_reservations(&placement.reservations, &client, &devices);
+            let result = while_leading(&lease, fence, writes).instrument(span).await;
+            TaskResult::PreBound(placement, result)
+        });
+    }
+
+    /// Starts a plugin's writes for an unschedulable Pod.
+    pub(super) fn post_filter(&mut self, pod: &SharedPod, release: Box<dyn Reservation>) {
+        let Some(fence) = self.fence(pod) else { return };
+        release.reserve(&mut self.cache);
+        let span = trireme_telemetry::span("post-filter").start();
+        let (client, devices) = (self.deps.client.clone(), self.informers.devices.clone());
+        let lease = self.deps.lease.clone();
+        self.write_in_slot(async move {
+            let writes = write_reservations(std::slice::from_ref(&release), &client, &devices);
+            let result = while_leading(&lease, fence, writes).instrument(span).await;
+            TaskResult::PostFiltered(release, result)
+        });
+    }
+
+    pub(super) fn on_post_filtered(&mut self, release: &dyn Reservation, result: Result<(), Failure>) {
+        self.bindings_in_flight -= 1;
+        release.unreserve(&mut self.cache);
+        let (plugin, now) = (release.plugin(), Instant::now());
+        match result {
+            Ok(()) => self.queue.requeue_on_event(&Triggers::default(), now, |plugins, _| plugins.contains(plugin)),
+            Err(failure) => {
+                tracing::warn!("failed to release a ResourceClaim: {}", failure.reason);
+                self.queue.retry_after_backoff(now, |pod| pod.devices.is_some());
             }
-            Ok(())
-        };
-        let writes = context::fenced(fence, writes).instrument(span);
-        self.write_in_slot(async move { TaskResult::PreBound(placement, writes.await) });
+        }
+        self.check_permits();
     }
 
     pub(super) fn on_pre_bound(&mut self, placement: Box<Placement>, result: Result<(), Failure>) {
         self.bindings_in_flight -= 1;
         match result {
             Ok(()) => {
+                placement.reservations.iter().for_each(|reservation| reservation.pre_bound(&mut self.cache));
+                self.report_binding_conditions(&placement);
                 self.awaiting_permit.push_back(placement);
                 self.check_permits();
             }
             Err(failure) => self.unreserve(*placement, failure),
+        }
+    }
+
+    fn report_binding_conditions(&self, Placement { queued, node, reservations, .. }: &Placement) {
+        let Some(info) = self.cache.node(node) else { return };
+        let mut devices = reservations.iter().filter(|reservation| reservation.plugin() == dynamic_resources::NAME);
+        if devices.any(|reservation| reservation.permit(&self.cache, info) == Permit::Wait) {
+            let note = format!("waiting for binding conditions for device on node {node}");
+            let reason_and_action = ("BindingConditionsPending", "Scheduling");
+            self.recorder.event(queued.pod.pod.as_ref(), None, EventType::Normal, reason_and_action, note);
         }
     }
 
@@ -110,6 +145,9 @@ impl Scheduler {
             match reservation.permit(&self.cache, node) {
                 Permit::Allow => {}
                 Permit::Wait if Instant::now() < placement.deadline => permit = Permit::Wait,
+                Permit::Wait if reservation.plugin() == dynamic_resources::NAME => {
+                    return denied("device binding timeout");
+                }
                 Permit::Wait => return denied("binding volumes: context deadline exceeded"),
                 Permit::Deny(reason) => return denied(&reason),
             }
@@ -172,6 +210,37 @@ impl Scheduler {
         self.update_nomination(&pod);
         tracing::warn!(pod = %pod.key(), "failed to bind: {reason}");
         span.in_scope(|| self.report_failure(&pod, report::Reason::SchedulerError, reason, None));
+    }
+}
+
+/// Runs the plugins' writes, and waits until the claims that they have changed are on their way to the cache.
+async fn write_reservations(
+    reservations: &[Box<dyn Reservation>],
+    client: &Client,
+    devices: &DeviceInformers,
+) -> Result<(), Failure> {
+    for reservation in reservations {
+        let result = reservation.pre_bind(client).await;
+        if reservation.claims_revision() > 0 {
+            devices.claims_reached(reservation.claims_revision()).await;
+        }
+        result.map_err(|error| failed(plugin_failure(reservation.plugin(), &error.to_string())))?;
+    }
+    Ok(())
+}
+
+/// Fences the writes, and abandons them when the lease is lost: not every API server enforces the fence.
+async fn while_leading(
+    lease: &ShardLease,
+    fence: Fence,
+    writes: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let (mut holdings, epoch) = (lease.watch(), fence.epoch);
+    let lost = async { drop(holdings.wait_for(|holdings| holdings.epoch(0) != Some(epoch)).await) };
+    tokio::select! {
+        biased;
+        () = lost => Err(failed(LEASE_LOST)),
+        result = context::fenced(fence, writes) => result,
     }
 }
 

@@ -8,6 +8,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use tokio::time::Instant;
 use trireme_client::{Change, Client, Event, Informer, Tasks, Triggers, TypedResource};
 
+use super::devices::DeviceInformers;
 use super::storage::StorageInformers;
 use super::{Scheduler, replicas};
 use crate::cache::Cache;
@@ -27,6 +28,7 @@ pub(crate) struct Informers {
     pub(super) stateful_sets: Informer<StatefulSet>,
     pub(super) budgets: Informer<PodDisruptionBudget>,
     pub(crate) storage: StorageInformers,
+    pub(super) devices: DeviceInformers,
 }
 
 impl Informers {
@@ -48,11 +50,13 @@ impl Informers {
             stateful_sets: watch_all(client, tasks),
             budgets: watch_all(client, tasks),
             storage: StorageInformers::start(client, tasks),
+            devices: DeviceInformers::start(client, tasks),
         }
     }
 
     /// Waits until all informers have reached the server's current revision, which includes the lease just acquired.
-    pub(super) async fn sync_to_latest(&self) {
+    /// The error is why devices cannot be allocated.
+    pub(super) async fn sync_to_latest(&self) -> Result<(), String> {
         tokio::join!(
             self.pods.refresh(),
             self.nodes.refresh(),
@@ -64,13 +68,15 @@ impl Informers {
             self.budgets.refresh(),
             self.storage.sync_to_latest(),
         );
+        // Last, since a new cluster may refuse all requests until its roles exist.
+        self.devices.sync_to_latest().await
     }
 
     pub(crate) fn list_budgets(&self) -> Vec<Budget> {
         self.budgets.store().list().iter().map(budget_of).collect()
     }
 
-    /// A new cache with the nodes, the bound Pods and the storage objects.
+    /// A new cache with the nodes, the bound Pods, the storage objects and the devices.
     pub(crate) fn to_cache(&self) -> Cache {
         let mut cache = Cache::default();
         self.nodes.store().list().into_iter().for_each(|node| cache.set_node(node));
@@ -84,6 +90,7 @@ impl Informers {
             cache.set_pod(pod.0.clone());
         }
         self.storage.list().for_each(|event| cache.storage_mut().apply(&event));
+        self.devices.list().for_each(|event| cache.devices_mut().apply(&event));
         cache
     }
 }

@@ -11,6 +11,8 @@ use trireme_client::{Event, ShardLease, Triggers};
 use super::bind::Failure;
 use super::binding_cycle::Placement;
 use super::informers::Informers;
+use crate::devices::DeviceEvent;
+use crate::framework::Reservation;
 use crate::hints::StorageEvent;
 use crate::model::SlimPod;
 
@@ -21,6 +23,7 @@ pub(super) enum Input {
     Node(Event<Node>),
     Namespace(Event<Namespace>),
     Storage(StorageEvent, Triggers),
+    Device(DeviceEvent, Triggers),
     Pod(Event<SlimPod>),
     TaskResult(TaskResult),
     /// The queue has a Pod that can be scheduled now.
@@ -31,18 +34,20 @@ pub(super) enum Input {
 
 /// The results of tasks.
 pub(super) enum TaskResult {
-    /// All informers have caught up with the lease of this epoch.
-    Synced(i64),
+    /// All informers have caught up with the lease of this epoch. The error is why devices cannot be allocated.
+    Synced(i64, Result<(), String>),
     /// The PreBind writes have finished.
     PreBound(Box<Placement>, Result<(), Failure>),
     /// The binding has been written or has failed.
     Bound(Box<Placement>, Result<(), Failure>),
+    /// The PostFilter writes have finished.
+    PostFiltered(Box<dyn Reservation>, Result<(), Failure>),
     /// A failed attempt has been reported, and its victims evicted.
     Reported,
 }
 
 /// The sources of messages, most urgent first.
-pub(super) struct Inputs([Fuse<BoxStream<'static, Input>>; 6]);
+pub(super) struct Inputs([Fuse<BoxStream<'static, Input>>; 7]);
 
 impl Inputs {
     /// Each subscription starts with the objects that exist.
@@ -52,6 +57,7 @@ impl Inputs {
             informers.nodes.subscribe().into_stream().map(Input::Node).boxed(),
             informers.namespaces.subscribe().into_stream().map(Input::Namespace).boxed(),
             informers.storage.events().map(|(event, triggers)| Input::Storage(event, triggers)).boxed(),
+            informers.devices.events().map(|(event, triggers)| Input::Device(event, triggers)).boxed(),
             informers.pods.subscribe().into_stream().map(Input::Pod).boxed(),
             ReceiverStream::new(results).map(Input::TaskResult).boxed(),
         ];

@@ -10,6 +10,7 @@
 mod attempt;
 mod bind;
 mod binding_cycle;
+mod devices;
 mod informers;
 mod inputs;
 mod replicas;
@@ -34,7 +35,7 @@ use trireme_service::actor::{self, Address, Limits, Timer};
 use crate::algorithm::{AtRandom, TieBreak};
 use crate::cache::Cache;
 use crate::equivalence::EquivalenceCache;
-use crate::plugins::Profile;
+use crate::plugins::{Profile, dynamic_resources};
 use crate::queue::Queue;
 
 use binding_cycle::Placement;
@@ -46,6 +47,8 @@ pub(crate) use report::truncate_note;
 const MAX_BINDINGS: usize = 100;
 /// Cached results and counts are freed once they have not been used for this long, or at most twice as long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A younger Pod that waits for the creation or allocation of a claim is not reported as unschedulable.
+const MAX_SILENT_WAIT: Duration = Duration::from_secs(60);
 
 /// The actor's dependencies and settings.
 #[derive(Clone)]
@@ -110,6 +113,7 @@ impl Handler<Input> for Scheduler {
             Input::Node(event) => self.on_node_event(event),
             Input::Namespace(event) => self.on_namespace_event(event),
             Input::Storage(event, triggers) => self.on_storage_event(&event, &triggers),
+            Input::Device(event, triggers) => self.on_device_event(&event, &triggers),
             Input::Pod(event) => self.on_pod_event(event),
             Input::TaskResult(result) => self.on_task_result(result),
             Input::PodReady => self.schedule_next(),
@@ -210,8 +214,8 @@ impl Scheduler {
             let (informers, results_tx) = (self.informers.clone(), self.results_tx.clone());
             self.spawn("informer-sync", async move {
                 prior_writes.await;
-                informers.sync_to_latest().await;
-                let _ = results_tx.send(TaskResult::Synced(epoch)).await;
+                let devices = informers.sync_to_latest().await;
+                let _ = results_tx.send(TaskResult::Synced(epoch, devices)).await;
             });
         }
     }
@@ -225,14 +229,16 @@ impl Scheduler {
 
     fn on_task_result(&mut self, result: TaskResult) {
         match result {
-            TaskResult::Synced(epoch) => {
+            TaskResult::Synced(epoch, devices) => {
                 if self.lease_epoch == Some(epoch) {
                     tracing::info!(epoch, "started scheduling");
                     self.leader_epoch = Some(epoch);
+                    self.cache.devices_mut().unavailable = devices.inspect_err(|why| tracing::warn!("{why}")).err();
                 }
             }
             TaskResult::PreBound(placement, result) => self.on_pre_bound(placement, result),
             TaskResult::Bound(placement, result) => self.on_bound(*placement, result),
+            TaskResult::PostFiltered(release, result) => self.on_post_filtered(&*release, result),
             TaskResult::Reported => {
                 self.bindings_in_flight -= 1;
                 self.check_permits();
@@ -245,6 +251,10 @@ impl Scheduler {
         if queued.pod.is_terminating() {
             self.queue.done(queued.pod.uid());
             return;
+        }
+        if dynamic_resources::is_waiting(&queued.pod, self.cache.devices()) && queued.since.elapsed() < MAX_SILENT_WAIT
+        {
+            return self.queue.postpone(queued, dynamic_resources::NAME, Instant::now());
         }
         self.attempt(queued);
     }

@@ -1,6 +1,7 @@
 //! The scheduler's model of Pods and nodes, with derived values computed once.
 
 pub mod affinity;
+mod devices;
 pub mod node;
 pub mod pod;
 pub mod resources;
@@ -9,6 +10,7 @@ mod storage;
 pub mod taints;
 mod wire;
 
+pub(crate) use devices::{ClaimReference, ContainerRequests, PodDevices};
 pub use node::NodeInfo;
 pub use pod::{HostPort, PodClaim, PodInfo};
 pub use resources::Resources;

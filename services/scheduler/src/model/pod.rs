@@ -7,9 +7,9 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use trireme_client::{Object as _, ObjectKey};
 
-use super::LabelMap;
 use super::affinity::{NodeAffinity, PodAffinity};
 use super::resources::{self, Resources};
+use super::{LabelMap, PodDevices};
 
 /// A Pod with the derived values that scheduling needs.
 #[derive(Debug, Clone)]
@@ -31,6 +31,7 @@ pub struct PodInfo {
     pub images: Vec<String>,
     /// The distinct claims of its volumes.
     pub claims: Vec<PodClaim>,
+    pub(crate) devices: Option<Box<PodDevices>>,
     summary: Summary,
 }
 
@@ -78,8 +79,10 @@ impl PodInfo {
         static EMPTY_SPEC: std::sync::LazyLock<PodSpec> = std::sync::LazyLock::new(PodSpec::default);
         let spec = pod.spec.as_ref().unwrap_or(&EMPTY_SPEC);
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+        let requests = resources::requests(spec);
         Self {
-            requests: resources::requests(spec),
+            devices: PodDevices::new(&pod, spec, &requests),
+            requests,
             scoring_requests: resources::requests_for_scoring(spec),
             ports: host_ports(spec),
             node_affinity: NodeAffinity::new(spec.node_selector.as_ref(), spec.affinity.as_ref()),

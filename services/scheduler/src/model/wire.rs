@@ -43,6 +43,7 @@ struct Spec {
     overhead: Option<BTreeMap<String, Quantity>>,
     preemption_policy: Option<String>,
     priority: Option<i32>,
+    resource_claims: Option<Vec<api::PodResourceClaim>>,
     resources: Option<Requests>,
     scheduler_name: Option<String>,
     scheduling_gates: Option<Vec<api::PodSchedulingGate>>,
@@ -54,6 +55,7 @@ struct Spec {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Container {
+    name: Option<String>,
     image: Option<String>,
     ports: Option<Vec<api::ContainerPort>>,
     resources: Option<Requests>,
@@ -78,6 +80,7 @@ struct Volume {
 struct Status {
     conditions: Option<Vec<api::PodCondition>>,
     nominated_node_name: Option<String>,
+    resource_claim_statuses: Option<Vec<api::PodResourceClaimStatus>>,
     start_time: Option<Time>,
 }
 
@@ -117,6 +120,7 @@ impl From<Spec> for api::PodSpec {
             overhead: spec.overhead,
             preemption_policy: spec.preemption_policy,
             priority: spec.priority,
+            resource_claims: spec.resource_claims,
             resources: spec.resources.map(Into::into),
             scheduler_name: spec.scheduler_name,
             scheduling_gates: spec.scheduling_gates,
@@ -129,8 +133,15 @@ impl From<Spec> for api::PodSpec {
 }
 
 impl From<Container> for api::Container {
-    fn from(Container { image, ports, resources, restart_policy }: Container) -> Self {
-        Self { image, ports, resources: resources.map(Into::into), restart_policy, ..Self::default() }
+    fn from(Container { name, image, ports, resources, restart_policy }: Container) -> Self {
+        Self {
+            name: name.unwrap_or_default(),
+            image,
+            ports,
+            resources: resources.map(Into::into),
+            restart_policy,
+            ..Self::default()
+        }
     }
 }
 
@@ -154,7 +165,7 @@ impl From<Volume> for api::Volume {
 }
 
 impl From<Status> for api::PodStatus {
-    fn from(Status { conditions, nominated_node_name, start_time }: Status) -> Self {
-        Self { conditions, nominated_node_name, start_time, ..Self::default() }
+    fn from(Status { conditions, nominated_node_name, resource_claim_statuses, start_time }: Status) -> Self {
+        Self { conditions, nominated_node_name, resource_claim_statuses, start_time, ..Self::default() }
     }
 }

@@ -1,5 +1,6 @@
 //! The plugins, in Kubernetes' order and with its weights.
 
+pub(crate) mod dynamic_resources;
 mod image_locality;
 mod inter_pod_affinity;
 mod node_affinity;
@@ -18,6 +19,7 @@ mod volume_zone;
 
 use std::collections::BTreeSet;
 
+use crate::devices::DeviceEvent;
 use crate::framework::{Filter, Score};
 use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::PodInfo;
@@ -53,6 +55,15 @@ impl Profile {
     }
 }
 
+/// Like [`Profile::queueing_hint`], for a change of an object of `resource.k8s.io`.
+pub(crate) fn device_queueing_hint(plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &DeviceEvent) -> bool {
+    // A class may provide an extended resource that the nodes lack.
+    let may_provide = || matches!(event, DeviceEvent::Class(_)) && plugins.contains(node_resources::NAME);
+    pod.devices.is_some()
+        && (may_provide()
+            || plugins.contains(dynamic_resources::NAME) && dynamic_resources::device_event_helps(pod, event))
+}
+
 impl Default for Profile {
     fn default() -> Self {
         Self {
@@ -69,6 +80,7 @@ impl Default for Profile {
                 Box::new(volume_zone::VolumeZone),
                 Box::new(pod_topology_spread::PodTopologySpread),
                 Box::new(inter_pod_affinity::InterPodAffinity),
+                Box::new(dynamic_resources::DynamicResources),
             ],
             scores: vec![
                 (3, Box::new(taint_toleration::TaintToleration)),
@@ -79,6 +91,7 @@ impl Default for Profile {
                 (2, Box::new(inter_pod_affinity::InterPodAffinity)),
                 (1, Box::new(node_resources::BalancedAllocation)),
                 (1, Box::new(image_locality::ImageLocality)),
+                (2, Box::new(dynamic_resources::DynamicResources)),
             ],
         }
     }

@@ -1,9 +1,12 @@
 //! NodeResourcesFit rejects nodes without enough free resources and prefers the least allocated.
 //! NodeResourcesBalancedAllocation prefers nodes whose CPU and memory are used evenly.
 
+use crate::devices::is_delegated;
 use crate::framework::{Check, Filter, MAX_SCORE, Prepared, Rejection, SchedulingInput, Score, Scorer};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo, Resources, taints};
+
+pub(super) const NAME: &str = "NodeResourcesFit";
 
 /// Requires enough free resources, and prefers the least allocated node.
 pub(crate) struct Fit;
@@ -11,7 +14,8 @@ pub(crate) struct Fit;
 /// Prefers nodes whose CPU and memory are used evenly.
 pub(crate) struct BalancedAllocation;
 
-struct FitCheck<'a>(&'a Resources);
+/// The requests, and the names of those that a DeviceClass provides.
+struct FitCheck<'a>(&'a Resources, Vec<&'a str>);
 
 struct LeastAllocated<'a>(&'a Resources);
 
@@ -19,7 +23,7 @@ struct Balanced<'a>(&'a Resources);
 
 impl Filter for Fit {
     fn name(&self) -> &'static str {
-        "NodeResourcesFit"
+        NAME
     }
 
     fn is_node_local(&self) -> bool {
@@ -27,7 +31,7 @@ impl Filter for Fit {
     }
 
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
-        Prepared::Check(Box::new(FitCheck(&input.pod.requests)))
+        Prepared::Check(Box::new(FitCheck(&input.pod.requests, input.snapshot.devices().extended_resources(input.pod))))
     }
 
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
@@ -36,8 +40,10 @@ impl Filter for Fit {
             ClusterEvent::PodChanged { old, new } => has_decreased(&pod.requests, &old.requests, &new.requests),
             ClusterEvent::PodItself { old, new } => old.requests != new.requests,
             ClusterEvent::Node { old, new } => {
-                FitCheck(&pod.requests).check(new).is_ok()
-                    && old.as_ref().is_none_or(|old| allocatable_grew(&pod.requests, old, new))
+                may_fit(pod, new)
+                    && old.as_ref().is_none_or(|old| {
+                        allocatable_grew(&pod.requests, old, new) || is_newly_delegated(pod, old, new)
+                    })
             }
             _ => false,
         }
@@ -48,7 +54,13 @@ impl Filter for Fit {
 fn fits_empty_node(pod: &PodInfo, node: &NodeInfo) -> bool {
     pod.node_affinity.allows(node)
         && taints::first_untolerated(node.taints(), pod.tolerations()).is_none()
-        && FitCheck(&pod.requests).check(&NodeInfo::new(node.node.clone())).is_ok()
+        && may_fit(pod, &NodeInfo::new(node.node.clone()))
+}
+
+/// A hint does not know the DeviceClasses, so it assumes that one provides each extended resource.
+fn may_fit(pod: &PodInfo, node: &NodeInfo) -> bool {
+    let extended = pod.requests.scalars.keys().map(String::as_str).filter(|name| name.contains('/'));
+    FitCheck(&pod.requests, extended.collect()).check(node).is_ok()
 }
 
 /// Whether a Pod has lowered its request for a resource that another needs.
@@ -62,6 +74,11 @@ fn has_decreased(needed: &Resources, old: &Resources, new: &Resources) -> bool {
 /// Whether a node's allocatable has grown for a resource that a Pod needs.
 fn allocatable_grew(needed: &Resources, old: &NodeInfo, new: &NodeInfo) -> bool {
     new.allowed_pods > old.allowed_pods || has_decreased(needed, &new.allocatable, &old.allocatable)
+}
+
+/// Whether a device plugin has left an extended resource of the Pod to a DeviceClass.
+fn is_newly_delegated(pod: &PodInfo, old: &NodeInfo, new: &NodeInfo) -> bool {
+    pod.requests.scalars.keys().any(|name| is_delegated(name, new) && !is_delegated(name, old))
 }
 
 impl Check for FitCheck<'_> {
@@ -87,7 +104,9 @@ impl Check for FitCheck<'_> {
             used.ephemeral_storage,
         );
         for (name, requested) in &self.0.scalars {
-            check_resource(name, *requested, allocatable.scalar(name), used.scalar(name));
+            if !(self.1.contains(&name.as_str()) && is_delegated(name, node)) {
+                check_resource(name, *requested, allocatable.scalar(name), used.scalar(name));
+            }
         }
         if reasons.is_empty() { Ok(()) } else { Err(Rejection { reasons, preemptible }) }
     }
@@ -95,7 +114,7 @@ impl Check for FitCheck<'_> {
 
 impl Score for Fit {
     fn name(&self) -> &'static str {
-        "NodeResourcesFit"
+        NAME
     }
 
     fn is_node_local(&self) -> bool {

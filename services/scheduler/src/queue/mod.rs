@@ -203,6 +203,15 @@ impl Queue {
         }
     }
 
+    /// Parks a popped Pod that was not attempted, because it waits for this plugin. It keeps its triggers.
+    pub(crate) fn postpone(&mut self, mut queued: QueuedPod, plugin: &'static str, now: Instant) {
+        self.in_flight.remove(queued.pod.uid());
+        queued.attempts -= 1;
+        queued.plugins = BTreeSet::from([plugin]);
+        let key = (now, Reverse(queued.pod.priority()), self.next_sequence());
+        self.insert(queued, Location::Parked(key));
+    }
+
     /// Requeues a Pod with backoff after an error. Returns its latest version, or `None` if it was removed.
     pub fn requeue_after_error(&mut self, queued: QueuedPod, now: Instant) -> Option<Arc<PodInfo>> {
         let mut queued = self.finish_attempt(queued)?;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use trireme_client::ObjectKey;
 
+use crate::devices::Devices;
 use crate::model::affinity::ExistingPodTerm;
 use crate::model::{LabelMap, NodeInfo, PodInfo, Storage, no_labels};
 use cluster::Cluster;
@@ -30,6 +31,7 @@ pub struct Snapshot {
     cluster: Arc<Cluster>,
     namespaces: Arc<Namespaces>,
     storage: Arc<Storage>,
+    devices: Arc<Devices>,
 }
 
 impl Snapshot {
@@ -60,6 +62,10 @@ impl Snapshot {
     /// The storage objects.
     pub fn storage(&self) -> &Storage {
         &self.storage
+    }
+
+    pub(crate) fn devices(&self) -> &Devices {
+        &self.devices
     }
 
     /// The nodes: sorted by name if the snapshot is the cache's, else in the order given to [`Self::new`].
@@ -152,6 +158,10 @@ impl Snapshot {
 
     pub(crate) fn storage_mut(&mut self) -> &mut Storage {
         Arc::make_mut(&mut self.storage)
+    }
+
+    pub(crate) fn devices_mut(&mut self) -> &mut Devices {
+        Arc::make_mut(&mut self.devices)
     }
 
     /// Frees the counts that were not used since the previous call.

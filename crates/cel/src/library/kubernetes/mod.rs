@@ -7,7 +7,7 @@ mod ip;
 mod jsonpatch;
 mod quantity;
 mod regex;
-mod semver;
+pub(super) mod semver;
 pub(super) mod urls;
 
 use crate::function::{CostFn, Function, cost};

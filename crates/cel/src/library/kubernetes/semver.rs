@@ -71,6 +71,11 @@ pub(super) fn functions() -> Vec<Function> {
     ]
 }
 
+/// The value of `semver(text)`.
+pub fn semver(text: &str) -> Result<Value, Error> {
+    parse(text).map(Value::opaque).map_err(Error::evaluate)
+}
+
 fn compare(args: &[Value]) -> Result<Ordering, Error> {
     match args {
         [a, b] => Ok(a.as_opaque::<Version>()?.cmp(b.as_opaque()?)),
