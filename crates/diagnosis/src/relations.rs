@@ -64,6 +64,8 @@ pub fn relations(facts: &Facts) -> Vec<Relation> {
         }
         claim::claim_names(object)
             .for_each(|name| add(object, "uses", used("PersistentVolumeClaim", object.namespace(), &name)));
+        pod::devices::claim_names(object)
+            .for_each(|name| add(object, "uses", used("ResourceClaim", object.namespace(), name)));
         for (field, verb, kind) in
             [("/spec/nodeName", "runs on", "Node"), ("/spec/volumeName", "uses", "PersistentVolume")]
         {

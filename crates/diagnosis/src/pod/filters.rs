@@ -34,6 +34,14 @@ const VOLUME_MESSAGES: [(&str, &str); 11] = [
     ("no available disk", "VolumeInUse"),
     ("ReadWriteOncePod", "ReadWriteOncePodConflict"),
 ];
+/// Messages about devices.
+const DEVICE_MESSAGES: [(&str, &str); 5] = [
+    ("cannot allocate all claims", "InsufficientDevices"),
+    ("resourceclaim not available on the node", "DeviceNodeConflict"),
+    ("resourceclaim in use", "ResourceClaimInUse"),
+    ("invalid resource pools", "InvalidResourcePool"),
+    ("timed out trying to allocate devices", "DeviceAllocationTimeout"),
+];
 /// Messages about placement, which often exclude nodes on purpose.
 const PLACEMENT_MESSAGES: [(&str, &str); 5] = [
     ("node affinity/selector", "NodeAffinity"),
@@ -96,7 +104,7 @@ impl<'a> FilterResults<'a> {
 
 /// All known messages, ordered by how likely the user has to act on them.
 fn known_messages() -> impl Iterator<Item = &'static (&'static str, &'static str)> {
-    RESOURCE_MESSAGES.iter().chain(&VOLUME_MESSAGES).chain(&PLACEMENT_MESSAGES)
+    RESOURCE_MESSAGES.iter().chain(&VOLUME_MESSAGES).chain(&DEVICE_MESSAGES).chain(&PLACEMENT_MESSAGES)
 }
 
 fn rank(reason: &str) -> usize {

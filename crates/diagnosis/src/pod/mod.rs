@@ -1,6 +1,7 @@
 //! Diagnoses a Pod, from scheduling to readiness. The first step that fails is reported.
 
 mod containers;
+pub(crate) mod devices;
 mod exits;
 mod filters;
 mod handlers;

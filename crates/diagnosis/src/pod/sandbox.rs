@@ -75,6 +75,9 @@ fn has_started(pod: &Object) -> bool {
 
 pub(super) fn diagnose_failure(facts: &Facts, pod: &Object, event: &Object) -> Diagnosis {
     let (reason, note) = (event.text("/reason"), event.note());
+    if reason == "FailedPrepareDynamicResources" {
+        return super::devices::diagnose_unprepared(pod, event);
+    }
     let default_component =
         FAILURES.iter().find(|(name, _)| *name == reason).map_or(Component::Kubelet, |(_, component)| *component);
     let (component, cause) = match default_component {

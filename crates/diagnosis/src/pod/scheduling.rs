@@ -7,6 +7,7 @@ use trireme_machinery::labels::Selector;
 use trireme_machinery::placement::{Expression, NodeTerm, Taint};
 use trireme_machinery::resources;
 
+use super::devices;
 use super::filters::FilterResults;
 use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
@@ -27,7 +28,8 @@ pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     if let Some(gate) = pod.list("/spec/schedulingGates").first() {
         return Some(diagnose_gated(pod, gate["name"].as_str().unwrap_or_default()));
     }
-    if let Some(diagnosis) = claim::diagnose_scheduling_blocker(facts, pod) {
+    let blocker = claim::diagnose_scheduling_blocker(facts, pod);
+    if let Some(diagnosis) = blocker.or_else(|| devices::diagnose_scheduling_blocker(facts, pod)) {
         return Some(diagnosis);
     }
     match pod.condition("PodScheduled").filter(|condition| condition.status == "False") {
@@ -69,6 +71,9 @@ fn diagnose_unprocessed(facts: &Facts, pod: &Object) -> Diagnosis {
 
 fn diagnose_unschedulable(facts: &Facts, pod: &Object, condition: &Condition<'_>) -> Diagnosis {
     let with_condition = |diagnosis: Diagnosis| diagnosis.condition(pod, condition);
+    if let Some(diagnosis) = devices::diagnose_selector(pod, condition.message) {
+        return with_condition(diagnosis);
+    }
     let Some(results) = FilterResults::parse(condition.message) else {
         if condition.message.contains("no nodes available") {
             let sentence = format!("{pod} is waiting for a node: the cluster has none.");
@@ -88,6 +93,11 @@ fn diagnose_unschedulable(facts: &Facts, pod: &Object, condition: &Condition<'_>
                 diagnosis
             }
         }));
+    }
+    if results.reason_name() == "InsufficientDevices"
+        && let Some(diagnosis) = devices::diagnose_shortage(facts, pod)
+    {
+        return with_condition(diagnosis);
     }
     if let Some(unhealthy) = all_nodes_unhealthy(facts, pod) {
         return with_condition(unhealthy);

@@ -37,6 +37,11 @@ export type Pod = KubeObject<{
   tolerations?: { key?: string; effect?: string; tolerationSeconds?: number }[];
 }>;
 
+export type ResourceClaim = KubeObject<
+  Record<string, unknown>,
+  { allocation?: { devices?: { results?: { request: string; driver: string; pool: string; device: string }[] } } }
+>;
+
 export interface KubeEvent extends KubeObject {
   type?: string;
   reason?: string;

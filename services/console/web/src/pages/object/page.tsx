@@ -10,6 +10,7 @@ import { apiPath, objectHref, qualified, scope } from "../../session";
 import type { KubeEvent, KubeObject, Pod, Relation, Report } from "../../types";
 import { type List, useList } from "../../watch";
 import { Actions } from "./actions";
+import { Devices } from "./devices";
 import { History } from "./history";
 import { Logs } from "./logs";
 import { PodPicker } from "./pod-picker";
@@ -121,6 +122,7 @@ function Summary({ target, object, pods }: { target: Target; object: KubeObject;
       </div>
       <div>
         <Usage target={target} object={object} />
+        {resource.kind === "Pod" && !resource.group && <Devices pod={object} />}
         <Card title="Events">
           <Events events={events} />
         </Card>
