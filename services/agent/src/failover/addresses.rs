@@ -1,6 +1,9 @@
 //! Adds virtual addresses to this machine's interfaces, and announces them by gratuitous ARP.
 
-use std::{net::Ipv4Addr, os::fd::AsRawFd as _, process::Command};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    os::fd::AsRawFd as _,
+};
 
 use anyhow::{Context as _, ensure};
 use nix::{
@@ -8,6 +11,7 @@ use nix::{
     sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, sendto, socket},
 };
 use trireme_cluster::failover::Failover;
+use trireme_netlink::Netlink;
 
 /// An IPv4 address of an interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,19 +64,15 @@ pub(super) fn validate(settings: &Failover) -> anyhow::Result<Vec<Ipv4Addr>> {
 }
 
 pub(super) fn add(assignment: &Assignment) -> anyhow::Result<()> {
-    ip("replace", assignment)
+    let mut netlink = Netlink::open()?;
+    let link = netlink.link(&assignment.interface)?;
+    Ok(netlink.add_address(link.index, IpAddr::V4(assignment.address).into())?)
 }
 
 pub(super) fn remove(assignment: &Assignment) -> anyhow::Result<()> {
-    ip("delete", assignment)
-}
-
-fn ip(verb: &str, Assignment { interface, address, .. }: &Assignment) -> anyhow::Result<()> {
-    let mut command = Command::new("ip");
-    command.env("PATH", format!("{}:/usr/sbin:/sbin:/usr/bin", std::env::var("PATH").unwrap_or_default()));
-    let output = command.args(["address", verb, &format!("{address}/32"), "dev", interface]).output().context("ip")?;
-    ensure!(output.status.success(), "ip address {verb} {address}: {}", String::from_utf8_lossy(&output.stderr).trim());
-    Ok(())
+    let mut netlink = Netlink::open()?;
+    let link = netlink.link(&assignment.interface)?;
+    Ok(netlink.delete_address(link.index, IpAddr::V4(assignment.address).into())?)
 }
 
 /// Makes the neighbours replace the previous holder's MAC address.
