@@ -23,7 +23,7 @@ use std::{
     collections::BTreeMap,
     fs,
     io::{self, Write as _},
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
@@ -32,7 +32,7 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use trireme_agent::Processes;
-use trireme_cluster::{Member, Spec};
+use trireme_cluster::{Member, Spec, spec::bridge_ipv6};
 
 use crate::foreign;
 
@@ -113,8 +113,11 @@ impl LocalCluster {
     /// Whether a Node is one of the first host's.
     pub(crate) fn is_on_bridge(&self, node: &serde_json::Value) -> bool {
         let addresses = node["status"]["addresses"].as_array().into_iter().flatten();
-        let mut addresses = addresses.filter_map(|entry| entry["address"].as_str()?.parse::<Ipv4Addr>().ok());
-        addresses.any(|address| address.octets().starts_with(&self.network))
+        let mut addresses = addresses.filter_map(|entry| entry["address"].as_str()?.parse::<IpAddr>().ok());
+        addresses.any(|address| match address {
+            IpAddr::V4(address) => address.octets().starts_with(&self.network),
+            IpAddr::V6(address) => address == bridge_ipv6(self.address(address.octets()[15])),
+        })
     }
 
     /// The bridge that joins the nodes.

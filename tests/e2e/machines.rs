@@ -41,6 +41,19 @@ impl Router {
         Ok(router)
     }
 
+    /// Adds `2001:db8:SUBNET::/64` to the host's subnet and to a machine's.
+    pub(crate) fn add_ipv6(&self, machine: &Machine, subnet: u8) -> anyhow::Result<()> {
+        self.0.run(|| fs::write("/proc/sys/net/ipv6/conf/all/forwarding", "1"))?;
+        for (subnet, ip_in, link) in
+            [(80, String::new(), "lan0"), (subnet, format!("-n {} ", machine.namespace.name()), "eth0")]
+        {
+            ip(&format!("-n {} address add 2001:db8:{subnet}::fe/64 dev port{subnet} nodad", self.0.name()))?;
+            ip(&format!("{ip_in}address add 2001:db8:{subnet}::1/64 dev {link} nodad"))?;
+            ip(&format!("{ip_in}route add default via 2001:db8:{subnet}::fe"))?;
+        }
+        Ok(())
+    }
+
     /// Connects a machine at `192.168.SUBNET.1`. The subnet is from 81 to 95.
     pub(crate) fn add_machine(&self, name: &str, subnet: u8) -> anyhow::Result<Machine> {
         let namespace = rp_filtered_namespace(name)?;

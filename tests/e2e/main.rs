@@ -23,6 +23,7 @@ mod devices;
 mod dns;
 mod docs;
 mod drop_in;
+mod dual_stack;
 mod faults;
 mod helm_chart;
 mod high_availability;

@@ -19,6 +19,7 @@ pub(crate) fn run(state: &StateDir, address: Ipv4Addr) -> anyhow::Result<()> {
     let mut cluster = state.cluster()?.context("the state directory holds no cluster")?;
     if cluster.member.is_none() {
         let spec = state.spec()?.context("this cluster was started by an earlier release; run `trireme up` first")?;
+        ensure!(!spec.network.prefers_ipv6(), "a control plane of several machines needs IPv4 as the primary family");
         ensure!(
             cluster.store_members == 1,
             "this host has {} store members; back it up, and restore it with one",

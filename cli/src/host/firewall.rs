@@ -10,28 +10,31 @@ fn forward_rules(bridge: &str) -> [Vec<&str>; 2] {
     ]
 }
 
-fn iptables(verb: &str, rule: &[&str]) -> anyhow::Result<String> {
-    run("iptables", &[&["-w", verb], rule].concat())
+/// `binary` is `iptables` or `ip6tables`.
+fn iptables(binary: &str, verb: &str, rule: &[&str]) -> anyhow::Result<String> {
+    run(binary, &[&["-w", verb], rule].concat())
 }
 
 /// Accepts traffic from the bridge, and replies to it, if the FORWARD chain is in use (as it is when Docker is
 /// installed).
-pub(super) fn allow_forwarding(bridge: &str) -> anyhow::Result<()> {
-    let chain = iptables("-S", &["FORWARD"]).unwrap_or_default();
+pub(super) fn allow_forwarding(binary: &str, bridge: &str) -> anyhow::Result<()> {
+    let chain = iptables(binary, "-S", &["FORWARD"]).unwrap_or_default();
     if chain.lines().all(|line| line == "-P FORWARD ACCEPT") {
         return Ok(());
     }
-    for rule in forward_rules(bridge).iter().filter(|rule| iptables("-C", rule).is_err()) {
-        iptables("-I", rule)?;
+    for rule in forward_rules(bridge).iter().filter(|rule| iptables(binary, "-C", rule).is_err()) {
+        iptables(binary, "-I", rule)?;
     }
     Ok(())
 }
 
 /// Reverts [`allow_forwarding`].
 pub(super) fn revoke_forwarding(bridge: &str) -> anyhow::Result<()> {
-    for rule in forward_rules(bridge) {
-        while iptables("-C", &rule).is_ok() {
-            iptables("-D", &rule)?;
+    for (binary, rule) in
+        ["iptables", "ip6tables"].into_iter().flat_map(|binary| forward_rules(bridge).map(|rule| (binary, rule)))
+    {
+        while iptables(binary, "-C", &rule).is_ok() {
+            iptables(binary, "-D", &rule)?;
         }
     }
     Ok(())
@@ -41,7 +44,7 @@ pub(super) fn revoke_forwarding(bridge: &str) -> anyhow::Result<()> {
 pub(crate) fn warning(bridges: &[String]) -> Option<String> {
     // Detect firewalld from the rules that it installs, which avoids polkit's prompt and firewall-cmd's D-Bus timeout.
     let nftables = run("nft", &["--terse", "list", "ruleset"]).unwrap_or_default();
-    advice(&iptables("-S", &[]).unwrap_or_default(), &nftables, bridges)
+    advice(&iptables("iptables", "-S", &[]).unwrap_or_default(), &nftables, bridges)
 }
 
 fn advice(iptables: &str, nftables: &str, bridges: &[String]) -> Option<String> {

@@ -1,7 +1,6 @@
-//! A cluster's kernel objects: a bridge, and a network namespace for each node.
-//!
-//! They are created idempotently with `ip` and `nft`, and their names contain the cluster's ID.
+//! The host's kernel objects: finds them, and removes a cluster's, whose names contain its ID.
 
+pub(crate) mod bridge;
 pub(crate) mod cni;
 pub(crate) mod features;
 pub(crate) mod firewall;
@@ -11,13 +10,18 @@ pub(crate) mod prerequisites;
 pub(crate) mod resolver;
 pub(crate) mod systemd;
 
-use std::{collections::BTreeSet, io, path::Path, process::Stdio};
+use std::{
+    collections::BTreeSet,
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    path::Path,
+    process::Stdio,
+};
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{anyhow, bail};
+use trireme_netlink::{Address, Netlink};
 
 use crate::{binaries, errors::Errors, state::LocalCluster};
-
-const ETHERNET_MTU: u32 = 1500;
 
 pub(crate) fn is_root() -> bool {
     nix::unistd::geteuid().is_root()
@@ -40,9 +44,22 @@ fn spawn_error(binary: &str, error: io::Error) -> anyhow::Error {
     }
 }
 
-/// The IPv4 networks of this host's interfaces, as `ip` prints them.
-pub(crate) fn addresses() -> anyhow::Result<String> {
-    run("ip", &["-4", "-o", "addr"])
+/// The addresses of this host's interfaces.
+pub(crate) fn addresses() -> io::Result<Vec<Address>> {
+    Netlink::open()?.addresses()
+}
+
+/// A lasting, routable IPv6 address of the interface that has this address.
+pub(crate) fn ipv6_beside(address: Ipv4Addr) -> Option<Ipv6Addr> {
+    let all = addresses().ok()?;
+    let link = all.iter().find(|own| own.network.addr() == address)?.link;
+    let candidates = all.iter().filter(|own| own.link == link && own.is_stable);
+    let routable = candidates.filter_map(|own| match own.network.addr() {
+        IpAddr::V6(address) if !address.is_unicast_link_local() => Some(address),
+        _ => None,
+    });
+    // The kernel lists the newest first, and the choice should not change when one is added.
+    routable.last()
 }
 
 /// Whether this network namespace has such an interface (sysfs may show the namespace that mounted it).
@@ -50,101 +67,24 @@ pub(crate) fn has_link(name: &str) -> bool {
     links().iter().any(|link| link == name)
 }
 
-/// The MTU of the route to the internet, which is lower behind a VPN; at most Ethernet's.
-fn uplink_mtu() -> u32 {
-    // A lookup of a documentation address, which honors policy routing. Nothing is sent.
-    let route = run("ip", &["-o", "route", "get", "203.0.113.1"]).unwrap_or_default();
-    let limits = [field(&route, "mtu").and_then(|mtu| mtu.parse().ok()), field(&route, "dev").and_then(link_mtu)];
-    limits.into_iter().flatten().fold(ETHERNET_MTU, u32::min)
-}
-
-fn link_mtu(link: &str) -> Option<u32> {
-    field(&run("ip", &["-o", "link", "show", "dev", link]).ok()?, "mtu")?.parse().ok()
-}
-
-/// The word after `name` in the output of `ip`.
-fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    text.split_whitespace().skip_while(|word| *word != name).nth(1)
-}
-
-/// A fixed address for the bridge. Otherwise udev or a new port changes it, and nodes keep sending to the old one.
-fn mac_address(cluster: &LocalCluster) -> String {
-    let [a, b, c] = cluster.network;
-    format!("02:74:{a:02x}:{b:02x}:{c:02x}:01")
-}
-
-/// Creates the bridge with the host's address, enables forwarding, and masquerades the nodes' outbound traffic. Traffic
-/// within this host keeps its source address, which services use to identify callers.
-pub(crate) fn ensure_bridge(cluster: &LocalCluster) -> anyhow::Result<()> {
-    let bridge = cluster.bridge();
-    if !has_link(&bridge) {
-        run("ip", &["link", "add", &bridge, "address", &mac_address(cluster), "type", "bridge"])?;
-        // Only for a new bridge: running Pods keep their MTU.
-        run("ip", &["link", "set", &bridge, "mtu", &uplink_mtu().to_string()])?;
-    }
-    run("ip", &["addr", "replace", &format!("{}/24", cluster.host_address()), "dev", &bridge])?;
-    run("ip", &["link", "set", &bridge, "up"])?;
-    firewall::allow_forwarding(&bridge)?;
-    std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("failed to enable IPv4 forwarding")?;
-    let table = nat_table_name(cluster);
-    let [a, b, c] = cluster.network;
-    // The last is the bridge of node 1's Pods, when that node uses the host network.
-    let within_host = format!("\"{bridge}\", \"lo\", \"trireme-{}\"", cluster.id);
-    let rules = format!(
-        "table ip {table} {{}}\nflush table ip {table}\ntable ip {table} {{\n\
-         chain out {{ type nat hook postrouting priority 100; ip saddr {a}.{b}.{c}.0/24 oifname != {{ {within_host} }} masquerade; }}\n}}\n"
-    );
-    apply_rules(&rules)
-}
-
 /// Whether there is a network namespace of this name.
 pub(crate) fn has_netns(name: &str) -> bool {
     Path::new("/run/netns").join(name).exists()
 }
 
-/// The network namespace of node `n`, joined to the bridge.
-pub(crate) fn ensure_netns(cluster: &LocalCluster, n: u8) -> anyhow::Result<()> {
-    let namespace = cluster.namespace(n);
-    if !has_netns(&namespace) {
-        run("ip", &["netns", "add", &namespace])?;
-    }
-    let ip_in_netns = |arguments: &[&str]| {
-        let mut args = vec!["-n", namespace.as_str()];
-        args.extend(arguments);
-        run("ip", &args)
-    };
-    ip_in_netns(&["link", "set", "lo", "up"])?;
-    let veth = veth_name(cluster, n);
-    if !has_link(&veth) {
-        let mtu = link_mtu(&cluster.bridge()).unwrap_or(ETHERNET_MTU).to_string();
-        let peer = ["peer", "name", "eth0", "mtu", &mtu, "netns", &namespace];
-        run("ip", &[["link", "add", &veth, "mtu", &mtu, "type", "veth"], peer].concat())?;
-    }
-    run("ip", &["link", "set", &veth, "master", &cluster.bridge(), "up"])?;
-    // A connection from this node to a node port of node 1 may be translated to a Pod on this node. With br_netfilter
-    // it is then bridged, not routed, and must be able to leave through the port that it came from.
-    run("ip", &["link", "set", "dev", &veth, "type", "bridge_slave", "hairpin", "on"])?;
-    ip_in_netns(&["addr", "replace", &format!("{}/24", cluster.node_address(n)), "dev", "eth0"])?;
-    ip_in_netns(&["link", "set", "eth0", "up"])?;
-    ip_in_netns(&["route", "replace", "default", "via", &cluster.host_address().to_string()])?;
-    Ok(())
-}
-
-/// Disconnects node `n` from the bridge. Its namespace stays for [`ensure_netns`], because the relay listens in it.
+/// Disconnects node `n` from the bridge. Its namespace stays for [`bridge::ensure`], because the relay listens in it.
 pub(crate) fn disconnect_node(cluster: &LocalCluster, n: u8) -> anyhow::Result<()> {
     let veth = veth_name(cluster, n);
     if has_link(&veth) {
-        run("ip", &["link", "set", &veth, "down"])?;
+        Netlink::open()?.set_up(&veth, false)?;
     }
     Ok(())
 }
 
 /// Removes the network namespace of node `n`, and its link to the bridge.
 pub(crate) fn remove_node(cluster: &LocalCluster, n: u8) -> anyhow::Result<()> {
-    let (veth, namespace) = (veth_name(cluster, n), cluster.namespace(n));
-    if has_link(&veth) {
-        run("ip", &["link", "del", &veth])?;
-    }
+    let namespace = cluster.namespace(n);
+    delete_link(&veth_name(cluster, n))?;
     if has_netns(&namespace) {
         run("ip", &["netns", "del", &namespace])?;
     }
@@ -160,11 +100,7 @@ pub(crate) fn remove(id: &str, errors: &mut Errors) {
     }
     let has_id = |name: &str| name.split('-').any(|part| part == id);
     for link in links().iter().filter(|name| has_id(name)) {
-        // It may have been deleted with its veth peer.
-        let deleted = run("ip", &["link", "del", link]);
-        if has_link(link) {
-            errors.record(deleted);
-        }
+        errors.record(delete_link(link));
     }
     errors.record(firewall::revoke_forwarding(&format!("trb-{id}")));
     for line in errors.record(run("nft", &["list", "tables"])).unwrap_or_default().lines() {
@@ -196,38 +132,16 @@ fn namespaces() -> Vec<String> {
 
 /// The interfaces of this network namespace.
 fn links() -> Vec<String> {
-    let devices = std::fs::read_to_string("/proc/net/dev").unwrap_or_default();
-    devices.lines().filter_map(|line| line.split_once(':')).map(|(device, _)| device.trim().to_owned()).collect()
+    let links = Netlink::open().and_then(|mut netlink| netlink.links());
+    links.into_iter().flatten().map(|link| link.name).collect()
 }
 
-/// The name of the NAT table. It differs from the network agent's `trireme-<id>` in the same family, which the agent
-/// replaces as a whole.
-fn nat_table_name(cluster: &LocalCluster) -> String {
-    format!("trn-{}", cluster.id)
+fn delete_link(name: &str) -> anyhow::Result<()> {
+    Ok(Netlink::open()?.delete_link(name)?)
 }
 
 fn veth_name(cluster: &LocalCluster, n: u8) -> String {
     format!("trv-{}-{n}", cluster.id)
-}
-
-/// Applies the rules in one nft transaction.
-fn apply_rules(rules: &str) -> anyhow::Result<()> {
-    use std::io::Write as _;
-    let mut nft = binaries::command("nft")
-        .args(["-f", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(|error| spawn_error("nft", error))?;
-    if let Some(mut input) = nft.stdin.take() {
-        input.write_all(rules.as_bytes()).context("nft")?;
-    }
-    let output = nft.wait_with_output().context("nft")?;
-    if !output.status.success() {
-        bail!("nft: {}", String::from_utf8_lossy(&output.stderr).trim());
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Prepares a cluster for joining machines: RBAC, the published CA and settings, and the gateway of `trireme up`.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Context as _, anyhow, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -107,7 +107,16 @@ async fn mark_gateway(api: &Api, state: &StateDir, address: Ipv4Addr) -> anyhow:
             address
         }
     };
-    let patch = json!({"metadata": {"labels": {GATEWAY_LABEL: address}}});
+    let [pods, _] = state.spec()?.unwrap_or_default().network.ranges()?;
+    // The tunnel needs a family in which the Nodes have addresses.
+    let label = if pods.iter().any(|range| range.addr().is_ipv4()) {
+        address.to_string()
+    } else {
+        let ipv6 = crate::host::ipv6_beside(address);
+        let ipv6 = ipv6.with_context(|| format!("the cluster has only IPv6, but the interface of {address} has none"))?;
+        ipv6.segments().map(|group| format!("{group:x}")).join("-")
+    };
+    let patch = json!({"metadata": {"labels": {GATEWAY_LABEL: label}}});
     let body = RequestBody::new("application/merge-patch+json", &patch);
     let response = api.call(Method::PATCH, "/api/v1/nodes/node-1", "application/json", Some(body)).await;
     response.map(drop).map_err(|outcome| anyhow!("failed to label node-1: {outcome}"))
@@ -121,6 +130,10 @@ async fn resolve_settings(api: &Api, overrides: Overrides) -> anyhow::Result<Clu
         None => discover(api).await?,
     };
     settings.pod_cidr = overrides.pod_cidr.unwrap_or(settings.pod_cidr);
+    ensure!(
+        settings.cluster_dns.is_ipv4() || settings.pod_cidr.contains(':'),
+        "the cluster's Services have IPv6 addresses; specify its Pod ranges with --pod-cidr"
+    );
     settings.resources_endpoint = overrides.resources_endpoint.or(settings.resources_endpoint);
     Ok(settings)
 }
@@ -128,14 +141,17 @@ async fn resolve_settings(api: &Api, overrides: Overrides) -> anyhow::Result<Clu
 async fn discover(api: &Api) -> anyhow::Result<ClusterSettings> {
     let cluster_ip = async |namespace: &str, name: &str| {
         let service = get(api, &format!("/api/v1/namespaces/{namespace}/services/{name}")).await?;
-        anyhow::Ok(service.and_then(|service| service["spec"]["clusterIP"].as_str()?.parse::<Ipv4Addr>().ok()))
+        anyhow::Ok(service.and_then(|service| service["spec"]["clusterIP"].as_str()?.parse::<IpAddr>().ok()))
     };
     let dns = cluster_ip("kube-system", "kube-dns").await?;
-    let api_ip = cluster_ip("default", "kubernetes").await?.context("the Service kubernetes has no IPv4 address")?;
+    let api_ip = cluster_ip("default", "kubernetes").await?.context("the Service kubernetes has no address")?;
     Ok(ClusterSettings {
         pod_cidr: DEFAULT_POD_CIDR.to_owned(),
         // By convention, the tenth address of the Service range.
-        cluster_dns: dns.unwrap_or_else(|| Ipv4Addr::from(u32::from(api_ip).saturating_add(9))),
+        cluster_dns: dns.unwrap_or_else(|| match api_ip {
+            IpAddr::V4(api_ip) => IpAddr::V4(api_ip.to_bits().saturating_add(9).into()),
+            IpAddr::V6(api_ip) => IpAddr::V6(api_ip.to_bits().saturating_add(9).into()),
+        }),
         node_dns: dns.is_none(),
         resources_endpoint: None,
         components: Replacements::default(),

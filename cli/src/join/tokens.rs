@@ -11,8 +11,8 @@ use http::{Method, Uri};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
+use trireme_cluster::spec::Ranges;
 use trireme_inspect::access::{Api, ConnectionFlags};
-use trireme_machinery::cidr::Cidr;
 use trireme_service::args::parse_duration;
 
 use super::{
@@ -79,9 +79,9 @@ pub(crate) struct Create {
     /// server].
     #[arg(long, value_name = "HOST[:PORT]")]
     address: Option<String>,
-    /// Pod CIDR of the cluster [default: the previous value, else 10.244.0.0/16].
+    /// Pod CIDR of the cluster, or one of each family (comma-separated) [default: the previous value, else 10.244.0.0/16].
     #[arg(long, value_name = "CIDR")]
-    pod_cidr: Option<Cidr>,
+    pod_cidr: Option<Ranges>,
     /// Address of the API server's gRPC endpoint for other machines, which lets their spans join traces [default: the
     /// previous value, or that of a cluster on this host].
     #[arg(long, value_name = "HOST:PORT", value_parser = address::parse_server)]

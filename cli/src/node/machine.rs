@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     path::Path,
     time::{Duration, Instant},
 };
@@ -10,6 +10,7 @@ use std::{
 use anyhow::Context as _;
 use nix::mount::{MsFlags, mount};
 use trireme_agent::POLL_INTERVAL;
+use trireme_netlink::Netlink;
 
 use crate::host;
 
@@ -90,17 +91,18 @@ fn enable_controllers(cgroup: &Path) -> std::io::Result<()> {
 
 /// Adds the address to the interface on its network, and announces it to the neighbours.
 pub(crate) fn assign_address(address: Ipv4Addr) -> anyhow::Result<()> {
-    let text = address.to_string();
-    let route = host::run("ip", &["-4", "-o", "route", "get", &text])?;
-    let interface = route_interface(&route).with_context(|| format!("no route to {address}: {route}"))?;
+    let mut netlink = Netlink::open()?;
+    let index = netlink.route_to(address.into())?.link;
+    let link = netlink.links()?.into_iter().find(|link| Some(link.index) == index);
+    let link = link.with_context(|| format!("no route to {address}"))?;
     // An address that an earlier start added is routed as local.
-    if interface == "lo" {
+    if link.name == "lo" {
         return Ok(());
     }
-    enable_proxy_arp(interface)?;
-    host::run("ip", &["address", "replace", &format!("{address}/32"), "dev", interface])?;
+    enable_proxy_arp(&link.name)?;
+    netlink.add_address(link.index, IpAddr::V4(address).into())?;
     // Neighbours would otherwise keep the previous holder's MAC address for up to a minute.
-    host::run("arping", &["-q", "-c", "1", "-A", "-I", interface, &text]).map(drop)
+    host::run("arping", &["-q", "-c", "1", "-A", "-I", &link.name, &address.to_string()]).map(drop)
 }
 
 /// Enables proxy ARP, so that hosts without routes to Pods, such as API servers, reach this node's Pods.
@@ -112,10 +114,6 @@ fn enable_proxy_arp(interface: &str) -> anyhow::Result<()> {
         fs::write(&file, value).with_context(|| file.display().to_string())?;
     }
     Ok(())
-}
-
-fn route_interface(route: &str) -> Option<&str> {
-    route.split_whitespace().skip_while(|word| *word != "dev").nth(1)
 }
 
 #[cfg(test)]
@@ -162,13 +160,5 @@ mod tests {
     fn the_unified_root_is_found_beside_v1_hierarchies() {
         assert!(is_unified_root("0::/\n") && is_unified_root("1:net_cls:/\n0::/\n"));
         assert!(!is_unified_root("10::/\n1:net_cls:/\n0::/init\n"));
-    }
-
-    #[test]
-    fn parses_the_interface_of_a_route() {
-        assert_eq!(route_interface("10.87.255.1 dev eth0 src 10.87.0.5 uid 0 \\    cache "), Some("eth0"));
-        assert_eq!(route_interface("10.0.0.1 via 10.87.0.1 dev eth1 src 10.87.0.5"), Some("eth1"));
-        assert_eq!(route_interface("local 10.87.255.1 dev lo table local src 10.87.255.1"), Some("lo"));
-        assert_eq!(route_interface("unreachable"), None);
     }
 }

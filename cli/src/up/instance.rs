@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, net::Ipv4Addr, path::Path};
 
 use anyhow::{Context as _, bail, ensure};
+use ipnet::IpNet;
 use trireme_cluster::Spec;
-use trireme_machinery::cidr::Cidr;
 
 use crate::{
     host::{self, network_owner},
@@ -91,8 +91,9 @@ fn find_free_network(id: &str, spec: &Spec, preferred: Option<[u8; 3]>) -> anyho
     let candidates = (0..2048).map(|offset| ((start + offset) % 2048).to_be_bytes()).map(|[.., b, c]| [10, 200 + b, c]);
     let ranges = spec.network.ranges()?;
     let is_free = |&[a, b, c]: &[u8; 3]| {
-        let overlaps = |range: &Cidr| range.has([a, b, c, 0].into()) || range.first().octets()[..3] == [a, b, c];
-        !host_addresses.contains(&format!(" {a}.{b}.{c}.")) && !ranges.iter().any(overlaps)
+        let candidate = IpNet::new_assert([a, b, c, 0].into(), 24);
+        !host_addresses.iter().any(|own| candidate.contains(&own.network.addr()))
+            && !ranges.iter().any(|ranges| ranges.overlaps(candidate))
     };
     let free = preferred.into_iter().chain(candidates).find(is_free);
     free.context("the nodes need a /24 of 10.200.0.0/13 that neither this host nor the Pod and Service ranges use")

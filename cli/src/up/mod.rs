@@ -175,7 +175,7 @@ fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result
     if selection.is_complete || state.spec()?.is_none() {
         state.write_spec(&spec)?;
     }
-    prepare_host(&cluster, &screen)?;
+    prepare_host(&cluster, &spec.network, &screen)?;
     for n in cluster.nodes.keys() {
         relocate::reset_node(&state, &planned.plan, *n).with_context(|| format!("failed to reset node-{n}"))?;
     }
@@ -198,13 +198,16 @@ fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result
 }
 
 /// Creates the nodes' network.
-fn prepare_host(cluster: &LocalCluster, screen: &Screen) -> anyhow::Result<()> {
+fn prepare_host(
+    cluster: &LocalCluster,
+    network: &trireme_cluster::spec::Network,
+    screen: &Screen,
+) -> anyhow::Result<()> {
     if cluster.nodes.is_empty() || cluster.joined().is_some() {
         return Ok(());
     }
-    host::ensure_bridge(cluster)?;
+    host::bridge::ensure(cluster, network)?;
     let (on_host, isolated): (Vec<_>, Vec<_>) = cluster.nodes.iter().partition(|(_, host_network)| **host_network);
-    isolated.iter().try_for_each(|(n, _)| host::ensure_netns(cluster, **n))?;
     let bridges =
         [on_host.first().map(|_| format!("trireme-{}", cluster.id)), isolated.first().map(|_| cluster.bridge())];
     for warning in host::prerequisites::warnings(&Vec::from_iter(bridges.into_iter().flatten())) {

@@ -13,7 +13,7 @@ use clap::{
 use trireme_cluster::{
     COMPONENTS, Replacements, Scope, Setting, Spec,
     containerd::Containerd,
-    spec::{ProxyMode, parse_otlp_endpoint, parse_store_members, parse_zone},
+    spec::{IpFamily, ProxyMode, parse_otlp_endpoint, parse_store_members, parse_zone},
 };
 use trireme_inspect::manifests;
 
@@ -33,6 +33,7 @@ const SPEC_OPTIONS: &[&str] = &[
     "api_port",
     "api_name",
     "otlp",
+    "ip_family",
     "proxy_mode",
     "set",
     "no_default_storage_class",
@@ -97,6 +98,9 @@ pub(crate) struct Options {
     /// OTLP/gRPC endpoint for traces, such as `http://127.0.0.1:4317`.
     #[arg(long, value_name = "URL", value_parser = parse_otlp_endpoint)]
     otlp: Option<String>,
+    /// Address families of Pods and Services. Fixed when the cluster is created [default: ipv4].
+    #[arg(long, value_name = "FAMILY", value_enum)]
+    ip_family: Option<IpFamily>,
     /// How the nodes' proxies implement Services. Changing it removes the other mode's rules.
     #[arg(long, value_name = "MODE", value_enum, default_value_t)]
     proxy_mode: ProxyMode,
@@ -230,6 +234,8 @@ impl Options {
     /// The specification in the file or the options. `existing` is the state directory of a cluster.
     pub(super) fn spec(&self, existing: Option<&StateDir>) -> anyhow::Result<Spec> {
         let stored = existing.map(StateDir::spec).transpose()?.map(Option::unwrap_or_default);
+        // Until a first start has succeeded, the ranges can be corrected.
+        let has_data = || existing.map(store_data::had_data).transpose().map(Option::unwrap_or_default);
         let Some(file) = &self.config else {
             let mut spec = absolute(self.to_spec(), Path::new("."))?;
             let previous = stored.clone().unwrap_or_default();
@@ -244,16 +250,16 @@ impl Options {
             // Only a file can specify them.
             spec.api.address = previous.api.address;
             spec.network.load_balancer_pool = previous.network.load_balancer_pool;
-            return spec.resolve(stored.as_ref());
+            let is_fixed = self.ip_family.is_none() || has_data()?;
+            return spec.resolve(stored.as_ref().filter(|_| is_fixed));
         };
         let text = manifests::decode(&manifests::load(file)?);
         let read = || {
             let mut spec = absolute(Spec::parse(&text)?, file.parent().unwrap_or(Path::new(".")))?;
             spec.zone = spec.zone.or(stored.as_ref().and_then(|stored| stored.zone.clone()));
             spec.set = spec.set.into_iter().map(tilde::expand_setting).collect();
-            // Until a first start has succeeded, the ranges can be corrected.
-            let has_data = existing.map(store_data::had_data).transpose()?.unwrap_or_default();
-            spec.resolve(stored.as_ref().filter(|_| has_data))
+            let is_fixed = has_data()?;
+            spec.resolve(stored.as_ref().filter(|_| is_fixed))
         };
         read().with_context(|| file.display().to_string())
     }
@@ -262,6 +268,7 @@ impl Options {
         let mut spec = Spec::default();
         (spec.nodes, spec.controllers, spec.store_members) = (self.nodes, self.controllers, self.store_members);
         (spec.api.port, spec.network.proxy_mode) = (self.api_port, self.proxy_mode);
+        spec.network.ip_family = self.ip_family;
         spec.default_storage_class = !self.no_default_storage_class;
         (spec.metrics_server, spec.recorder) = (!self.no_metrics_server, !self.no_recorder);
         (spec.console, spec.components) = (!self.no_console, self.components.clone());

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use trireme_cloud_controller::inventory;
+use trireme_cluster::spec::bridge_ipv6;
 use trireme_cluster::{Component, ControlPlane, Node, Plan, Role, Spec, service_name};
 use trireme_pki::{CaName, Pki};
 
@@ -95,7 +96,9 @@ pub(crate) fn validate(state: &StateDir, spec: &Spec) -> anyhow::Result<()> {
     }
     let mut machine = machine::inspect(Role::ControlPlane(host), directory.path())?;
     machine.ports = trireme_cluster::ports(1, spec.controllers, &[1]).into_iter().map(|port| (port.name, 1)).collect();
-    machine.nodes.insert(1, Node::new("node".to_owned(), address, "/".into(), "/socket".into(), "/".to_owned()));
+    let mut node = Node::new("node".to_owned(), address, "/".into(), "/socket".into(), "/".to_owned());
+    node.ipv6_address = Some(bridge_ipv6(address));
+    machine.nodes.insert(1, node);
     machine::plan(spec, &machine).map(drop)
 }
 
@@ -117,6 +120,10 @@ fn control_plane(state: &StateDir, spec: &Spec, cluster: &LocalCluster) -> anyho
 fn node(state: &StateDir, cluster: &LocalCluster, n: u8, selection: &Selection) -> anyhow::Result<Node> {
     let (name, address) = (cluster.node_name(n), cluster.node_address(n));
     let mut node = Node::new(name, address, state.node_dir(n), state.socket(n), cluster.cgroup(n));
+    node.ipv6_address = match cluster.joined() {
+        Some(_) => crate::host::ipv6_beside(address),
+        None => Some(bridge_ipv6(address)),
+    };
     node.namespace = (cluster.nodes.get(&n) == Some(&false)).then(|| cluster.namespace(n));
     node.allocatable = cluster.pooled.get(&n).map(|pooled| pooled.resources.clone()).unwrap_or_default();
     if selection.has("containerd") {

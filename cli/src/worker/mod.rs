@@ -85,6 +85,7 @@ fn inspect(state: &StateDir, settings: &NodeSettings) -> anyhow::Result<Machine>
     (machine.id, machine.ca) = (state.id(), settings.ca.clone());
     let cgroup = format!("/trireme-{}-n1", state.id());
     let mut node = Node::new(settings.name.clone(), settings.address, state.node_dir(1), state.socket(1), cgroup);
+    node.ipv6_address = crate::host::ipv6_beside(settings.address);
     node.kubelet_dir.clone_from(&settings.kubelet_dir);
     node.resolv_conf = resolver::upstream_conf();
     machine.nodes.insert(1, node);

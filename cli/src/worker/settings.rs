@@ -1,17 +1,20 @@
 //! A joined node's settings: the cluster-wide ones, published in a ConfigMap, and the node's own, stored on disk.
 
 use std::{
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     path::{Path, PathBuf},
 };
 
 use serde::{Deserialize, Serialize};
 use trireme_certificates::Certificate;
-use trireme_cluster::Replacements;
+use trireme_cluster::{Replacements, spec::Ranges};
 use trireme_pki::Identity;
 
 use super::ca_hash::ClusterCa;
-use crate::state::{self, StateDir};
+use crate::{
+    host,
+    state::{self, StateDir},
+};
 
 /// The ConfigMap in `kube-system` with the [`ClusterSettings`], and their key.
 pub(crate) const CONFIG_MAP: &str = "trireme-nodes";
@@ -27,7 +30,7 @@ pub(crate) const VERSION: u32 = 1;
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClusterSettings {
     pub(crate) pod_cidr: String,
-    pub(crate) cluster_dns: Ipv4Addr,
+    pub(crate) cluster_dns: IpAddr,
     /// Whether each node runs a DNS server, because the control plane has none.
     pub(crate) node_dns: bool,
     /// The API server's gRPC endpoint. Without it nodes use REST, whose watch events carry no trace context.
@@ -88,7 +91,14 @@ impl NodeSettings {
 
     pub(crate) fn serving_certificate(&self) -> Certificate {
         let file = self.kubelet_dir.join("pki/kubelet-server-current.pem");
-        Certificate { identity: Identity::kubelet_server(&self.name, &[self.address.to_string()]), file }
+        let mut addresses = Vec::new();
+        for range in self.cluster.pod_cidr.parse().into_iter().flat_map(Ranges::iter) {
+            addresses.extend(match range.addr() {
+                IpAddr::V4(_) => Some(self.address.to_string()),
+                IpAddr::V6(_) => host::ipv6_beside(self.address).map(|address| address.to_string()),
+            });
+        }
+        Certificate { identity: Identity::kubelet_server(&self.name, &addresses), file }
     }
 
     /// Deletes the certificates that the node obtains with its own. They may be revoked, or of another cluster.

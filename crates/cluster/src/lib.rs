@@ -14,6 +14,7 @@ mod components;
 pub mod containerd;
 pub mod failover;
 mod machine;
+mod network;
 mod node_paths;
 mod pki;
 mod plan;

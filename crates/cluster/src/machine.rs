@@ -2,11 +2,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::PathBuf,
 };
 
+use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
+
+use crate::network::{Network, bridge_ipv6};
 
 /// A machine, as the command that starts it has found it.
 #[derive(Debug, Clone)]
@@ -96,7 +99,7 @@ pub struct Worker {
     /// Its gRPC endpoint.
     pub resources_endpoint: Option<String>,
     /// The cluster IP of DNS.
-    pub cluster_dns: Ipv4Addr,
+    pub cluster_dns: IpAddr,
     /// Whether the control plane has no nodes of its own, as with the Helm chart. The joined nodes then run DNS and
     /// install the default StorageClass.
     pub is_self_contained: bool,
@@ -120,8 +123,10 @@ pub struct Container {
 pub struct Node {
     /// The Node's name.
     pub name: String,
-    /// Its InternalIP.
+    /// Its IPv4 address, which is an InternalIP unless the cluster has only IPv6.
     pub address: Ipv4Addr,
+    /// Its IPv6 address, if it has one.
+    pub ipv6_address: Option<Ipv6Addr>,
     /// Its network namespace, unless it uses the machine's.
     pub namespace: Option<String>,
     /// The parent of its directories.
@@ -197,6 +202,11 @@ impl ControlPlane {
         self.member.as_ref().map_or(self.bridge_address, |member| member.address)
     }
 
+    /// The address at which Pods reach this host's services, in their primary family.
+    pub(crate) fn service_endpoint(&self, network: &Network) -> IpAddr {
+        if network.prefers_ipv6() { bridge_ipv6(self.bridge_address).into() } else { self.address().into() }
+    }
+
     /// Whether its nodes are on a bridge. A machine that has joined is one node.
     pub(crate) fn has_bridge(&self) -> bool {
         self.member.as_ref().is_none_or(|member| !member.has_joined)
@@ -220,7 +230,7 @@ impl Member {
 impl Worker {
     /// A node of a control plane that has nodes of its own, and no gRPC endpoint.
     #[must_use]
-    pub fn new(server: String, cluster_dns: Ipv4Addr) -> Self {
+    pub fn new(server: String, cluster_dns: IpAddr) -> Self {
         Self { server, resources_endpoint: None, cluster_dns, is_self_contained: false }
     }
 
@@ -238,6 +248,7 @@ impl Node {
         Self {
             name,
             address,
+            ipv6_address: None,
             namespace: None,
             directory,
             kubelet_dir,
@@ -247,6 +258,19 @@ impl Node {
             allocatable: BTreeMap::new(),
             has_overlay: true,
         }
+    }
+
+    /// Its InternalIPs: one for each of the cluster's families, the primary one first.
+    ///
+    /// # Errors
+    /// The cluster has IPv6, and the node does not.
+    pub fn internal_ips(&self, network: &Network) -> anyhow::Result<Vec<IpAddr>> {
+        let [pods, _] = network.ranges()?;
+        let ipv6 = || {
+            let message = || format!("the cluster has IPv6, but the interface of {} has no IPv6 address", self.address);
+            self.ipv6_address.map(IpAddr::V6).with_context(message)
+        };
+        pods.iter().map(|range| if range.addr().is_ipv4() { Ok(self.address.into()) } else { ipv6() }).collect()
     }
 
     /// The file with a joined node's client certificate and key, which its kubelet renews.

@@ -69,7 +69,8 @@ pub(crate) fn service_binary(machine: &Machine, service: &str) -> PathBuf {
 pub(crate) fn apiserver_identity(spec: &Spec, control_plane: &ControlPlane) -> anyhow::Result<Identity> {
     let bridge = control_plane.has_bridge().then_some(control_plane.bridge_address);
     let addresses = [bridge, Some(control_plane.address()), spec.api.address].into_iter().flatten();
-    let names: Vec<String> = addresses.map(|address| address.to_string()).chain(spec.api.names.clone()).collect();
+    let mut names: Vec<String> = addresses.map(|address| address.to_string()).chain(spec.api.names.clone()).collect();
+    names.extend(spec.network.prefers_ipv6().then(|| control_plane.service_endpoint(&spec.network).to_string()));
     Ok(Identity::apiserver(&names, &spec.network.service_address(1)?.to_string(), CLUSTER_DOMAIN))
 }
 

@@ -1,23 +1,19 @@
 //! The cluster specification: the file of `trireme up --config`, and `cluster.json` in a state directory.
 
 use std::{
-    fmt,
     net::{IpAddr, Ipv4Addr},
-    ops::RangeInclusive,
     path::PathBuf,
 };
 
 use anyhow::{anyhow, ensure};
 use serde::{Deserialize, Deserializer, Serialize, de};
-use trireme_machinery::{cidr::Cidr, names};
+use trireme_machinery::names;
 
+pub use crate::network::{AddressRange, DEFAULT_POD_CIDR, IpFamily, Network, ProxyMode, Ranges, bridge_ipv6};
 use crate::{Replacements, Setting, containerd::Containerd};
 
 /// The version of the format.
 const VERSION: u32 = 1;
-/// The Pod range of a cluster that specifies none.
-pub const DEFAULT_POD_CIDR: &str = "10.244.0.0/16";
-const DEFAULT_SERVICE_CIDR: &str = "10.96.0.0/16";
 /// The domain of Service names.
 pub(crate) const CLUSTER_DOMAIN: &str = "cluster.local";
 
@@ -91,42 +87,6 @@ pub struct Api {
     pub address: Option<Ipv4Addr>,
 }
 
-/// Address ranges, and the implementation of Services.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct Network {
-    /// The addresses of Pods. Each node takes a /24.
-    #[serde(rename = "podCIDR", skip_serializing_if = "Option::is_none")]
-    pub pod_cidr: Option<AddressRange>,
-    /// The cluster IPs of Services.
-    #[serde(rename = "serviceCIDR", skip_serializing_if = "Option::is_none")]
-    pub service_cidr: Option<AddressRange>,
-    /// Free addresses of the machines' LAN for load balancers. By default they have addresses that only the cluster's
-    /// machines reach.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub load_balancer_pool: Option<AddressRange>,
-    /// The proxies' mode.
-    pub proxy_mode: ProxyMode,
-}
-
-/// How the proxies implement Services.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum ProxyMode {
-    /// With one nftables table.
-    #[default]
-    Nftables,
-    /// With iptables chains.
-    Iptables,
-}
-
-/// An IPv4 network in CIDR notation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct AddressRange(Cidr);
-
 // === impl Spec ===
 
 impl Default for Spec {
@@ -180,28 +140,9 @@ impl Spec {
     /// # Errors
     /// A range differs from the existing cluster's, is too small or too large, or overlaps the other.
     pub fn resolve(mut self, existing: Option<&Self>) -> anyhow::Result<Self> {
-        let fixed = existing.map(|existing| existing.network.ranges()).transpose()?;
-        let Network { pod_cidr, service_cidr, .. } = &mut self.network;
-        let fields = [("podCIDR", pod_cidr), ("serviceCIDR", service_cidr)];
-        for ((field, range), fixed) in fields.into_iter().zip(fixed.into_iter().flatten()) {
-            let is_unchanged = *range.get_or_insert(AddressRange(fixed)) == AddressRange(fixed);
-            ensure!(is_unchanged, "network.{field} cannot change: this cluster has {fixed}");
-        }
-        let [pods, services] = self.network.ranges()?;
-        check_prefix("podCIDR", pods, 8..=24)?;
-        check_prefix("serviceCIDR", services, 12..=28)?;
-        ensure!(!pods.overlaps(services), "network.podCIDR {pods} overlaps network.serviceCIDR {services}");
-        if let Some(AddressRange(pool)) = self.network.load_balancer_pool {
-            check_prefix("loadBalancerPool", pool, 16..=32)?;
-            ensure!(
-                !pool.overlaps(pods) && !pool.overlaps(services),
-                "network.loadBalancerPool overlaps another range"
-            );
-            ensure!(
-                !self.api.address.is_some_and(|address| pool.has(address)),
-                "api.address is in the loadBalancerPool"
-            );
-        }
+        self.network = self.network.resolve(existing.map(|existing| &existing.network))?;
+        let is_in_pool = |address| self.network.load_balancer_pool.is_some_and(|pool| pool.cidr().has(address));
+        ensure!(!self.api.address.is_some_and(is_in_pool), "api.address is in the loadBalancerPool");
         ensure!(
             self.nodes <= 1 || !self.is_disabled("containerd"),
             "an external container runtime serves one node, not {}",
@@ -214,7 +155,6 @@ impl Spec {
             let is_dns_name = names::is_dns1123_subdomain(name.strip_prefix("*.").unwrap_or(name)).is_empty();
             ensure!(is_dns_name || name.parse::<IpAddr>().is_ok(), "api.names: {name:?} is no DNS name or IP address");
         }
-        (self.network.pod_cidr, self.network.service_cidr) = (Some(AddressRange(pods)), Some(AddressRange(services)));
         Ok(self)
     }
 
@@ -234,63 +174,6 @@ impl Spec {
     pub fn setting(&self, service: &str, flag: &str) -> Option<&str> {
         let setting = self.set.iter().rfind(|setting| setting.service == service && setting.flag == flag);
         setting.map(|setting| setting.value.as_str())
-    }
-}
-
-fn check_prefix(field: &str, range: Cidr, allowed: RangeInclusive<u8>) -> anyhow::Result<()> {
-    let (shortest, longest) = (allowed.start(), allowed.end());
-    ensure!(allowed.contains(&range.bits()), "network.{field} {range} must be from /{shortest} to /{longest}");
-    Ok(())
-}
-
-// === impl Network ===
-
-impl Network {
-    /// The Pod range and the Service range.
-    ///
-    /// # Errors
-    /// Only if a default is invalid.
-    pub fn ranges(&self) -> anyhow::Result<[Cidr; 2]> {
-        let or_default = |range: Option<AddressRange>, default: &str| {
-            range.map_or_else(|| default.to_owned().try_into(), Ok).map_err(anyhow::Error::msg)
-        };
-        Ok([or_default(self.pod_cidr, DEFAULT_POD_CIDR)?.0, or_default(self.service_cidr, DEFAULT_SERVICE_CIDR)?.0])
-    }
-
-    /// The nth address of the Service range. By convention the first is the API server's, and the tenth is DNS.
-    pub(crate) fn service_address(&self, n: u32) -> anyhow::Result<Ipv4Addr> {
-        let [_, services] = self.ranges()?;
-        Ok((u32::from(services.first()) + n).into())
-    }
-}
-
-// === impl AddressRange ===
-
-impl AddressRange {
-    /// The network.
-    #[must_use]
-    pub fn cidr(self) -> Cidr {
-        self.0
-    }
-}
-
-impl TryFrom<String> for AddressRange {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse().map(Self).map_err(|_| "expected an IPv4 range, such as 10.244.0.0/16".to_owned())
-    }
-}
-
-impl From<AddressRange> for String {
-    fn from(range: AddressRange) -> Self {
-        range.to_string()
-    }
-}
-
-impl fmt::Display for AddressRange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 
@@ -369,7 +252,7 @@ mod tests {
         for (line, expected) in [
             ("node: 2", "unknown field `node`"),
             ("network: {podCidr: 10.0.0.0/16}", "unknown field `podCidr`"),
-            ("network: {podCIDR: 'fd00::/64'}", "expected an IPv4 range"),
+            ("network: {loadBalancerPool: 'fd00::/64'}", "expected an IPv4 range"),
             ("nodes: 101", "from 0 to 100"),
             ("storeMembers: 2", "expected 1, 3 or 5"),
             ("otlp: localhost:4317", "expected an http or https URL"),

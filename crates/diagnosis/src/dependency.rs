@@ -130,7 +130,9 @@ fn find_service<'a>(facts: &'a Facts, pod: &Object, host: &str) -> Option<&'a Ob
     match service_name(pod, host) {
         Some((namespace, name)) if namespace == pod.namespace() => facts.find("Service", namespace, name),
         Some((namespace, name)) => facts.look_up("Service", namespace, name).found(),
-        None => facts.in_namespace("Service", pod.namespace()).find(|service| service.text("/spec/clusterIP") == host),
+        None => facts.in_namespace("Service", pod.namespace()).find(|service| {
+            service.text("/spec/clusterIP") == host || service.list("/spec/clusterIPs").iter().any(|ip| ip == host)
+        }),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{
     fmt::Write as _,
     io::{self, Write as _},
+    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -28,7 +29,7 @@ pub(crate) fn serve() -> io::Result<u8> {
         return Ok(code);
     }
     let port = std::env::var("ECHO_PORT").ok().and_then(|p| p.parse::<u16>().ok()).unwrap_or(8080);
-    let server = Arc::new(Server::http(("0.0.0.0", port)).map_err(io::Error::other)?);
+    let server = Arc::new(Server::http((if has_ipv6() { "::" } else { "0.0.0.0" }, port)).map_err(io::Error::other)?);
     let unready = Arc::new(AtomicBool::new(std::env::var("ECHO_UNREADY").is_ok_and(|v| v == "1")));
     let (exit, exit_rx) = mpsc::channel();
     stop_on_signal(exit.clone())?;
@@ -40,6 +41,12 @@ pub(crate) fn serve() -> io::Result<u8> {
         }
     });
     exit_rx.recv().map_err(io::Error::other)
+}
+
+/// Whether an interface has an IPv6 address of global scope. The IPv6 wildcard accepts both families.
+fn has_ipv6() -> bool {
+    let addresses = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
+    addresses.lines().any(|line| line.split_whitespace().nth(3) == Some("00"))
 }
 
 /// Unlike `println!`, does not panic when the container runtime has closed the pipe.
@@ -102,7 +109,7 @@ fn user_agent(request: &Request) -> &str {
 fn response_body(request: &Request, url: &str) -> String {
     let mut text = format!("pod: {}\nnode: {}\n{} {url}\n", pod_name(), env_var("NODE_NAME"), request.method());
     if let Some(from) = request.remote_addr() {
-        let _infallible = writeln!(text, "from: {from}");
+        let _infallible = writeln!(text, "from: {}", SocketAddr::new(from.ip().to_canonical(), from.port()));
     }
     for header in request.headers() {
         let _infallible = writeln!(text, "{}: {}", header.field, header.value);

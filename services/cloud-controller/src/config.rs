@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Parser};
+use ipnet::IpNet;
 use trireme_client::ClientArgs;
 use trireme_database::DatabaseArgs;
-use trireme_machinery::cidr::Cidr;
 use trireme_service::args::parse_duration;
 use trireme_service::{CommonArgs, ServingArgs};
 
@@ -34,9 +34,9 @@ pub(crate) struct Args {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = false,
         default_missing_value = "true", action = ArgAction::Set)]
     pub(crate) configure_cloud_routes: bool,
-    /// Range of all Pod CIDRs; routes outside it are left alone
-    #[arg(long, value_name = "CIDR", required_if_eq("configure_cloud_routes", "true"))]
-    pub(crate) cluster_cidr: Option<Cidr>,
+    /// Range of all Pod CIDRs, or one of each family; routes outside it are left alone
+    #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_cidr, required_if_eq("configure_cloud_routes", "true"))]
+    pub(crate) cluster_cidr: Vec<IpNet>,
     /// The cloud provider
     #[arg(long, value_name = "NAME")]
     pub(crate) cloud_provider: ProviderName,
@@ -69,9 +69,9 @@ pub(crate) struct LocalArgs {
     /// Zone of the instances
     #[arg(long, value_name = "NAME", default_value = "local-a", value_parser = parse_zone)]
     pub(crate) zone: String,
-    /// Addresses for load balancers; without it Services are not managed
-    #[arg(long, value_name = "CIDR")]
-    pub(crate) load_balancer_pool: Option<Cidr>,
+    /// Addresses for load balancers: one range, or one of each family; without it Services are not managed
+    #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_cidr)]
+    pub(crate) load_balancer_pool: Vec<IpNet>,
     /// Route load balancer addresses from this host to the nodes; false only allocates them
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true,
         default_missing_value = "true", action = clap::ArgAction::Set)]
@@ -100,10 +100,19 @@ impl Args {
             self.local.load_balancer_routes || self.local.load_balancer_interface.is_none(),
             "--load-balancer-interface has no effect with --load-balancer-routes=false"
         );
+        let pools = &self.local.load_balancer_pool;
+        for (flag, ranges) in [("--cluster-cidr", &self.cluster_cidr), ("--load-balancer-pool", pools)] {
+            let ipv4 = ranges.iter().filter(|range| range.addr().is_ipv4()).count();
+            anyhow::ensure!(ipv4 <= 1 && ranges.len() - ipv4 <= 1, "{flag} takes at most one range of each family");
+        }
+        anyhow::ensure!(
+            self.local.load_balancer_interface.is_none() || pools.iter().all(|pool| pool.addr().is_ipv4()),
+            "--load-balancer-interface announces only an IPv4 pool"
+        );
         let needs_provider = [
             ("--configure-cloud-routes", self.configure_cloud_routes),
             ("--instances-dir", self.local.instances_dir.is_some()),
-            ("--load-balancer-pool", self.local.load_balancer_pool.is_some()),
+            ("--load-balancer-pool", !pools.is_empty()),
         ];
         match needs_provider.into_iter().find(|(_, is_set)| *is_set) {
             Some((flag, _)) if self.cloud_provider == ProviderName::None => {
@@ -112,6 +121,10 @@ impl Args {
             _ => Ok(()),
         }
     }
+}
+
+fn parse_cidr(text: &str) -> Result<IpNet, String> {
+    text.parse().map(|range: IpNet| range.trunc()).map_err(|_| "expected a range, such as 192.0.2.0/24".to_owned())
 }
 
 fn parse_period(text: &str) -> Result<Duration, String> {
@@ -127,7 +140,6 @@ fn parse_published_port(text: &str) -> Result<PublishedPort, String> {
     parse().ok_or_else(|| "expected PORT=ADDRESS:PORT, such as 80=127.0.0.1:8080".to_owned())
 }
 
-/// The name goes into a script for `ip`, so it must be a single word.
 fn parse_interface(text: &str) -> Result<String, String> {
     if is_name(text, 15) { Ok(text.to_owned()) } else { Err("not the name of a network interface".to_owned()) }
 }
@@ -167,7 +179,8 @@ mod tests {
         for (line, flag) in [
             ("--cloud-provider=aws", "--cloud-provider"),
             ("--cloud-provider=none --load-balancer-pool=10.0.0.0/24", "--load-balancer-pool"),
-            ("--cloud-provider=local --load-balancer-pool=fd00::/64", "--load-balancer-pool"),
+            ("--cloud-provider=local --load-balancer-pool=fd00::/64,fd01::/64", "--load-balancer-pool"),
+            ("--cloud-provider=local --load-balancer-pool=fd00::/64 --load-balancer-interface=a", "-interface"),
             ("--cloud-provider=local --publish=80=127.0.0.1:8080", "--load-balancer-pool"),
             ("--cloud-provider=local --load-balancer-pool=10.0.0.0/24 --publish=80:8080", "--publish"),
             ("--cloud-provider=local --load-balancer-pool=10.0.0.0/24 --load-balancer-interface=a\nb", "-interface"),

@@ -1,7 +1,8 @@
 //! Accessors for the optional fields of Services and Nodes.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{
     LoadBalancerIngress, Node, NodeAddress, NodeCondition, PortStatus, Service, ServicePort, Taint,
 };
@@ -26,8 +27,8 @@ pub(crate) trait ServiceExt {
         self.wants_load_balancer() && self.ingress().is_empty()
     }
 
-    /// The IPv4 addresses in the status.
-    fn ingress_addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
+    /// The addresses in the status.
+    fn ingress_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.ingress().iter().filter_map(|ingress| ingress.ip.as_ref()?.parse().ok())
     }
 
@@ -70,9 +71,14 @@ pub(crate) trait NodeExt {
         self.condition("Ready").is_some_and(|condition| condition.status == "True")
     }
 
-    fn internal_ip(&self) -> Option<Ipv4Addr> {
-        let mut internal = self.addresses().iter().filter(|address| address.type_ == "InternalIP");
-        internal.find_map(|address| address.address.parse().ok())
+    fn internal_ips(&self) -> impl Iterator<Item = IpAddr> {
+        let internal = self.addresses().iter().filter(|address| address.type_ == "InternalIP");
+        internal.filter_map(|address| address.address.parse().ok())
+    }
+
+    /// Its first InternalIP in the family of a network.
+    fn internal_ip_for(&self, network: IpNet) -> Option<IpAddr> {
+        self.internal_ips().find(|address| address.is_ipv4() == network.addr().is_ipv4())
     }
 }
 

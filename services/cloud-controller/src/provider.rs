@@ -2,14 +2,14 @@
 //! leader.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use tracing::Instrument as _;
-use trireme_machinery::cidr::Cidr;
 use trireme_telemetry::{Kind, SpanExt as _, span};
 
 /// The counter of failed calls.
@@ -91,7 +91,7 @@ pub(crate) struct InstanceMetadata {
     pub(crate) instance_type: String,
     pub(crate) region: String,
     pub(crate) zone: String,
-    pub(crate) address: Ipv4Addr,
+    pub(crate) address: IpAddr,
 }
 
 /// The instances of node pools, identified by their Node's name.
@@ -115,13 +115,13 @@ pub(crate) struct InstanceRequest {
 #[async_trait]
 pub(crate) trait Routes: Send + Sync {
     /// The routes that this provider created within a range.
-    async fn list(&self, within: Cidr) -> anyhow::Result<Vec<Route>>;
+    async fn list(&self, within: IpNet) -> anyhow::Result<Vec<Route>>;
     async fn create(&self, route: Route) -> anyhow::Result<()>;
     async fn delete(&self, route: Route) -> anyhow::Result<()>;
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Route {
-    pub(crate) destination: Cidr,
-    pub(crate) gateway: Ipv4Addr,
+    pub(crate) destination: IpNet,
+    pub(crate) gateway: IpAddr,
 }

@@ -352,6 +352,10 @@ impl Cluster {
         self.informers.get_or_start(|| self.leader_only().start(&self.tasks))
     }
 
+    pub(crate) fn service_cidrs(&self) -> Informer<k8s_openapi::api::networking::v1::ServiceCIDR> {
+        self.informers.get_or_start(|| self.leader_only().start(&self.tasks))
+    }
+
     pub(crate) fn signing_requests(&self) -> Informer<CertificateSigningRequest> {
         self.informers.get_or_start(|| self.leader_only().start(&self.tasks))
     }

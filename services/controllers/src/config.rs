@@ -29,7 +29,7 @@ pub struct Config {
     /// Port for the health and metrics endpoints; 0 disables them.
     #[arg(long, value_name = "PORT", default_value_t = 10257)]
     pub secure_port: u16,
-    /// CIDR range for Pods, from which each node's range is allocated.
+    /// CIDR range for Pods, or one of each family (comma-separated), from which each node's range is allocated.
     #[arg(long, value_name = "CIDR")]
     pub cluster_cidr: Option<String>,
     /// Allocate a Pod CIDR to each node from --cluster-cidr.

@@ -7,6 +7,7 @@ use trireme_monitoring::{Component, Publisher};
 use trireme_service::{Launcher, report_startup_error};
 
 use crate::Config;
+use crate::nodes::ipam::MaskSizes;
 
 /// The controller manager of a Trireme cluster.
 #[derive(clap::Parser)]
@@ -14,6 +15,8 @@ use crate::Config;
 struct Flags {
     #[command(flatten)]
     config: Config,
+    #[command(flatten)]
+    mask_sizes: MaskSizes,
     /// Address at which Pods can scrape the metrics while a monitoring Service selects this component; 0.0.0.0 uses the
     /// source address of the default route. Without it, such a Service does not find this instance.
     #[arg(long, value_name = "IP")]
@@ -25,10 +28,11 @@ struct Flags {
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let Flags { config, metrics_advertise_address, store_metrics_addresses } = match trireme_service::parse() {
-        Ok(flags) => flags,
-        Err(error) => return report_startup_error("controllers", &error.into()),
-    };
+    let Flags { config, mask_sizes, metrics_advertise_address, store_metrics_addresses } =
+        match trireme_service::parse() {
+            Ok(flags) => flags,
+            Err(error) => return report_startup_error("controllers", &error.into()),
+        };
     let mut publishers = Vec::new();
     if let Some(address) = metrics_advertise_address {
         publishers.push(Publisher::new(Component::CONTROLLERS, address));
@@ -36,5 +40,6 @@ pub fn main() -> ExitCode {
         let forward = |member| Publisher::new(Component::STORE, address).forward_to(member);
         publishers.extend(store_metrics_addresses.into_iter().map(forward));
     }
-    Launcher::new("controllers", config.common.clone()).run(|context| crate::run_with(config, context, publishers))
+    Launcher::new("controllers", config.common.clone())
+        .run(|context| crate::run_with(config, mask_sizes, context, publishers))
 }

@@ -67,6 +67,7 @@ use certificates::signer::SigningConfig;
 use cluster::Cluster;
 pub use config::Config;
 pub use entry::main;
+use nodes::ipam::MaskSizes;
 
 /// The first token of the user agent, which becomes the field manager of all writes.
 const COMPONENT: &str = "kube-controller-manager";
@@ -76,10 +77,15 @@ const COMPONENT: &str = "kube-controller-manager";
 /// # Errors
 /// The flags contradict each other, a file cannot be read, or the port is in use.
 pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
-    run_with(config, context, Vec::new()).await
+    run_with(config, MaskSizes::default(), context, Vec::new()).await
 }
 
-async fn run_with(config: Config, context: Context, publishers: Vec<Publisher>) -> anyhow::Result<()> {
+async fn run_with(
+    config: Config,
+    mask_sizes: MaskSizes,
+    context: Context,
+    publishers: Vec<Publisher>,
+) -> anyhow::Result<()> {
     if let Some(warning) = config.warning() {
         tracing::warn!("{warning}");
     }
@@ -108,7 +114,7 @@ async fn run_with(config: Config, context: Context, publishers: Vec<Publisher>) 
             leases.report_weights(move || for_total.total_objects(), move || for_weights.objects_per_shard()),
         );
     }
-    for (name, controller) in build_controllers(&cluster, workers)? {
+    for (name, controller) in build_controllers(&cluster, workers, mask_sizes)? {
         tasks.spawn(name, controller);
     }
     if context.shutdown.run_until_cancelled(client.wait_until_reachable()).await.is_some() {
@@ -122,7 +128,11 @@ type BuildFn<'a> = &'a dyn Fn(&Cluster) -> (Controller, Arc<dyn Reconciler>);
 type ControllerFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The enabled controllers, ready to run.
-fn build_controllers(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str, ControllerFuture)>> {
+fn build_controllers(
+    cluster: &Cluster,
+    workers: usize,
+    mask_sizes: MaskSizes,
+) -> anyhow::Result<Vec<(&'static str, ControllerFuture)>> {
     let config = cluster.config.clone();
     let mut controllers: Vec<(&'static str, ControllerFuture)> = Vec::new();
     let mut add = |name: &'static str, account: &str, workers: usize, build: BuildFn<'_>| {
@@ -170,6 +180,7 @@ fn build_controllers(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&
     add("persistentvolume-protection", "pv-protection-controller", 1, &protection::volumes::controller);
     let classes = "volumeattributesclass-protection";
     add(classes, "volumeattributesclass-protection-controller", 1, &protection::classes::controller);
+    add("service-cidr", "service-cidrs-controller", 1, &protection::service_cidrs::controller);
     let account = "certificate-controller";
     add("certificatesigningrequest-approving", account, workers, &certificates::approver::controller);
     add("certificatesigningrequest-cleaner", account, 1, &certificates::cleaner::controller);
@@ -187,8 +198,8 @@ fn build_controllers(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&
     add("podcertificaterequest-cleaner", account, 1, &certificates::pod_cleaner::controller);
     if config.allocate_node_cidrs {
         let cidr = config.cluster_cidr.as_deref().context("--allocate-node-cidrs needs --cluster-cidr")?;
-        let ranges = nodes::ipam::CidrSet::parse(cidr, config.node_cidr_mask_size).map_err(anyhow::Error::msg)?;
-        add("nodeipam", "node-controller", 1, &move |cluster| nodes::ipam::controller(cluster, ranges));
+        let ranges = mask_sizes.divide(cidr, config.node_cidr_mask_size).map_err(anyhow::Error::msg)?;
+        add("nodeipam", "node-controller", 1, &move |cluster| nodes::ipam::controller(cluster, ranges.clone()));
     }
     let read =
         |path: &Path| std::fs::read_to_string(path).with_context(|| format!("--root-ca-file {}", path.display()));

@@ -181,6 +181,8 @@ impl Config {
         let thresholds = settings.hard_thresholds(flags.eviction_hard.as_deref())?;
         let cgroups = settings.cgroups()?;
         let reserved = cgroups.reserved.iter().map(|(resource, amount)| (resource.clone(), amount.to_string()));
+        // The IPv6 wildcard accepts both families.
+        let wildcard = if flags.node_ip.as_ref().is_some_and(|ips| ips.contains(':')) { "::" } else { "0.0.0.0" };
         Ok(Self {
             client: ClientArgs {
                 kube_api_qps: flags.client.kube_api_qps.or(file.kube_api_qps.filter(|qps| *qps > 0).map(f64::from)),
@@ -211,7 +213,7 @@ impl Config {
             manifests: flags.pod_manifest_path.or(file.static_pod_path),
             cgroup_root: flags.cgroup_root.or(file.cgroup_root).unwrap_or_else(|| "/".into()),
             cgroup_driver: driver,
-            address: flags.address.or(file.address).unwrap_or_else(|| "0.0.0.0".into()),
+            address: flags.address.or(file.address).unwrap_or_else(|| wildcard.into()),
             port: flags.port.or(file.port).unwrap_or(10250),
             healthz: (
                 flags.healthz_bind_address.or(file.healthz_bind_address).unwrap_or(Ipv4Addr::LOCALHOST.into()),

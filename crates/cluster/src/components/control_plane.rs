@@ -1,6 +1,6 @@
 //! The flags of the control plane's processes.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::Context as _;
 use trireme_pki::{CaName, Identity, Usage};
@@ -9,7 +9,7 @@ use super::{node::cluster_dns, store_port_name};
 use crate::{
     Member, ReadinessCheck, Role, bus, pki,
     planner::{Builder, apiserver_identity},
-    spec::CLUSTER_DOMAIN,
+    spec::{CLUSTER_DOMAIN, bridge_ipv6},
 };
 
 const LOOPBACK: Ipv4Addr = Ipv4Addr::LOCALHOST;
@@ -95,10 +95,11 @@ pub(super) fn apiserver(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     b.flag("etcd-servers", stores.join(","));
     b.ca("etcd-cafile", CaName::Store);
     b.certificate_flags(["etcd-certfile", "etcd-keyfile"], Identity::apiserver_store_client());
-    b.flag("bind-address", Ipv4Addr::UNSPECIFIED);
+    // The IPv6 wildcard accepts both families.
+    b.flag("bind-address", if b.spec.network.prefers_ipv6() { "::" } else { "0.0.0.0" });
     b.flag("secure-port", port);
     b.flag("resources-port", b.port("resources")?);
-    b.flag("advertise-address", host.address());
+    b.flag("advertise-address", host.service_endpoint(&b.spec.network));
     b.certificate_flags(SERVING, apiserver_identity(b.spec, host)?);
     b.ca("client-ca-file", CaName::Cluster);
     b.path("token-auth-file", b.pki_file("tokens.csv"));
@@ -197,7 +198,7 @@ fn advertise_metrics(b: &mut Builder<'_>) -> anyhow::Result<bool> {
     let host = b.control_plane()?;
     let is_reachable = host.member.is_some() || !b.machine.nodes.is_empty();
     if is_reachable {
-        b.flag("metrics-advertise-address", host.address());
+        b.flag("metrics-advertise-address", host.service_endpoint(&b.spec.network));
     }
     Ok(is_reachable)
 }
@@ -206,8 +207,8 @@ fn advertise_metrics(b: &mut Builder<'_>) -> anyhow::Result<bool> {
 pub(super) fn dns(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     let (name, address) = match &b.machine.role {
         // Not the hostname, which may change.
-        Role::ControlPlane(host) if host.has_bridge() => ("host", host.address()),
-        _ => (b.node()?.name.as_str(), b.node()?.address),
+        Role::ControlPlane(host) if host.has_bridge() => ("host", host.service_endpoint(&b.spec.network)),
+        _ => (b.node()?.name.as_str(), b.node()?.internal_ips(&b.spec.network)?[0]),
     };
     b.connect(Identity::dns())?;
     b.flag("hostname-override", name);
@@ -225,7 +226,10 @@ pub(super) fn dns(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
 pub(super) fn metrics_server(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     b.connect(Identity::metrics_server())?;
     let host = b.control_plane()?;
-    b.flag("bind-address", if host.member.is_some() { LOOPBACK } else { host.bridge_address });
+    b.flag(
+        "bind-address",
+        if host.member.is_some() { IpAddr::V4(LOOPBACK) } else { host.service_endpoint(&b.spec.network) },
+    );
     b.flag("secure-port", b.port("metrics-server")?);
     b.certificate_flags(SERVING, Identity::metrics_server_serving());
     b.ca("tls-ca-file", CaName::Cluster);
@@ -244,7 +248,13 @@ pub(super) fn cloud_controller(b: &mut Builder<'_>) -> anyhow::Result<ReadinessC
     use_database(b)?;
     b.flag("cloud-provider", "local");
     let pool = b.spec.network.load_balancer_pool;
-    b.flag("load-balancer-pool", pool.map_or_else(|| format!("{x}.{y}.{z}.128/25"), String::from));
+    let first = Ipv4Addr::new(x, y, z, 128);
+    let [_, services] = b.spec.network.ranges()?;
+    let pools = services.iter().map(|range| match range.addr() {
+        IpAddr::V4(_) => pool.map_or_else(|| format!("{first}/25"), String::from),
+        IpAddr::V6(_) => format!("{}/121", bridge_ipv6(first)),
+    });
+    b.flag("load-balancer-pool", Vec::from_iter(pools).join(","));
     // Any machine's may be the leader, so neither its files nor its routes can matter.
     if host.member.is_none() {
         b.path("instances-dir", b.machine.root.join("instances"));

@@ -1,6 +1,6 @@
 //! The flags of a node's processes.
 
-use std::{net::Ipv4Addr, path::Path};
+use std::{net::IpAddr, path::Path};
 
 use anyhow::ensure;
 use trireme_pki::{CaName, Identity};
@@ -60,7 +60,8 @@ pub(super) fn kubelet(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     // It exits if its runtime is unavailable.
     b.process.requires = Some(ReadinessCheck::Socket(socket.to_owned()));
     connect(b, Identity::kubelet(&node.name))?;
-    b.flag("node-ip", node.address);
+    let addresses = Vec::from_iter(node.internal_ips(&b.spec.network)?.iter().map(IpAddr::to_string));
+    b.flag("node-ip", addresses.join(","));
     b.path("root-dir", &node.kubelet_dir);
     b.path("local-path-dir", node.directory.join("local-path"));
     b.path("pod-log-dir", node_paths::pod_logs(node));
@@ -81,7 +82,7 @@ pub(super) fn kubelet(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     if matches!(machine.role, Role::Worker(_)) {
         b.flags(&["--rotate-certificates=true", "--rotate-server-certificates=true"]);
     } else {
-        let identity = Identity::kubelet_server(&node.name, &[node.address.to_string()]);
+        let identity = Identity::kubelet_server(&node.name, &addresses);
         b.certificate_flags(["tls-cert-file", "tls-private-key-file"], identity);
     }
     let has_other_machines = match &machine.role {
@@ -122,6 +123,10 @@ pub(super) fn proxy(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
         // This mode's default would open the node ports on every interface of the user's machine.
         ProxyMode::Iptables => b.flags(&["--proxy-mode=iptables", "--nodeport-addresses=primary"]),
     }
+    // Elsewhere its health endpoint is at kube-proxy's port already.
+    if b.machine.control_plane().is_some() {
+        b.flags(&["--localhost-endpoints"]);
+    }
     b.health("proxy")
 }
 
@@ -138,7 +143,7 @@ pub(super) fn local_path(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> 
     b.health("local-path")
 }
 
-pub(super) fn cluster_dns(b: &Builder<'_>) -> anyhow::Result<Ipv4Addr> {
+pub(super) fn cluster_dns(b: &Builder<'_>) -> anyhow::Result<IpAddr> {
     match &b.machine.role {
         Role::Worker(worker) => Ok(worker.cluster_dns),
         Role::ControlPlane(_) | Role::Container(_) => b.spec.network.service_address(10),

@@ -1,6 +1,6 @@
 //! The sockets on which a Pod really listens.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use serde_json::Value;
 use trireme_machinery::tree::items;
@@ -15,12 +15,16 @@ use crate::object::Object;
 pub(crate) enum Listener {
     Reachable,
     LoopbackOnly,
+    /// The connection uses IPv6.
+    Ipv4Only,
     Absent,
 }
 
 pub(crate) struct Sockets<'a> {
     pod: &'a Object,
     sockets: &'a [Value],
+    /// Whether connections use IPv6. By default they use the family of the Pod's first address, as probes do.
+    pub(crate) is_over_ipv6: bool,
 }
 
 impl<'a> Sockets<'a> {
@@ -37,22 +41,21 @@ impl<'a> Sockets<'a> {
             return None;
         }
         let [node, namespace, name] = [pod.text("/spec/nodeName"), pod.namespace(), pod.name()].map(str::to_owned);
-        Some(Self { pod, sockets: facts.evidence(Need::Sockets { node, namespace, pod: name })?.list("") })
+        let sockets = facts.evidence(Need::Sockets { node, namespace, pod: name })?.list("");
+        Some(Self { pod, sockets, is_over_ipv6: pod.text("/status/podIP").contains(':') })
     }
 
     pub(crate) fn listener(&self, protocol: &str, port: i64) -> Listener {
-        let is_loopback = |socket: &Value| {
-            socket["address"]
-                .as_str()
-                .and_then(|text| text.parse::<IpAddr>().ok())
-                .is_some_and(|ip| ip.to_canonical().is_loopback())
-        };
-        let mut matching =
-            self.sockets.iter().filter(|socket| socket["protocol"] == protocol && socket["port"] == port).peekable();
-        if matching.peek().is_none() {
-            return Listener::Absent;
+        let matching = self.sockets.iter().filter(|socket| socket["protocol"] == protocol && socket["port"] == port);
+        let addresses = matching.filter_map(|socket| socket["address"].as_str()?.parse().ok());
+        let (loopback, others): (Vec<IpAddr>, Vec<IpAddr>) =
+            addresses.map(|address: IpAddr| address.to_canonical()).partition(IpAddr::is_loopback);
+        match others.is_empty() {
+            true if loopback.is_empty() => Listener::Absent,
+            true => Listener::LoopbackOnly,
+            false if self.is_over_ipv6 && others.iter().all(IpAddr::is_ipv4) => Listener::Ipv4Only,
+            false => Listener::Reachable,
         }
-        if matching.all(is_loopback) { Listener::LoopbackOnly } else { Listener::Reachable }
     }
 
     /// Those that other Pods can reach, each with `port` and `protocol`.
@@ -67,7 +70,9 @@ impl<'a> Sockets<'a> {
     /// As in `0.0.0.0:8080/TCP, 127.0.0.1:9090/TCP`.
     pub(crate) fn describe(&self) -> String {
         let describe = |socket: &Value| {
-            Some(format!("{}:{}/{}", socket["address"].as_str()?, socket["port"], socket["protocol"].as_str()?))
+            let address =
+                SocketAddr::new(socket["address"].as_str()?.parse().ok()?, socket["port"].as_u64()?.try_into().ok()?);
+            Some(format!("{address}/{}", socket["protocol"].as_str()?))
         };
         let described = Vec::from_iter(self.sockets.iter().filter_map(describe).take(8));
         if described.is_empty() { "no port".to_owned() } else { described.join(", ") }
@@ -81,7 +86,11 @@ impl<'a> Sockets<'a> {
                 format!(
                     "It listens on port {port} of its loopback address only, which nothing outside the Pod reaches."
                 ),
-                "make the application listen on 0.0.0.0".to_owned(),
+                format!("make the application listen on {}", if self.is_over_ipv6 { "::" } else { "0.0.0.0" }),
+            ),
+            Listener::Ipv4Only => (
+                format!("It listens on port {port} for IPv4 only, so connections over IPv6 are refused."),
+                "make the application listen on ::, which covers both families".to_owned(),
             ),
             Listener::Absent if self.sockets.is_empty() => (
                 "It listens on no port.".to_owned(),

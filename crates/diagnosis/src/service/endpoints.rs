@@ -139,6 +139,26 @@ fn diagnose_named_port(service: &Object, pods: &[&Object]) -> Option<Diagnosis> 
     )
 }
 
+/// No ready Pod has an address in one of the Service's families, as on a node that lacks that family.
+pub(super) fn diagnose_family(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+    let pods = ready_pods(facts, service);
+    let addresses = pods.iter().flat_map(|pod| pod.list("/status/podIPs")).filter_map(|address| address["ip"].as_str());
+    let present = BTreeSet::from_iter(addresses.map(|address| if address.contains(':') { "IPv6" } else { "IPv4" }));
+    let pod = pods.first().filter(|_| !present.is_empty() && service.text("/spec/clusterIP") != "None")?;
+    let missing =
+        service.list("/spec/ipFamilies").iter().filter_map(Value::as_str).find(|family| !present.contains(family))?;
+    let sentence = format!("{service} has an {missing} address, but none of its Pods has one.");
+    let diagnosis = Diagnosis::new(Component::Client, "IPFamilyMismatch", sentence);
+    Some(
+        diagnosis
+            .field(service, "spec.ipFamilies", service.at("/spec/ipFamilies").to_string())
+            .field(pod, "status.podIPs", pod.at("/status/podIPs").to_string())
+            .next(format!(
+                "give the Pods' nodes an {missing} address and Pod CIDR, or remove {missing} from the Service"
+            )),
+    )
+}
+
 /// The Service's slices.
 pub(super) fn slices<'a>(facts: &'a Facts, service: &'a Object) -> impl Iterator<Item = &'a Object> {
     facts.with_label("EndpointSlice", service.namespace(), (SERVICE_NAME_LABEL, service.name()))

@@ -45,8 +45,10 @@ fn target<'a>(port: &'a Value, pod: &Object) -> Option<(&'a str, i64)> {
 }
 
 fn gaps(facts: &Facts, service: &Object) -> Vec<Gap> {
-    let pods =
+    let families = service.list("/spec/ipFamilies");
+    let mut pods =
         Vec::from_iter(samples(facts, service).into_iter().filter_map(|pod| Some((pod, Sockets::of(facts, pod)?))));
+    pods.iter_mut().for_each(|(_, sockets)| sockets.is_over_ipv6 = families.iter().any(|family| family == "IPv6"));
     let listener = |port, (pod, sockets): &(&Object, Sockets<'_>)| {
         target(port, pod).map(|(protocol, number)| sockets.listener(protocol, number))
     };
@@ -71,6 +73,8 @@ fn gaps(facts: &Facts, service: &Object) -> Vec<Gap> {
         }
         // A headless Service may exist only for its names.
         let is_certain = (works_elsewhere || serves_nothing) && service.text("/spec/clusterIP") != "None";
+        // Most clients of a dual-stack Service fall back to the other family.
+        let is_certain = is_certain && (families.len() < 2 || listener(port, backend) != Some(Listener::Ipv4Only));
         gaps.push(Gap { diagnosis, is_certain });
     }
     gaps

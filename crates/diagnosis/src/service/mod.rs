@@ -16,9 +16,10 @@ pub(crate) use endpoints::{selected_pods, selector};
 type Rule = fn(&Facts, &Object) -> Option<Diagnosis>;
 
 /// The steps in order. An external address does not depend on endpoints, so it comes first.
-const STEPS: [Rule; 8] = [
+const STEPS: [Rule; 9] = [
     load_balancer::diagnose_pending,
     endpoints::diagnose_selector,
+    endpoints::diagnose_family,
     endpoints::diagnose_slices,
     network_policy::diagnose,
     programmed::diagnose_proxies,

@@ -106,6 +106,35 @@ cases:
   says: ["0.0.0.0:8080/UDP, but not on 8080/TCP"]
   objects: [*service, *db, *slice]
   observed: {the sockets of db: [{protocol: UDP, address: 0.0.0.0, port: 8080}]}
+- about: an IPv6 Service leads to an application that listens on IPv4
+  why: Service/default/db
+  answer: client NotListening
+  says: ["for IPv4 only", "listen on ::"]
+  objects:
+  - {kind: Service, metadata: {name: db, namespace: default, uid: s}, spec: {selector: {app: db}, ipFamilies: [IPv6], ports: [{port: 8080}]}}
+  - *db
+  - *slice
+  observed: {the sockets of db: [{protocol: TCP, address: 0.0.0.0, port: 8080}]}
+- about: a dual-stack Service still works over IPv4
+  why: Service/default/db
+  answer: none Healthy
+  warns: [NotListening]
+  objects:
+  - &dual {kind: Service, metadata: {name: db, namespace: default, uid: s}, spec: {selector: {app: db}, ipFamilies: [IPv4, IPv6], ports: [{port: 8080}]}}
+  - *db
+  - *slice
+  observed: {the sockets of db: [{protocol: TCP, address: 0.0.0.0, port: 8080}]}
+- about: the Pods lack one of the Service's families
+  why: Service/default/db
+  answer: client IPFamilyMismatch
+  says: ["has an IPv6 address, but none of its Pods has one"]
+  objects:
+  - *dual
+  - kind: Pod
+    metadata: {name: db, namespace: default, uid: d, labels: {app: db}}
+    spec: *plain
+    status: {phase: Running, podIPs: [{ip: 10.244.0.2}], conditions: [{type: Ready, status: "True"}]}
+  - *slice
 - about: an unused second port is only a warning
   why: Service/default/db
   answer: none Healthy

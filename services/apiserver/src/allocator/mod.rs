@@ -15,12 +15,13 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use serde_json::{Value, json};
 use trireme_kinds::{Kind, Registry};
-use trireme_machinery::field;
 use trireme_machinery::go::quote;
 use trireme_machinery::gvk::GroupVersionKind;
 use trireme_machinery::meta;
 use trireme_machinery::path::Path;
 use trireme_machinery::status::Status;
+use trireme_machinery::tree::items;
+use trireme_machinery::{conditions, field};
 
 pub(crate) use ports::{PortRange, allocated_ports as ports_of, reservation, reservation_kind};
 pub(crate) use range::AddressRange;
@@ -40,6 +41,9 @@ pub(crate) const MANAGER: &str = "ipallocator.k8s.io";
 /// The label for an IPAddress's family.
 pub(crate) const FAMILY_LABEL: &str = "ipaddress.kubernetes.io/ip-family";
 
+/// The ServiceCIDR of the configured ranges.
+pub(crate) const DEFAULT_SERVICE_CIDR: &str = "kubernetes";
+
 /// Allocates cluster IPs and node ports to Services.
 pub(crate) struct Allocator {
     objects: Arc<dyn Objects>,
@@ -48,6 +52,7 @@ pub(crate) struct Allocator {
     ports: PortRange,
     services: Arc<Kind>,
     addresses: Arc<Kind>,
+    service_cidrs: Arc<Kind>,
     reservations: Arc<Kind>,
 }
 
@@ -63,6 +68,7 @@ impl Allocator {
             ports: ports.map_err(|reason| Error::InvalidFlag(format!("--service-node-port-range: {reason}")))?,
             services: required_kinds::kind(registry, "", "services")?,
             addresses: required_kinds::kind(registry, "networking.k8s.io", "ipaddresses")?,
+            service_cidrs: required_kinds::kind(registry, "networking.k8s.io", "servicecidrs")?,
             reservations: reservation_kind(registry)
                 .ok_or_else(|| Error::MissingKind("rangeallocations".to_owned()))?,
         })
@@ -82,6 +88,27 @@ impl Allocator {
 
     fn range_of(&self, family: &str) -> Option<&AddressRange> {
         self.ranges.iter().find(|range| range.family() == family)
+    }
+
+    /// The ranges to allocate from: the configured one, then those of the ServiceCIDRs. One that is being deleted or is not
+    /// ready is left out.
+    fn usable_ranges(&self, configured: AddressRange) -> Vec<AddressRange> {
+        let mut ranges = vec![configured];
+        let mut added = Vec::new();
+        for stored in self.objects.reader().list(&self.service_cidrs, None) {
+            let object = stored.value();
+            let is_ready = conditions::find(&object, "Ready").is_none_or(|ready| ready["status"] == "True");
+            if is_ready && object["metadata"]["deletionTimestamp"].is_null() {
+                added.extend(
+                    items(&object["spec"]["cidrs"]).filter_map(|cidr| AddressRange::parse(cidr.as_str()?).ok()),
+                );
+            } else if &*stored.name == DEFAULT_SERVICE_CIDR {
+                ranges.clear();
+            }
+        }
+        ranges.extend(added.into_iter().filter(|range| range.family() == configured.family()));
+        ranges.dedup();
+        ranges
     }
 
     fn is_allocated(&self, address: IpAddr) -> bool {
@@ -110,9 +137,11 @@ impl Allocator {
         let mut allocated = Vec::new();
         for (index, family) in families.iter().enumerate().skip(from) {
             let Some(range) = self.range_of(family) else { continue };
+            let usable = self.usable_ranges(*range);
             let specified = ips.get(index).cloned().unwrap_or_default();
             let address = if specified.is_empty() {
-                let free = range.pick(|address| self.is_allocated(address) || allocated.contains(&address));
+                let is_taken = |address| self.is_allocated(address) || allocated.contains(&address);
+                let free = usable.iter().find_map(|range| range.pick(is_taken));
                 free.ok_or_else(|| {
                     let name = quote(meta::name(service));
                     Status::internal(format!("failed to allocate a serviceIP for Service {name}: range is full"))
@@ -121,7 +150,7 @@ impl Allocator {
                 let requested: IpAddr = specified
                     .parse()
                     .map_err(|_| Status::internal(format!("failed to parse service IP {specified:?}")))?;
-                let reason = if !range.contains(requested) {
+                let reason = if !usable.iter().any(|range| range.contains(requested)) {
                     Some(format!(
                         "the provided IP ({requested}) is not in the valid range. The range of valid IPs is {range}"
                     ))

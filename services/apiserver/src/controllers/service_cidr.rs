@@ -11,11 +11,9 @@ use trireme_machinery::{conditions, time};
 
 use super::ensure::ensure;
 use super::{BootstrapController, ControllerContext};
-use crate::allocator::Allocator;
+use crate::allocator::{Allocator, DEFAULT_SERVICE_CIDR as NAME};
 use crate::error::Error;
 use crate::types::{Context, Objects};
-
-const NAME: &str = "kubernetes";
 
 /// The controller that maintains the default ServiceCIDR.
 pub(crate) struct ServiceCidr {
@@ -52,10 +50,17 @@ impl BootstrapController for ServiceCidr {
             "metadata": {"name": NAME},
             "spec": {"cidrs": self.ranges},
         });
-        ensure(self.objects.as_ref(), self.health_check_name(), &self.kind, &object, |_| {}).await?;
+        // The ranges are immutable, except that a cluster can gain a second family.
+        let add_family = |value: &mut Value| {
+            if value["spec"]["cidrs"] == json!(self.ranges.get(..1)) {
+                value["spec"]["cidrs"] = json!(self.ranges);
+            }
+        };
+        ensure(self.objects.as_ref(), self.health_check_name(), &self.kind, &object, add_family).await?;
         let context = Context::internal(self.health_check_name());
         let mut change = |value: &mut Value| {
-            if !conditions::is_true(value, "Ready") {
+            // From then on the controller manager maintains it.
+            if conditions::find(value, "Ready").is_none() {
                 let message = "Kubernetes default Service CIDR is ready";
                 conditions::set(value, "Ready", true, "", message, &time::format(context.now));
             }

@@ -98,7 +98,9 @@ impl Listener {
 fn record_peer(connection: &TlsStream<TcpStream>, data: &mut Extensions) {
     let (tcp, tls) = connection.get_ref();
     let certificates = tls.peer_certificates().unwrap_or_default().iter().map(|c| c.clone().into_owned()).collect();
-    data.insert(Peer { address: tcp.peer_addr().ok(), certificates, connected_at: SystemTime::now() });
+    // A listener on `::` sees an IPv4 client at a mapped address.
+    let address = tcp.peer_addr().ok().map(|address| (address.ip().to_canonical(), address.port()).into());
+    data.insert(Peer { address, certificates, connected_at: SystemTime::now() });
 }
 
 async fn handle(state: web::Data<State>, http: HttpRequest, payload: Payload) -> HttpResponse {

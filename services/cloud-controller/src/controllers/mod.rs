@@ -47,9 +47,8 @@ pub(crate) fn spawn(cluster: &Cluster, provider: Provider, args: &Args) {
     if let Some(machines) = provider.machines {
         pool::spawn(cluster, machines);
     }
-    if let (Some(routes), Some(cluster_cidr), true) = (provider.routes, args.cluster_cidr, args.configure_cloud_routes)
-    {
-        route::spawn(cluster, routes, cluster_cidr);
+    if let Some(routes) = provider.routes.filter(|_| args.configure_cloud_routes) {
+        route::spawn(cluster, routes, args.cluster_cidr.clone());
     }
 }
 

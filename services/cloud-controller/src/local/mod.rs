@@ -5,14 +5,13 @@
 //!
 //! | actor | owns |
 //! |---|---|
-//! | `addresses` | which Service has which address, and the table `cloud_addresses` |
-//! | `router` | the health of the nodes, and the routes to them |
+//! | `addresses` | which Service has which address of a pool, and its table |
+//! | `router` | the health of the nodes, and a pool's routes to them |
 //! | `publisher` | which load balancer each `--publish` port forwards to |
 //! | `instances` | which instances exist, and the table `cloud_instances` |
 
 mod addresses;
 mod instances;
-mod iproute;
 mod load_balancers;
 mod machines;
 mod pod_routes;
@@ -27,7 +26,7 @@ use trireme_client::{Store, Tasks};
 
 use self::addresses::Allocator;
 use self::instances::Inventory;
-use self::load_balancers::LocalLoadBalancers;
+use self::load_balancers::{LocalLoadBalancers, Pool};
 use self::pod_routes::PodRoutes;
 use self::publisher::Publisher;
 use self::router::Router;
@@ -43,10 +42,14 @@ pub(crate) async fn start(args: &LocalArgs, services: Store<Service>, tasks: &Ta
     if !args.agent_command.is_empty() {
         provider.machines = Some(Arc::new(machines::Agent(args.agent_command.clone())));
     }
-    if let Some(pool) = args.load_balancer_pool {
+    if !args.load_balancer_pool.is_empty() {
+        let start = |&range| {
+            let allocator = Allocator::start(range, &args.database, services.clone())?;
+            anyhow::Ok(Pool { range, allocator, router: Router::start(range, args.load_balancer_interface.clone())? })
+        };
+        let pools = args.load_balancer_pool.iter().map(start).collect::<anyhow::Result<_>>()?;
         provider.load_balancers = Some(Arc::new(LocalLoadBalancers {
-            allocator: Allocator::start(pool, &args.database, services.clone())?,
-            router: Router::start(pool, args.load_balancer_interface.clone()).await?,
+            pools,
             publisher: Publisher::start(&args.publish, services, tasks).await?,
             instances_dir: args.instances_dir.clone(),
             has_routes: args.load_balancer_routes,

@@ -3,15 +3,15 @@
 //! Each port forwards to one load balancer: the first that exposes it, for as long as it does.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use actix::{Actor, Handler, Message, MessageResult};
 use anyhow::Context as _;
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use tokio::net::{TcpListener, TcpStream};
 use trireme_client::{Object as _, ObjectKey, Store, Tasks};
-use trireme_machinery::cidr::Cidr;
 use trireme_service::actor::{self, Address, Limits};
 use trireme_service::tasks;
 
@@ -30,7 +30,7 @@ pub(super) struct Publisher {
 
 struct Holder {
     service: Service,
-    address: Ipv4Addr,
+    address: IpAddr,
 }
 
 /// Gives a load balancer those of its ports that are published and free.
@@ -38,7 +38,7 @@ struct Holder {
 #[rtype(result = "PortConflicts")]
 pub(super) struct Publish {
     pub(super) service: Service,
-    pub(super) address: Ipv4Addr,
+    pub(super) address: IpAddr,
 }
 
 /// The published ports in a Service's spec, each with the other Service that has it, if any.
@@ -54,7 +54,7 @@ pub(super) enum Withdraw {
 
 /// Returns the address to forward a client's connection to, or `None` to close it.
 #[derive(Message)]
-#[rtype(result = "Option<SocketAddrV4>")]
+#[rtype(result = "Option<SocketAddr>")]
 struct Resolve {
     port: u16,
     client: IpAddr,
@@ -77,7 +77,7 @@ impl Publisher {
         Ok(publisher)
     }
 
-    fn publish(&mut self, service: &Service, address: Ipv4Addr) -> PortConflicts {
+    fn publish(&mut self, service: &Service, address: IpAddr) -> PortConflicts {
         self.holders.retain(|port, holder| holder.service.uid() != service.uid() || has_port(service, *port));
         let mut conflicts = PortConflicts::new();
         for port in self.ports.iter().copied().filter(|port| has_port(service, *port)) {
@@ -120,10 +120,8 @@ fn has_port_in_status(service: &Service, port: u16) -> bool {
 /// The nodes see this process as the client, so the real client's address is checked here.
 fn is_client_allowed(service: &Service, client: IpAddr) -> bool {
     let ranges = service.spec.as_ref().and_then(|spec| spec.load_balancer_source_ranges.as_deref()).unwrap_or_default();
-    let contains = |range: &String| match (range.trim().parse::<Cidr>(), client.to_canonical()) {
-        (Ok(range), IpAddr::V4(client)) => range.has(client),
-        _ => false,
-    };
+    let contains =
+        |range: &String| range.trim().parse().is_ok_and(|range: IpNet| range.contains(&client.to_canonical()));
     ranges.is_empty() || ranges.iter().any(contains)
 }
 
@@ -151,11 +149,11 @@ impl Handler<Withdraw> for Publisher {
 }
 
 impl Handler<Resolve> for Publisher {
-    type Result = Option<SocketAddrV4>;
+    type Result = Option<SocketAddr>;
 
     fn handle(&mut self, Resolve { port, client }: Resolve, _: &mut Self::Context) -> Self::Result {
         let holder = self.holders.get(&port).filter(|holder| is_client_allowed(&holder.service, client))?;
-        Some(SocketAddrV4::new(holder.address, port))
+        Some(SocketAddr::new(holder.address, port))
     }
 }
 
@@ -194,7 +192,7 @@ mod tests {
     use super::*;
     use crate::from_json;
 
-    const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
+    const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
 
     fn service(name: &str, ports: Value, statuses: Value) -> Service {
         from_json(&json!({

@@ -1,8 +1,9 @@
-//! Protects storage objects that are in use. Admission adds a finalizer, and one controller per kind removes it from a
-//! deleted object once it is unused.
+//! Protects objects that are in use. Admission or the kind's controller adds a finalizer, and the controller removes it
+//! from a deleted object once it is unused.
 
 pub(crate) mod claims;
 pub(crate) mod classes;
+pub(crate) mod service_cidrs;
 pub(crate) mod usage;
 pub(crate) mod volumes;
 

@@ -34,7 +34,7 @@ pub struct Flags {
     /// Name of the node; defaults to the hostname
     #[arg(long, value_name = "NAME")]
     pub hostname_override: Option<String>,
-    /// IP address of the node; defaults to that of the interface with the default route
+    /// IP address of the node, or one of each family (comma-separated); defaults to that of the interface with the default route
     #[arg(long, value_name = "IP")]
     pub node_ip: Option<String>,
     /// Labels to register the node with

@@ -25,6 +25,14 @@ pub struct DownwardValues {
     pub node_storage: i64,
 }
 
+/// A Pod's addresses, with that of the node's primary family first. The runtime may list them in another order.
+pub(crate) fn primary_first(pod_ips: &[String], node_ips: &[String]) -> Vec<String> {
+    let is_ipv6 = |ip: &String| ip.contains(':');
+    let mut sorted = pod_ips.to_vec();
+    sorted.sort_by_key(|ip| is_ipv6(ip) != node_ips.first().is_some_and(is_ipv6));
+    sorted
+}
+
 /// Resolves a `fieldRef`.
 pub fn field(pod: &Pod, selector: &ObjectFieldSelector, downward_values: &DownwardValues) -> Result<String> {
     let meta = &pod.metadata;
@@ -39,6 +47,7 @@ pub fn field(pod: &Pod, selector: &ObjectFieldSelector, downward_values: &Downwa
         return lookup(meta.annotations.as_ref(), key);
     }
     let owned = |text: Option<&str>| Ok(text.unwrap_or_default().to_owned());
+    let pod_ips = || primary_first(&downward_values.pod_ips, &downward_values.node_ips);
     match path {
         "metadata.name" => owned(meta.name.as_deref()),
         "metadata.namespace" => owned(meta.namespace.as_deref()),
@@ -49,8 +58,8 @@ pub fn field(pod: &Pod, selector: &ObjectFieldSelector, downward_values: &Downwa
         "spec.serviceAccountName" => owned(spec(pod).service_account_name.as_deref()),
         "status.hostIP" => owned(downward_values.node_ips.first().map(String::as_str)),
         "status.hostIPs" => Ok(downward_values.node_ips.join(",")),
-        "status.podIP" => owned(downward_values.pod_ips.first().map(String::as_str)),
-        "status.podIPs" => Ok(downward_values.pod_ips.join(",")),
+        "status.podIP" => owned(pod_ips().first().map(String::as_str)),
+        "status.podIPs" => Ok(pod_ips().join(",")),
         other => Err(Error::Pod(format!("unsupported fieldPath: {other}"))),
     }
 }

@@ -1,21 +1,25 @@
 //! Computes a Node's route and its NetworkUnavailable condition.
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use trireme_machinery::cidr::Cidr;
 
 use crate::objects::NodeExt as _;
 use crate::provider::Route;
 
 const CONDITION: &str = "NetworkUnavailable";
 
-/// A Node can choose its Pod CIDR when it registers. One outside the cluster's range would divert unrelated traffic.
-pub(super) fn route(node: &Node, cluster_cidr: Cidr) -> Option<Route> {
-    let spec = node.spec.as_ref()?;
-    let destination: Cidr = spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr).find_map(|cidr| cidr.parse().ok())?;
-    let gateway = node.internal_ip()?;
-    cluster_cidr.contains(destination).then_some(Route { destination, gateway })
+/// A route for each of the cluster's ranges. A Node can choose its Pod CIDRs when it registers, and one outside these
+/// ranges would divert unrelated traffic.
+pub(super) fn routes(node: &Node, cluster_cidrs: &[IpNet]) -> Vec<Route> {
+    let route = |cluster_cidr: &IpNet| {
+        let spec = node.spec.as_ref()?;
+        let mut cidrs = spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr).filter_map(|cidr| cidr.parse().ok());
+        let destination = cidrs.find(|cidr: &IpNet| cluster_cidr.contains(cidr))?.trunc();
+        Some(Route { destination, gateway: node.internal_ip_for(destination)? })
+    };
+    cluster_cidrs.iter().filter_map(route).collect()
 }
 
 /// The condition to write, unless the Node has it.
@@ -48,14 +52,17 @@ mod tests {
     #[test]
     fn only_a_pod_cidr_within_the_cluster_is_routed() {
         let route_for = |cidrs: &[&str]| {
-            let status = json!({"addresses": [{"type": "InternalIP", "address": "10.0.0.2"}]});
-            let node = from_json(&json!({"spec": {"podCIDRs": cidrs}, "status": status}));
-            route(&node, "10.244.0.0/16".parse().unwrap())
+            let addresses =
+                ["10.0.0.2", "2001:db8::2"].map(|address| json!({"type": "InternalIP", "address": address}));
+            let node = from_json(&json!({"spec": {"podCIDRs": cidrs}, "status": {"addresses": addresses}}));
+            let routes = routes(&node, &["10.244.0.0/16", "fd00::/56"].map(|cidr| cidr.parse().unwrap()));
+            Vec::from_iter(routes.iter().map(|route| format!("{} via {}", route.destination, route.gateway)))
         };
-        let expected = Route { destination: "10.244.1.0/24".parse().unwrap(), gateway: [10, 0, 0, 2].into() };
-        assert_eq!(route_for(&["fd00::/64", "10.244.1.0/24"]), Some(expected));
-        assert_eq!(route_for(&["0.0.0.0/0"]), None);
-        assert_eq!(route_for(&[]), None);
+        assert_eq!(
+            route_for(&["fd00::/64", "10.244.1.0/24"]),
+            ["10.244.1.0/24 via 10.0.0.2", "fd00::/64 via 2001:db8::2"]
+        );
+        assert!(route_for(&["0.0.0.0/0", "::/0"]).is_empty() && route_for(&[]).is_empty());
     }
 
     #[test]

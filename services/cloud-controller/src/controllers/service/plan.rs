@@ -79,7 +79,7 @@ pub(super) fn keys_for_node(change: &Change<Node>) -> Vec<ObjectKey> {
         Change::Updated { old, new } => {
             is_eligible(old) != is_eligible(new)
                 || old.provider_id() != new.provider_id()
-                || old.internal_ip() != new.internal_ip()
+                || !old.internal_ips().eq(new.internal_ips())
         }
     };
     Vec::from_iter(is_relevant.then(|| ObjectKey::cluster(NODES_KEY)))

@@ -8,13 +8,13 @@ mod plan;
 mod sql;
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use actix::{Actor, ActorFutureExt as _, AtomicResponse, Handler, Message, WrapFuture as _};
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use trireme_client::{Object as _, Store};
 use trireme_database::DatabaseArgs;
-use trireme_machinery::cidr::Cidr;
 use trireme_service::actor::{self, Address, Limits};
 
 use self::plan::{Allocations, Pool};
@@ -26,6 +26,7 @@ use crate::provider::Rejected;
 pub(super) struct Allocator {
     pool: Pool,
     table: Table,
+    sql: &'static sql::Schema,
     services: Store<Service>,
     allocated: Allocations,
 }
@@ -37,7 +38,7 @@ pub(super) struct Allocate(pub(super) Service);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Allocation {
-    pub(super) address: Ipv4Addr,
+    pub(super) address: IpAddr,
     /// Why the Service keeps this address although its `loadBalancerIP` names another.
     pub(super) unmet_request: Option<Rejected>,
 }
@@ -57,11 +58,13 @@ pub(super) struct Retain {
 }
 
 impl Allocator {
-    pub(super) fn start(pool: Cidr, args: &DatabaseArgs, services: Store<Service>) -> anyhow::Result<Address<Self>> {
-        let table = Table::open(args, "cloud_addresses", sql::MIGRATIONS)?;
+    pub(super) fn start(pool: IpNet, args: &DatabaseArgs, services: Store<Service>) -> anyhow::Result<Address<Self>> {
+        let sql = if pool.addr().is_ipv4() { &sql::IPV4 } else { &sql::IPV6 };
+        let table = Table::open(args, sql.name, sql.migrations)?;
         let create = move || Self {
             pool: Pool(pool),
             table: table.clone(),
+            sql,
             services: services.clone(),
             allocated: Allocations::new(),
         };
@@ -77,18 +80,18 @@ impl Handler<Allocate> for Allocator {
     type Result = AtomicResponse<Self, anyhow::Result<Allocation>>;
 
     fn handle(&mut self, Allocate(service): Allocate, _: &mut Self::Context) -> Self::Result {
-        let (pool, table, allocated) = (self.pool, self.table.clone(), self.allocated.clone());
+        let (pool, table, sql, allocated) = (self.pool, self.table.clone(), self.sql, self.allocated.clone());
         let (uid, services) = (service.uid().to_owned(), self.services.list());
         let allocate = async move {
             let current = pool.current_address(&service, &services);
             // Skip the database, so that existing load balancers recover from a restart during a database outage.
-            if let Some(address) = current.filter(|address| plan::matches_requested_ip(*address, &service)) {
+            if let Some(address) = current.filter(|address| pool.matches_requested_ip(*address, &service)) {
                 return Ok(Allocation { address, unmet_request: None });
             }
-            let stored = table.run(sql::load).await?;
+            let stored = table.run(async |db| sql.load(db).await).await?;
             match (pool.choose(&service, &services, &[&allocated, &stored]), current) {
                 (Ok(address), _) => {
-                    table.run(async |db| sql::insert(db, service.uid(), address).await).await?;
+                    table.run(async |db| sql.insert(db, service.uid(), address).await).await?;
                     Ok(Allocation { address, unmet_request: None })
                 }
                 (Err(rejected), Some(address)) => Ok(Allocation { address, unmet_request: Some(rejected) }),
@@ -108,8 +111,8 @@ impl Handler<Release> for Allocator {
 
     fn handle(&mut self, Release { uid }: Release, _: &mut Self::Context) -> Self::Result {
         self.allocated.remove(&uid);
-        let table = self.table.clone();
-        let release = async move { table.run(async |db| sql::delete(db, &uid).await).await };
+        let (table, sql) = (self.table.clone(), self.sql);
+        let release = async move { table.run(async |db| sql.delete(db, &uid).await).await };
         AtomicResponse::new(Box::pin(release.into_actor(self)))
     }
 }
@@ -127,14 +130,14 @@ impl Handler<Retain> for Allocator {
                 self.allocated.entry(service.uid().to_owned()).or_insert(address);
             }
         }
-        let (table, allocated) = (self.table.clone(), self.allocated.clone());
+        let (table, sql, allocated) = (self.table.clone(), self.sql, self.allocated.clone());
         let repair = async move |db: &sqlx::AnyPool| {
-            let repair = plan::repair(&sql::load(db).await?, &allocated, &uids);
+            let repair = plan::repair(&sql.load(db).await?, &allocated, &uids);
             for uid in &repair.delete {
-                sql::delete(db, uid).await?;
+                sql.delete(db, uid).await?;
             }
             for (uid, address) in &repair.insert {
-                sql::insert(db, uid, *address).await?;
+                sql.insert(db, uid, *address).await?;
             }
             Ok(!repair.delete.is_empty())
         };

@@ -1,42 +1,50 @@
 //! Chooses a Service's address.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use trireme_client::Object as _;
-use trireme_machinery::cidr::Cidr;
 
 use crate::objects::ServiceExt as _;
 use crate::provider::Rejected;
 
 /// Addresses by the UID of their Service.
-pub(super) type Allocations = BTreeMap<String, Ipv4Addr>;
+pub(super) type Allocations = BTreeMap<String, IpAddr>;
 
 #[derive(Clone, Copy)]
-pub(super) struct Pool(pub(super) Cidr);
-
-fn requested_ip(service: &Service) -> Option<&str> {
-    service.spec.as_ref()?.load_balancer_ip.as_deref().filter(|text| !text.is_empty())
-}
-
-/// Whether the Service's `loadBalancerIP` allows this address.
-pub(super) fn matches_requested_ip(address: Ipv4Addr, service: &Service) -> bool {
-    requested_ip(service).is_none_or(|text| text.parse() == Ok(address))
-}
+pub(super) struct Pool(pub(super) IpNet);
 
 impl Pool {
-    /// All addresses but the network's and its broadcast address, which a /31 and a /32 do not have.
-    fn range(self) -> std::ops::RangeInclusive<Ipv4Addr> {
-        let reserved = u32::from(self.0.bits() < 31);
-        Ipv4Addr::from(u32::from(self.0.first()) + reserved)..=Ipv4Addr::from(u32::from(self.0.last()) - reserved)
+    /// The Service's `loadBalancerIP`, unless that is meant for its other family.
+    fn requested_ip(self, service: &Service) -> Option<&str> {
+        let spec = service.spec.as_ref()?;
+        let is_dual_stack = spec.ip_families.as_ref().is_some_and(|families| families.len() > 1);
+        let is_other_family = |address: IpAddr| is_dual_stack && address.is_ipv4() != self.0.addr().is_ipv4();
+        spec.load_balancer_ip.as_deref().filter(|text| !text.is_empty() && !text.parse().is_ok_and(is_other_family))
+    }
+
+    /// Whether the Service's `loadBalancerIP` allows this address.
+    pub(super) fn matches_requested_ip(self, address: IpAddr, service: &Service) -> bool {
+        self.requested_ip(service).is_none_or(|text| text.parse() == Ok(address))
+    }
+
+    /// Whether the address is in the pool, and not its first or last one. A pool of one or two addresses uses all.
+    fn has(self, address: &IpAddr) -> bool {
+        let is_reserved = [self.0.network(), self.0.broadcast()].contains(address);
+        self.0.contains(address) && (!is_reserved || self.0.max_prefix_len() - self.0.prefix_len() <= 1)
+    }
+
+    fn addresses(self) -> impl Iterator<Item = IpAddr> {
+        self.0.hosts().filter(move |address| self.has(address))
     }
 
     /// The address in the Service's status, if it may keep it. Of two Services that were restored with the same
     /// address, the older one does.
-    pub(super) fn current_address(self, service: &Service, services: &[Arc<Service>]) -> Option<Ipv4Addr> {
-        let address = service.ingress_addresses().find(|address| self.range().contains(address))?;
+    pub(super) fn current_address(self, service: &Service, services: &[Arc<Service>]) -> Option<IpAddr> {
+        let address = service.ingress_addresses().find(|address| self.has(address))?;
         let creation_order = |svc: &Service| (svc.metadata.creation_timestamp.clone(), svc.uid().to_owned());
         let mut sharing = services.iter().filter(|other| other.ingress_addresses().any(|other| other == address));
         (!sharing.any(|other| other.wants_load_balancer() && creation_order(other) < creation_order(service)))
@@ -49,8 +57,8 @@ impl Pool {
         service: &Service,
         services: &[Arc<Service>],
         allocations: &[&Allocations],
-    ) -> Result<Ipv4Addr, Rejected> {
-        let mut holders: BTreeMap<Ipv4Addr, &str> = BTreeMap::new();
+    ) -> Result<IpAddr, Rejected> {
+        let mut holders: BTreeMap<IpAddr, &str> = BTreeMap::new();
         let allocated = allocations
             .iter()
             .flat_map(|allocations| allocations.iter())
@@ -60,13 +68,13 @@ impl Pool {
         holders.extend(allocated.chain(in_status).filter(|(_, uid)| *uid != service.uid()));
 
         let pool = self.0;
-        let Some(text) = requested_ip(service) else {
+        let Some(text) = self.requested_ip(service) else {
             let previous = allocations.iter().filter_map(|allocations| allocations.get(service.uid()).copied());
-            let mut candidates = previous.filter(|address| self.range().contains(address)).chain(self.range());
+            let mut candidates = previous.filter(|address| self.has(address)).chain(self.addresses());
             let free = candidates.find(|address| !holders.contains_key(address));
             return free.ok_or_else(|| Rejected(format!("the address pool {pool} is exhausted")));
         };
-        let Some(address) = text.parse().ok().filter(|address| self.range().contains(address)) else {
+        let Some(address) = text.parse().ok().filter(|address| self.has(address)) else {
             return Err(Rejected(format!("loadBalancerIP {text:?} is not a usable address of the pool {pool}")));
         };
         let Some(holder) = holders.get(&address) else { return Ok(address) };
@@ -86,7 +94,7 @@ pub(super) struct Repair {
 /// Computes the changes that make the stored rows match `allocated`. The row of a live Service that this process has
 /// not seen yet is preserved.
 pub(super) fn repair(stored: &Allocations, allocated: &Allocations, live: &BTreeSet<String>) -> Repair {
-    let in_use: BTreeSet<&Ipv4Addr> = allocated.values().collect();
+    let in_use: BTreeSet<&IpAddr> = allocated.values().collect();
     let is_valid = |uid: &String, address| match allocated.get(uid) {
         Some(allocated) => allocated == address,
         None => live.contains(uid) && !in_use.contains(address),
@@ -110,8 +118,8 @@ mod tests {
         Pool("10.0.0.0/30".parse().unwrap())
     }
 
-    fn address(last: u8) -> Ipv4Addr {
-        Ipv4Addr::new(10, 0, 0, last)
+    fn address(last: u8) -> IpAddr {
+        IpAddr::from([10, 0, 0, last])
     }
 
     fn service(name: &str, requested_ip: &str, in_status: Option<u8>) -> Arc<Service> {
@@ -127,7 +135,7 @@ mod tests {
         rows.iter().map(|(uid, last)| ((*uid).to_owned(), address(*last))).collect()
     }
 
-    fn choose(requested_ip: &str, others: &[Arc<Service>], rows: &[(&str, u8)]) -> Result<Ipv4Addr, String> {
+    fn choose(requested_ip: &str, others: &[Arc<Service>], rows: &[(&str, u8)]) -> Result<IpAddr, String> {
         pool()
             .choose(&service("new", requested_ip, None), others, &[&allocations(rows)])
             .map_err(|Rejected(message)| message)
@@ -135,8 +143,9 @@ mod tests {
 
     #[test]
     fn network_and_broadcast_addresses_are_not_allocated() {
-        assert_eq!(pool().range(), address(1)..=address(2));
-        assert_eq!(Pool("10.0.0.7/32".parse().unwrap()).range(), address(7)..=address(7));
+        assert!(pool().addresses().eq([address(1), address(2)]));
+        assert!(Pool("10.0.0.7/32".parse().unwrap()).addresses().eq([address(7)]));
+        assert_eq!(Pool("fd00::/64".parse().unwrap()).addresses().next(), "fd00::1".parse().ok());
         assert_eq!(choose("", &[], &[("a", 1), ("b", 2)]).unwrap_err(), "the address pool 10.0.0.0/30 is exhausted");
     }
 
@@ -163,6 +172,13 @@ mod tests {
         for text in ["10.0.0.3", "192.0.2.1", "fd00::1", "web"] {
             assert!(choose(text, &[], &[]).unwrap_err().contains("not a usable address"), "{text}");
         }
+    }
+
+    #[test]
+    fn a_dual_stack_service_requests_the_address_of_one_family() {
+        let service = from_json(&json!({"spec": {"ipFamilies": ["IPv4", "IPv6"], "loadBalancerIP": "fd00::7"}}));
+        assert_eq!(pool().choose(&service, &[], &[]), Ok(address(1)));
+        assert_eq!(Pool("fd00::/64".parse().unwrap()).choose(&service, &[], &[]).ok(), "fd00::7".parse().ok());
     }
 
     #[test]

@@ -100,7 +100,7 @@ impl Handler<Lookup> for Inventory {
                 instance_type: "trireme".to_owned(),
                 region: "local".to_owned(),
                 zone: self.zone.clone(),
-                address: entry.address,
+                address: entry.address.into(),
             }),
             Some(State::Stopped) => Instance::Stopped,
             Some(State::Removed) => Instance::Removed,

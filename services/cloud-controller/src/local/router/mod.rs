@@ -2,34 +2,31 @@
 //!
 //! The routes stay in the kernel when the process exits, so traffic flows while it restarts.
 
-mod commands;
 mod health;
+mod kernel;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::time::Duration;
 
-use actix::{
-    Actor, ActorFutureExt as _, AsyncContext as _, AtomicResponse, Handler, Message, ResponseActFuture, WrapFuture as _,
-};
+use actix::{Actor, ActorFutureExt as _, AsyncContext as _, AtomicResponse, Handler, Message, WrapFuture as _};
 use anyhow::Context as _;
-use trireme_machinery::cidr::Cidr;
+use ipnet::IpNet;
 use trireme_service::actor::{self, Address, Limits};
 
-use self::commands::{PROTOCOL, Routes};
 pub(super) use self::health::Backend;
 use self::health::Health;
-use super::iproute;
+use self::kernel::Routes;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Programs the routes, running one `ip` process at a time.
+/// Programs the routes of one pool.
 pub(super) struct Router {
-    pool: Cidr,
+    pool: IpNet,
     /// The interface on which proxy ARP is set up for the addresses.
     interface: Option<String>,
     /// Each load balancer's address and backends, by the UID of its Service.
-    load_balancers: BTreeMap<String, (Ipv4Addr, Vec<Backend>)>,
+    load_balancers: BTreeMap<String, (IpAddr, Vec<Backend>)>,
     health: Health,
     /// The routes in the kernel. An empty set of next hops means that the kernel's route is unknown.
     applied: Routes,
@@ -41,7 +38,7 @@ pub(super) struct Router {
 pub(super) enum Change {
     Set {
         uid: String,
-        address: Ipv4Addr,
+        address: IpAddr,
         backends: Vec<Backend>,
     },
     /// Does nothing to an unknown load balancer.
@@ -60,17 +57,14 @@ pub(super) enum Change {
 pub(super) struct Retain {
     pub(super) uids: BTreeSet<String>,
     /// After a restart, these may have a route before their load balancer is set.
-    pub(super) addresses: BTreeSet<Ipv4Addr>,
+    pub(super) addresses: BTreeSet<IpAddr>,
 }
 
 impl Router {
-    pub(super) async fn start(pool: Cidr, interface: Option<String>) -> anyhow::Result<Address<Self>> {
+    pub(super) fn start(pool: IpNet, interface: Option<String>) -> anyhow::Result<Address<Self>> {
         if let Some(interface) = &interface {
-            let setup = async {
-                let rules = iproute::show(&commands::show_arp_rule()).await?;
-                iproute::batch(&commands::arp_setup(pool, interface, !rules.trim().is_empty())).await
-            };
-            setup.await.with_context(|| format!("failed to set up {interface}, which needs NET_ADMIN"))?;
+            kernel::set_up_proxy_arp(pool, interface)
+                .with_context(|| format!("failed to set up {interface}, which needs NET_ADMIN"))?;
         }
         let create = move || Self {
             pool,
@@ -87,24 +81,19 @@ impl Router {
     }
 
     /// Syncs the kernel's routes with the load balancers and their nodes' health.
-    fn apply(&mut self) -> ResponseActFuture<Self, anyhow::Result<()>> {
+    fn apply(&mut self) -> anyhow::Result<()> {
         let desired = self.load_balancers.values().map(|(address, backends)| (*address, self.health.select(backends)));
         let desired: Routes = desired.filter(|(_, next_hops)| !next_hops.is_empty()).collect();
-        let commands = commands::update(&self.applied, &desired, self.interface.as_deref());
-        let run = async move { iproute::batch(&commands).await };
-        Box::pin(run.into_actor(self).map(|result, this, _| {
-            if result.is_ok() {
-                for (address, nodes) in desired.iter().filter(|(address, nodes)| this.has_changed(address, nodes)) {
-                    tracing::info!(%address, ?nodes, "routing load balancer");
-                }
-                this.applied = desired;
-            }
-            result.context("failed to update routes")
-        }))
+        kernel::update(&self.applied, &desired, self.interface.as_deref()).context("failed to update routes")?;
+        for (address, nodes) in desired.iter().filter(|(address, nodes)| self.has_changed(address, nodes)) {
+            tracing::info!(%address, ?nodes, "routing load balancer");
+        }
+        self.applied = desired;
+        Ok(())
     }
 
     /// Whether the next hops have changed, as opposed to being rewritten periodically.
-    fn has_changed(&self, address: &Ipv4Addr, nodes: &BTreeSet<Ipv4Addr>) -> bool {
+    fn has_changed(&self, address: &IpAddr, nodes: &BTreeSet<IpAddr>) -> bool {
         self.applied.get(address).is_none_or(|applied| !applied.is_empty() && applied != nodes)
     }
 
@@ -114,12 +103,10 @@ impl Router {
         context.spawn(checks.map(|results, this, context| {
             this.health.record(results);
             this.health.retain(&this.backends());
-            context.wait(this.apply().map(|result, _, context| {
-                if let Err(error) = result {
-                    tracing::warn!(error = format!("{error:#}"), "failed to apply health check results; retrying");
-                }
-                context.run_later(CHECK_INTERVAL, Self::check);
-            }));
+            if let Err(error) = this.apply() {
+                tracing::warn!(error = format!("{error:#}"), "failed to apply health check results; retrying");
+            }
+            context.run_later(CHECK_INTERVAL, Self::check);
         }));
     }
 }
@@ -149,7 +136,7 @@ impl Handler<Change> for Router {
         }
         // New backends are checked first, so that a restart does not move established connections to other nodes.
         let unchecked = self.backends().into_iter().filter(|backend| !self.health.contains(backend)).collect();
-        AtomicResponse::new(Box::pin(health::check_all(unchecked).into_actor(self).then(|results, this, _| {
+        AtomicResponse::new(Box::pin(health::check_all(unchecked).into_actor(self).map(|results, this, _| {
             this.health.record(results);
             this.apply()
         })))
@@ -157,24 +144,16 @@ impl Handler<Change> for Router {
 }
 
 impl Handler<Retain> for Router {
-    type Result = AtomicResponse<Self, anyhow::Result<()>>;
+    type Result = anyhow::Result<()>;
 
     fn handle(&mut self, Retain { uids, mut addresses }: Retain, _: &mut Self::Context) -> Self::Result {
         self.load_balancers.retain(|uid, _| uids.contains(uid));
         for (address, _) in self.load_balancers.values() {
             addresses.remove(address);
         }
-        let listing = iproute::routes(PROTOCOL, self.pool).into_actor(self);
-        AtomicResponse::new(Box::pin(listing.then(move |routes, this, _| -> ResponseActFuture<Self, _> {
-            let routes = match routes {
-                Ok(routes) => routes,
-                Err(error) => return Box::pin(actix::fut::err(error)),
-            };
-            let found = routes.iter().map(|route| route.destination.first());
-            let rewritable = found.filter(|address| !addresses.contains(address));
-            let unverified: Vec<Ipv4Addr> = this.applied.keys().copied().chain(rewritable).collect();
-            this.applied = unverified.into_iter().map(|address| (address, BTreeSet::new())).collect();
-            this.apply()
-        })))
+        let rewritable = kernel::routed(self.pool)?.into_iter().filter(|address| !addresses.contains(address));
+        self.applied =
+            self.applied.keys().copied().chain(rewritable).map(|address| (address, BTreeSet::new())).collect();
+        self.apply()
     }
 }

@@ -2,6 +2,7 @@
 
 use super::conditions;
 use crate::cri::state::{ContainerState as Observed, PodState, Stage};
+use crate::model::downward;
 use crate::model::failure::StartFailure;
 use crate::model::view::{self, Role, spec};
 use crate::pod::plan::{resize, restart};
@@ -116,7 +117,7 @@ fn set_addresses(inputs: &Inputs<'_>, phase: &str, status: &mut PodStatus) {
     let Inputs { pod, state, previous, node_ips, .. } = *inputs;
     status.host_ip = node_ips.first().cloned();
     status.host_ips = non_empty(node_ips.iter().map(|ip| HostIP { ip: ip.clone() }).collect());
-    let ips = if view::host_network(pod) { node_ips } else { state.ips() };
+    let ips = downward::primary_first(if view::host_network(pod) { node_ips } else { state.ips() }, node_ips);
     // Only a Pod that will not run again keeps its last address. Another Pod may have it by now, and network policies
     // would confuse the two.
     if ips.is_empty()

@@ -10,6 +10,7 @@ import { apiPath, objectHref, qualified, scope } from "../../session";
 import type { KubeEvent, KubeObject, Pod, Relation, Report } from "../../types";
 import { type List, useList } from "../../watch";
 import { Actions } from "./actions";
+import { Addresses } from "./addresses";
 import { Devices } from "./devices";
 import { History } from "./history";
 import { Logs } from "./logs";
@@ -123,6 +124,7 @@ function Summary({ target, object, pods }: { target: Target; object: KubeObject;
       <div>
         <Usage target={target} object={object} />
         {resource.kind === "Pod" && !resource.group && <Devices pod={object} />}
+        {["", "networking.k8s.io"].includes(resource.group) && <Addresses object={object} />}
         <Card title="Events">
           <Events events={events} />
         </Card>
