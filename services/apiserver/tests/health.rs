@@ -3,7 +3,7 @@
 use crate::harness::Cluster;
 
 /// The checks of kube-apiserver 1.37 that are implemented here, as its `/livez?verbose` lists them.
-const LIVENESS_CHECKS: [&str; 22] = [
+const LIVENESS_CHECKS: [&str; 29] = [
     "ping",
     "log",
     "etcd",
@@ -11,7 +11,9 @@ const LIVENESS_CHECKS: [&str; 22] = [
     "poststarthook/generic-apiserver-start-informers",
     "poststarthook/priority-and-fairness-config-consumer",
     "poststarthook/priority-and-fairness-filter",
+    "poststarthook/start-apiextensions-informers",
     "poststarthook/start-apiextensions-controllers",
+    "poststarthook/crd-informer-synced",
     "poststarthook/start-system-namespaces-controller",
     "poststarthook/start-cluster-authentication-info-controller",
     "poststarthook/start-kube-apiserver-identity-lease-controller",
@@ -23,9 +25,14 @@ const LIVENESS_CHECKS: [&str; 22] = [
     "poststarthook/priority-and-fairness-config-producer",
     "poststarthook/bootstrap-controller",
     "poststarthook/start-kubernetes-service-cidr-controller",
+    "poststarthook/start-kube-aggregator-informers",
+    "poststarthook/apiservice-status-local-available-controller",
     "poststarthook/apiservice-status-remote-available-controller",
+    "poststarthook/apiservice-registration-controller",
     "poststarthook/apiservice-discovery-controller",
+    "poststarthook/apiservice-openapi-controller",
     "poststarthook/kube-apiserver-autoregistration",
+    "autoregister-completion",
 ];
 
 fn verbose_output(name: &str, checks: &[&str], excluded: &[&str]) -> String {

@@ -65,6 +65,10 @@ impl BootstrapController for ApiServices {
         "poststarthook/kube-apiserver-autoregistration"
     }
 
+    fn health_check_names(&self) -> Vec<&'static str> {
+        vec![self.health_check_name(), "autoregister-completion"]
+    }
+
     fn interval(&self) -> Duration {
         Duration::from_secs(1)
     }

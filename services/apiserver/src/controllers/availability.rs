@@ -165,6 +165,14 @@ impl BootstrapController for Availability {
         "poststarthook/apiservice-status-remote-available-controller"
     }
 
+    fn health_check_names(&self) -> Vec<&'static str> {
+        vec![
+            "poststarthook/start-kube-aggregator-informers",
+            "poststarthook/apiservice-status-local-available-controller",
+            self.health_check_name(),
+        ]
+    }
+
     fn interval(&self) -> Duration {
         Duration::from_millis(500)
     }

@@ -48,6 +48,11 @@ pub(crate) trait BootstrapController: Send + Sync {
     /// The name of its health check, which matches upstream's post-start hook.
     fn health_check_name(&self) -> &'static str;
 
+    /// The names of all its health checks. It may do the work of several of upstream's hooks, and reports for each.
+    fn health_check_names(&self) -> Vec<&'static str> {
+        vec![self.health_check_name()]
+    }
+
     /// The interval between runs.
     fn interval(&self) -> Duration;
 
@@ -106,7 +111,8 @@ where
 {
     let spawn_all = |controllers: Vec<Arc<dyn BootstrapController>>| {
         for controller in controllers {
-            let flag = health.add_manual_check(controller.health_check_name(), Scope::Live);
+            let names = controller.health_check_names().into_iter();
+            let flags = Vec::from_iter(names.map(|name| health.add_manual_check(name, Scope::Live)));
             let (cache, shutdown_requested, on_success) =
                 (deps.cache.clone(), deps.shutdown_requested.clone(), on_success.clone());
             tasks.supervise(format!("bootstrap controller {}", controller.health_check_name()), move || {
@@ -114,7 +120,7 @@ where
                     controller.clone(),
                     cache.clone(),
                     shutdown_requested.clone(),
-                    flag.clone(),
+                    flags.clone(),
                     on_success.clone(),
                 )
             });
@@ -150,7 +156,7 @@ async fn run_periodically(
     controller: Arc<dyn BootstrapController>,
     cache: Cache,
     shutdown_requested: CancellationToken,
-    flag: Flag,
+    flags: Vec<Flag>,
     on_success: impl Fn(&'static str),
 ) {
     // Before the cache has synced, everything would appear to be missing.
@@ -163,7 +169,7 @@ async fn run_periodically(
         let was_shutting_down = shutdown_requested.is_cancelled();
         let result = controller.run().await;
         if result.is_ok() || !controller.blocks_readiness() {
-            flag.pass();
+            flags.iter().for_each(Flag::pass);
         }
         match result {
             Ok(()) => {

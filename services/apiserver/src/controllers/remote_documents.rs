@@ -224,6 +224,14 @@ impl BootstrapController for RemoteDocuments {
         "poststarthook/apiservice-discovery-controller"
     }
 
+    fn health_check_names(&self) -> Vec<&'static str> {
+        vec![
+            "poststarthook/apiservice-registration-controller",
+            self.health_check_name(),
+            "poststarthook/apiservice-openapi-controller",
+        ]
+    }
+
     fn interval(&self) -> Duration {
         Duration::from_millis(500)
     }

@@ -15,6 +15,7 @@ use super::apply::{self, ApplyConfiguration};
 use super::delete::{self, Deleted};
 use super::engine::{Engine, Target, method_not_allowed};
 use super::livez_grace;
+use super::metrics_protobuf;
 use super::mutation::{self, RunAdmission};
 use super::patch::{self, Patch};
 use super::scale::{self, SCALE};
@@ -106,6 +107,11 @@ impl Engine {
         }
         if let Some(response) = self.components()?.documents.iter().find_map(|documents| documents.handle(request)) {
             return Ok(response.into());
+        }
+        if path == "/metrics" && metrics_protobuf::is_preferred(&request.accept) {
+            let (content_type, body) =
+                (metrics_protobuf::MEDIA_TYPE.to_owned(), Body::Full(metrics_protobuf::render().into()));
+            return Ok(ApiResponse::Raw(RawResponse { code: 200, content_type, headers: Vec::new(), body }));
         }
         let query = request.query_string();
         let mut response = endpoints::handle(&self.health, path, &query).await.ok_or_else(Status::unknown_resource)?;

@@ -2,19 +2,21 @@
 
 use trireme_service::endpoints::EndpointResponse;
 
-/// The name prefix of post-start hook checks.
-const POST_START_PREFIX: &str = "poststarthook/";
+/// Whether a check waits for a step of the startup.
+fn is_startup_check(name: &str) -> bool {
+    name.starts_with("poststarthook/") || name == "autoregister-completion"
+}
 
 /// Adjusts a health response during the grace period, in which `/livez` treats post-start hooks as complete.
 pub(super) fn apply_grace_period(path: &str, is_verbose: bool, response: EndpointResponse) -> EndpointResponse {
     let Some(check) = path.strip_prefix("/livez").filter(|_| response.status == 500) else { return response };
     let check = check.trim_start_matches('/');
     if !check.is_empty() {
-        return if check.starts_with(POST_START_PREFIX) { EndpointResponse::text(200, "ok") } else { response };
+        return if is_startup_check(check) { EndpointResponse::text(200, "ok") } else { response };
     }
     let pass_hook = |line: &str| {
         let name = line.strip_prefix("[-]")?.strip_suffix(" failed: reason withheld")?;
-        name.starts_with(POST_START_PREFIX).then(|| format!("[+]{name} ok"))
+        is_startup_check(name).then(|| format!("[+]{name} ok"))
     };
     let mut lines: Vec<String> =
         response.body.lines().map(|line| pass_hook(line).unwrap_or_else(|| line.to_owned())).collect();

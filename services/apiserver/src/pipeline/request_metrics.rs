@@ -4,14 +4,17 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::{Counter, Histogram, Label};
+use parking_lot::Mutex;
 use trireme_kinds::Registry;
 use trireme_machinery::status::Status;
 
 use super::apply;
 use super::limit::TOO_MANY_REQUESTS;
+use super::native_histogram::{self, Buckets};
 use crate::error::timed_out;
 use crate::input::options::media_type;
 use crate::types::{Request, RequestInfo};
@@ -22,6 +25,7 @@ const LABEL_NAMES: [&str; 7] = ["component", "group", "version", "resource", "su
 struct Series {
     total: Counter,
     duration: Histogram,
+    native_duration: Arc<Mutex<Buckets>>,
     sli_duration: Histogram,
 }
 
@@ -38,14 +42,16 @@ pub(super) fn record(kinds: &Registry, request: &Request, code: u16, elapsed: Du
         let mut labels = labels(values);
         let sli_duration = metrics::histogram!("apiserver_request_sli_duration_seconds", labels.clone());
         labels.insert(1, Label::new("dry_run", dry_run));
-        let duration = metrics::histogram!("apiserver_request_duration_seconds", labels.clone());
+        let duration = metrics::histogram!(native_histogram::NAME, labels.clone());
+        let native_duration = native_histogram::series(&labels);
         labels.push(Label::new("code", code.to_string()));
-        Series { total: metrics::counter!("apiserver_request_total", labels), duration, sli_duration }
+        Series { total: metrics::counter!("apiserver_request_total", labels), duration, native_duration, sli_duration }
     };
     SERIES.with_borrow_mut(|all| {
         let series = all.entry((values.join(" "), dry_run, code)).or_insert_with(register);
         series.total.increment(1);
         series.duration.record(elapsed);
+        series.native_duration.lock().record(elapsed.as_secs_f64());
         series.sli_duration.record(elapsed.saturating_sub(waited));
     });
 }

@@ -89,6 +89,14 @@ impl BootstrapController for Definitions {
         CHECK_NAME
     }
 
+    fn health_check_names(&self) -> Vec<&'static str> {
+        vec![
+            "poststarthook/start-apiextensions-informers",
+            self.health_check_name(),
+            "poststarthook/crd-informer-synced",
+        ]
+    }
+
     fn interval(&self) -> Duration {
         Duration::from_millis(200)
     }
