@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::future::poll_fn;
 use std::io::{Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::pin::pin;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -28,6 +28,48 @@ pub fn enter(path: &str) {
     assert!(entered.is_ok(), "{path}: {entered:?}");
 }
 
+/// Lets one test run in either IP family: it names IPv4 addresses, and this maps them to the family's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Family {
+    /// Addresses stay as they are.
+    Ipv4,
+    /// `10.244.1.2` becomes `fd00:a:f4:1::2`, and a /24 becomes a /64.
+    Ipv6,
+}
+
+impl Family {
+    /// Both families.
+    pub const ALL: [Self; 2] = [Self::Ipv4, Self::Ipv6];
+
+    /// This family's form of an address.
+    #[must_use]
+    pub fn ip(self, address: Ipv4Addr) -> IpAddr {
+        let [a, b, c, d] = address.octets().map(u16::from);
+        match self {
+            Self::Ipv4 => address.into(),
+            Self::Ipv6 if address.is_unspecified() => Ipv6Addr::UNSPECIFIED.into(),
+            Self::Ipv6 => Ipv6Addr::new(0xfd00, a, b, c, 0, 0, 0, d).into(),
+        }
+    }
+
+    /// This family's form of a CIDR.
+    #[must_use]
+    pub fn cidr(self, address: impl Into<Ipv4Addr>, bits: u8) -> String {
+        let bits = match (self, bits) {
+            (Self::Ipv4, _) | (_, 0) => bits,
+            (Self::Ipv6, ..=24) => 16 + 2 * bits,
+            (Self::Ipv6, _) => 96 + bits,
+        };
+        format!("{}/{bits}", self.ip(address.into()))
+    }
+
+    /// The first value for IPv4, and the second for IPv6.
+    pub fn select<T>(self, ipv4: T, ipv6: T) -> T {
+        if self == Self::Ipv4 { ipv4 } else { ipv6 }
+    }
+}
+
 /// A network namespace; removed when dropped.
 #[derive(Debug)]
 pub struct Namespace(String);
@@ -44,6 +86,14 @@ impl Namespace {
         let namespace = Self(name);
         namespace.ip(&["link", "set", "lo", "up"])?;
         Ok(namespace)
+    }
+
+    /// Makes the IPv6 addresses of new interfaces usable at once, without duplicate address detection.
+    ///
+    /// # Errors
+    /// The kernel has no IPv6.
+    pub fn disable_dad(&self) -> std::io::Result<()> {
+        self.run(|| fs::write("/proc/sys/net/ipv6/conf/default/accept_dad", "0"))
     }
 
     /// The namespace's name.
@@ -101,14 +151,17 @@ impl Namespace {
         })
     }
 
-    /// Responds to every TCP connection to `port` with the result of `respond` for the client's address.
+    /// Responds to every TCP connection to `port`, of either family, with the result of `respond` for the client's address.
     ///
     /// # Errors
     /// The port is in use.
     pub fn serve(&self, port: u16, respond: impl Fn(SocketAddr) -> String + Send + 'static) -> std::io::Result<()> {
-        let listener = self.run(move || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)))?;
+        // The second serves a kernel without IPv6.
+        let addresses = [SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)), (Ipv4Addr::UNSPECIFIED, port).into()];
+        let listener = self.run(move || TcpListener::bind(&addresses[..]))?;
         std::thread::spawn(move || {
             while let Ok((mut stream, peer)) = listener.accept() {
+                let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                 // The client may have disconnected.
                 let _ = stream.write_all(respond(peer).as_bytes());
             }
@@ -121,7 +174,15 @@ impl Namespace {
     /// # Errors
     /// The connection or the read failed.
     pub fn fetch(&self, address: Ipv4Addr, port: u16) -> std::io::Result<String> {
-        self.run(move || fetch(address, port))
+        self.fetch_ip(address.into(), port)
+    }
+
+    /// [`Self::fetch`] for either family.
+    ///
+    /// # Errors
+    /// The connection or the read failed.
+    pub fn fetch_ip(&self, address: IpAddr, port: u16) -> std::io::Result<String> {
+        self.run(move || fetch_ip(address, port))
     }
 
     /// Whether packets to an address are silently dropped: nothing has come back by the time `witness`, which is
@@ -135,6 +196,14 @@ impl Namespace {
         port: u16,
         (witness, witness_port): (Ipv4Addr, u16),
     ) -> std::io::Result<bool> {
+        self.is_ip_blackholed(address.into(), port, (witness.into(), witness_port))
+    }
+
+    /// [`Self::is_blackholed`] for either family.
+    ///
+    /// # Errors
+    /// The witness cannot be reached.
+    pub fn is_ip_blackholed(&self, address: IpAddr, port: u16, witness: (IpAddr, u16)) -> std::io::Result<bool> {
         self.block_on(move || async move {
             let mut connecting = pin!(tokio::net::TcpStream::connect((address, port)));
             let mut pending = false;
@@ -146,7 +215,7 @@ impl Namespace {
                     break;
                 }
                 let response = async {
-                    let mut witness = tokio::net::TcpStream::connect((witness, witness_port)).await?;
+                    let mut witness = tokio::net::TcpStream::connect(witness).await?;
                     tokio::io::copy(&mut witness, &mut tokio::io::sink()).await
                 };
                 tokio::time::timeout(TIMEOUT, response).await??;
@@ -184,6 +253,14 @@ impl Drop for Namespace {
 /// # Errors
 /// The connection or the read failed.
 pub fn fetch(address: Ipv4Addr, port: u16) -> std::io::Result<String> {
+    fetch_ip(address.into(), port)
+}
+
+/// [`fetch`] for either family.
+///
+/// # Errors
+/// The connection or the read failed.
+pub fn fetch_ip(address: IpAddr, port: u16) -> std::io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&SocketAddr::from((address, port)), TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     let mut response = String::new();

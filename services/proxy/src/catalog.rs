@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use parking_lot::Mutex;
 use trireme_client::{Change, Object as _, ObjectKey};
 
-use crate::view::SERVICE_NAME_LABEL;
+use crate::model::SERVICE_NAME_LABEL;
 
 /// A Service's namespace and name.
 pub(crate) type ServiceName = Arc<(String, String)>;
@@ -68,14 +68,15 @@ impl Catalog {
         });
     }
 
-    /// The groups that have changed since the last call, or all of them. A deleted group is empty.
-    pub(crate) fn take_changed(&self, all: bool) -> BTreeMap<ServiceName, ServiceObjects> {
+    /// The groups that have changed since the last call. A deleted group is empty.
+    pub(crate) fn take_changed(&self) -> BTreeMap<ServiceName, ServiceObjects> {
         let mut groups = self.0.lock();
         let changed = std::mem::take(&mut groups.changed);
-        if all {
-            return groups.by_name.clone();
-        }
         changed.into_iter().map(|name| (name.clone(), groups.by_name.get(&name).cloned().unwrap_or_default())).collect()
+    }
+
+    pub(crate) fn all(&self) -> BTreeMap<ServiceName, ServiceObjects> {
+        self.0.lock().by_name.clone()
     }
 }
 

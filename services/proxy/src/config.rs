@@ -5,12 +5,13 @@ mod file;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum as _};
+use ipnet::IpNet;
 use trireme_client::ClientArgs;
-use trireme_machinery::cidr::Cidr;
 use trireme_service::CommonArgs;
 use trireme_service::args::parse_duration;
 
-use crate::plan::{NodePorts, Options};
+use crate::family::{Family, parse_cidr};
+use crate::plan::{NodePortAddresses, RuleOptions};
 use crate::{Error, Mode};
 
 /// The default port of the /healthz endpoint.
@@ -30,7 +31,8 @@ pub struct Args {
     /// Proxy mode: nftables or iptables. The other mode's rules are removed.
     #[arg(long, value_name = "MODE", default_value = "nftables")]
     pub(crate) proxy_mode: String,
-    /// Comma-separated Pod CIDRs. Traffic to a cluster IP from any other address is masqueraded.
+    /// Comma-separated Pod CIDRs. Traffic to a cluster IP from any other address is masqueraded. The proxy serves
+    /// their IP families, or without this flag those of the Node's addresses.
     #[arg(long, value_name = "CIDRS", value_delimiter = ',')]
     pub(crate) cluster_cidr: Vec<String>,
     /// Addresses that serve node ports: comma-separated CIDRs, "primary" for the Node's own addresses, or "all"
@@ -52,6 +54,10 @@ pub struct Args {
     /// Address of the /healthz endpoint.
     #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:10256")]
     pub(crate) healthz_bind_address: String,
+    /// Also serve kube-proxy's /healthz, /metrics and /proxyMode at 127.0.0.1:10256 and 127.0.0.1:10249, if these are
+    /// free.
+    #[arg(long)]
+    pub(crate) localhost_endpoints: bool,
     /// Distinguishes proxies that share a network namespace; it determines the names of the table and the chains.
     #[arg(long, value_name = "SUFFIX", default_value = "")]
     pub(crate) table_suffix: String,
@@ -78,7 +84,7 @@ impl Args {
     /// # Errors
     /// The error names the invalid flag.
     pub fn check(&self) -> Result<(), Error> {
-        self.options().map(drop)
+        self.options(Family::Ipv4).map(drop)
     }
 
     /// This node's name in lower case: `--hostname-override`, else the host name.
@@ -93,8 +99,13 @@ impl Args {
         Mode::from_str(&self.proxy_mode, false).map_err(|_| Error::Mode(self.proxy_mode.clone()))
     }
 
-    /// The options of the planner.
-    pub(crate) fn options(&self) -> Result<Options, Error> {
+    /// The planner's options for each family, whether or not the proxy serves it.
+    pub(crate) fn all_options(&self) -> Result<Vec<RuleOptions>, Error> {
+        Family::ALL.into_iter().map(|family| self.options(family)).collect()
+    }
+
+    /// The planner's options for one family. The flags of both are validated.
+    pub(crate) fn options(&self, family: Family) -> Result<RuleOptions, Error> {
         let mode = self.mode()?;
         if self.nftables_masquerade_bit > 31 {
             let value = self.nftables_masquerade_bit.to_string();
@@ -110,38 +121,41 @@ impl Args {
         }
         let addresses = self.nodeport_addresses.iter().map(String::as_str).filter(|text| !text.is_empty());
         let node_ports = match (addresses.collect::<Vec<_>>().as_slice(), mode) {
-            (["primary"], _) | ([], Mode::Nftables) => NodePorts::Primary,
-            ([] | ["all"], _) => NodePorts::Within(parse_cidrs("nodeport-addresses", &["0.0.0.0/0".to_owned()])?),
-            _ => NodePorts::Within(parse_cidrs("nodeport-addresses", &self.nodeport_addresses)?),
+            (["primary"], _) | ([], Mode::Nftables) => NodePortAddresses::Primary,
+            ([] | ["all"], _) => NodePortAddresses::Within(Vec::new()),
+            _ => NodePortAddresses::Within(parse_cidrs("nodeport-addresses", &self.nodeport_addresses, family)?),
         };
-        Ok(Options {
+        Ok(RuleOptions {
+            family,
             table: match self.table_suffix.as_str() {
                 "" => "kube-proxy".to_owned(),
                 suffix => format!("kube-proxy-{suffix}"),
             },
             masquerade_mark: 1 << self.nftables_masquerade_bit,
             masquerade_all: self.masquerade_all,
-            cluster_cidrs: parse_cidrs("cluster-cidr", &self.cluster_cidr)?,
+            cluster_cidrs: parse_cidrs("cluster-cidr", &self.cluster_cidr, family)?,
             node_ports,
         })
     }
 }
 
-/// Parses a list of CIDRs and returns the IPv4 ones.
-fn parse_cidrs(flag: &'static str, values: &[String]) -> Result<Vec<Cidr>, Error> {
-    let mut out = Vec::new();
-    for value in values.iter().filter(|value| !value.is_empty() && !value.contains(':')) {
-        out.push(value.parse().map_err(|reason| Error::Flag { flag, value: value.clone(), reason })?);
+/// Parses a list of CIDRs and returns those of one family.
+fn parse_cidrs(flag: &'static str, values: &[String], family: Family) -> Result<Vec<IpNet>, Error> {
+    let mut ranges = Vec::new();
+    for value in values.iter().map(|value| value.trim()).filter(|value| !value.is_empty()) {
+        let reason = "must be a CIDR (e.g. 10.244.0.0/16 or fd00:10:244::/56)".to_owned();
+        ranges.push(parse_cidr(value).ok_or_else(|| Error::Flag { flag, value: value.to_owned(), reason })?);
     }
-    Ok(out)
+    ranges.retain(|range| family.has(range));
+    Ok(ranges)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn options(flags: &[&str]) -> Result<Options, Error> {
-        Args::parse_from(std::iter::once("trireme-proxy").chain(flags.iter().copied())).options()
+    fn options(flags: &[&str]) -> Result<RuleOptions, Error> {
+        Args::parse_from(std::iter::once("trireme-proxy").chain(flags.iter().copied())).options(Family::Ipv4)
     }
 
     #[test]
@@ -152,13 +166,13 @@ mod tests {
         assert_eq!(parsed.cluster_cidrs.len(), 1);
         assert_eq!(parsed.masquerade_mark, 0x4000);
         assert!(parsed.masquerade_all);
-        assert_eq!(parsed.node_ports, NodePorts::Primary);
+        assert_eq!(parsed.node_ports, NodePortAddresses::Primary);
         assert_eq!(options(&[]).unwrap().table, "kube-proxy");
-        assert!(matches!(options(&["--proxy-mode=iptables"]).unwrap().node_ports, NodePorts::Within(_)));
-        let rules = |flag: &str| crate::plan::base(&options(&[flag]).unwrap());
+        assert!(matches!(options(&["--proxy-mode=iptables"]).unwrap().node_ports, NodePortAddresses::Within(_)));
+        let rules = |flag: &str| crate::plan::base_commands(&options(&[flag]).unwrap());
         assert_eq!(rules("--nodeport-addresses=fd00::/64"), rules("--nodeport-addresses=all"));
         let within = options(&["--nodeport-addresses=10.0.0.0/8"]).unwrap();
-        assert!(matches!(within.node_ports, NodePorts::Within(ranges) if ranges.len() == 1));
+        assert!(matches!(within.node_ports, NodePortAddresses::Within(ranges) if ranges.len() == 1));
     }
 
     #[test]
@@ -166,6 +180,7 @@ mod tests {
         let error = options(&["--proxy-mode=ipvs"]).unwrap_err().to_string();
         assert!(error.starts_with("--proxy-mode=ipvs is not available"), "{error}");
         assert!(options(&["--cluster-cidr=10.244.0.0"]).is_err());
+        assert!(options(&["--cluster-cidr=10.244.0.0/16,fd00::/129"]).is_err());
         assert!(options(&["--nftables-masquerade-bit=32"]).is_err());
         assert!(options(&["--nftables-sync-period=0s"]).is_err());
         assert!(options(&["--table-suffix=a b"]).is_err());

@@ -4,33 +4,35 @@
 //! since been removed, or not at all if the Service had no endpoint then.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
+use crate::family::Family;
+use crate::model::{NodeView, Protocol, ServicePort};
 use crate::usable_endpoints::UsableEndpoints;
-use crate::view::{NodeView, Protocol, ServicePort};
 use crate::{Error, tool};
+
+pub use crate::ipv4::conntrack::*;
 
 /// A conntrack entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Flow {
+pub(crate) struct Entry {
     /// The client.
-    pub source: (Ipv4Addr, u16),
+    pub(crate) source: (IpAddr, u16),
     /// The original destination.
-    pub destination: (Ipv4Addr, u16),
+    pub(crate) destination: (IpAddr, u16),
     /// The destination after NAT.
-    pub target: (Ipv4Addr, u16),
+    pub(crate) target: (IpAddr, u16),
 }
 
 /// The addresses of UDP service ports, with the endpoints that may respond.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct UdpServices {
-    pub(crate) addresses: BTreeMap<(Ipv4Addr, u16), BTreeSet<(Ipv4Addr, u16)>>,
+pub(crate) struct UdpEndpoints {
+    pub(crate) addresses: BTreeMap<(IpAddr, u16), BTreeSet<(IpAddr, u16)>>,
 }
 
-impl UdpServices {
+impl UdpEndpoints {
     /// Collects the UDP ports among `ports`.
-    #[must_use]
-    pub fn new(ports: &[ServicePort], node: &NodeView) -> Self {
+    pub(crate) fn new(ports: &[ServicePort], node: &NodeView) -> Self {
         let mut addresses: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for port in ports.iter().filter(|port| port.name.protocol == Protocol::Udp) {
             let usable = UsableEndpoints::new(port, node);
@@ -47,15 +49,13 @@ impl UdpServices {
     }
 
     /// Whether no Service has a UDP port.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.addresses.is_empty()
     }
 
     /// The flows that lead to no current endpoint, although their service port has one.
-    #[must_use]
-    pub fn stale(&self, flows: &[Flow]) -> Vec<Flow> {
-        let is_stale = |flow: &&Flow| {
+    pub(crate) fn stale(&self, flows: &[Entry]) -> Vec<Entry> {
+        let is_stale = |flow: &&Entry| {
             self.addresses
                 .get(&flow.destination)
                 .is_some_and(|endpoints| !endpoints.is_empty() && !endpoints.contains(&flow.target))
@@ -65,15 +65,12 @@ impl UdpServices {
 }
 
 /// Removes the stale entries and returns their number.
-///
-/// # Errors
-/// conntrack cannot be run.
-pub async fn clean(services: &UdpServices) -> Result<usize, Error> {
+pub(crate) async fn remove_stale(services: &UdpEndpoints, family: Family) -> Result<usize, Error> {
     if services.is_empty() {
         return Ok(0);
     }
-    let listing = run(&["-L", "-p", "udp", "-f", "ipv4"]).await?;
-    let flows: Vec<Flow> = listing.lines().filter_map(parse).collect();
+    let listing = run(&["-L", "-p", "udp", "-f", family.select("ipv4", "ipv6")]).await?;
+    let flows: Vec<Entry> = listing.lines().filter_map(parse).collect();
     let stale = services.stale(&flows);
     for flow in &stale {
         let ((source, sport), (destination, dport)) = (flow.source, flow.destination);
@@ -101,14 +98,14 @@ async fn run(args: &[&str]) -> Result<String, Error> {
 
 /// Parses `udp 17 29 src=C dst=S sport=a dport=b [UNREPLIED] src=T dst=C sport=t dport=a mark=0 use=1`. The second
 /// tuple is the reply direction, so its source is the destination after NAT.
-fn parse(line: &str) -> Option<Flow> {
+fn parse(line: &str) -> Option<Entry> {
     let mut values: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (key, value) in line.split_whitespace().filter_map(|word| word.split_once('=')) {
         values.entry(key).or_default().push(value);
     }
-    let ip = |key: &str, nth: usize| -> Option<Ipv4Addr> { values.get(key)?.get(nth)?.parse().ok() };
+    let ip = |key: &str, nth: usize| -> Option<IpAddr> { values.get(key)?.get(nth)?.parse().ok() };
     let port = |key: &str, nth: usize| -> Option<u16> { values.get(key)?.get(nth)?.parse().ok() };
-    Some(Flow {
+    Some(Entry {
         source: (ip("src", 0)?, port("sport", 0)?),
         destination: (ip("dst", 0)?, port("dport", 0)?),
         target: (ip("src", 1)?, port("sport", 1)?),
@@ -124,14 +121,14 @@ mod tests {
     const UNTRANSLATED: &str = "udp      17 28 src=10.244.0.5 dst=10.96.0.10 sport=40001 dport=53 [UNREPLIED] \
                                 src=10.96.0.10 dst=10.244.0.5 sport=53 dport=40001 mark=0 use=1";
 
-    fn services(endpoints: &[(&str, u16)]) -> UdpServices {
+    fn services(endpoints: &[(&str, u16)]) -> UdpEndpoints {
         let endpoints = endpoints.iter().map(|(ip, port)| (ip.parse().unwrap(), *port)).collect();
-        UdpServices { addresses: BTreeMap::from([(("10.96.0.10".parse().unwrap(), 53), endpoints)]) }
+        UdpEndpoints { addresses: BTreeMap::from([(("10.96.0.10".parse().unwrap(), 53), endpoints)]) }
     }
 
     #[test]
     fn detects_stale_entries() {
-        let flows: Vec<Flow> = [TRANSLATED, UNTRANSLATED, "garbage"].iter().filter_map(|line| parse(line)).collect();
+        let flows: Vec<Entry> = [TRANSLATED, UNTRANSLATED, "garbage"].iter().filter_map(|line| parse(line)).collect();
         assert_eq!(flows.len(), 2);
         assert_eq!(flows[0].target, ("10.244.0.9".parse().unwrap(), 1053));
         // The endpoint exists, so only the entry from the time without endpoints is stale.

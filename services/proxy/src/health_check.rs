@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, AsyncContext as _, Context, StreamHandler};
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
+use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -20,14 +22,16 @@ use trireme_service::Backoff;
 use trireme_service::actor::{self, Address, Limits};
 use trireme_service::tasks;
 
-use crate::plan::NodePorts;
+use crate::family::Family;
+use crate::model::{NodeView, ServicePort};
+use crate::plan::{NodePortAddresses, RuleOptions};
 use crate::sync::Progress;
-use crate::view::{NodeView, ServicePort};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REQUEST_BYTES: u64 = 16 * 1024;
+const LISTEN_BACKLOG: u32 = 128;
 
 /// The checks that match the current rules, by the address to listen on.
 pub(crate) type HealthChecks = BTreeMap<SocketAddr, HealthCheck>;
@@ -42,22 +46,28 @@ pub(crate) fn plan(
     services: &[Arc<Service>],
     ports: &[ServicePort],
     node: &NodeView,
-    node_ports: &NodePorts,
+    options: &RuleOptions,
 ) -> HealthChecks {
-    let addresses = match node_ports {
-        NodePorts::Primary => node.addresses.as_slice(),
-        NodePorts::Within(_) => &[Ipv4Addr::UNSPECIFIED],
+    let addresses = match options.node_ports {
+        NodePortAddresses::Primary => node.addresses.as_slice(),
+        NodePortAddresses::Within(_) => &[options.family.unspecified()],
     };
     let mut checks = HealthChecks::new();
     for service in services {
         let node_port = service.spec.as_ref().and_then(|spec| u16::try_from(spec.health_check_node_port?).ok());
         let Some(node_port) = node_port.filter(|node_port| *node_port != 0) else { continue };
         let key = service.key();
-        let matching =
-            ports.iter().filter(|port| port.name.namespace == key.namespace && port.name.service == key.name);
+        let mut matching = ports
+            .iter()
+            .filter(|port| port.name.namespace == key.namespace && port.name.service == key.name)
+            .peekable();
+        // The Service has no cluster IP of this family.
+        if matching.peek().is_none() {
+            continue;
+        }
         let endpoints =
             matching.flat_map(|port| &port.endpoints).filter(|(_, endpoint)| endpoint.local && endpoint.ready);
-        let pods: BTreeSet<Ipv4Addr> = endpoints.map(|((address, _), _)| *address).collect();
+        let pods: BTreeSet<IpAddr> = endpoints.map(|((address, _), _)| *address).collect();
         let check = HealthCheck { service: key.clone(), local_endpoints: pods.len() };
         checks.extend(addresses.iter().map(|address| (SocketAddr::from((*address, node_port)), check.clone())));
     }
@@ -67,7 +77,8 @@ pub(crate) fn plan(
 #[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) checks: watch::Receiver<HealthChecks>,
-    pub(crate) node_ports: NodePorts,
+    /// The ranges of `--nodeport-addresses`, of both families.
+    pub(crate) ranges: Vec<IpNet>,
     pub(crate) progress: Progress,
     /// The proxy is unhealthy while a change has waited for this long.
     pub(crate) max_lag: Duration,
@@ -127,7 +138,7 @@ impl Server {
     }
 
     async fn accept(&self, address: SocketAddr) -> io::Result<std::convert::Infallible> {
-        let listener = TcpListener::bind(address).await?;
+        let listener = bind(address)?;
         loop {
             let (stream, _) = listener.accept().await?;
             let check = self.checks.borrow().get(&address).cloned();
@@ -140,13 +151,20 @@ impl Server {
 
     /// Whether `--nodeport-addresses` includes this address of the node.
     fn serves(&self, local: IpAddr) -> bool {
-        match (&self.node_ports, local) {
-            (NodePorts::Within(ranges), IpAddr::V4(local)) if !ranges.is_empty() => {
-                ranges.iter().any(|range| range.has(local))
-            }
-            _ => true,
-        }
+        let mut ranges = self.ranges.iter().filter(|range| Family::of(local).has(range)).peekable();
+        ranges.peek().is_none() || ranges.any(|range| range.contains(&local))
     }
+}
+
+/// Listens in one family only, since each family counts its own endpoints.
+fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    if address.is_ipv6() {
+        setsockopt(&socket, sockopt::Ipv6V6Only, &true)?;
+    }
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(LISTEN_BACKLOG)
 }
 
 /// Builds the same response as kube-proxy, for any path.
@@ -174,10 +192,11 @@ async fn respond(mut stream: TcpStream, response: String) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
     use serde_json::Value;
 
     use super::*;
-    use crate::view::service_ports;
+    use crate::model::service_ports;
 
     fn object<T: serde::de::DeserializeOwned>(value: &Value) -> [Arc<T>; 1] {
         [Arc::new(serde_json::from_slice(value.to_string().as_bytes()).unwrap())]
@@ -202,7 +221,12 @@ mod tests {
         }));
         let check = |name: &str| {
             let node = NodeView { name: name.to_owned(), addresses: vec![[10, 0, 0, 1].into()], ..NodeView::default() };
-            let checks = plan(&services, &service_ports(&services, &slices, &node), &node, &NodePorts::Primary);
+            let plan = |family| {
+                let options = crate::Args::parse_from(["proxy"]).options(family).unwrap();
+                plan(&services, &service_ports(&services, &slices, &node, family), &node, &options)
+            };
+            assert!(plan(Family::Ipv6).is_empty());
+            let checks = plan(Family::Ipv4);
             checks[&SocketAddr::from(([10, 0, 0, 1], 30001))].clone()
         };
         assert_eq!((check("a").local_endpoints, check("b").local_endpoints), (1, 0));

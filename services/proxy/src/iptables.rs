@@ -1,18 +1,19 @@
-//! Reads and writes a proxy's iptables chains, with `iptables-save` and `iptables-restore`.
+//! Reads and writes a proxy's iptables chains, with `iptables-save` and `iptables-restore` or their IPv6 forms.
 
 use std::fmt::Write as _;
 
+use crate::family::Family;
 use crate::plan::iptables::{Table, Tables, empty_tables};
 use crate::{Error, tool};
 
 /// The chains with this prefix and the jumps to them, as the kernel has them.
-pub(crate) async fn read(prefix: &str) -> Result<Tables, Error> {
-    Ok(parse(&run("iptables-save", &[], "").await?, prefix))
+pub(crate) async fn read(family: Family, prefix: &str) -> Result<Tables, Error> {
+    Ok(parse(&run(family.select("iptables-save", "ip6tables-save"), &[], "").await?, prefix))
 }
 
 /// Runs a script. Each table changes atomically, and chains that the script does not name are untouched.
-pub(crate) async fn restore(script: &str) -> Result<(), Error> {
-    run("iptables-restore", &["--wait", "--noflush"], script).await.map(drop)
+pub(crate) async fn restore(family: Family, script: &str) -> Result<(), Error> {
+    run(family.select("iptables-restore", "ip6tables-restore"), &["--wait", "--noflush"], script).await.map(drop)
 }
 
 async fn run(binary: &'static str, args: &[&str], input: &str) -> Result<String, Error> {

@@ -1,8 +1,9 @@
 //! Replaces kube-proxy: implements Services on a node, as nftables or iptables rules.
 //!
-//! [`view`] turns Services and EndpointSlices into service ports with endpoints, and [`plan`] turns those into the
+//! `model` turns Services and EndpointSlices into service ports with endpoints, and [`plan`] turns those into the
 //! rules of either [`Mode`]. Both are pure. [`sync`] applies the difference to the kernel's rules, and [`conntrack`]
-//! removes stale UDP entries. Only the Services that have changed are planned again.
+//! removes stale UDP entries. Only the Services that have changed are planned again. Each IP family has its own plan
+//! and its own rules.
 //!
 //! One supervised actor owns the [`sync::Syncer`]. Another runs it after each change, at most once per
 //! `--nftables-min-sync-period`, and has it compare the kernel's rules with its own every `--nftables-sync-period`.
@@ -19,9 +20,14 @@ mod config;
 pub mod conntrack;
 mod entry;
 mod error;
+mod family;
+mod family_rules;
 mod health_check;
 mod iptables;
+mod ipv4;
+mod localhost;
 mod mode;
+mod model;
 pub mod nft;
 pub mod plan;
 mod programming_latency;
@@ -32,10 +38,10 @@ pub mod sync;
 mod tamper;
 mod tool;
 mod usable_endpoints;
-pub mod view;
 
 pub use config::Args;
 pub use entry::main;
 pub use error::Error;
+pub use ipv4::view;
 pub use mode::Mode;
 pub use run::run;

@@ -5,8 +5,9 @@ use std::fmt;
 use tracing::Instrument as _;
 use trireme_telemetry::{Kind, SpanExt as _, span};
 
+use crate::family::Family;
 use crate::plan::iptables::{Tables, chain_prefix};
-use crate::plan::{self, Options, Plan};
+use crate::plan::{self, Plan, RuleOptions};
 use crate::{Error, iptables, nft, ruleset};
 
 /// The kernel interface that implements Services.
@@ -36,10 +37,10 @@ impl Mode {
     }
 
     /// Checks that the mode's tools are installed and permitted to read the rules.
-    pub(crate) async fn check_supported(self, options: &Options) -> Result<(), Error> {
+    pub(crate) async fn check_supported(self, options: &RuleOptions) -> Result<(), Error> {
         match self {
             Self::Nftables => nft::probe().await,
-            Self::Iptables => iptables::read(&chain_prefix(options)).await.map(drop),
+            Self::Iptables => read_chains(options).await.map(drop),
         }
     }
 
@@ -49,34 +50,40 @@ impl Mode {
         self,
         plan: &mut Plan,
         current: Option<AppliedRules>,
-        options: &Options,
+        options: &RuleOptions,
     ) -> Result<(String, AppliedRules), Error> {
         let (before, after) = plan.take_rule_changes();
-        let table = &options.table;
+        let table = &options.nft_table();
         let current = match (self, current) {
-            (Self::Nftables, Some(_)) => return Ok((ruleset::update(table, &before, &after), AppliedRules::Nftables)),
+            (Self::Nftables, Some(_)) => {
+                return Ok((ruleset::update_script(table, &before, &after), AppliedRules::Nftables));
+            }
             (Self::Nftables, None) => {
-                return Ok((ruleset::rewrite(table, &plan::base(options), &plan.ruleset()), AppliedRules::Nftables));
+                return Ok((
+                    ruleset::rewrite_script(table, &plan::base_commands(options), &plan.ruleset()),
+                    AppliedRules::Nftables,
+                ));
             }
             (Self::Iptables, Some(AppliedRules::Iptables(current))) => current,
-            (Self::Iptables, _) => iptables::read(&chain_prefix(options)).await?,
+            (Self::Iptables, _) => read_chains(options).await?,
         };
         let desired = plan::iptables::render(&plan.routing(options), options);
         Ok((iptables::update_script(&current, &desired), AppliedRules::Iptables(desired)))
     }
 
     /// Runs a script from [`Mode::script`].
-    pub(crate) async fn apply(self, script: &str, is_rewrite: bool) -> Result<(), Error> {
+    pub(crate) async fn apply(self, family: Family, script: &str, is_rewrite: bool) -> Result<(), Error> {
         let (name, failure_metric) = match self {
             Self::Nftables => ("nft transaction", "kubeproxy_sync_proxy_rules_nftables_sync_failures_total"),
             Self::Iptables => ("iptables-restore", "kubeproxy_sync_proxy_rules_iptables_restore_failures_total"),
         };
         let span = span(name).kind(Kind::Client).start();
         span.attribute("trireme.script_bytes", i64::try_from(script.len()).unwrap_or(i64::MAX));
+        span.attribute("trireme.ip_family", family.name());
         span.attribute("trireme.whole_table", is_rewrite);
         let result = match self {
             Self::Nftables => nft::transaction(script).instrument(span.clone()).await,
-            Self::Iptables => iptables::restore(script).instrument(span.clone()).await,
+            Self::Iptables => iptables::restore(family, script).instrument(span.clone()).await,
         };
         if let Err(error) = &result {
             span.fail(error.to_string());
@@ -86,33 +93,40 @@ impl Mode {
     }
 
     /// The kernel's rules as text that changes only when the rules do.
-    pub(crate) async fn list_rules(self, options: &Options) -> Result<String, Error> {
+    pub(crate) async fn list_rules(self, options: &RuleOptions) -> Result<String, Error> {
         match self {
-            Self::Nftables => nft::listing(&options.table).await,
-            Self::Iptables => Ok(iptables::update_script(
-                &plan::iptables::empty_tables(),
-                &iptables::read(&chain_prefix(options)).await?,
-            )),
+            Self::Nftables => nft::list_table(options.family, &options.table).await,
+            Self::Iptables => {
+                Ok(iptables::update_script(&plan::iptables::empty_tables(), &read_chains(options).await?))
+            }
         }
     }
 
-    /// Removes this mode's rules. A host on which the mode does not work has none.
-    pub(crate) async fn remove_rules(self, options: &Options) -> Result<(), Error> {
-        if self.check_supported(options).await.is_err() {
-            return Ok(());
-        }
-        let table = &options.table;
+    /// Removes this mode's rules, and returns whether there were any. A host on which the mode does not work has none.
+    pub(crate) async fn remove_rules(self, options: &RuleOptions) -> Result<bool, Error> {
         match self {
-            Self::Nftables => nft::transaction(&format!("add table ip {table}\ndelete table ip {table}\n")).await,
-            Self::Iptables => remove_chains(options).await,
+            Self::Nftables => {
+                let table = options.nft_table();
+                if !nft::has_table(&table).await.unwrap_or(false) {
+                    return Ok(false);
+                }
+                nft::transaction(&format!("delete table {table}\n")).await?;
+            }
+            Self::Iptables => {
+                let Ok(current) = read_chains(options).await else { return Ok(false) };
+                let script = iptables::update_script(&current, &plan::iptables::empty_tables());
+                if script.is_empty() {
+                    return Ok(false);
+                }
+                iptables::restore(options.family, &script).await?;
+            }
         }
+        Ok(true)
     }
 }
 
-async fn remove_chains(options: &Options) -> Result<(), Error> {
-    let script =
-        iptables::update_script(&iptables::read(&chain_prefix(options)).await?, &plan::iptables::empty_tables());
-    if script.is_empty() { Ok(()) } else { iptables::restore(&script).await }
+async fn read_chains(options: &RuleOptions) -> Result<Tables, Error> {
+    iptables::read(options.family, &chain_prefix(options)).await
 }
 
 impl fmt::Display for Mode {

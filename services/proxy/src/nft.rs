@@ -5,6 +5,7 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
+use crate::family::Family;
 use crate::{Error, tool};
 
 pub use crate::compat::nft::*;
@@ -17,13 +18,23 @@ pub async fn transaction(script: &str) -> Result<(), Error> {
     run(&["-f", "-"], script).await.map(drop)
 }
 
-/// Lists the table without the state that traffic changes: counters and the elements of dynamic sets.
+/// Lists an IPv4 table without the state that traffic changes: counters and the elements of dynamic sets.
 ///
 /// # Errors
 /// The table does not exist, or nft cannot be run.
 pub async fn listing(table: &str) -> Result<String, Error> {
-    let text = run(&["--stateless", "list", "table", "ip", table], "").await?;
+    list_table(Family::Ipv4, table).await
+}
+
+/// The [`listing`] of a table of either family.
+pub(crate) async fn list_table(family: Family, table: &str) -> Result<String, Error> {
+    let text = run(&["--stateless", "list", "table", family.nft_keyword(), table], "").await?;
     Ok(without_dynamic_elements(&text))
+}
+
+/// Whether a table exists. `table` includes the family.
+pub(crate) async fn has_table(table: &str) -> Result<bool, Error> {
+    Ok(run(&["list", "tables"], "").await?.lines().any(|line| line.strip_prefix("table ") == Some(table)))
 }
 
 /// The number of rules and elements in a [`listing`].
@@ -52,10 +63,13 @@ pub async fn probe() -> Result<(), Error> {
 }
 
 /// Checks, without changing any rule, that the kernel has the expressions that the rules need.
-pub(crate) async fn probe_expressions() -> Result<(), Error> {
-    let numgen = "add rule ip probe c numgen random mod 2 vmap { 0 : accept, 1 : drop }\n\
-                  add map ip probe m { typeof tcp dport . numgen random mod 1 : ip daddr . tcp dport ; }\n\
-                  add rule ip probe c dnat ip to tcp dport . numgen random mod 2 offset 0 map @m\n";
+pub(crate) async fn probe_expressions(family: Family) -> Result<(), Error> {
+    let ip = family.nft_keyword();
+    let numgen = format!(
+        "add rule {ip} probe c numgen random mod 2 vmap {{ 0 : accept, 1 : drop }}\n\
+         add map {ip} probe m {{ typeof tcp dport . numgen random mod 1 : {ip} daddr . tcp dport ; }}\n\
+         add rule {ip} probe c dnat {ip} to tcp dport . numgen random mod 2 offset 0 map @m\n"
+    );
     let probes = [
         (
             numgen,
@@ -63,12 +77,15 @@ pub(crate) async fn probe_expressions() -> Result<(), Error> {
              map's key, such as 1.0.6",
         ),
         (
-            "add rule ip probe c fib daddr type local\n",
-            "fib expression (CONFIG_NFT_FIB_IPV4; on Windows, run `wsl --update`)",
+            format!("add rule {ip} probe c fib daddr type local\n"),
+            family.select(
+                "fib expression (CONFIG_NFT_FIB_IPV4; on Windows, run `wsl --update`)",
+                "fib expression for IPv6 (CONFIG_NFT_FIB_IPV6)",
+            ),
         ),
     ];
     for (rules, requirement) in probes {
-        match run(&["--check", "-f", "-"], &format!("add table ip probe\nadd chain ip probe c\n{rules}")).await {
+        match run(&["--check", "-f", "-"], &format!("add table {ip} probe\nadd chain {ip} probe c\n{rules}")).await {
             Err(Error::Nft(reason)) => {
                 return Err(Error::Nft(format!("Services need the kernel's {requirement}: {reason}")));
             }
@@ -109,7 +126,7 @@ fn without_dynamic_elements(listing: &str) -> String {
     out
 }
 
-/// Reports every transaction that touches the table, including the proxy's own.
+/// Reports every transaction that touches the table of either family, including the proxy's own.
 #[derive(Debug)]
 pub struct Monitor {
     lines: tokio::io::Lines<BufReader<tokio::process::ChildStdout>>,
@@ -171,7 +188,7 @@ impl Monitor {
 fn touches(line: &str, table: &str) -> bool {
     let mut words = line.split_whitespace();
     let (Some(_), Some(kind)) = (words.next(), words.next()) else { return false };
-    let (Some("ip"), Some(name)) = (words.next(), words.next()) else { return false };
+    let (Some("ip" | "ip6"), Some(name)) = (words.next(), words.next()) else { return false };
     name == table && !(kind == "element" && words.next().is_some_and(|set| set.starts_with("affinity-")))
 }
 
@@ -187,6 +204,7 @@ mod tests {
         assert!(!touches("add table ip kube-proxy-two", "kube-proxy"));
         assert!(!touches("add element ip kube-proxy affinity-1 { 10.0.0.1 }", "kube-proxy"));
         assert!(!touches("add rule inet kube-proxy x drop", "kube-proxy"));
+        assert!(touches("delete table ip6 kube-proxy", "kube-proxy"));
         assert!(!touches("}", "kube-proxy"));
     }
 

@@ -7,6 +7,8 @@ use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
 use trireme_client::Change;
 
+use crate::family::Family;
+
 /// The annotation in which the EndpointSlice controller records the time of the change.
 const TRIGGER_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 /// Limits the memory that is used while syncs fail.
@@ -16,7 +18,7 @@ const MAX_PENDING: usize = 10_000;
 #[derive(Clone)]
 pub(crate) struct ProgrammingLatency {
     started: Timestamp,
-    pending: Arc<Mutex<Vec<Timestamp>>>,
+    pending: Arc<Mutex<Vec<(Family, Timestamp)>>>,
 }
 
 impl ProgrammingLatency {
@@ -31,24 +33,28 @@ impl ProgrammingLatency {
             Change::Updated { old, new } => (trigger_time(old), trigger_time(new)),
             Change::Deleted(_) => return,
         };
+        let family = Family::ALL.into_iter().find(|family| family.name() == change.object().address_type);
         let mut pending = self.pending.lock();
         if after > before.max(Some(self.started)) && pending.len() < MAX_PENDING {
-            pending.extend(after);
+            pending.extend(family.zip(after));
         }
     }
 
-    /// Records the pending changes after a successful sync.
-    pub(crate) fn record(&self, now: Timestamp) {
-        let histogram = metrics::histogram!("kubeproxy_network_programming_duration_seconds", "ip_family" => "IPv4");
-        self.pending
-            .lock()
-            .drain(..)
-            .for_each(|time| histogram.record(now.duration_since(time).as_secs_f64().max(0.0)));
+    /// Records the pending changes after a successful sync of these families.
+    pub(crate) fn record(&self, now: Timestamp, families: &[Family]) {
+        let pending = std::mem::take(&mut *self.pending.lock());
+        for family in families {
+            let histogram =
+                metrics::histogram!("kubeproxy_network_programming_duration_seconds", "ip_family" => family.name());
+            for (_, time) in pending.iter().filter(|(other, _)| other == family) {
+                histogram.record(now.duration_since(*time).as_secs_f64().max(0.0));
+            }
+        }
     }
 }
 
 fn trigger_time(slice: &EndpointSlice) -> Option<Timestamp> {
-    slice.metadata.annotations.as_ref()?.get(TRIGGER_TIME).filter(|_| slice.address_type == "IPv4")?.parse().ok()
+    slice.metadata.annotations.as_ref()?.get(TRIGGER_TIME)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -69,6 +75,6 @@ mod tests {
         for (old, new) in [(20, 20), (20, 30), (30, 20)] {
             latency.observe(&Change::Updated { old: slice(old), new: slice(new) });
         }
-        assert_eq!(*latency.pending.lock(), [time(20), time(30)]);
+        assert_eq!(*latency.pending.lock(), [(Family::Ipv4, time(20)), (Family::Ipv4, time(30))]);
     }
 }

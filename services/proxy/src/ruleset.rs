@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+pub use crate::ipv4::ruleset::*;
+
 /// The part of the table that depends on Services; the rest is fixed when the proxy starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ruleset {
@@ -31,36 +33,34 @@ impl Ruleset {
     }
 }
 
-/// A script that replaces the table with `base` and `desired` atomically.
-#[must_use]
-pub fn rewrite(table: &str, base: &[String], desired: &Ruleset) -> String {
+/// A script that replaces the table with `base` and `desired` atomically. `table` includes the family.
+pub(crate) fn rewrite_script(table: &str, base: &[String], desired: &Ruleset) -> String {
     // Add the table first, since deleting a missing table would fail.
-    let mut script = format!("add table ip {table}\ndelete table ip {table}\nadd table ip {table}\n");
+    let mut script = format!("add table {table}\ndelete table {table}\nadd table {table}\n");
     for command in base {
         let _ = writeln!(script, "{command}");
     }
-    script += &update(table, &Ruleset::default(), desired);
+    script += &update_script(table, &Ruleset::default(), desired);
     script
 }
 
 /// A script that turns `current` into `desired`; empty if they are equal.
-#[must_use]
-pub fn update(table: &str, current: &Ruleset, desired: &Ruleset) -> String {
+pub(crate) fn update_script(table: &str, current: &Ruleset, desired: &Ruleset) -> String {
     let mut script = String::new();
     for (name, definition) in desired.dynamic_sets.iter().filter(|(name, _)| !current.dynamic_sets.contains_key(*name))
     {
-        let _ = writeln!(script, "add set ip {table} {name} {definition}");
+        let _ = writeln!(script, "add set {table} {name} {definition}");
     }
     // Chains must exist before rules can jump to them.
     let changed: Vec<_> =
         desired.chains.iter().filter(|(name, rules)| current.chains.get(*name) != Some(rules)).collect();
     for (name, _) in &changed {
         let command = if current.chains.contains_key(*name) { "flush" } else { "add" };
-        let _ = writeln!(script, "{command} chain ip {table} {name}");
+        let _ = writeln!(script, "{command} chain {table} {name}");
     }
     for (name, rules) in &changed {
         for rule in *rules {
-            let _ = writeln!(script, "add rule ip {table} {name} {rule}");
+            let _ = writeln!(script, "add rule {table} {name} {rule}");
         }
     }
     let set_names: BTreeSet<_> = current.elements.keys().chain(desired.elements.keys()).collect();
@@ -76,13 +76,13 @@ pub fn update(table: &str, current: &Ruleset, desired: &Ruleset) -> String {
     // Obsolete chains may still refer to each other, so all are flushed before any is deleted.
     let obsolete: Vec<_> = current.chains.keys().filter(|name| !desired.chains.contains_key(*name)).collect();
     for name in &obsolete {
-        let _ = writeln!(script, "flush chain ip {table} {name}");
+        let _ = writeln!(script, "flush chain {table} {name}");
     }
     for name in &obsolete {
-        let _ = writeln!(script, "delete chain ip {table} {name}");
+        let _ = writeln!(script, "delete chain {table} {name}");
     }
     for name in current.dynamic_sets.keys().filter(|name| !desired.dynamic_sets.contains_key(*name)) {
-        let _ = writeln!(script, "delete set ip {table} {name}");
+        let _ = writeln!(script, "delete set {table} {name}");
     }
     script
 }
@@ -101,6 +101,6 @@ fn write_elements<'a>(
         })
         .collect();
     if !list.is_empty() {
-        let _ = writeln!(script, "{command} element ip {table} {set_name} {{ {} }}", list.join(", "));
+        let _ = writeln!(script, "{command} element {table} {set_name} {{ {} }}", list.join(", "));
     }
 }

@@ -12,6 +12,9 @@ use trireme_service::Context;
 use trireme_service::actor::Address;
 use trireme_service::health::Scope;
 
+use crate::family::Family;
+use crate::localhost;
+use crate::plan::RuleOptions;
 use crate::schedule::{Barrier, Dependencies, Scheduler};
 use crate::sync::{Progress, Stores, Syncer};
 use crate::{Args, Mode, health_check, nft};
@@ -24,19 +27,28 @@ const SELECTOR: &str = "!service.kubernetes.io/service-proxy-name,!service.kuber
 /// # Errors
 /// A flag is invalid, the proxy mode does not work on this host, or the health endpoint's address is in use.
 pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
-    let (mode, options) = (args.mode()?, args.options()?);
+    let (mode, options) = (args.mode()?, args.all_options()?);
     if !args.unsupported_fields.is_empty() {
         tracing::warn!(fields = args.unsupported_fields.join(", "), "ignoring unsupported configuration fields");
     }
-    mode.check_supported(&options).await?;
+    let table = options[0].table.clone();
+    // Without `--cluster-cidr`, the families are unknown until the Node has been read.
+    let is_configured = |options: &&RuleOptions| !options.cluster_cidrs.is_empty();
+    let first = options.iter().find(is_configured).unwrap_or(&options[0]);
+    mode.check_supported(first).await?;
     if args.cleanup {
-        // Both are attempted, even if the first fails.
-        mode.remove_rules(&options).await.and(mode.other().remove_rules(&options).await)?;
-        tracing::info!(table = options.table, "rules removed");
+        // All are attempted, even if one fails.
+        let mut outcome = Ok(());
+        for options in &options {
+            outcome =
+                outcome.and(mode.remove_rules(options).await).and(mode.other().remove_rules(options).await).map(drop);
+        }
+        outcome?;
+        tracing::info!(table, "rules removed");
         return Ok(());
     }
     if mode == Mode::Nftables {
-        nft::probe_expressions().await?;
+        nft::probe_expressions(first.family).await?;
     }
     let client = Client::new(Config::from_args(&args.client, "kube-proxy")?)?;
     let tasks = Tasks::from(context.tasks.clone());
@@ -51,14 +63,18 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let max_lag = 2 * args.nftables_sync_period;
     add_health_checks(&context, &progress, &stores, max_lag);
     context.serve_endpoints(&args.healthz_bind_address, None).await?;
+    for port in localhost::PORTS.into_iter().filter(|_| args.localhost_endpoints) {
+        let endpoints = localhost::Endpoints { mode, progress: progress.clone(), max_lag };
+        trireme_service::tasks::detach(endpoints.serve(port));
+    }
     Publisher::on_node(Component::PROXY, nodes.store(), stores.node_name.clone()).start(&context, &client);
 
     let (health_checks, checks) = watch::channel(health_check::HealthChecks::new());
-    let node_ports = options.node_ports.clone();
-    let server = health_check::Server { checks, node_ports, progress: progress.clone(), max_lag };
+    let ranges = options.iter().flat_map(|options| options.node_ports.ranges()).copied().collect();
+    let server = health_check::Server { checks, ranges, progress: progress.clone(), max_lag };
     let _listeners = health_check::Listeners::spawn(server);
 
-    tracing::info!(%mode, table = options.table, "waiting for Services and EndpointSlices");
+    tracing::info!(%mode, table, "waiting for Services and EndpointSlices");
     // The Lease's task and the scheduler each need the other.
     let scheduler_address = Arc::new(SetOnce::new());
     let dependencies = Dependencies {
@@ -66,13 +82,13 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         services,
         slices,
         nodes,
-        table: (mode == Mode::Nftables).then(|| options.table.clone()),
+        table: (mode == Mode::Nftables).then_some(table),
         progress: progress.clone(),
         min_sync_period: args.nftables_min_sync_period,
         sync_period: args.nftables_sync_period,
     };
     let scheduler = Scheduler::spawn(dependencies, move || {
-        let syncer = Syncer::new(options.clone(), stores.clone(), args.trace_window, progress.clone());
+        let syncer = Syncer::for_families(options.clone(), stores.clone(), args.trace_window, progress.clone());
         syncer.with_mode(mode).with_health_checks(health_checks.clone())
     });
     scheduler_address.set(scheduler.clone())?;
@@ -91,7 +107,7 @@ fn add_health_checks(context: &Context, progress: &Progress, stores: &Stores, ma
     });
     let stores = stores.clone();
     context.health.add("node-eligible", Scope::Ready, move || {
-        let eligible = stores.node().eligible;
+        let eligible = stores.node_view(Family::Ipv4).eligible;
         async move { if eligible { Ok(()) } else { Err("the node is about to be deleted".to_owned()) } }
     });
 }

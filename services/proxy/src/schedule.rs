@@ -171,13 +171,16 @@ impl Scheduler {
             match result {
                 Ok(transactions) => {
                     this.tamper.record_own_transactions(transactions);
-                    this.latency.record(Timestamp::now());
+                    this.latency.record(Timestamp::now(), &this.dependencies.progress.families());
                     this.acknowledge_barriers();
                     if transactions > 0 {
                         this.dependencies.lease.changed();
                     }
                 }
                 Err(error) => {
+                    this.tamper.record_own_transactions(this.dependencies.progress.take_partial_transactions());
+                    // The syncer remembers which family it has yet to rewrite.
+                    pending.rewrite = false;
                     let backoff = pending.backoff.next_delay();
                     tracing::error!(%error, ?backoff, "failed to write rules");
                     *this.queue(backoff) = pending;

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -15,11 +16,12 @@ use trireme_service::Backoff;
 use trireme_telemetry::{Kind, SpanExt as _, span};
 
 use crate::catalog::Catalog;
+use crate::family::Family;
+use crate::family_rules::FamilyRules;
 use crate::health_check::HealthChecks;
-use crate::mode::AppliedRules;
-use crate::plan::{self, Options, Plan};
-use crate::view::NodeView;
-use crate::{Error, Mode, conntrack, nft};
+use crate::model::NodeView;
+use crate::plan::RuleOptions;
+use crate::{Args, Error, Mode};
 
 pub use crate::compat::sync::*;
 
@@ -40,10 +42,9 @@ pub struct Stores {
 }
 
 impl Stores {
-    /// The current view of this node.
-    #[must_use]
-    pub fn node(&self) -> NodeView {
-        NodeView::new(&self.node_name, self.nodes.get(&ObjectKey::cluster(&self.node_name)).as_deref())
+    /// The current view of this node, with its addresses of one family.
+    pub(crate) fn node_view(&self, family: Family) -> NodeView {
+        NodeView::new(&self.node_name, self.nodes.get(&ObjectKey::cluster(&self.node_name)).as_deref(), family)
     }
 }
 
@@ -54,7 +55,11 @@ pub struct Progress(Arc<Mutex<ProgressState>>);
 #[derive(Debug, Default)]
 struct ProgressState {
     waiting_since: Option<Instant>,
-    synced: bool,
+    /// The families of the last successful sync; empty before the first.
+    families: Vec<Family>,
+    synced_at: Option<Timestamp>,
+    /// The transactions that succeeded in the last sync, if that failed for another family.
+    partial_transactions: usize,
 }
 
 impl Progress {
@@ -63,8 +68,21 @@ impl Progress {
         self.0.lock().waiting_since.get_or_insert_with(Instant::now);
     }
 
-    fn mark_synced(&self) {
-        *self.0.lock() = ProgressState { waiting_since: None, synced: true };
+    fn mark_synced(&self, families: Vec<Family>) {
+        *self.0.lock() =
+            ProgressState { waiting_since: None, families, synced_at: Some(Timestamp::now()), partial_transactions: 0 };
+    }
+
+    pub(crate) fn synced_at(&self) -> Option<Timestamp> {
+        self.0.lock().synced_at
+    }
+
+    pub(crate) fn take_partial_transactions(&self) -> usize {
+        std::mem::take(&mut self.0.lock().partial_transactions)
+    }
+
+    pub(crate) fn families(&self) -> Vec<Family> {
+        self.0.lock().families.clone()
     }
 
     /// Fails before the first sync, and while a change has waited for longer than `max_lag`.
@@ -77,7 +95,7 @@ impl Progress {
             Some(since) if since.elapsed() > max_lag => {
                 Err(format!("rules have been out of date for {:?}", since.elapsed()))
             }
-            _ if !state.synced => Err("rules have not been written yet".to_owned()),
+            _ if state.families.is_empty() => Err("rules have not been written yet".to_owned()),
             _ => Ok(()),
         }
     }
@@ -87,46 +105,55 @@ impl Progress {
 #[derive(Debug)]
 pub struct Syncer {
     mode: Mode,
-    options: Options,
+    /// The families that the proxy serves.
+    served: Vec<FamilyRules>,
+    unserved: Vec<RuleOptions>,
+    /// `--cluster-cidr` is not set, so the proxy serves the families of the Node's addresses.
+    follows_node: bool,
     stores: Stores,
     trace_window: Duration,
     progress: Progress,
     /// If `None`, every sync reads all objects from `stores`.
     catalog: Option<Catalog>,
-    plan: Plan,
-    /// The rules in the kernel. `None` if unknown, which makes the next sync write them all.
-    applied: Option<AppliedRules>,
-    /// The kernel's listing of the current rules, if there is one yet.
-    last_listing: Option<String>,
-    /// An earlier run may have used the other mode.
-    other_mode_removed: bool,
+    /// An earlier run may have used the other mode, or another family.
+    leftovers_removed: bool,
     health_checks: watch::Sender<HealthChecks>,
     /// Until this is set, `health_checks` may hold those of an earlier syncer.
     checks_published: bool,
-    /// The last cleanup of conntrack entries failed, so the next one covers all Services.
-    cleanup_failed: bool,
     handled: HandledIntents,
     backoff: Backoff,
 }
 
 impl Syncer {
-    /// A syncer in nftables mode, whose first sync replaces whatever rules it finds.
-    #[must_use]
-    pub fn new(options: Options, stores: Stores, trace_window: Duration, progress: Progress) -> Self {
+    /// A syncer for the proxy's flags, whose first sync replaces whatever rules it finds.
+    ///
+    /// # Errors
+    /// A flag is invalid.
+    pub fn from_args(args: &Args, stores: Stores, progress: Progress) -> Result<Self, Error> {
+        Ok(Self::for_families(args.all_options()?, stores, args.trace_window, progress).with_mode(args.mode()?))
+    }
+
+    /// A syncer in nftables mode. It serves those of `families` that have a cluster CIDR or, if none has, those of the
+    /// Node's addresses.
+    pub(crate) fn for_families(
+        families: Vec<RuleOptions>,
+        stores: Stores,
+        trace_window: Duration,
+        progress: Progress,
+    ) -> Self {
+        let (served, unserved): (Vec<_>, _) = families.into_iter().partition(|family| !family.cluster_cidrs.is_empty());
         Self {
             mode: Mode::default(),
-            options,
+            follows_node: served.is_empty(),
+            served: served.into_iter().map(FamilyRules::new).collect(),
+            unserved,
             stores,
             trace_window,
             progress,
             catalog: None,
-            plan: Plan::default(),
-            applied: None,
-            last_listing: None,
-            other_mode_removed: false,
+            leftovers_removed: false,
             health_checks: watch::Sender::default(),
             checks_published: false,
-            cleanup_failed: false,
             handled: HandledIntents::default(),
             backoff: retry_backoff(),
         }
@@ -135,7 +162,8 @@ impl Syncer {
     /// Sets the proxy mode.
     #[must_use]
     pub fn with_mode(self, mode: Mode) -> Self {
-        Self { mode, plan: Plan::default(), applied: None, other_mode_removed: false, checks_published: false, ..self }
+        let served = self.served.into_iter().map(|rules| FamilyRules::new(rules.options)).collect();
+        Self { mode, served, leftovers_removed: false, checks_published: false, ..self }
     }
 
     /// Replaces the stores. For tests, whose stores are immutable.
@@ -156,77 +184,102 @@ impl Syncer {
 
     /// Makes the next sync write all rules, because another process has changed them.
     pub fn force_rewrite(&mut self) {
-        self.applied = None;
+        self.served.iter_mut().for_each(|rules| rules.applied = None);
     }
 
     /// Brings the rules up to date, and returns the number of transactions: 0 if they were current.
     ///
     /// # Errors
-    /// The kernel rejected the rules, or the mode's tools cannot be run.
+    /// The kernel rejected the rules, or the mode's tools cannot be run. The other family is still synced.
     pub async fn sync(&mut self, triggers: &Triggers) -> Result<usize, Error> {
         let started = Instant::now();
         let replan_all = self.catalog.is_none();
         let catalog = self.catalog.clone();
         let catalog =
             catalog.unwrap_or_else(|| Catalog::from_objects(self.stores.services.list(), self.stores.slices.list()));
-        let changed = self.plan.update(&catalog, replan_all, self.stores.node(), self.mode, &self.options);
-        let is_rewrite = self.applied.is_none();
-        let written = (changed || is_rewrite) && self.write_rules(triggers, started).await?;
-        self.remove_other_mode().await;
-        self.publish_health_checks();
-        self.clean_conntrack().await;
-        self.progress.mark_synced();
-        self.backoff.reset();
-        if written {
-            // A listing takes time in proportion to the table, so an incremental change leaves it to `verify`.
-            let is_incremental = self.mode == Mode::Nftables && !is_rewrite;
-            self.last_listing = if is_incremental { None } else { self.mode.list_rules(&self.options).await.ok() };
+        let changed = catalog.take_changed();
+        self.add_node_families();
+        let (mut written, mut outcome) = (Vec::new(), Ok(()));
+        for at in 0..self.served.len() {
+            let FamilyRules { options, plan, applied, .. } = &mut self.served[at];
+            let node = self.stores.node_view(options.family);
+            let is_rewrite = applied.is_none();
+            if plan.update(&catalog, &changed, replan_all, node, self.mode, options) || is_rewrite {
+                match self.write_rules(at, triggers, started).await {
+                    Ok(true) => written.push((at, is_rewrite)),
+                    Ok(false) => {}
+                    Err(error) => outcome = outcome.and(Err(error)),
+                }
+            }
         }
-        Ok(usize::from(written))
+        self.publish_health_checks();
+        for rules in self.served.iter_mut().filter(|rules| rules.applied.is_some()) {
+            rules.clean_conntrack().await;
+        }
+        outcome.inspect_err(|_| self.progress.0.lock().partial_transactions = written.len())?;
+        if !written.is_empty() {
+            self.handled.record(triggers);
+        }
+        let removals = self.remove_leftovers().await;
+        self.progress.mark_synced(self.served.iter().map(|rules| rules.options.family).collect());
+        self.backoff.reset();
+        // A listing takes time in proportion to the table, so an incremental change leaves it to `verify`.
+        for (at, _) in written.iter().filter(|(_, is_rewrite)| *is_rewrite || self.mode == Mode::Iptables) {
+            let rules = &mut self.served[*at];
+            rules.last_listing = self.mode.list_rules(&rules.options).await.ok();
+        }
+        Ok(written.len() + removals)
     }
 
-    /// Applies the plan to the kernel. Returns whether that took a transaction.
-    async fn write_rules(&mut self, triggers: &Triggers, started: Instant) -> Result<bool, Error> {
-        // If this fails, `self.applied` stays `None`, so the next sync writes all rules.
-        let applied = self.applied.take();
+    /// Starts to serve the families of the Node's addresses, or IPv4 if it has none. No family is ever dropped, so that
+    /// Services keep working while the Node is being registered again.
+    fn add_node_families(&mut self) {
+        if !self.follows_node {
+            return;
+        }
+        let has_address = |options: &mut RuleOptions| !self.stores.node_view(options.family).addresses.is_empty();
+        self.served.extend(self.unserved.extract_if(.., has_address).map(FamilyRules::new));
+        if self.served.is_empty() {
+            let ipv4 = self.unserved.extract_if(.., |options| options.family == Family::Ipv4);
+            self.served.extend(ipv4.map(FamilyRules::new));
+        }
+    }
+
+    /// Applies the plan of the family `self.served[at]` to the kernel. Returns whether that took a transaction.
+    async fn write_rules(&mut self, at: usize, triggers: &Triggers, started: Instant) -> Result<bool, Error> {
+        let rules = &mut self.served[at];
+        // If this fails, `applied` stays `None`, so the next sync writes all rules.
+        let applied = rules.applied.take();
         let is_rewrite = applied.is_none();
-        let (script, new_rules) = self.mode.script(&mut self.plan, applied, &self.options).await?;
+        let (script, new_rules) = self.mode.script(&mut rules.plan, applied, &rules.options).await?;
         if !script.is_empty() {
-            let (span, service_ports) = (self.span(triggers), self.plan.port_count());
+            rules.last_listing = None;
+            let (family, service_ports) = (rules.options.family, rules.plan.port_count());
+            let span = self.span(triggers);
             span.attribute("trireme.service_ports", i64::try_from(service_ports).unwrap_or(i64::MAX));
-            if let Err(error) = self.mode.apply(&script, is_rewrite).instrument(span.clone()).await {
+            if let Err(error) = self.mode.apply(family, &script, is_rewrite).instrument(span.clone()).await {
                 span.fail(error.to_string());
                 return Err(error);
             }
-            self.handled.record(triggers);
             metrics::histogram!("kubeproxy_sync_proxy_rules_duration_seconds").record(started.elapsed().as_secs_f64());
             span.in_scope(|| {
-                tracing::info!(service_ports, bytes = script.len(), took = ?started.elapsed(), "rules changed");
+                let took = started.elapsed();
+                tracing::info!(%family, service_ports, bytes = script.len(), ?took, "rules changed");
             });
         }
-        self.applied = Some(new_rules);
+        self.served[at].applied = Some(new_rules);
         Ok(!script.is_empty())
     }
 
     /// Whether the kernel still has the rules that it had after the last change. The first call after an incremental
     /// change can only compare the number of rules and elements.
     pub async fn verify(&mut self) -> bool {
-        self.remove_other_mode().await;
-        let listing = match self.mode.list_rules(&self.options).await {
-            Ok(listing) => listing,
-            Err(error) => {
-                tracing::debug!(%error, "failed to list the rules");
-                return false;
-            }
-        };
-        if self.last_listing.is_none() && self.mode == Mode::Nftables {
-            let base_rules =
-                plan::base(&self.options).iter().filter(|command| command.starts_with("add rule ")).count();
-            if nft::count_entries(&listing) != base_rules + self.plan.ruleset_size() {
-                return false;
-            }
+        self.remove_leftovers().await;
+        let mut is_intact = !self.served.is_empty();
+        for rules in &mut self.served {
+            is_intact &= rules.verify(self.mode).await;
         }
-        *self.last_listing.get_or_insert_with(|| listing.clone()) == listing
+        is_intact
     }
 
     /// The backoff after another failure.
@@ -241,41 +294,41 @@ impl Syncer {
         span("sync rules").kind(Kind::Consumer).parent(parent).links(&links).start()
     }
 
-    /// Runs after this mode's rules are in place, so that Services keep working during a switch.
-    async fn remove_other_mode(&mut self) {
-        if self.other_mode_removed {
-            return;
+    /// Removes the rules of the other mode, and of a family that `--cluster-cidr` does not have. Runs after the current
+    /// rules are in place, so that Services keep working during a switch. Returns the number of transactions in this
+    /// mode.
+    async fn remove_leftovers(&mut self) -> usize {
+        if std::mem::replace(&mut self.leftovers_removed, true) {
+            return 0;
         }
-        let other = self.mode.other();
-        match other.remove_rules(&self.options).await {
-            Ok(()) => self.other_mode_removed = true,
-            Err(error) => {
-                tracing::warn!(%error, "failed to remove the rules of {other} mode; retrying at the next sync")
+        let families = self.served.iter().map(|rules| &rules.options).chain(&self.unserved);
+        let other_family = self.unserved.iter().filter(|_| !self.follows_node).map(|options| (self.mode, options));
+        let leftovers: Vec<_> = families.map(|options| (self.mode.other(), options)).chain(other_family).collect();
+        let mut transactions = 0;
+        for (mode, options) in leftovers {
+            match mode.remove_rules(options).await {
+                Ok(removed) => transactions += usize::from(removed && mode == self.mode),
+                Err(error) => {
+                    let family = options.family;
+                    tracing::warn!(%error, %family, "failed to remove the rules of {mode} mode; retrying later");
+                    self.leftovers_removed = false;
+                }
             }
         }
+        transactions
     }
 
+    /// Publishes the checks of the families whose rules are current.
     fn publish_health_checks(&mut self) {
+        let current = |rules: &&mut FamilyRules| rules.applied.is_some();
         if !std::mem::replace(&mut self.checks_published, true) {
-            self.health_checks.send_replace(self.plan.health_checks());
+            let checks = self.served.iter_mut().filter(current).flat_map(|rules| rules.plan.health_checks());
+            self.health_checks.send_replace(checks.collect());
         }
-        // The server reads a check on each request, so it is notified only of added and removed addresses.
-        let changes = self.plan.take_health_check_changes();
-        self.health_checks.send_if_modified(|checks| changes.apply(checks));
-    }
-
-    async fn clean_conntrack(&mut self) {
-        let changed = self.plan.take_udp_changes();
-        let services = if self.cleanup_failed && !changed.is_empty() { self.plan.udp_services() } else { changed };
-        let cleaned = conntrack::clean(&services).await;
-        if !services.is_empty() {
-            self.cleanup_failed = cleaned.is_err();
-        }
-        match cleaned {
-            Ok(0) => {}
-            Ok(removed) => tracing::info!(removed, "removed stale UDP conntrack entries"),
-            // Only old flows are misdirected, until their entries expire.
-            Err(error) => tracing::warn!(%error, "failed to clean up conntrack entries"),
+        for rules in self.served.iter_mut().filter(current) {
+            // The server reads a check on each request, so it is notified only of added and removed addresses.
+            let changes = rules.plan.take_health_check_changes();
+            self.health_checks.send_if_modified(|checks| changes.apply(checks));
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Selects the endpoints that receive a service port's traffic.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
-use crate::view::{Endpoint, NodeView, ServicePort};
+use crate::model::{Endpoint, NodeView, ServicePort};
 
-type Address = (Ipv4Addr, u16);
+type Address = (IpAddr, u16);
 
 /// The usable endpoints of a service port, by traffic policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

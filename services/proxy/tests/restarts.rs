@@ -19,23 +19,26 @@ fn add_service(api: &MockApi, number: u16) {
         "type": "LoadBalancer",
         "externalTrafficPolicy": "Local",
         "clusterIP": format!("10.96.0.{number}"),
+        "clusterIPs": [format!("10.96.0.{number}"), format!("fd00::{number}")],
         "healthCheckNodePort": 30000 + number,
         "ports": [{"port": 80}],
     });
     api.put("services", json!({"metadata": {"name": format!("web-{number}"), "namespace": "default"}, "spec": spec}));
 }
 
-/// Waits until the Service has its rules and its health check.
+/// Waits until the Service has its rules and its health check in both families.
 async fn wait_until_served(number: u16) {
-    let check = || async move {
-        let mut stream = TcpStream::connect(("127.0.0.1", 30000 + number)).await.ok()?;
-        stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.ok()?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).await.ok()?;
-        let rules = nft::listing("kube-proxy").await.ok()?;
-        (response.contains(&format!("web-{number}")) && rules.contains(&format!("10.96.0.{number}"))).then_some(())
-    };
-    poll::until_some(&format!("Service {number} is served"), TIMEOUT, check).await.unwrap();
+    for host in ["127.0.0.1", "::1"] {
+        let check = || async move {
+            let mut stream = TcpStream::connect((host, 30000 + number)).await.ok()?;
+            stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.ok()?;
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.ok()?;
+            let rules = nft::listing("kube-proxy").await.ok()?;
+            (response.contains(&format!("web-{number}")) && rules.contains(&format!("10.96.0.{number}"))).then_some(())
+        };
+        poll::until_some(&format!("Service {number} is served at {host}"), TIMEOUT, check).await.unwrap();
+    }
 }
 
 #[tokio::test]
@@ -45,7 +48,8 @@ async fn services_are_served_after_a_panic_in_each_actor() {
     let api = MockApi::start().await.unwrap();
     add_service(&api, 1);
     let kubeconfig = format!("--kubeconfig={}", api.kubeconfig().display());
-    let args = Args::parse_from(["proxy", "--hostname-override=node", "--nodeport-addresses=all", &kubeconfig]);
+    let flags = "proxy --hostname-override=node --nodeport-addresses=all --cluster-cidr=10.244.0.0/16,fd00:1::/56";
+    let args = Args::parse_from(flags.split(' ').chain([kubeconfig.as_str()]));
     let context = Context::new("proxy", args.common().clone());
     let proxy = tokio::spawn(trireme_proxy::run(args, context.clone()));
     wait_until_served(1).await;

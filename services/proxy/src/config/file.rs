@@ -23,7 +23,7 @@ const KNOWN_FIELDS: [&str; 11] = [
     "nftables",
     "clusterCIDR",
     "nodePortAddresses",
-    // kube-proxy derives the primary IP family from it, which is always IPv4 here.
+    // Selects only the family of the default /healthz address.
     "bindAddress",
 ];
 
@@ -34,6 +34,7 @@ struct ConfigFile {
     api_version: String,
     client_connection: ClientConnection,
     hostname_override: String,
+    bind_address: String,
     healthz_bind_address: String,
     mode: String,
     iptables: ModeConfig,
@@ -99,6 +100,7 @@ impl Args {
             self.hostname_override = Some(file.hostname_override);
         }
         self.healthz_bind_address = match file.healthz_bind_address.as_str() {
+            "" if file.bind_address.contains(':') => format!("[::]:{HEALTHZ_PORT}"),
             "" => format!("0.0.0.0:{HEALTHZ_PORT}"),
             text => text
                 .parse::<IpAddr>()
@@ -144,7 +146,8 @@ fn is_unset(value: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::NodePorts;
+    use crate::family::Family;
+    use crate::plan::NodePortAddresses;
     use clap::Parser as _;
 
     /// `config.conf` in the ConfigMap `kube-proxy` of kubeadm 1.37.
@@ -234,12 +237,11 @@ winkernel:
         assert_eq!(args.client.kubeconfig.as_deref(), Some(Path::new("/var/lib/kube-proxy/kubeconfig.conf")));
         assert_eq!(args.healthz_bind_address, "0.0.0.0:10256");
         assert_eq!(args.mode().unwrap(), crate::Mode::Iptables);
-        let options = args.options().unwrap();
+        let options = args.options(Family::Ipv4).unwrap();
         assert_eq!((options.cluster_cidrs.len(), options.masquerade_mark), (1, 0x4000));
-        let NodePorts::Within(ranges) = options.node_ports else {
-            panic!("iptables mode serves node ports on all addresses")
-        };
-        assert_eq!(ranges.iter().map(ToString::to_string).collect::<Vec<_>>(), ["0.0.0.0/0"]);
+        assert_eq!(options.node_ports, NodePortAddresses::Within(Vec::new()), "all addresses");
+        let ipv6 = self::args(&KUBEADM.replace("bindAddress: 0.0.0.0", "bindAddress: '::'")).unwrap();
+        assert_eq!(ipv6.healthz_bind_address, "[::]:10256");
     }
 
     #[test]
@@ -250,7 +252,7 @@ winkernel:
             .replace("detectLocalMode: \"\"", "detectLocalMode: ClusterCIDR")
             .replace("maxPerCore: null", "maxPerCore: 4");
         let args = args(&nftables).unwrap();
-        assert_eq!(args.options().unwrap().node_ports, NodePorts::Primary);
+        assert_eq!(args.options(Family::Ipv4).unwrap().node_ports, NodePortAddresses::Primary);
         assert_eq!(
             (args.healthz_bind_address.as_str(), args.unsupported_fields),
             ("127.0.0.1:10256", vec!["conntrack".to_owned()])
@@ -261,7 +263,7 @@ winkernel:
     fn other_kinds_are_rejected() {
         let other = args(&KUBEADM.replace("kind: KubeProxyConfiguration", "kind: KubeletConfiguration"));
         assert!(other.unwrap_err().to_string().contains("KubeletConfiguration"));
-        assert!(args(&KUBEADM.replace("mode: iptables", "mode: ipvs")).unwrap().options().is_err());
+        assert!(args(&KUBEADM.replace("mode: iptables", "mode: ipvs")).unwrap().options(Family::Ipv4).is_err());
         assert!(args("proxy-mode: nftables\n").unwrap().unsupported_fields.is_empty());
     }
 }

@@ -1,23 +1,24 @@
 //! The plan of all Services, updated one Service at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 use super::claims::{Changes, ServiceEntries};
 use super::routing::Frontend;
-use super::{Options, Routing, build_routing, nftables};
+use super::{Routing, RuleOptions, build_routing, nftables};
 use crate::Mode;
 use crate::catalog::{Catalog, ServiceName, ServiceObjects};
-use crate::conntrack::UdpServices;
+use crate::conntrack::UdpEndpoints;
 use crate::health_check::{self, HealthCheck, HealthChecks};
+use crate::model::{NodeView, ServicePort, service_ports};
 use crate::ruleset::Ruleset;
-use crate::view::{NodeView, ServicePort, service_ports};
 
-type Address = (Ipv4Addr, u16);
+type Address = (IpAddr, u16);
 /// A set or map, and a key in it.
 type Element = (&'static str, String);
 
-/// The plan of all Services. An update replans only the Services that changed, unless the Node changed.
+/// The plan of all Services in one IP family. An update replans only the Services that changed, unless the
+/// Node changed.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     /// `None` before the first update.
@@ -35,17 +36,18 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Plans the Services that have changed in the catalog, or all of them. Returns whether there were any.
+    /// Plans the Services that have `changed`, or all that are in the catalog. Returns whether there were any.
     pub(crate) fn update(
         &mut self,
         catalog: &Catalog,
+        changed: &BTreeMap<ServiceName, ServiceObjects>,
         replan_all: bool,
         node: NodeView,
         mode: Mode,
-        options: &Options,
+        options: &RuleOptions,
     ) -> bool {
         let replan_all = replan_all || self.node.as_ref() != Some(&node);
-        let mut groups = catalog.take_changed(replan_all);
+        let mut groups = if replan_all { catalog.all() } else { changed.clone() };
         if replan_all {
             for name in self.ports.keys() {
                 groups.entry(name.clone()).or_default();
@@ -76,17 +78,17 @@ impl Plan {
         group: &ServiceObjects,
         node: &NodeView,
         mode: Mode,
-        options: &Options,
+        options: &RuleOptions,
     ) {
         let services = group.service.as_slice();
-        let ports = service_ports(services, &group.slices, node);
+        let ports = service_ports(services, &group.slices, node, options.family);
         if mode == Mode::Nftables {
             let frontends = build_routing(&ports, node, options).dispatch.into_keys();
             self.frontends.set(name, frontends.map(|frontend| (frontend, name.clone())));
         }
-        let udp = UdpServices::new(&ports, node).addresses.into_iter();
+        let udp = UdpEndpoints::new(&ports, node).addresses.into_iter();
         self.udp.set(name, udp.filter(|(_, endpoints)| !endpoints.is_empty()));
-        self.checks.set(name, health_check::plan(services, &ports, node, &options.node_ports));
+        self.checks.set(name, health_check::plan(services, &ports, node, options));
         self.port_count += ports.len();
         let old = if services.is_empty() { self.ports.remove(name) } else { self.ports.insert(name.clone(), ports) };
         self.port_count -= old.map_or(0, |old| old.len());
@@ -106,7 +108,7 @@ impl Plan {
     }
 
     /// The routing of all Services.
-    pub(crate) fn routing(&self, options: &Options) -> Routing {
+    pub(crate) fn routing(&self, options: &RuleOptions) -> Routing {
         build_routing(self.ports.values().flatten(), &self.node.clone().unwrap_or_default(), options)
     }
 
@@ -128,12 +130,12 @@ impl Plan {
     }
 
     /// The UDP addresses whose endpoints have changed since the last call.
-    pub(crate) fn take_udp_changes(&mut self) -> UdpServices {
-        UdpServices { addresses: self.udp.take_changes().after }
+    pub(crate) fn take_udp_changes(&mut self) -> UdpEndpoints {
+        UdpEndpoints { addresses: self.udp.take_changes().after }
     }
 
-    pub(crate) fn udp_services(&self) -> UdpServices {
-        UdpServices { addresses: self.udp.to_map() }
+    pub(crate) fn udp_services(&self) -> UdpEndpoints {
+        UdpEndpoints { addresses: self.udp.to_map() }
     }
 
     pub(crate) fn health_checks(&self) -> HealthChecks {

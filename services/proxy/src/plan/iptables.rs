@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use sha2::{Digest as _, Sha256};
 
-use super::options::{NodePorts, Options, is_unrestricted};
+use super::options::{NodePortAddresses, RuleOptions, is_unrestricted};
 use super::routing::{Chain, ChainKind, Frontend, Rejection, Routing, Rule, Source};
 
 /// iptables' limit for the name of a chain.
@@ -31,11 +31,11 @@ pub(crate) fn empty_tables() -> Tables {
 }
 
 /// The prefix of the chain names of the proxy with these options.
-pub(crate) fn chain_prefix(options: &Options) -> String {
+pub(crate) fn chain_prefix(options: &RuleOptions) -> String {
     format!("TRI-{}-", hex::encode_upper(&Sha256::digest(options.table.as_bytes())[..3]))
 }
 
-pub(crate) fn render(routing: &Routing, options: &Options) -> Tables {
+pub(crate) fn render(routing: &Routing, options: &RuleOptions) -> Tables {
     let renderer = Renderer { routing, options, prefix: chain_prefix(options) };
     [("nat", renderer.nat()), ("filter", renderer.filter())]
 }
@@ -56,7 +56,7 @@ impl Lookup {
 
 struct Renderer<'a> {
     routing: &'a Routing,
-    options: &'a Options,
+    options: &'a RuleOptions,
     prefix: String,
 }
 
@@ -115,12 +115,14 @@ impl Renderer<'_> {
         let prefix = &self.prefix;
         let local = "-m addrtype --dst-type LOCAL";
         let destinations: Vec<String> = match &self.options.node_ports {
-            NodePorts::Primary => self.routing.node_port_ips.iter().map(|address| format!("-d {address}")).collect(),
-            NodePorts::Within(ranges) if is_unrestricted(ranges) => vec![local.to_owned()],
-            NodePorts::Within(ranges) => ranges.iter().map(|range| format!("-d {range} {local}")).collect(),
+            NodePortAddresses::Primary => {
+                self.routing.node_port_ips.iter().map(|address| format!("-d {address}")).collect()
+            }
+            NodePortAddresses::Within(ranges) if is_unrestricted(ranges) => vec![local.to_owned()],
+            NodePortAddresses::Within(ranges) => ranges.iter().map(|range| format!("-d {range} {local}")).collect(),
         };
         services.extend(destinations.iter().map(|destination| format!("{destination} -j {prefix}NODEPORTS")));
-        node_ports.insert(0, "-d 127.0.0.0/8 -j RETURN".to_owned());
+        node_ports.insert(0, format!("-d {} -j RETURN", self.options.family.loopback_range()));
         table.chains.extend([(format!("{prefix}SERVICES"), services), (format!("{prefix}NODEPORTS"), node_ports)]);
     }
 
@@ -201,8 +203,8 @@ fn match_args(Frontend { address, protocol, port }: &Frontend) -> String {
     format!("{destination}-p {protocol} --dport {port}")
 }
 
-/// The chain's subject, which its name is too short for. It consists of DNS labels, so it needs no escaping and fits
-/// the limit of 255 characters.
+/// The chain's subject, which its name is too short for. It consists of DNS labels and an address, so it needs no
+/// escaping and fits the limit of 255 characters.
 fn comment(chain: &Chain) -> String {
     format!("-m comment --comment \"{}\"", chain.subject)
 }

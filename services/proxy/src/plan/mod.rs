@@ -2,7 +2,7 @@
 //!
 //! `planner` decides how each service port's traffic is routed, as a `Routing` that is the same in both proxy modes.
 //! `nftables` and `iptables` only render that in their syntax. `incremental` keeps the result, and replans only the
-//! Services that change.
+//! Services that change. Each IP family has a plan of its own.
 
 mod claims;
 mod incremental;
@@ -14,18 +14,18 @@ mod routing;
 #[cfg(test)]
 mod tests;
 
+pub use crate::ipv4::plan::*;
 pub(crate) use incremental::Plan;
-pub use nftables::base;
-pub use options::{NodePorts, Options};
+pub(crate) use nftables::base_commands;
+pub(crate) use options::{NodePortAddresses, RuleOptions};
 use planner::build_routing;
 use routing::Routing;
 
+use crate::model::{NodeView, ServicePort};
 use crate::ruleset::Ruleset;
-use crate::view::{NodeView, ServicePort};
 
 /// The contents of the nftables table for these service ports on this node.
-#[must_use]
-pub fn plan(ports: &[ServicePort], node: &NodeView, options: &Options) -> Ruleset {
+pub(crate) fn full_ruleset(ports: &[ServicePort], node: &NodeView, options: &RuleOptions) -> Ruleset {
     let mut table = nftables::service_rules(ports, node, options, |_| true);
     table.elements.extend(nftables::node_rules(node, options).elements);
     table

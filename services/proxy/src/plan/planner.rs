@@ -1,20 +1,20 @@
 //! Decides how each service port's traffic is routed.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 
-use super::options::{NodePorts, Options};
+use super::options::{NodePortAddresses, RuleOptions};
 use super::routing::{Chain, ChainKind, Firewall, Frontend, Rejection, Routing, Rule, Source};
+use crate::model::{NodeView, ServicePort};
 use crate::usable_endpoints::UsableEndpoints;
-use crate::view::{NodeView, ServicePort};
 
 /// The routing of these service ports on this node.
 pub(crate) fn build_routing<'a>(
     ports: impl IntoIterator<Item = &'a ServicePort>,
     node: &NodeView,
-    options: &Options,
+    options: &RuleOptions,
 ) -> Routing {
     let mut routing = Routing::default();
-    if options.node_ports == NodePorts::Primary {
+    if options.node_ports == NodePortAddresses::Primary {
         routing.node_port_ips.extend(&node.addresses);
     }
     for port in ports {
@@ -29,7 +29,7 @@ pub(crate) fn build_routing<'a>(
 struct Planner<'a> {
     port: &'a ServicePort,
     usable: UsableEndpoints,
-    options: &'a Options,
+    options: &'a RuleOptions,
 }
 
 impl Planner<'_> {
@@ -96,7 +96,7 @@ impl Planner<'_> {
         if routing.chains.contains_key(&chain) {
             return chain;
         }
-        let Options { masquerade_all, cluster_cidrs, .. } = self.options;
+        let RuleOptions { masquerade_all, cluster_cidrs, .. } = self.options;
         let mut rules = Vec::new();
         if local == self.port.internal_local && (*masquerade_all || !cluster_cidrs.is_empty()) {
             let frontend = self.frontend(self.port.cluster_ip);
@@ -112,21 +112,21 @@ impl Planner<'_> {
         chain
     }
 
-    fn endpoint_chain(&self, routing: &mut Routing, (address, port): (Ipv4Addr, u16)) -> Chain {
+    fn endpoint_chain(&self, routing: &mut Routing, (address, port): (IpAddr, u16)) -> Chain {
         // A Pod that reaches itself through its Service must get the reply from the Service's address.
         let mut rules = vec![Rule::Masquerade(Source::Address(address))];
         rules.extend(self.port.affinity_seconds.map(|seconds| Rule::RecordAffinity { seconds }));
-        rules.push(Rule::Dnat(self.port.name.protocol, SocketAddrV4::new(address, port)));
+        rules.push(Rule::Dnat(self.port.name.protocol, SocketAddr::new(address, port)));
         let chain = self.chain(ChainKind::Endpoint, &format!("__{address}/{port}"));
         routing.chains.insert(chain.clone(), rules);
         chain
     }
 
-    fn endpoints(&self, local: bool) -> &[(Ipv4Addr, u16)] {
+    fn endpoints(&self, local: bool) -> &[(IpAddr, u16)] {
         if local { &self.usable.local } else { &self.usable.cluster }
     }
 
-    fn frontend(&self, address: Ipv4Addr) -> Frontend {
+    fn frontend(&self, address: IpAddr) -> Frontend {
         Frontend { address: Some(address), protocol: self.port.name.protocol, port: self.port.port }
     }
 

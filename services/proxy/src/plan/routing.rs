@@ -4,20 +4,20 @@
 //! reply would not otherwise return through this node, and picks an endpoint, whose chain rewrites the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 
+use ipnet::IpNet;
 use sha2::{Digest as _, Sha256};
-use trireme_machinery::cidr::Cidr;
 
-use crate::view::Protocol;
+use crate::model::Protocol;
 
 /// The part of the rules that depends on Services and on the Node.
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
     /// The addresses that serve node ports, unless those are configured as ranges.
-    pub(super) node_port_ips: BTreeSet<Ipv4Addr>,
+    pub(super) node_port_ips: BTreeSet<IpAddr>,
     /// A connection to one of these that no chain has translated is rejected.
-    pub(super) cluster_ips: BTreeSet<Ipv4Addr>,
+    pub(super) cluster_ips: BTreeSet<IpAddr>,
     /// The first chain of each frontend that has endpoints.
     pub(super) dispatch: BTreeMap<Frontend, Chain>,
     /// What happens to a connection that no chain has translated, because it has no endpoint.
@@ -31,7 +31,7 @@ pub(crate) struct Routing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Frontend {
     /// `None` for a node port.
-    pub(super) address: Option<Ipv4Addr>,
+    pub(super) address: Option<IpAddr>,
     pub(super) protocol: Protocol,
     pub(super) port: u16,
 }
@@ -47,7 +47,7 @@ pub(super) enum Rejection {
 #[derive(Clone, Debug)]
 pub(super) struct Firewall {
     pub(super) chain: Chain,
-    pub(super) sources: Vec<Cidr>,
+    pub(super) sources: Vec<IpNet>,
 }
 
 /// Identifies a chain.
@@ -99,7 +99,7 @@ pub(super) enum Rule {
     RecordAffinity {
         seconds: u32,
     },
-    Dnat(Protocol, SocketAddrV4),
+    Dnat(Protocol, SocketAddr),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -109,5 +109,5 @@ pub(super) enum Source {
     Pods,
     /// This node's own addresses.
     Node,
-    Address(Ipv4Addr),
+    Address(IpAddr),
 }

@@ -11,11 +11,12 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use trireme_client::Change;
 
-use super::{NodePorts, Options, Plan, build_routing, iptables, plan};
+use super::{NodePortAddresses, Plan, RuleOptions, build_routing, full_ruleset, iptables};
 use crate::catalog::Catalog;
-use crate::conntrack::UdpServices;
-use crate::ruleset::{Ruleset, update};
-use crate::view::{NodeView, service_ports};
+use crate::conntrack::UdpEndpoints;
+use crate::family::Family;
+use crate::model::{NodeView, service_ports};
+use crate::ruleset::{Ruleset, update_script};
 use crate::{Mode, health_check};
 
 /// Few names and addresses, so that Services share chains and endpoints, and compete for frontends.
@@ -82,13 +83,14 @@ where
     }
 }
 
-fn options() -> Options {
-    Options {
+fn options() -> RuleOptions {
+    RuleOptions {
+        family: Family::Ipv4,
         table: "t".to_owned(),
         masquerade_mark: 0x4000,
         masquerade_all: false,
         cluster_cidrs: vec!["10.244.0.0/16".parse().unwrap()],
-        node_ports: NodePorts::Primary,
+        node_ports: NodePortAddresses::Primary,
     }
 }
 
@@ -110,7 +112,7 @@ fn a_conflicting_address_routes_to_one_service() {
         slices.push(Arc::new(serde_json::from_str::<EndpointSlice>(&slice.to_string()).unwrap()));
     }
     let node = NodeView::default();
-    let rules = plan(&service_ports(&services, &slices, &node), &node, &options());
+    let rules = full_ruleset(&service_ports(&services, &slices, &node, Family::Ipv4), &node, &options());
     let contested = rules.elements["tcp-endpoints"].iter().filter(|(key, _)| key.starts_with("203.0.113.1 "));
     assert_eq!(contested.map(|(_, endpoint)| endpoint).collect::<Vec<_>>(), ["10.244.2.0 . 8080"]);
 }
@@ -132,15 +134,15 @@ fn the_incremental_plan_equals_the_full_plan() {
                     _ => catalog.record_slice(random_change::<EndpointSlice>(rng, &mut slices, slice)),
                 }
             }
-            incremental.update(&catalog, false, node.clone(), Mode::Nftables, &options);
+            incremental.update(&catalog, &catalog.take_changed(), false, node.clone(), Mode::Nftables, &options);
             let (services, slices): (Vec<_>, Vec<_>) =
                 (services.values().cloned().collect(), slices.values().cloned().collect());
-            let ports = service_ports(&services, &slices, &node);
+            let ports = service_ports(&services, &slices, &node, Family::Ipv4);
             let context = format!("seed {seed}, step {step}");
 
-            let previous = std::mem::replace(&mut rules, plan(&ports, &node, &options));
+            let previous = std::mem::replace(&mut rules, full_ruleset(&ports, &node, &options));
             let (before, after) = incremental.take_rule_changes();
-            assert_eq!(update("t", &before, &after), update("t", &previous, &rules), "{context}");
+            assert_eq!(update_script("t", &before, &after), update_script("t", &previous, &rules), "{context}");
             assert_eq!((&incremental.ruleset(), incremental.port_count()), (&rules, ports.len()), "{context}");
             let chains = |routing| iptables::render(&routing, &options);
             assert_eq!(
@@ -150,9 +152,9 @@ fn the_incremental_plan_equals_the_full_plan() {
             );
 
             incremental.take_health_check_changes().apply(&mut checks);
-            assert_eq!(checks, health_check::plan(&services, &ports, &node, &options.node_ports), "{context}");
+            assert_eq!(checks, health_check::plan(&services, &ports, &node, &options), "{context}");
 
-            let previous = std::mem::replace(&mut udp, UdpServices::new(&ports, &node).addresses);
+            let previous = std::mem::replace(&mut udp, UdpEndpoints::new(&ports, &node).addresses);
             let mut changed = udp.clone();
             changed.retain(|address, endpoints| !endpoints.is_empty() && previous.get(address) != Some(endpoints));
             assert_eq!(incremental.take_udp_changes().addresses, changed, "{context}");

@@ -1,9 +1,10 @@
-//! A node with Pods and a neighbour, in network namespaces of this machine. Needs root.
+//! A node with Pods and a neighbour, in network namespaces of this machine. Each has an address of both
+//! families. Needs root.
 
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 
-use trireme_testkit::netns::Namespace;
+use trireme_testkit::netns::{Family, Namespace};
 use trireme_testkit::poll::TIMEOUT;
 
 /// The node's address on its Pod bridge.
@@ -24,7 +25,7 @@ pub(crate) fn serve_tcp(namespace: &Namespace, port: u16, name: &'static str) {
 
 /// Responds to every UDP packet to `port` with `name`.
 pub(crate) fn serve_udp(namespace: &Namespace, port: u16, name: &'static str) {
-    let socket = namespace.run(move || UdpSocket::bind(("0.0.0.0", port)).unwrap());
+    let socket = namespace.run(move || UdpSocket::bind(("::", port)).unwrap());
     std::thread::spawn(move || {
         let mut buffer = [0; 64];
         while let Ok((_, peer)) = socket.recv_from(&mut buffer) {
@@ -34,9 +35,9 @@ pub(crate) fn serve_udp(namespace: &Namespace, port: u16, name: &'static str) {
 }
 
 /// Opens a UDP socket that is connected to `address`.
-pub(crate) fn udp(namespace: &Namespace, address: Ipv4Addr, port: u16) -> UdpSocket {
+pub(crate) fn udp(namespace: &Namespace, address: IpAddr, port: u16) -> UdpSocket {
     namespace.run(move || {
-        let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
+        let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).unwrap();
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         socket.connect((address, port)).unwrap();
         socket
@@ -54,37 +55,47 @@ pub(crate) struct TestNetwork {
 
 impl TestNetwork {
     pub(crate) fn new(pods: u8) -> Self {
-        let (node, neighbour) = (Namespace::new("node").unwrap(), Namespace::new("out").unwrap());
+        let namespace = |name: &str| {
+            let namespace = Namespace::new(name).unwrap();
+            namespace.disable_dad().unwrap();
+            namespace
+        };
+        let (node, neighbour) = (namespace("node"), namespace("out"));
         let ip = |namespace: &Namespace, arguments: &str| {
             namespace.ip(&arguments.split_whitespace().collect::<Vec<_>>()).unwrap();
         };
-        ip(&node, "link add cni0 type bridge");
-        ip(&node, &format!("addr add {GATEWAY}/24 dev cni0"));
-        ip(&node, "link set cni0 up");
+        // Brings a device up, with an address and at most one route of each family.
+        let configure = |namespace: &Namespace, device: &str, address, route: Option<([u8; 4], u8, Ipv4Addr)>| {
+            ip(namespace, &format!("link set {device} up"));
+            for family in Family::ALL {
+                ip(namespace, &format!("addr add {} dev {device}", family.cidr(address, 24)));
+                if let Some((range, bits, via)) = route {
+                    ip(namespace, &format!("route add {} via {}", family.cidr(range, bits), family.ip(via)));
+                }
+            }
+        };
+        ip(&node, "link add cni0 address 02:00:00:00:00:01 type bridge");
+        configure(&node, "cni0", GATEWAY, None);
         ip(&node, &format!("link add eth0 type veth peer name eth0 netns {}", neighbour.name()));
-        ip(&node, &format!("addr add {NODE}/24 dev eth0"));
-        ip(&node, "link set eth0 up");
-        ip(&neighbour, &format!("addr add {NEIGHBOUR}/24 dev eth0"));
-        ip(&neighbour, "link set eth0 up");
-        ip(&neighbour, &format!("route add 10.96.0.0/16 via {NODE}"));
         // Cluster IPs must be routed somewhere before the rules can rewrite them.
-        ip(&node, &format!("route add default via {NEIGHBOUR}"));
+        configure(&node, "eth0", NODE, Some(([0; 4], 0, NEIGHBOUR)));
+        configure(&neighbour, "eth0", NEIGHBOUR, Some(([10, 96, 0, 0], 16, NODE)));
         node.run(|| {
             std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap();
+            std::fs::write("/proc/sys/net/ipv6/conf/all/forwarding", "1").unwrap();
             // Replies between Pods on one bridge must also pass through the rules.
             let _ = std::fs::write("/proc/sys/net/bridge/bridge-nf-call-iptables", "1");
+            let _ = std::fs::write("/proc/sys/net/bridge/bridge-nf-call-ip6tables", "1");
         });
         serve_tcp(&node, WITNESS_PORT, "node");
 
         let pods = (0..pods)
             .map(|number| {
-                let pod = Namespace::new(&format!("pod{number}")).unwrap();
+                let pod = namespace(&format!("pod{number}"));
                 ip(&node, &format!("link add veth{number} type veth peer name eth0 netns {}", pod.name()));
                 ip(&node, &format!("link set veth{number} master cni0 up"));
                 ip(&node, &format!("link set dev veth{number} type bridge_slave hairpin on"));
-                ip(&pod, &format!("addr add {}/24 dev eth0", pod_ip(number)));
-                ip(&pod, "link set eth0 up");
-                ip(&pod, &format!("route add default via {GATEWAY}"));
+                configure(&pod, "eth0", pod_ip(number), Some(([0; 4], 0, GATEWAY)));
                 pod
             })
             .collect();

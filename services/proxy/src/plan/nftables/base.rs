@@ -1,8 +1,9 @@
 //! The fixed part of the table.
 
 use super::cidr_list;
-use crate::plan::options::{NodePorts, Options, is_unrestricted};
-use crate::view::Protocol;
+use crate::family::Family;
+use crate::model::Protocol;
+use crate::plan::options::{NodePortAddresses, RuleOptions, is_unrestricted};
 
 /// Map: address, protocol and port to the chain of a service port.
 pub(super) const SERVICE_IPS: &str = "service-ips";
@@ -23,36 +24,39 @@ pub(super) const HAIRPINS: &str = "hairpins";
 
 /// The map from a frontend and an index to an endpoint, and the expression for the frontend in its key. Each protocol
 /// has its own, because nft 1.0 cannot add a rule for an existing map that is declared with `th dport`.
-pub(super) fn endpoint_map(protocol: Protocol, has_address: bool) -> (&'static str, &'static str) {
-    match (protocol, has_address) {
-        (Protocol::Tcp, true) => ("tcp-endpoints", "ip daddr . tcp dport"),
-        (Protocol::Udp, true) => ("udp-endpoints", "ip daddr . udp dport"),
-        (Protocol::Sctp, true) => ("sctp-endpoints", "ip daddr . sctp dport"),
-        (Protocol::Tcp, false) => ("tcp-nodeport-endpoints", "tcp dport"),
-        (Protocol::Udp, false) => ("udp-nodeport-endpoints", "udp dport"),
-        (Protocol::Sctp, false) => ("sctp-nodeport-endpoints", "sctp dport"),
+pub(super) fn endpoint_map(family: Family, protocol: Protocol, has_address: bool) -> (&'static str, String) {
+    let (addresses, node_ports) = match protocol {
+        Protocol::Tcp => ("tcp-endpoints", "tcp-nodeport-endpoints"),
+        Protocol::Udp => ("udp-endpoints", "udp-nodeport-endpoints"),
+        Protocol::Sctp => ("sctp-endpoints", "sctp-nodeport-endpoints"),
+    };
+    if has_address {
+        (addresses, format!("{} daddr . {protocol} dport", family.nft_keyword()))
+    } else {
+        (node_ports, format!("{protocol} dport"))
     }
 }
 
 /// The fixed part of the table.
-#[must_use]
-pub fn base(options: &Options) -> Vec<String> {
+pub(crate) fn base_commands(options: &RuleOptions) -> Vec<String> {
+    let family = options.family;
+    let (ip, address, loopback) = (family.nft_keyword(), family.nft_address_type(), family.loopback_range());
     let mark = format!("{:#x}", options.masquerade_mark);
     let node_port_match = match &options.node_ports {
-        NodePorts::Primary => format!("ip daddr @{NODEPORT_IPS}"),
-        NodePorts::Within(ranges) if is_unrestricted(ranges) => {
-            "fib daddr type local ip daddr != 127.0.0.0/8".to_owned()
+        NodePortAddresses::Primary => format!("{ip} daddr @{NODEPORT_IPS}"),
+        NodePortAddresses::Within(ranges) if is_unrestricted(ranges) => {
+            format!("fib daddr type local {ip} daddr != {loopback}")
         }
-        NodePorts::Within(ranges) => {
-            format!("fib daddr type local ip daddr != 127.0.0.0/8 ip daddr {}", cidr_list(ranges))
+        NodePortAddresses::Within(ranges) => {
+            format!("fib daddr type local {ip} daddr != {loopback} {ip} daddr {}", cidr_list(ranges))
         }
     };
     let object =
-        |kind: &str, name: &str, definition: &str| format!("add {kind} ip {} {name} {definition}", options.table);
-    let address_map = "{ type ipv4_addr . inet_proto . inet_service : verdict ; }";
+        |kind: &str, name: &str, definition: &str| format!("add {kind} {} {name} {definition}", options.nft_table());
+    let address_map = &format!("{{ type {address} . inet_proto . inet_service : verdict ; }}");
     let port_map = "{ type inet_proto . inet_service : verdict ; }";
     let hook = |kind: &str, hook: &str, priority: &str| format!("{{ type {kind} hook {hook} priority {priority} ; }}");
-    let lookup = |map: &str| format!("ip daddr . meta l4proto . th dport vmap @{map}");
+    let lookup = |map: &str| format!("{ip} daddr . meta l4proto . th dport vmap @{map}");
     let chains: Vec<(&str, String, Vec<String>)> = vec![
         ("mark-for-masquerade", String::new(), vec![format!("meta mark set meta mark or {mark}")]),
         ("reject-chain", String::new(), vec!["reject".to_owned()]),
@@ -69,13 +73,13 @@ pub fn base(options: &Options) -> Vec<String> {
         ),
         ("firewall-check", String::new(), vec![lookup(FIREWALL_IPS)]),
         // A packet to a cluster IP that no rule has translated is for a port that no Service has.
-        ("cluster-ips-check", String::new(), vec![format!("ip daddr @{CLUSTER_IPS} reject")]),
+        ("cluster-ips-check", String::new(), vec![format!("{ip} daddr @{CLUSTER_IPS} reject")]),
         (
             "masquerading",
             String::new(),
             vec![
                 // A Pod that reaches itself through its Service must get the reply from the Service's address.
-                format!("ct status dnat ip saddr . ip daddr @{HAIRPINS} jump mark-for-masquerade"),
+                format!("ct status dnat {ip} saddr . {ip} daddr @{HAIRPINS} jump mark-for-masquerade"),
                 format!("meta mark & {mark} == 0 return"),
                 format!("meta mark set meta mark ^ {mark}"),
                 "masquerade fully-random".to_owned(),
@@ -117,9 +121,9 @@ pub fn base(options: &Options) -> Vec<String> {
         ("nat-postrouting", hook("nat", "postrouting", "100"), vec!["jump masquerading".to_owned()]),
     ];
     let mut commands = vec![
-        object("set", CLUSTER_IPS, "{ type ipv4_addr ; }"),
-        object("set", NODEPORT_IPS, "{ type ipv4_addr ; }"),
-        object("set", HAIRPINS, "{ type ipv4_addr . ipv4_addr ; }"),
+        object("set", CLUSTER_IPS, &format!("{{ type {address} ; }}")),
+        object("set", NODEPORT_IPS, &format!("{{ type {address} ; }}")),
+        object("set", HAIRPINS, &format!("{{ type {address} . {address} ; }}")),
         object("map", SERVICE_IPS, address_map),
         object("map", SERVICE_NODEPORTS, port_map),
         object("map", NO_ENDPOINT_SERVICES, address_map),
@@ -127,8 +131,8 @@ pub fn base(options: &Options) -> Vec<String> {
         object("map", FIREWALL_IPS, address_map),
     ];
     for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
-        for (name, frontend) in [true, false].map(|has_address| endpoint_map(protocol, has_address)) {
-            let types = format!("{{ typeof {frontend} . numgen random mod 1 : ip daddr . {protocol} dport ; }}");
+        for (name, frontend) in [true, false].map(|has_address| endpoint_map(family, protocol, has_address)) {
+            let types = format!("{{ typeof {frontend} . numgen random mod 1 : {ip} daddr . {protocol} dport ; }}");
             commands.push(object("map", name, &types));
         }
     }

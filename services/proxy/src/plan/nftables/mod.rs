@@ -7,25 +7,25 @@ mod shared;
 
 use std::collections::BTreeMap;
 
+use ipnet::IpNet;
 use sha2::{Digest as _, Sha256};
-use trireme_machinery::cidr::Cidr;
 
-pub use base::base;
+pub(crate) use base::base_commands;
 use base::{
     CLUSTER_IPS, FIREWALL_IPS, NO_ENDPOINT_NODEPORTS, NO_ENDPOINT_SERVICES, NODEPORT_IPS, SERVICE_IPS,
     SERVICE_NODEPORTS,
 };
 
 use super::routing::{Chain, ChainKind, Frontend, Rejection, Routing, Rule, Source};
-use super::{Options, build_routing};
+use super::{RuleOptions, build_routing};
+use crate::model::{NodeView, ServicePort};
 use crate::ruleset::Ruleset;
-use crate::view::{NodeView, ServicePort};
 
 /// The limit for the name of a chain or set.
 const MAX_NAME_LENGTH: usize = 120;
 
 /// The part of the table that depends only on the Node.
-pub(super) fn node_rules(node: &NodeView, options: &Options) -> Ruleset {
+pub(super) fn node_rules(node: &NodeView, options: &RuleOptions) -> Ruleset {
     let mut table = Ruleset::default();
     for address in build_routing([], node, options).node_port_ips {
         table.add_set_element(NODEPORT_IPS, address.to_string());
@@ -38,7 +38,7 @@ pub(super) fn node_rules(node: &NodeView, options: &Options) -> Ruleset {
 pub(super) fn service_rules(
     ports: &[ServicePort],
     node: &NodeView,
-    options: &Options,
+    options: &RuleOptions,
     owns_frontend: impl Fn(&Frontend) -> bool,
 ) -> Ruleset {
     let mut table = Ruleset::default();
@@ -48,7 +48,7 @@ pub(super) fn service_rules(
     let mut last_port = BTreeMap::new();
     last_port.extend(frontends);
     for (at, (port, routing)) in ports.iter().zip(&routings).enumerate() {
-        add_filters(&mut table, routing);
+        add_filters(&mut table, routing, options);
         // Session affinity needs a set and a chain per endpoint, so nothing can be shared.
         let is_shared = port.affinity_seconds.is_none();
         if !is_shared {
@@ -67,7 +67,7 @@ pub(super) fn service_rules(
 }
 
 /// Adds the elements and chains that reject or drop connections.
-fn add_filters(table: &mut Ruleset, routing: &Routing) {
+fn add_filters(table: &mut Ruleset, routing: &Routing, options: &RuleOptions) {
     for address in &routing.cluster_ips {
         table.add_set_element(CLUSTER_IPS, address.to_string());
     }
@@ -80,16 +80,18 @@ fn add_filters(table: &mut Ruleset, routing: &Routing) {
         );
     }
     for (frontend, firewall) in &routing.firewalls {
-        let statements = vec![format!("ip saddr != {} drop", cidr_list(&firewall.sources))];
+        let statements =
+            vec![format!("{} saddr != {} drop", options.family.nft_keyword(), cidr_list(&firewall.sources))];
         let name = add_shared_chain(table, ChainKind::Firewall, statements);
         table.add_map_element(FIREWALL_IPS, key(frontend), format!("goto {name}"));
     }
 }
 
-fn add_dedicated_chains(table: &mut Ruleset, routing: &Routing, options: &Options) {
+fn add_dedicated_chains(table: &mut Ruleset, routing: &Routing, options: &RuleOptions) {
     for (chain, rules) in &routing.chains {
         if rules.iter().any(|rule| matches!(rule, Rule::RecordAffinity { .. })) {
-            table.dynamic_sets.insert(affinity_set(chain), "{ type ipv4_addr ; flags dynamic,timeout ; }".to_owned());
+            let definition = format!("{{ type {} ; flags dynamic,timeout ; }}", options.family.nft_address_type());
+            table.dynamic_sets.insert(affinity_set(chain), definition);
         }
         table.add_chain(&name(chain), rules.iter().map(|rule| statement(chain, rule, options)).collect());
     }
@@ -102,30 +104,33 @@ fn add_shared_chain(table: &mut Ruleset, kind: ChainKind, statements: Vec<String
     name
 }
 
-fn source_match(source: Source, options: &Options) -> String {
+fn source_match(source: Source, options: &RuleOptions) -> String {
+    let ip = options.family.nft_keyword();
     match source {
         Source::Any => String::new(),
-        Source::Pods => format!("ip saddr {} ", cidr_list(&options.cluster_cidrs)),
+        Source::Pods => format!("{ip} saddr {} ", cidr_list(&options.cluster_cidrs)),
         Source::Node => "fib saddr type local ".to_owned(),
-        Source::Address(address) => format!("ip saddr {address} "),
+        Source::Address(address) => format!("{ip} saddr {address} "),
     }
 }
 
-fn masquerade(except_from_pods: bool, options: &Options) -> String {
-    let source = except_from_pods.then(|| format!("ip saddr != {} ", cidr_list(&options.cluster_cidrs)));
+fn masquerade(except_from_pods: bool, options: &RuleOptions) -> String {
+    let ip = options.family.nft_keyword();
+    let source = except_from_pods.then(|| format!("{ip} saddr != {} ", cidr_list(&options.cluster_cidrs)));
     format!("{}jump mark-for-masquerade", source.unwrap_or_default())
 }
 
-fn statement(chain: &Chain, rule: &Rule, options: &Options) -> String {
+fn statement(chain: &Chain, rule: &Rule, options: &RuleOptions) -> String {
+    let ip = options.family.nft_keyword();
     match rule {
         Rule::Masquerade(source) => format!("{}jump mark-for-masquerade", source_match(*source, options)),
         Rule::MasqueradeClusterIp { frontend: Frontend { address, protocol, port }, except_from_pods } => {
-            let destination = address.map(|address| format!("ip daddr {address} ")).unwrap_or_default();
+            let destination = address.map(|address| format!("{ip} daddr {address} ")).unwrap_or_default();
             format!("{destination}{protocol} dport {port} {}", masquerade(*except_from_pods, options))
         }
         Rule::Goto(source, target) => format!("{}goto {}", source_match(*source, options), name(target)),
         Rule::FollowAffinity { endpoint, .. } => {
-            format!("ip saddr @{} goto {}", affinity_set(endpoint), name(endpoint))
+            format!("{ip} saddr @{} goto {}", affinity_set(endpoint), name(endpoint))
         }
         Rule::Balance(endpoints) => {
             let choice = |(number, endpoint)| format!("{number} : goto {}", name(endpoint));
@@ -133,7 +138,7 @@ fn statement(chain: &Chain, rule: &Rule, options: &Options) -> String {
             format!("numgen random mod {} vmap {{ {} }}", choices.len(), choices.join(", "))
         }
         Rule::RecordAffinity { seconds } => {
-            format!("update @{} {{ ip saddr timeout {seconds}s }}", affinity_set(chain))
+            format!("update @{} {{ {ip} saddr timeout {seconds}s }}", affinity_set(chain))
         }
         Rule::Dnat(protocol, endpoint) => format!("meta l4proto {protocol} dnat to {endpoint}"),
     }
@@ -167,12 +172,13 @@ fn affinity_set(endpoint: &Chain) -> String {
 }
 
 fn object_name(kind: &str, chain: &Chain) -> String {
-    let mut name = format!("{kind}-{}-{}", &chain.hash()[..8], chain.subject);
+    // A name cannot contain the colons of an IPv6 address.
+    let mut name = format!("{kind}-{}-{}", &chain.hash()[..8], chain.subject.replace(':', "."));
     name.truncate(MAX_NAME_LENGTH);
     name
 }
 
-fn cidr_list(ranges: &[Cidr]) -> String {
+fn cidr_list(ranges: &[IpNet]) -> String {
     match ranges {
         [single] => single.to_string(),
         several => format!("{{ {} }}", several.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")),

@@ -4,11 +4,11 @@
 //! is added. So these chains name no Service. They look the endpoint up in a map, by the packet's destination and a
 //! random index, and an endpoint change only changes elements.
 
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 
 use super::base::{HAIRPINS, endpoint_map};
 use super::{add_shared_chain, statement};
-use crate::plan::Options;
+use crate::plan::RuleOptions;
 use crate::plan::routing::{Chain, ChainKind, Frontend, Routing, Rule};
 use crate::ruleset::Ruleset;
 
@@ -21,7 +21,7 @@ const COUNTS_PER_CHAIN: usize = 8;
 pub(super) struct Renderer<'a> {
     pub(super) frontend: Frontend,
     pub(super) routing: &'a Routing,
-    pub(super) options: &'a Options,
+    pub(super) options: &'a RuleOptions,
 }
 
 impl Renderer<'_> {
@@ -49,7 +49,7 @@ impl Renderer<'_> {
     /// Adds the endpoints to their map, and returns the statements that pick one.
     fn balance(&self, table: &mut Ruleset, kind: ChainKind, endpoints: &[Chain]) -> Vec<String> {
         let Frontend { address, protocol, port } = self.frontend;
-        let (map, destination) = endpoint_map(protocol, address.is_some());
+        let (map, destination) = endpoint_map(self.options.family, protocol, address.is_some());
         let key = address.map_or_else(|| port.to_string(), |address| format!("{address} . {port}"));
         let offset = if kind == ChainKind::Local { LOCAL_OFFSET } else { 0 };
         for (index, endpoint) in (offset..).zip(endpoints.iter().filter_map(|chain| self.target(chain))) {
@@ -57,12 +57,13 @@ impl Renderer<'_> {
             table.add_map_element(map, format!("{key} . {index}"), format!("{ip} . {}", endpoint.port()));
             table.add_set_element(HAIRPINS, format!("{ip} . {ip}"));
         }
+        let ip = self.options.family.nft_keyword();
         let pick =
-            |modulus| format!("dnat ip to {destination} . numgen random mod {modulus} offset {offset} map @{map}");
+            |modulus| format!("dnat {ip} to {destination} . numgen random mod {modulus} offset {offset} map @{map}");
         moduli(endpoints.len()).map(pick).collect()
     }
 
-    fn target(&self, endpoint: &Chain) -> Option<SocketAddrV4> {
+    fn target(&self, endpoint: &Chain) -> Option<SocketAddr> {
         self.rules(endpoint).find_map(|rule| if let Rule::Dnat(_, target) = rule { Some(*target) } else { None })
     }
 

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, Service, ServicePort as ApiPort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use trireme_machinery::cidr::Cidr;
+
+use crate::family::{Family, parse_cidr};
 
 /// Label of a Service that another proxy handles.
 const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
@@ -61,31 +63,31 @@ pub struct PortName {
     pub protocol: Protocol,
 }
 
-/// One port of a Service.
+/// One port of a Service, in one IP family.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServicePort {
+pub(crate) struct ServicePort {
     /// Its name.
-    pub name: PortName,
+    pub(crate) name: PortName,
     /// Its cluster IP.
-    pub cluster_ip: Ipv4Addr,
+    pub(crate) cluster_ip: IpAddr,
     /// The port at all of the Service's addresses.
-    pub port: u16,
+    pub(crate) port: u16,
     /// Its node port.
-    pub node_port: Option<u16>,
+    pub(crate) node_port: Option<u16>,
     /// Other addresses of the Service.
-    pub external_ips: Vec<Ipv4Addr>,
+    pub(crate) external_ips: Vec<IpAddr>,
     /// Its load balancers' addresses.
-    pub load_balancer_ips: Vec<Ipv4Addr>,
+    pub(crate) load_balancer_ips: Vec<IpAddr>,
     /// The clients that may use the load balancer; all if empty.
-    pub source_ranges: Vec<Cidr>,
+    pub(crate) source_ranges: Vec<IpNet>,
     /// The timeout of ClientIP session affinity.
-    pub affinity_seconds: Option<u32>,
+    pub(crate) affinity_seconds: Option<u32>,
     /// `internalTrafficPolicy: Local`.
-    pub internal_local: bool,
+    pub(crate) internal_local: bool,
     /// `externalTrafficPolicy: Local`.
-    pub external_local: bool,
+    pub(crate) external_local: bool,
     /// Its endpoints, by address and port.
-    pub endpoints: BTreeMap<(Ipv4Addr, u16), Endpoint>,
+    pub(crate) endpoints: BTreeMap<(IpAddr, u16), Endpoint>,
 }
 
 /// One endpoint of a service port.
@@ -105,21 +107,20 @@ pub struct Endpoint {
 
 /// The parts of this Node that the rules depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeView {
+pub(crate) struct NodeView {
     /// Its name.
-    pub name: String,
-    /// Its IPv4 `InternalIP` addresses.
-    pub addresses: Vec<Ipv4Addr>,
+    pub(crate) name: String,
+    /// Its `InternalIP` addresses of one family.
+    pub(crate) addresses: Vec<IpAddr>,
     /// Its zone.
-    pub zone: Option<String>,
+    pub(crate) zone: Option<String>,
     /// Load balancers may send traffic here.
-    pub eligible: bool,
+    pub(crate) eligible: bool,
 }
 
 impl NodeView {
     /// `node` is `None` until the node has registered.
-    #[must_use]
-    pub fn new(name: &str, node: Option<&Node>) -> Self {
+    pub(crate) fn new(name: &str, node: Option<&Node>, family: Family) -> Self {
         let meta = node.map(|node| &node.metadata);
         let status = node.and_then(|node| node.status.as_ref());
         let spec = node.and_then(|node| node.spec.as_ref());
@@ -128,11 +129,11 @@ impl NodeView {
                 .into_iter()
                 .flat_map(|spec| spec.taints.iter().flatten())
                 .any(|taint| taint.key == TO_BE_DELETED_TAINT);
-        let mut addresses: Vec<Ipv4Addr> = status
+        let mut addresses: Vec<IpAddr> = status
             .into_iter()
             .flat_map(|status| status.addresses.iter().flatten())
             .filter(|address| address.type_ == "InternalIP")
-            .filter_map(|address| address.address.parse().ok())
+            .filter_map(|address| family.parse_address(&address.address))
             .collect();
         addresses.sort_unstable();
         addresses.dedup();
@@ -145,18 +146,22 @@ impl NodeView {
     }
 }
 
-/// The service ports that this proxy handles, with their endpoints.
-#[must_use]
-pub fn service_ports(services: &[Arc<Service>], slices: &[Arc<EndpointSlice>], node: &NodeView) -> Vec<ServicePort> {
+/// The service ports that this proxy handles in one family, with their endpoints.
+pub(crate) fn service_ports(
+    services: &[Arc<Service>],
+    slices: &[Arc<EndpointSlice>],
+    node: &NodeView,
+    family: Family,
+) -> Vec<ServicePort> {
     let mut ports: BTreeMap<PortName, ServicePort> =
-        services.iter().flat_map(|service| ports_of(service)).map(|port| (port.name.clone(), port)).collect();
+        services.iter().flat_map(|service| ports_of(service, family)).map(|port| (port.name.clone(), port)).collect();
     for slice in slices {
-        add_endpoints(&mut ports, slice, node);
+        add_endpoints(&mut ports, slice, node, family);
     }
     ports.into_values().collect()
 }
 
-fn ports_of(service: &Service) -> Vec<ServicePort> {
+fn ports_of(service: &Service, family: Family) -> Vec<ServicePort> {
     let Some(spec) = &service.spec else { return Vec::new() };
     let labels = service.metadata.labels.as_ref();
     if spec.type_.as_deref() == Some("ExternalName")
@@ -164,9 +169,9 @@ fn ports_of(service: &Service) -> Vec<ServicePort> {
     {
         return Vec::new();
     }
-    let cluster_ips = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
+    let mut cluster_ips = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
     // A headless Service has the cluster IP "None", which does not parse.
-    let Some(cluster_ip) = cluster_ips.filter_map(|ip| ip.parse::<Ipv4Addr>().ok()).next() else { return Vec::new() };
+    let Some(cluster_ip) = cluster_ips.find_map(|ip| family.parse_address(ip)) else { return Vec::new() };
     let affinity_seconds = (spec.session_affinity.as_deref() == Some("ClientIP")).then(|| {
         let config = spec.session_affinity_config.as_ref().and_then(|config| config.client_ip.as_ref());
         config.and_then(|client| u32::try_from(client.timeout_seconds?).ok()).unwrap_or(10_800)
@@ -183,18 +188,19 @@ fn ports_of(service: &Service) -> Vec<ServicePort> {
             cluster_ip,
             port: u16::try_from(port.port).ok()?,
             node_port: port.node_port.and_then(|port| u16::try_from(port).ok()).filter(|port| *port != 0),
-            external_ips: spec.external_ips.iter().flatten().filter_map(|ip| ip.parse().ok()).collect(),
+            external_ips: spec.external_ips.iter().flatten().filter_map(|ip| family.parse_address(ip)).collect(),
             load_balancer_ips: load_balancer
                 .into_iter()
                 .flat_map(|status| status.ingress.iter().flatten())
                 .filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"))
-                .filter_map(|ingress| ingress.ip.as_ref()?.parse().ok())
+                .filter_map(|ingress| family.parse_address(ingress.ip.as_ref()?))
                 .collect(),
             source_ranges: spec
                 .load_balancer_source_ranges
                 .iter()
                 .flatten()
-                .filter_map(|range| range.trim().parse().ok())
+                .filter_map(|range| parse_cidr(range.trim()))
+                .filter(|range| family.has(range))
                 .collect(),
             affinity_seconds,
             internal_local: spec.internal_traffic_policy.as_deref() == Some("Local"),
@@ -205,11 +211,11 @@ fn ports_of(service: &Service) -> Vec<ServicePort> {
     spec.ports.iter().flatten().filter_map(service_port).collect()
 }
 
-fn add_endpoints(ports: &mut BTreeMap<PortName, ServicePort>, slice: &EndpointSlice, node: &NodeView) {
+fn add_endpoints(ports: &mut BTreeMap<PortName, ServicePort>, slice: &EndpointSlice, node: &NodeView, family: Family) {
     let Some(service) = slice.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_NAME_LABEL)) else {
         return;
     };
-    if slice.address_type != "IPv4" || slice.metadata.deletion_timestamp.is_some() {
+    if slice.address_type != family.name() || slice.metadata.deletion_timestamp.is_some() {
         return;
     }
     for port in slice.ports.iter().flatten() {
@@ -224,7 +230,7 @@ fn add_endpoints(ports: &mut BTreeMap<PortName, ServicePort>, slice: &EndpointSl
         let Some(entry) = ports.get_mut(&name) else { continue };
         for endpoint in slice.endpoints.iter().flatten() {
             // All addresses of an endpoint belong to one Pod, so only the first is used.
-            let Some(ip) = endpoint.addresses.first().and_then(|ip| ip.parse().ok()) else { continue };
+            let Some(ip) = endpoint.addresses.first().and_then(|ip| family.parse_address(ip)) else { continue };
             let conditions = endpoint.conditions.clone().unwrap_or_default();
             let ready = conditions.ready.unwrap_or(true);
             let parsed = Endpoint {
