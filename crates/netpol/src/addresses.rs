@@ -1,40 +1,73 @@
-//! Sets of IPv4 addresses.
+//! Sets of IP addresses.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::IpNet;
 use trireme_machinery::cidr::Cidr;
 
-/// A set of IPv4 addresses, stored as sorted ranges that neither overlap nor touch.
+/// A set of addresses of both families, stored as sorted ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AddressSet(Vec<(Ipv4Addr, Ipv4Addr)>);
+pub struct AddressSet(Vec<(IpAddr, IpAddr)>);
 
 impl AddressSet {
     /// The addresses of `cidr` that are in none of `exceptions`.
     #[must_use]
     pub fn block(cidr: Cidr, exceptions: &[Cidr]) -> Self {
-        let holes = exceptions.iter().filter(|hole| hole.overlaps(cidr));
-        let holes: Self = holes.map(|hole| (hole.first(), hole.last())).collect();
+        let widen = |cidr: &Cidr| IpNet::new_assert(cidr.first().into(), cidr.bits());
+        Self::ip_block(widen(&cidr), &exceptions.iter().map(widen).collect::<Vec<_>>())
+    }
+
+    pub(crate) fn ip_block(cidr: IpNet, exceptions: &[IpNet]) -> Self {
+        let holes = exceptions.iter().filter(|hole| hole.contains(&cidr) || cidr.contains(*hole));
+        let holes = Self::from_ip_ranges(holes.map(|hole| (hole.network(), hole.broadcast())));
         let mut ranges = Vec::new();
-        let mut next = Some(cidr.first());
-        for (first, last) in holes.ranges() {
-            if let Some(start) = next.filter(|start| *start < first) {
-                ranges.push((start, Ipv4Addr::from(u32::from(first) - 1)));
-            }
-            next = successor(last);
+        let mut next = Some(cidr.network());
+        for (first, last) in holes.ip_ranges() {
+            ranges.extend(next.filter(|start| *start < first).zip(offset(first, -1)));
+            next = offset(last, 1);
         }
-        ranges.extend(next.filter(|start| *start <= cidr.last()).map(|start| (start, cidr.last())));
+        ranges.extend(next.filter(|start| *start <= cidr.broadcast()).map(|start| (start, cidr.broadcast())));
         Self(ranges)
     }
 
-    /// The first and last address of each range.
-    pub fn ranges(&self) -> impl Iterator<Item = (Ipv4Addr, Ipv4Addr)> {
+    /// The union of inclusive ranges, each within one family.
+    #[must_use]
+    pub fn from_ip_ranges(ranges: impl IntoIterator<Item = (IpAddr, IpAddr)>) -> Self {
+        let mut sorted: Vec<_> = ranges.into_iter().collect();
+        sorted.sort_unstable();
+        let mut merged: Vec<(IpAddr, IpAddr)> = Vec::new();
+        for (first, last) in sorted {
+            match merged.last_mut() {
+                Some((_, end)) if first <= offset(*end, 1).unwrap_or(*end) => *end = last.max(*end),
+                _ => merged.push((first, last)),
+            }
+        }
+        Self(merged)
+    }
+
+    /// The first and last address of each range, with IPv4 before IPv6.
+    pub fn ip_ranges(&self) -> impl Iterator<Item = (IpAddr, IpAddr)> {
         self.0.iter().copied()
+    }
+
+    /// The first and last address of each IPv4 range.
+    pub fn ranges(&self) -> impl Iterator<Item = (Ipv4Addr, Ipv4Addr)> {
+        self.ip_ranges().filter_map(|range| match range {
+            (IpAddr::V4(first), IpAddr::V4(last)) => Some((first, last)),
+            _ => None,
+        })
     }
 
     /// Whether the set has this address.
     #[must_use]
+    pub fn contains_ip(&self, address: IpAddr) -> bool {
+        self.ip_ranges().any(|(first, last)| (first..=last).contains(&address))
+    }
+
+    /// Whether the set has this IPv4 address.
+    #[must_use]
     pub fn contains(&self, address: Ipv4Addr) -> bool {
-        self.ranges().any(|(first, last)| (first..=last).contains(&address))
+        self.contains_ip(address.into())
     }
 
     /// Whether the set has no address.
@@ -47,21 +80,16 @@ impl AddressSet {
 /// The union of inclusive ranges.
 impl FromIterator<(Ipv4Addr, Ipv4Addr)> for AddressSet {
     fn from_iter<I: IntoIterator<Item = (Ipv4Addr, Ipv4Addr)>>(ranges: I) -> Self {
-        let mut sorted: Vec<_> = ranges.into_iter().collect();
-        sorted.sort_unstable();
-        let mut merged: Vec<(Ipv4Addr, Ipv4Addr)> = Vec::new();
-        for (first, last) in sorted {
-            match merged.last_mut() {
-                Some((_, end)) if successor(*end).is_none_or(|next| first <= next) => *end = last.max(*end),
-                _ => merged.push((first, last)),
-            }
-        }
-        Self(merged)
+        Self::from_ip_ranges(ranges.into_iter().map(|(first, last)| (first.into(), last.into())))
     }
 }
 
-fn successor(address: Ipv4Addr) -> Option<Ipv4Addr> {
-    u32::from(address).checked_add(1).map(Ipv4Addr::from)
+/// `None` beyond the ends of the address's family.
+fn offset(address: IpAddr, by: i8) -> Option<IpAddr> {
+    Some(match address {
+        IpAddr::V4(address) => Ipv4Addr::from(address.to_bits().checked_add_signed(by.into())?).into(),
+        IpAddr::V6(address) => Ipv6Addr::from(address.to_bits().checked_add_signed(by.into())?).into(),
+    })
 }
 
 #[cfg(test)]
@@ -69,12 +97,12 @@ mod tests {
     use super::*;
 
     fn block(cidr: &str, exceptions: &[&str]) -> AddressSet {
-        let exceptions: Vec<Cidr> = exceptions.iter().map(|cidr| cidr.parse().unwrap()).collect();
-        AddressSet::block(cidr.parse().unwrap(), &exceptions)
+        let exceptions: Vec<IpNet> = exceptions.iter().map(|cidr| cidr.parse().unwrap()).collect();
+        AddressSet::ip_block(cidr.parse().unwrap(), &exceptions)
     }
 
     fn text(set: &AddressSet) -> Vec<String> {
-        set.ranges().map(|(first, last)| format!("{first}-{last}")).collect()
+        set.ip_ranges().map(|(first, last)| format!("{first}-{last}")).collect()
     }
 
     #[test]
@@ -85,6 +113,7 @@ mod tests {
         assert_eq!(text(&edges), ["1.0.0.0-254.255.255.255"]);
         assert!(block("10.0.0.0/24", &["10.0.0.0/25", "10.0.0.128/25"]).is_empty());
         assert!(block("10.0.0.0/24", &["10.0.0.0/8"]).is_empty());
+        assert_eq!(text(&block("fd00::/120", &["fd00::10/124", "0.0.0.0/0"])), ["fd00::-fd00::f", "fd00::20-fd00::ff"]);
     }
 
     #[test]
@@ -92,5 +121,7 @@ mod tests {
         let blocks = [block("0.0.0.0/0", &["10.0.0.1/32"]), block("10.0.0.1/32", &[]), block("250.0.0.0/8", &[])];
         let union: AddressSet = blocks.iter().flat_map(AddressSet::ranges).collect();
         assert_eq!(text(&union), ["0.0.0.0-255.255.255.255"]);
+        let both = AddressSet::from_ip_ranges(union.ip_ranges().chain(block("::/127", &[]).ip_ranges()));
+        assert_eq!(text(&both), ["0.0.0.0-255.255.255.255", "::-::1"]);
     }
 }

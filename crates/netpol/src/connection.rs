@@ -1,5 +1,7 @@
 //! Decides whether policies allow a connection between two Pods.
 
+use std::net::IpAddr;
+
 use crate::pod::{Namespaces, Pod};
 use crate::policy::{Direction, Policy, Rule};
 use crate::port::PortRange;
@@ -16,7 +18,7 @@ pub struct Connection<'a> {
 }
 
 impl Connection<'_> {
-    /// The policies that block the connection at the client (egress) or at the server (ingress); empty if it is
+    /// The policies that block an IPv4 connection at the client (egress) or at the server (ingress); empty if it is
     /// allowed.
     ///
     /// Policies are additive: either one of those that isolate the Pod allows the connection, or all of them block it.
@@ -27,12 +29,26 @@ impl Connection<'_> {
         policies: &'p [Policy],
         namespaces: &Namespaces,
     ) -> Vec<&'p Policy> {
-        let (subject, peer) = match direction {
-            Direction::Ingress => (self.to, self.from),
-            Direction::Egress => (self.from, self.to),
+        let addresses = [self.from, self.to].map(|pod| pod.address.map(IpAddr::V4));
+        self.blocked_between(addresses, direction, policies, namespaces)
+    }
+
+    /// [`Self::blocked_by`] for a connection between these addresses of the client and the server, of either family.
+    #[must_use]
+    pub fn blocked_between<'p>(
+        &self,
+        [from, to]: [Option<IpAddr>; 2],
+        direction: Direction,
+        policies: &'p [Policy],
+        namespaces: &Namespaces,
+    ) -> Vec<&'p Policy> {
+        let (subject, peer, address) = match direction {
+            Direction::Ingress => (self.to, self.from, from),
+            Direction::Egress => (self.from, self.to, to),
         };
         let isolating: Vec<&Policy> = policies.iter().filter(|policy| policy.isolates(subject, direction)).collect();
-        let allows = |rule: &Rule| rule.allows_peer(peer, namespaces) && rule.allows_port(self.to, self.port);
+        let allows =
+            |rule: &Rule| rule.allows_peer_at(peer, address, namespaces) && rule.allows_port(self.to, self.port);
         let is_allowed = isolating.iter().filter_map(|policy| policy.rules(direction)).flatten().any(allows);
         // A Pod cannot be isolated from itself.
         if is_allowed || subject == peer { Vec::new() } else { isolating }
@@ -87,6 +103,18 @@ mod tests {
         assert_eq!(from(json!([{"namespaceSelector": team}, {"podSelector": app}])), ["x/a", "y/a", "y/b"]);
         assert_eq!(from(json!([{"ipBlock": {"cidr": "10.0.1.0/24", "except": ["10.0.1.1/32"]}}])), ["y/b"]);
         assert!(from(json!([{"ipBlock": {"cidr": "::/0"}}])).is_empty());
+    }
+
+    #[test]
+    fn a_block_matches_only_its_family() {
+        let (from, to) = (&pod("x", "a", "10.0.0.1"), &pod("x", "b", "10.0.0.2"));
+        let policies = [policy(&json!({"ingress": [{"from": [{"ipBlock": {"cidr": "fd00::/64"}}]}]}))];
+        let is_allowed = |address: &str| {
+            let (connection, addresses) =
+                (Connection { from, to, port: PortRange::single(Tcp, 80) }, [address.parse().ok(), None]);
+            connection.blocked_between(addresses, Direction::Ingress, &policies, &Namespaces::new()).is_empty()
+        };
+        assert_eq!(["fd00::1", "fd01::1", "10.0.0.1"].map(is_allowed), [true, false, false]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The parts of Pods and Namespaces that policies refer to.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use serde_json::Value;
 use trireme_machinery::tree;
@@ -21,6 +21,19 @@ pub fn labels(object: &Value) -> Labels {
     entries.map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().to_owned())).collect()
 }
 
+/// The addresses of a Pod object: at most one of each family, the primary first.
+#[must_use]
+pub fn pod_ips(pod: &Value) -> Vec<IpAddr> {
+    let entries = tree::list(pod, &["status", "podIPs"]).iter().map(|entry| tree::text(entry, &["ip"]));
+    let mut addresses: Vec<IpAddr> = Vec::new();
+    for address in entries.chain([tree::text(pod, &["status", "podIP"])]).filter_map(|ip| ip.parse::<IpAddr>().ok()) {
+        if addresses.iter().all(|other| other.is_ipv4() != address.is_ipv4()) {
+            addresses.push(address);
+        }
+    }
+    addresses
+}
+
 /// A Pod on the Pod network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pod {
@@ -32,7 +45,7 @@ pub struct Pod {
     pub node: String,
     /// Its labels.
     pub labels: Labels,
-    /// Its IPv4 address, once the kubelet has reported it.
+    /// Its IPv4 address, once the kubelet has reported it. [`pod_ips`] returns those of both families.
     pub address: Option<Ipv4Addr>,
     /// Its containers' named ports.
     pub named_ports: Vec<(String, PortRange)>,
@@ -47,8 +60,7 @@ impl Pod {
         if is_finished || pod["spec"]["hostNetwork"] == true {
             return None;
         }
-        let addresses = tree::list(pod, &["status", "podIPs"]).iter().map(|entry| tree::text(entry, &["ip"]));
-        let address = addresses.chain([tree::text(pod, &["status", "podIP"])]).find_map(|ip| ip.parse().ok());
+        let address = pod_ips(pod).into_iter().find_map(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None });
         let is_sidecar = |container: &&Value| container["restartPolicy"] == "Always";
         let sidecars = tree::list(pod, &["spec", "initContainers"]).iter().filter(is_sidecar);
         let containers = tree::list(pod, &["spec", "containers"]).iter().chain(sidecars);

@@ -1,9 +1,10 @@
 //! A parsed NetworkPolicy.
 
 use std::fmt;
+use std::net::IpAddr;
 
+use ipnet::IpNet;
 use serde_json::Value;
-use trireme_machinery::cidr::Cidr;
 use trireme_machinery::labels::Selector;
 use trireme_machinery::tree;
 
@@ -100,7 +101,7 @@ impl Policy {
 }
 
 impl Rule {
-    /// A list whose entries are all dropped, such as IPv6 blocks, must allow nothing: only an empty list allows all.
+    /// A list whose entries are all malformed must allow nothing: only an empty list allows all.
     fn parse(rule: &Value, peers_field: &str, namespace: &str) -> Self {
         let list = |field: &str| Some(tree::list(rule, &[field])).filter(|list| !list.is_empty());
         Self {
@@ -109,10 +110,20 @@ impl Rule {
         }
     }
 
-    /// Whether `pod` is among the peers.
+    /// Whether `pod` is among the peers, over IPv4.
     #[must_use]
     pub fn allows_peer(&self, pod: &Pod, namespaces: &Namespaces) -> bool {
-        self.peers.as_ref().is_none_or(|peers| peers.iter().any(|peer| peer.matches(pod, namespaces)))
+        self.allows_peer_at(pod, pod.address.map(IpAddr::V4), namespaces)
+    }
+
+    /// Whether `pod` is among the peers when it uses this address.
+    #[must_use]
+    pub fn allows_peer_at(&self, pod: &Pod, address: Option<IpAddr>, namespaces: &Namespaces) -> bool {
+        let matches = |peer: &Peer| match peer {
+            Peer::Block(block) => address.is_some_and(|address| block.contains_ip(address)),
+            _ => peer.matches(pod, namespaces),
+        };
+        self.peers.as_ref().is_none_or(|peers| peers.iter().any(matches))
     }
 
     /// Whether `port` of the Pod `destination` is among the ports.
@@ -132,15 +143,15 @@ impl Peer {
                 Some(Self::AcrossNamespaces { namespaces: selector(namespaces)?, pods: selector(pods)? })
             }
             (block, ..) => {
-                let cidr = tree::text(block, &["cidr"]).parse().ok()?;
+                let cidr = parse_cidr(tree::text(block, &["cidr"]))?;
                 let exceptions = tree::texts(block, &["except"]);
-                let exceptions: Vec<Cidr> = exceptions.iter().map(|cidr| cidr.parse().ok()).collect::<Option<_>>()?;
-                Some(Self::Block(AddressSet::block(cidr, &exceptions)))
+                let exceptions: Vec<IpNet> = exceptions.iter().map(|cidr| parse_cidr(cidr)).collect::<Option<_>>()?;
+                Some(Self::Block(AddressSet::ip_block(cidr, &exceptions)))
             }
         }
     }
 
-    /// Whether `pod` matches this peer.
+    /// Whether `pod` matches this peer, over IPv4.
     #[must_use]
     pub fn matches(&self, pod: &Pod, namespace_labels: &Namespaces) -> bool {
         match self {
@@ -152,6 +163,11 @@ impl Peer {
             Self::Block(addresses) => pod.address.is_some_and(|address| addresses.contains(address)),
         }
     }
+}
+
+fn parse_cidr(text: &str) -> Option<IpNet> {
+    let (address, bits) = trireme_machinery::cidr::parse(text)?;
+    IpNet::new(address, bits).ok()
 }
 
 /// An absent selector matches everything; a malformed one is `None`.

@@ -3,19 +3,21 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use tracing::Instrument as _;
 use trireme_client::{Store, Triggers};
 use trireme_telemetry::SpanExt as _;
 
-use crate::Error;
+use crate::family::Family;
 use crate::overlay::{self, Encapsulation};
-use crate::plan::{Plan, Settings, plan};
-use crate::system;
-use crate::table::{Family, Table};
+use crate::plan::{FamilyPlan, Settings, conflist, plan_families};
+use crate::table::Table;
 use crate::trace::SyncTracer;
-use crate::vxlan;
+use crate::{Error, ipv4, routes, system, vxlan};
 
+/// The kernel disables IPv6 on an interface with a lower MTU.
+const MIN_IPV6_MTU: u32 = 1280;
 /// The CNI plugins that the configuration refers to.
 const REQUIRED_PLUGINS: [&str; 4] = ["bridge", "host-local", "portmap", "loopback"];
 
@@ -23,14 +25,15 @@ const REQUIRED_PLUGINS: [&str; 4] = ["bridge", "host-local", "portmap", "loopbac
 #[derive(Debug)]
 pub struct Agent {
     settings: Settings,
+    cluster_cidrs: Vec<IpNet>,
     conf_dir: PathBuf,
     mtu: Option<u32>,
     encapsulation: Encapsulation,
     nodes: Store<Node>,
     tracer: SyncTracer,
-    table: Table,
-    /// The last plan that was applied in full.
-    applied: Option<Plan>,
+    tables: [(Family, Table); 2],
+    /// The last plans that were applied in full.
+    applied: Option<Vec<FamilyPlan>>,
 }
 
 impl Agent {
@@ -43,9 +46,16 @@ impl Agent {
         nodes: Store<Node>,
         trace_window: Duration,
     ) -> Self {
-        let table = Table::new(Family::Ip, &settings.name);
+        let tables = Family::ALL.map(|family| (family, Table::new(family.nft_keyword(), &settings.name)));
+        let cluster_cidrs = settings.cluster_cidr.into_iter().map(ipv4::widen).collect();
         let (encapsulation, tracer) = (Encapsulation::default(), SyncTracer::new(trace_window));
-        Self { settings, conf_dir, mtu, encapsulation, nodes, tracer, table, applied: None }
+        Self { settings, cluster_cidrs, conf_dir, mtu, encapsulation, nodes, tracer, tables, applied: None }
+    }
+
+    /// Sets the cluster CIDR of each family that the agent may serve, in place of that of its settings.
+    #[must_use]
+    pub fn with_cluster_cidrs(self, cluster_cidrs: Vec<IpNet>) -> Self {
+        Self { cluster_cidrs, ..self }
     }
 
     /// Sets when traffic to other nodes is encapsulated.
@@ -65,33 +75,44 @@ impl Agent {
     /// # Errors
     /// The first step that failed. The other steps still run, except for writing the CNI configuration.
     pub async fn sync(&mut self, triggers: &Triggers) -> Result<bool, Error> {
-        let Some(plan) = plan(&self.nodes.list(), &self.settings) else { return Ok(false) };
-        if self.applied.as_ref() == Some(&plan) {
+        let Some(plans) = plan_families(&self.nodes.list(), &self.settings, &self.cluster_cidrs) else {
+            return Ok(false);
+        };
+        if self.applied.as_ref() == Some(&plans) {
             // Only repairs drift, which gets no span.
-            self.apply(&plan).await?;
+            self.apply(&plans).await?;
             return Ok(true);
         }
-        for (node, reason) in &plan.refused {
+        for (node, reason) in plans.iter().flat_map(|plan| &plan.refused) {
             tracing::warn!(node, "skipping the route to a node: {reason}");
         }
         let span = self.tracer.span("sync network", triggers);
-        if let Err(error) = self.apply(&plan).instrument(span.clone()).await {
+        if let Err(error) = self.apply(&plans).instrument(span.clone()).await {
             span.fail(error.to_string());
             return Err(error);
         }
         self.tracer.record_success(triggers);
-        self.applied = Some(plan);
+        self.applied = Some(plans);
         Ok(true)
     }
 
-    async fn apply(&mut self, plan: &Plan) -> Result<(), Error> {
-        let paths = overlay::paths(plan, &self.nodes.list(), &system::connected_subnets().await?, self.encapsulation);
-        let tunnel = match (paths.tunnel, self.mtu) {
-            (Some(tunnel), Some(mtu)) => Some((mtu, tunnel)),
-            (Some(tunnel), None) => Some((vxlan::mtu(&tunnel).await?, tunnel)),
-            (None, _) => None,
-        };
-        let device = vxlan::device_name(&self.settings);
+    async fn apply(&mut self, plans: &[FamilyPlan]) -> Result<(), Error> {
+        let families: Vec<Family> = plans.iter().map(FamilyPlan::family).collect();
+        let paths = overlay::paths(plans, &self.nodes.list(), &routes::connected_subnets()?, self.encapsulation);
+        let device = |underlay| vxlan::device_name(&self.settings, underlay);
+        let mut tunnels = Vec::new();
+        for tunnel in &paths.tunnels {
+            tunnels.push((tunnel, self.mtu.map_or_else(|| vxlan::mtu(tunnel), Ok)?));
+        }
+        let mut mtus: Vec<u32> = tunnels.iter().map(|(_, mtu)| *mtu).chain(self.mtu).collect();
+        for address in plans.iter().filter_map(|plan| plan.node_ip).filter(|_| self.mtu.is_none()) {
+            mtus.extend(routes::interface_mtu(address)?);
+        }
+        let mtu = mtus.into_iter().min();
+        if let Some(mtu) = mtu.filter(|mtu| *mtu < MIN_IPV6_MTU && families.contains(&Family::Ipv6)) {
+            let reason = format!("IPv6 Pods need an MTU of at least {MIN_IPV6_MTU}");
+            return Err(Error::Flag { flag: "mtu", value: mtu.to_string(), reason });
+        }
         let mut outcome = Ok(());
         let mut record = |step: &'static str, result: Result<bool, Error>| match result {
             Ok(true) => tracing::info!("{step} changed"),
@@ -99,40 +120,45 @@ impl Agent {
             Err(error) if outcome.is_ok() => outcome = Err(error),
             Err(error) => tracing::error!(%error, "failed to update {step}"),
         };
-        record("forwarding", system::enable_forwarding().await);
-        record("routes", system::set_routes(&paths.direct).await);
-        let mut ranges = vec![self.settings.cluster_cidr.unwrap_or(plan.pod_cidr)];
-        if !ranges[0].contains(plan.pod_cidr) {
-            ranges.push(plan.pod_cidr);
+        // First, so that a route can move from a tunnel to another path.
+        for underlay in Family::ALL {
+            let tunnel = paths.tunnels.iter().find(|tunnel| tunnel.underlay() == underlay);
+            record("VXLAN", vxlan::prune(&device(underlay), tunnel));
         }
-        record("iptables", system::accept_forwarded(&ranges).await);
-        let tunnel_rules = tunnel.as_ref().map(|(_, tunnel)| tunnel.rules(&self.settings.name, &device));
-        record("rules", self.set_rules(&(plan.rules.clone() + &tunnel_rules.unwrap_or_default())).await);
-        match &tunnel {
-            Some((mtu, tunnel)) => record("VXLAN", vxlan::apply(&device, tunnel, *mtu).await),
-            None => record("VXLAN", vxlan::remove(&device).await),
+        record("routes", routes::set_direct(&families, &paths.direct));
+        for (family, table) in &mut self.tables {
+            let Some(plan) = plans.iter().find(|plan| plan.family() == *family) else {
+                record("rules", set_rules(table, None).await);
+                continue;
+            };
+            record("forwarding", system::enable_family_forwarding(*family).await);
+            let range = plan.cluster_cidr.unwrap_or(plan.pod_cidr);
+            record("iptables", system::accept_forwarded_ranges(*family, &[range]).await);
+            let mut rules = plan.rules.clone();
+            rules.extend(paths.tunnels.iter().map(|it| it.rules(*family, &self.settings.name, &device(it.underlay()))));
+            record("rules", set_rules(table, Some(rules)).await);
+        }
+        for (tunnel, mtu) in tunnels {
+            record("VXLAN", vxlan::apply(&device(tunnel.underlay()), tunnel, mtu));
         }
         outcome?;
         // Last, because the runtime starts Pods as soon as this file exists.
-        let mtu = match (self.mtu, plan.node_ip) {
-            (None, Some(address)) => system::mtu_of(address).await?,
-            (mtu, _) => mtu,
-        };
-        let mtu = mtu.into_iter().chain(tunnel.map(|(mtu, _)| mtu)).min();
         let file = conf_file(&self.conf_dir, &self.settings);
-        if system::write_file(&file, &format!("{:#}\n", plan.conflist(&self.settings, mtu)))? {
-            tracing::info!(file = %file.display(), range = %plan.pod_cidr, "CNI configuration written");
+        let ranges: Vec<IpNet> = plans.iter().map(|plan| plan.pod_cidr).collect();
+        if system::write_file(&file, &format!("{:#}\n", conflist(&ranges, &self.settings, mtu)))? {
+            tracing::info!(file = %file.display(), ?ranges, "CNI configuration written");
         }
         Ok(())
     }
+}
 
-    async fn set_rules(&mut self, script: &str) -> Result<bool, Error> {
-        self.table.detect_drift().await?;
-        if self.table.is_current(Some(script)) {
-            return Ok(false);
-        }
-        self.table.replace(script.to_owned()).await?;
-        Ok(true)
+/// Writes the table, or deletes it if there is no script. Returns whether it was written.
+async fn set_rules(table: &mut Table, script: Option<String>) -> Result<bool, Error> {
+    table.detect_drift().await?;
+    match script {
+        _ if table.is_current(script.as_deref()) => Ok(false),
+        Some(script) => table.replace(script).await.map(|()| true),
+        None => table.delete().await.map(|()| false),
     }
 }
 
@@ -145,10 +171,15 @@ pub(crate) fn conf_file(dir: &Path, settings: &Settings) -> PathBuf {
 /// otherwise start Pods before their policies are back.
 pub(crate) async fn remove_stale_config(dir: &Path, settings: &Settings) -> Result<(), Error> {
     let file = conf_file(dir, settings);
-    if file.exists() && system::rules(&settings.name).await?.is_none() {
-        std::fs::remove_file(&file).map_err(|source| Error::File { path: file, source })?;
+    if !file.exists() {
+        return Ok(());
     }
-    Ok(())
+    for family in Family::ALL {
+        if system::list_table(family.nft_keyword(), &settings.name).await?.is_some() {
+            return Ok(());
+        }
+    }
+    std::fs::remove_file(&file).map_err(|source| Error::File { path: file, source })
 }
 
 /// Checks that the CNI plugins are installed.

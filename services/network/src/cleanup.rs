@@ -13,9 +13,11 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 use crate::agent::conf_file;
+use crate::family::Family;
 use crate::plan::Settings;
-use crate::system::{self, COMMAND_TIMEOUT, IP, IPTABLES, NFT, RULE_COMMENT, link_exists, run};
-use crate::{Error, policy, vxlan};
+use crate::system::{COMMAND_TIMEOUT, NFT, RULE_COMMENT, iptables, run};
+use crate::table::Table;
+use crate::{Error, policy, routes, vxlan};
 
 pub use crate::compat::cleanup::*;
 
@@ -51,13 +53,15 @@ pub async fn cleanup(settings: &Settings, dirs: &CniDirs) -> Result<(), Error> {
     }
     collect_error(remove_file(&conf_file(&dirs.conf_dir, settings)));
     collect_error(remove_dir(&settings.ipam_dir.join(&settings.name)));
-    if link_exists(&settings.bridge) {
-        collect_error(run(IP, &["link", "delete", &settings.bridge], "").await.map(drop));
+    collect_error(routes::delete_link(&settings.bridge).map(drop));
+    for underlay in Family::ALL {
+        collect_error(routes::delete_link(&vxlan::device_name(settings, underlay)).map(drop));
     }
-    collect_error(vxlan::remove(&vxlan::device_name(settings)).await.map(drop));
     collect_error(policy::remove_table(settings).await);
     let table = &settings.name;
     collect_error(run(NFT, &["-f", "-"], &format!("add table ip {table}\ndelete table ip {table}\n")).await.map(drop));
+    // Only if it exists, since the kernel may lack IPv6.
+    collect_error(Table::new("ip6", table).delete().await);
     match other_tables().await {
         // Agents that share a network namespace cannot distinguish their routes and iptables rules, so the last one
         // removes them all.
@@ -65,8 +69,10 @@ pub async fn cleanup(settings: &Settings, dirs: &CniDirs) -> Result<(), Error> {
             tracing::info!(?others, "keeping routes that other networks on this host use")
         }
         Ok(_) => {
-            collect_error(system::set_routes(&BTreeMap::new()).await.map(drop));
-            collect_error(remove_forward_rules().await);
+            collect_error(routes::set_direct(&Family::ALL, &BTreeMap::new()).map(drop));
+            for family in Family::ALL {
+                collect_error(remove_forward_rules(family).await);
+            }
             collect_error(remove_host_port_chains().await);
         }
         Err(error) => collect_error(Err(error)),
@@ -76,15 +82,17 @@ pub async fn cleanup(settings: &Settings, dirs: &CniDirs) -> Result<(), Error> {
 
 /// Lists the tables of other agents.
 async fn other_tables() -> Result<Vec<String>, Error> {
-    let listing = run(NFT, &["list", "tables", "ip"], "").await?;
-    let names = listing.lines().filter_map(|line| line.strip_prefix("table ip "));
+    let listing = run(NFT, &["list", "tables"], "").await?;
+    let names = listing.lines().filter_map(|line| line.strip_prefix("table ip ").or(line.strip_prefix("table ip6 ")));
     Ok(names.filter(|name| *name == TABLE || name.starts_with("trireme-")).map(str::to_owned).collect())
 }
 
-/// Reverts [`system::accept_forwarded`].
-async fn remove_forward_rules() -> Result<(), Error> {
-    let rules = match run(IPTABLES, &["-w", "-S", "FORWARD"], "").await {
+/// Reverts [`crate::system::accept_forwarded_ranges`].
+async fn remove_forward_rules(family: Family) -> Result<(), Error> {
+    let rules = match run(iptables(family), &["-w", "-S", "FORWARD"], "").await {
         Err(Error::Command { .. }) => return Ok(()),
+        // The kernel may lack IPv6.
+        Err(_) if family == Family::Ipv6 => return Ok(()),
         rules => rules?,
     };
     let comment = format!("--comment \"{RULE_COMMENT}\"");
@@ -92,21 +100,24 @@ async fn remove_forward_rules() -> Result<(), Error> {
     let rule_numbers: Vec<usize> =
         appended.enumerate().filter(|(_, line)| line.contains(&comment)).map(|(at, _)| at + 1).collect();
     for number in rule_numbers.iter().rev() {
-        run(IPTABLES, &["-w", "-D", "FORWARD", &number.to_string()], "").await?;
+        run(iptables(family), &["-w", "-D", "FORWARD", &number.to_string()], "").await?;
     }
     Ok(())
 }
 
 /// Removes the chains that the portmap plugin shares between all networks, once no container has a host port.
 async fn remove_host_port_chains() -> Result<(), Error> {
-    let rules = run(IPTABLES, &["-w", "-t", "nat", "-S"], "").await.unwrap_or_default();
-    let commands = host_port_removals(&rules);
-    for command in &commands {
-        run(IPTABLES, &[&["-w", "-t", "nat"], &command[..]].concat(), "").await?;
+    let mut removed = false;
+    for family in Family::ALL {
+        let rules = run(iptables(family), &["-w", "-t", "nat", "-S"], "").await.unwrap_or_default();
+        for command in host_port_removals(&rules) {
+            run(iptables(family), &[&["-w", "-t", "nat"], &command[..]].concat(), "").await?;
+            removed = true;
+        }
     }
     // portmap's teardown creates this table even for IPv4 Pods.
     let is_empty = |listing: String| listing.trim() == "table ip6 nat {\n}";
-    if !commands.is_empty() && run(NFT, &["list", "table", "ip6", "nat"], "").await.is_ok_and(is_empty) {
+    if removed && run(NFT, &["list", "table", "ip6", "nat"], "").await.is_ok_and(is_empty) {
         run(NFT, &["delete", "table", "ip6", "nat"], "").await?;
     }
     Ok(())

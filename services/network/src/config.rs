@@ -4,15 +4,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Parser;
+use ipnet::IpNet;
 use trireme_client::ClientArgs;
-use trireme_machinery::cidr::Cidr;
 use trireme_service::CommonArgs;
 use trireme_service::args::parse_duration;
 
-use crate::Error;
 use crate::agent::check_plugins;
 use crate::overlay::Encapsulation;
-use crate::plan::Settings;
+use crate::plan::{Settings, parse_cidr};
+use crate::{Error, ipv4};
 
 /// The maximum length of a network interface's name.
 const MAX_INTERFACE_NAME_LEN: usize = 15;
@@ -43,13 +43,15 @@ pub struct Args {
     /// Distinguishes agents on one machine; it becomes part of the network, bridge and rule names.
     #[arg(long, value_name = "ID", default_value = "")]
     pub(crate) instance: String,
-    /// CIDR of all Pods; traffic from a Pod to any other address is masqueraded. Defaults to the nodes' Pod CIDRs.
+    /// CIDR of all Pods, or one per IP family, comma-separated; traffic from a Pod to any other address is masqueraded.
+    /// Defaults to the nodes' Pod CIDRs.
     #[arg(long, value_name = "CIDR")]
     pub(crate) cluster_cidr: Option<String>,
     /// When traffic between nodes uses VXLAN, on UDP port 4789. Use one value on all nodes.
     #[arg(long, value_name = "WHEN", value_enum, default_value_t)]
     pub(crate) encapsulation: Encapsulation,
-    /// MTU of Pods. Defaults to that of the interface with the node's address, less 50 bytes if the node uses VXLAN.
+    /// MTU of Pods. Defaults to that of the interface with the node's address, less 50 bytes if the node uses VXLAN
+    /// (70 over IPv6).
     #[arg(long, value_name = "BYTES")]
     pub(crate) mtu: Option<u32>,
     /// Enforce NetworkPolicies. Disable it if another component enforces them.
@@ -90,6 +92,16 @@ impl Args {
         Ok(trireme_service::node_name(self.hostname_override.as_deref())?)
     }
 
+    /// The ranges of `--cluster-cidr`, of which the first of each family applies.
+    pub(crate) fn cluster_cidrs(&self) -> Result<Vec<IpNet>, Error> {
+        let values = self.cluster_cidr.iter().flat_map(|list| list.split(',')).map(str::trim);
+        let parse = |value: &str| {
+            let reason = "must be a CIDR (e.g. 10.244.0.0/16 or fd00:10:244::/56)".to_owned();
+            parse_cidr(value).ok_or_else(|| Error::Flag { flag: "cluster-cidr", value: value.to_owned(), reason })
+        };
+        values.filter(|value| !value.is_empty()).map(parse).collect()
+    }
+
     /// The settings from which the node's desired network is computed.
     pub(crate) fn settings(&self) -> Result<Settings, Error> {
         let check_name = |flag: &'static str, value: &str, max_len: usize| {
@@ -108,14 +120,10 @@ impl Args {
             // Truncated to the kernel's limit. If two names then collide, --bridge sets another one.
             None => name.chars().take(MAX_INTERFACE_NAME_LEN).collect(),
         };
-        let cluster_cidr = self.cluster_cidr.as_deref().filter(|value| !value.is_empty()).map(|value| {
-            let ipv4 = value.split(',').find(|range| !range.contains(':')).unwrap_or(value);
-            ipv4.parse::<Cidr>().map_err(|reason| Error::Flag { flag: "cluster-cidr", value: value.to_owned(), reason })
-        });
         Ok(Settings {
             bridge: check_name("bridge", &bridge, MAX_INTERFACE_NAME_LEN)?,
             name,
-            cluster_cidr: cluster_cidr.transpose()?,
+            cluster_cidr: self.cluster_cidrs()?.into_iter().find_map(ipv4::narrow),
             ipam_dir: self.ipam_dir.clone(),
             node_name: self.node_name()?,
         })
@@ -140,5 +148,6 @@ mod tests {
         assert!(settings(&["--bridge=a-name-that-is-too-long"]).is_err());
         assert!(settings(&["--instance=../x"]).is_err());
         assert!(settings(&["--cluster-cidr=10.244.0.0"]).is_err());
+        assert!(settings(&["--cluster-cidr=10.244.0.0/16,fd00::"]).is_err());
     }
 }

@@ -3,6 +3,7 @@
 //! Once the Node has a Pod CIDR, the agent routes the other nodes' CIDRs to them, masquerades traffic that leaves the
 //! Pod network, and writes a CNI configuration (`bridge`, `host-local` and `portmap`) for the container runtime.
 //! [`plan`] is the pure planner, and [`system`] changes what differs on the node. [`policy`] filters the Pods' traffic.
+//! Each IP family of the Node's Pod CIDRs has a plan of its own.
 //!
 //! There are two supervised actors: [`agent::Agent`] and [`policy::Enforcer`]. Each syncs when a watched object
 //! changes, and every `--sync-period` to repair drift.
@@ -21,9 +22,12 @@ mod compat;
 mod config;
 mod entry;
 mod error;
+mod family;
+mod ipv4;
 pub mod overlay;
 pub mod plan;
 pub mod policy;
+mod routes;
 mod run;
 pub mod system;
 mod table;

@@ -1,13 +1,18 @@
 //! The pure planner: from the cluster's Nodes to this node's desired network.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
-use trireme_machinery::cidr::Cidr;
+use trireme_machinery::cidr::{self, Cidr};
+
+use crate::family::Family;
+
+pub use crate::ipv4::plan::*;
 
 /// The newest version that Debian's plugins and containerd 1.6 support.
 const CNI_VERSION: &str = "1.0.0";
@@ -19,7 +24,7 @@ pub struct Settings {
     pub name: String,
     /// Name of the bridge.
     pub bridge: String,
-    /// The cluster CIDR, if it is known.
+    /// The IPv4 cluster CIDR, if it is known. [`crate::agent::Agent::with_cluster_cidrs`] sets those of both families.
     pub cluster_cidr: Option<Cidr>,
     /// Where host-local records the allocated addresses.
     pub ipam_dir: PathBuf,
@@ -27,31 +32,64 @@ pub struct Settings {
     pub node_name: String,
 }
 
-/// This node's desired network.
+/// This node's desired network in one IP family.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
-    /// This node's Pod CIDR.
-    pub pod_cidr: Cidr,
+pub(crate) struct FamilyPlan {
+    pub(crate) pod_cidr: IpNet,
+    /// The cluster CIDR, if it is known.
+    pub(crate) cluster_cidr: Option<IpNet>,
     /// This node's own IP address, if it has one.
-    pub node_ip: Option<Ipv4Addr>,
+    pub(crate) node_ip: Option<IpAddr>,
     /// The other nodes' Pod CIDRs, with their next hops.
-    pub routes: BTreeMap<Cidr, Ipv4Addr>,
+    pub(crate) routes: BTreeMap<IpNet, IpAddr>,
     /// Nodes whose Pod CIDR is rejected, with the reason.
-    pub refused: BTreeMap<String, String>,
+    pub(crate) refused: BTreeMap<String, String>,
     /// The nftables table, as one transaction.
-    pub rules: String,
+    pub(crate) rules: String,
 }
 
-/// Plans this node's network; `None` while the node has no valid Pod CIDR.
+impl FamilyPlan {
+    pub(crate) fn family(&self) -> Family {
+        Family::of(self.pod_cidr.addr())
+    }
+}
+
+/// Plans each family of this node's Pod CIDRs, in their order; `None` while it has none, or an invalid one. If there
+/// are `cluster_cidrs`, only their families are planned.
+pub(crate) fn plan_families(
+    nodes: &[Arc<Node>],
+    settings: &Settings,
+    cluster_cidrs: &[IpNet],
+) -> Option<Vec<FamilyPlan>> {
+    let local_node = nodes.iter().find(|node| name(node) == settings.node_name)?;
+    let mut plans: Vec<FamilyPlan> = Vec::new();
+    for family in pod_cidrs(local_node).map(|range| Family::of(range.addr())) {
+        let cluster_cidr = cluster_cidrs.iter().copied().find(|range| family.has(range.addr()));
+        if (cluster_cidr.is_some() || cluster_cidrs.is_empty()) && plans.iter().all(|plan| plan.family() != family) {
+            plans.push(plan_family(nodes, settings, family, cluster_cidr)?);
+        }
+    }
+    if let (Some(range), []) = (pod_cidrs(local_node).next(), plans.as_slice()) {
+        tracing::warn!(%range, "invalid Pod CIDR for this node: --cluster-cidr has no range of its IP family");
+    }
+    (!plans.is_empty()).then_some(plans)
+}
+
+/// Plans one family; `None` while the node has no valid Pod CIDR of it.
 ///
 /// A node can set its own Pod CIDR when it registers, so each one is validated. A CIDR outside the cluster's, or one
 /// that is already in use, would divert other traffic to that node.
-#[must_use]
-pub fn plan(nodes: &[Arc<Node>], settings: &Settings) -> Option<Plan> {
+pub(crate) fn plan_family(
+    nodes: &[Arc<Node>],
+    settings: &Settings,
+    family: Family,
+    cluster_cidr: Option<IpNet>,
+) -> Option<FamilyPlan> {
+    let pod_cidr_of = |node: &Node| pod_cidrs(node).find(|range| family.has(range.addr()));
     let local_node = nodes.iter().find(|node| name(node) == settings.node_name)?;
-    let pod_cidr = pod_cidr(local_node)?;
-    let addresses: Vec<Ipv4Addr> = nodes.iter().filter_map(|node| internal_ip(node)).collect();
-    if let Some(reason) = cidr_error(pod_cidr, &addresses, settings) {
+    let pod_cidr = pod_cidr_of(local_node)?;
+    let addresses: Vec<IpAddr> = nodes.iter().filter_map(|node| internal_ip(node, family)).collect();
+    if let Some(reason) = cidr_error(pod_cidr, &addresses, cluster_cidr) {
         tracing::warn!(range = %pod_cidr, "invalid Pod CIDR for this node: {reason}");
         return None;
     }
@@ -61,33 +99,40 @@ pub fn plan(nodes: &[Arc<Node>], settings: &Settings) -> Option<Plan> {
     let mut others: Vec<&Arc<Node>> = nodes.iter().filter(|node| name(node) != settings.node_name).collect();
     others.sort_by_key(|node| (node.metadata.creation_timestamp.as_ref().map(|at| at.0), name(node).to_owned()));
     for node in others {
-        let Some(range) = self::pod_cidr(node) else { continue };
+        let Some(range) = pod_cidr_of(node) else { continue };
         let overlap = || {
-            let conflict = allocated.iter().find(|(_, other)| other.overlaps(range));
+            let conflict = allocated.iter().find(|(_, other)| other.contains(&range) || range.contains(other));
             conflict.map(|(name, other)| format!("{range} overlaps {other} of node {name}"))
         };
-        if let Some(reason) = cidr_error(range, &addresses, settings).or_else(overlap) {
+        if let Some(reason) = cidr_error(range, &addresses, cluster_cidr).or_else(overlap) {
             rejected.insert(name(node).to_owned(), reason);
             continue;
         }
         allocated.push((name(node).to_owned(), range));
-        if let Some(address) = internal_ip(node) {
+        if let Some(address) = internal_ip(node, family) {
             routes.insert(range, address);
         }
     }
-    let rules = rules(pod_cidr, &routes, settings);
-    Some(Plan { pod_cidr, node_ip: internal_ip(local_node), routes, refused: rejected, rules })
+    let rules = rules(pod_cidr, cluster_cidr, &routes, &settings.name);
+    Some(FamilyPlan {
+        pod_cidr,
+        cluster_cidr,
+        node_ip: internal_ip(local_node, family),
+        routes,
+        refused: rejected,
+        rules,
+    })
 }
 
 /// Returns the reason why a range cannot be a Pod CIDR, if there is one.
-fn cidr_error(range: Cidr, node_ips: &[Ipv4Addr], settings: &Settings) -> Option<String> {
-    match settings.cluster_cidr {
-        Some(cluster) if !cluster.contains(range) => {
+fn cidr_error(range: IpNet, node_ips: &[IpAddr], cluster_cidr: Option<IpNet>) -> Option<String> {
+    match cluster_cidr {
+        Some(cluster) if !cluster.contains(&range) => {
             return Some(format!("{range} is not within --cluster-cidr {cluster}"));
         }
         _ => {}
     }
-    let node_ip = node_ips.iter().find(|address| range.has(**address))?;
+    let node_ip = node_ips.iter().find(|address| range.contains(*address))?;
     Some(format!("{range} contains the node address {node_ip}"))
 }
 
@@ -95,68 +140,75 @@ fn name(node: &Node) -> &str {
     node.metadata.name.as_deref().unwrap_or_default()
 }
 
-impl Plan {
-    /// The CNI configuration list: a bridge with addresses from this node's Pod CIDR, and host ports.
-    #[must_use]
-    pub fn conflist(&self, settings: &Settings, mtu: Option<u32>) -> Value {
-        let mut bridge = json!({
-            "type": "bridge",
-            "bridge": settings.bridge,
-            "isGateway": true,
-            "isDefaultGateway": true,
-            "forceAddress": true,
-            // The agent's rules masquerade instead, since the plugin knows only this node's Pod CIDR.
-            "ipMasq": false,
-            // Lets a Pod reach itself through its Service.
-            "hairpinMode": true,
-            "promiscMode": false,
-            "ipam": {
-                "type": "host-local",
-                "dataDir": settings.ipam_dir,
-                "ranges": [[{ "subnet": self.pod_cidr.to_string() }]],
-            },
-        });
-        if let Some(mtu) = mtu {
-            bridge["mtu"] = json!(mtu);
-        }
-        json!({
-            "cniVersion": CNI_VERSION,
-            "name": settings.name,
-            "plugins": [
-                bridge,
-                { "type": "portmap", "snat": true, "capabilities": { "portMappings": true } },
-            ],
-        })
+/// The CNI configuration list: a bridge with an address from each of this node's Pod CIDRs, and host ports.
+pub(crate) fn conflist(pod_cidrs: &[IpNet], settings: &Settings, mtu: Option<u32>) -> Value {
+    let ranges: Vec<Value> = pod_cidrs.iter().map(|range| json!([{ "subnet": range.to_string() }])).collect();
+    let mut bridge = json!({
+        "type": "bridge",
+        "bridge": settings.bridge,
+        "isGateway": true,
+        "isDefaultGateway": true,
+        "forceAddress": true,
+        // The agent's rules masquerade instead, since the plugin knows only this node's Pod CIDR.
+        "ipMasq": false,
+        // Lets a Pod reach itself through its Service.
+        "hairpinMode": true,
+        "promiscMode": false,
+        "ipam": {
+            "type": "host-local",
+            "dataDir": settings.ipam_dir,
+            "ranges": ranges,
+        },
+    });
+    if let Some(mtu) = mtu {
+        bridge["mtu"] = json!(mtu);
     }
+    json!({
+        "cniVersion": CNI_VERSION,
+        "name": settings.name,
+        "plugins": [
+            bridge,
+            { "type": "portmap", "snat": true, "capabilities": { "portMappings": true } },
+        ],
+    })
 }
 
 /// Masquerades traffic that leaves the Pod network.
-fn rules(pod_cidr: Cidr, routes: &BTreeMap<Cidr, Ipv4Addr>, settings: &Settings) -> String {
-    let table = &settings.name;
-    let ranges: BTreeSet<Cidr> = match settings.cluster_cidr {
+fn rules(pod_cidr: IpNet, cluster_cidr: Option<IpNet>, routes: &BTreeMap<IpNet, IpAddr>, table: &str) -> String {
+    let family = Family::of(pod_cidr.addr());
+    let (ip, address_type) = (family.nft_keyword(), family.nft_address_type());
+    let multicast = family.select("224.0.0.0/4", "ff00::/8");
+    let ranges: BTreeSet<IpNet> = match cluster_cidr {
         Some(range) => BTreeSet::from([range]),
         None => routes.keys().copied().chain([pod_cidr]).collect(),
     };
     let pod_cidrs: Vec<String> = ranges.iter().map(ToString::to_string).collect();
     let pod_cidrs = pod_cidrs.join(", ");
     format!(
-        "add table ip {table}\n\
-         delete table ip {table}\n\
-         add table ip {table}\n\
-         add set ip {table} inside {{ type ipv4_addr ; flags interval ; elements = {{ {pod_cidrs} }} ; }}\n\
-         add chain ip {table} postrouting {{ type nat hook postrouting priority 100 ; }}\n\
-         add rule ip {table} postrouting ip saddr {pod_cidr} ip daddr != @inside ip daddr != 224.0.0.0/4 masquerade\n"
+        "add table {ip} {table}\n\
+         delete table {ip} {table}\n\
+         add table {ip} {table}\n\
+         add set {ip} {table} inside {{ type {address_type} ; flags interval ; elements = {{ {pod_cidrs} }} ; }}\n\
+         add chain {ip} {table} postrouting {{ type nat hook postrouting priority 100 ; }}\n\
+         add rule {ip} {table} postrouting {ip} saddr {pod_cidr} {ip} daddr != @inside \
+         {ip} daddr != {multicast} masquerade\n"
     )
 }
 
-fn pod_cidr(node: &Node) -> Option<Cidr> {
-    let spec = node.spec.as_ref()?;
-    spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr).find_map(|range| range.parse().ok())
+/// Parses a CIDR of either family, and clears its host bits.
+pub(crate) fn parse_cidr(text: &str) -> Option<IpNet> {
+    let (address, bits) = cidr::parse(text)?;
+    IpNet::new(address, bits).ok().map(|range| range.trunc())
 }
 
-pub(crate) fn internal_ip(node: &Node) -> Option<Ipv4Addr> {
-    let addresses = node.status.as_ref()?.addresses.as_ref()?;
-    addresses.iter().filter(|address| address.type_ == "InternalIP").find_map(|address| address.address.parse().ok())
+fn pod_cidrs(node: &Node) -> impl Iterator<Item = IpNet> {
+    let ranges = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));
+    ranges.filter_map(|range| parse_cidr(range))
+}
+
+pub(crate) fn internal_ip(node: &Node, family: Family) -> Option<IpAddr> {
+    let addresses = node.status.as_ref()?.addresses.as_ref()?.iter().filter(|address| address.type_ == "InternalIP");
+    addresses.filter_map(|address| address.address.parse().ok()).find(|address| family.has(*address))
 }
 
 #[cfg(test)]
@@ -201,12 +253,25 @@ mod tests {
         ];
         let planned = plan(&nodes, &settings()).unwrap();
         assert_eq!(planned.pod_cidr.to_string(), "10.244.0.0/24");
-        assert_eq!(planned.node_ip, Some(Ipv4Addr::new(192, 168, 7, 1)));
+        assert_eq!(planned.node_ip, Some([192, 168, 7, 1].into()));
         let routes: Vec<_> = planned.routes.iter().map(|(range, via)| format!("{range} {via}")).collect();
         assert_eq!(routes, ["10.244.1.0/24 192.168.7.2"]);
         assert!(planned.rules.contains("elements = { 10.244.0.0/24, 10.244.1.0/24 }"), "{}", planned.rules);
         let with_cidr = Settings { cluster_cidr: Some("10.244.0.0/16".parse().unwrap()), ..settings() };
         assert!(plan(&nodes, &with_cidr).unwrap().rules.contains("elements = { 10.244.0.0/16 }"));
+    }
+
+    #[test]
+    fn plans_the_nodes_families_that_the_cluster_cidr_has() {
+        let families = |cluster_cidrs: &[&str]| {
+            let ranges: Vec<IpNet> = cluster_cidrs.iter().map(|range| range.parse().unwrap()).collect();
+            let plans = plan_families(&[node("n1", Some("10.244.0.0/24"), None)], &settings(), &ranges)?;
+            Some(plans.iter().map(FamilyPlan::family).collect::<Vec<_>>())
+        };
+        assert_eq!(families(&[]).unwrap(), Family::ALL);
+        assert_eq!(families(&["fd00:1::/56", "10.244.0.0/16"]).unwrap(), Family::ALL);
+        assert_eq!(families(&["10.244.0.0/16"]).unwrap(), [Family::Ipv4]);
+        assert_eq!(families(&["10.244.0.0/16", "fd00:2::/56"]), None, "the IPv6 CIDR is outside the cluster's");
     }
 
     #[test]

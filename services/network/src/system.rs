@@ -1,22 +1,19 @@
-//! Changes the node's files, sysctls, routes and rules. Each function changes only what differs, and returns whether it
+//! Changes the node's files, sysctls and rules. Each function changes only what differs, and returns whether it
 //! changed anything.
 
-use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde_json::Value;
+use ipnet::IpNet;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
-use trireme_machinery::cidr::Cidr;
 
 use crate::Error;
+use crate::family::Family;
 
-/// Identifies the agent's routes. No routing daemon uses this number.
-const ROUTE_PROTOCOL: &str = "117";
+pub use crate::ipv4::system::*;
+
 /// Identifies the agent's iptables rules.
 pub(crate) const RULE_COMMENT: &str = "trireme pods";
 /// The prefix of the proxy's iptables chain names.
@@ -24,6 +21,7 @@ const PROXY_CHAIN_PREFIX: &str = "TRI-";
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 const FILTER_BRIDGED_IPV4: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 const FILTER_BRIDGED_IPV6: &str = "/proc/sys/net/bridge/bridge-nf-call-ip6tables";
+const DISABLE_IPV6: &str = "/proc/sys/net/ipv6/conf/default/disable_ipv6";
 
 /// An external command and the Debian package that provides it.
 #[derive(Clone, Copy)]
@@ -32,11 +30,12 @@ pub(crate) struct Tool {
     package: &'static str,
 }
 
-pub(crate) const IP: Tool = Tool { name: "ip", package: "iproute2" };
-pub(crate) const BRIDGE: Tool = Tool { name: "bridge", package: "iproute2" };
 pub(crate) const NFT: Tool = Tool { name: "nft", package: "nftables" };
-pub(crate) const IPTABLES: Tool = Tool { name: "iptables", package: "iptables" };
 const MODPROBE: Tool = Tool { name: "modprobe", package: "kmod" };
+
+pub(crate) fn iptables(family: Family) -> Tool {
+    Tool { name: family.select("iptables", "ip6tables"), package: "iptables" }
+}
 
 /// Replaces a file atomically.
 ///
@@ -63,11 +62,11 @@ pub fn write_file(path: &Path, content: &str) -> Result<bool, Error> {
 }
 
 /// Enables IP forwarding, and makes the rules apply to bridged packets.
-///
-/// # Errors
-/// A sysctl cannot be set.
-pub async fn enable_forwarding() -> Result<bool, Error> {
-    let forwarding = enable_sysctl("/proc/sys/net/ipv4/ip_forward")?;
+pub(crate) async fn enable_family_forwarding(family: Family) -> Result<bool, Error> {
+    let forwarding = match family {
+        Family::Ipv4 => enable_sysctl("/proc/sys/net/ipv4/ip_forward")?,
+        Family::Ipv6 => enable_ipv6_forwarding()?,
+    };
     if !load_br_netfilter().await {
         static WARNED: std::sync::Once = std::sync::Once::new();
         WARNED.call_once(|| {
@@ -78,7 +77,16 @@ pub async fn enable_forwarding() -> Result<bool, Error> {
         });
         return Ok(forwarding);
     }
-    Ok(enable_sysctl(FILTER_BRIDGED_IPV4)? || forwarding)
+    Ok(enable_sysctl(family.select(FILTER_BRIDGED_IPV4, FILTER_BRIDGED_IPV6))? || forwarding)
+}
+
+/// Keeps the routes that the host has learned from router advertisements.
+fn enable_ipv6_forwarding() -> Result<bool, Error> {
+    let failed = |reason: String| Error::Failed { command: "enable IPv6 forwarding".to_owned(), reason };
+    if !std::fs::read_to_string(DISABLE_IPV6).is_ok_and(|value| value.trim() == "0") {
+        return Err(failed("IPv6 is disabled on this node; set net.ipv6.conf.default.disable_ipv6 to 0".to_owned()));
+    }
+    trireme_netlink::enable_ipv6_forwarding().map_err(|error| failed(error.to_string()))
 }
 
 /// Makes the rules apply to all packets between the Pods of this node, which policies depend on.
@@ -112,51 +120,6 @@ fn enable_sysctl(path: &str) -> Result<bool, Error> {
     Ok(true)
 }
 
-#[derive(Deserialize)]
-struct Route {
-    dst: String,
-    gateway: Option<Ipv4Addr>,
-}
-
-/// Makes the agent's routes equal to `desired`. A foreign route is never replaced; one for a desired CIDR is an error.
-///
-/// # Errors
-/// A route cannot be listed, added or removed. The remaining routes are still updated.
-pub async fn set_routes(desired: &BTreeMap<Cidr, Ipv4Addr>) -> Result<bool, Error> {
-    let listing = run(IP, &["-4", "-json", "route", "show", "proto", ROUTE_PROTOCOL], "").await?;
-    let current: Vec<Route> = if listing.trim().is_empty() {
-        Vec::new()
-    } else {
-        serde_json::from_str(&listing)
-            .map_err(|error| Error::Failed { command: "ip route show".to_owned(), reason: error.to_string() })?
-    };
-    let current: BTreeMap<Cidr, Option<Ipv4Addr>> = current
-        .into_iter()
-        .filter_map(|route| {
-            let range = if route.dst.contains('/') { route.dst } else { format!("{}/32", route.dst) };
-            Some((range.parse().ok()?, route.gateway))
-        })
-        .collect();
-    let mut changed = false;
-    let mut outcome = Ok(());
-    for range in current.keys().filter(|range| !desired.contains_key(*range)) {
-        changed = true;
-        let range = range.to_string();
-        outcome = outcome.and(run(IP, &["route", "delete", &range, "proto", ROUTE_PROTOCOL], "").await.map(drop));
-    }
-    for (range, via) in desired.iter().filter(|(range, via)| current.get(*range) != Some(&Some(**via))) {
-        changed = true;
-        let (exists, range, via) = (current.contains_key(range), range.to_string(), via.to_string());
-        if exists {
-            // Not `replace`, which would overwrite a foreign route for the same CIDR.
-            outcome = outcome.and(run(IP, &["route", "delete", &range, "proto", ROUTE_PROTOCOL], "").await.map(drop));
-        }
-        let add = ["route", "add", &range, "via", &via, "proto", ROUTE_PROTOCOL];
-        outcome = outcome.and(run(IP, &add, "").await.map(drop));
-    }
-    outcome.map(|()| changed)
-}
-
 /// Runs an nft script as one transaction.
 ///
 /// # Errors
@@ -165,14 +128,7 @@ pub async fn set_rules(script: &str) -> Result<(), Error> {
     run(NFT, &["-f", "-"], script).await.map(drop)
 }
 
-/// Lists a table of the `ip` family; `None` if it does not exist.
-///
-/// # Errors
-/// nft cannot be run.
-pub async fn rules(table: &str) -> Result<Option<String>, Error> {
-    list_table("ip", table).await
-}
-
+/// Lists a table; `None` if it does not exist.
 pub(crate) async fn list_table(family: &str, table: &str) -> Result<Option<String>, Error> {
     match run(NFT, &["--stateless", "list", "table", family, table], "").await {
         Ok(listing) => Ok(Some(listing)),
@@ -182,11 +138,8 @@ pub(crate) async fn list_table(family: &str, table: &str) -> Result<Option<Strin
 }
 
 /// Accepts these ranges in iptables' FORWARD chain if that drops by default, as Docker configures it.
-///
-/// # Errors
-/// iptables failed.
-pub async fn accept_forwarded(ranges: &[Cidr]) -> Result<bool, Error> {
-    let forward_chain = match run(IPTABLES, &["-w", "-S", "FORWARD"], "").await {
+pub(crate) async fn accept_forwarded_ranges(family: Family, ranges: &[IpNet]) -> Result<bool, Error> {
+    let forward_chain = match run(iptables(family), &["-w", "-S", "FORWARD"], "").await {
         Ok(rules) => rules,
         // Without iptables there is no such chain.
         Err(Error::Command { .. }) => return Ok(false),
@@ -205,66 +158,13 @@ pub async fn accept_forwarded(ranges: &[Cidr]) -> Result<bool, Error> {
         let range = range.to_string();
         for direction in ["-s", "-d"] {
             let rule = [direction, &range, "-m", "comment", "--comment", RULE_COMMENT, "-j", "ACCEPT"];
-            if run(IPTABLES, &[&["-w", "-C", "FORWARD"], &rule[..]].concat(), "").await.is_err() {
-                run(IPTABLES, &[&["-w", "-I", "FORWARD", &position], &rule[..]].concat(), "").await?;
+            if run(iptables(family), &[&["-w", "-C", "FORWARD"], &rule[..]].concat(), "").await.is_err() {
+                run(iptables(family), &[&["-w", "-I", "FORWARD", &position], &rule[..]].concat(), "").await?;
                 changed = true;
             }
         }
     }
     Ok(changed)
-}
-
-#[derive(Deserialize)]
-struct Link {
-    ifname: String,
-    mtu: u32,
-    #[serde(default)]
-    addr_info: Vec<Address>,
-}
-
-#[derive(Deserialize)]
-struct Address {
-    local: Option<String>,
-}
-
-/// The MTU of the interface with this address.
-///
-/// # Errors
-/// `ip` failed.
-pub async fn mtu_of(address: Ipv4Addr) -> Result<Option<u32>, Error> {
-    let listing = run(IP, &["-4", "-json", "address", "show"], "").await?;
-    let links: Vec<Link> = serde_json::from_str(&listing)
-        .map_err(|error| Error::Failed { command: "ip address show".to_owned(), reason: error.to_string() })?;
-    let address = address.to_string();
-    let has_address = |link: &&Link| link.addr_info.iter().any(|info| info.local.as_deref() == Some(&address));
-    // The loopback's MTU exceeds that of any real interface.
-    Ok(links.iter().find(has_address).filter(|link| link.ifname != "lo").map(|link| link.mtu))
-}
-
-/// The subnets that this node reaches without a router.
-pub(crate) async fn connected_subnets() -> Result<Vec<Cidr>, Error> {
-    let routes = list(IP, &["-4", "route", "show", "scope", "link"]).await?;
-    let subnet = |destination: &str| match destination {
-        "default" => "0.0.0.0/0".parse().ok(),
-        host if !host.contains('/') => format!("{host}/32").parse().ok(),
-        range => range.parse().ok(),
-    };
-    Ok(routes.iter().filter_map(|route| subnet(route["dst"].as_str()?)).collect())
-}
-
-/// The entries that an iproute2 command lists.
-pub(crate) async fn list(tool: Tool, args: &[&str]) -> Result<Vec<Value>, Error> {
-    let listing = run(tool, &[&["-json"], args].concat(), "").await?;
-    if listing.trim().is_empty() {
-        return Ok(Vec::new());
-    }
-    let command = format!("{} {}", tool.name, args.join(" "));
-    serde_json::from_str(&listing).map_err(|error| Error::Failed { command, reason: error.to_string() })
-}
-
-pub(crate) fn link_exists(name: &str) -> bool {
-    let devices = std::fs::read_to_string("/proc/thread-self/net/dev").unwrap_or_default();
-    devices.lines().filter_map(|line| line.split_once(':')).any(|(device, _)| device.trim() == name)
 }
 
 pub(crate) async fn run(tool: Tool, args: &[&str], input: &str) -> Result<String, Error> {

@@ -4,17 +4,11 @@ use std::fmt;
 
 use crate::{Error, system};
 
-/// The address family of a table.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Family {
-    Ip,
-    Inet,
-}
-
 /// A table, and what this process knows about its contents.
 #[derive(Debug)]
 pub(crate) struct Table {
-    family: Family,
+    /// `ip`, `ip6` or `inet`.
+    family: &'static str,
     name: String,
     state: State,
 }
@@ -31,7 +25,7 @@ enum State {
 }
 
 impl Table {
-    pub(crate) fn new(family: Family, name: &str) -> Self {
+    pub(crate) fn new(family: &'static str, name: &str) -> Self {
         Self { family, name: name.to_owned(), state: State::Unknown }
     }
 
@@ -75,22 +69,13 @@ impl Table {
 
     /// The table without its counters' values; `None` if it does not exist.
     async fn listing(&self) -> Result<Option<String>, Error> {
-        system::list_table(self.family.keyword(), &self.name).await
-    }
-}
-
-impl Family {
-    fn keyword(self) -> &'static str {
-        match self {
-            Self::Ip => "ip",
-            Self::Inet => "inet",
-        }
+        system::list_table(self.family, &self.name).await
     }
 }
 
 impl fmt::Display for Table {
     /// Formats the table as nft commands name it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.family.keyword(), self.name)
+        write!(f, "{} {}", self.family, self.name)
     }
 }

@@ -1,6 +1,6 @@
 //! Watches the objects that policies depend on, and stores only their parsed form.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as core;
@@ -15,10 +15,13 @@ use trireme_machinery::shard::Identity;
 use trireme_machinery::tree;
 use trireme_netpol::{Labels, Pod, Policy};
 
-use super::plan::Cluster;
+use super::plan::Snapshot;
 
 /// Selects the DNS Service.
 const DNS_SERVICE: &str = "metadata.namespace=kube-system,metadata.name=kube-dns";
+
+/// A Pod, and its address of each family.
+type AddressedPod = (Arc<Pod>, Vec<IpAddr>);
 
 pub(super) struct Cache {
     client: Client,
@@ -29,9 +32,9 @@ pub(super) struct Cache {
 }
 
 struct Peers {
-    pods: Watch<Option<Arc<Pod>>>,
+    pods: Watch<Option<AddressedPod>>,
     namespaces: Watch<Labels>,
-    dns: Watch<Option<Ipv4Addr>>,
+    dns: Watch<Vec<IpAddr>>,
 }
 
 impl Cache {
@@ -41,11 +44,11 @@ impl Cache {
 
     /// The cluster as it is now. Waits for each kind's first list, since rules from a partial view would block known
     /// Pods.
-    pub(super) async fn snapshot(&mut self) -> Cluster {
+    pub(super) async fn snapshot(&mut self) -> Snapshot {
         let policies: Vec<_> = self.policies.store().await.list().iter().map(|entry| entry.parsed.clone()).collect();
         if policies.is_empty() {
             self.peers = None;
-            return Cluster::default();
+            return Snapshot::default();
         }
         let (client, tasks) = (&self.client, &self.tasks);
         let peers = self.peers.get_or_insert_with(|| Peers {
@@ -54,11 +57,11 @@ impl Cache {
             dns: Watch::start(client, tasks, DNS_SERVICE),
         });
         let (pods, namespaces, dns) = tokio::join!(peers.pods.store(), peers.namespaces.store(), peers.dns.store());
-        Cluster {
+        Snapshot {
             policies,
             pods: by_address(pods.list()).collect(),
             namespaces: namespaces.list().iter().map(|entry| (entry.name.clone(), entry.parsed.clone())).collect(),
-            dns_service_ip: dns.list().first().and_then(|entry| entry.parsed),
+            dns_service_ips: dns.list().first().map(|entry| entry.parsed.clone()).unwrap_or_default(),
         }
     }
 
@@ -86,9 +89,10 @@ impl Cache {
 
 /// The Pods with an address. A terminating Pod still reports the address that it has released, so among Pods with the
 /// same one, the newest that is not terminating comes last and wins.
-fn by_address(mut pods: Vec<Arc<Entry<Option<Arc<Pod>>>>>) -> impl Iterator<Item = (Ipv4Addr, Arc<Pod>)> {
+fn by_address(mut pods: Vec<Arc<Entry<Option<AddressedPod>>>>) -> impl Iterator<Item = (IpAddr, Arc<Pod>)> {
     pods.sort_by(|a, b| (!a.is_deleting, &a.created).cmp(&(!b.is_deleting, &b.created)));
-    pods.into_iter().filter_map(|entry| entry.parsed.clone()).filter_map(|pod| Some((pod.address?, pod)))
+    let pods = pods.into_iter().filter_map(|entry| entry.parsed.clone());
+    pods.flat_map(|(pod, addresses)| addresses.into_iter().map(move |address| (address, pod.clone())))
 }
 
 struct Watch<T> {
@@ -192,11 +196,11 @@ impl Parsed for Arc<Policy> {
     }
 }
 
-impl Parsed for Option<Arc<Pod>> {
+impl Parsed for Option<AddressedPod> {
     type Kind = core::Pod;
 
     fn parse(pod: &Value) -> Self {
-        Pod::parse(pod).map(Arc::new)
+        Some((Arc::new(Pod::parse(pod)?), trireme_netpol::pod_ips(pod)))
     }
 }
 
@@ -208,13 +212,14 @@ impl Parsed for Labels {
     }
 }
 
-/// The cluster IP of a Service that does not select Pods.
-impl Parsed for Option<Ipv4Addr> {
+/// The cluster IPs of a Service that does not select Pods.
+impl Parsed for Vec<IpAddr> {
     type Kind = core::Service;
 
     fn parse(service: &Value) -> Self {
         let selects_pods = tree::map(service, &["spec", "selector"]).is_some_and(|selector| !selector.is_empty());
-        tree::text(service, &["spec", "clusterIP"]).parse().ok().filter(|_| !selects_pods)
+        let addresses = tree::list(service, &["spec", "clusterIPs"]).iter().chain([&service["spec"]["clusterIP"]]);
+        addresses.filter_map(|address| address.as_str()?.parse().ok()).filter(|_| !selects_pods).collect()
     }
 }
 

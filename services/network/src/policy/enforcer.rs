@@ -8,10 +8,11 @@ use trireme_netpol::Direction;
 use trireme_telemetry::SpanExt as _;
 
 use super::nft;
-use super::plan::{Access, Cluster, Plan, plan};
+use super::plan::{Access, Plan, Snapshot, plan};
 use crate::Error;
+use crate::family::Family;
 use crate::plan::Settings;
-use crate::table::{Family, Table};
+use crate::table::Table;
 use crate::trace::SyncTracer;
 
 /// The only writer of the policy table.
@@ -26,7 +27,7 @@ impl Enforcer {
     /// Creates an enforcer, which replaces any existing table.
     #[must_use]
     pub fn new(settings: Settings, trace_window: Duration) -> Self {
-        let table = Table::new(Family::Inet, &settings.name);
+        let table = Table::new("inet", &settings.name);
         Self { settings, table, tracer: SyncTracer::new(trace_window) }
     }
 
@@ -35,7 +36,7 @@ impl Enforcer {
     ///
     /// # Errors
     /// nft failed, and the previous rules are still in force.
-    pub async fn sync(&mut self, cluster: &Cluster, triggers: &Triggers) -> Result<(), Error> {
+    pub async fn enforce(&mut self, cluster: &Snapshot, triggers: &Triggers) -> Result<(), Error> {
         let started = Instant::now();
         let plan = plan(cluster, &self.settings.node_name);
         let Settings { name, bridge, .. } = &self.settings;
@@ -75,13 +76,17 @@ impl Enforcer {
 
 /// Stops enforcing policies on this node.
 pub(crate) async fn remove_table(settings: &Settings) -> Result<(), Error> {
-    Table::new(Family::Inet, &settings.name).delete().await
+    Table::new("inet", &settings.name).delete().await
 }
 
 fn record_isolated_pods(plan: &Plan) {
     for direction in [Direction::Ingress, Direction::Egress] {
-        let accesses = plan.get(&direction).into_iter().flat_map(|filter| filter.values());
-        let isolated = accesses.filter(|access| matches!(access, Access::Isolated(_))).count();
+        let count = |family: Family| {
+            let accesses = plan.get(&direction).into_iter().flatten();
+            accesses.filter(|(address, access)| family.has(**address) && **access != Access::Unrestricted).count()
+        };
+        // A dual-stack Pod has an entry in each family.
+        let isolated = count(Family::Ipv4).max(count(Family::Ipv6));
         metrics::gauge!("trireme_network_isolated_pods", "direction" => direction.to_string()).set(isolated as f64);
     }
 }

@@ -14,7 +14,8 @@ mod nft;
 mod plan;
 mod run;
 
+pub use crate::ipv4::policy::*;
 pub use enforcer::Enforcer;
 pub(crate) use enforcer::remove_table;
-pub use plan::Cluster;
+pub use plan::Snapshot;
 pub(crate) use run::Controller;

@@ -9,10 +9,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
+use std::net::IpAddr;
 
 use trireme_netpol::{AddressSet, Direction, PortRange};
 
 use super::plan::{Access, AllowRule, Filter, Plan, Remote};
+use crate::family::Family;
 
 /// nft's limit for the length of a comment.
 const MAX_COMMENT_LENGTH: usize = 128;
@@ -22,8 +24,13 @@ const ACCEPT_ESTABLISHED: &str = "ct state established,related accept";
 pub(super) fn script(plan: &Plan, table: &str, bridge: &str) -> String {
     let mut body = Body::default();
     let (from_pod, to_pod) = (format!("iifname \"{bridge}\""), format!("oifname \"{bridge}\""));
-    // Pods get no IPv6 address, but their link-local ones would bypass the rules.
-    let mut forward = vec![ACCEPT_ESTABLISHED.to_owned(), format!("{from_pod} meta nfproto ipv6 drop")];
+    let mut forward = vec![ACCEPT_ESTABLISHED.to_owned()];
+    // Unlike ARP, neighbor discovery passes this hook. Other link-local traffic is blocked as that of no known Pod.
+    if plan.values().any(|filter| filter.keys().any(IpAddr::is_ipv6)) {
+        forward.push(format!(
+            "{from_pod} {to_pod} icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} ip6 hoplimit 255 accept"
+        ));
+    }
     if let Some(filter) = plan.get(&Direction::Egress) {
         body.filter(Direction::Egress, filter);
         forward.push(format!("{from_pod} jump egress"));
@@ -63,32 +70,37 @@ impl<'a> Body<'a> {
             Direction::Ingress => ("daddr", "saddr"),
             Direction::Egress => ("saddr", "daddr"),
         };
-        let mut verdicts = Vec::new();
+        let mut verdicts: BTreeMap<Family, Vec<String>> = BTreeMap::new();
         for (address, access) in filter {
+            let family = Family::of(*address);
+            let verdicts = verdicts.entry(family).or_default();
             let Access::Isolated(allowances) = access else {
                 verdicts.push(format!("{address} : return"));
                 continue;
             };
             // A Pod cannot be isolated from itself, not even through a Service.
-            let mut rules = vec![format!("ip {remote} {address} return")];
-            rules.extend(allowances.iter().map(|allowance| self.rule(allowance, remote)));
+            let mut rules = vec![format!("{} {remote} {address} return", family.nft_keyword())];
+            rules.extend(allowances.iter().map(|allowance| self.rule(allowance, family, remote)));
             rules.push("counter drop".to_owned());
-            self.chain(format_args!("{direction}-{address}"), &rules);
-            verdicts.push(format!("{address} : goto {direction}-{address}"));
+            // A name cannot contain the colons of an IPv6 address.
+            let name = format!("{direction}-{address}").replace(':', ".");
+            self.chain(&name, &rules);
+            verdicts.push(format!("{address} : goto {name}"));
         }
         let mut rules = Vec::new();
-        if !verdicts.is_empty() {
-            rules.push(format!("ip {local} vmap {{ {} }}", verdicts.join(", ")));
+        for (family, verdicts) in verdicts {
+            rules.push(format!("{} {local} vmap {{ {} }}", family.nft_keyword(), verdicts.join(", ")));
         }
         rules.push("counter drop comment \"no known Pod has this address\"".to_owned());
         self.chain(direction, &rules);
     }
 
-    fn rule(&mut self, allowance: &'a AllowRule, remote: &str) -> String {
+    fn rule(&mut self, allowance: &'a AllowRule, family: Family, remote: &str) -> String {
+        let ip = family.nft_keyword();
         let (peers, port_field) = match &allowance.remote {
             Remote::Any => (String::new(), "th dport"),
-            Remote::Addresses(addresses) => (format!("ip {remote} @{} ", self.set(addresses)), "th dport"),
-            Remote::Service(address) => (format!("ct original ip daddr {address} "), "ct original proto-dst"),
+            Remote::Addresses(addresses) => (format!("{ip} {remote} @{} ", self.set(addresses, family)), "th dport"),
+            Remote::Service(address) => (format!("ct original {ip} daddr {address} "), "ct original proto-dst"),
         };
         let ports = allowance.ports.map(|PortRange { protocol, first, last }| {
             format!("meta l4proto {} {port_field} {} ", protocol.to_string().to_lowercase(), range(first, last))
@@ -97,13 +109,17 @@ impl<'a> Body<'a> {
     }
 
     /// The name of the set of these addresses, which is declared at its first use.
-    fn set(&mut self, addresses: &'a AddressSet) -> String {
+    fn set(&mut self, addresses: &'a AddressSet, family: Family) -> String {
         let next_number = self.set_numbers.len();
         let number = *self.set_numbers.entry(addresses).or_insert(next_number);
         let name = format!("peers-{number}");
         if number == next_number {
-            let elements: Vec<String> = addresses.ranges().map(|(first, last)| range(first, last)).collect();
-            let definition = format!("type ipv4_addr; flags interval; elements = {{ {} }};", elements.join(", "));
+            let elements: Vec<String> = addresses.ip_ranges().map(|(first, last)| range(first, last)).collect();
+            let definition = format!(
+                "type {}; flags interval; elements = {{ {} }};",
+                family.nft_address_type(),
+                elements.join(", ")
+            );
             let _ = writeln!(self.sets, "  set {name} {{ {definition} }}");
         }
         name

@@ -10,7 +10,7 @@ use trireme_service::health::Flag;
 
 use super::cache::Cache;
 use super::enforcer::Enforcer;
-use super::plan::Cluster;
+use super::plan::Snapshot;
 use crate::actor::{Handle, Reconciler};
 use crate::plan::Settings;
 use crate::{Error, system};
@@ -97,7 +97,7 @@ impl Controller {
 
 /// A request to enforce the policies of this state of the cluster.
 pub struct Apply {
-    cluster: Cluster,
+    cluster: Snapshot,
     triggers: Triggers,
     /// Also check whether another process has changed the table.
     verify: bool,
@@ -111,6 +111,6 @@ impl Reconciler for Enforcer {
         if verify {
             self.detect_drift().await?;
         }
-        self.sync(&cluster, &triggers).await
+        self.enforce(&cluster, &triggers).await
     }
 }

@@ -1,7 +1,7 @@
 //! Pods on two nodes reach each other directly, and external hosts through masquerading.
 
 use std::io::Write as _;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -13,32 +13,43 @@ use trireme_network::Error;
 use trireme_network::actor::Handle;
 use trireme_network::agent::{Agent, check_plugins};
 use trireme_network::cleanup::{CniDirs, cleanup};
+use trireme_network::overlay::{Encapsulation, GATEWAY_LABEL};
 use trireme_network::plan::Settings;
-use trireme_testkit::netns::{self, Namespace};
+use trireme_testkit::netns::{self, Family, Namespace};
 
 use crate::topology::{NEIGHBOUR, NODE_1, NODE_1_OUTSIDE, NODE_2, TestNetwork, observed_source, serve};
 
 const REQUIRED_PLUGINS: &str = "/usr/lib/cni";
 
-fn node(name: &str, range: Option<&str>, address: Ipv4Addr) -> Node {
-    let mut node = json!({
-        "metadata": { "name": name },
-        "status": { "addresses": [{ "type": "InternalIP", "address": address }] },
-    });
-    if let Some(range) = range {
-        node["spec"] = json!({ "podCIDR": range, "podCIDRs": [range] });
-    }
-    serde_json::from_value(node).unwrap()
+in_both_families!(
+    pods_communicate_across_two_nodes,
+    a_tunnel_carries_both_families,
+    cleanup_removes_the_network_and_runtime_leftovers,
+);
+
+/// The two Nodes, of which the first `allocated` have Pod CIDRs.
+fn node_objects(families: &[Family], allocated: u8) -> Vec<Node> {
+    let node = |(number, address): (u8, _)| {
+        let addresses = families.iter().map(|family| json!({ "type": "InternalIP", "address": family.ip(address) }));
+        let ranges = families.iter().map(|family| family.cidr([10, 244, number, 0], 24)).filter(|_| number < allocated);
+        let node = json!({
+            "metadata": { "name": format!("n{}", number + 1) },
+            "spec": { "podCIDRs": ranges.collect::<Vec<_>>() },
+            "status": { "addresses": addresses.collect::<Vec<_>>() },
+        });
+        serde_json::from_value(node).unwrap()
+    };
+    [(0, NODE_1), (1, NODE_2)].map(node).into()
 }
 
-pub(crate) fn nodes(second_cidr: Option<&str>) -> Store<Node> {
-    let mut nodes = vec![node("n1", Some("10.244.0.0/24"), NODE_1)];
-    nodes.push(node("n2", second_cidr, NODE_2));
-    Store::of(Vec::new(), nodes)
+pub(crate) fn nodes(families: &[Family], allocated: u8) -> Store<Node> {
+    Store::of(Vec::new(), node_objects(families, allocated))
 }
 
 pub(crate) fn agent(name: &str, dir: &Path, nodes: Store<Node>) -> Agent {
+    let cluster_cidrs = Family::ALL.map(|family| family.cidr([10, 244, 0, 0], 16).parse().unwrap());
     Agent::new(settings(name, dir), dir.join("net.d"), None, nodes, Duration::from_secs(600))
+        .with_cluster_cidrs(cluster_cidrs.into())
 }
 
 /// Runs one sync of the agent in its node's network namespace.
@@ -54,8 +65,8 @@ pub(crate) fn conflist(dir: &Path, name: &str) -> Value {
     serde_json::from_str(&text).unwrap()
 }
 
-/// Runs the plugins of a configuration list on a Pod's namespace, as a container runtime does.
-pub(crate) fn add_pod(node: &Namespace, conf: &Value, pod: &Namespace, ports: &Value) -> Ipv4Addr {
+/// Runs the plugins of a configuration list on a Pod's namespace, as a container runtime does. Returns its addresses.
+pub(crate) fn add_pod(node: &Namespace, conf: &Value, pod: &Namespace, ports: &Value) -> Vec<IpAddr> {
     let mut result = Value::Null;
     for plugin in conf["plugins"].as_array().unwrap() {
         let mut config = plugin.clone();
@@ -67,8 +78,8 @@ pub(crate) fn add_pod(node: &Namespace, conf: &Value, pod: &Namespace, ports: &V
         }
         result = call_plugin(node, "ADD", plugin["type"].as_str().unwrap(), pod, &config);
     }
-    let address = result["ips"][0]["address"].as_str().unwrap();
-    address.split('/').next().unwrap().parse().unwrap()
+    let addresses = result["ips"].as_array().unwrap().iter().map(|ip| ip["address"].as_str().unwrap());
+    addresses.map(|address| address.split('/').next().unwrap().parse().unwrap()).collect()
 }
 
 fn call_plugin(node: &Namespace, command: &'static str, plugin: &str, pod: &Namespace, config: &Value) -> Value {
@@ -93,18 +104,20 @@ fn call_plugin(node: &Namespace, command: &'static str, plugin: &str, pod: &Name
     serde_json::from_str(&text).unwrap()
 }
 
-#[test]
-fn pods_communicate_across_two_nodes() {
+fn pods_communicate_across_two_nodes(family: Family) {
+    let [node_1, node_2, node_1_outside, neighbour] =
+        [NODE_1, NODE_2, NODE_1_OUTSIDE, NEIGHBOUR].map(|ip| family.ip(ip));
+    let (second_cidr, foreign_cidr) = (family.cidr([10, 244, 1, 0], 24), family.cidr([10, 99, 0, 0], 24));
     let network = TestNetwork::new();
     let [first, second] = &network.nodes;
     let dir = tempfile::tempdir().unwrap();
 
     // Without a Pod CIDR the agent does nothing, and writes no CNI configuration that would let Pods start.
-    let (agent_2, result) = sync(second, agent("n2", dir.path(), nodes(None)));
+    let (agent_2, result) = sync(second, agent("n2", dir.path(), nodes(&[family], 1)));
     assert!(!result.unwrap());
     assert!(!dir.path().join("net.d").exists());
 
-    let both_nodes = nodes(Some("10.244.1.0/24"));
+    let both_nodes = nodes(&[family], 2);
     let (agent_1, result) = sync(first, agent("n1", dir.path(), both_nodes.clone()));
     assert!(result.unwrap());
     let (_agent_2, result) = sync(second, agent_2.with_nodes(both_nodes.clone()));
@@ -113,11 +126,11 @@ fn pods_communicate_across_two_nodes() {
     let (conf_1, conf_2) = (conflist(dir.path(), "n1"), conflist(dir.path(), "n2"));
     assert_eq!(conf_1["plugins"][0]["mtu"], 1400, "the MTU of the node's link");
     let [pod_a, pod_b, pod_c] = ["pa", "pb", "pc"].map(|suffix| Namespace::new(suffix).unwrap());
-    let ip_a = add_pod(first, &conf_1, &pod_a, &json!([]));
+    let ip_a = add_pod(first, &conf_1, &pod_a, &json!([]))[0];
     let ports = json!([{ "hostPort": 8088, "containerPort": 80, "protocol": "tcp" }]);
-    let ip_b = add_pod(first, &conf_1, &pod_b, &ports);
-    let ip_c = add_pod(second, &conf_2, &pod_c, &json!([]));
-    assert_eq!((ip_a.octets()[2], ip_c.octets()[2]), (0, 1));
+    let ip_b = add_pod(first, &conf_1, &pod_b, &ports)[0];
+    let ip_c = add_pod(second, &conf_2, &pod_c, &json!([]))[0];
+    assert_eq!([ip_a, ip_c], [[10, 244, 0, 2], [10, 244, 1, 2]].map(|ip| family.ip(ip.into())));
 
     // Traffic between Pods keeps its source address, on one node and across nodes.
     serve(&pod_b, 80);
@@ -127,35 +140,90 @@ fn pods_communicate_across_two_nodes() {
     assert_eq!(observed_source(&pod_c, ip_b, 80), ip_c);
     // An external host sees the node's address, since it has no route to Pods.
     serve(&network.neighbour, 80);
-    assert_eq!(observed_source(&pod_a, NEIGHBOUR, 80), NODE_1_OUTSIDE);
+    assert_eq!(observed_source(&pod_a, neighbour, 80), node_1_outside);
     // Other nodes' addresses are outside the Pod network too. A node's own processes are not masqueraded.
     serve(second, 81);
-    assert_eq!(observed_source(&pod_a, NODE_2, 81), NODE_1);
-    assert_eq!(observed_source(first, ip_c, 80), NODE_1);
+    assert_eq!(observed_source(&pod_a, node_2, 81), node_1);
+    assert_eq!(observed_source(first, ip_c, 80), node_1);
     // A host port is forwarded to its Pod.
-    assert_eq!(observed_source(&network.neighbour, NODE_1_OUTSIDE, 8088), NEIGHBOUR);
+    assert_eq!(observed_source(&network.neighbour, node_1_outside, 8088), neighbour);
+
+    let other_table = family.select("table ip6 trireme", "table ip trireme");
+    assert!(!network_state(first).contains(other_table), "only the node's family has rules");
 
     // Drift is repaired, and a sync without drift changes nothing.
     let before = std::fs::metadata(dir.path().join("net.d/10-trireme-n1.conflist")).unwrap().modified().unwrap();
-    first.ip(&["route", "delete", "10.244.1.0/24"]).unwrap();
-    let nft = first.run(|| Command::new("nft").args(["flush", "table", "ip", "trireme-n1"]).status().unwrap());
+    first.ip(&["route", "delete", &second_cidr]).unwrap();
+    let nft = first.run(move || {
+        Command::new("nft").args(["flush", "table", family.select("ip", "ip6"), "trireme-n1"]).status().unwrap()
+    });
     assert!(nft.success());
     // The neighbour has no return route.
     serve(first, 81);
-    assert!(pod_a.is_blackholed(NEIGHBOUR, 80, (NODE_1, 81)).unwrap());
+    assert!(pod_a.is_ip_blackholed(neighbour, 80, (node_1, 81)).unwrap());
     let (agent_1, result) = sync(first, agent_1);
     assert!(result.unwrap());
     assert_eq!(observed_source(&pod_a, ip_c, 80), ip_a);
-    assert_eq!(observed_source(&pod_a, NEIGHBOUR, 80), NODE_1_OUTSIDE);
+    assert_eq!(observed_source(&pod_a, neighbour, 80), node_1_outside);
     let after = std::fs::metadata(dir.path().join("net.d/10-trireme-n1.conflist")).unwrap().modified().unwrap();
     assert_eq!(before, after, "an unchanged configuration is not rewritten");
 
     // A deleted node's route is removed, and foreign routes stay.
-    first.ip(&["route", "add", "10.99.0.0/24", "via", &NODE_2.to_string()]).unwrap();
-    let (_agent_1, result) = sync(first, agent_1.with_nodes(nodes(None)));
+    first.ip(&["route", "add", &foreign_cidr, "via", &node_2.to_string()]).unwrap();
+    let (_agent_1, result) = sync(first, agent_1.with_nodes(nodes(&[family], 1)));
     assert!(result.unwrap());
-    let routes = first.ip(&["route", "show"]).unwrap();
-    assert!(!routes.contains("10.244.1.0/24") && routes.contains("10.99.0.0/24"), "{routes}");
+    let routes = first.ip(&[family.select("-4", "-6"), "route", "show"]).unwrap();
+    assert!(!routes.contains(&second_cidr) && routes.contains(&foreign_cidr), "{routes}");
+}
+
+/// The first node is a gateway with an address of the `underlay` family, so one tunnel has to carry both families.
+fn a_tunnel_carries_both_families(underlay: Family) {
+    let (network, dir) = (TestNetwork::new(), tempfile::tempdir().unwrap());
+    let [first, second] = &network.nodes;
+    let families = [Family::Ipv6, Family::Ipv4];
+    let mut behind_gateway = node_objects(&families, 2);
+    let label = underlay.ip(NODE_1).to_string().replace(':', "-");
+    behind_gateway[0].metadata.labels = Some([(GATEWAY_LABEL.to_owned(), label)].into());
+    for (address, family) in behind_gateway[0].status.as_mut().unwrap().addresses.iter_mut().flatten().zip(families) {
+        address.address = family.ip(NODE_1_OUTSIDE).to_string();
+    }
+    let sync_both = |nodes: &[Node]| {
+        for (node, name) in [(first, "n1"), (second, "n2")] {
+            let agent = agent(name, dir.path(), Store::of(Vec::new(), nodes.to_vec()));
+            assert!(sync(node, agent.with_encapsulation(Encapsulation::Always)).1.unwrap());
+        }
+    };
+    let devices = || ["trx-n1", "trx6-n1"].map(|device| first.ip(&["link", "show", device]).ok());
+    sync_both(&behind_gateway);
+    assert_eq!(devices().map(|device| device.is_some()), Family::ALL.map(|family| family == underlay));
+    assert_eq!(conflist(dir.path(), "n1")["plugins"][0]["mtu"], underlay.select(1350, 1330));
+    let [client, server] = ["pa", "pb"].map(|suffix| Namespace::new(suffix).unwrap());
+    let client_ips = add_pod(first, &conflist(dir.path(), "n1"), &client, &json!([]));
+    let server_ips = add_pod(second, &conflist(dir.path(), "n2"), &server, &json!([]));
+    assert_eq!(server_ips, families.map(|family| family.ip([10, 244, 1, 2].into())), "in the order of podCIDRs");
+    serve(&server, 80);
+    let check_traffic = || {
+        for (at, family) in families.into_iter().enumerate() {
+            assert_eq!(observed_source(&client, server_ips[at], 80), client_ips[at]);
+            let node_source = family.ip([10, 244, 0, family.select(0, 1)].into());
+            assert_eq!(observed_source(first, server_ips[at], 80), node_source);
+        }
+    };
+    check_traffic();
+    let before = devices();
+    sync_both(&behind_gateway);
+    assert_eq!(devices(), before, "an unchanged device is not recreated");
+
+    // Without a gateway, each family has a tunnel of its own.
+    sync_both(&node_objects(&families, 2));
+    assert!(devices().iter().all(Option::is_some));
+    check_traffic();
+    sync_both(&node_objects(&families, 2).into_iter().map(without_addresses).collect::<Vec<_>>());
+    assert_eq!(devices(), [None, None]);
+}
+
+fn without_addresses(node: Node) -> Node {
+    Node { status: None, ..node }
 }
 
 /// Writes libcni's cached result of an attachment.
@@ -188,12 +256,15 @@ fn network_state(node: &Namespace) -> String {
         let output = node.run(move || Command::new(binary).args(arguments).output().unwrap());
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
-    let rules = [output_of("nft", &["list", "ruleset"]), output_of("iptables-save", &[])].concat();
-    [output_of("ip", &["link"]), output_of("ip", &["route"]), rules].concat()
+    let rules =
+        [output_of("nft", &["list", "ruleset"]), output_of("iptables-save", &[]), output_of("ip6tables-save", &[])]
+            .concat();
+    [output_of("ip", &["link"]), output_of("ip", &["route"]), output_of("ip", &["-6", "route"]), rules].concat()
 }
 
-#[test]
-fn cleanup_removes_the_network_and_runtime_leftovers() {
+fn cleanup_removes_the_network_and_runtime_leftovers(family: Family) {
+    let (second_cidr, foreign_cidr) = (family.cidr([10, 244, 1, 0], 24), family.cidr([10, 99, 0, 0], 24));
+    let (ip, iptables) = family.select(("ip", "iptables"), ("ip6", "ip6tables"));
     let network = TestNetwork::new();
     let node = &network.nodes[0];
     let dir = tempfile::tempdir().unwrap();
@@ -202,10 +273,10 @@ fn cleanup_removes_the_network_and_runtime_leftovers() {
         bin_dir: REQUIRED_PLUGINS.into(),
         results: dir.path().join("results"),
     };
-    node.ip(&["route", "add", "10.99.0.0/24", "via", &NODE_2.to_string()]).unwrap();
-    let status = node.run(|| Command::new("iptables").args(["-P", "FORWARD", "DROP"]).status().unwrap());
+    node.ip(&["route", "add", &foreign_cidr, "via", &family.ip(NODE_2).to_string()]).unwrap();
+    let status = node.run(move || Command::new(iptables).args(["-P", "FORWARD", "DROP"]).status().unwrap());
     assert!(status.success());
-    let (_agent, result) = sync(node, agent("n1", dir.path(), nodes(Some("10.244.1.0/24"))));
+    let (_agent, result) = sync(node, agent("n1", dir.path(), nodes(&[family], 2)));
     assert!(result.unwrap());
     let ports = json!([{ "hostPort": 8088, "containerPort": 80, "protocol": "tcp" }]);
     let pod = Namespace::new("left").unwrap();
@@ -214,12 +285,12 @@ fn cleanup_removes_the_network_and_runtime_leftovers() {
     let added_policy_table = node.run(|| Command::new("nft").arg("add table inet trireme-n1").status().unwrap());
     assert!(added_policy_table.success());
     let before = network_state(node);
-    for marker in ["tri-n1", "trireme-n1", "10.244.1.0/24", "8088", "trireme pods"] {
+    for marker in ["tri-n1", "trireme-n1", second_cidr.as_str(), "8088", "trireme pods"] {
         assert!(before.contains(marker), "{marker}: {before}");
     }
 
     // Another agent also has a table here, so the shared state stays.
-    let added = node.run(|| Command::new("nft").args(["add", "table", "ip", "trireme-n2"]).status().unwrap());
+    let added = node.run(move || Command::new("nft").args(["add", "table", ip, "trireme-n2"]).status().unwrap());
     assert!(added.success());
     let clean = || {
         let (settings, dirs) = (settings("n1", dir.path()), dirs.clone());
@@ -229,7 +300,7 @@ fn cleanup_removes_the_network_and_runtime_leftovers() {
     let remaining = clean();
     assert!(!["tri-n1", "trireme-n1", "8088"].iter().any(|marker| remaining.contains(marker)), "{remaining}");
     assert!(
-        ["10.244.1.0/24", "trireme pods", "trireme-n2"].iter().all(|marker| remaining.contains(marker)),
+        [second_cidr.as_str(), "trireme pods", "trireme-n2"].iter().all(|marker| remaining.contains(marker)),
         "{remaining}"
     );
     assert_eq!(
@@ -241,11 +312,14 @@ fn cleanup_removes_the_network_and_runtime_leftovers() {
     assert_eq!(std::fs::read_dir(dir.path().join("net.d")).unwrap().count(), 0);
 
     // The last agent removes the rest, and cleanup is idempotent.
-    node.run(|| Command::new("nft").args(["delete", "table", "ip", "trireme-n2"]).status().unwrap());
+    node.run(move || Command::new("nft").args(["delete", "table", ip, "trireme-n2"]).status().unwrap());
     for _ in 0..2 {
         let remaining = clean();
-        assert!(!["10.244.1.0/24", "trireme pods"].iter().any(|marker| remaining.contains(marker)), "{remaining}");
-        assert!(remaining.contains("10.99.0.0/24"), "foreign routes stay: {remaining}");
+        assert!(
+            ![second_cidr.as_str(), "trireme pods", "CNI-HOSTPORT"].iter().any(|marker| remaining.contains(marker)),
+            "{remaining}"
+        );
+        assert!(remaining.contains(&foreign_cidr), "foreign routes stay: {remaining}");
     }
 }
 
@@ -264,7 +338,7 @@ async fn the_network_converges_after_a_panic() {
     let (namespace, path) = (node.path(), dir.path().to_owned());
     let actor = Handle::spawn("pod network", move || {
         netns::enter(&namespace);
-        agent("n1", &path, nodes(Some("10.244.1.0/24")))
+        agent("n1", &path, nodes(&[Family::Ipv4], 2))
     });
     assert!(actor.reconcile(Triggers::default()).await.unwrap());
     let configuration = conflist(dir.path(), "n1");

@@ -1,7 +1,7 @@
-//! NetworkPolicies against real traffic between three Pods on two nodes.
+//! NetworkPolicies against real traffic between three Pods on two nodes. The IPv6 tests use dual-stack Pods.
 
 use std::io::{Read as _, Write as _};
-use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use trireme_client::Triggers;
 use trireme_netpol::{Labels, Pod, Policy};
-use trireme_network::policy::{Cluster, Enforcer};
-use trireme_testkit::netns::Namespace;
+use trireme_network::policy::{Cluster, Enforcer, Snapshot};
+use trireme_testkit::netns::{Family, Namespace};
 use trireme_testkit::poll::TIMEOUT;
 
 use crate::agent::{add_pod, agent, conflist, nodes, settings, sync};
@@ -21,20 +21,27 @@ const WITNESS_PORT: u16 = 9000;
 const SERVICE: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 5);
 const DNS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
 
+in_both_families!(
+    ingress_is_filtered_on_the_bridge_across_nodes_and_through_services,
+    egress_is_filtered_and_coredns_rules_allow_the_dns_service,
+    a_pod_is_blocked_until_the_agent_knows_it,
+    established_connections_continue_and_udp_is_filtered,
+);
+
 /// A Pod that serves TCP on ports 80 (named `http`) and 81.
 struct TestPod {
     netns: Namespace,
-    address: Ipv4Addr,
+    address: IpAddr,
+    gateway: IpAddr,
 }
 
 impl TestPod {
     /// Whether a connection succeeds. A blocked one must get no response at all.
-    fn can_reach(&self, address: Ipv4Addr, port: u16) -> bool {
-        let [a, b, c, _] = self.address.octets();
-        let witness = (Ipv4Addr::new(a, b, c, 1), WITNESS_PORT);
+    fn can_reach(&self, address: IpAddr, port: u16) -> bool {
+        let witness = (self.gateway, WITNESS_PORT);
         // Several attempts, so that a busy kernel's late response is not mistaken for none.
-        let is_blocked = (0..5).all(|_| self.netns.is_blackholed(address, port, witness).unwrap());
-        !is_blocked && self.netns.fetch(address, port).is_ok()
+        let is_blocked = (0..5).all(|_| self.netns.is_ip_blackholed(address, port, witness).unwrap());
+        !is_blocked && self.netns.fetch_ip(address, port).is_ok()
     }
 }
 
@@ -44,40 +51,51 @@ struct Fixture {
     server: TestPod,
     near: TestPod,
     far: TestPod,
-    cluster: Cluster,
+    cluster: Snapshot,
     dir: tempfile::TempDir,
 }
 
 impl Fixture {
-    fn new() -> Self {
+    fn new(family: Family) -> Self {
+        let families = family.select(&[Family::Ipv4][..], &[Family::Ipv6, Family::Ipv4]);
         let (network, dir) = (TestNetwork::new(), tempfile::tempdir().unwrap());
         for (node, name) in network.nodes.iter().zip(["n1", "n2"]) {
-            assert!(sync(node, agent(name, dir.path(), nodes(Some("10.244.1.0/24")))).1.unwrap());
+            assert!(sync(node, agent(name, dir.path(), nodes(families, 2))).1.unwrap());
             serve(node, WITNESS_PORT);
         }
-        let mut cluster = Cluster { dns_service_ip: Some(DNS), ..Cluster::default() };
+        serve(&network.neighbour, 80);
+        let mut cluster = Snapshot::default();
+        cluster.dns_service_ips = families.iter().map(|family| family.ip(DNS)).collect();
         for name in ["x", "y", "kube-system"] {
             cluster.namespaces.insert(name.to_owned(), Labels::from([("name".to_owned(), name.to_owned())]));
         }
         let [server, near, far] = [("x", "server", 0), ("x", "near", 0), ("y", "far", 1)].map(|(namespace, app, n)| {
             let (netns, node) = (Namespace::new(app).unwrap(), format!("n{}", n + 1));
-            let address = add_pod(&network.nodes[n], &conflist(dir.path(), &node), &netns, &json!([]));
+            let addresses = add_pod(&network.nodes[n], &conflist(dir.path(), &node), &netns, &json!([]));
             let pod = json!({
                 "metadata": {"namespace": namespace, "name": app, "labels": {"app": app}},
                 "spec": {"nodeName": node, "containers": [{"ports": [{"name": "http", "containerPort": 80}]}]},
-                "status": {"podIP": address},
             });
-            cluster.pods.insert(address, Arc::new(Pod::parse(&pod).unwrap()));
+            cluster.pods.extend(addresses.iter().map(|address| (*address, Arc::new(Pod::parse(&pod).unwrap()))));
             serve(&netns, 80);
             serve(&netns, 81);
-            TestPod { netns, address }
+            TestPod { netns, address: addresses[0], gateway: family.ip([10, 244, u8::try_from(n).unwrap(), 1].into()) }
         });
+        // A new link may lose its first neighbor solicitation, which would look like a blocked connection. `server` and
+        // `near` still have to discover each other under a policy.
+        for pod in [&server, &near] {
+            pod.netns.fetch_ip(far.address, 80).unwrap();
+        }
+        network.nodes[0].fetch_ip(family.ip(NEIGHBOUR), 80).unwrap();
         // As the proxy would: a Service for `server`, and one for a DNS server on the node.
+        let ip = family.select("ip", "ip6");
+        let translate = |service, port: u16, target: SocketAddr| {
+            format!("add rule {ip} proxy services {ip} daddr {} tcp dport {port} dnat to {target}", family.ip(service))
+        };
         let services = format!(
-            "add table ip proxy; add chain ip proxy services {{ type nat hook prerouting priority -100; }}; \
-             add rule ip proxy services ip daddr {SERVICE} tcp dport 8080 dnat to {}:80; \
-             add rule ip proxy services ip daddr {DNS} tcp dport 53 dnat to {NODE_1}:{WITNESS_PORT}",
-            server.address
+            "add table {ip} proxy; add chain {ip} proxy services {{ type nat hook prerouting priority -100; }}; {}; {}",
+            translate(SERVICE, 8080, (server.address, 80).into()),
+            translate(DNS, 53, (family.ip(NODE_1), WITNESS_PORT).into()),
         );
         nft(&network.nodes[0], &services);
         Self { network, server, near, far, cluster, dir }
@@ -91,7 +109,7 @@ impl Fixture {
         self.cluster.policies = specs.iter().map(policy).collect();
         for (node, name) in self.network.nodes.iter().zip(["n1", "n2"]) {
             let (mut enforcer, cluster) = (self.enforcer(name), self.cluster.clone());
-            node.block_on(move || async move { enforcer.sync(&cluster, &Triggers::default()).await }).unwrap();
+            node.block_on(move || async move { enforcer.enforce(&cluster, &Triggers::default()).await }).unwrap();
         }
     }
 
@@ -124,39 +142,45 @@ fn egress(rules: &[Value]) -> Value {
     json!({"podSelector": app("near"), "policyTypes": ["Egress"], "egress": rules})
 }
 
-#[test]
-fn ingress_is_filtered_on_the_bridge_across_nodes_and_through_services() {
-    let mut fixture = Fixture::new();
+fn ingress_is_filtered_on_the_bridge_across_nodes_and_through_services(family: Family) {
+    let mut fixture = Fixture::new(family);
     fixture.enforce(&[ingress(&[])]);
     assert_eq!(fixture.clients_can_reach(80), [false, false]);
-    assert!(!fixture.near.can_reach(SERVICE, 8080));
-    assert!(fixture.network.nodes[0].fetch(fixture.server.address, 80).is_ok(), "probes are allowed");
+    assert!(!fixture.near.can_reach(family.ip(SERVICE), 8080));
+    assert!(fixture.network.nodes[0].fetch_ip(fixture.server.address, 80).is_ok(), "probes are allowed");
     assert!(fixture.server.can_reach(fixture.far.address, 80) && fixture.far.can_reach(fixture.near.address, 80));
 
     fixture.enforce(&[ingress(&[json!({"from": [{"podSelector": app("near")}], "ports": [{"port": "http"}]})])]);
     assert_eq!((fixture.clients_can_reach(80), fixture.clients_can_reach(81)), ([true, false], [false, false]));
-    assert!(fixture.near.can_reach(SERVICE, 8080));
+    assert!(fixture.near.can_reach(family.ip(SERVICE), 8080));
 
     let from_y = json!([{"namespaceSelector": {"matchLabels": {"name": "y"}}}]);
     let ports = json!([{"port": 81, "endPort": 90}, {"port": 80, "protocol": "SCTP"}, {"protocol": "UDP"}]);
     fixture.enforce(&[ingress(&[json!({"from": from_y, "ports": ports})])]);
     assert_eq!((fixture.clients_can_reach(80), fixture.clients_can_reach(81)), ([false, false], [false, true]));
 
-    let block = json!({"cidr": "0.0.0.0/0", "except": [format!("{}/32", fixture.far.address)]});
+    let block = json!({"cidr": family.cidr([0; 4], 0), "except": [family.cidr([10, 244, 1, 2], 32)]});
     fixture.enforce(&[ingress(&[json!({"from": [{"ipBlock": block}]})])]);
     assert_eq!(fixture.clients_can_reach(80), [true, false]);
+
+    let other_family = json!({"cidr": family.select("::/0", "0.0.0.0/0")});
+    fixture.enforce(&[ingress(&[json!({"from": [{"ipBlock": other_family}]})])]);
+    assert_eq!(fixture.clients_can_reach(80), [false, false]);
 
     fixture.enforce(&[]);
     assert_eq!(fixture.clients_can_reach(80), [true, true]);
     assert!(!nft(&fixture.network.nodes[0], "list tables").contains("inet"), "no policies, no table");
 }
 
-#[test]
-fn egress_is_filtered_and_coredns_rules_allow_the_dns_service() {
-    let mut fixture = Fixture::new();
-    serve(&fixture.network.neighbour, 80);
-    let targets =
-        [(fixture.server.address, 80), (SERVICE, 8080), (fixture.far.address, 80), (NEIGHBOUR, 80), (DNS, 53)];
+fn egress_is_filtered_and_coredns_rules_allow_the_dns_service(family: Family) {
+    let mut fixture = Fixture::new(family);
+    let targets = [
+        (fixture.server.address, 80),
+        (family.ip(SERVICE), 8080),
+        (fixture.far.address, 80),
+        (family.ip(NEIGHBOUR), 80),
+        (family.ip(DNS), 53),
+    ];
     let reached = |fixture: &Fixture| targets.map(|(address, port)| fixture.near.can_reach(address, port));
 
     fixture.enforce(&[egress(&[])]);
@@ -167,7 +191,7 @@ fn egress_is_filtered_and_coredns_rules_allow_the_dns_service() {
     assert_eq!(reached(&fixture), [true, true, false, false, false]);
 
     let coredns = json!({"namespaceSelector": {}, "podSelector": {"matchLabels": {"k8s-app": "kube-dns"}}});
-    let outside = json!({"ipBlock": {"cidr": format!("{NEIGHBOUR}/32")}});
+    let outside = json!({"ipBlock": {"cidr": family.cidr(NEIGHBOUR, 32)}});
     fixture.enforce(&[egress(&[json!({"to": [coredns], "ports": [{"port": 53}]}), json!({"to": [outside]})])]);
     assert_eq!(reached(&fixture), [false, false, false, true, true]);
 
@@ -177,8 +201,33 @@ fn egress_is_filtered_and_coredns_rules_allow_the_dns_service() {
 }
 
 #[test]
-fn a_pod_is_blocked_until_the_agent_knows_it() {
-    let mut fixture = Fixture::new();
+fn link_local_addresses_do_not_bypass_a_policy() {
+    for family in Family::ALL {
+        let mut fixture = Fixture::new(family);
+        for (pod, address) in [(&fixture.server, "fe80::1:1/64"), (&fixture.near, "fe80::1:2/64")] {
+            pod.netns.ip(&["addr", "add", address, "dev", "eth0", "nodad"]).unwrap();
+        }
+        let socket = fixture.server.netns.run(|| UdpSocket::bind("[::]:82").unwrap());
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let link = fixture.near.netns.ip(&["link", "show", "eth0"]).unwrap();
+        let target = format!("[fe80::1:1%{}]:82", link.split(':').next().unwrap());
+        let sender = fixture.near.netns.run(|| UdpSocket::bind("[::]:0").unwrap());
+        for (specs, is_allowed) in
+            [(vec![], true), (vec![ingress(&[])], false), (vec![egress(&[])], false), (vec![], true)]
+        {
+            fixture.enforce(&specs);
+            sender.send_to(&[u8::from(is_allowed)], target.as_str()).unwrap();
+            if is_allowed {
+                let mut received = [0];
+                socket.recv(&mut received).unwrap();
+                assert_eq!(received, [1], "{family:?}: a blocked datagram arrived");
+            }
+        }
+    }
+}
+
+fn a_pod_is_blocked_until_the_agent_knows_it(family: Family) {
+    let mut fixture = Fixture::new(family);
     let near = fixture.cluster.pods.remove(&fixture.near.address).unwrap();
     let both_ways = |fixture: &Fixture| {
         [fixture.far.can_reach(fixture.near.address, 80), fixture.near.can_reach(fixture.far.address, 80)]
@@ -194,12 +243,11 @@ fn a_pod_is_blocked_until_the_agent_knows_it() {
     assert_eq!(both_ways(&fixture), [true, true]);
 }
 
-#[test]
-fn established_connections_continue_and_udp_is_filtered() {
-    let mut fixture = Fixture::new();
+fn established_connections_continue_and_udp_is_filtered(family: Family) {
+    let mut fixture = Fixture::new(family);
     let server = fixture.server.address;
     fixture.enforce(&[ingress(&[json!({})])]);
-    let listener = fixture.server.netns.run(|| TcpListener::bind("0.0.0.0:82").unwrap());
+    let listener = fixture.server.netns.run(|| TcpListener::bind("[::]:82").unwrap());
     let mut client = fixture.near.netns.run(move || TcpStream::connect((server, 82)).unwrap());
     let (mut accepted, _) = listener.accept().unwrap();
 
@@ -209,19 +257,26 @@ fn established_connections_continue_and_udp_is_filtered() {
     accepted.set_read_timeout(Some(TIMEOUT)).unwrap();
     accepted.read_exact(&mut [0]).unwrap();
 
-    let socket = fixture.server.netns.run(|| UdpSocket::bind("0.0.0.0:82").unwrap());
+    let socket = fixture.server.netns.run(|| UdpSocket::bind("[::]:82").unwrap());
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     for sender in [&fixture.far, &fixture.near] {
-        sender.netns.run(move || UdpSocket::bind("0.0.0.0:0").unwrap().send_to(b"!", (server, 82)).unwrap());
+        sender.netns.run(move || {
+            UdpSocket::bind(family.select("0.0.0.0:0", "[::]:0")).unwrap().send_to(b"!", (server, 82)).unwrap()
+        });
     }
-    assert_eq!(socket.recv_from(&mut [0]).unwrap().1.ip(), fixture.near.address, "the first datagram is dropped");
+    assert_eq!(
+        socket.recv_from(&mut [0]).unwrap().1.ip().to_canonical(),
+        fixture.near.address,
+        "the first datagram is dropped"
+    );
 }
 
 #[test]
 fn a_flushed_table_is_restored() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::new(Family::Ipv4);
     fixture.enforce(&[ingress(&[])]);
-    let (mut enforcer, cluster) = (fixture.enforcer("n1"), fixture.cluster.clone());
+    let mut enforcer = fixture.enforcer("n1");
+    let cluster = Cluster { policies: fixture.cluster.policies.clone(), ..Cluster::default() };
     fixture.network.nodes[0].block_on(move || async move {
         enforcer.sync(&cluster, &Triggers::default()).await.unwrap();
         assert!(Command::new("nft").arg("flush table inet trireme-n1").status().unwrap().success());

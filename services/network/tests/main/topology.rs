@@ -1,8 +1,8 @@
-//! Two nodes on one link, and a neighbour of the first that has no routes to Pods.
+//! Two nodes on one link, and a neighbour of the first that has no routes to Pods. All have addresses of both families.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
-use trireme_testkit::netns::Namespace;
+use trireme_testkit::netns::{Family, Namespace};
 
 /// The first node's address on the link.
 pub(crate) const NODE_1: Ipv4Addr = Ipv4Addr::new(192, 168, 78, 1);
@@ -19,8 +19,8 @@ pub(crate) fn serve(namespace: &Namespace, port: u16) {
 }
 
 /// The source address that the server at `address` sees for a connection from `namespace`.
-pub(crate) fn observed_source(namespace: &Namespace, address: Ipv4Addr, port: u16) -> Ipv4Addr {
-    namespace.fetch(address, port).unwrap().parse().unwrap()
+pub(crate) fn observed_source(namespace: &Namespace, address: IpAddr, port: u16) -> IpAddr {
+    namespace.fetch_ip(address, port).unwrap().parse().unwrap()
 }
 
 /// The nodes and the neighbour.
@@ -33,6 +33,7 @@ pub(crate) struct TestNetwork {
 impl TestNetwork {
     pub(crate) fn new() -> Self {
         let [first, second, neighbour] = ["a", "b", "out"].map(|suffix| Namespace::new(suffix).unwrap());
+        [&first, &second, &neighbour].iter().for_each(|namespace| namespace.disable_dad().unwrap());
         connect((&first, "eth0", NODE_1), (&second, "eth0", NODE_2));
         connect((&first, "eth1", NODE_1_OUTSIDE), (&neighbour, "eth0", NEIGHBOUR));
         // A lower MTU than usual, as in a cloud network.
@@ -46,7 +47,9 @@ type VethEnd<'a> = (&'a Namespace, &'a str, Ipv4Addr);
 fn connect(a: VethEnd<'_>, b: VethEnd<'_>) {
     a.0.ip(&["link", "add", a.1, "type", "veth", "peer", "name", b.1, "netns", b.0.name()]).unwrap();
     for (namespace, device, address) in [a, b] {
-        namespace.ip(&["addr", "add", &format!("{address}/24"), "dev", device]).unwrap();
+        for family in Family::ALL {
+            namespace.ip(&["addr", "add", &family.cidr(address, 24), "dev", device]).unwrap();
+        }
         namespace.ip(&["link", "set", device, "up"]).unwrap();
     }
 }
