@@ -120,7 +120,10 @@ impl Agent {
             Err(error) if outcome.is_ok() => outcome = Err(error),
             Err(error) => tracing::error!(%error, "failed to update {step}"),
         };
-        // First, so that a route can move from a tunnel to another path.
+        for family in &families {
+            record("forwarding", system::enable_family_forwarding(*family).await);
+        }
+        // Before the routes, so that one can move from a tunnel to another path.
         for underlay in Family::ALL {
             let tunnel = paths.tunnels.iter().find(|tunnel| tunnel.underlay() == underlay);
             record("VXLAN", vxlan::prune(&device(underlay), tunnel));
@@ -131,7 +134,6 @@ impl Agent {
                 record("rules", set_rules(table, None).await);
                 continue;
             };
-            record("forwarding", system::enable_family_forwarding(*family).await);
             let range = plan.cluster_cidr.unwrap_or(plan.pod_cidr);
             record("iptables", system::accept_forwarded_ranges(*family, &[range]).await);
             let mut rules = plan.rules.clone();

@@ -324,6 +324,26 @@ fn cleanup_removes_the_network_and_runtime_leftovers(family: Family) {
 }
 
 #[test]
+fn only_an_ipv6_network_needs_ipv6_and_it_keeps_router_advertisements() {
+    let (network, dir) = (TestNetwork::new(), tempfile::tempdir().unwrap());
+    let [first, second] = &network.nodes;
+    let sysctl =
+        |name: &'static str| first.run(move || std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{name}")));
+    let sysctls = || ["all/forwarding", "eth1/accept_ra"].map(|name| sysctl(name).unwrap().trim().to_owned());
+    first.ip(&["route", "add", "default", "via", "fe80::1", "dev", "eth1", "proto", "ra"]).unwrap();
+    for (family, expected) in [(Family::Ipv4, ["0", "1"]), (Family::Ipv6, ["1", "2"])] {
+        assert!(sync(first, agent("n1", dir.path(), nodes(&[family], 2))).1.unwrap());
+        assert_eq!(sysctls(), expected);
+    }
+
+    second.run(|| std::fs::write("/proc/sys/net/ipv6/conf/all/disable_ipv6", "1")).unwrap();
+    let tunnelled = agent("n2", dir.path(), nodes(&[Family::Ipv4], 2)).with_encapsulation(Encapsulation::Always);
+    assert!(sync(second, tunnelled).1.unwrap());
+    let error = sync(second, agent("n2", dir.path(), nodes(&Family::ALL, 2))).1.unwrap_err().to_string();
+    assert!(error.contains("IPv6 is disabled on this node"), "{error}");
+}
+
+#[test]
 fn the_error_names_a_missing_plugin() {
     let dir = tempfile::tempdir().unwrap();
     let error = check_plugins(dir.path()).unwrap_err().to_string();
