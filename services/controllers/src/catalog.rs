@@ -10,6 +10,7 @@ const NAMES: &[&[&str]] = &[
     &["cronjob"],
     &["daemonset"],
     &["deployment"],
+    &["device-taint-eviction"],
     &["disruption"],
     &["endpoints", "endpoint"],
     &["endpointslice"],

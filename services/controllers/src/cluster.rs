@@ -20,7 +20,9 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::ClusterRole;
-use k8s_openapi::api::resource::v1::DeviceClass;
+use k8s_openapi::api::resource::v1::{
+    Device, DeviceClass, DeviceTaintRule, ResourceClaim, ResourceClaimTemplate, ResourceSlice,
+};
 use k8s_openapi::api::storage::v1::{StorageClass, VolumeAttributesClass};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use trireme_client::informer::Builder;
@@ -30,6 +32,7 @@ use trireme_client::{
 };
 
 use crate::common::{label_index, owner, pods};
+use crate::devices::{self, eviction};
 use crate::informers::Informers;
 use crate::interner::Interner;
 use crate::leases::Leases;
@@ -42,7 +45,9 @@ pub(crate) const PODS_BY_CONTROLLER: &str = "controller";
 pub(crate) const PODS_BY_NODE: &str = "node";
 /// Index of pods by `namespace/claim` of each claim that their volumes name.
 pub(crate) const PODS_BY_CLAIM: &str = "claim";
-/// Index of ReplicaSets, ReplicationControllers and Jobs, with the same values as [`PODS_BY_CONTROLLER`].
+/// Index of pods by `namespace/claim` of each of their ResourceClaims.
+pub(crate) const PODS_BY_RESOURCE_CLAIM: &str = "resource claim";
+/// Index of ReplicaSets, ReplicationControllers, Jobs and ResourceClaims, with the same values as [`PODS_BY_CONTROLLER`].
 pub(crate) const BY_OWNER: &str = "owner";
 /// Index of all claims by the volume that they name; unbound claims are under the empty string.
 pub(crate) const CLAIMS_BY_VOLUME: &str = "volume";
@@ -243,10 +248,12 @@ impl Cluster {
     pub(crate) fn pods(&self) -> Informer<Pod> {
         let node = |pod: &Pod| pod.spec.as_ref().and_then(|s| s.node_name.clone()).into_iter().collect();
         let claims = |pod: &Pod| pods::claims(pod).map(|claim| claim.key.to_string()).collect();
+        let resource_claims = |pod: &Pod| devices::claim_keys(pod).iter().map(ToString::to_string).collect();
         let start = || {
             let interner = Interner::default();
             let pods = self.sharded().transform(move |pod| interner.intern(pod));
             let pods = pods.index(PODS_BY_CONTROLLER, by_controller).index(PODS_BY_NODE, node);
+            let pods = pods.index(PODS_BY_RESOURCE_CLAIM, resource_claims);
             pods.index(PODS_BY_CLAIM, claims).index(label_index::NAME, label_index::values).start(&self.tasks)
         };
         self.informers.get_or_start(start)
@@ -285,6 +292,14 @@ impl Cluster {
     }
 
     pub(crate) fn claims(&self) -> Informer<PersistentVolumeClaim> {
+        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
+    }
+
+    pub(crate) fn resource_claims(&self) -> Informer<ResourceClaim> {
+        self.informers.get_or_start(|| self.owned())
+    }
+
+    pub(crate) fn resource_claim_templates(&self) -> Informer<ResourceClaimTemplate> {
         self.informers.get_or_start(|| self.sharded().start(&self.tasks))
     }
 
@@ -387,6 +402,28 @@ impl Cluster {
     pub(crate) fn all_claims(&self) -> Informer<PersistentVolumeClaim> {
         let volume = |claim: &PersistentVolumeClaim| vec![storage::volume_name(claim).unwrap_or_default().to_owned()];
         self.cluster_wide.get_or_start(|| self.leader_only().index(CLAIMS_BY_VOLUME, volume).start(&self.tasks))
+    }
+
+    /// The ResourceClaims of all namespaces.
+    pub(crate) fn all_resource_claims(&self) -> Informer<ResourceClaim> {
+        let start = || self.leader_only().index(eviction::BY_POOL, eviction::claim_pools).start(&self.tasks);
+        self.cluster_wide.get_or_start(start)
+    }
+
+    /// ResourceSlices with only the names and taints of their devices.
+    pub(crate) fn resource_slices(&self) -> Informer<ResourceSlice> {
+        let strip = |slice: &mut ResourceSlice| {
+            for device in slice.spec.devices.iter_mut().flatten() {
+                let Device { name, taints, .. } = std::mem::take(device);
+                *device = Device { name, taints, ..Device::default() };
+            }
+        };
+        let slices = || self.leader_only().transform(strip).index(eviction::BY_POOL, eviction::slice_pool);
+        self.informers.get_or_start(|| slices().start(&self.tasks))
+    }
+
+    pub(crate) fn device_taint_rules(&self) -> Informer<DeviceTaintRule> {
+        self.informers.get_or_start(|| self.leader_only().start(&self.tasks))
     }
 
     /// Like [`Self::leader_informer`], for metadata only.

@@ -6,7 +6,7 @@
 
 use k8s_openapi::api::{
     admissionregistration, apps, autoscaling, batch, certificates, coordination, core, discovery, events, policy, rbac,
-    storage,
+    resource, storage,
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -98,6 +98,10 @@ fn every_kind_that_a_component_caches_can_be_decoded() {
         check::<events::v1::Event>(),
         check::<policy::v1::PodDisruptionBudget>(),
         check::<rbac::v1::ClusterRole>(),
+        check::<resource::v1::DeviceTaintRule>(),
+        check::<resource::v1::ResourceClaim>(),
+        check::<resource::v1::ResourceClaimTemplate>(),
+        check::<resource::v1::ResourceSlice>(),
         check::<storage::v1::CSIDriver>(),
         check::<storage::v1::CSINode>(),
         check::<storage::v1::CSIStorageCapacity>(),

@@ -25,6 +25,7 @@ mod daemonset;
 #[cfg(test)]
 mod decoding_tests;
 mod deployment;
+mod devices;
 mod disruption;
 mod endpoints;
 mod endpointslice;
@@ -177,6 +178,10 @@ fn build_controllers(
     add("persistentvolume-binder", "persistent-volume-binder", 1, &volumes::binder::controller);
     add("persistentvolume-binder", "persistent-volume-binder", workers, &volumes::reclaimer::controller);
     add("ephemeral-volume", "ephemeral-volume-controller", workers, &volumes::ephemeral::controller);
+    add("resourceclaim", "resource-claim-controller", workers, &devices::pod_claims::controller);
+    add("resourceclaim", "resource-claim-controller", workers, &devices::release::controller);
+    add("device-taint-eviction", "device-taint-eviction-controller", workers, &devices::eviction::controller);
+    add("device-taint-eviction", "device-taint-eviction-controller", 1, &devices::rule_status::controller);
     add("persistentvolume-protection", "pv-protection-controller", 1, &protection::volumes::controller);
     let classes = "volumeattributesclass-protection";
     add(classes, "volumeattributesclass-protection-controller", 1, &protection::classes::controller);

@@ -34,6 +34,7 @@ pub(crate) struct PodSpec {
     pub(crate) node_name: Option<String>,
     pub(crate) overhead: Option<BTreeMap<String, Quantity>>,
     pub(crate) priority_class_name: Option<String>,
+    pub(crate) resource_claims: List<v1::PodResourceClaim>,
     pub(crate) resources: Option<v1::ResourceRequirements>,
     pub(crate) subdomain: Option<String>,
     pub(crate) termination_grace_period_seconds: Option<i64>,
@@ -70,6 +71,7 @@ pub(crate) struct PodStatus {
     #[serde(rename = "podIPs")]
     pub(crate) pod_ips: List<v1::PodIP>,
     pub(crate) qos_class: Option<String>,
+    pub(crate) resource_claim_statuses: List<v1::PodResourceClaimStatus>,
     pub(crate) resources: Option<Box<v1::ResourceRequirements>>,
     pub(crate) start_time: Option<Time>,
 }

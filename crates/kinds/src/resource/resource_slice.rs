@@ -40,7 +40,7 @@ impl Hooks for ResourceSlice {
     }
 
     fn selectable_field_names(&self) -> Vec<&str> {
-        vec!["spec.nodeName", "spec.driver"]
+        vec!["spec.nodeName", "spec.driver", "spec.pool.name"]
     }
 
     fn warnings(&self, slice: &Value, _: Option<&Value>, _: &Context<'_>) -> Vec<String> {

@@ -4,6 +4,7 @@ pub(crate) mod adopt;
 pub(crate) mod amounts;
 pub(crate) mod conditions;
 pub(crate) mod discovery;
+pub(crate) mod disruption;
 pub(crate) mod effects;
 pub(crate) mod hash;
 pub(crate) mod history;

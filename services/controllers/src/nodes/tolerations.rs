@@ -6,16 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Node, PodCondition, Taint, Toleration};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::api::core::v1::{Node, Taint, Toleration};
 use parking_lot::Mutex;
-use serde_json::json;
 use trireme_client::{
-    Action, Change, Client, Clock, Controller, DeleteParams, EventRecorder, EventType, Object, ObjectKey, Patch,
-    PatchParams, ReconcileError, Reconciler, Store,
+    Action, Change, Client, Clock, Controller, EventRecorder, EventType, Object, ObjectKey, ReconcileError, Reconciler,
+    Store,
 };
 
 use crate::cluster::{Cluster, PODS_BY_NODE};
+use crate::common::disruption;
 use crate::common::taint::{NO_EXECUTE, tolerates};
 use crate::slim::Pod;
 
@@ -141,27 +140,9 @@ impl Reconciler for Evictions {
 impl Evictions {
     async fn evict(&self, pod: &Pod) -> Result<Action, ReconcileError> {
         let key = pod.key();
-        let api = self.client.namespaced::<Pod>(&key.namespace);
         self.events.event(pod, EventType::Normal, "TaintManagerEviction", format!("Marking for deletion Pod {key}"));
-        let condition = PodCondition {
-            type_: "DisruptionTarget".to_owned(),
-            status: "True".to_owned(),
-            reason: Some("DeletionByTaintManager".to_owned()),
-            message: Some("Taint manager: deleting due to NoExecute taint".to_owned()),
-            last_transition_time: Some(Time(self.clock.now_seconds())),
-            observed_generation: pod.metadata.generation,
-            ..PodCondition::default()
-        };
-        let patch = json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [condition]}});
-        let is_deleted = |error: &trireme_client::Error| error.is_not_found() || error.is_conflict();
-        match api.patch_status(&key.name, &PatchParams::default(), &Patch::Strategic(patch)).await {
-            Err(error) if is_deleted(&error) => return Ok(Action::Done),
-            other => drop(other?),
-        }
-        match api.delete(&key.name, &DeleteParams::uid(pod.uid())).await {
-            Err(error) if is_deleted(&error) => {}
-            other => drop(other?),
-        }
+        let cause = ("DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint");
+        disruption::evict(&self.client, pod, cause, self.clock.now_seconds()).await?;
         self.pending.lock().remove(&key);
         Ok(Action::Done)
     }
@@ -169,6 +150,9 @@ impl Evictions {
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+    use serde_json::json;
+
     use super::*;
 
     fn taint(key: &str, since: i64) -> Taint {
