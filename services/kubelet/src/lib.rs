@@ -141,6 +141,7 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     metrics::gauge!("kubelet_node_name", "node" => config.node_name.clone()).set(1);
     certificates::start_rotation(&mut config, &machine.ips, client.as_ref(), &tasks)?;
     let cgroups = Cgroups::with_policy(&config.cgroup_root, driver, config.cgroups.clone())?;
+    cgroups.enforce_reservations()?;
     let (network_tx, network) = watch::channel(runtime_health::Condition::default().network);
     let (runtime_tx, runtime) = watch::channel(runtime_health::Condition::default());
     // Admission needs the features immediately, even for Pods that are already running. `node::runtime` refreshes them.

@@ -35,6 +35,11 @@ impl Driver {
         actual
     }
 
+    /// Like [`Self::actual_path`], for a path that may already name a systemd unit, such as `/system.slice`.
+    pub(super) fn configured_path(self, path: &Path) -> PathBuf {
+        if path.extension().is_some() { path.to_owned() } else { self.actual_path(path) }
+    }
+
     /// The UID of the Pod whose cgroup directory has this name.
     pub(super) fn pod_uid(self, directory: &str) -> Option<String> {
         let name = match self {

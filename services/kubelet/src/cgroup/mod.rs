@@ -24,7 +24,7 @@ use crate::model::qos::{self, Class};
 use crate::model::resources::{self, PodLimits};
 use crate::model::view;
 use k8s_openapi::api::core::v1::Pod;
-pub(crate) use policy::CgroupPolicy;
+pub(crate) use policy::{CgroupPolicy, ReservedCgroup};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use trireme_proto::runtime::v1 as pb;
@@ -32,7 +32,7 @@ use trireme_proto::runtime::v1 as pb;
 /// The settings of one cgroup. A limit that is `None` is left as it is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Limits {
-    shares: i64,
+    shares: Option<i64>,
     quota: Option<i64>,
     memory: Option<i64>,
     pids: Option<i64>,
@@ -40,7 +40,7 @@ struct Limits {
 
 impl Limits {
     fn from_cpu_request(milli_cpu: i64) -> Self {
-        Self { shares: resources::shares(milli_cpu), ..Self::default() }
+        Self { shares: Some(resources::shares(milli_cpu)), ..Self::default() }
     }
 }
 
@@ -107,6 +107,26 @@ impl Cgroups {
         )
     }
 
+    /// Limits the cgroups of the system's and of Kubernetes' daemons to their reservations. They are never created.
+    pub(crate) fn enforce_reservations(&self) -> Result<()> {
+        for ReservedCgroup { path, limits } in self.policy.reserved_cgroups.iter().filter(|it| !it.limits.is_empty()) {
+            let actual = self.driver.configured_path(path);
+            if !self.hierarchy.exists(&actual) {
+                return Err(Error::Config(format!("the reserved cgroup {} does not exist", actual.display())));
+            }
+            // A limit of zero would kill the daemons.
+            let amount = |name| limits.get(name).filter(|amount| amount.milli_value() > 0);
+            let limits = Limits {
+                shares: amount("cpu").map(|cpu| resources::shares(cpu.milli_value())),
+                quota: None,
+                memory: amount("memory").map(|bytes| bytes.value()),
+                pids: amount("pid").map(|pids| pids.value()),
+            };
+            timed("update", || self.hierarchy.apply(&actual, &limits))?;
+        }
+        Ok(())
+    }
+
     fn limit_all_pods(&self, milli_cpu: i64, memory: i64, pids: Option<i64>) -> Result<()> {
         let (memory, pids) = (Some(memory).filter(|bytes| *bytes > 0), pids.filter(|pids| *pids > 0));
         self.ensure(&self.pods_path(), &Limits { memory, pids, ..Limits::from_cpu_request(milli_cpu) })
@@ -158,7 +178,10 @@ impl Cgroups {
     /// is.
     pub(crate) fn set_limits(&self, pod: &Pod, limits: &PodLimits) -> Result<()> {
         let PodLimits { shares, quota, memory } = *limits;
-        self.ensure(&self.pod_path(pod), &Limits { shares, quota, memory, pids: self.policy.pod_pids_limit })
+        self.ensure(
+            &self.pod_path(pod),
+            &Limits { shares: Some(shares), quota, memory, pids: self.policy.pod_pids_limit },
+        )
     }
 
     /// Adds the settings that depend on the node to a container's resources: no swap, and on cgroup v2 an OOM kill of

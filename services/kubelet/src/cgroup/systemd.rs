@@ -101,10 +101,10 @@ fn properties(limits: &Limits, unified: bool) -> Vec<Property> {
     /// systemd stores a quota in whole percent of a CPU.
     const PERCENT: u64 = 10_000;
     let Limits { shares, quota, memory, pids } = *limits;
-    let weight = if unified { ("CPUWeight", v2::weight(shares)) } else { ("CPUShares", shares) };
+    let weight = if unified { ("CPUWeight", shares.map(v2::weight)) } else { ("CPUShares", shares) };
     let per_second = quota.map(|quota| (quota * 1_000_000 / CPU_PERIOD).unsigned_abs().next_multiple_of(PERCENT));
     let numbers = [
-        (weight.0, Some(weight.1.unsigned_abs())),
+        (weight.0, weight.1.map(i64::unsigned_abs)),
         ("CPUQuotaPerSecUSec", per_second),
         (if unified { "MemoryMax" } else { "MemoryLimit" }, memory.map(i64::unsigned_abs)),
         ("TasksMax", pids.map(i64::unsigned_abs)),
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn limits_become_the_properties_of_each_cgroup_version() {
-        let limits = Limits { shares: 1024, quota: Some(25_500), memory: Some(4096), pids: None };
+        let limits = Limits { shares: Some(1024), quota: Some(25_500), memory: Some(4096), pids: None };
         let render = |unified| -> Vec<String> {
             properties(&limits, unified).into_iter().map(|(name, _, value)| format!("{name}={value}")).collect()
         };

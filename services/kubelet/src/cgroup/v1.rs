@@ -98,7 +98,7 @@ impl Hierarchy for Legacy {
         for mount in &self.mounts {
             let dir = mount.path(path);
             if mount.has("cpu") {
-                files::set(&dir.join("cpu.shares"), &limits.shares.to_string())?;
+                files::set_limit(&dir.join("cpu.shares"), limits.shares)?;
                 if let Some(quota) = limits.quota {
                     files::set(&dir.join("cpu.cfs_period_us"), &CPU_PERIOD.to_string())?;
                     files::set(&dir.join("cpu.cfs_quota_us"), &quota.to_string())?;

@@ -46,7 +46,7 @@ impl Hierarchy for Unified {
 
     fn apply(&self, path: &Path, limits: &Limits) -> Result<()> {
         let dir = full_path(path);
-        files::set(&dir.join("cpu.weight"), &weight(limits.shares).to_string())?;
+        files::set_limit(&dir.join("cpu.weight"), limits.shares.map(weight))?;
         if let Some(quota) = limits.quota {
             files::set(&dir.join("cpu.max"), &format!("{quota} {CPU_PERIOD}"))?;
         }

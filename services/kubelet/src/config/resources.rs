@@ -1,16 +1,20 @@
 //! The settings that protect the node: reservations, eviction, image garbage collection and cgroups.
 
 use super::file::duration;
-use crate::cgroup::CgroupPolicy;
+use crate::cgroup::{CgroupPolicy, ReservedCgroup};
 use crate::error::{Error, Result};
 use crate::thresholds::{Amount, Signal, Thresholds, split_pairs};
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 use trireme_machinery::quantity::Quantity;
 use trireme_service::args::parse_duration;
 
 type Map = BTreeMap<String, String>;
+
+const LEVELS: [&str; 6] =
+    ["pods", "system-reserved", "system-reserved-compressible", "kube-reserved", "kube-reserved-compressible", "none"];
 
 /// Flags for reservations, eviction, image garbage collection and cgroups.
 #[derive(Debug, Clone, clap::Args)]
@@ -46,7 +50,15 @@ pub struct ResourceFlags {
     /// Resources reserved for the kubelet and the container runtime
     #[arg(long, value_name = "RESOURCE=AMOUNT,…")]
     kube_reserved: Option<String>,
-    /// `pods` limits all Pods together to the unreserved resources; `none` disables that [default: pods]
+    /// Existing cgroup of the operating system's daemons, such as /system.slice
+    #[arg(long, value_name = "PATH")]
+    system_reserved_cgroup: Option<String>,
+    /// Existing cgroup of the kubelet and the container runtime
+    #[arg(long, value_name = "PATH")]
+    kube_reserved_cgroup: Option<String>,
+    /// `pods` limits all Pods together to the unreserved resources. `system-reserved` and `kube-reserved` limit their
+    /// cgroups to their reservations, or with the suffix `-compressible` only their CPU. `none` limits nothing
+    /// [default: pods]
     #[arg(long, value_name = "LEVEL,…", value_delimiter = ',')]
     enforce_node_allocatable: Option<Vec<String>>,
     /// Maximum number of processes and threads in a Pod; -1 means no limit [default: -1]
@@ -75,6 +87,8 @@ pub(super) struct ResourceFields {
     image_maximum_gc_age: Option<String>,
     system_reserved: Map,
     kube_reserved: Map,
+    system_reserved_cgroup: Option<String>,
+    kube_reserved_cgroup: Option<String>,
     enforce_node_allocatable: Option<Vec<String>>,
     pod_pids_limit: Option<i64>,
     #[serde(rename = "singleProcessOOMKill")]
@@ -189,26 +203,34 @@ impl Settings<'_> {
 
     pub(super) fn cgroups(&self) -> Result<CgroupPolicy> {
         let Self { flags, file } = self;
-        let mut reserved: BTreeMap<String, Quantity> = BTreeMap::new();
-        for (field, amounts) in [
-            ("systemReserved", resolve_pairs("--system-reserved", &flags.system_reserved, '=', &file.system_reserved)?),
-            ("kubeReserved", resolve_pairs("--kube-reserved", &flags.kube_reserved, '=', &file.kube_reserved)?),
-        ] {
-            for (resource, amount) in amounts {
-                let amount = reservation(field, &resource, &amount)?;
-                let sum = reserved.entry(resource).or_default();
-                *sum = sum.add(&amount);
-            }
-        }
-        let levels = flags.enforce_node_allocatable.as_ref().or(file.enforce_node_allocatable.as_ref());
-        if let Some(level) = levels.into_iter().flatten().find(|level| !matches!(level.as_str(), "pods" | "none" | ""))
+        let levels = flags.enforce_node_allocatable.as_deref().or(file.enforce_node_allocatable.as_deref());
+        if let Some(level) =
+            levels.into_iter().flatten().find(|level| !level.is_empty() && !LEVELS.contains(&level.as_str()))
         {
             return Err(Error::Config(format!(
-                "enforceNodeAllocatable (--enforce-node-allocatable): \"{level}\" is not supported; use pods or none"
+                "enforceNodeAllocatable (--enforce-node-allocatable): \"{level}\" is not supported; use {}",
+                LEVELS.join(", ")
             )));
+        }
+        let (mut reserved, mut reserved_cgroups) = (BTreeMap::<String, Quantity>::new(), Vec::new());
+        let system_cgroup = flags.system_reserved_cgroup.as_ref().or(file.system_reserved_cgroup.as_ref());
+        let kube_cgroup = flags.kube_reserved_cgroup.as_ref().or(file.kube_reserved_cgroup.as_ref());
+        for (owner, flag, field, cgroup) in [
+            ("system", &flags.system_reserved, &file.system_reserved, system_cgroup),
+            ("kube", &flags.kube_reserved, &file.kube_reserved, kube_cgroup),
+        ] {
+            let mut amounts = BTreeMap::new();
+            for (resource, amount) in resolve_pairs(&format!("--{owner}-reserved"), flag, '=', field)? {
+                let amount = reservation(&format!("{owner}Reserved"), &resource, &amount)?;
+                let sum = reserved.entry(resource.clone()).or_default();
+                *sum = sum.add(&amount);
+                amounts.insert(resource, amount);
+            }
+            reserved_cgroups.extend(reserved_cgroup(owner, cgroup, amounts, levels.unwrap_or_default())?);
         }
         Ok(CgroupPolicy {
             reserved,
+            reserved_cgroups,
             enforce_allocatable: levels.is_none_or(|levels| levels.iter().any(|level| level == "pods")),
             pod_pids_limit: flags.pod_max_pids.or(file.pod_pids_limit).filter(|limit| *limit > 0),
             single_process_oom_kill: file.single_process_oom_kill,
@@ -217,6 +239,34 @@ impl Settings<'_> {
 
     fn is_disk_shared(&self) -> bool {
         self.flags.shared_disk == Some(true)
+    }
+}
+
+/// The cgroup of `owner`, which is `system` or `kube`, with the part of its reservation that the levels enforce.
+fn reserved_cgroup(
+    owner: &str,
+    path: Option<&String>,
+    mut limits: BTreeMap<String, Quantity>,
+    levels: &[String],
+) -> Result<Option<ReservedCgroup>> {
+    let (all, compressible) = (format!("{owner}-reserved"), format!("{owner}-reserved-compressible"));
+    let (has_all, has_compressible) = (levels.contains(&all), levels.contains(&compressible));
+    if has_all && has_compressible {
+        return Err(Error::Config(format!(
+            "both {all:?} and {compressible:?} cannot be specified together in enforceNodeAllocatable (--enforce-node-allocatable)"
+        )));
+    }
+    limits.retain(|resource, _| has_all || has_compressible && resource == "cpu");
+    let setting = format!("{owner}ReservedCgroup (--{owner}-reserved-cgroup)");
+    match path.filter(|path| !path.is_empty()).map(|path| Path::new("/").join(path)) {
+        Some(path) if path.file_name().is_none() || path.iter().any(|name| name == "..") => {
+            Err(Error::Config(format!("{setting} must name a cgroup below the root, not {}", path.display())))
+        }
+        None if has_all || has_compressible => Err(Error::Config(format!(
+            "{setting} must be specified when {all:?} or {compressible:?} included in enforceNodeAllocatable \
+             (--enforce-node-allocatable)"
+        ))),
+        path => Ok(path.map(|path| ReservedCgroup { path, limits })),
     }
 }
 

@@ -66,7 +66,13 @@ fn an_invalid_value_is_reported_with_its_field() {
         ("evictionHard: {memory: 1Gi}", "evictionHard: unsupported eviction signal memory"),
         ("imageGCHighThresholdPercent: 70", "imageGCLowThresholdPercent"),
         ("imageMaximumGCAge: 1m", "must be greater than imageMinimumGCAge"),
-        ("enforceNodeAllocatable: [pods, system-reserved]", "\"system-reserved\" is not supported"),
+        ("enforceNodeAllocatable: [pods, system]", "\"system\" is not supported"),
+        (
+            "enforceNodeAllocatable: [system-reserved]",
+            "systemReservedCgroup (--system-reserved-cgroup) must be specified",
+        ),
+        ("enforceNodeAllocatable: [kube-reserved, kube-reserved-compressible]", "cannot be specified together"),
+        ("kubeReservedCgroup: /", "must name a cgroup below the root"),
         ("crashLoopBackOff: {maxContainerRestartPeriod: 6m}", "between 1s and 300s"),
         ("registerWithTaints: [{key: a, effect: Never}]", "registerWithTaints"),
         ("oomScoreAdj: 1001", "oomScoreAdj"),
@@ -96,4 +102,17 @@ fn the_shared_disk_flag_changes_only_the_default_thresholds() {
     let high = |text: &str, flags: &[&str]| resolve_with_file(text, flags).unwrap().image_gc.high_percent;
     assert_eq!([high("", &[]), high("", &["--shared-disk=false"]), high("", &["--shared-disk=true"])], [85, 85, 100]);
     assert_eq!(high("imageGCHighThresholdPercent: 95", &["--shared-disk"]), 95);
+}
+
+#[test]
+fn a_reserved_cgroup_is_limited_to_what_its_level_enforces() {
+    let text =
+        "systemReserved: {cpu: 1m, memory: 1Gi}\nsystemReservedCgroup: /system\nkubeReserved: {cpu: 2m, memory: 2Gi}\n";
+    let limited = |levels: &str| -> Vec<String> {
+        let flags = [&format!("--enforce-node-allocatable={levels}"), "--kube-reserved-cgroup=kube"];
+        let cgroups = resolve_with_file(text, &flags).unwrap().cgroups.reserved_cgroups;
+        cgroups.iter().flat_map(|it| it.limits.keys().map(|name| format!("{} {name}", it.path.display()))).collect()
+    };
+    assert_eq!(limited("pods"), [""; 0]);
+    assert_eq!(limited("system-reserved-compressible,kube-reserved"), ["/system cpu", "/kube cpu", "/kube memory"]);
 }
