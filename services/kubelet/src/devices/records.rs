@@ -5,7 +5,10 @@
 
 use crate::error::{Error, Result};
 use crate::files::write_durably;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
@@ -35,7 +38,9 @@ impl Record {
             }
             _ => {}
         }
-        let file = directory.join(format!("{}~{}.json", self.container, self.resource.replace('/', "~")));
+        // A resource's name may be longer than a file's.
+        let digest = URL_SAFE_NO_PAD.encode(Sha256::digest(&self.resource));
+        let file = directory.join(format!("{}~{digest}.json", self.container));
         write_durably(&file, self)
     }
 
@@ -121,6 +126,16 @@ mod tests {
             is_reusable: container == "init",
             response: None,
         }
+    }
+
+    #[test]
+    fn the_longest_names_can_be_stored() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join("p")).unwrap();
+        let resource = format!("{}/{}", "a".repeat(253), "b".repeat(63));
+        let record = Record { resource, ..record("p", &"c".repeat(63), "a") };
+        record.write(directory.path()).unwrap();
+        assert_eq!(read_all(directory.path()).unwrap(), [record]);
     }
 
     #[test]
