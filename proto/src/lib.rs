@@ -79,6 +79,11 @@ pub mod deviceplugin {
     tonic::include_proto!("v1beta1");
 }
 
+/// The protocol between a kubelet and a driver for dynamic resource allocation.
+pub mod dra {
+    tonic::include_proto!("k8s.io.kubelet.pkg.apis.dra.v1");
+}
+
 /// A kubelet's list of the devices of its containers.
 pub mod podresources {
     tonic::include_proto!("v1");

@@ -15,6 +15,7 @@ pub(crate) use resources::{EvictionPolicy, ImageGcPolicy};
 
 use crate::cgroup::{self, CgroupPolicy, Driver};
 use crate::devices::Devices;
+use crate::dra::Claims;
 use crate::error::{Error, Result};
 use crate::host_paths::HostPaths;
 use crate::model::backoff;
@@ -111,6 +112,8 @@ pub struct Config {
     pub(crate) host_paths: HostPaths,
     /// Set once the kubelet runs. It is here because `Host` and `Registration` are released, and cannot gain a field.
     pub(crate) devices: Option<Devices>,
+    /// Likewise, unless the kubelet is standalone.
+    pub(crate) claims: Option<Claims>,
     /// The most that Pods are offered of each resource.
     pub(crate) allocatable: Vec<(String, Quantity)>,
     pub(crate) eviction: EvictionPolicy,
@@ -253,6 +256,7 @@ impl Config {
             host_paths: HostPaths::default(),
             allocatable: Vec::new(),
             devices: None,
+            claims: None,
             eviction: settings.eviction()?,
             image_gc: settings.image_gc()?,
             cgroups,

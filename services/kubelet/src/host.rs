@@ -6,13 +6,14 @@ use crate::cgroup::Cgroups;
 use crate::config::Config;
 use crate::cri::Cri;
 use crate::model::downward::DownwardValues;
+use crate::model::view;
 use crate::pod::images::Puller;
 use crate::pod::spec::dns::Resolver;
 use crate::pod::status::reporter::Reporter;
 use crate::pressure::Pressure;
 use crate::stats::StatsProvider;
 use crate::volumes::{VolumeManager, VolumeRoot};
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use std::sync::Arc;
 use tokio::sync::watch;
 use trireme_client::Informer;
@@ -78,6 +79,11 @@ impl Host {
             }
             None => Vec::new(),
         }
+    }
+
+    /// Whether a DRA driver may hold devices for the Pod.
+    pub(crate) fn has_prepared_claims(&self, pod: &Pod) -> bool {
+        self.config.claims.as_ref().is_some_and(|claims| claims.is_used_by(view::uid(pod)))
     }
 
     /// The values of the downward API for a Pod with these addresses.

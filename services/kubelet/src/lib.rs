@@ -11,8 +11,8 @@
 //! # Layers
 //! A module imports only those before it.
 //! 1. Without I/O of their own: `error`, `blocking`, `files`, `host_paths`, `thresholds`, `model`, `capacity`, `pressure`.
-//! 2. The node's interfaces: `cri`, `runtime_health`, `logs`, `log_rotation`, `pleg`, `api`, `cgroup`, `csi`, `volumes`,
-//!    `unix_grpc`, `devices`.
+//! 2. The node's interfaces: `cri`, `runtime_health`, `logs`, `log_rotation`, `pleg`, `api`, `cgroup`, `unix_grpc`,
+//!    `plugins`, `csi`, `volumes`, `dra`, `devices`.
 //! 3. Decisions about one Pod: `admission`, `desired`, `probe`, `pod`.
 //! 4. What the workers share: `config`, `certificates`, `stats`, `host`.
 //! 5. Running Pods: `containers`, `worker`, `mirror`, `manager`, `sources`.
@@ -39,6 +39,7 @@ pub mod cri;
 pub mod csi;
 mod desired;
 mod devices;
+mod dra;
 mod entry;
 pub mod error;
 mod eviction;
@@ -56,6 +57,7 @@ mod model;
 pub mod node;
 mod node_setup;
 pub mod pleg;
+mod plugins;
 pub mod pod;
 mod pod_resources;
 pub mod pressure;
@@ -156,9 +158,7 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     }
     let (objects, events) = (api.objects.clone(), api.events.clone());
     let (changed, changes) = mpsc::channel(256);
-    let csi = client.as_ref().map(|client| {
-        csi::Csi::start_in(volumes.root_dir(), volumes.host_paths(), &config.node_name, client, &api.events)
-    });
+    let csi = client.as_ref().map(|client| start_plugins(&context, &mut config, &volumes, client, &api));
     let volume_manager = start_volume_manager(&config, &volumes, &machine, &api, csi.transpose()?, changed.clone());
     let stats = stats::StatsProvider::start(stats::Sources {
         node_name: config.node_name.clone(),
@@ -204,7 +204,7 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     spawn("runtime status", Box::pin(runtime_health::poll_status(cri.clone(), runtime_tx, network_tx, features_tx)));
     spawn("node allocatable", Box::pin(node_setup::enforce_allocatable(host.clone())));
     let pods = start_pods(&context, &host, client, &tasks, (runtime.clone(), relist_tx), (changed, changes));
-    spawn("pod resources", Box::pin(pod_resources::serve(host.volumes.root_dir(), devices, pods.clone())?));
+    spawn("pod resources", Box::pin(pod_resources::serve(&host, devices, pods.clone())?));
     let collector = gc::GarbageCollector::start(host.clone(), pods.clone());
     let eviction = eviction::start(host.clone(), pods.clone(), collector, pressure_tx);
     let (listener, port) = server::bind(&host.config)?;
@@ -259,6 +259,22 @@ async fn resolve_cgroup_driver(config: &Config, cri: &Cri) -> Driver {
         tracing::info!(?runtime, ?configured, "using the runtime's cgroup driver instead of the configured one");
     }
     reported.or(config.cgroup_driver).unwrap_or(Driver::Cgroupfs)
+}
+
+/// Starts the registration of CSI and DRA drivers, and sets `config.claims`.
+fn start_plugins(
+    context: &Context,
+    config: &mut Config,
+    root: &VolumeRoot,
+    client: &Client,
+    api: &Api,
+) -> Result<csi::Csi> {
+    let (dir, node) = (root.root_dir(), &config.node_name);
+    let registry = plugins::Registry::start(dir, root.host_paths(), &[csi::HANDLER, dra::HANDLER])?;
+    let (claims, cleanup) = dra::Claims::start(dir, root.host_paths(), node, client, registry.clone())?;
+    context.tasks.spawn_until_shutdown("resource slices", OnPanic::Shutdown, cleanup);
+    config.claims = Some(claims);
+    csi::Csi::start_in(dir, registry, node, client, &api.events)
 }
 
 fn start_volume_manager(

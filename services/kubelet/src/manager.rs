@@ -285,8 +285,12 @@ impl Handler<Terminated> for Manager {
 impl Handler<Orphans> for Manager {
     type Result = ();
 
-    fn handle(&mut self, Orphans(pods): Orphans, ctx: &mut Self::Context) {
+    fn handle(&mut self, Orphans(mut pods): Orphans, ctx: &mut Self::Context) {
         self.listing_orphans = false;
+        // A Pod's claims are prepared before the runtime knows it.
+        for (uid, namespace, name) in self.host.config.claims.iter().flat_map(|claims| claims.users()) {
+            pods.entry(uid.clone()).or_insert_with(|| orphan(uid, Some(namespace), Some(name)));
+        }
         for (uid, pod) in pods {
             if !self.entries.contains_key(&uid) {
                 tracing::info!(pod = view::formatted(&pod), "stopping an orphaned Pod");
@@ -579,15 +583,16 @@ async fn pods_in_runtime(cri: &crate::cri::Cri) -> crate::error::Result<HashMap<
     Ok(labels
         .filter_map(|labels| {
             let uid = labels.get(names::POD_UID)?.clone();
-            let metadata = ObjectMeta {
-                name: labels.get(names::POD_NAME).cloned(),
-                namespace: labels.get(names::POD_NAMESPACE).cloned(),
-                uid: Some(uid.clone()),
-                ..ObjectMeta::default()
-            };
-            Some((uid, Pod { metadata, spec: Some(PodSpec::default()), status: None }))
+            let (namespace, name) = (labels.get(names::POD_NAMESPACE).cloned(), labels.get(names::POD_NAME).cloned());
+            Some((uid.clone(), orphan(uid, namespace, name)))
         })
         .collect())
+}
+
+/// A Pod of which only the identity is known.
+fn orphan(uid: String, namespace: Option<String>, name: Option<String>) -> Pod {
+    let metadata = ObjectMeta { name, namespace, uid: Some(uid), ..ObjectMeta::default() };
+    Pod { metadata, spec: Some(PodSpec::default()), status: None }
 }
 
 impl std::fmt::Debug for Manager {

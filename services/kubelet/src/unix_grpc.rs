@@ -1,6 +1,6 @@
-//! Accepts gRPC connections from Go clients on a Unix socket.
+//! gRPC over Unix sockets, whose paths may be too long for an address.
 //!
-//! Many of them send the socket's path as `:authority`, which h2 rejects. Their header blocks are therefore rewritten.
+//! Many Go clients send the socket's path as `:authority`, which h2 rejects. Their header blocks are therefore rewritten.
 
 use crate::error::{Error, Result};
 use futures::Stream;
@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::net::UnixListener;
+use tonic::Status;
+use tonic::transport::{Channel, Endpoint};
 use trireme_service::tasks;
 
 const PREFACE_BYTES: usize = 24;
@@ -22,6 +24,35 @@ const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// A failed call, formatted like the errors of Go's gRPC client.
+#[derive(Debug, thiserror::Error)]
+#[error("rpc error: code = {:?} desc = {}", .0.code(), .0.message())]
+pub(crate) struct CallError(pub(crate) Status);
+
+impl From<CallError> for Error {
+    fn from(error: CallError) -> Self {
+        Self::Pod(error.to_string())
+    }
+}
+
+/// A channel that connects to a socket when it is used, and again after the server has restarted.
+pub(crate) struct Connection {
+    /// Works only as long as the `Connection` exists.
+    pub(crate) channel: Channel,
+    _directory: File,
+}
+
+impl Connection {
+    pub(crate) fn new(socket: &Path, timeout: Duration) -> Result<Self> {
+        let invalid = || Error::Pod(format!("invalid socket path {socket:?}"));
+        let (parent, name) =
+            socket.parent().zip(socket.file_name().and_then(|name| name.to_str())).ok_or_else(invalid)?;
+        let directory = File::open(parent).map_err(|error| Error::io("open", parent, error))?;
+        let endpoint = Endpoint::from_shared(format!("unix://{}", short_path(&directory, name).display()));
+        Ok(Self { channel: endpoint.map_err(|_| invalid())?.timeout(timeout).connect_lazy(), _directory: directory })
+    }
+}
 
 /// A path to a file of an open directory. Unlike its own, it is short enough for a socket's address.
 pub(crate) fn short_path(directory: &File, name: &str) -> PathBuf {

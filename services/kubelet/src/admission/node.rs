@@ -3,6 +3,7 @@
 //! The scheduler checks the same, but it never sees a Pod that is created with a `nodeName`.
 
 use super::{Rejection, insufficient_resource, needs_admission, predicate_failed};
+use crate::dra;
 use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::json;
@@ -70,10 +71,10 @@ fn check_resources(pod: &Pod, others: &[Arc<Pod>], node: &Node) -> Option<Reject
 }
 
 /// The Pod's requests of ephemeral storage, huge pages and extended resources. CPU and memory are checked against the
-/// machine itself.
+/// machine itself, and the scheduler has allocated the resources that a ResourceClaim provides.
 fn other_requests(pod: &Pod) -> Resources {
     let mut requests = resources::of_pod_with_overhead(&json!(spec(pod)), "requests");
-    requests.retain(|name, _| !matches!(name.as_str(), "cpu" | "memory"));
+    requests.retain(|name, _| !matches!(name.as_str(), "cpu" | "memory") && !dra::is_backed_by_claim(pod, name));
     requests
 }
 

@@ -28,6 +28,7 @@ pub(crate) async fn create(host: &Host, pod: &Pod, attempt: u32) -> Result<Sandb
         host.api.events.pod(pod, None, true, reason, message.clone());
         return Err(Error::Pod(message));
     }
+    prepare_claims(host, pod).await?;
     let (id, config) = run(host, pod, attempt).await.inspect_err(|error| {
         let message = format!("Failed to create pod sandbox: {}", error.message_with_code());
         host.api.events.pod(pod, None, true, "FailedCreatePodSandBox", message);
@@ -43,11 +44,17 @@ pub(crate) async fn create(host: &Host, pod: &Pod, attempt: u32) -> Result<Sandb
     Ok(Sandbox { id, config, ips })
 }
 
+/// Has the DRA drivers prepare the Pod's claims. A failure is also recorded as an event.
+pub(crate) async fn prepare_claims(host: &Host, pod: &Pod) -> Result<()> {
+    let Some(claims) = &host.config.claims else { return Ok(()) };
+    claims.prepare(pod).await.inspect_err(|error| {
+        let message = format!("Failed to prepare dynamic resources: {error}");
+        host.api.events.pod(pod, None, true, "FailedPrepareDynamicResources", message);
+    })
+}
+
 /// The reason and message of the event, if the Pod cannot get a sandbox yet.
 fn blocking_reason(host: &Host, pod: &Pod) -> Option<(&'static str, String)> {
-    if let Some(reason) = sandbox::unsupported_claim(pod) {
-        return Some(("FailedPrepareDynamicResources", format!("Failed to prepare dynamic resources: {reason}")));
-    }
     let reason = host.network.borrow().clone().err().filter(|_| !view::host_network(pod))?;
     Some(("NetworkNotReady", format!("network is not ready: {reason}")))
 }

@@ -4,6 +4,7 @@ use super::sandbox::Sandbox;
 use super::{container_files, hooks, kill};
 use crate::blocking;
 use crate::cri::state::{ContainerState, PodState, Stage};
+use crate::dra::Claim;
 use crate::error::Error;
 use crate::host::Host;
 use crate::model::failure::{StartError, StartFailure};
@@ -21,6 +22,8 @@ use tokio::sync::Mutex;
 use trireme_proto::runtime::v1 as pb;
 
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Older releases ignore the CDI devices of a container, and would start it without them.
+const CDI_MIN_VERSIONS: [(&str, (u32, u32)); 2] = [("containerd", (1, 7)), ("cri-o", (1, 28))];
 
 /// The images that a container needs.
 struct Images {
@@ -159,6 +162,15 @@ async fn build_config(
             .await?
             .into_iter()
             .for_each(|response| crate::devices::apply(response, &mut config));
+    }
+    if let Some(claims) = &host.config.claims {
+        let claims = claims.of_container(pod, container)?;
+        for name in claims.iter().flat_map(Claim::cdi_ids) {
+            host.cri.identity().require("CDI devices", &CDI_MIN_VERSIONS)?;
+            if config.cdi_devices.iter().all(|device| device.name != *name) {
+                config.cdi_devices.push(pb::CdiDevice { name: name.clone() });
+            }
+        }
     }
     if let Some(resources) = config.linux.as_mut().and_then(|linux| linux.resources.as_mut()) {
         host.cgroups.apply_node_settings(resources);

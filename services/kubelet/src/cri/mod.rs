@@ -42,6 +42,22 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// Fails if this is one of the listed runtimes, and older than its first release with these features.
+    pub(crate) fn require(&self, features: &str, first_releases: &[(&str, (u32, u32))]) -> Result<()> {
+        let Self { name, version, .. } = self;
+        let Some(&(_, (major, minor))) = first_releases.iter().find(|(candidate, _)| candidate == name) else {
+            return Ok(());
+        };
+        let mut numbers = version.trim_start_matches('v').split('.').map_while(|number| number.parse::<u32>().ok());
+        if numbers.next().zip(numbers.next()).is_some_and(|release| release < (major, minor)) {
+            let message = format!("{features} need {name} {major}.{minor} or later, but this node runs {version}");
+            return Err(Error::Pod(message));
+        }
+        Ok(())
+    }
+}
+
+impl Identity {
     fn from_response(response: pb::VersionResponse) -> Self {
         Self { name: response.runtime_name, version: response.runtime_version }
     }

@@ -1,12 +1,16 @@
 //! A client for the Node service of one CSI driver.
 
 use crate::error::{Error, Result};
+use crate::plugins::{Handler, Plugin};
+use crate::unix_grpc::CallError;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 use tracing::Instrument as _;
 use trireme_proto::csi::v1::{self as pb, node_client::NodeClient};
+use trireme_proto::pluginregistration::PluginInfo;
 use trireme_telemetry::attributes::{RPC_METHOD, RPC_SYSTEM};
 use trireme_telemetry::{Kind, SpanExt as _};
 
@@ -15,16 +19,15 @@ pub(crate) use pb::node_service_capability::rpc::Type as Capability;
 /// As upstream. A call that exceeds it is repeated, which CSI requires drivers to tolerate.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A failed call, formatted like the errors of Go's gRPC client.
-#[derive(Debug, thiserror::Error)]
-#[error("rpc error: code = {:?} desc = {}", .0.code(), .0.message())]
-pub(crate) struct CallError(pub(crate) Status);
-
-impl From<CallError> for Error {
-    fn from(error: CallError) -> Self {
-        Self::Pod(error.to_string())
-    }
-}
+pub(crate) const HANDLER: Handler = Handler {
+    kind: "CSIPlugin",
+    connect: |info, socket| {
+        Box::pin(async move {
+            check_version(&info)?;
+            Ok(Arc::new(Driver::connect(info.name, &socket).await?) as Plugin)
+        })
+    },
+};
 
 /// A registered driver. Requests may hold secrets and are never logged.
 #[derive(Debug)]
@@ -36,15 +39,22 @@ pub(crate) struct Driver {
 }
 
 /// A channel that connects to a unix socket when it is used, and again after the server has restarted.
-pub(super) fn channel(socket: &Path, timeout: Duration) -> Result<Channel> {
+fn channel(socket: &Path, timeout: Duration) -> Result<Channel> {
     let endpoint = Endpoint::from_shared(format!("unix://{}", socket.display()));
     let endpoint = endpoint.map_err(|error| Error::Pod(format!("invalid socket path {socket:?}: {error}")))?;
     Ok(endpoint.timeout(timeout).connect_lazy())
 }
 
+fn check_version(PluginInfo { name, supported_versions: versions, .. }: &PluginInfo) -> Result<()> {
+    if versions.iter().any(|version| version.trim_start_matches('v').starts_with("1.")) {
+        return Ok(());
+    }
+    Err(Error::Pod(format!("CSI driver {name} supports versions {versions:?}, but version 1 is required")))
+}
+
 impl Driver {
     /// Reads the node's identity and the capabilities from the driver at `socket`.
-    pub(super) async fn connect(name: String, socket: &Path) -> Result<Self> {
+    async fn connect(name: String, socket: &Path) -> Result<Self> {
         let mut client = NodeClient::new(channel(socket, TIMEOUT)?);
         let info = client.node_get_info(pb::NodeGetInfoRequest {}).await.map_err(CallError)?.into_inner();
         if info.node_id.is_empty() {
@@ -106,5 +116,17 @@ impl Driver {
         ];
         metrics::histogram!("csi_operations_seconds", &labels).record(started.elapsed().as_secs_f64());
         outcome.map(drop).map_err(CallError).inspect_err(|error| span.fail(error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_version_one_is_accepted() {
+        let info = |version: &str| PluginInfo { supported_versions: vec![version.into()], ..PluginInfo::default() };
+        let accepted = ["1.0.0", "v1.12.0", "0.3.0", "10.0.0"].map(|version| check_version(&info(version)).is_ok());
+        assert_eq!(accepted, [true, true, false, false]);
     }
 }

@@ -1,26 +1,25 @@
 //! The node's side of the Container Storage Interface: which drivers are registered, and which volumes are in use.
 //!
-//! The [`registry`] actor finds drivers by their sockets. The [`reporter`] actor publishes them in the CSINode, and the
+//! The plugin [`Registry`] finds drivers by their sockets. The [`reporter`] actor publishes them in the CSINode, and the
 //! volumes of the [`staging`] directory in the Node's status. Mounting is the volume manager's work.
 
 mod driver;
 mod node_info;
-mod registry;
 mod reporter;
 mod staging;
 
-pub(crate) use driver::{CallError, Capability, Driver};
+pub(crate) use crate::unix_grpc::CallError;
+pub(crate) use driver::{Capability, Driver, HANDLER};
 pub(crate) use staging::{Staging, VolumeId};
 
 use crate::api::Events;
 use crate::error::{Error, Result};
 use crate::host_paths::HostPaths;
+use crate::plugins::Registry;
 use k8s_openapi::api::core::v1::Node;
-use registry::{RegisteredDrivers, Registry};
 use reporter::{ReportVolumes, Reporter};
 use std::path::Path;
 use std::sync::Arc;
-use tokio::sync::watch;
 use trireme_client::Client;
 use trireme_service::actor::Address;
 
@@ -31,42 +30,45 @@ pub struct Csi {
     pub(crate) node_name: String,
     pub(crate) events: Arc<dyn Events>,
     pub(crate) staging: Staging,
-    registered: watch::Receiver<RegisteredDrivers>,
+    registry: Registry,
     reporter: Address<Reporter>,
-    /// Keeps the actor running; it stops when its last address is dropped.
-    _registry: Address<Registry>,
 }
 
 impl Csi {
     /// Creates the plugin directories below `root_dir` and starts the actors.
     pub fn start(root_dir: &Path, node_name: &str, client: &Client, events: &Arc<dyn Events>) -> Result<Self> {
-        Self::start_in(root_dir, HostPaths::default(), node_name, client, events)
+        Self::start_in(
+            root_dir,
+            Registry::start(root_dir, HostPaths::default(), &[HANDLER])?,
+            node_name,
+            client,
+            events,
+        )
     }
 
     pub(crate) fn start_in(
         root_dir: &Path,
-        host_paths: HostPaths,
+        registry: Registry,
         node_name: &str,
         client: &Client,
         events: &Arc<dyn Events>,
     ) -> Result<Self> {
         let staging = Staging::open(root_dir)?;
-        let (registry, registered) = Registry::start(root_dir, host_paths)?;
         let (client, node_name, events) = (client.clone(), node_name.to_owned(), events.clone());
         let reporter = Reporter::start(reporter::Sources {
             client: client.clone(),
             node_name: node_name.clone(),
             events: events.clone(),
             staging: staging.clone(),
-            registered: registered.clone(),
+            registry: registry.clone(),
         });
-        Ok(Self { client, node_name, events, staging, registered, reporter, _registry: registry })
+        Ok(Self { client, node_name, events, staging, registry, reporter })
     }
 
-    /// The registered driver of this name.
+    /// The newest registered driver of this name.
     pub(crate) fn driver(&self, name: &str) -> Result<Arc<Driver>> {
         let missing = || Error::Pod(format!("driver name {name} not found in the list of registered CSI drivers"));
-        self.registered.borrow().drivers.get(name).cloned().ok_or_else(missing)
+        self.registry.plugins::<Driver>().into_iter().rfind(|driver| driver.name == name).ok_or_else(missing)
     }
 
     /// Updates the Node's `volumesInUse` from the staging directory and returns the Node. A failed update is retried.

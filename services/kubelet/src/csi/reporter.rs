@@ -1,18 +1,18 @@
 //! The actor that publishes the node's CSI drivers and the volumes that it uses.
 
+use super::driver::Driver;
 use super::node_info;
-use super::registry::RegisteredDrivers;
 use super::staging::Staging;
 use crate::api::Events;
 use crate::blocking;
 use crate::error::Result;
+use crate::plugins::Registry;
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, AtomicResponse, Context, Handler, Message, SpawnHandle};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::CSINode;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use trireme_client::context::untraced;
 use trireme_client::{Client, Patch, PatchParams, PostParams};
 use trireme_service::actor::{self, Address, Limits};
@@ -26,7 +26,7 @@ pub(super) struct Sources {
     pub(super) node_name: String,
     pub(super) events: Arc<dyn Events>,
     pub(super) staging: Staging,
-    pub(super) registered: watch::Receiver<RegisteredDrivers>,
+    pub(super) registry: Registry,
 }
 
 pub(super) struct Reporter {
@@ -85,15 +85,15 @@ impl Sources {
     }
 
     async fn watch_drivers(self: Arc<Self>) {
-        let mut registered = self.registered.clone();
-        while registered.wait_for(|registered| registered.initial_scan_done).await.is_ok() {
+        let mut registry = self.registry.clone();
+        while registry.initial_scan().await {
             let outcome = self.report_drivers().await;
             // The Node is not found until the kubelet has registered it.
             if let Some(error) = outcome.as_ref().err().filter(|error| !error.is_not_found()) {
                 tracing::info!(%error, "failed to update the CSINode");
             }
             let _ =
-                tokio::time::timeout(if outcome.is_ok() { RESYNC_INTERVAL } else { RETRY_DELAY }, registered.changed())
+                tokio::time::timeout(if outcome.is_ok() { RESYNC_INTERVAL } else { RETRY_DELAY }, registry.changed())
                     .await;
         }
     }
@@ -101,7 +101,8 @@ impl Sources {
     async fn report_drivers(&self) -> Result<()> {
         let (nodes, csi_nodes) = (self.client.api::<Node>(), self.client.api::<CSINode>());
         let node = nodes.get(&self.node_name).await?;
-        let drivers = self.registered.borrow().drivers.clone();
+        let drivers = self.registry.plugins::<Driver>().into_iter().map(|driver| (driver.name.clone(), driver));
+        let drivers = std::collections::BTreeMap::from_iter(drivers);
         let plan = node_info::plan(&node, drivers.iter().map(|(name, driver)| (name.as_str(), &driver.info)));
         for collision in plan.collisions {
             self.events.node(true, "CSIDriverRejected", collision);

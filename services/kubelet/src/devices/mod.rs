@@ -11,6 +11,7 @@ use self::manager::{Manager, Reserve};
 use self::plugin::Plugin;
 pub(crate) use self::records::Record;
 use crate::blocking;
+use crate::dra;
 use crate::error::{Error, Result};
 use crate::files::create_private_dir;
 use crate::model::view;
@@ -103,7 +104,7 @@ impl Devices {
         let mut responses = Vec::new();
         for (name, amount) in container.resources.iter().flat_map(|resources| resources.limits.iter().flatten()) {
             let count = Quantity::parse(&amount.0).ok().and_then(|amount| usize::try_from(amount.value()).ok());
-            let resource = self.inventory.borrow().get(name).cloned();
+            let resource = self.inventory.borrow().get(name).cloned().filter(|_| !dra::is_backed_by_claim(pod, name));
             let Some((resource, count)) = resource.zip(count.filter(|count| *count > 0)) else { continue };
             let is_init = view::spec(pod).init_containers.iter().flatten().any(|init| init.name == container.name);
             let request = Record {

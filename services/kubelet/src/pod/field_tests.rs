@@ -59,7 +59,7 @@ const POD: Fields = &[
     ("priority", ControlPlane),
     ("priorityClassName", ControlPlane),
     ("readinessGates", ReadIn("pod/status")),
-    ("resourceClaims", Changes(r#"[{"name": "gpu"}]"#)),
+    ("resourceClaims", ReadIn("dra")),
     ("resources", Changes(r#"{"limits": {"memory": "1Mi"}}"#)),
     ("restartPolicy", Changes(r#""Never""#)),
     ("runtimeClassName", ReadIn("pod/spec")),
@@ -210,7 +210,7 @@ async fn effect(pod: &Value) -> crate::Result<String> {
         apparmor: true,
         groups_policy: true,
     };
-    let rejections = (admission::check_pod(&pod, &[], node), sandbox::unsupported_claim(&pod));
+    let rejections = admission::check_pod(&pod, &[], node);
 
     let resolver =
         dns::Resolver { cluster_dns: vec!["10.0.0.10".into()], cluster_domain: "local".into(), resolv_conf: "".into() };

@@ -37,16 +37,7 @@ pub(crate) fn images_to_pull(pod: &Pod, container: &Container) -> Vec<Container>
 
 /// Fails for a runtime that is known to be too old. An unknown one that lacks support rejects the empty host path.
 pub(crate) fn check_runtime(runtime: &Identity) -> Result<()> {
-    let Identity { name, version, .. } = runtime;
-    let Some((_, (major, minor))) = MIN_VERSIONS.into_iter().find(|(candidate, _)| candidate == name) else {
-        return Ok(());
-    };
-    let mut numbers = version.trim_start_matches('v').split('.').map_while(|number| number.parse::<u32>().ok());
-    if numbers.next().zip(numbers.next()).is_some_and(|release| release < (major, minor)) {
-        let message = format!("image volumes need {name} {major}.{minor} or later, but this node runs {version}");
-        return Err(Error::Pod(message));
-    }
-    Ok(())
+    runtime.require("image volumes", &MIN_VERSIONS)
 }
 
 /// The CRI mount of an image volume, or `None` for any other volume. [`set_image_id`] fills in the image ID.

@@ -118,6 +118,10 @@ impl Executor {
                 prepared
             }
             None => {
+                if !host.has_prepared_claims(pod) {
+                    // The sandbox may be older than the checkpoint.
+                    sandbox::prepare_claims(&host, pod).await?;
+                }
                 // Each container needs only the volumes that it mounts.
                 let volumes = host.volume_manager.wait_for_available(pod).await?;
                 let id = plan.sandbox_id.clone().unwrap_or_default();

@@ -10,6 +10,7 @@ use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::model::view;
 use crate::probe::{self, Watchers};
+use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::watch;
 use tracing::Instrument as _;
 
@@ -37,9 +38,16 @@ impl PodSyncer {
             if let Some(devices) = &host.config.devices {
                 devices.release(view::uid(pod)).await?;
             }
+            let unprepared = match host.has_prepared_claims(pod) {
+                true => unprepare_claims(&host, pod).instrument(self.tracker.trace.span(pod)).await,
+                false => Ok(()),
+            };
             if desired.rejected.is_none() {
                 self.tracker.report(desired, self.tracker.status(ctx, &state));
+            } else if self.tracker.interim_phase.is_some() {
+                self.tracker.report(desired, self.tracker.previous.clone());
             }
+            unprepared?;
             host.stats.forget_probes(view::uid(pod));
             host.volume_manager.tear_down(view::uid(pod)).await?;
             let (task_host, task_pod) = (host.clone(), pod.clone());
@@ -58,6 +66,15 @@ impl PodSyncer {
         }
         Ok(Next { after: None, finished: true })
     }
+}
+
+/// A failure is also recorded as an event, since it keeps the Pod from finishing.
+async fn unprepare_claims(host: &Host, pod: &Pod) -> Result<()> {
+    let Some(claims) = &host.config.claims else { return Ok(()) };
+    claims.unprepare(view::uid(pod)).await.inspect_err(|error| {
+        let message = format!("Failed to unprepare dynamic resources: {error}");
+        host.api.events.pod(pod, None, true, "FailedUnprepareDynamicResources", message);
+    })
 }
 
 /// Stops all containers, and starts over with less time if the grace period is shortened meanwhile.

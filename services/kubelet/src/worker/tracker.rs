@@ -51,6 +51,9 @@ pub(super) struct StatusTracker {
     pub(super) resize_error: Option<String>,
     /// The object that the last status was sent to. A mirror Pod that was created again needs it too.
     reported_to: Option<Target>,
+    /// The phase that is reported in place of a terminal one until the Pod's claims are unprepared, because a terminal
+    /// phase frees their devices for other Pods.
+    pub(super) interim_phase: Option<String>,
     write_tracker: WriteTracker,
     first_seen: std::time::Instant,
 }
@@ -70,6 +73,7 @@ impl StatusTracker {
             failure: None,
             reported_to: Target::for_pod(desired),
             resize_error: None,
+            interim_phase: None,
             write_tracker: WriteTracker::default(),
             first_seen: std::time::Instant::now(),
             previous,
@@ -180,9 +184,15 @@ impl StatusTracker {
         let stored = desired.mirror.as_ref().unwrap_or(&desired.pod);
         let diverged = self.write_tracker.is_included_in(revision(stored))
             && stored.status.as_ref().is_some_and(|stored| differs(&self.previous, stored));
-        if status == self.previous && !diverged && self.reported_to == Target::for_pod(desired) {
+        let is_terminal = view::is_terminal_phase(status.phase.as_deref().unwrap_or_default());
+        let interim_phase = (is_terminal && self.host.has_prepared_claims(&desired.pod)).then(|| {
+            self.interim_phase.as_ref().or(self.previous.phase.as_ref()).map_or("Pending", String::as_str).to_owned()
+        });
+        let is_same = status == self.previous && interim_phase == self.interim_phase;
+        if is_same && !diverged && self.reported_to == Target::for_pod(desired) {
             return;
         }
+        self.interim_phase = interim_phase;
         let span = self.trace.span(&desired.pod);
         self.trace.observe_status(&desired.pod, &status);
         let was_pending = self.previous.phase.as_deref().is_none_or(|phase| phase == "Pending");
@@ -203,7 +213,9 @@ impl StatusTracker {
         self.reported_to = Target::for_pod(desired);
         let Some(target) = self.reported_to.clone() else { return };
         let (written, number) = (self.write_tracker.clone(), self.write_tracker.next());
-        self.host.reporter.send(Report { target, status: self.previous.clone(), span, delete, written, number });
+        let mut status = self.previous.clone();
+        status.phase = self.interim_phase.clone().or(status.phase);
+        self.host.reporter.send(Report { target, status, span, delete, written, number });
     }
 }
 

@@ -40,15 +40,6 @@ pub(crate) async fn runtime_handler(objects: &dyn Objects, pod: &Pod) -> Result<
     }
 }
 
-/// Returns an error message if the Pod has a resource claim. DRA is unsupported, and the Pod must not run without its
-/// devices.
-pub(crate) fn unsupported_claim(pod: &Pod) -> Option<String> {
-    let implicit = pod.status.as_ref().and_then(|status| status.extended_resource_claim_status.as_ref());
-    let explicit = spec(pod).resource_claims.iter().flatten().map(|claim| &claim.name);
-    let name = explicit.chain(implicit.map(|claim| &claim.resource_claim_name)).next()?;
-    Some(format!("resource claim \"{name}\" needs a DRA driver, and this kubelet does not support DRA drivers"))
-}
-
 /// Builds the sandbox config of a Pod.
 pub fn config(pod: &Pod, attempt: u32, node: &NodeSettings) -> Result<pb::PodSandboxConfig> {
     let spec = spec(pod);

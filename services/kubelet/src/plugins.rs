@@ -1,12 +1,14 @@
 //! The actor that registers the plugins whose sockets appear in `<root-dir>/plugins_registry`.
 
-use super::driver::{self, CallError, Driver};
 use crate::blocking;
 use crate::error::{Error, Result};
 use crate::files::create_private_dir;
 use crate::host_paths::HostPaths;
+use crate::unix_grpc::{CallError, Connection};
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
-use std::collections::{BTreeMap, HashMap};
+use futures::future::BoxFuture;
+use std::any::Any;
+use std::collections::HashMap;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,19 +23,38 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(120);
 
-/// The drivers that can be called.
-#[derive(Debug, Default)]
-pub(super) struct RegisteredDrivers {
-    pub(super) drivers: BTreeMap<String, Arc<Driver>>,
-    /// Every socket that existed at startup has been tried, so a driver that is missing here has really been removed.
-    pub(super) initial_scan_done: bool,
+/// The client of a registered plugin. Its type is its [`Handler`]'s choice.
+pub(crate) type Plugin = Arc<dyn Any + Send + Sync>;
+
+/// Accepts the plugins of one type.
+pub(crate) struct Handler {
+    /// The type that the plugins report, such as `CSIPlugin`.
+    pub(crate) kind: &'static str,
+    /// Validates a plugin, and creates the client for its service at the socket.
+    pub(crate) connect: fn(PluginInfo, PathBuf) -> BoxFuture<'static, Result<Plugin>>,
 }
 
-pub(super) struct Registry {
+/// A handle to the registered plugins.
+#[derive(Clone)]
+pub(crate) struct Registry {
+    registered: watch::Receiver<Registered>,
+    /// Keeps the actor running; it stops when its last address is dropped.
+    _scanner: Address<Scanner>,
+}
+
+#[derive(Default)]
+struct Registered {
+    /// In the order in which their sockets were created.
+    plugins: Vec<Plugin>,
+    initial_scan_done: bool,
+}
+
+struct Scanner {
     dir: PathBuf,
+    handlers: &'static [Handler],
     host_paths: HostPaths,
     sockets: HashMap<PathBuf, Socket>,
-    registered: watch::Sender<RegisteredDrivers>,
+    registered: watch::Sender<Registered>,
 }
 
 struct Socket {
@@ -52,26 +73,44 @@ struct Identity {
 enum State {
     Due(Instant),
     Registering,
-    Registered(Arc<Driver>),
+    Registered(Plugin),
 }
 
 impl Registry {
-    pub(super) fn start(
-        root_dir: &Path,
-        host_paths: HostPaths,
-    ) -> Result<(Address<Self>, watch::Receiver<RegisteredDrivers>)> {
+    pub(crate) fn start(root_dir: &Path, host_paths: HostPaths, handlers: &'static [Handler]) -> Result<Self> {
         let dir = root_dir.join("plugins_registry");
         create_private_dir(&dir)?;
-        let (registered, receiver) = watch::channel(RegisteredDrivers::default());
-        let create = move || Self {
+        let (sender, registered) = watch::channel(Registered::default());
+        let create = move || Scanner {
             dir: dir.clone(),
+            handlers,
             host_paths: host_paths.clone(),
             sockets: HashMap::new(),
-            registered: registered.clone(),
+            registered: sender.clone(),
         };
-        Ok((actor::spawn("plugin registry", create, Limits::default()), receiver))
+        Ok(Self { registered, _scanner: actor::spawn("plugin registry", create, Limits::default()) })
     }
 
+    /// The plugins of one type, the oldest first. During a driver's upgrade, several have the same name.
+    pub(crate) fn plugins<T: Any + Send + Sync>(&self) -> Vec<Arc<T>> {
+        self.registered.borrow().plugins.iter().filter_map(|plugin| plugin.clone().downcast().ok()).collect()
+    }
+
+    /// Waits until every socket that existed at startup has been tried, so that a missing plugin is really gone.
+    /// Returns `false` if the actor has stopped.
+    pub(crate) async fn initial_scan(&mut self) -> bool {
+        self.registered.wait_for(|registered| registered.initial_scan_done).await.is_ok()
+    }
+
+    /// Waits until a plugin is added or removed.
+    pub(crate) async fn changed(&mut self) {
+        if self.registered.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
+}
+
+impl Scanner {
     fn scan(&mut self, ctx: &mut Context<Self>) {
         let dir = self.dir.clone();
         ctx.spawn(blocking::run(move || Ok(find_sockets(&dir))).into_actor(self).map(|found, registry, ctx| {
@@ -90,20 +129,17 @@ impl Registry {
             let socket = self.sockets.entry(path.clone()).or_insert(new);
             if matches!(socket.state, State::Due(due) if due <= now) {
                 socket.state = State::Registering;
-                let registration = register(path.clone(), self.host_paths.clone()).into_actor(self);
+                let registration = register(path.clone(), self.handlers, self.host_paths.clone()).into_actor(self);
                 ctx.spawn(registration.map(move |outcome, registry, _| registry.finish(&path, identity, outcome)));
             }
         }
         self.publish();
     }
 
-    fn finish(&mut self, path: &Path, identity: Identity, outcome: Result<Driver>) {
+    fn finish(&mut self, path: &Path, identity: Identity, outcome: Result<Plugin>) {
         let Some(socket) = self.sockets.get_mut(path).filter(|socket| socket.identity == identity) else { return };
         socket.state = match outcome {
-            Ok(driver) => {
-                tracing::info!(driver = driver.name, "registered CSI driver");
-                State::Registered(Arc::new(driver))
-            }
+            Ok(plugin) => State::Registered(plugin),
             Err(error) => {
                 tracing::warn!(%error, socket = %path.display(), "failed to register plugin");
                 let backoff = exponential(SCAN_INTERVAL, MAX_RETRY_DELAY, socket.failures);
@@ -115,19 +151,17 @@ impl Registry {
     }
 
     fn publish(&self) {
-        // During a driver's upgrade two sockets may have the same name; the newer one wins.
         let mut sockets: Vec<&Socket> = self.sockets.values().collect();
         sockets.sort_by_key(|socket| socket.identity);
-        let mut drivers = BTreeMap::new();
-        for socket in &sockets {
-            if let State::Registered(driver) = &socket.state {
-                drivers.insert(driver.name.clone(), driver.clone());
-            }
-        }
+        let plugins = sockets.iter().filter_map(|socket| match &socket.state {
+            State::Registered(plugin) => Some(plugin.clone()),
+            State::Due(_) | State::Registering => None,
+        });
         let is_idle = !sockets.iter().any(|socket| matches!(socket.state, State::Registering));
         self.registered.send_if_modified(|old| {
-            let new = RegisteredDrivers { drivers, initial_scan_done: old.initial_scan_done || is_idle };
-            let is_same = new.drivers.values().map(Arc::as_ptr).eq(old.drivers.values().map(Arc::as_ptr));
+            let new = Registered { plugins: plugins.collect(), initial_scan_done: old.initial_scan_done || is_idle };
+            let address = |plugin: &Plugin| Arc::as_ptr(plugin).addr();
+            let is_same = new.plugins.iter().map(address).eq(old.plugins.iter().map(address));
             let is_changed = !is_same || new.initial_scan_done != old.initial_scan_done;
             *old = new;
             is_changed
@@ -135,7 +169,7 @@ impl Registry {
     }
 }
 
-impl Actor for Registry {
+impl Actor for Scanner {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
@@ -160,50 +194,21 @@ fn find_sockets(dir: &Path) -> HashMap<PathBuf, Identity> {
 }
 
 /// Performs the registration handshake, and notifies the plugin of success or failure.
-async fn register(socket: PathBuf, host_paths: HostPaths) -> Result<Driver> {
-    let mut plugin = RegistrationClient::new(driver::channel(&socket, HANDSHAKE_TIMEOUT)?);
-    let info = plugin.get_info(InfoRequest {}).await.map_err(CallError)?.into_inner();
-    let outcome = async {
-        validate(&info)?;
-        let endpoint = info.endpoint.strip_prefix("unix://").unwrap_or(&info.endpoint);
-        let endpoint = if endpoint.is_empty() { socket } else { host_paths.actual(endpoint.as_ref()) };
-        Driver::connect(info.name.clone(), &endpoint).await
-    }
-    .await;
+async fn register(socket: PathBuf, handlers: &[Handler], host_paths: HostPaths) -> Result<Plugin> {
+    let connection = Connection::new(&socket, HANDSHAKE_TIMEOUT)?;
+    let mut client = RegistrationClient::new(connection.channel.clone());
+    let info = client.get_info(InfoRequest {}).await.map_err(CallError)?.into_inner();
+    let endpoint = info.endpoint.strip_prefix("unix://").unwrap_or(&info.endpoint);
+    let endpoint = if endpoint.is_empty() { socket } else { host_paths.actual(endpoint.as_ref()) };
+    let outcome = match handlers.iter().find(|handler| handler.kind == info.r#type) {
+        Some(handler) => (handler.connect)(info.clone(), endpoint).await,
+        None => Err(Error::Pod(format!("no handler registered for plugin type: {}", info.r#type))),
+    };
     let error = outcome.as_ref().err().map(ToString::to_string).unwrap_or_default();
-    let notified = plugin.notify_registration_status(RegistrationStatus { plugin_registered: outcome.is_ok(), error });
+    let notified = client.notify_registration_status(RegistrationStatus { plugin_registered: outcome.is_ok(), error });
     let notified = notified.await;
-    let driver = outcome?;
+    let plugin = outcome?;
     notified.map_err(CallError)?;
-    Ok(driver)
-}
-
-fn validate(info: &PluginInfo) -> Result<()> {
-    if info.r#type != "CSIPlugin" {
-        return Err(Error::Pod(format!("no handler registered for plugin type: {}", info.r#type)));
-    }
-    if !info.supported_versions.iter().any(|version| version.trim_start_matches('v').starts_with("1.")) {
-        let (name, versions) = (&info.name, &info.supported_versions);
-        return Err(Error::Pod(format!("CSI driver {name} supports versions {versions:?}, but version 1 is required")));
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_storage_drivers_of_version_one_are_accepted() {
-        let check = |kind: &str, version: &str| {
-            let supported_versions = vec![version.to_owned()];
-            validate(&PluginInfo { r#type: kind.to_owned(), supported_versions, ..PluginInfo::default() })
-        };
-        check("CSIPlugin", "1.0.0").unwrap();
-        check("CSIPlugin", "v1.12.0").unwrap();
-        check("CSIPlugin", "0.3.0").unwrap_err();
-        check("CSIPlugin", "10.0.0").unwrap_err();
-        let other = check("DRAPlugin", "1.0.0").unwrap_err();
-        assert_eq!(other.to_string(), "no handler registered for plugin type: DRAPlugin");
-    }
+    tracing::info!(kind = info.r#type, driver = info.name, "registered plugin");
+    Ok(plugin)
 }
