@@ -71,13 +71,32 @@ fn wait_for_bound(cluster: &Cluster, name: &str, count: usize) -> anyhow::Result
     })
 }
 
+/// The claim `shared` is allocated on a node that is gone. Its Pod gets another device once there is one.
+fn reallocate(cluster: &Cluster) -> anyhow::Result<()> {
+    let term = json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["gone"]}]});
+    let result = json!({"request": "gpu", "driver": "gpu.example.com", "pool": "gone", "device": "gone-0"});
+    let allocation = json!({"devices": {"results": [result]}, "nodeSelector": {"nodeSelectorTerms": [term]}});
+    let patch = json!({"status": {"allocation": allocation}}).to_string();
+    cluster
+        .kubectl_with(&["patch", "resourceclaim/shared", "--subresource=status", "--type=merge", "-p", &patch], "")?
+        .ok()?;
+    let claim = json!({"name": "gpu", "resourceClaimName": "shared"});
+    let spec = json!({"tolerations": [{"operator": "Exists"}], "resourceClaims": [claim], "terminationGracePeriodSeconds": 0,
+        "containers": [{"name": "c", "image": "c"}]});
+    let metadata = json!({"name": "p", "labels": {"app": "p"}});
+    cluster.apply(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}).to_string())?;
+    wait_for_event(cluster, "p", "1 cannot allocate all claims")?;
+    publish_devices(cluster, "simulated", DEVICES)?;
+    wait_for_bound(cluster, "p", 1)
+}
+
 #[test]
 fn each_device_goes_to_one_claim_across_a_crash_of_the_scheduler() -> anyhow::Result<()> {
     let collector = Collector::start()?;
     let arguments = "--only store,apiserver,controllers,scheduler --nodes 0 --set scheduler.lease-duration=3s";
     let cluster = Cluster::up(without_add_ons(&format!("{arguments} --otlp {}", collector.url())))?;
     cluster.apply(SETUP)?;
-    publish_devices(&cluster, "simulated", DEVICES)?;
+    reallocate(&cluster)?;
     let templated = Some(json!({"name": "gpu", "resourceClaimTemplateName": "gpu"}));
     deploy(&cluster, "traced", 1, templated.clone())?;
     wait_for_bound(&cluster, "traced", 1)?;
@@ -96,26 +115,6 @@ fn each_device_goes_to_one_claim_across_a_crash_of_the_scheduler() -> anyhow::Re
     cluster.kill("scheduler")?;
     cluster.start()?;
     wait_for_bound(&cluster, "many", DEVICES - 4)?;
-    cluster.kubectl("delete deployment traced sharing extended")?.ok()?;
+    cluster.kubectl("delete pod/p deployment/traced deployment/sharing deployment/extended --wait=false")?.ok()?;
     wait_for_bound(&cluster, "many", DEVICES)
-}
-
-#[test]
-fn a_claim_is_allocated_again_if_its_node_is_gone() -> anyhow::Result<()> {
-    let cluster = Cluster::up(without_add_ons("--only store,apiserver,controllers,scheduler --nodes 0"))?;
-    cluster.apply(SETUP)?;
-    let term = json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["gone"]}]});
-    let result = json!({"request": "gpu", "driver": "gpu.example.com", "pool": "gone", "device": "gone-0"});
-    let allocation = json!({"devices": {"results": [result]}, "nodeSelector": {"nodeSelectorTerms": [term]}});
-    let patch = json!({"status": {"allocation": allocation}}).to_string();
-    cluster
-        .kubectl_with(&["patch", "resourceclaim/shared", "--subresource=status", "--type=merge", "-p", &patch], "")?
-        .ok()?;
-    let claim = json!({"name": "gpu", "resourceClaimName": "shared"});
-    let spec = json!({"tolerations": [{"operator": "Exists"}], "resourceClaims": [claim], "containers": [{"name": "c", "image": "c"}]});
-    let metadata = json!({"name": "p", "labels": {"app": "p"}});
-    cluster.apply(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}).to_string())?;
-    wait_for_event(&cluster, "p", "1 cannot allocate all claims")?;
-    publish_devices(&cluster, "simulated", 1)?;
-    wait_for_bound(&cluster, "p", 1)
 }

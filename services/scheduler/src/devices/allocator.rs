@@ -28,6 +28,9 @@ const SHARED_STEPS: u64 = 4_000_000;
 /// The steps that each node has in addition.
 const STEPS_PER_NODE: u64 = 2_000;
 
+/// Why a node is rejected on which the steps have run out.
+pub(crate) const TIMEOUT_MESSAGE: &str = "timed out trying to allocate devices";
+
 /// The requests of some claims, ready to be tried on any node.
 pub(crate) struct Allocator<'a> {
     devices: &'a Devices,
@@ -103,14 +106,14 @@ impl<'a> Allocator<'a> {
     pub(crate) fn allocate(&self, node: &NodeInfo, budget: &Budget) -> Result<Vec<Choice<'a>>, Failure> {
         let (node, eligible) = (self.devices.pools.on_node(node), vec![Vec::new(); self.requests.len()]);
         let mut search = Search { allocator: self, budget, node, eligible, chosen: Vec::new(), obstacle: None };
-        if budget.for_one_node(|| search.satisfy(0))? {
-            return Ok(search.chosen);
-        }
-        let invalid = search.node.unusable.iter().find_map(|(pool, why)| match why {
-            Unusable::Invalid(reason) => Some(format!("invalid resource pools were encountered ({pool}: {reason})")),
-            Unusable::Incomplete => None,
-        });
-        Err(Failure::NoFit(search.obstacle.or(invalid).unwrap_or_else(|| "cannot allocate all claims".to_owned())))
+        if budget.for_one_node(|| search.satisfy(0))? { Ok(search.chosen) } else { Err(search.no_fit()) }
+    }
+
+    /// The fewest devices that the claim's requests after this position need.
+    fn needed_after(&self, position: usize, claim: usize) -> usize {
+        let later = self.alternatives[position + 1..].iter().map(|range| &self.requests[range.clone()]);
+        let later = later.take_while(|alternatives| alternatives[0].claim == claim);
+        later.filter_map(|it| it.iter().map(Request::min_count).min()).fold(0, usize::saturating_add)
     }
 
     pub(crate) fn has_subrequests(&self) -> bool {
@@ -134,14 +137,28 @@ impl<'a> Search<'_, 'a> {
         for at in alternatives.clone() {
             self.budget.spend(1)?;
             let is_satisfied = match allocator.requests[at].count {
-                Some(count) => self.has_room(at, count) && self.pick(position, at, 0, count)?,
+                Some(count) => self.has_room(position, at, count) && self.pick(position, at, 0, count)?,
                 None => self.take_all(position, at)?,
             };
             if is_satisfied {
                 return Ok(true);
             }
         }
-        Ok(false)
+        for at in alternatives.clone() {
+            if self.are_eligible(at, 0, allocator.requests[at].min_count(), 0)? {
+                return Ok(false);
+            }
+        }
+        // No other choice for the earlier requests can help.
+        Err(self.no_fit())
+    }
+
+    fn no_fit(&mut self) -> Failure {
+        let invalid = self.node.unusable.iter().find_map(|(pool, why)| match why {
+            Unusable::Invalid(reason) => Some(format!("invalid resource pools were encountered ({pool}: {reason})")),
+            Unusable::Incomplete => None,
+        });
+        Failure::NoFit(self.obstacle.take().or(invalid).unwrap_or_else(|| "cannot allocate all claims".to_owned()))
     }
 
     /// Chooses `count` devices from `first` on, and continues with the next request.
@@ -158,7 +175,7 @@ impl<'a> Search<'_, 'a> {
             }
             self.chosen.pop();
             // Without this, a request for one device more than there are would try every subset.
-            if !self.are_eligible(at, device + 1, count)? {
+            if !self.are_eligible(at, device + 1, count, self.chosen.len())? {
                 break;
             }
         }
@@ -181,7 +198,7 @@ impl<'a> Search<'_, 'a> {
             }
         }
         let before = self.chosen.len();
-        let mut fits = !matching.is_empty() && self.has_room(at, matching.len());
+        let mut fits = !matching.is_empty() && self.has_room(position, at, matching.len());
         for device in matching {
             fits = fits && self.is_eligible(at, device)? && self.try_choose(at, device)?;
         }
@@ -192,9 +209,10 @@ impl<'a> Search<'_, 'a> {
         Ok(false)
     }
 
-    /// Whether the claim and the Pod may have this many more devices.
-    fn has_room(&mut self, at: usize, count: usize) -> bool {
+    /// Whether the claim and the Pod may have this many more devices, and those of the claim's later requests.
+    fn has_room(&mut self, position: usize, at: usize, count: usize) -> bool {
         let request = &self.allocator.requests[at];
+        let count = count.saturating_add(self.allocator.needed_after(position, request.claim));
         let (what, limit) = if count > MAX_DEVICES_PER_CLAIM - self.chosen_for(request.claim).count() {
             ("claim", MAX_DEVICES_PER_CLAIM)
         } else if count > MAX_DEVICES_PER_POD - self.chosen.len() {
@@ -243,11 +261,12 @@ impl<'a> Search<'_, 'a> {
         Ok(*self.eligible[at][index].insert(is_eligible))
     }
 
-    /// Whether `count` devices from `first` on are eligible and not taken by an earlier request.
-    fn are_eligible(&mut self, at: usize, first: usize, mut count: usize) -> Result<bool, Failure> {
+    /// Whether `count` devices from `first` on are eligible, and not taken by the first `choices` choices.
+    fn are_eligible(&mut self, at: usize, first: usize, mut count: usize, choices: usize) -> Result<bool, Failure> {
         for index in first..self.node.devices.len() {
             let (request, device) = (&self.allocator.requests[at], self.node.devices[index]);
-            count -= usize::from(self.is_eligible(at, index)? && !self.is_taken(request, device));
+            count -=
+                usize::from(self.is_eligible(at, index)? && !self.is_taken(request, device, &self.chosen[..choices]));
             if count == 0 {
                 return Ok(true);
             }
@@ -256,8 +275,8 @@ impl<'a> Search<'_, 'a> {
     }
 
     /// Admin access may have a device that another claim has, but not one that its own claim has.
-    fn is_taken(&self, request: &Request, device: &Device) -> bool {
-        let mut choices = self.chosen.iter().filter(|choice| std::ptr::eq(choice.device, device));
+    fn is_taken(&self, request: &Request, device: &Device, choices: &[Choice<'_>]) -> bool {
+        let mut choices = choices.iter().filter(|choice| std::ptr::eq(choice.device, device));
         !device.is_shareable()
             && choices
                 .any(|choice| !request.admin_access || self.allocator.requests[choice.request].claim == request.claim)
@@ -267,7 +286,10 @@ impl<'a> Search<'_, 'a> {
     fn try_choose(&mut self, at: usize, index: usize) -> Result<bool, Failure> {
         self.budget.spend(self.chosen.len() as u64)?;
         let (request, device) = (&self.allocator.requests[at], self.node.devices[index]);
-        if self.is_taken(request, device) || !self.meets_constraints(request, device) || !self.has_counters(device)? {
+        if self.is_taken(request, device, &self.chosen)
+            || !self.meets_constraints(request, device)
+            || !self.has_counters(device)?
+        {
             return Ok(false);
         }
         let mut consumed = Amounts::new();
@@ -341,7 +363,7 @@ fn sum<'q>(first: &Quantity, others: impl Iterator<Item = &'q Quantity>) -> Quan
 
 impl Failure {
     pub(super) fn timeout() -> Self {
-        Self::NoFit("timed out trying to allocate devices".to_owned())
+        Self::NoFit(TIMEOUT_MESSAGE.to_owned())
     }
 }
 

@@ -15,15 +15,16 @@ pub(crate) mod testing;
 mod tests;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use k8s_openapi::api::resource::v1::{
     AllocationResult, DeviceClass, DeviceRequestAllocationResult, DeviceTaint, DeviceTaintRule, ResourceClaim,
     ResourceClaimConsumerReference, ResourceSlice,
 };
+use parking_lot::Mutex;
 use trireme_client::{Change, Object, ObjectKey};
 
-pub(crate) use allocator::{Allocator, Budget, Choice, Failure};
+pub(crate) use allocator::{Allocator, Budget, Choice, Failure, TIMEOUT_MESSAGE};
 use capacity::Amounts;
 use slice::{Device, Pools};
 
@@ -31,6 +32,10 @@ use crate::model::{NodeInfo, PodInfo};
 
 /// With a class's name, this is an extended resource that every DeviceClass provides.
 const CLASS_RESOURCE_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
+
+/// Makes the Pods that share a claim reserve it in turn, since concurrent updates would nearly all conflict. It holds the
+/// latest version that one of them has written.
+pub(crate) type WriteLock = tokio::sync::Mutex<Option<ResourceClaim>>;
 
 /// An object of `resource.k8s.io` was created, changed or deleted.
 #[derive(Debug, Clone)]
@@ -49,6 +54,7 @@ pub(crate) struct Devices {
     claims: BTreeMap<ObjectKey, Arc<ResourceClaim>>,
     /// The claims that are being allocated or released, as they will be.
     in_flight: HashMap<ObjectKey, Arc<ResourceClaim>>,
+    write_locks: Arc<Mutex<HashMap<ObjectKey, Weak<WriteLock>>>>,
     /// The uses of each device by `claims` and `in_flight`. A claim that is in both appears twice.
     uses: HashMap<DeviceId, Vec<Use>>,
     classes: BTreeMap<ObjectKey, Arc<DeviceClass>>,
@@ -112,6 +118,15 @@ impl Devices {
     /// Whether a write is in flight that changes the claim's allocation, so that no other may be based on it.
     pub(crate) fn is_changing(&self, claim: &ResourceClaim) -> bool {
         self.in_flight.get(&claim.key()).is_some_and(|next| allocation(next).is_none() || allocation(claim).is_none())
+    }
+
+    /// The claim's lock, which exists while a reservation holds it.
+    pub(crate) fn write_lock(&self, claim: &ResourceClaim) -> Arc<WriteLock> {
+        let mut locks = self.write_locks.lock();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(&claim.key()).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(claim.key(), Arc::downgrade(&lock));
+        lock
     }
 
     /// Marks the claim as in flight, and its devices as used.
@@ -182,7 +197,7 @@ impl Devices {
 
     /// The Pod's extended resources that a class provides, by name.
     pub(crate) fn extended_resources<'a>(&self, pod: &'a PodInfo) -> Vec<&'a str> {
-        let requested = pod.requests.scalars.iter().filter(|(_, amount)| **amount > 0);
+        let requested = pod.requests.scalars.iter().filter(|(_, amount)| **amount > 0 && self.unavailable.is_none());
         requested.map(|(name, _)| name.as_str()).filter(|name| self.class_providing(name).is_some()).collect()
     }
 }

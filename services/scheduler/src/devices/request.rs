@@ -79,6 +79,10 @@ impl Request {
         }
     }
 
+    pub(super) fn min_count(&self) -> usize {
+        self.count.unwrap_or(1)
+    }
+
     /// Whether the list names this request or its parent. An empty list means all requests.
     pub(super) fn is_in(&self, names: Option<&[String]>) -> bool {
         let (names, parent) = (names.unwrap_or_default(), self.name.split('/').next().unwrap_or_default());

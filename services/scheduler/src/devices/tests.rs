@@ -82,6 +82,12 @@ fn the_search_backtracks_over_requests_constraints_and_subrequests() {
 #[test]
 fn a_hopeless_search_is_cut_short() {
     assert_eq!(chosen(&mut numbered(31), one(json!({"count": 32}))), NO_FIT);
+    let requests = json!([request("a", json!({"count": 16})), request("b", cel("false"))]);
+    assert_eq!(chosen(&mut numbered(32), json!({"requests": requests})), NO_FIT);
+    let sizes =
+        json!([{"name": "x", "deviceClassName": "c", "count": 32}, {"name": "y", "deviceClassName": "c", "count": 16}]);
+    let requests = json!([{"name": "a", "firstAvailable": sizes}, {"name": "b", "firstAvailable": sizes}]);
+    assert_eq!(chosen(&mut numbered(64), json!({"requests": requests})).matches("/y=").count(), 32);
     let requests = Vec::from_iter((0..21).map(|at| request(&format!("r{at}"), json!({}))));
     assert_eq!(chosen(&mut numbered(20), json!({"requests": requests})), "timed out trying to allocate devices");
 }

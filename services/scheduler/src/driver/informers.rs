@@ -57,7 +57,8 @@ impl Informers {
     /// Waits until all informers have reached the server's current revision, which includes the lease just acquired.
     /// The error is why devices cannot be allocated.
     pub(super) async fn sync_to_latest(&self) -> Result<(), String> {
-        tokio::join!(
+        let (devices, ..) = tokio::join!(
+            self.devices.sync_to_latest(),
             self.pods.refresh(),
             self.nodes.refresh(),
             self.namespaces.refresh(),
@@ -68,8 +69,8 @@ impl Informers {
             self.budgets.refresh(),
             self.storage.sync_to_latest(),
         );
-        // Last, since a new cluster may refuse all requests until its roles exist.
-        self.devices.sync_to_latest().await
+        // A new cluster refuses all requests until its roles exist, which they do by now.
+        if devices.is_ok() { devices } else { self.devices.sync_to_latest().await }
     }
 
     pub(crate) fn list_budgets(&self) -> Vec<Budget> {

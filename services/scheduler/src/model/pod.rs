@@ -196,10 +196,12 @@ impl PodInfo {
         self.summary.is_node_bound
     }
 
-    /// Whether it is waiting for a node that no preemption is freeing.
+    /// Whether it is waiting for a node that no preemption is freeing. A search for devices that has timed out does not
+    /// show that it needs one, and is too costly to repeat in a simulation.
     pub(crate) fn is_unschedulable(&self) -> bool {
         let mut conditions = self.pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        conditions.any(|condition| condition.reason.as_deref() == Some("Unschedulable"))
+        let has_timed_out = |message: &String| message.contains(crate::devices::TIMEOUT_MESSAGE);
+        conditions.any(|it| it.reason.as_deref() == Some("Unschedulable") && !it.message.iter().any(has_timed_out))
             && self.node_name().is_empty()
             && self.nominated_node().is_empty()
             && !self.is_terminating()

@@ -284,7 +284,8 @@ impl Check for Claims<'_> {
     fn reserve(&self, node: &NodeInfo) -> Option<Box<dyn Reservation>> {
         let found = self.find(node).ok()?;
         let allocations = found.plan.allocator.allocations(&found.choices, node.name());
-        let allocated = Vec::from_iter(self.allocated.iter().map(|it| it.claim.clone()));
+        let allocated =
+            Vec::from_iter(self.allocated.iter().map(|it| (it.claim.clone(), self.devices.write_lock(it.claim))));
         let is_needed = !allocations.is_empty() || !allocated.is_empty();
         let reservation = || ClaimReservation::new(self.pod, allocated, allocations, found.plan.mappings.clone());
         is_needed.then(|| Box::new(reservation()) as Box<dyn Reservation>)

@@ -14,7 +14,7 @@ use trireme_client::{Client, Object as _};
 use super::writes::Writer;
 use super::{NAME, binding_conditions, is_reserved_for};
 use crate::cache::Cache;
-use crate::devices::results;
+use crate::devices::{WriteLock, results};
 use crate::framework::{Permit, PreBind, Reservation};
 use crate::model::{NodeInfo, PodInfo};
 
@@ -22,7 +22,7 @@ use crate::model::{NodeInfo, PodInfo};
 pub(super) struct ClaimReservation {
     writer: Arc<Writer>,
     /// The claims that are allocated already.
-    existing: Vec<Arc<ResourceClaim>>,
+    existing: Vec<(Arc<ResourceClaim>, Arc<WriteLock>)>,
     /// The others, with their new allocations.
     new: Vec<Arc<ResourceClaim>>,
     /// If there are any, the last of `new` is for the extended resources, and has yet to be created.
@@ -44,7 +44,7 @@ pub(super) struct ClaimRelease {
 impl ClaimReservation {
     pub(super) fn new(
         pod: &PodInfo,
-        existing: Vec<Arc<ResourceClaim>>,
+        existing: Vec<(Arc<ResourceClaim>, Arc<WriteLock>)>,
         allocations: Vec<(Arc<ResourceClaim>, AllocationResult)>,
         mappings: Vec<ContainerExtendedResourceRequest>,
     ) -> Self {
@@ -75,8 +75,11 @@ impl Reservation for ClaimReservation {
         let (existing, mut new) = (self.existing.clone(), self.new.clone());
         Box::pin(async move {
             let extended = new.pop_if(|_| !mappings.is_empty());
-            for claim in existing {
-                writer.reserve(&client, &claim, ResourceClaim::clone(&claim), false).await?;
+            for (claim, lock) in existing {
+                let mut latest = lock.lock().await;
+                let base = latest.take().filter(|it| it.uid() == claim.uid() && it.revision() > claim.revision());
+                let base = base.unwrap_or_else(|| ResourceClaim::clone(&claim));
+                *latest = Some(writer.reserve(&client, &claim, base, false).await?);
             }
             for claim in new {
                 writer
@@ -102,7 +105,14 @@ impl Reservation for ClaimReservation {
         let has_conditions =
             |claim: &&Arc<ResourceClaim>| results(claim).iter().any(|it| it.binding_conditions.is_some());
         let mut permit = Permit::Allow;
-        for key in self.existing.iter().chain(&self.new).filter(has_conditions).map(|claim| claim.key()) {
+        for key in self
+            .existing
+            .iter()
+            .map(|(claim, _)| claim)
+            .chain(&self.new)
+            .filter(has_conditions)
+            .map(|claim| claim.key())
+        {
             let Some(claim) = cache.devices().claim(&key).filter(|claim| is_reserved_for(claim, &self.writer.uid))
             else {
                 return Permit::Deny(format!("claim {key} got deallocated elsewhere in the meantime"));

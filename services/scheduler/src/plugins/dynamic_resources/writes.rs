@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ContainerExtendedResourceRequest, Pod};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimStatus};
-use serde_json::json;
+use serde_json::{Value, json};
 use trireme_client::backoff::Backoff;
 use trireme_client::{Api, Client, DeleteParams, Error, Object as _, ObjectKey, Patch, PatchParams, PostParams};
 use trireme_machinery::status::Status;
@@ -20,8 +20,8 @@ use crate::model::PodInfo;
 
 /// Keeps an allocated claim from being deleted.
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
-/// Pods that share a claim conflict with each other.
-const MAX_CONFLICTS: usize = 12;
+/// The claim controller and the drivers also write claims.
+const MAX_CONFLICTS: usize = 8;
 
 /// Writes for one Pod.
 pub(super) struct Writer {
@@ -45,14 +45,15 @@ impl Writer {
         claim
     }
 
-    /// Reserves the claim for the Pod, with the allocation of `wanted`. Only if that `is_new` may it be missing.
+    /// Reserves the claim for the Pod, with the allocation of `wanted`. Only if that `is_new` may it be missing. Returns
+    /// the result.
     pub(super) async fn reserve(
         &self,
         client: &Client,
         wanted: &ResourceClaim,
         mut claim: ResourceClaim,
         is_new: bool,
-    ) -> Result<(), Error> {
+    ) -> Result<ResourceClaim, Error> {
         let (api, key, uid) = (self.claims(client), wanted.key(), claim.uid().to_owned());
         let changed = |how: &str| Err(Status::bad_request(format!("claim {key} got {how} in the meantime")).into());
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(1)).with_jitter(1.0);
@@ -62,10 +63,13 @@ impl Writer {
                 _ if claim.uid() != uid || claim.is_deleting() => return changed("deleted"),
                 None if !is_new => return changed("deallocated elsewhere"),
                 Some(_) if !has_same_devices(&claim, wanted) => return changed("allocated elsewhere"),
-                Some(_) if is_reserved_for(&claim, &self.uid) => return Ok(()),
+                Some(_) if is_reserved_for(&claim, &self.uid) => return Ok(claim),
                 _ => {}
             }
-            let Err(error) = self.add_reservation(&api, claim, wanted).await else { return Ok(()) };
+            let error = match self.add_reservation(&api, claim, wanted).await {
+                Ok(written) => return Ok(written),
+                Err(error) => error,
+            };
             // A request without a response may have succeeded, so the claim is read after any error.
             conflicts += 1;
             let retries = error.is_conflict() && conflicts <= MAX_CONFLICTS;
@@ -84,7 +88,7 @@ impl Writer {
         api: &Api<ResourceClaim>,
         mut claim: ResourceClaim,
         wanted: &ResourceClaim,
-    ) -> Result<(), Error> {
+    ) -> Result<ResourceClaim, Error> {
         let params = PostParams::default();
         if allocation(&claim).is_none() && add_finalizer(&mut claim) {
             claim = api.update(&params, &claim).await?;
@@ -97,8 +101,7 @@ impl Writer {
             name: self.pod.name.clone(),
             uid: self.uid.clone(),
         });
-        self.observe(until_known(|| api.update_status(&params, &claim)).await?);
-        Ok(())
+        Ok(self.observe(until_known(|| api.update_status(&params, &claim)).await?))
     }
 
     /// Creates and allocates the claim for the Pod's extended resources, and names it in the Pod's status.
@@ -113,6 +116,10 @@ impl Writer {
         let created = self.observe(self.claims(client).create_with_retry(&claim).await?);
         self.reserve(client, wanted, created, true).await?;
         let status = json!({"resourceClaimName": wanted.metadata.name, "requestMappings": mappings});
+        self.set_extended_claim_status(client, status).await
+    }
+
+    async fn set_extended_claim_status(&self, client: &Client, status: Value) -> Result<(), Error> {
         let patch = json!({"metadata": {"uid": self.uid}, "status": {"extendedResourceClaimStatus": status}});
         let pods = client.namespaced::<Pod>(&self.pod.namespace);
         pods.patch_status(&self.pod.name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop)
@@ -128,6 +135,7 @@ impl Writer {
         let (api, params, name, mut claim) =
             (self.claims(client), PostParams::default(), claim.key().name, claim.clone());
         if deletes {
+            self.set_extended_claim_status(client, Value::Null).await?;
             claim.metadata.finalizers.iter_mut().for_each(|finalizers| finalizers.retain(|it| it != FINALIZER));
             self.observe(api.update(&params, &claim).await?);
             let deleted = api.delete(&name, &DeleteParams::uid(claim.uid())).await?;
