@@ -123,6 +123,8 @@ pub struct Config {
     pub(crate) sandbox_image: Option<String>,
     /// Whether logs, exec, attach and port-forward are served.
     pub(crate) debugging_handlers: bool,
+    /// Whether `/logs/` is served.
+    pub(crate) system_log_handler: bool,
     /// How often a Pod is synced when nothing changes.
     pub(crate) sync_period: Duration,
     /// The maximum backoff before a container is restarted.
@@ -261,6 +263,7 @@ impl Config {
             image_gc: settings.image_gc()?,
             cgroups,
             sandbox_image: flags.pod_infra_container_image.filter(|image| !image.is_empty()),
+            system_log_handler: file.enable_system_log_handler.unwrap_or(true),
             debugging_handlers: file.enable_debugging_handlers.unwrap_or(true),
             sync_period: duration("syncFrequency", file.sync_frequency.as_deref())?.unwrap_or(Duration::from_secs(60)),
             max_restart_backoff,

@@ -33,7 +33,7 @@ enableDebugFlagsHandler: true
 enableDebuggingHandlers: false
 enableProfilingHandler: true
 enableServer: false
-enableSystemLogHandler: true
+enableSystemLogHandler: false
 enableSystemLogQuery: true
 enforceNodeAllocatable: [none]
 eventBurst: 1

@@ -47,6 +47,7 @@ pub(super) struct File {
     pub(super) image_pull_credentials_verification_policy: String,
     pub(super) preloaded_images_verification_allowlist: Vec<String>,
     pub(super) enable_debugging_handlers: Option<bool>,
+    pub(super) enable_system_log_handler: Option<bool>,
     pub(super) sync_frequency: Option<String>,
     pub(super) crash_loop_back_off: CrashLoopBackOff,
     pub(super) container_log_monitor_interval: Option<String>,

@@ -17,6 +17,7 @@ mod runtime;
 mod sockets;
 mod spdy;
 mod stats;
+mod system_logs;
 mod websocket;
 
 /// Reads the logs of containers.
@@ -121,6 +122,7 @@ pub(crate) fn serve_with_agent(
             .route("/livez", web::get().to(health_endpoint))
             .route("/readyz", web::get().to(health_endpoint))
             .route("/sockets/{namespace}/{pod}", web::get().to(pod_sockets))
+            .route("/logs/{path:.*}", web::get().to(system_logs))
             .route("/stats/summary", web::get().to(stats))
             .route("/containerLogs/{namespace}/{pod}/{container}", web::get().to(container_logs))
             .route("/exec/{namespace}/{pod}/{container}", web::route().to(exec))
@@ -152,7 +154,7 @@ async fn authorize(state: &State, request: &HttpRequest) -> std::result::Result<
     state.authorizer.check(request).await.map_err(|denial| {
         HttpResponse::build(denial.code()).content_type(ContentType::plaintext()).body(denial.to_string())
     })?;
-    let debug_routes = ["containerLogs", "exec", "attach", "portForward", "run", "runningpods"];
+    let debug_routes = ["containerLogs", "logs", "exec", "attach", "portForward", "run", "runningpods"];
     let route = request.match_pattern().unwrap_or_default();
     if !state.host.config.debugging_handlers && route.split('/').nth(1).is_some_and(|name| debug_routes.contains(&name))
     {
@@ -199,6 +201,14 @@ async fn metrics(state: Data, request: HttpRequest) -> HttpResponse {
 async fn named_metrics(state: Data, request: HttpRequest, name: web::Path<String>) -> HttpResponse {
     authorize_or_return!(state, request);
     stats::named_metrics(&state, &name).await
+}
+
+async fn system_logs(state: Data, request: HttpRequest, path: web::Path<String>) -> HttpResponse {
+    authorize_or_return!(state, request);
+    if !state.host.config.system_log_handler {
+        return text_response(405, "logs endpoint is disabled.\n");
+    }
+    system_logs::serve(state.host.config.host_paths.clone(), path.into_inner()).await
 }
 
 async fn pods(state: Data, request: HttpRequest) -> HttpResponse {

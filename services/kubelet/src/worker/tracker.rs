@@ -14,7 +14,7 @@ use crate::pod::status::reporter::{Report, Target};
 use crate::pod::status::write_tracker::WriteTracker;
 use crate::pod::status::{self, Inputs};
 use crate::probe::{self, Results, Watchers};
-use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodStatus};
 use k8s_openapi::jiff::Timestamp;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -199,6 +199,7 @@ impl StatusTracker {
         if was_pending && status.phase.as_deref() == Some("Running") {
             metrics::histogram!("kubelet_pod_start_duration_seconds").record(self.first_seen.elapsed());
         }
+        count_terminations(&self.previous, &status);
         self.previous = status;
         self.send(desired, span, false);
     }
@@ -249,4 +250,25 @@ fn differs(local: &PodStatus, stored: &PodStatus) -> bool {
         owned
     };
     local.phase != stored.phase || local.pod_ip != stored.pod_ip || owned(local) != owned(stored)
+}
+
+/// Counts the runs of containers that have ended since the previous status.
+fn count_terminations(previous: &PodStatus, status: &PodStatus) {
+    // A restarted container may show its exit only as its last state.
+    let runs = |containers: &Option<Vec<ContainerStatus>>| -> Vec<ContainerStateTerminated> {
+        let states = containers.iter().flatten().flat_map(|container| [&container.state, &container.last_state]);
+        states.filter_map(|state| state.as_ref()?.terminated.clone()).collect()
+    };
+    for (kind, old, new) in [
+        ("init_container", &previous.init_container_statuses, &status.init_container_statuses),
+        ("container", &previous.container_statuses, &status.container_statuses),
+        ("ephemeral_container", &previous.ephemeral_container_statuses, &status.ephemeral_container_statuses),
+    ] {
+        let counted = runs(old);
+        for run in runs(new).into_iter().filter(|run| counted.iter().all(|old| old.container_id != run.container_id)) {
+            let (code, reason) = (run.exit_code.to_string(), run.reason.unwrap_or_default());
+            let labels = [("container_type", kind.to_owned()), ("exit_code", code), ("reason", reason)];
+            metrics::counter!("kubelet_terminated_containers_total", &labels).increment(1);
+        }
+    }
 }
