@@ -21,6 +21,8 @@ pub(crate) struct Claim {
     pub(super) uid: String,
     /// The names of the Pods that use it, by UID.
     pub(super) pods: BTreeMap<String, String>,
+    /// Its allocated devices, as `DRIVER/POOL/DEVICE`.
+    allocation: BTreeSet<String>,
     /// The drivers of its allocation, each with its devices once it has prepared them.
     pub(crate) drivers: BTreeMap<String, Option<Vec<Device>>>,
     /// The drivers that have prepared it since the kubelet started. Earlier work may have been lost in a reboot.
@@ -64,6 +66,7 @@ impl Claim {
             name,
             uid,
             pods: [(pod_uid.to_owned(), pod_name.to_owned())].into(),
+            allocation: results.clone().map(|it| format!("{}/{}/{}", it.driver, it.pool, it.device)).collect(),
             drivers: results.map(|result| (result.driver.clone(), None)).collect(),
             ..Self::default()
         })
@@ -95,6 +98,13 @@ impl Checkpoint {
                     old.name, old.uid
                 )));
             }
+            // A force-deleted Pod loses its allocation while its containers still run.
+            if old.allocation != new.allocation {
+                return Err(Error::Pod(format!(
+                    "ResourceClaim {} is still prepared with its previous devices",
+                    old.name
+                )));
+            }
             if old.is_unpreparing {
                 return Err(Error::Pod(format!("ResourceClaim {} is being unprepared", old.name)));
             }
@@ -104,9 +114,6 @@ impl Checkpoint {
         let record = |(uid, mut new): (String, Claim)| {
             let stored = self.claims.entry(uid).or_insert_with(|| new.clone());
             stored.pods.extend(new.pods.clone());
-            for driver in new.drivers.keys() {
-                stored.drivers.entry(driver.clone()).or_default();
-            }
             new.drivers.retain(|driver, _| !stored.prepared_by.contains(driver));
             new
         };
@@ -202,6 +209,15 @@ mod tests {
         assert!(acquire(checkpoint, "a", "2").unwrap_err().contains("different UID 1 still exists"));
         checkpoint.remove(&unused);
         assert_eq!(acquire(checkpoint, "a", "2"), Ok(1));
+    }
+
+    #[test]
+    fn a_claim_with_new_devices_waits_until_the_old_ones_are_unprepared() {
+        let checkpoint = &mut Checkpoint::default();
+        acquire(checkpoint, "a", "1").unwrap();
+        let mut reallocated = claim("b", "1", false).unwrap();
+        reallocated[0].allocation = ["d/p/1".into()].into();
+        assert!(checkpoint.acquire(reallocated).unwrap_err().to_string().contains("previous devices"));
     }
 
     #[test]
