@@ -1,5 +1,7 @@
 //! Upstream's sample device plugin, which offers `Dev-1` and `Dev-2` as files in /tmp, and preemption on the node.
 
+mod dra;
+
 use std::{fs, path::Path};
 
 use anyhow::{Context as _, ensure};
