@@ -3,7 +3,10 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicI64, Ordering},
+    },
 };
 
 use anyhow::ensure;
@@ -46,6 +49,13 @@ metadata: {name: data}
 spec: {storageClassName: '', volumeName: disk, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 ";
 
+const DYNAMIC_LIMIT: &str = "
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata: {name: disk.example.com}
+spec: {nodeAllocatableUpdatePeriodSeconds: 10}
+";
+
 const POD: &str = "
 apiVersion: v1
 kind: Pod
@@ -56,6 +66,9 @@ spec:
   containers: [{name: app, image: 'trireme.local/echo:1', volumeMounts: [{name: data, mountPath: /data}]}]
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 ";
+
+/// How many volumes a node can have.
+static LIMIT: AtomicI64 = AtomicI64::new(5);
 
 /// Serves one directory as the volume, and records the calls of all nodes.
 #[derive(Clone)]
@@ -97,7 +110,8 @@ impl Registration for Driver {
 #[tonic::async_trait]
 impl Node for Driver {
     async fn node_get_info(&self, _: Request<pb::NodeGetInfoRequest>) -> Reply<pb::NodeGetInfoResponse> {
-        Ok(Response::new(pb::NodeGetInfoResponse { node_id: format!("i-{}", self.node), ..Default::default() }))
+        let (node_id, max_volumes_per_node) = (format!("i-{}", self.node), LIMIT.load(Ordering::Relaxed));
+        Ok(Response::new(pb::NodeGetInfoResponse { node_id, max_volumes_per_node, ..Default::default() }))
     }
 
     async fn node_get_capabilities(
@@ -245,5 +259,14 @@ fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
     let first = [&stage(1), "1: publish", "1: unpublish", &stage(1), "1: publish", "1: unpublish", "1: unstage"];
     let second = [&stage(2), "2: publish", "2: expand 2147483648", "2: unpublish", "2: unstage"];
     assert_eq!(*calls.lock().unwrap(), [&first[..], &second[..]].concat());
-    Ok(())
+
+    // The node turns out to have less room than the driver reported.
+    cluster.apply(DYNAMIC_LIMIT)?;
+    LIMIT.store(3, Ordering::Relaxed);
+    cluster.apply(&POD.replace("NODE", "node-1"))?;
+    attach(&cluster, "node-1", json!({"attached": false, "attachError": {"errorCode": 8}}))?;
+    kubectl("wait pod/on-node-1 --for=jsonpath={.status.reason}=VolumeAttachmentLimitExceeded --timeout=120s")?;
+    kubectl("wait csinode/node-1 --for=jsonpath={.spec.drivers[0].allocatable.count}=3 --timeout=120s")?;
+    LIMIT.store(4, Ordering::Relaxed);
+    kubectl("wait csinode/node-1 --for=jsonpath={.spec.drivers[0].allocatable.count}=4 --timeout=120s").map(drop)
 }

@@ -3,6 +3,7 @@
 use crate::error::{Error, Result};
 use crate::plugins::{Handler, Plugin};
 use crate::unix_grpc::CallError;
+use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,6 +20,9 @@ pub(crate) use pb::node_service_capability::rpc::Type as Capability;
 /// As upstream. A call that exceeds it is repeated, which CSI requires drivers to tolerate.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// One driver must not hold up the reports of the others.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
+
 pub(crate) const HANDLER: Handler = Handler {
     kind: "CSIPlugin",
     connect: |info, socket| {
@@ -33,7 +37,7 @@ pub(crate) const HANDLER: Handler = Handler {
 #[derive(Debug)]
 pub(crate) struct Driver {
     pub(super) name: String,
-    pub(super) info: pb::NodeGetInfoResponse,
+    info: Mutex<pb::NodeGetInfoResponse>,
     capabilities: Vec<Capability>,
     client: NodeClient<Channel>,
 }
@@ -63,7 +67,20 @@ impl Driver {
         let response = client.node_get_capabilities(pb::NodeGetCapabilitiesRequest {}).await.map_err(CallError)?;
         let capabilities =
             response.into_inner().capabilities.iter().filter_map(|capability| Some(capability.rpc?.r#type())).collect();
-        Ok(Self { name, info, capabilities, client })
+        Ok(Self { name, info: Mutex::new(info), capabilities, client })
+    }
+
+    pub(super) fn info(&self) -> pb::NodeGetInfoResponse {
+        self.info.lock().clone()
+    }
+
+    /// Reads again how many volumes the node can have. After a failure the previous number stays.
+    pub(super) async fn refresh_limit(&self) {
+        let mut client = self.client.clone();
+        match tokio::time::timeout(REFRESH_TIMEOUT, client.node_get_info(pb::NodeGetInfoRequest {})).await {
+            Ok(Ok(info)) => self.info.lock().max_volumes_per_node = info.get_ref().max_volumes_per_node,
+            outcome => tracing::info!(driver = self.name, ?outcome, "failed to refresh the volume limit"),
+        }
     }
 
     pub(crate) fn supports(&self, capability: Capability) -> bool {

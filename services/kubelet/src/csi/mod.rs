@@ -20,8 +20,13 @@ use k8s_openapi::api::core::v1::Node;
 use reporter::{ReportVolumes, Reporter};
 use std::path::Path;
 use std::sync::Arc;
+use tokio::sync::Notify;
 use trireme_client::Client;
 use trireme_service::actor::Address;
+
+/// The end of the error of a volume that the node has no room to attach. Its Pod is rejected, so that a controller
+/// replaces it elsewhere.
+pub(crate) const ATTACH_LIMIT: &str = "Node has reached its volume attachment limit, rejecting pod";
 
 /// A handle to the node's CSI drivers.
 #[derive(Clone)]
@@ -32,6 +37,7 @@ pub struct Csi {
     pub(crate) staging: Staging,
     registry: Registry,
     reporter: Address<Reporter>,
+    refresh: Arc<Notify>,
 }
 
 impl Csi {
@@ -55,14 +61,21 @@ impl Csi {
     ) -> Result<Self> {
         let staging = Staging::open(root_dir)?;
         let (client, node_name, events) = (client.clone(), node_name.to_owned(), events.clone());
+        let refresh = Arc::new(Notify::new());
         let reporter = Reporter::start(reporter::Sources {
             client: client.clone(),
             node_name: node_name.clone(),
             events: events.clone(),
             staging: staging.clone(),
             registry: registry.clone(),
+            refresh: refresh.clone(),
         });
-        Ok(Self { client, node_name, events, staging, registry, reporter })
+        Ok(Self { client, node_name, events, staging, registry, reporter, refresh })
+    }
+
+    /// Has the drivers' volume limits read and reported again.
+    pub(crate) fn refresh_limits(&self) {
+        self.refresh.notify_one();
     }
 
     /// The newest registered driver of this name.

@@ -56,7 +56,7 @@ pub(super) fn plan<'a>(node: &Node, drivers: impl IntoIterator<Item = (&'a str, 
 
 /// The CSINode to write next, or `None` if `old` is up to date.
 ///
-/// A driver's entry is immutable, so one that differs is removed by this write and added by the next.
+/// A driver's entry is immutable except for its limit, so one that differs otherwise is removed by this write and added by the next.
 pub(super) fn next_csi_node(node: &Node, old: Option<&CSINode>, drivers: &[CSINodeDriver]) -> Option<CSINode> {
     let mut new = old.cloned().unwrap_or_default();
     new.metadata.name.clone_from(&node.metadata.name);
@@ -68,7 +68,10 @@ pub(super) fn next_csi_node(node: &Node, old: Option<&CSINode>, drivers: &[CSINo
         ..OwnerReference::default()
     }]);
     let existing = std::mem::take(&mut new.spec.drivers);
-    let is_changed = |driver: &CSINodeDriver| existing.iter().any(|old| old.name == driver.name && old != driver);
+    let differs =
+        |old: &CSINodeDriver, new: &CSINodeDriver| old.node_id != new.node_id || old.topology_keys != new.topology_keys;
+    let is_changed =
+        |driver: &CSINodeDriver| existing.iter().any(|old| old.name == driver.name && differs(old, driver));
     new.spec.drivers = drivers.iter().filter(|driver| !is_changed(driver)).cloned().collect();
     (old != Some(&new)).then_some(new)
 }

@@ -9,10 +9,11 @@ use crate::error::Result;
 use crate::plugins::Registry;
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, AtomicResponse, Context, Handler, Message, SpawnHandle};
 use k8s_openapi::api::core::v1::Node;
-use k8s_openapi::api::storage::v1::CSINode;
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use trireme_client::context::untraced;
 use trireme_client::{Client, Patch, PatchParams, PostParams};
 use trireme_service::actor::{self, Address, Limits};
@@ -27,6 +28,8 @@ pub(super) struct Sources {
     pub(super) events: Arc<dyn Events>,
     pub(super) staging: Staging,
     pub(super) registry: Registry,
+    /// Notified when the drivers should be reported at once.
+    pub(super) refresh: Arc<Notify>,
 }
 
 pub(super) struct Reporter {
@@ -87,23 +90,39 @@ impl Sources {
     async fn watch_drivers(self: Arc<Self>) {
         let mut registry = self.registry.clone();
         while registry.initial_scan().await {
+            let interval = self.refresh_limits().await;
             let outcome = self.report_drivers().await;
             // The Node is not found until the kubelet has registered it.
             if let Some(error) = outcome.as_ref().err().filter(|error| !error.is_not_found()) {
                 tracing::info!(%error, "failed to update the CSINode");
             }
-            let _ =
-                tokio::time::timeout(if outcome.is_ok() { RESYNC_INTERVAL } else { RETRY_DELAY }, registry.changed())
-                    .await;
+            tokio::select! {
+                () = tokio::time::sleep(if outcome.is_ok() { interval } else { RETRY_DELAY }) => {}
+                () = self.refresh.notified() => {}
+                _ = registry.changed() => {}
+            }
         }
+    }
+
+    /// Refreshes the volume limit of each driver whose CSIDriver has an update period. Returns when to do so again.
+    async fn refresh_limits(&self) -> Duration {
+        let mut interval = RESYNC_INTERVAL;
+        for driver in self.registry.plugins::<Driver>() {
+            let object = self.client.api::<CSIDriver>().get_opt(&driver.name).await.ok().flatten();
+            if let Some(seconds) = object.and_then(|object| object.spec.node_allocatable_update_period_seconds) {
+                driver.refresh_limit().await;
+                interval = interval.min(Duration::from_secs(seconds.unsigned_abs()));
+            }
+        }
+        interval
     }
 
     async fn report_drivers(&self) -> Result<()> {
         let (nodes, csi_nodes) = (self.client.api::<Node>(), self.client.api::<CSINode>());
         let node = nodes.get(&self.node_name).await?;
-        let drivers = self.registry.plugins::<Driver>().into_iter().map(|driver| (driver.name.clone(), driver));
+        let drivers = self.registry.plugins::<Driver>().into_iter().map(|driver| (driver.name.clone(), driver.info()));
         let drivers = std::collections::BTreeMap::from_iter(drivers);
-        let plan = node_info::plan(&node, drivers.iter().map(|(name, driver)| (name.as_str(), &driver.info)));
+        let plan = node_info::plan(&node, drivers.iter().map(|(name, info)| (name.as_str(), info)));
         for collision in plan.collisions {
             self.events.node(true, "CSIDriverRejected", collision);
         }

@@ -11,7 +11,7 @@ use super::volume::{Mounted, Volumes};
 use super::{VolumeRoot, needs, plugins};
 use crate::api::{Events, Objects};
 use crate::blocking;
-use crate::csi::Csi;
+use crate::csi::{ATTACH_LIMIT, Csi};
 use crate::error::{Error, Result};
 use crate::model::downward::DownwardValues;
 use crate::model::view;
@@ -46,7 +46,7 @@ pub struct Dependencies {
     pub objects: Arc<dyn Objects>,
     /// Receives `FailedMount`.
     pub events: Arc<dyn Events>,
-    /// Called with a Pod's UID when a volume became ready after its worker had stopped waiting.
+    /// Called with a Pod's UID when a volume became ready after its worker had stopped waiting, or can never be.
     pub on_mounted: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
@@ -78,14 +78,21 @@ impl VolumeManager {
 
     /// Like [`Self::refresh`], but waits briefly and returns the volumes that are usable.
     pub async fn wait_for_available(&self, pod: &Arc<Pod>) -> Result<Volumes> {
+        Ok(self.settle(pod).await?.mounted)
+    }
+
+    async fn settle(&self, pod: &Arc<Pod>) -> Result<Progress> {
         let mut progress = self.set_desired(pod).await?;
         let _ = tokio::time::timeout(SETTLE_TIMEOUT, progress.wait_for(|progress| progress.settled)).await;
-        Ok(progress.borrow().mounted.clone())
+        Ok(progress.borrow().clone())
     }
 
     /// Like [`Self::wait_for_available`], but fails unless every volume is usable.
     pub async fn require_all(&self, pod: &Arc<Pod>) -> Result<Volumes> {
-        let volumes = self.wait_for_available(pod).await?;
+        let Progress { mounted: volumes, exceeds_limit, .. } = self.settle(pod).await?;
+        if exceeds_limit {
+            return Err(Error::Pod(ATTACH_LIMIT.to_owned()));
+        }
         let names = needs::volumes(pod).map(|volume| volume.name.as_str());
         let missing: Vec<&str> = names.filter(|name| !volumes.contains_key(*name)).collect();
         if missing.is_empty() {
@@ -301,6 +308,7 @@ impl Manager {
     fn finish(&mut self, uid: &str, name: &str, outcome: Result<Mounted>) {
         let Some(pod) = self.state.pods.get_mut(uid) else { return };
         let Some(state) = pod.volumes.get_mut(name) else { return };
+        state.exceeds_limit = outcome.as_ref().is_err_and(|error| error.to_string().ends_with(ATTACH_LIMIT));
         match outcome {
             Ok(mounted) => {
                 let should_notify = state.mounted.is_none() && pod.progress.receiver_count() == 0;
@@ -311,6 +319,9 @@ impl Manager {
             }
             Err(error) => {
                 state.record_failure(Instant::now());
+                if state.exceeds_limit {
+                    (self.dependencies.on_mounted)(uid);
+                }
                 if let Some(pod) = &pod.desired {
                     tracing::info!(%error, pod = view::formatted(pod), volume = name, "failed to set up volume");
                     self.dependencies.events.pod(pod, None, true, "FailedMount", error.to_string());

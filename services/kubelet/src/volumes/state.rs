@@ -46,11 +46,15 @@ pub(super) struct Progress {
     pub(super) mounted: Volumes,
     /// Every volume is up to date or waiting for a retry.
     pub(super) settled: bool,
+    /// The node has no room to attach one of them.
+    pub(super) exceeds_limit: bool,
 }
 
 #[derive(Default)]
 pub(super) struct VolumeState {
     pub(super) step: Step,
+    /// Whether its last setup failed at the attachment limit.
+    pub(super) exceeds_limit: bool,
     /// The result of the last successful setup. A failed refresh leaves it in place.
     pub(super) mounted: Option<Mounted>,
     /// Set from the first attempt that may have changed the node.
@@ -159,7 +163,8 @@ impl PodVolumes {
     pub(super) fn publish(&self) {
         if self.progress.receiver_count() > 0 {
             let settled = self.volumes.values().all(|volume| matches!(volume.step, Step::Idle));
-            self.progress.send_replace(Progress { mounted: self.mounted(), settled });
+            let exceeds_limit = self.volumes.values().any(|volume| volume.exceeds_limit);
+            self.progress.send_replace(Progress { mounted: self.mounted(), settled, exceeds_limit });
         }
     }
 }

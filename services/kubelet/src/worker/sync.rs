@@ -9,6 +9,7 @@ use super::tracker::{PodFailure, StatusTracker, SyncContext, read_pod_state};
 use crate::containers::gc;
 use crate::containers::resizer::Resizer;
 use crate::cri::state::PodState;
+use crate::csi::ATTACH_LIMIT;
 use crate::error::Result;
 use crate::host::Host;
 use crate::model::view;
@@ -184,6 +185,10 @@ impl PodSyncer {
         if has_work(&plan, &state) {
             self.tracker.report(desired, status);
             let executed = self.execute(ctx, plan, state, &mut next).await;
+            if matches!(&executed, Err(crate::error::Error::Pod(message)) if message == ATTACH_LIMIT) {
+                self.reject(ctx, "VolumeAttachmentLimitExceeded", ATTACH_LIMIT);
+                return Ok(Next::IMMEDIATELY);
+            }
             state = read_pod_state(&self.host, pod).await?;
             self.tracker.update(SyncContext { failures: &self.executor.failures, ..ctx }, &state);
             gc::remove_old_attempts(&self.host, pod, &state).await?;

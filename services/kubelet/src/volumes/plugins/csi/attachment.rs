@@ -1,7 +1,7 @@
 //! Waiting for the attach/detach controller and the driver's attacher.
 
 use super::spec::Parameters;
-use crate::csi::Csi;
+use crate::csi::{ATTACH_LIMIT, Csi};
 use crate::error::{Error, Result};
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Node};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
@@ -17,11 +17,11 @@ const INITIAL_POLL_DELAY: Duration = Duration::from_millis(100);
 const MAX_POLL_DELAY: Duration = Duration::from_secs(2);
 
 /// Waits until the volume is attached to this node. Returns the publish context that the driver's controller supplied.
-pub(super) async fn wait(csi: &Csi, source: &CSIPersistentVolumeSource) -> Result<Parameters> {
+pub(super) async fn wait(csi: &Csi, source: &CSIPersistentVolumeSource, has_dynamic_limit: bool) -> Result<Parameters> {
     let name = attachment_name(source, &csi.node_name);
     let (deadline, mut backoff) = (Instant::now() + TIMEOUT, Backoff::new(INITIAL_POLL_DELAY, MAX_POLL_DELAY));
     loop {
-        if let Some(context) = untraced(check(csi, source, &name)).await? {
+        if let Some(context) = untraced(check(csi, source, &name, has_dynamic_limit)).await? {
             return Ok(context);
         }
         if Instant::now() >= deadline {
@@ -31,13 +31,23 @@ pub(super) async fn wait(csi: &Csi, source: &CSIPersistentVolumeSource) -> Resul
     }
 }
 
-async fn check(csi: &Csi, source: &CSIPersistentVolumeSource, name: &str) -> Result<Option<Parameters>> {
+async fn check(
+    csi: &Csi,
+    source: &CSIPersistentVolumeSource,
+    name: &str,
+    has_dynamic_limit: bool,
+) -> Result<Option<Parameters>> {
     let attachment = match csi.client.api::<VolumeAttachment>().get(name).await {
         Ok(attachment) => attachment,
         // The Node authorizer forbids reading one that does not exist yet.
         Err(error) if matches!(error.code(), Some(403 | 404)) => return Ok(None),
         Err(error) => return Err(error.into()),
     };
+    let code = attachment.status.as_ref().and_then(|status| status.attach_error.as_ref()?.error_code);
+    if has_dynamic_limit && code == Some(tonic::Code::ResourceExhausted.into()) {
+        csi.refresh_limits();
+        return Err(Error::Pod(ATTACH_LIMIT.to_owned()));
+    }
     let is_detaching = attachment.metadata.deletion_timestamp.is_some();
     let Some(status) = attachment.status.filter(|status| status.attached && !is_detaching) else { return Ok(None) };
     let node = csi.client.api::<Node>().get(&csi.node_name).await?;

@@ -44,7 +44,8 @@ impl Plugin for CsiPlugin {
         spec.configure(request.pod, csi_driver.as_ref())?;
 
         let publish_context = if spec.persistent.is_some() && requires_attachment(csi_driver.as_ref()) {
-            Some(attachment::wait(csi, &spec.source).await?)
+            let period = csi_driver.as_ref().and_then(|driver| driver.spec.node_allocatable_update_period_seconds);
+            Some(attachment::wait(csi, &spec.source, period.is_some()).await?)
         } else {
             None
         };
