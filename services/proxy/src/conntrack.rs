@@ -112,6 +112,18 @@ fn parse(line: &str) -> Option<Entry> {
     })
 }
 
+/// Sets the timeout of half-closed TCP connections. The kernel's minute would cut off a slow response.
+pub(crate) async fn set_close_wait_timeout(timeout: std::time::Duration) {
+    const SYSCTL: &str = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait";
+    // It exists once the first rules have loaded the module.
+    while !std::path::Path::new(SYSCTL).exists() {
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+    }
+    if let Err(error) = std::fs::write(SYSCTL, timeout.as_secs().max(1).to_string()) {
+        tracing::warn!(%error, "failed to set {SYSCTL}");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -63,6 +63,9 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let max_lag = 2 * args.nftables_sync_period;
     add_health_checks(&context, &progress, &stores, max_lag);
     context.serve_endpoints(&args.healthz_bind_address, None).await?;
+    if !args.conntrack_tcp_timeout_close_wait.is_zero() {
+        trireme_service::tasks::detach(crate::conntrack::set_close_wait_timeout(args.conntrack_tcp_timeout_close_wait));
+    }
     for port in localhost::PORTS.into_iter().filter(|_| args.localhost_endpoints) {
         let endpoints = localhost::Endpoints { mode, progress: progress.clone(), max_lag };
         trireme_service::tasks::detach(endpoints.serve(port));
