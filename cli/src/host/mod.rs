@@ -54,12 +54,12 @@ pub(crate) fn ipv6_beside(address: Ipv4Addr) -> Option<Ipv6Addr> {
     let all = addresses().ok()?;
     let link = all.iter().find(|own| own.network.addr() == address)?.link;
     let candidates = all.iter().filter(|own| own.link == link && own.is_stable);
-    let routable = candidates.filter_map(|own| match own.network.addr() {
+    let mut routable = candidates.filter_map(|own| match own.network.addr() {
         IpAddr::V6(address) if !address.is_unicast_link_local() => Some(address),
         _ => None,
     });
     // The kernel lists the newest first, and the choice should not change when one is added.
-    routable.last()
+    routable.next_back()
 }
 
 /// Whether this network namespace has such an interface (sysfs may show the namespace that mounted it).

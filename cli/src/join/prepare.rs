@@ -113,7 +113,8 @@ async fn mark_gateway(api: &Api, state: &StateDir, address: Ipv4Addr) -> anyhow:
         address.to_string()
     } else {
         let ipv6 = crate::host::ipv6_beside(address);
-        let ipv6 = ipv6.with_context(|| format!("the cluster has only IPv6, but the interface of {address} has none"))?;
+        let ipv6 =
+            ipv6.with_context(|| format!("the cluster has only IPv6, but the interface of {address} has none"))?;
         ipv6.segments().map(|group| format!("{group:x}")).join("-")
     };
     let patch = json!({"metadata": {"labels": {GATEWAY_LABEL: label}}});

@@ -172,7 +172,11 @@ fn diagnose_policies(facts: &Facts, client: &Object, service: &Object, direction
     let (port, blocking) = ports.iter().filter_map(target_port).find_map(|port| {
         let block = |to: &Pod| {
             let port = to.resolve(&port)?;
-            Some((port, Connection { from: &from, to, port }.blocked_by(direction, &policies, &namespaces)))
+            let addresses = [&from, to].map(|pod| crate::service::network_policy::address_for(facts, pod, service));
+            Some((
+                port,
+                Connection { from: &from, to, port }.blocked_between(addresses, direction, &policies, &namespaces),
+            ))
         };
         let blocks = Vec::from_iter(backends.iter().filter_map(block));
         blocks.iter().all(|(_, policies)| !policies.is_empty()).then(|| blocks.into_iter().next())?

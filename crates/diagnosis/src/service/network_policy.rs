@@ -4,6 +4,7 @@
 //! client at all; if they admit some, a hint names them.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use serde_json::Value;
 use trireme_netpol::{Connection, Direction, Namespaces, Peer, Pod, Policy, Port, PortRange, Protocol, Rule};
@@ -75,8 +76,9 @@ pub(super) fn hint(facts: &Facts, service: &Object) -> Option<String> {
     for (to, port) in targets() {
         for from in pods.iter().filter(|pod| !view.is_backend(pod)) {
             for direction in [Direction::Egress, Direction::Ingress] {
-                let policies =
-                    Connection { from, to, port: *port }.blocked_by(direction, &view.policies, &view.namespaces);
+                let addresses = [from, to].map(|pod| address_for(facts, pod, service));
+                let connection = Connection { from, to, port: *port };
+                let policies = connection.blocked_between(addresses, direction, &view.policies, &view.namespaces);
                 clients.extend((!policies.is_empty()).then_some(from.name.as_str()));
                 blocking.extend(policies);
             }
@@ -96,6 +98,14 @@ pub(super) fn hint(facts: &Facts, service: &Object) -> Option<String> {
     let restricting: Vec<&Policy> = targets().filter(is_restricted).flat_map(|(pod, _)| view.isolating(pod)).collect();
     (!restricting.is_empty())
         .then(|| format!("if connections fail: its clients are limited by {}", describe_policies(restricting)))
+}
+
+/// A Pod's address in the primary family of the Service or Pod that is connected to.
+pub(crate) fn address_for(facts: &Facts, pod: &Pod, destination: &Object) -> Option<IpAddr> {
+    if destination.text("/spec/ipFamilies/0") != "IPv6" && !destination.text("/status/podIP").contains(':') {
+        return pod.address.map(IpAddr::V4);
+    }
+    trireme_netpol::pod_ips(&facts.find("Pod", &pod.namespace, &pod.name)?.0).into_iter().find(IpAddr::is_ipv6)
 }
 
 /// `NetworkPolicy default/a` or `NetworkPolicies default/a, default/b`.
