@@ -33,9 +33,11 @@ use trireme_client::{
 
 use crate::common::{label_index, owner, pods};
 use crate::devices::{self, eviction};
+use crate::endpointslice::selector_index;
 use crate::informers::Informers;
 use crate::interner::Interner;
 use crate::leases::Leases;
+use crate::nodes::ipam;
 use crate::slim::Pod;
 use crate::{Config, bootstrap, token_secrets, volumes};
 
@@ -260,7 +262,8 @@ impl Cluster {
     }
 
     pub(crate) fn services(&self) -> Informer<Service> {
-        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
+        self.informers
+            .get_or_start(|| self.sharded().index(selector_index::NAME, selector_index::values).start(&self.tasks))
     }
 
     pub(crate) fn slices(&self) -> Informer<EndpointSlice> {
@@ -317,7 +320,9 @@ impl Cluster {
                 status.images = None;
             }
         };
-        let start = || Informer::builder(&self.reader).transform(strip).start(&self.tasks);
+        let start = || {
+            Informer::builder(&self.reader).transform(strip).index(ipam::INDEX, ipam::index_values).start(&self.tasks)
+        };
         self.informers.get_or_start(start)
     }
 

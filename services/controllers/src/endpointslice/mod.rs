@@ -4,7 +4,9 @@ pub(crate) mod components;
 pub(crate) mod mirroring;
 mod plan;
 pub(crate) mod ports;
+pub(crate) mod selector_index;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::coordination::v1::Lease;
@@ -63,13 +65,9 @@ pub(crate) fn services_of(change: &Change<Pod>, services: &Store<Service>) -> Ve
         Change::Updated { old, new } => vec![old, new],
         Change::Added(pod) | Change::Deleted(pod) => vec![pod],
     };
-    let namespace = states[0].metadata.namespace.clone().unwrap_or_default();
-    services
-        .in_namespace(&namespace)
-        .into_iter()
-        .filter(|s| selector(s).is_some_and(|selector| states.iter().any(|p| selector.matches(&p.metadata.labels))))
-        .map(|s| s.key())
-        .collect()
+    let keys: BTreeSet<ObjectKey> =
+        states.into_iter().flat_map(|pod| selector_index::selecting(services, pod)).collect();
+    keys.into_iter().collect()
 }
 
 fn affects_endpoints(old: &Pod, new: &Pod) -> bool {

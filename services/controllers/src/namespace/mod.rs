@@ -20,6 +20,7 @@ use conditions::DeletionReport;
 
 const NAME: &str = "namespace";
 const FINALIZER: &str = "kubernetes";
+const PAGE_SIZE: i64 = 2000;
 
 struct Namespaces {
     client: Client,
@@ -75,48 +76,70 @@ fn finalizers(namespace: &Namespace) -> Vec<String> {
     namespace.spec.as_ref().and_then(|s| s.finalizers.clone()).unwrap_or_default()
 }
 
-async fn list(api: &Api<MetaObject>) -> Result<Vec<MetaObject>, Error> {
-    Ok(api.list(&ListParams::default()).await?.items)
+/// What is left of one resource.
+#[derive(Default)]
+struct Remaining {
+    total: usize,
+    /// Those that are not terminating yet.
+    live: usize,
+    /// The number of objects that have each finalizer.
+    finalizers: BTreeMap<String, usize>,
 }
 
-fn count_live(objects: &[MetaObject]) -> usize {
-    objects.iter().filter(|object| !object.is_deleting()).count()
+impl Remaining {
+    /// Counts page by page, so that memory does not grow with the namespace.
+    async fn count(api: &Api<MetaObject>) -> Result<Self, Error> {
+        let (mut remaining, mut params) = (Self::default(), first_page());
+        loop {
+            let page = api.list(&params).await?;
+            for object in &page.items {
+                remaining.total += 1;
+                remaining.live += usize::from(!object.is_deleting());
+                for finalizer in object.meta().finalizers.iter().flatten() {
+                    *remaining.finalizers.entry(finalizer.clone()).or_default() += 1;
+                }
+            }
+            params.continue_token = page.continue_token.filter(|token| !token.is_empty());
+            if params.continue_token.is_none() {
+                return Ok(remaining);
+            }
+        }
+    }
 }
 
-/// Deletes a collection, and returns what is left. A request for a large collection times out, so it is repeated as
-/// long as it makes progress.
-async fn delete_collection(api: &Api<MetaObject>) -> Result<Vec<MetaObject>, Error> {
-    let mut live = match list(api).await? {
-        objects if objects.iter().all(Object::is_deleting) => return Ok(objects),
-        objects => count_live(&objects),
-    };
+fn first_page() -> ListParams {
+    ListParams { limit: Some(PAGE_SIZE), ..ListParams::default() }
+}
+
+/// Deletes a collection. A request for a large one times out, so it is repeated as long as it makes progress.
+async fn delete_collection(api: &Api<MetaObject>) -> Result<Remaining, Error> {
+    let mut remaining = Remaining::count(api).await?;
+    if remaining.live == 0 {
+        return Ok(remaining);
+    }
     let background = DeleteParams::default().propagation(Propagation::Background);
     while let Err(error) = api.delete_collection(&background, &ListParams::default()).await {
         if !error.is_outcome_unknown() {
             return Err(error);
         }
-        let before = std::mem::replace(&mut live, count_live(&list(api).await?));
-        if live >= before {
+        let before = std::mem::replace(&mut remaining, Remaining::count(api).await?);
+        if remaining.live >= before.live {
             return Err(error);
         }
     }
-    list(api).await
+    Remaining::count(api).await
 }
 
 /// Like [`delete_collection`], for a resource that lacks that verb.
-async fn delete_each(api: &Api<MetaObject>) -> Result<Vec<MetaObject>, Error> {
-    let objects = list(api).await?;
-    if objects.iter().all(Object::is_deleting) {
-        return Ok(objects);
-    }
-    for object in objects.iter().filter(|object| !object.is_deleting()) {
+async fn delete_each(api: &Api<MetaObject>) -> Result<Remaining, Error> {
+    for object in api.list(&ListParams::default()).await?.items.iter().filter(|object| !object.is_deleting()) {
         let params = DeleteParams::uid(object.uid()).propagation(Propagation::Background);
         match api.delete(&object.key().name, &params).await {
             Err(error) if error.is_not_found() || error.is_conflict() => {}
             other => drop(other?),
         }
     }
-    list(api).await
+    Remaining::count(api).await
 }
 
 impl Namespaces {
@@ -151,18 +174,14 @@ impl Namespaces {
             delete_each(&api).await
         };
         match remaining {
-            Ok(remaining) if remaining.is_empty() => {}
+            Ok(remaining) if remaining.total == 0 => {}
             Ok(remaining) => {
                 // Upstream's format, which has a trailing dot for the core group.
                 let name = format!("{}.{}", served.resource.plural, served.resource.group);
-                report.remaining.insert(name, remaining.len());
-                let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-                for finalizer in remaining.iter().flat_map(|o| o.meta().finalizers.clone().unwrap_or_default()) {
-                    *counts.entry(finalizer).or_default() += 1;
+                report.remaining.insert(name, remaining.total);
+                for (finalizer, count) in remaining.finalizers {
+                    *report.finalizers.entry(finalizer).or_default() += count;
                 }
-                counts
-                    .into_iter()
-                    .for_each(|(finalizer, count)| *report.finalizers.entry(finalizer).or_default() += count);
             }
             // The resource is no longer served, or cannot be listed.
             Err(error) if error.is_not_found() || error.code() == Some(405) => {}
@@ -184,7 +203,7 @@ impl Namespaces {
     /// When to check again. Pods may use their whole grace period, and no event signals completion.
     async fn requeue_delay(&self, namespace: &Namespace) -> Duration {
         let name = namespace.key().name;
-        let pod_list = self.client.namespaced::<Pod>(&name).list(&ListParams::default()).await;
+        let pod_list = self.client.namespaced::<Pod>(&name).list(&first_page()).await;
         let unfinished = pod_list.iter().flat_map(|l| &l.items).filter(|p| !pods::is_finished(p));
         let grace = unfinished.filter_map(|p| p.spec.as_ref()?.termination_grace_period_seconds).max().unwrap_or(0);
         let deleted_at = namespace.meta().deletion_timestamp.as_ref().map(|t| t.0).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Allocates a Pod CIDR of each family to each node.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -17,6 +17,8 @@ use super::record_status_event;
 use crate::cluster::Cluster;
 
 const NAME: &str = "node-ipam";
+/// The index of Nodes by their Pod CIDRs.
+pub(crate) const INDEX: &str = "pod-cidr";
 
 /// The default of `--node-cidr-mask-size`.
 const DEFAULT_BITS_IPV4: u8 = 24;
@@ -92,21 +94,53 @@ impl CidrSet {
     }
 
     /// The indexes of the node CIDRs that a range of any size overlaps.
-    fn overlapping_indexes(self, cidr: &str) -> Option<RangeInclusive<usize>> {
-        let (used, all): (IpNet, _) = (cidr.parse().ok()?, self.cluster_cidr);
+    fn overlapping_indexes(self, used: IpNet) -> Option<RangeInclusive<usize>> {
+        let all = self.cluster_cidr;
         let overlap = if all.contains(&used) { used } else { used.contains(&all).then_some(all)? };
         let index = |address| usize::try_from((to_number(address) - to_number(all.addr())) >> self.host_bits()).ok();
         Some(index(overlap.network())?..=index(overlap.broadcast())?)
     }
 
-    /// The first unused range.
-    fn first_free<'a>(self, used: impl IntoIterator<Item = &'a str>) -> Option<String> {
-        let mut is_used = vec![false; self.count() as usize];
-        used.into_iter()
-            .filter_map(|cidr| self.overlapping_indexes(cidr))
-            .for_each(|indexes| is_used[indexes].fill(true));
-        (0..self.count()).find(|index| !is_used[*index as usize]).map(|index| self.range(index))
+    /// The first free range from `start` on, wrapping around, and its index.
+    fn find_free(
+        self,
+        nodes: &Store<Node>,
+        start: u32,
+        is_assigned: impl Fn(&String) -> bool,
+    ) -> Option<(u32, String)> {
+        // A range of this size is found by its text. Others are rare: they predate a change of the flags.
+        let other_sizes = (0..=self.cluster_cidr.max_prefix_len()).filter(|bits| *bits != self.node_bits);
+        let others = other_sizes.flat_map(|bits| nodes.by_index(INDEX, &size_value(self.cluster_cidr, bits)));
+        let covered = others.flat_map(|node| Vec::from_iter(pod_cidrs(&node)));
+        let covered = Vec::from_iter(covered.filter_map(|used| self.overlapping_indexes(used)));
+        let indexes = (0..self.count()).map(|offset| (start + offset) % self.count());
+        let uncovered = indexes.filter(|index| !covered.iter().any(|indexes| indexes.contains(&(*index as usize))));
+        let mut candidates = uncovered.map(|index| (index, self.range(index)));
+        candidates.find(|(_, range)| nodes.count_by_index(INDEX, range) == 0 && !is_assigned(range))
     }
+}
+
+fn pod_cidrs(node: &Node) -> impl Iterator<Item = IpNet> {
+    let texts = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));
+    texts.filter_map(|text| text.parse().ok()).map(|range: IpNet| range.trunc())
+}
+
+fn size_value(family: IpNet, bits: u8) -> String {
+    format!("{bits} of {}", family.max_prefix_len())
+}
+
+/// A Node's values in [`INDEX`]: each of its ranges, and the size of each.
+pub(crate) fn index_values(node: &Node) -> Vec<String> {
+    let values = pod_cidrs(node).flat_map(|range| [range.to_string(), size_value(range, range.prefix_len())]);
+    BTreeSet::from_iter(values).into_iter().collect()
+}
+
+#[derive(Default)]
+struct Allocations {
+    /// The assignments that the informer has not seen yet, by node.
+    pending: BTreeMap<String, Vec<String>>,
+    /// For each family, the index after the last assignment. As upstream, a released range is reused last.
+    next: [u32; 2],
 }
 
 struct Ipam {
@@ -114,8 +148,7 @@ struct Ipam {
     events: EventRecorder,
     nodes: Store<Node>,
     ranges: Vec<CidrSet>,
-    /// The assignments that the informer has not seen yet.
-    assigned: Mutex<BTreeMap<String, Vec<String>>>,
+    allocations: Mutex<Allocations>,
 }
 
 /// Builds the controller and its reconciler.
@@ -127,7 +160,7 @@ pub(crate) fn controller(cluster: &Cluster, ranges: Vec<CidrSet>) -> (Controller
         events: cluster.event_recorder("cidrAllocator"),
         nodes: nodes.store(),
         ranges,
-        assigned: Mutex::default(),
+        allocations: Mutex::default(),
     };
     (controller, Arc::new(reconciler))
 }
@@ -141,10 +174,11 @@ impl Reconciler for Ipam {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let node = self.nodes.get(key).filter(|n| !n.is_deleting() && pod_cidr(n).is_none());
         let Some(node) = node else {
-            self.assigned.lock().remove(&key.name);
+            self.allocations.lock().pending.remove(&key.name);
             return Ok(Action::Done);
         };
-        let Some(ranges) = self.allocate(&key.name) else {
+        let allocated = self.allocations.lock().allocate(&self.ranges, &self.nodes, &key.name);
+        let Some(ranges) = allocated else {
             record_status_event(&self.events, &node, "CIDRNotAvailable");
             return Err(ReconcileError::other("no Pod CIDR is available"));
         };
@@ -164,93 +198,81 @@ impl Reconciler for Ipam {
     }
 }
 
-impl Ipam {
-    fn allocate(&self, name: &str) -> Option<Vec<String>> {
-        allocate(&self.ranges, &self.nodes.list(), &mut self.assigned.lock(), name)
+impl Allocations {
+    /// The ranges that are already assigned to this node, or else a free one of each family.
+    fn allocate(&mut self, sets: &[CidrSet], nodes: &Store<Node>, name: &str) -> Option<Vec<String>> {
+        // This worker may have missed the deletion of a node, or another worker's assignment.
+        self.pending
+            .retain(|node, _| nodes.get(&ObjectKey::cluster(node)).is_some_and(|node| pod_cidr(&node).is_none()));
+        // Another worker may have assigned one to another node while this worker was not the leader.
+        let is_unused = |ranges: &&Vec<String>| ranges.iter().all(|range| nodes.count_by_index(INDEX, range) == 0);
+        if let Some(ranges) = self.pending.get(name).filter(is_unused) {
+            return Some(ranges.clone());
+        }
+        let is_assigned = |range: &String| self.pending.values().any(|ranges| ranges.contains(range));
+        let free = sets.iter().zip(self.next).map(|(set, start)| set.find_free(nodes, start, is_assigned));
+        let (indexes, ranges): (Vec<u32>, Vec<String>) = free.collect::<Option<_>>()?;
+        self.next.iter_mut().zip(indexes).for_each(|(next, index)| *next = index + 1);
+        self.pending.insert(name.to_owned(), ranges.clone());
+        Some(ranges)
     }
-}
-
-/// The ranges that are already assigned to this node, or else a free one of each family.
-fn allocate(
-    sets: &[CidrSet],
-    nodes: &[Arc<Node>],
-    assigned: &mut BTreeMap<String, Vec<String>>,
-    name: &str,
-) -> Option<Vec<String>> {
-    // This worker may have missed the deletion of a node, or another worker's assignment.
-    let unassigned = nodes.iter().filter(|n| pod_cidr(n).is_none()).filter_map(|n| n.metadata.name.as_deref());
-    let unassigned: HashSet<&str> = unassigned.collect();
-    assigned.retain(|node, _| unassigned.contains(node.as_str()));
-    let specs = || nodes.iter().flat_map(|node| &node.spec);
-    let in_use = || specs().flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));
-    // Another worker may have assigned one to another node while this worker was not the leader.
-    if let Some(ranges) = assigned.get(name).filter(|ranges| !in_use().any(|used| ranges.contains(used))) {
-        return Some(ranges.clone());
-    }
-    let free = |set: &CidrSet| set.first_free(in_use().chain(assigned.values().flatten()).map(String::as_str));
-    let ranges: Vec<String> = sets.iter().map(free).collect::<Option<_>>()?;
-    assigned.insert(name.to_owned(), ranges.clone());
-    Some(ranges)
 }
 
 #[cfg(test)]
 mod tests {
+    use trireme_client::informer::IndexFn;
+
     use super::*;
 
-    #[test]
-    fn ranges_are_allocated_in_order_and_once() {
-        let ranges = CidrSet::parse("10.244.0.0/16", 24).unwrap();
-        assert_eq!(ranges.first_free([]).unwrap(), "10.244.0.0/24");
-        assert_eq!(ranges.first_free(["10.244.0.0/24", "10.244.2.0/24"]).unwrap(), "10.244.1.0/24");
-        assert_eq!(ranges.first_free(["10.244.0.0/23", "192.168.0.0/24"]).unwrap(), "10.244.2.0/24");
-        assert_eq!(ranges.first_free(["10.0.0.0/8"]), None);
+    /// Nodes with their comma-separated ranges.
+    fn nodes(nodes: &[(&str, &str)]) -> Store<Node> {
+        let node = |(name, ranges): &(&str, &str)| {
+            let ranges = Vec::from_iter(ranges.split_terminator(','));
+            let spec = json!({"podCIDR": ranges.first(), "podCIDRs": ranges});
+            serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
+        };
+        let index: IndexFn<Node> = Arc::new(index_values);
+        Store::of(vec![(INDEX, index)], nodes.iter().map(node))
     }
 
     #[test]
-    fn a_small_range_is_exhausted() {
-        let ranges = CidrSet::parse("10.1.0.0/25", 26).unwrap();
-        assert_eq!(ranges.first_free(["10.1.0.0/26"]).unwrap(), "10.1.0.64/26");
-        assert_eq!(ranges.first_free(["10.1.0.0/26", "10.1.0.64/26"]), None);
+    fn a_node_gets_the_first_free_range_of_each_family() {
+        for (cidrs, bits, used, expected) in [
+            ("10.244.0.0/16", 24, "", Some("10.244.0.0/24")),
+            ("10.244.0.0/16", 24, "10.244.0.0/24", Some("10.244.1.0/24")),
+            ("10.244.0.0/16", 24, "10.244.0.0/23", Some("10.244.2.0/24")),
+            ("10.244.0.0/16", 24, "10.244.0.128/25", Some("10.244.1.0/24")),
+            ("10.244.0.0/16", 24, "192.168.0.0/23", Some("10.244.0.0/24")),
+            ("10.244.0.0/16", 24, "10.0.0.0/8", None),
+            ("fd00::/56,10.1.0.0/16", 24, "fd00:0::/64,10.1.0.0/24", Some("fd00:0:0:1::/64,10.1.1.0/24")),
+            ("fd01::/112", 120, "", Some("fd01::/120")),
+            ("10.1.0.0/16,fd00::/64", 24, "fd00::/64", None),
+        ] {
+            let sets = MaskSizes::default().divide(cidrs, bits).unwrap();
+            let ranges = Allocations::default().allocate(&sets, &nodes(&[("a", used)]), "b");
+            assert_eq!(ranges.map(|ranges| ranges.join(",")).as_deref(), expected, "{cidrs} with {used}");
+        }
     }
 
     #[test]
     fn the_range_of_a_deleted_node_is_released() {
-        let node = |name: &str, range: Option<&str>| -> Arc<Node> {
-            Arc::new(serde_json::from_value(json!({"metadata": {"name": name}, "spec": {"podCIDR": range}})).unwrap())
+        let (set, mut allocations) = (CidrSet::parse("10.1.0.0/24", 25).unwrap(), Allocations::default());
+        let mut allocate = |all: &[(&str, &str)], name: &str| {
+            allocations.allocate(&[set], &nodes(all), name).map(|found| found.concat())
         };
-        let (ranges, mut assigned) = (CidrSet::parse("10.1.0.0/24", 25).unwrap(), BTreeMap::new());
-        let mut allocate = |nodes: &[Arc<Node>], name: &str| {
-            allocate(&[ranges], nodes, &mut assigned, name).map(|ranges| ranges.concat())
-        };
-        let (first, second) = ("10.1.0.0/25", "10.1.0.128/25");
-        assert_eq!(allocate(&[node("a", None), node("b", None)], "a").as_deref(), Some(first));
-        assert_eq!(
-            allocate(&[node("a", None), node("b", None)], "a").as_deref(),
-            Some(first),
-            "the assignment is stable"
-        );
-        assert_eq!(allocate(&[node("a", None), node("b", None)], "b").as_deref(), Some(second));
-        assert_eq!(allocate(&[node("a", None), node("b", None), node("c", None)], "c"), None);
+        let (first, second, new) = ("10.1.0.0/25", "10.1.0.128/25", [("a", ""), ("b", ""), ("c", "")]);
+        assert_eq!(allocate(&new, "a").as_deref(), Some(first));
+        assert_eq!(allocate(&new, "a").as_deref(), Some(first), "the assignment is stable");
+        assert_eq!(allocate(&new, "b").as_deref(), Some(second));
+        assert_eq!(allocate(&new, "c"), None);
         // Another worker handled the deletion of "a".
-        assert_eq!(allocate(&[node("b", Some(second)), node("c", None)], "c").as_deref(), Some(first));
-    }
-
-    #[test]
-    fn a_node_gets_a_range_of_each_family_in_the_order_of_the_flag() {
-        let spec = json!({"podCIDR": "fd00::/64", "podCIDRs": ["fd00::/64", "10.1.0.0/24"]});
-        let nodes = [Arc::new(serde_json::from_value(json!({"metadata": {"name": "a"}, "spec": spec})).unwrap())];
-        let next = |cidrs, general| {
-            allocate(&MaskSizes::default().divide(cidrs, general).unwrap(), &nodes, &mut BTreeMap::new(), "b")
-        };
-        assert_eq!(next("fd00::/56,10.1.0.0/16", 24).unwrap(), ["fd00:0:0:1::/64", "10.1.1.0/24"]);
-        assert_eq!(next("fd01::/112", 120).unwrap(), ["fd01::/120"]);
-        assert_eq!(next("10.1.0.0/16,fd00::/64", 24), None, "one family is exhausted");
-        assert!(MaskSizes::default().divide("10.1.0.0/16,10.2.0.0/16", 24).unwrap_err().contains("each family"));
+        assert_eq!(allocate(&[("b", second), ("c", "")], "c").as_deref(), Some(first));
     }
 
     #[test]
     fn parse_errors_name_the_flag() {
         assert!(CidrSet::parse("10.244.0.0", 24).unwrap_err().contains("--cluster-cidr"));
         assert!(CidrSet::parse("10.244.0.0/25", 24).unwrap_err().contains("--node-cidr-mask-size"));
+        assert!(MaskSizes::default().divide("10.1.0.0/16,10.2.0.0/16", 24).unwrap_err().contains("each family"));
     }
 }
