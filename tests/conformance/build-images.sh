@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Usage: build-images.sh DIR [all|sample]
+# Usage: build-images.sh DIR [all|sample|dra]
 #
 # Builds stand-ins for the conformance tests' images from Go modules and Debian packages into DIR/img/oci, so that no registry
 # is needed. Finished steps are not repeated. Needs root on x86-64 Debian, with go, gcc, make, bzip2 and debootstrap.
 # `sample` leaves out three Go binaries that take long to compile, and that the tests of sample.txt do not use.
+# `dra` is `sample` with the drivers that the tests of dra.txt deploy.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 dir=$(mkdir -p "${1:?usage: build-images.sh DIR}" && cd "$1" && pwd)
@@ -33,10 +34,16 @@ for package in agnhost nonewprivs resource-consumer resource-consumer/consume-cp
     fi
 done
 if [ "$set" = all ]; then
+    go build -ldflags "-s -w" -o "$dir/bin/" k8s.io/kubernetes/test/images/regression-issue-74839
     build_go_tool coredns github.com/coredns/coredns v1.15.0
     build_go_tool sample-apiserver k8s.io/sample-apiserver v0.29.2
     build_go_tool etcd go.etcd.io/etcd/server/v3 v3.7.3
     build_go_tool etcdctl go.etcd.io/etcd/etcdctl/v3 v3.7.3
+fi
+if [ "$set" = dra ]; then
+    cd "$dir/src/kubernetes"
+    go build -ldflags "-s -w" -o "$dir/bin/socket-proxy" "$here/socket-proxy.go"
+    go build -ldflags "-s -w" -o "$dir/bin/sample-device-plugin" k8s.io/kubernetes/test/images/sample-device-plugin
 fi
 if missing bin/pause; then
     gcc -Os -static -s -o "$dir/bin/pause" "$kubernetes/build/pause/linux/pause.c"
@@ -52,7 +59,7 @@ keyring=/usr/share/keyrings/debian-archive-keyring.gpg
 
 if missing img/base; then
     packages=bash,curl,wget,procps,bind9-dnsutils,netcat-openbsd,iproute2,iperf,socat,util-linux,perl
-    packages+=,nginx-light,stress,ca-certificates,iputils-ping
+    packages+=,nginx-light,stress,ca-certificates,iputils-ping,conntrack
     debootstrap --keyring="$keyring" --variant=minbase --include="$packages" bookworm "$dir/img/base.tmp" "$mirror" >/dev/null
     rm -rf "$dir"/img/base.tmp/{var/cache/apt/{*.bin,archives/*.deb},var/lib/apt/lists/*,usr/share/{doc,man,locale}}
     mv "$dir/img/base.tmp" "$dir/img/base"

@@ -51,7 +51,7 @@ class Builder:
         return file(path or name, self._binaries / name, mode)
 
     def _optional(self, name: str, path: str = "") -> list[Entry]:
-        """A binary that only the complete set of images has."""
+        """A binary that only some sets of images have."""
         return [self._binary(name, path)] if (self._binaries / name).exists() else []
 
     def _scratch_images(self) -> None:
@@ -81,6 +81,10 @@ class Builder:
         binaries = [*self._optional("etcd", "usr/local/bin/etcd"), *self._optional("etcdctl", "usr/local/bin/etcdctl")]
         etcd = layer(directory("usr/local"), directory("usr/local/bin"), *binaries)
         image(f"{REGISTRY}/etcd:3.7.0-0", [busybox, etcd], cmd=["etcd"])
+        proxy = layer(*self._optional("socket-proxy", "hostpathplugin"))
+        image(f"{REGISTRY}/sig-storage/hostpathplugin:v1.17.1", [busybox, proxy], ["/hostpathplugin"])
+        plugin = layer(*self._optional("sample-device-plugin"))
+        image(f"{E2E}/sample-device-plugin:1.8.0", [busybox, plugin], ["/sample-device-plugin"])
 
     def _debian_images(self, debian: Descriptor) -> None:
         layer, image = self._layout.layer, self._layout.image
@@ -88,6 +92,9 @@ class Builder:
         for tag in ("1.27.0-2", "1.28.0-2"):
             image(f"{E2E}/nginx:{tag}", [debian, nginx], cmd=["nginx", "-g", "daemon off;"], ports=[80])
         image(f"{E2E}/glibc-dns-testing:2.1.1", [debian, layer(*self._optional("coredns"))], cmd=["bash"])
+        image(f"{REGISTRY}/build-image/distroless-iptables:v0.9.9", [debian], cmd=["bash"])
+        server = layer(*self._optional("regression-issue-74839"))
+        image(f"{E2E}/regression-issue-74839:1.5", [debian, server], ["/regression-issue-74839"])
         setuid = layer(self._binary("nonewprivs", "usr/local/bin/nnp", 0o6755))
         image(f"{E2E}/nonewprivs:1.4", [debian, setuid], cmd=["nnp"])
         consumer = layer(self._binary("resource-consumer", "consumer"), self._binary("consume-cpu"))

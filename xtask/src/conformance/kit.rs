@@ -28,6 +28,7 @@ const IMAGE_TOOLS: &[(&str, &str)] =
 pub(crate) enum Images {
     All,
     Sample,
+    Dra,
 }
 
 /// The output of the build scripts in `tests/conformance`.
@@ -55,6 +56,7 @@ impl Kit {
         let set = match images {
             Images::All => "all",
             Images::Sample => "sample",
+            Images::Dra => "dra",
         };
         if self.directory.join(format!("img/{set}.done")).is_file() {
             return Ok(());

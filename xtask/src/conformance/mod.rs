@@ -41,6 +41,9 @@ pub(crate) struct Options {
     /// Run upstream's NetworkPolicy tests for TCP and UDP, which are listed in `netpol.txt`.
     #[arg(long, conflicts_with_all = ["quick", "extended"])]
     netpol: bool,
+    /// Run upstream's tests of generally available DRA features, which are listed in `dra.txt`.
+    #[arg(long, conflicts_with_all = ["quick", "extended", "netpol", "stock_network"])]
+    dra: bool,
     /// The proxy mode of the nodes.
     #[arg(long, value_name = "MODE", value_parser = ["nftables", "iptables"])]
     proxy_mode: Option<String>,
@@ -62,7 +65,7 @@ pub(crate) struct Options {
 impl Options {
     /// The name of the chosen list and of its pass list; `None` for the conformance tests.
     fn list_name(&self) -> Option<&'static str> {
-        self.extended.then_some("extended").or(self.netpol.then_some("netpol"))
+        self.extended.then_some("extended").or(self.netpol.then_some("netpol")).or(self.dra.then_some("dra"))
     }
 
     fn includes(&self, test: &Test) -> bool {
@@ -91,7 +94,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let all = options.list_name().map_or_else(list::all, list::from_file)?;
     let tests = options.select(&all)?;
     if !container::is_inside() {
-        prepare(&tests)?;
+        if options.dra { prepare_nodes(Images::Dra) } else { prepare(&tests) }?;
         if options.stock_network {
             stock_network::prepare()?;
         }
