@@ -46,8 +46,12 @@ pub(crate) async fn create(host: &Host, pod: &Pod, attempt: u32) -> Result<Sandb
 
 /// Has the DRA drivers prepare the Pod's claims. A failure is also recorded as an event.
 pub(crate) async fn prepare_claims(host: &Host, pod: &Pod) -> Result<()> {
-    let Some(claims) = &host.config.claims else { return Ok(()) };
-    claims.prepare(pod).await.inspect_err(|error| {
+    let outcome = match &host.config.claims {
+        Some(claims) => claims.prepare(pod).await,
+        None if view::spec(pod).resource_claims.as_ref().is_none_or(Vec::is_empty) => Ok(()),
+        None => Err(crate::error::Error::Pod("resourceClaims need an API server".to_owned())),
+    };
+    outcome.inspect_err(|error| {
         let message = format!("Failed to prepare dynamic resources: {error}");
         host.api.events.pod(pod, None, true, "FailedPrepareDynamicResources", message);
     })

@@ -60,8 +60,15 @@ impl DeviceInformers {
             self.classes.sync_to_latest(client, tasks),
             self.taint_rules.sync_to_latest(client, tasks),
         );
-        // Older API servers have the group without DeviceTaintRules.
-        let taint_rules = taint_rules.or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) });
+        // Older API servers have the group without DeviceTaintRules, and their RBAC then denies the request.
+        let is_unserved = async || {
+            let is_rules = |served: &trireme_client::ServedResource| served.resource.plural == "devicetaintrules";
+            client.discover().await.is_ok_and(|discovery| !discovery.resources.iter().any(is_rules))
+        };
+        let taint_rules = match taint_rules {
+            Err(error) if error.is_not_found() || is_unserved().await => Ok(()),
+            result => result,
+        };
         claims.and(slices).and(classes).and(taint_rules).map_err(|error| {
             format!(
                 "dynamic resource allocation is unavailable until the scheduler restarts: resource.k8s.io/v1: {error}"

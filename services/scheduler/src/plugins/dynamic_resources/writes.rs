@@ -10,6 +10,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{ContainerExtendedResourceRequest, Pod};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimStatus};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 use trireme_client::backoff::Backoff;
 use trireme_client::{Api, Client, DeleteParams, Error, Object as _, ObjectKey, Patch, PatchParams, PostParams};
 use trireme_machinery::status::Status;
@@ -22,6 +23,8 @@ use crate::model::PodInfo;
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 /// The claim controller and the drivers also write claims.
 const MAX_CONFLICTS: usize = 8;
+/// How long an API server may still be working on an earlier attempt.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Writes for one Pod.
 pub(super) struct Writer {
@@ -176,15 +179,49 @@ fn has_same_devices(a: &ResourceClaim, b: &ResourceClaim) -> bool {
     a == b
 }
 
+/// Repeats a request until its outcome is known. A failed admission webhook is a 500 too, but then nothing was stored,
+/// and its backend may be waiting for this scheduler.
 async fn until_known<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F) -> Result<T, Error> {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
+    let mut last_unknown: Option<Instant> = None;
     loop {
         match request().await {
             Err(error) if error.is_outcome_unknown() || error.is_too_many_requests() => {
+                if error.code() != Some(500) || !error.to_string().contains("failed calling webhook") {
+                    last_unknown = Some(Instant::now());
+                } else if last_unknown.is_none_or(|at| at.elapsed() > REQUEST_TIMEOUT) {
+                    return Err(error);
+                }
                 tracing::warn!("retrying a request for a ResourceClaim: {error}");
                 tokio::time::sleep(backoff.next_delay()).await;
             }
             result => return result,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicUsize;
+
+    use super::*;
+
+    async fn attempts(messages: &[&str]) -> usize {
+        let count = AtomicUsize::new(0);
+        let request = || async {
+            let message = messages[count.fetch_add(1, Ordering::Relaxed).min(messages.len() - 1)];
+            Err::<(), Error>(Status::internal(message).into())
+        };
+        until_known(request).await.unwrap_err();
+        count.into_inner()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failing_webhook_ends_the_retries_once_no_earlier_attempt_can_succeed() {
+        let webhook = "failed calling webhook \"a.example.com\": connection refused";
+        assert_eq!(attempts(&[webhook]).await, 1);
+        let started = Instant::now();
+        attempts(&["etcdserver: request timed out", webhook]).await;
+        assert!(started.elapsed() > REQUEST_TIMEOUT);
     }
 }
