@@ -186,8 +186,12 @@ impl Config {
         let thresholds = settings.hard_thresholds(flags.eviction_hard.as_deref())?;
         let cgroups = settings.cgroups()?;
         let reserved = cgroups.reserved.iter().map(|(resource, amount)| (resource.clone(), amount.to_string()));
-        // The IPv6 wildcard accepts both families.
-        let wildcard = if flags.node_ip.as_ref().is_some_and(|ips| ips.contains(':')) { "::" } else { "0.0.0.0" };
+        // Clients use the first address. The IPv6 wildcard accepts both families.
+        let wildcard = if flags.node_ip.as_ref().is_some_and(|ips| ips.split(',').take(1).any(|ip| ip.contains(':'))) {
+            "::"
+        } else {
+            "0.0.0.0"
+        };
         Ok(Self {
             client: ClientArgs {
                 kube_api_qps: flags.client.kube_api_qps.or(file.kube_api_qps.filter(|qps| *qps > 0).map(f64::from)),

@@ -75,9 +75,16 @@ impl Agent {
     /// # Errors
     /// The first step that failed. The other steps still run, except for writing the CNI configuration.
     pub async fn sync(&mut self, triggers: &Triggers) -> Result<bool, Error> {
-        let Some(plans) = plan_families(&self.nodes.list(), &self.settings, &self.cluster_cidrs) else {
+        let Some(mut plans) = plan_families(&self.nodes.list(), &self.settings, &self.cluster_cidrs) else {
             return Ok(false);
         };
+        // Unless `--cluster-cidr` asks for both families, a node without IPv6 keeps its IPv4 network.
+        if plans.len() > 1 && self.cluster_cidrs.is_empty() && !system::has_ipv6() {
+            plans.retain(|plan| plan.family() == Family::Ipv4);
+            if self.applied.as_ref() != Some(&plans) {
+                tracing::warn!("ignoring the IPv6 Pod CIDR, because IPv6 is disabled on this node");
+            }
+        }
         if self.applied.as_ref() == Some(&plans) {
             // Only repairs drift, which gets no span.
             self.apply(&plans).await?;

@@ -66,7 +66,11 @@ pub(crate) fn plan_families(
     for family in pod_cidrs(local_node).map(|range| Family::of(range.addr())) {
         let cluster_cidr = cluster_cidrs.iter().copied().find(|range| family.has(range.addr()));
         if (cluster_cidr.is_some() || cluster_cidrs.is_empty()) && plans.iter().all(|plan| plan.family() != family) {
-            plans.push(plan_family(nodes, settings, family, cluster_cidr)?);
+            match plan_family(nodes, settings, family, cluster_cidr) {
+                // Nobody has asked for IPv6, so it must not cost the node its IPv4.
+                None if cluster_cidrs.is_empty() && family == Family::Ipv6 => {}
+                plan => plans.push(plan?),
+            }
         }
     }
     if let (Some(range), []) = (pod_cidrs(local_node).next(), plans.as_slice()) {

@@ -80,10 +80,14 @@ pub(crate) async fn enable_family_forwarding(family: Family) -> Result<bool, Err
     Ok(enable_sysctl(family.select(FILTER_BRIDGED_IPV4, FILTER_BRIDGED_IPV6))? || forwarding)
 }
 
+pub(crate) fn has_ipv6() -> bool {
+    std::fs::read_to_string(DISABLE_IPV6).is_ok_and(|value| value.trim() == "0")
+}
+
 /// Keeps the routes that the host has learned from router advertisements.
 fn enable_ipv6_forwarding() -> Result<bool, Error> {
     let failed = |reason: String| Error::Failed { command: "enable IPv6 forwarding".to_owned(), reason };
-    if !std::fs::read_to_string(DISABLE_IPV6).is_ok_and(|value| value.trim() == "0") {
+    if !has_ipv6() {
         return Err(failed("IPv6 is disabled on this node; set net.ipv6.conf.default.disable_ipv6 to 0".to_owned()));
     }
     trireme_netlink::enable_ipv6_forwarding().map_err(|error| failed(error.to_string()))

@@ -59,7 +59,7 @@ pub struct Args {
     #[arg(long)]
     pub(crate) localhost_endpoints: bool,
     /// How long a translated TCP connection survives after one side has closed it; 0s keeps the kernel's setting.
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_duration)]
     pub(crate) conntrack_tcp_timeout_close_wait: Duration,
     /// Distinguishes proxies that share a network namespace; it determines the names of the table and the chains.
     #[arg(long, value_name = "SUFFIX", default_value = "")]

@@ -50,6 +50,21 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     if mode == Mode::Nftables {
         nft::probe_expressions(first.family).await?;
     }
+    // As in kube-proxy, a second family that the host cannot serve must not affect the first.
+    let (primary, follows_node) = (first.family, first.cluster_cidrs.is_empty());
+    let mut usable = Vec::new();
+    for options in &options {
+        let probe = async {
+            mode.check_supported(options).await?;
+            if mode == Mode::Nftables { nft::probe_expressions(options.family).await } else { Ok(()) }
+        };
+        let needs_probe = options.family != primary && (follows_node || !options.cluster_cidrs.is_empty());
+        match if needs_probe { probe.await } else { Ok(()) } {
+            Ok(()) => usable.push(options.clone()),
+            Err(error) => tracing::warn!(family = ?options.family, %error, "not serving this IP family"),
+        }
+    }
+    let options = usable;
     let client = Client::new(Config::from_args(&args.client, "kube-proxy")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     client.record_spans(&tasks);

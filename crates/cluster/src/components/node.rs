@@ -123,6 +123,7 @@ pub(super) fn proxy(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
         // This mode's default would open the node ports on every interface of the user's machine.
         ProxyMode::Iptables => b.flags(&["--proxy-mode=iptables", "--nodeport-addresses=primary"]),
     }
+    b.flag("conntrack-tcp-timeout-close-wait", "1h");
     // Elsewhere its health endpoint is at kube-proxy's port already.
     if b.machine.control_plane().is_some() {
         b.flags(&["--localhost-endpoints"]);

@@ -341,6 +341,8 @@ fn only_an_ipv6_network_needs_ipv6_and_it_keeps_router_advertisements() {
     assert!(sync(second, tunnelled).1.unwrap());
     let error = sync(second, agent("n2", dir.path(), nodes(&Family::ALL, 2))).1.unwrap_err().to_string();
     assert!(error.contains("IPv6 is disabled on this node"), "{error}");
+    let unconfigured = agent("n2", dir.path(), nodes(&Family::ALL, 2)).with_cluster_cidrs(Vec::new());
+    assert!(sync(second, unconfigured).1.unwrap(), "without --cluster-cidr, IPv4 works alone");
 }
 
 #[test]
