@@ -216,6 +216,7 @@ disable_apparmor = {disable_apparmor}
 restrict_oom_score_adj = {restrict_oom_score}
 enable_unprivileged_ports = true
 enable_unprivileged_icmp = true
+enable_cdi = true
 image_pull_progress_timeout = "5m0s"
 stream_server_address = "127.0.0.1"
 stream_server_port = "{stream_port}"

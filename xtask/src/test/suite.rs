@@ -151,6 +151,7 @@ impl Suite {
                 setup::web::browser()?;
                 tools::JAEGER.ensure()?;
                 tools::SAMPLE_DEVICE_PLUGIN.ensure()?;
+                tools::CONTAINERD.iter().try_for_each(tools::GoBinary::ensure)?;
                 nextest::prepare()
             }
             Self::Golden | Self::Situations => golden::prepare(),
