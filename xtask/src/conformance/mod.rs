@@ -44,6 +44,12 @@ pub(crate) struct Options {
     /// Run upstream's tests of generally available DRA features, which are listed in `dra.txt`.
     #[arg(long, conflicts_with_all = ["quick", "extended", "netpol", "stock_network"])]
     dra: bool,
+    /// Run upstream's dual-stack tests, which are listed in `dual-stack.txt`, on a dual-stack cluster.
+    #[arg(long, conflicts_with_all = ["quick", "extended", "netpol", "dra", "stock_network", "ipv6"])]
+    dual_stack: bool,
+    /// Run the tests on an IPv6-only cluster.
+    #[arg(long, conflicts_with_all = ["stock_network", "update"])]
+    ipv6: bool,
     /// The proxy mode of the nodes.
     #[arg(long, value_name = "MODE", value_parser = ["nftables", "iptables"])]
     proxy_mode: Option<String>,
@@ -65,7 +71,9 @@ pub(crate) struct Options {
 impl Options {
     /// The name of the chosen list and of its pass list; `None` for the conformance tests.
     fn list_name(&self) -> Option<&'static str> {
-        self.extended.then_some("extended").or(self.netpol.then_some("netpol")).or(self.dra.then_some("dra"))
+        let lists =
+            [(self.extended, "extended"), (self.netpol, "netpol"), (self.dra, "dra"), (self.dual_stack, "dual-stack")];
+        lists.into_iter().find_map(|(is_chosen, name)| is_chosen.then_some(name))
     }
 
     fn includes(&self, test: &Test) -> bool {
@@ -159,7 +167,10 @@ pub(crate) fn pass_list_path(list_name: Option<&str>) -> PathBuf {
 fn execute(name: &str, tests: &[&Test], options: &Options) -> anyhow::Result<()> {
     let testbed = match options.stock_network {
         true => Testbed::with_stock_network()?,
-        false => Testbed::start(tests, options.proxy_mode.as_deref())?,
+        false => {
+            let family = options.dual_stack.then_some("dual").or(options.ipv6.then_some("ipv6"));
+            Testbed::start(tests, options.proxy_mode.as_deref(), family)?
+        }
     };
     let results = testbed.run(&paths::target().join("conformance").join(name), tests, options.processes)?;
     let passed = results.into_iter().filter_map(|(name, outcome)| (outcome == Outcome::Passed).then_some(name));

@@ -20,8 +20,9 @@ pub(crate) struct Testbed {
 
 impl Testbed {
     /// Starts a cluster, with nodes if one of the tests needs them.
-    pub(crate) fn start(tests: &[&Test], proxy_mode: Option<&str>) -> anyhow::Result<Self> {
-        Self::up(need_nodes(tests), proxy_mode.map(|mode| format!("--proxy-mode={mode}")))
+    pub(crate) fn start(tests: &[&Test], proxy_mode: Option<&str>, ip_family: Option<&str>) -> anyhow::Result<Self> {
+        let flags = [("proxy-mode", proxy_mode), ("ip-family", ip_family)];
+        Self::up(need_nodes(tests), flags.into_iter().filter_map(|(flag, value)| Some(format!("--{flag}={}", value?))))
     }
 
     /// Starts a cluster whose nodes have the components of [`stock_network`].
@@ -30,11 +31,11 @@ impl Testbed {
         stock_network::install(&testbed.cluster).map(|()| testbed)
     }
 
-    fn up(has_nodes: bool, argument: Option<String>) -> anyhow::Result<Self> {
+    fn up(has_nodes: bool, extra: impl IntoIterator<Item = String>) -> anyhow::Result<Self> {
         let kit = Kit::in_cache();
         let nodes = has_nodes.then(|| Nodes::prepare(&kit)).transpose()?;
         let mut arguments = nodes.as_ref().map_or_else(|| vec!["--nodes=0".to_owned()], Nodes::arguments);
-        arguments.extend(argument);
+        arguments.extend(extra);
         // The host's containerd may be too old for some tests, such as those of image volumes.
         let cluster = Cluster::up_with(&CONTAINERD, arguments)?;
         Ok(Self { registry: nodes.map(|nodes| nodes.serve_images(&cluster)).transpose()?, cluster })

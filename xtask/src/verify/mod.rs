@@ -96,7 +96,7 @@ fn run_step(step: Step, storage: &Storage) -> anyhow::Result<()> {
         return Ok(());
     }
     let result = match step {
-        Step::Conformance | Step::Iptables | Step::Netpol => {
+        Step::Conformance | Step::Iptables | Step::Ipv6 | Step::DualStack | Step::Dra | Step::Netpol => {
             conformance::prepare(&remaining)?;
             return run_batches(step, storage);
         }
@@ -123,7 +123,7 @@ fn run_batches(step: Step, storage: &Storage) -> anyhow::Result<()> {
     let remaining = progress.remaining();
     let batches = plan::batches(&remaining, &progress.pass_list, step.processes());
     netns::isolated(|| {
-        let testbed = Testbed::start(&remaining, step.proxy_mode())?;
+        let testbed = Testbed::start(&remaining, step.proxy_mode(), step.ip_family())?;
         for (index, batch) in batches.iter().enumerate() {
             println!("verify: {step}: batch {} of {}", index + 1, batches.len());
             let results = testbed.run(&storage.new_log_directory(step)?, &batch.tests, batch.processes)?;

@@ -20,6 +20,12 @@ pub(super) enum Step {
     Conformance,
     /// The conformance tests of sig-network again, with the proxies in iptables mode.
     Iptables,
+    /// The conformance tests of sig-network again, on an IPv6-only cluster.
+    Ipv6,
+    /// Upstream's dual-stack tests.
+    DualStack,
+    /// Upstream's tests of dynamic resource allocation.
+    Dra,
     /// Upstream's NetworkPolicy tests.
     Netpol,
     /// Upstream's tests beyond conformance.
@@ -35,8 +41,10 @@ impl Step {
     pub(super) fn tests(self) -> anyhow::Result<(Vec<Test>, BTreeSet<String>)> {
         let name = self.to_string();
         let (mut tests, list_name) = match self {
-            Self::Conformance | Self::Iptables => (list::all()?, None),
-            Self::Netpol | Self::Extended => (list::from_file(&name)?, Some(name.as_str())),
+            Self::Conformance | Self::Iptables | Self::Ipv6 => (list::all()?, None),
+            Self::DualStack | Self::Dra | Self::Netpol | Self::Extended => {
+                (list::from_file(&name)?, Some(name.as_str()))
+            }
             Self::Faults | Self::Slow => return Ok((vec![Test::named(&name)], [name].into())),
         };
         let path = conformance::pass_list_path(list_name);
@@ -44,7 +52,7 @@ impl Step {
         if let Some(unknown) = listed.iter().find(|name| !tests.iter().any(|test| test.name == **name)) {
             bail!("{}: there is no test {unknown}", path.display());
         }
-        if self == Self::Iptables {
+        if matches!(self, Self::Iptables | Self::Ipv6) {
             tests.retain(|test| test.group() == NETWORK);
             listed.retain(|name| tests.iter().any(|test| test.name == *name));
         }
@@ -58,6 +66,10 @@ impl Step {
 
     pub(super) fn proxy_mode(self) -> Option<&'static str> {
         (self == Self::Iptables).then_some("iptables")
+    }
+
+    pub(super) fn ip_family(self) -> Option<&'static str> {
+        (self == Self::Ipv6).then_some("ipv6").or((self == Self::DualStack).then_some("dual"))
     }
 }
 
