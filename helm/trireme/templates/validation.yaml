@@ -18,7 +18,15 @@
 {{- fail "the recorder and a cloud provider need a database: set postgres.enabled or postgres.external.url" }}
 {{- end }}
 
-{{- if eq .Values.network.podCIDR .Values.network.serviceCIDR }}
+{{- $prefixes := list }}
+{{- range list .Values.network.podCIDR .Values.network.serviceCIDR }}
+{{- $bits := "" }}
+{{- range splitList "/" . | first | splitList "." }}
+{{- $bits = printf "%s%08b" $bits (atoi .) }}
+{{- end }}
+{{- $prefixes = append $prefixes (trunc (splitList "/" . | last | atoi) $bits) }}
+{{- end }}
+{{- if or (hasPrefix (first $prefixes) (last $prefixes)) (hasPrefix (last $prefixes) (first $prefixes)) }}
 {{- fail "network.podCIDR and network.serviceCIDR must not overlap" }}
 {{- end }}
 

@@ -36,6 +36,8 @@ fn invalid_values_are_rejected_by_name() {
         ("store.persistence.size=8GB", "/store/persistence/size"),
         ("store.resources.limits.memory=lots", "/store/resources/limits/memory"),
         ("network.serviceCIDR=10.96.0.300/16", "/network/serviceCIDR"),
+        ("network.podCIDR=10.64.0.0/10", "must not overlap"),
+        ("network.serviceCIDR=10.244.16.0/20", "must not overlap"),
         ("apiserver.externalURL=http://api.example.com", "/apiserver/externalURL"),
         ("scheduler.extraArgs={v=4}", "/scheduler/extraArgs/0"),
         ("jaeger.sampling=1.5", "/jaeger/sampling"),
