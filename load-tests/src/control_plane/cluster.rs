@@ -137,8 +137,8 @@ fn controller_flags(pki: &Pki) -> Vec<String> {
     vec![
         "--use-service-account-credentials=true".to_owned(),
         "--allocate-node-cidrs=true".to_owned(),
-        // Room for 16,384 nodes.
-        "--cluster-cidr=10.128.0.0/10".to_owned(),
+        // Room for 32,768 nodes.
+        "--cluster-cidr=10.128.0.0/9".to_owned(),
         format!("--root-ca-file={}", pki.ca_file(CaName::Cluster).display()),
         format!("--service-account-private-key-file={}", pki.service_account_key().display()),
     ]

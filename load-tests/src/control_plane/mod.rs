@@ -3,16 +3,20 @@
 //!
 //! Each size runs on a new control plane ([`cluster`]) with simulated nodes ([`nodes`]), and goes through the same
 //! [`Phase`]s. The sides run one after the other, so that neither pays for the other's heartbeats.
+//!
+//! Overload is a result: missed Lease renewals, failed probes and NotReady nodes are counted, and the run continues.
 
 mod cluster;
 mod latency;
 mod nodes;
+mod peak;
 mod report;
+mod services;
 mod workload;
 
 use std::{path::PathBuf, str::FromStr, time::Duration};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::{
@@ -21,25 +25,30 @@ use crate::harness::{
 };
 use cluster::{Cluster, Side};
 use latency::Latencies;
+use nodes::Nodes;
+use peak::PeakSampler;
 use report::{Phase, Run, Usage};
 
 /// The largest cluster that Kubernetes supports.
-const CAPACITY: Size = Size { pods: 150_000, nodes: 5000 };
+const CAPACITY: Size = Size { pods: 150_000, nodes: 5000, services: 10_000 };
 /// The idle time between phases, in which status updates and Events are written.
 const IDLE_TIME: Duration = Duration::from_secs(3);
 /// The idle time in capacity mode, which spans several heartbeats of every node.
 const CAPACITY_IDLE_TIME: Duration = Duration::from_secs(30);
+/// The timeout of the requests that the report itself needs.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Options of the control plane benchmark.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// Cluster sizes, as PODS/NODES. The number of Pods must be a multiple of 50.
+    /// Cluster sizes, as PODS/NODES or PODS/NODES/SERVICES. The number of Pods must be a multiple of 50. With Services,
+    /// the Pods are reported as ready, and each Service selects those of one Deployment or a part of them.
     #[arg(long, value_delimiter = ',', default_value = "2000/100,20000/1000")]
     sizes: Vec<Size>,
     /// Control planes to measure.
     #[arg(long, value_delimiter = ',', default_value = "trireme,kubernetes")]
     sides: Vec<Side>,
-    /// Measure Trireme alone with 150,000 Pods on 5,000 nodes, and hold each state for 30 s.
+    /// Measure Trireme alone with 150,000 Pods, 5,000 nodes and 10,000 Services, and hold each state for 30 s.
     #[arg(long, conflicts_with_all = ["sizes", "sides"])]
     capacity: bool,
     /// How long to wait after the deletion for memory to be released, in seconds.
@@ -74,6 +83,7 @@ struct UpstreamBinaries {
 struct Size {
     pods: usize,
     nodes: usize,
+    services: usize,
 }
 
 /// Measures the phases of one run.
@@ -81,9 +91,12 @@ struct Meter<'a> {
     cluster: &'a Cluster,
     client: &'a Client,
     latencies: &'a Latencies,
+    peak: PeakSampler,
     machine: &'a mut Machine,
     timeout: Duration,
     phases: Vec<(Phase, Usage)>,
+    /// Why a renewal or a probe last failed.
+    last_error: Option<anyhow::Error>,
 }
 
 /// Prints a table for each run, then the comparison and the machine's load.
@@ -94,94 +107,134 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
         (&options.sizes[..], &options.sides[..], IDLE_TIME)
     };
     let mut machine = Machine::sample().await?;
-    let mut runs = Vec::new();
+    let (mut runs, mut unfinished) = (Vec::new(), 0);
     for &size in sizes {
         for &side in sides {
             let cluster = Cluster::start(side, &options.peers).await?;
+            let mut meter = Meter {
+                cluster: &cluster,
+                client: &cluster.connect().await?,
+                latencies: &Latencies::default(),
+                peak: PeakSampler::start(cluster.pids().into()),
+                machine: &mut machine,
+                timeout: Duration::from_secs(options.timeout),
+                phases: Vec::new(),
+                last_error: None,
+            };
             println!("{}", report::header(side, size));
-            let phases = run(&cluster, size, idle_time, options, &mut machine).await?;
-            runs.push(Run { side, size, phases });
+            match run(&mut meter, size, idle_time, Duration::from_secs(options.release_wait)).await {
+                Ok(()) => println!("\n{}", report::highest_memory(&meter.phases)),
+                Err(error) => {
+                    println!("\nThe run did not finish: {error:#}");
+                    unfinished += 1;
+                }
+            }
+            if let Some(error) = meter.last_error {
+                println!("The last failed renewal or probe: {error:#}");
+            }
+            runs.push(Run { side, size, phases: meter.phases });
         }
     }
     println!("\n{}\n{}", report::comparison(&runs), machine.description()?);
+    ensure!(unfinished == 0, "{unfinished} of {} runs did not finish", runs.len());
     Ok(())
 }
 
 /// Takes a cluster through all phases.
-async fn run(
-    cluster: &Cluster,
-    size: Size,
-    idle_time: Duration,
-    options: &Options,
-    machine: &mut Machine,
-) -> anyhow::Result<Vec<(Phase, Usage)>> {
-    let (client, latencies) = (&cluster.connect().await?, &Latencies::default());
+async fn run(meter: &mut Meter<'_>, size: Size, idle_time: Duration, release_wait: Duration) -> anyhow::Result<()> {
+    let Meter { cluster, client, latencies, .. } = *meter;
     workload::create_namespace(client, latency::NAMESPACE).await?;
     workload::create_namespace(client, workload::NAMESPACE).await?;
-    let timeout = Duration::from_secs(options.timeout);
-    let mut meter = Meter { cluster, client, latencies, machine, timeout, phases: Vec::new() };
-    meter.phase(Phase::Register, nodes::register(client, size.nodes)).await?;
+    let (nodes, probes) = (Nodes::connect(cluster, size.nodes).await?, cluster.connect().await?);
     let phases = async {
         let idle = |duration| async move {
             sleep(duration).await;
             Ok(())
         };
+        meter.phase(Phase::Register, nodes.register(client)).await?;
         meter.phase(Phase::Untaint, nodes::wait_until_schedulable(client)).await?;
         workload::warm_up(client).await?;
         meter.phase(Phase::Empty, idle(idle_time)).await?;
         meter.phase(Phase::Create, workload::deploy(client, workload::NAMESPACE, size.pods)).await?;
+        if size.services > 0 {
+            meter.phase(Phase::Expose, services::expose(client, size)).await?;
+        }
         meter.phase(Phase::Hold, idle(idle_time)).await?;
         meter.phase(Phase::Delete, workload::delete_namespace(client, workload::NAMESPACE)).await?;
         cluster.compact(workload::revision(client).await?).await?;
-        meter.phase(Phase::Compacted, idle(Duration::from_secs(options.release_wait))).await
+        meter.phase(Phase::Compacted, idle(release_wait)).await
     };
-    let (heartbeats, probes) = (cluster.connect().await?, cluster.connect().await?);
     tokio::select! {
-        finished = phases => finished?,
-        failed = nodes::renew_leases(&heartbeats, size.nodes, latencies) => failed.context("heartbeat")?,
-        failed = latency::probe(&probes, latencies) => failed.context("latency probe")?,
+        finished = phases => finished,
+        never = nodes.renew_leases(latencies) => match never {},
+        never = latency::probe(&probes, latencies) => match never {},
     }
-    Ok(meter.phases)
 }
 
 impl Meter<'_> {
-    /// Runs `work`, and prints and records what the cluster used meanwhile.
+    /// Runs `work`, and prints and records what the cluster used meanwhile. It prints that even if `work` fails.
     async fn phase(&mut self, phase: Phase, work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
         let pids = self.cluster.pids();
-        let (revision, snapshot) = (workload::revision(self.client).await?, CpuSnapshot::now(&pids)?);
+        let (revision, snapshot) = (query(workload::revision(self.client)).await, CpuSnapshot::now(&pids)?);
         let before = report::sample_components(pids)?;
         self.latencies.clear();
         let started = Instant::now();
-        timeout(self.timeout, work).await.with_context(|| format!("{phase}: timed out"))??;
+        let result = timeout(self.timeout, work).await.unwrap_or_else(|_| Err(anyhow!("timed out")));
+        let seconds = started.elapsed().as_secs_f64();
+        // Between phases too, the peak and the failures are counted, so that none is lost.
+        let (highest_mib, failures) = (self.peak.take(), self.latencies.failures.take());
+        let after = report::sample_components(pids);
         let usage = Usage {
-            seconds: started.elapsed().as_secs_f64(),
-            components: report::delta(before, report::sample_components(pids)?),
+            seconds,
+            components: after.map(|after| report::delta(before, after)).unwrap_or_default(),
             slowest_p99: self.latencies.slowest_p99(),
-            writes: workload::revision(self.client).await? - revision,
+            writes: query(workload::revision(self.client)).await.zip(revision).map(|(after, before)| after - before),
+            highest_mib,
+            missed_renewals: failures.missed_renewals,
+            failed_probes: failures.failed_probes,
+            not_ready_nodes: query(nodes::count_not_ready(self.client)).await,
         };
-        self.machine.record(&snapshot, &pids)?;
+        self.last_error = failures.last_error.or(self.last_error.take());
         println!("| {phase} | {usage} |");
+        result.with_context(|| phase.to_string())?;
+        ensure!(!usage.components.is_empty(), "{phase}: a component has exited");
+        self.machine.record(&snapshot, &pids)?;
         self.phases.push((phase, usage));
         Ok(())
     }
+}
+
+/// A value for the report, or `None` if the API server is too busy to return it.
+async fn query<T>(request: impl Future<Output = anyhow::Result<T>>) -> Option<T> {
+    timeout(QUERY_TIMEOUT, request).await.ok()?.ok()
 }
 
 impl FromStr for Size {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        let (pods, nodes) = text.split_once('/').context("expected PODS/NODES")?;
-        let (pods, nodes): (usize, usize) = (pods.parse()?, nodes.parse()?);
+        let (pods, nodes, services) = match text.split('/').map(str::parse).collect::<Result<Vec<usize>, _>>()?[..] {
+            [pods, nodes] => (pods, nodes, 0),
+            [pods, nodes, services] => (pods, nodes, services),
+            _ => bail!("expected PODS/NODES or PODS/NODES/SERVICES"),
+        };
+        ensure!(nodes <= nodes::MAX_NODES, "there are Pod CIDRs for {} nodes", nodes::MAX_NODES);
+        ensure!(services <= services::MAX_SERVICES, "there are addresses for {} Services", services::MAX_SERVICES);
+        ensure!(services <= pods, "each Service needs a Pod");
         let replicas = workload::REPLICAS_PER_DEPLOYMENT;
         ensure!(pods > 0 && pods.is_multiple_of(replicas), "the number of Pods must be a multiple of {replicas}");
         ensure!(pods < nodes * nodes::MAX_PODS, "a node holds at most {} Pods", nodes::MAX_PODS);
-        Ok(Self { pods, nodes })
+        Ok(Self { pods, nodes, services })
     }
 }
 
 impl std::fmt::Display for Size {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} Pods on {} nodes", self.pods, self.nodes)
+        write!(f, "{} Pods on {} nodes", self.pods, self.nodes)?;
+        if self.services > 0 {
+            write!(f, " with {} Services", self.services)?;
+        }
+        Ok(())
     }
 }
 
@@ -191,8 +244,9 @@ mod tests {
 
     #[test]
     fn rejects_invalid_sizes() {
-        assert_eq!("2000/100".parse().ok(), Some(Size { pods: 2000, nodes: 100 }));
-        for invalid in ["2000", "0/1", "75/10", "2000/10", "50/0"] {
+        assert_eq!("2000/100".parse().ok(), Some(Size { pods: 2000, nodes: 100, services: 0 }));
+        assert_eq!("50/20000/7".parse().ok(), Some(Size { pods: 50, nodes: 20_000, services: 7 }));
+        for invalid in ["2000", "0/1", "75/10", "2000/10", "50/0", "50/40000", "50/1/51", "50/1/1/1"] {
             assert!(invalid.parse::<Size>().is_err(), "{invalid}");
         }
     }

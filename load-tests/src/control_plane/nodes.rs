@@ -1,18 +1,24 @@
 //! Simulated nodes: Node objects that are ready and renew their Leases, but have no kubelet and run no Pods.
 
-use std::time::Duration;
+use std::{cell::Cell, convert::Infallible, time::Duration};
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
 use http::Method;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::latency::{self, Latencies};
+use super::{
+    cluster::Cluster,
+    latency::{self, Latencies},
+    workload,
+};
 use crate::harness::client::Client;
 
 /// The number of Pods that fit on a node.
 pub(super) const MAX_PODS: usize = 110;
+/// The number of Pod CIDRs in the cluster's range.
+pub(super) const MAX_NODES: usize = 1 << 15;
 
 const NODES: &str = "/api/v1/nodes";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
@@ -20,39 +26,89 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/le
 const RENEW_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of nodes that register concurrently.
 const CONCURRENCY: usize = 16;
+/// Few enough that a connection's limit of concurrent streams does not delay renewals.
+const NODES_PER_CONNECTION: usize = 1000;
 const ZONES: usize = 3;
 
-/// Creates the Nodes and their Leases.
-pub(super) async fn register(client: &Client, count: usize) -> anyhow::Result<()> {
-    let register = |number| async move {
-        client.send(Method::POST, NODES, node(number).to_string().into()).await?;
-        let spec = json!({"holderIdentity": name(number), "leaseDurationSeconds": 40, "renewTime": now()});
-        let lease = json!({"metadata": {"name": name(number)}, "spec": spec});
-        client.send(Method::POST, LEASES, lease.to_string().into()).await
-    };
-    stream::iter(0..count).map(register).buffer_unordered(CONCURRENCY).try_collect().await
+/// The nodes of one cluster.
+pub(super) struct Nodes {
+    states: Vec<Cell<State>>,
+    connections: Vec<Client>,
 }
 
-/// Waits until the controllers have removed the taint of every new node, and have assigned its Pod CIDR.
-pub(super) async fn wait_until_schedulable(client: &Client) -> anyhow::Result<()> {
-    loop {
-        let nodes = client.get(NODES).await?;
-        let count = |field: &str| nodes.matches(field).count();
-        if count(r#""taints":"#) == 0 && count(r#""podCIDR":"#) == count(r#""allocatable":"#) {
-            return Ok(());
-        }
-        sleep(Duration::from_secs(1)).await;
+#[derive(Clone, Copy)]
+enum State {
+    Unregistered,
+    Idle,
+    Renewing,
+}
+
+impl Nodes {
+    pub(super) async fn connect(cluster: &Cluster, count: usize) -> anyhow::Result<Self> {
+        let connections = try_join_all((0..count.div_ceil(NODES_PER_CONNECTION)).map(|_| cluster.connect())).await?;
+        Ok(Self { states: vec![Cell::new(State::Unregistered); count], connections })
+    }
+
+    /// Creates the Nodes and their Leases.
+    pub(super) async fn register(&self, client: &Client) -> anyhow::Result<()> {
+        let register = |number: usize| async move {
+            client.send(Method::POST, NODES, node(number).to_string().into()).await?;
+            let spec = json!({"holderIdentity": name(number), "leaseDurationSeconds": 40, "renewTime": now()});
+            let lease = json!({"metadata": {"name": name(number)}, "spec": spec});
+            client.send(Method::POST, LEASES, lease.to_string().into()).await?;
+            self.states[number].set(State::Idle);
+            anyhow::Ok(())
+        };
+        stream::iter(0..self.states.len()).map(register).buffer_unordered(CONCURRENCY).try_collect().await
+    }
+
+    /// Renews every registered node's Lease once per interval, evenly spread. Like a kubelet, a node has at most one
+    /// renewal in flight.
+    pub(super) async fn renew_leases(&self, latencies: &Latencies) -> Infallible {
+        let renew = |tick: usize| async move {
+            let number = tick % self.states.len();
+            let (state, client) = (&self.states[number], &self.connections[number % self.connections.len()]);
+            match state.get() {
+                State::Unregistered => {}
+                State::Renewing => latencies.failures.borrow_mut().missed_renewals += 1,
+                State::Idle => {
+                    state.set(State::Renewing);
+                    let path = format!("{LEASES}/{}", name(number));
+                    let patch = format!(r#"{{"spec":{{"renewTime":"{}"}}}}"#, now());
+                    let result = latencies.time("renew Lease", client.send(Method::PATCH, &path, patch.into())).await;
+                    state.set(State::Idle);
+                    if let Err(error) = result {
+                        let mut failures = latencies.failures.borrow_mut();
+                        failures.missed_renewals += 1;
+                        failures.last_error = Some(error);
+                    }
+                }
+            }
+        };
+        latency::repeat(RENEW_INTERVAL.div_f64(self.states.len() as f64), renew).await
     }
 }
 
-/// Renews every node's Lease once per interval, evenly spread. Returns only if a request fails.
-pub(super) async fn renew_leases(client: &Client, count: usize, latencies: &Latencies) -> anyhow::Result<()> {
-    let renew = |tick: usize| {
-        let path = format!("{LEASES}/{}", name(tick % count));
-        let patch = format!(r#"{{"spec":{{"renewTime":"{}"}}}}"#, now());
-        async move { latencies.time("renew Lease", client.send(Method::PATCH, &path, patch.into())).await }
+/// Waits until the controllers have removed the taint of every new node that is ready, and have assigned its Pod CIDR.
+pub(super) async fn wait_until_schedulable(client: &Client) -> anyhow::Result<()> {
+    let is_waiting = |node: &Value| {
+        let has_taints = node["spec"]["taints"].get(0).is_some();
+        (is_ready(node) && (has_taints || node["spec"]["podCIDR"].is_null())).then_some(())
     };
-    latency::repeat(RENEW_INTERVAL / u32::try_from(count)?, renew).await
+    while !workload::list(client, NODES, is_waiting).await?.is_empty() {
+        sleep(Duration::from_secs(1)).await;
+    }
+    Ok(())
+}
+
+/// The number of nodes that the controllers have marked as unresponsive. They stay so, since none reports its status.
+pub(super) async fn count_not_ready(client: &Client) -> anyhow::Result<usize> {
+    Ok(workload::list(client, NODES, |node| (!is_ready(node)).then_some(())).await?.len())
+}
+
+fn is_ready(node: &Value) -> bool {
+    let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+    conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
 fn name(number: usize) -> String {

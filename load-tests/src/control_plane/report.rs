@@ -19,6 +19,8 @@ pub(super) enum Phase {
     Empty,
     /// From the first Deployment until the last Pod is bound.
     Create,
+    /// From the first Pod's status update until all EndpointSlices are complete. Only with Services.
+    Expose,
     /// Only heartbeats, with all Pods.
     Hold,
     /// From the namespace's deletion until it is removed.
@@ -31,16 +33,24 @@ pub(super) enum Phase {
 pub(super) struct Run {
     pub(super) side: Side,
     pub(super) size: Size,
+    /// The phases that finished.
     pub(super) phases: Vec<(Phase, Usage)>,
 }
 
 /// The results of one phase.
+#[derive(Default)]
 pub(super) struct Usage {
     pub(super) seconds: f64,
     pub(super) components: Vec<Component>,
     pub(super) slowest_p99: Option<Duration>,
-    /// The number of store revisions.
-    pub(super) writes: i64,
+    /// The number of store revisions; `None` if the API server did not respond.
+    pub(super) writes: Option<i64>,
+    /// Each component's MiB when their sum was highest.
+    pub(super) highest_mib: Vec<f64>,
+    pub(super) missed_renewals: usize,
+    pub(super) failed_probes: usize,
+    /// At the end of the phase; `None` if the API server did not respond.
+    pub(super) not_ready_nodes: Option<usize>,
 }
 
 /// The resource usage of one process.
@@ -70,10 +80,20 @@ pub(super) fn delta(before: Vec<Component>, now: Vec<Component>) -> Vec<Componen
 pub(super) fn header(side: Side, size: Size) -> String {
     format!(
         "\n{side}, {size}. Totals are broken down as {}.\n\n\
-         | phase | seconds | writes | CPU seconds | final MiB | cumulative peak MiB | p99, ms |\n\
-         |---|---|---|---|---|---|---|",
+         | phase | seconds | writes | CPU seconds | final MiB | highest sum, MiB | cumulative peak MiB | p99, ms | \
+         missed renewals | failed probes | NotReady nodes |\n\
+         |---|---|---|---|---|---|---|---|---|---|---|",
         COMPONENTS.join(" + ")
     )
+}
+
+/// The highest sum of the components' resident memory in any of these phases.
+pub(super) fn highest_memory(phases: &[(Phase, Usage)]) -> String {
+    let sum = |usage: &Usage| usage.highest_mib.iter().sum::<f64>();
+    let Some((phase, usage)) = phases.iter().max_by(|a, b| sum(&a.1).total_cmp(&sum(&b.1))) else {
+        return String::new();
+    };
+    format!("Highest sum of resident memory: {} MiB, in the phase \"{phase}\".", breakdown(0, &usage.highest_mib))
 }
 
 /// Compares each of Trireme's runs with its first, and with Kubernetes at the same size.
@@ -102,12 +122,20 @@ fn ratios(phase: Phase, dividend: Option<&Run>, divisor: Option<&Run>) -> String
     cells.unwrap_or_else(|| "|".to_owned())
 }
 
+/// Formats a sum, followed by each component's part.
+fn breakdown(decimals: usize, values: &[f64]) -> String {
+    let parts: Vec<String> = values.iter().map(|value| format!("{value:.decimals$}")).collect();
+    cell((!parts.is_empty()).then(|| format!("{:.decimals$} ({})", values.iter().sum::<f64>(), parts.join(" + "))))
+}
+
+/// Empty for a value that was not measured.
+fn cell(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).unwrap_or_default()
+}
+
 impl Usage {
-    /// Formats the sum of a value, followed by each component's part.
     fn breakdown(&self, decimals: usize, value: fn(&Component) -> f64) -> String {
-        let values = || self.components.iter().map(value);
-        let parts: Vec<String> = values().map(|value| format!("{value:.decimals$}")).collect();
-        format!("{:.decimals$} ({})", values().sum::<f64>(), parts.join(" + "))
+        breakdown(decimals, &Vec::from_iter(self.components.iter().map(value)))
     }
 }
 
@@ -117,8 +145,9 @@ impl fmt::Display for Usage {
         let cpu = self.breakdown(1, |component| component.cpu_seconds);
         let resident = self.breakdown(0, |component| component.resident_mib);
         let peak = self.breakdown(0, |component| component.peak_mib);
-        let p99 = self.slowest_p99.map(|p99| p99.as_millis().to_string()).unwrap_or_default();
-        write!(f, "{:.1} | {} | {cpu} | {resident} | {peak} | {p99}", self.seconds, self.writes)
+        let (highest, p99) = (breakdown(0, &self.highest_mib), cell(self.slowest_p99.map(|p99| p99.as_millis())));
+        write!(f, "{:.1} | {} | {cpu} | {resident} | {highest} | {peak} | {p99}", self.seconds, cell(self.writes))?;
+        write!(f, " | {} | {} | {}", self.missed_renewals, self.failed_probes, cell(self.not_ready_nodes))
     }
 }
 
@@ -129,6 +158,7 @@ impl fmt::Display for Phase {
             Self::Untaint => "untaint nodes",
             Self::Empty => "idle before",
             Self::Create => "create and bind",
+            Self::Expose => "ready Pods, create Services",
             Self::Hold => "idle with Pods",
             Self::Delete => "delete namespace",
             Self::Compacted => "idle after compaction",
@@ -142,8 +172,8 @@ mod tests {
 
     fn run(side: Side, pods: usize, seconds: f64, cpu_seconds: f64) -> Run {
         let components = vec![Component { cpu_seconds, resident_mib: 0.0, peak_mib: 0.0 }];
-        let usage = Usage { seconds, components, slowest_p99: None, writes: 0 };
-        Run { side, size: Size { pods, nodes: 1 }, phases: vec![(Phase::Create, usage)] }
+        let usage = Usage { seconds, components, ..Usage::default() };
+        Run { side, size: Size { pods, nodes: 1, services: 0 }, phases: vec![(Phase::Create, usage)] }
     }
 
     #[test]

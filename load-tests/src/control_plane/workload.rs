@@ -24,6 +24,8 @@ pub(super) const REPLICAS_PER_DEPLOYMENT: usize = 50;
 const NAMESPACES: &str = "/api/v1/namespaces";
 /// The number of Deployments that are created concurrently.
 const CONCURRENCY: usize = 8;
+/// Small enough that parsing a page does not delay the heartbeats.
+const PAGE_SIZE: usize = 500;
 /// How often a terminating namespace is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -72,6 +74,19 @@ pub(super) async fn delete_namespace(client: &Client, name: &str) -> anyhow::Res
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
+}
+
+/// Lists a collection page by page, and returns what `pick` finds in its objects.
+pub(super) async fn list<T>(client: &Client, path: &str, pick: impl Fn(&Value) -> Option<T>) -> anyhow::Result<Vec<T>> {
+    let (mut picked, mut query) = (Vec::new(), String::new());
+    loop {
+        let page: Value = serde_json::from_str(&client.get(&format!("{path}?limit={PAGE_SIZE}{query}")).await?)?;
+        picked.extend(page["items"].as_array().into_iter().flatten().filter_map(&pick));
+        match page["metadata"]["continue"].as_str() {
+            None | Some("") => return Ok(picked),
+            Some(token) => query = format!("&continue={token}"),
+        }
+    }
 }
 
 /// The store's current revision.
