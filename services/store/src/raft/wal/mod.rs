@@ -34,6 +34,9 @@ use crate::error::{Error, Result};
 const MAX_FILE_BYTES: u64 = 16 << 20;
 /// How many zeros are written ahead of a frame.
 const PADDING_BYTES: u64 = 256 << 10;
+/// The size of each write of zeros. Linux may cache a larger write in one large folio, all of which every later frame
+/// would make dirty.
+const PAGE_BYTES: usize = 4 << 10;
 /// Larger frames are not padded, since too few of them would fit into the padding.
 const MAX_PADDED_FRAME_BYTES: usize = 32 << 10;
 
@@ -156,17 +159,18 @@ impl Wal {
         if self.size >= MAX_FILE_BYTES {
             self.rotate()?;
         }
-        let mut bytes = encode_frame(frame)?;
-        let frame_length = bytes.len();
-        let end = self.size + frame_length as u64;
-        if end > self.length && bytes.len() <= MAX_PADDED_FRAME_BYTES {
-            // Frames cover all padding by the time the file is rotated.
-            bytes.resize(bytes.len() + PADDING_BYTES.min(MAX_FILE_BYTES.saturating_sub(end)) as usize, 0);
-        }
+        let bytes = encode_frame(frame)?;
+        let end = self.size + bytes.len() as u64;
+        let is_padded = end > self.length && bytes.len() <= MAX_PADDED_FRAME_BYTES;
+        // Frames cover all padding by the time the file is rotated.
+        let padded_end = end + if is_padded { PADDING_BYTES.min(MAX_FILE_BYTES.saturating_sub(end)) } else { 0 };
         self.file.write_all_at(&bytes, self.size)?;
+        for at in (end..padded_end).step_by(PAGE_BYTES) {
+            self.file.write_all_at(&[0; PAGE_BYTES][..PAGE_BYTES.min((padded_end - at) as usize)], at)?;
+        }
         self.file.sync_data()?;
-        self.locations.record(frame, self.number, self.size, frame_length);
-        self.length = self.length.max(self.size + bytes.len() as u64);
+        self.locations.record(frame, self.number, self.size, bytes.len());
+        self.length = self.length.max(padded_end);
         self.size = end;
         if let Some(last) = frame.entries.last().and_then(|e| e.log_id.as_ref()) {
             self.last_index = last.index;
