@@ -19,8 +19,8 @@ use crate::mvcc::Lease;
 use crate::raft::Node;
 
 const MAILBOX_CAPACITY: usize = 1024;
-/// The interval between checks for expired leases.
-const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval between checks for expired leases, as in etcd.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay before a revocation is retried.
 const REVOKE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of revocations in flight. Many leases may expire at once, and writes must not queue behind them.

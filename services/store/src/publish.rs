@@ -20,6 +20,8 @@ pub(crate) struct Publisher {
     bus: Bus,
     /// The maximum age of the last quorum confirmation of leadership.
     election_timeout: Duration,
+    /// The revision of the head that the previous tick published, if it did.
+    previous_head: Option<i64>,
 }
 
 impl Publisher {
@@ -27,7 +29,7 @@ impl Publisher {
     pub(crate) fn start(node: Node, bus: Bus, election_timeout: Duration) -> Address<Self> {
         actor::spawn(
             "publisher",
-            move || Self { node: node.clone(), bus: bus.clone(), election_timeout },
+            move || Self { node: node.clone(), bus: bus.clone(), election_timeout, previous_head: None },
             Limits::default(),
         )
     }
@@ -39,6 +41,11 @@ impl Publisher {
             return;
         }
         let view = self.node.view();
+        // An unchanged head is repeated on every second tick, which is still twice within the subscribers' timeout.
+        if self.previous_head.take() == Some(view.state.revision) {
+            return;
+        }
+        self.previous_head = Some(view.state.revision);
         let head = Head {
             cluster_id: self.node.cluster_id(),
             incarnation: view.state.incarnation.to_string(),

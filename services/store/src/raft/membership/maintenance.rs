@@ -12,11 +12,19 @@ use crate::raft::types::{LogId, Member, StoredMembership};
 
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Whether every member is a voter that has started, and no change is in progress.
+fn is_complete(membership: &StoredMembership) -> bool {
+    let config = ClusterConfig::from(membership);
+    membership.membership().get_joint_config().len() == 1
+        && config.members.iter().all(|(id, member)| member.has_started() && config.voters.contains(id))
+}
+
 impl Node {
     /// While this member is the leader: finishes interrupted changes, records started members and promotes pending
     /// voters.
     pub(in crate::raft) async fn maintain_membership(self) {
-        loop {
+        let mut metrics = self.raft().server_metrics();
+        while metrics.wait_for(|metrics| !is_complete(&metrics.membership_config)).await.is_ok() {
             tokio::time::sleep(MAINTENANCE_INTERVAL).await;
             if self.cluster_status().is_leader
                 && !self.is_transferring_leadership()
