@@ -111,15 +111,29 @@ fn first_page() -> ListParams {
     ListParams { limit: Some(PAGE_SIZE), ..ListParams::default() }
 }
 
-/// Deletes a collection. A request for a large one times out, so it is repeated as long as it makes progress.
+/// Deletes page by page, since the response to a deletion lists all its objects.
+async fn delete_pages(api: &Api<MetaObject>) -> Result<(), Error> {
+    let (background, mut params) = (DeleteParams::default().propagation(Propagation::Background), first_page());
+    loop {
+        let page = api.list(&params).await?;
+        if page.items.iter().any(|object| !object.is_deleting()) {
+            api.delete_collection(&background, &params).await?;
+        }
+        params.continue_token = page.continue_token.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// Deletes a collection. If a request times out or the list expires, it starts again as long as it makes progress.
 async fn delete_collection(api: &Api<MetaObject>) -> Result<Remaining, Error> {
     let mut remaining = Remaining::count(api).await?;
     if remaining.live == 0 {
         return Ok(remaining);
     }
-    let background = DeleteParams::default().propagation(Propagation::Background);
-    while let Err(error) = api.delete_collection(&background, &ListParams::default()).await {
-        if !error.is_outcome_unknown() {
+    while let Err(error) = delete_pages(api).await {
+        if !error.is_outcome_unknown() && !error.is_gone() {
             return Err(error);
         }
         let before = std::mem::replace(&mut remaining, Remaining::count(api).await?);
