@@ -4,6 +4,7 @@
 
 mod invariants;
 mod record;
+mod split_views;
 mod workers;
 
 use std::{

@@ -295,7 +295,9 @@ impl Reconciler for RecordingReconciler {
 }
 
 fn start(fixture: &Fixture, lease: &ShardLease, workers: usize) -> Arc<RecordingReconciler> {
-    let maps = Informer::<ConfigMap>::builder(&fixture.client).sharded_by(lease).start(&fixture.tasks);
+    let maps = Informer::<ConfigMap>::builder(&fixture.client).sharded_by(lease);
+    // In a split shard, a worker must also reconcile the objects that it has compressed.
+    let maps = maps.compress_by_owner(|_| "owner").start(&fixture.tasks);
     let reconciler = RecordingReconciler::new(fixture, &maps);
     let controller = Controller::new("copies").watch(&maps, |map| vec![map.key()]).lease(lease);
     fixture.tasks.spawn("copies", controller.run(workers, reconciler.clone()));
@@ -411,7 +413,8 @@ async fn workers_share_a_large_namespace_until_it_shrinks(fixture: Fixture) {
     let leases = [(); 2].map(|()| ShardLease::start(&fixture.client, settings(), &fixture.tasks));
     let workers = leases.each_ref().map(|lease| start(&fixture, lease, 4));
     let by_namespace = leases.each_ref().map(|lease| {
-        let maps = Informer::<ConfigMap>::builder(&fixture.client).sharded_by(lease).start(&fixture.tasks);
+        let maps = Informer::<ConfigMap>::builder(&fixture.client).sharded_by(lease);
+        let maps = maps.compress_by_owner(|_| "owner").start(&fixture.tasks);
         let reconciler = RecordingReconciler::new(&fixture, &maps);
         let controller =
             Controller::new("undivided").watch(&maps, |map| vec![map.key()]).lease(lease).shard_by_namespace();

@@ -7,6 +7,7 @@
 mod delay;
 mod handover;
 mod pool;
+mod split_memory;
 
 use std::{
     fmt::Debug,
@@ -54,12 +55,17 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 2000)]
     deployments: usize,
     /// Measurements to take.
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "namespaces,one-namespace,handover,memory")]
+    #[arg(
+        long,
+        value_enum,
+        value_delimiter = ',',
+        default_value = "namespaces,one-namespace,handover,memory,split-memory"
+    )]
     only: Vec<Measurement>,
     /// Latency in milliseconds added to each API server request.
     #[arg(long, default_value_t = 25)]
     delay: u64,
-    /// Number of Pods for the memory measurement, spread over the namespaces; 0 skips it.
+    /// Number of Pods for the memory measurements; 0 skips them.
     #[arg(long, default_value_t = 50_000)]
     pods: usize,
 }
@@ -72,8 +78,10 @@ enum Measurement {
     OneNamespace,
     /// The time until a busy worker starts reconciling the shards of a worker that has shut down.
     Handover,
-    /// The memory of one worker, and of four.
+    /// The memory of one worker, and of four, with the Pods spread over the namespaces.
     Memory,
+    /// The same with all Pods in one namespace, whose shard is split.
+    SplitMemory,
 }
 
 /// Prints a table for each measurement.
@@ -99,6 +107,9 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
             let usage: Vec<_> = usage.into_iter().map(|mebibytes| format!("{mebibytes:.1}")).collect();
             println!("| {workers} | {} |", usage.join(", "));
         }
+    }
+    if options.only.contains(&Measurement::SplitMemory) && options.pods > 0 {
+        split_memory::measure(options.pods).await?;
     }
     Ok(())
 }

@@ -91,6 +91,20 @@ impl WorkerPool {
         Ok(pool)
     }
 
+    /// Waits until the workers share the parts of a split shard. A single worker splits none.
+    pub(super) async fn wait_for_split(&self, client: &Client) -> anyhow::Result<()> {
+        let leases: Api<Lease> = Api::namespaced(client.clone(), "kube-system");
+        let is_part = |lease: &&Lease| lease.metadata.name.as_ref().is_some_and(|name| name.contains("-part-"));
+        let shared = || async {
+            tokio::time::sleep(super::POLL_INTERVAL).await;
+            let leases = leases.list(&ListParams::default()).await.ok()?.items;
+            let holders =
+                leases.iter().filter(is_part).filter_map(|lease| lease.spec.as_ref()?.holder_identity.as_deref());
+            (self.0.len() == 1 || is_balanced(holders, self.0.len())).then_some(())
+        };
+        poll::until_some("the workers share the parts of a split shard", TIMEOUT, shared).await
+    }
+
     /// Shuts down a worker gracefully, and waits until it has exited.
     pub(super) fn stop_one(&mut self) -> anyhow::Result<()> {
         let mut child = self.0.pop().context("no worker is running")?;

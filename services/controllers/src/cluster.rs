@@ -1,7 +1,8 @@
 //! The state that one worker's controllers share: the client, the shard leases, the clock and the informers.
 //!
 //! A controller whose keys and writes are namespaced runs in the worker's *shards* ([`Cluster::controller`]), and its
-//! informers cache only those shards. In a split shard, other workers reconcile other keys of the same namespace.
+//! informers cache only those shards. In a split shard, other workers reconcile other keys of the same namespace, and
+//! the Pods and endpoints of those keys are cached compressed.
 //! A cluster-wide controller ([`Cluster::leader_controller`]) runs only on the *leader*, and its
 //! informers are empty on other workers. Every worker caches all Nodes.
 
@@ -27,15 +28,14 @@ use k8s_openapi::api::storage::v1::{StorageClass, VolumeAttributesClass};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use trireme_client::informer::Builder;
 use trireme_client::{
-    Api, ApiResource, Cacheable, Client, Clock, Controller, DynObject, EventRecorder, Informer, ServiceAccounts,
-    ShardLease, Store, Tasks, TypedResource, storage,
+    Api, ApiResource, Cacheable, Client, Clock, Controller, DynObject, EventRecorder, Informer, Interner,
+    ServiceAccounts, ShardLease, Store, Tasks, TypedResource, storage,
 };
 
 use crate::common::{label_index, owner, pods};
 use crate::devices::{self, eviction};
 use crate::endpointslice::selector_index;
 use crate::informers::Informers;
-use crate::interner::Interner;
 use crate::leases::Leases;
 use crate::nodes::ipam;
 use crate::slim::Pod;
@@ -69,6 +69,26 @@ fn by_controller(object: &impl TypedResource) -> Vec<String> {
         Some(reference) => vec![reference.uid.clone()],
         None => vec![orphan_index_key(object.identity().namespace)],
     }
+}
+
+/// A transform that lets the Pods of one controller share their containers and tolerations, which are a quarter of a
+/// cached Pod's size.
+fn share_spec_fields() -> impl Fn(&mut Pod) + Send + Sync {
+    let (containers, tolerations) = (Interner::default(), Interner::default());
+    move |pod: &mut Pod| {
+        let (Some(controller), Some(spec)) = (owner::controller_of(&pod.metadata), &mut pod.spec) else { return };
+        spec.containers = containers.share(&controller.uid, spec.containers.clone());
+        spec.tolerations = spec.tolerations.take().map(|own| tolerations.share(&controller.uid, own));
+    }
+}
+
+/// The name of a Pod's controller, or else its own.
+fn controller_name(pod: &Pod) -> &str {
+    owner::controller_of(&pod.metadata).map_or(pod.identity().name, |reference| &reference.name)
+}
+
+fn service_name(slice: &EndpointSlice) -> Option<&str> {
+    slice.metadata.labels.as_ref()?.get("kubernetes.io/service-name").map(String::as_str)
 }
 
 /// The Pods that an owner controls, and the orphans that it might adopt.
@@ -252,8 +272,7 @@ impl Cluster {
         let claims = |pod: &Pod| pods::claims(pod).map(|claim| claim.key.to_string()).collect();
         let resource_claims = |pod: &Pod| devices::claim_keys(pod).iter().map(ToString::to_string).collect();
         let start = || {
-            let interner = Interner::default();
-            let pods = self.sharded().transform(move |pod| interner.intern(pod));
+            let pods = self.sharded().transform(share_spec_fields()).compress_by_owner(controller_name);
             let pods = pods.index(PODS_BY_CONTROLLER, by_controller).index(PODS_BY_NODE, node);
             let pods = pods.index(PODS_BY_RESOURCE_CLAIM, resource_claims);
             pods.index(PODS_BY_CLAIM, claims).index(label_index::NAME, label_index::values).start(&self.tasks)
@@ -268,16 +287,18 @@ impl Cluster {
 
     pub(crate) fn slices(&self) -> Informer<EndpointSlice> {
         let service = |slice: &EndpointSlice| {
-            let meta = &slice.metadata;
-            let name = meta.labels.as_ref().and_then(|l| l.get("kubernetes.io/service-name"));
-            name.map(|n| format!("{}/{n}", meta.namespace.as_deref().unwrap_or_default())).into_iter().collect()
+            service_name(slice).map(|name| format!("{}/{name}", slice.identity().namespace)).into_iter().collect()
         };
-        let start = || self.sharded().index(SLICES_BY_SERVICE, service).start(&self.tasks);
+        let start = || {
+            let slices = self.sharded::<EndpointSlice>().index(SLICES_BY_SERVICE, service);
+            slices.compress_by_owner(|slice| service_name(slice).unwrap_or_default()).start(&self.tasks)
+        };
         self.informers.get_or_start(start)
     }
 
     pub(crate) fn endpoints(&self) -> Informer<Endpoints> {
-        self.informers.get_or_start(|| self.sharded().start(&self.tasks))
+        let endpoints = || self.sharded::<Endpoints>().compress_by_owner(|endpoints| endpoints.identity().name);
+        self.informers.get_or_start(|| endpoints().start(&self.tasks))
     }
 
     pub(crate) fn namespaces(&self) -> Informer<Namespace> {

@@ -52,6 +52,11 @@ fn generate(schema: &Schema, ty: TypeId, depth: usize, rng: &mut StdRng) -> Valu
 }
 
 fn check<K: TypedResource>() -> Result<(), String> {
+    check_each::<K>(|_| ())
+}
+
+/// Decodes generated objects, and passes each to `verify`.
+fn check_each<K: TypedResource>(verify: fn(K)) -> Result<(), String> {
     let resource = K::resource();
     let kind = Registry::builtin().by_resource(&resource.group, &resource.version, &resource.plural).unwrap();
     for seed in 0..OBJECTS_PER_KIND {
@@ -59,11 +64,22 @@ fn check<K: TypedResource>() -> Result<(), String> {
         let (mut stored, _) = kind.decode(input, Strictness::Ignore).unwrap();
         kind.default(&mut stored);
         let body = stored.to_string();
-        if let Err(error) = trireme_client::decode::<K>(&resource.kind, body.as_bytes()) {
-            return Err(format!("seed {seed}: {error}\n{body}"));
-        }
+        let decoded = trireme_client::decode::<K>(&resource.kind, body.as_bytes());
+        verify(decoded.map_err(|error| format!("seed {seed}: {error}\n{body}"))?);
     }
     Ok(())
+}
+
+/// An informer compresses an object's JSON.
+#[test]
+fn the_kinds_that_are_compressed_lose_nothing() {
+    fn round_trip<K: TypedResource + std::fmt::Debug>(object: K) {
+        let copy: K = trireme_client::decode("copy", &serde_json::to_vec(&object).unwrap()).unwrap();
+        assert_eq!(format!("{copy:?}"), format!("{object:?}"));
+    }
+    check_each::<crate::slim::Pod>(round_trip).unwrap();
+    check_each::<core::v1::Endpoints>(round_trip).unwrap();
+    check_each::<discovery::v1::EndpointSlice>(round_trip).unwrap();
 }
 
 #[test]

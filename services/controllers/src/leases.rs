@@ -72,8 +72,9 @@ impl Leases {
     pub(crate) async fn report_weights(self, total: impl Fn() -> usize, count: impl Fn() -> BTreeMap<u32, u64>) {
         let mut filter = WeightFilter { last_total: 0, last_report: Instant::now() };
         let (mut last_total, mut next_report) = (0, Instant::now() + COUNT_INTERVAL);
+        let mut interval = BURST_CHECK_INTERVAL;
         loop {
-            tokio::time::sleep(BURST_CHECK_INTERVAL).await;
+            tokio::time::sleep(interval).await;
             let (total, now) = (total(), Instant::now());
             let is_burst = total.saturating_sub(last_total) >= MIN_BURST.max(total / 4);
             if now < next_report && !is_burst {
@@ -84,6 +85,9 @@ impl Leases {
             self.shards.set_shard_sizes(counts.clone());
             if now >= next_report {
                 next_report = now + COUNT_INTERVAL;
+                // A worker that is alone splits no shard.
+                interval =
+                    if self.shards.overview().workers.len() == 1 { COUNT_INTERVAL } else { BURST_CHECK_INTERVAL };
                 if filter.should_report(counts.values().sum(), now) {
                     self.shards.report_key_counts(counts);
                 }

@@ -32,7 +32,6 @@ mod endpointslice;
 mod entry;
 mod garbage;
 mod informers;
-mod interner;
 mod job;
 mod leases;
 mod namespace;

@@ -90,7 +90,8 @@ impl Enqueuer {
         let (source, scope) = (&self.sources.all[index], &self.sources.scope);
         if term.ended.run_until_cancelled(source.wait_for_sync(scope, term.grant)).await.is_some() {
             let mut batch = Batch::default();
-            source.collect_keys(scope, Some(&KeyFilter::new(self.sources.granularity, holdings, &[term])), &mut batch);
+            let filter = KeyFilter::new(self.sources.granularity, holdings, &[term]);
+            source.collect_keys(&self.sources, Some(&filter), &mut batch);
             self.enqueue(batch.work).await;
         }
     }
@@ -131,7 +132,7 @@ impl Enqueuer {
     /// The matching keys of the sources' objects, each with the cause of its object.
     fn object_keys(&self, filter: Option<&KeyFilter>) -> Batch {
         let mut batch = Batch::default();
-        self.sources.all.iter().for_each(|source| source.collect_keys(&self.sources.scope, filter, &mut batch));
+        self.sources.all.iter().for_each(|source| source.collect_keys(&self.sources, filter, &mut batch));
         batch
     }
 

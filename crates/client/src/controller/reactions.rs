@@ -2,6 +2,7 @@
 //! reconciliation.
 
 use std::collections::HashMap;
+use std::hash::BuildHasher as _;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -15,7 +16,9 @@ const MIN_CLEANUP_SIZE: usize = 4096;
 /// The recent reactions of each key.
 #[derive(Debug)]
 pub(super) struct Reactions {
-    keys: HashMap<ObjectKey, (HandledIntents, Instant)>,
+    /// By the hash of the key, since the names of long deleted objects would keep the allocator's pages from being
+    /// released. A collision only changes the parent of a span.
+    keys: HashMap<u64, (HandledIntents, Instant)>,
     /// At this size, entries older than the window are dropped.
     cleanup_size: usize,
     /// An older reaction can no longer be a parent.
@@ -30,7 +33,7 @@ impl Reactions {
     }
 
     pub(super) fn get(&self, key: &ObjectKey) -> HandledIntents {
-        self.keys.get(key).map(|(handled, _)| handled.clone()).unwrap_or_default()
+        self.keys.get(&self.keys.hasher().hash_one(key)).map(|(handled, _)| handled.clone()).unwrap_or_default()
     }
 
     /// Records the causes that the key has reacted to.
@@ -43,7 +46,8 @@ impl Reactions {
             // Doubling the threshold amortizes the cleanup.
             self.cleanup_size = MIN_CLEANUP_SIZE.max(2 * self.keys.len());
         }
-        let entry = self.keys.entry(key.clone()).or_insert_with(|| (HandledIntents::default(), now));
+        let entry =
+            self.keys.entry(self.keys.hasher().hash_one(key)).or_insert_with(|| (HandledIntents::default(), now));
         entry.0.record(triggers);
         entry.1 = now;
     }

@@ -11,7 +11,7 @@ use trireme_telemetry::Hop;
 
 use super::terms::{Granularity, KeyFilter};
 use crate::context::{Effect, Write};
-use crate::informer::{AnyChange, Cached, Change, Downcast, Handle};
+use crate::informer::{AnyChange, Cached, Change, Compressed, Downcast, Handle};
 use crate::key::ObjectKey;
 use crate::leases::Grant;
 use crate::object::Cacheable;
@@ -128,13 +128,21 @@ impl Source {
     }
 
     /// Adds the keys of all objects that pass the filter, with each object's cause.
-    pub(super) fn collect_keys(&self, scope: &Scope, filter: Option<&KeyFilter>, batch: &mut Batch) {
+    pub(super) fn collect_keys(&self, sources: &Sources, filter: Option<&KeyFilter>, batch: &mut Batch) {
         let TriggerOn::All(key_fn) = &self.trigger_on else { return };
         // An object in a shard queues keys of that shard.
-        let is_sharded = self.informer.scope.is_same(scope);
+        let is_sharded = self.informer.scope.is_same(&sources.scope);
+        let held = KeyFilter::all(sources.granularity, sources.scope.holdings());
         self.informer.cache.for_each(&mut |object_key, entry| {
             if is_sharded && filter.is_some_and(|filter| !filter.covers_shard_of(object_key)) {
                 return;
+            }
+            // Otherwise every controller would decode the whole shard for each part that it acquires.
+            if let Some(compressed) = Compressed::cast(&*entry.object).filter(|_| is_sharded) {
+                let filter = filter.unwrap_or(&held);
+                if !filter.covers(object_key) && !filter.covers_part_of(object_key, compressed.part) {
+                    return;
+                }
             }
             let keys = key_fn(Change::Added(entry.object.clone()));
             let cause = entry.cause.after_hop(Hop::Informer);

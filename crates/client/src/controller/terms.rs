@@ -102,6 +102,17 @@ impl KeyFilter {
         Self { granularity, holdings, leases: terms.iter().map(|term| term.grant.id).collect() }
     }
 
+    /// Matches the keys of all held leases.
+    pub(super) fn all(granularity: Granularity, holdings: Arc<Holdings>) -> Self {
+        let leases = holdings.grants().map(|grant| grant.id).collect();
+        Self { granularity, holdings, leases }
+    }
+
+    /// Whether it covers this part of an object's shard.
+    pub(super) fn covers_part_of(&self, object: &ObjectKey, part: u32) -> bool {
+        self.leases.contains(&LeaseId { shard: self.holdings.shard_of(object.partition_key()), part: Some(part) })
+    }
+
     pub(super) fn covers(&self, key: &ObjectKey) -> bool {
         self.leases.contains(&self.granularity.lease_of(&self.holdings, key))
     }

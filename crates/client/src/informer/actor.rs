@@ -165,7 +165,8 @@ impl InformerActor {
         let (reflector, runtime) = (Arc::new(reflector), Handle::current());
         let resource = reflector.resource.group_resource();
         let factory = move || {
-            let mut replica = Replica::resume(&reflector.resource, publisher.clone());
+            let compression = reflector.compressor.clone().map(|compressor| (compressor, reflector.decoder.clone()));
+            let mut replica = Replica::resume(&reflector.resource, publisher.clone(), compression);
             replica.set_holdings(&scope.holdings());
             Self {
                 reflector: reflector.clone(),

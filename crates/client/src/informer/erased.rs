@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use trireme_machinery::shard::Identity;
 
+use super::compression::decompress;
 use super::event::{Change, Event};
 use super::snapshot::Entry;
 use crate::key::ObjectKey;
@@ -63,7 +64,7 @@ impl<K: Cacheable> Downcast<K> {
 
 impl<K> Downcast<K> {
     pub(crate) fn object(self, object: Arc<dyn Cached>) -> Arc<K> {
-        (self.0)(object)
+        (self.0)(decompress(object))
     }
 
     pub(crate) fn entry(self, Entry { object, cause, revision }: AnyEntry) -> Entry<K> {
@@ -83,7 +84,7 @@ impl<K> Downcast<K> {
     }
 }
 
-/// Borrows an object of an informer of `K`.
+/// Borrows a decoded object of an informer of `K`.
 pub(crate) fn downcast_ref<K: Cacheable>(object: &dyn Cached) -> &K {
     (object as &dyn Any).downcast_ref().unwrap_or_else(|| wrong_type())
 }

@@ -7,6 +7,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use trireme_service::actor::{ActorError, Address};
 
 use super::actor::InformerActor;
+use super::compression::decompress;
 use super::erased::Cached;
 use super::publisher::Publisher;
 use super::reflector::Reflector;
@@ -123,7 +124,7 @@ impl Handle {
         let mut revision = self.revision.clone();
         loop {
             revision.mark_unchanged();
-            if predicate(self.cache.entry(key).as_ref().map(|entry| &*entry.object)) {
+            if predicate(self.cache.entry(key).map(|entry| decompress(entry.object)).as_deref()) {
                 return;
             }
             if revision.changed().await.is_err() {

@@ -6,9 +6,10 @@
 //!
 //! With a shard lease ([`Builder::sharded_by`]) it caches only the shards that are held, so a worker's memory is
 //! proportional to its share. A shard is listed after its lease was written, so its objects are never older than the
-//! lease.
+//! lease. In a split shard, it can compress the objects that other workers reconcile ([`Builder::compress_by_owner`]).
 
 mod actor;
+mod compression;
 mod erased;
 mod event;
 mod handle;
@@ -24,6 +25,7 @@ mod waiters;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use self::compression::Compressor;
 use self::erased::downcast_ref;
 use self::reflector::Reflector;
 use self::snapshot::Index;
@@ -35,6 +37,7 @@ use crate::params::ListParams;
 use crate::scope::Scope;
 use crate::tasks::Tasks;
 
+pub(crate) use compression::Compressed;
 pub(crate) use erased::{AnyChange, Cached, Downcast};
 pub use event::{Change, Event};
 pub(crate) use handle::Handle;
@@ -86,6 +89,8 @@ impl<K: Cacheable> Builder<K> {
             metadata_only: false,
             tolerate_forbidden: false,
             decoder: reflector::decoder::<K>(None),
+            filter: None,
+            compressor: None,
         };
         Self { reflector, indexes: Vec::new(), scope: Scope::new(None), downcast: Downcast::new() }
     }
@@ -122,6 +127,27 @@ impl<K: Cacheable> Builder<K> {
     #[must_use]
     pub fn transform(mut self, transform: impl Fn(&mut K) + Send + Sync + 'static) -> Self {
         self.reflector.decoder = reflector::decoder::<K>(Some(Box::new(transform)));
+        self
+    }
+
+    /// Caches only the objects that `filter` accepts, for a condition that no selector can express.
+    #[must_use]
+    pub fn filter(mut self, filter: fn(&K) -> bool) -> Self {
+        self.reflector.filter = Some(Box::new(move |object| filter(downcast_ref(object))));
+        self
+    }
+
+    /// In a split shard, compresses the objects whose owner another worker reconciles. They are still cached and
+    /// indexed, but each read decodes them. `owner` returns the name of the key whose reconciler reads an object most.
+    ///
+    /// A [transform](Self::transform) must be idempotent. When work begins and at a resync, a compressed object may be
+    /// skipped unless the key is its own or its owner's, so a controller must also watch the objects that it reconciles.
+    #[must_use]
+    pub fn compress_by_owner(mut self, owner: fn(&K) -> &str) -> Self
+    where
+        K: crate::object::Object,
+    {
+        self.reflector.compressor = Some(Arc::new(Compressor::new(owner)));
         self
     }
 

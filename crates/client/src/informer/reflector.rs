@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use trireme_service::backoff::Backoff;
 use trireme_telemetry::Cause;
 
+use super::compression::Compressor;
 use super::erased::{AnyEntry, Cached};
 use super::shard_revisions::{ShardEpoch, ShardRevisions};
 use super::snapshot::Entry;
@@ -22,12 +23,13 @@ use crate::transport::{ProgressRequester, RawEvent, RawObject, Request};
 const MAX_BATCH_SIZE: usize = 64;
 
 /// Decodes an object of the named kind.
-pub(super) type Decoder = Box<dyn Fn(&str, &[u8]) -> Result<Arc<dyn Cached>, Error> + Send + Sync>;
+pub(super) type Decoder = Arc<dyn Fn(&str, &[u8]) -> Result<Arc<dyn Cached>, Error> + Send + Sync>;
+pub(super) type Filter = Box<dyn Fn(&dyn Cached) -> bool + Send + Sync>;
 type Transform<K> = Box<dyn Fn(&mut K) + Send + Sync>;
 
 /// The decoder of an informer of `K`.
 pub(super) fn decoder<K: Cacheable>(transform: Option<Transform<K>>) -> Decoder {
-    Box::new(move |kind, json| {
+    Arc::new(move |kind, json| {
         let mut object: K = decode(kind, json)?;
         object.trim();
         if let Some(transform) = &transform {
@@ -48,6 +50,8 @@ pub(super) struct Reflector {
     /// Losing access after the first list is expected.
     pub(super) tolerate_forbidden: bool,
     pub(super) decoder: Decoder,
+    pub(super) filter: Option<Filter>,
+    pub(super) compressor: Option<Arc<Compressor>>,
 }
 
 /// An object in a response.
@@ -127,7 +131,10 @@ impl Reflector {
         let list = self.client.list(request).await?;
         let mut objects = Vec::with_capacity(list.items.len());
         for item in list.items {
-            objects.push(self.decode(&RawObject { object: item.object, revision: 0, cause: item.cause }));
+            let object = self.decode(&RawObject { object: item.object, revision: 0, cause: item.cause });
+            if !self.is_excluded(&object) {
+                objects.push(self.compress(object));
+            }
             // A large list takes seconds, and lease renewals run on the same threads.
             tokio::task::coop::consume_budget().await;
         }
@@ -167,7 +174,10 @@ impl Reflector {
 
     fn decode_event(&self, event: RawEvent) -> WatchEvent {
         match event {
-            RawEvent::Added(raw) | RawEvent::Modified(raw) => WatchEvent::Written(self.decode(&raw)),
+            RawEvent::Added(raw) | RawEvent::Modified(raw) => match self.decode(&raw) {
+                object if self.is_excluded(&object) => WatchEvent::Deleted(object),
+                object => WatchEvent::Written(object),
+            },
             RawEvent::Deleted(raw) => WatchEvent::Deleted(self.decode(&raw)),
             RawEvent::Bookmark(revision) => WatchEvent::Bookmark(revision),
             RawEvent::Progress(revision) => WatchEvent::Progress(revision),
@@ -181,6 +191,20 @@ impl Reflector {
         };
         let revision = if raw.revision > 0 { raw.revision } else { object.object_revision() };
         Decoded::Object(Entry { object, cause: raw.cause, revision })
+    }
+
+    fn is_excluded(&self, object: &Decoded) -> bool {
+        matches!((object, &self.filter), (Decoded::Object(entry), Some(filter)) if !filter(&*entry.object))
+    }
+
+    /// Compresses a listed object at once, so that a large list is never in memory in its decoded form.
+    fn compress(&self, mut object: Decoded) -> Decoded {
+        if let (Decoded::Object(entry), Some(compressor)) = (&mut object, &self.compressor)
+            && let Some(compressed) = compressor.compress(&*entry.object)
+        {
+            entry.object = compressed;
+        }
+        object
     }
 
     /// Reports an object that cannot be decoded.

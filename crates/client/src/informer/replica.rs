@@ -6,10 +6,11 @@ use std::sync::Arc;
 use trireme_machinery::gvk::GroupResource;
 use trireme_telemetry::Cause;
 
+use super::compression::Compressor;
 use super::erased::{AnyChange, AnyEntry, Cached};
 use super::event::Change;
 use super::publisher::{Origin, Publisher, Update};
-use super::reflector::{Decoded, Listing, WatchEvent};
+use super::reflector::{Decoded, Decoder, Listing, WatchEvent};
 use super::shard_revisions::ShardRevisions;
 use super::snapshot::{Entry, Snapshot};
 use crate::key::ObjectKey;
@@ -22,15 +23,32 @@ pub(super) struct Replica {
     snapshot: Snapshot,
     shard_revisions: ShardRevisions,
     publisher: Arc<Publisher>,
+    compression: Option<Compression>,
+}
+
+struct Compression {
+    compressor: Arc<Compressor>,
+    decoder: Decoder,
+    /// The number of compressed objects.
+    gauge: metrics::Gauge,
 }
 
 impl Replica {
     /// Starts from the last published state, so that after a restart a list yields only the differences.
-    pub(super) fn resume(resource: &ApiResource, publisher: Arc<Publisher>) -> Self {
+    pub(super) fn resume(
+        resource: &ApiResource,
+        publisher: Arc<Publisher>,
+        compression: Option<(Arc<Compressor>, Decoder)>,
+    ) -> Self {
         let shard_revisions =
             ShardRevisions::resume(publisher.synced_shards.borrow().clone(), *publisher.revision.borrow());
         let snapshot = Snapshot::clone(&publisher.store.snapshot());
-        Self { resource: GroupResource::new(&resource.group, &resource.plural), snapshot, shard_revisions, publisher }
+        let compression = compression.map(|(compressor, decoder)| {
+            let gauge = metrics::gauge!("trireme_informer_compressed_objects", "resource" => resource.group_resource());
+            Compression { compressor, decoder, gauge }
+        });
+        let resource = GroupResource::new(&resource.group, &resource.plural);
+        Self { resource, snapshot, shard_revisions, publisher, compression }
     }
 
     pub(super) fn shard_revisions(&self) -> &ShardRevisions {
@@ -39,6 +57,26 @@ impl Replica {
 
     /// Applies new holdings, and drops the objects of lost shards. Returns whether any shard was lost.
     pub(super) fn set_holdings(&mut self, holdings: &Holdings) -> bool {
+        let lost = self.drop_lost_shards(holdings);
+        if self.compression.as_ref().is_some_and(|it| it.compressor.set_foreign_parts(holdings.foreign_parts())) {
+            self.convert_forms();
+        }
+        lost
+    }
+
+    /// Compresses the objects of other workers' parts, and decodes the rest. Subscribers see no change.
+    fn convert_forms(&mut self) {
+        let Some(Compression { compressor, decoder, gauge }) = &self.compression else { return };
+        for (key, entry) in self.snapshot.clone().iter() {
+            if let Some(converted) = compressor.convert(&*entry.object, decoder) {
+                self.snapshot.set_form(key, converted);
+            }
+        }
+        self.publisher.store.publish(self.snapshot.clone());
+        gauge.set(self.snapshot.compressed_len() as f64);
+    }
+
+    fn drop_lost_shards(&mut self, holdings: &Holdings) -> bool {
         if !self.shard_revisions.set_holdings(Arc::new(holdings.shards_to_cache())) {
             return false;
         }
@@ -63,6 +101,9 @@ impl Replica {
     /// Notifies even if the revision is unchanged, so that waiters for an object check again.
     fn publish_revision(&self) {
         self.publisher.revision.send_replace(self.shard_revisions.revision());
+        if let Some(compression) = &self.compression {
+            compression.gauge.set(self.snapshot.compressed_len() as f64);
+        }
     }
 
     fn shard_of(&self, object: &dyn Cached) -> u32 {
@@ -90,6 +131,8 @@ impl Replica {
         let updates = changes.collect();
         self.shard_revisions.mark_listed(&shards, revision);
         self.publisher.publish(&self.snapshot, updates);
+        // Parts may have moved during the list.
+        self.convert_forms();
         self.publish_coverage();
         self.publish_revision();
     }
@@ -167,7 +210,12 @@ impl Replica {
             return None;
         }
         let new = entry.object.clone();
-        Some(match self.snapshot.insert(new.object_key(), entry.clone(), &self.publisher.store.indexes) {
+        let old = self.snapshot.insert(new.object_key(), entry.clone(), &self.publisher.store.indexes);
+        // The event has the decoded object, which all subscribers share.
+        if let Some(compressed) = self.compression.as_ref().and_then(|it| it.compressor.compress(&*new)) {
+            self.snapshot.set_form(&new.object_key(), compressed);
+        }
+        Some(match old {
             None => Change::Added(new),
             Some(old) => Change::Updated { old: old.object, new },
         })

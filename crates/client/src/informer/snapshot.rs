@@ -5,6 +5,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use trireme_telemetry::Cause;
 
+use super::compression::{Compressed, decompress};
 use super::erased::{AnyEntry, Cached, downcast_ref};
 use crate::key::ObjectKey;
 use crate::object::Cacheable;
@@ -53,11 +54,17 @@ type IndexValue = (&'static str, String);
 pub(super) struct Snapshot {
     objects: OrdMap<Key, AnyEntry>,
     index: OrdMap<Arc<IndexValue>, OrdSet<Key>>,
+    /// How many of the objects are compressed.
+    compressed: usize,
 }
 
 impl Snapshot {
     pub(super) fn len(&self) -> usize {
         self.objects.len()
+    }
+
+    pub(super) fn compressed_len(&self) -> usize {
+        self.compressed
     }
 
     pub(super) fn get(&self, key: &ObjectKey) -> Option<&AnyEntry> {
@@ -87,29 +94,41 @@ impl Snapshot {
         self.index.get(&index_key).map_or(0, OrdSet::len)
     }
 
-    /// Inserts an object, and returns the one that it replaces.
+    /// Inserts an object, and returns the one that it replaces, decoded.
     pub(super) fn insert(&mut self, key: ObjectKey, entry: AnyEntry, indexes: &[Index]) -> Option<AnyEntry> {
         let (key, old) = match self.objects.get_key_value(&key) {
-            Some((key, old)) => (key.clone(), Some(old.clone())),
+            Some((key, old)) => (key.clone(), Some(Entry { object: decompress(old.object.clone()), ..*old })),
             None => (Arc::new(key), None),
         };
+        let new = decompress(entry.object.clone());
         for Index { name, values } in indexes {
             let before = old.as_ref().map(|e| values(&*e.object)).unwrap_or_default();
-            let after = values(&*entry.object);
+            let after = values(&*new);
             before.iter().filter(|v| !after.contains(v)).for_each(|v| self.unindex(name, v, &key));
             for value in after.into_iter().filter(|v| !before.contains(v)) {
                 self.index.entry(Arc::new((*name, value))).or_default().insert(key.clone());
             }
         }
-        self.objects.insert(key, entry);
+        self.compressed += count_compressed(&entry);
+        self.compressed -= self.objects.insert(key, entry).as_ref().map_or(0, count_compressed);
         old
+    }
+
+    /// Replaces an object with another form of the same version.
+    pub(super) fn set_form(&mut self, key: &ObjectKey, object: Arc<dyn Cached>) {
+        let Some(entry) = self.objects.get_mut(key) else { return };
+        self.compressed -= count_compressed(entry);
+        entry.object = object;
+        self.compressed += count_compressed(entry);
     }
 
     /// Removes an object.
     pub(super) fn remove(&mut self, key: &ObjectKey, indexes: &[Index]) -> Option<AnyEntry> {
         let old = self.objects.remove(key)?;
+        self.compressed -= count_compressed(&old);
+        let object = decompress(old.object.clone());
         for Index { name, values } in indexes {
-            values(&*old.object).iter().for_each(|value| self.unindex(name, value, key));
+            values(&*object).iter().for_each(|value| self.unindex(name, value, key));
         }
         Some(old)
     }
@@ -122,6 +141,10 @@ impl Snapshot {
             self.index.remove(&index_key);
         }
     }
+}
+
+fn count_compressed(entry: &AnyEntry) -> usize {
+    usize::from(Compressed::cast(&*entry.object).is_some())
 }
 
 #[cfg(test)]

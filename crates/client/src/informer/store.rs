@@ -97,6 +97,13 @@ impl<K> Store<K> {
         self.select(Selection::Namespace(namespace))
     }
 
+    /// Like [`Self::in_namespace`], but decodes compressed objects one at a time.
+    pub fn scan_namespace(&self, namespace: &str) -> impl Iterator<Item = Arc<K>> + use<K> {
+        let (mut objects, downcast) = (Vec::new(), self.downcast);
+        self.cache.select(Selection::Namespace(namespace), &mut |object| objects.push(object));
+        objects.into_iter().map(move |object| downcast.object(object))
+    }
+
     /// The objects with this value in the named index.
     #[must_use]
     pub fn by_index(&self, name: &'static str, value: &str) -> Vec<Arc<K>> {

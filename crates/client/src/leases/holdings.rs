@@ -1,6 +1,6 @@
 //! An immutable view of the leases that a worker holds, and the count of operations in progress in each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -24,6 +24,10 @@ pub struct Holdings {
     cached: BTreeMap<u32, i64>,
 }
 
+/// The parts of split shards that a worker caches and does not hold.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct ForeignParts(Vec<(Range, BTreeSet<u32>)>);
+
 /// A held lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Grant {
@@ -43,6 +47,19 @@ pub(super) struct Term {
     work: TaskTracker,
     /// It is being handed over: running work may finish, and no new work starts.
     draining: bool,
+}
+
+// === impl ForeignParts ===
+
+impl ForeignParts {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether they include this part of a namespace's shard.
+    pub(crate) fn contains(&self, namespace: &str, part: u32) -> bool {
+        self.0.iter().any(|(range, parts)| parts.contains(&part) && range.contains_key(namespace))
+    }
 }
 
 // === impl Term ===
@@ -131,6 +148,20 @@ impl Holdings {
     /// The shards to cache. They include those being handed over, whose running work still reads their objects.
     pub(crate) fn shards_to_cache(&self) -> Self {
         Self::new(self.shards, self.cached.clone())
+    }
+
+    /// The parts of the cached shards that are not held. Those being handed over count as held.
+    pub(crate) fn foreign_parts(&self) -> ForeignParts {
+        let split: BTreeSet<u32> = self.terms.iter().filter(|(_, term)| term.split).map(|(id, _)| id.shard).collect();
+        let parts = |shard| LeaseId::of_parts(shard).filter(|id| !self.terms.contains_key(id)).filter_map(|id| id.part);
+        ForeignParts(split.into_iter().map(|shard| (self.range(shard), parts(shard).collect())).collect())
+    }
+
+    /// The only shard, which is split, and these of its parts.
+    #[cfg(test)]
+    pub(crate) fn of_parts(parts: &[u32]) -> Self {
+        let ids = parts.iter().copied().map(Some).chain([None]).map(|part| LeaseId { shard: 0, part });
+        Self::new(1, []).successor(1, ids.map(|id| (id, Term::new(1, Layout::Split(1)))).collect())
     }
 
     /// The lease that covers a key. If nothing in its shard is held, this is the shard's.

@@ -66,7 +66,7 @@ use crate::runtime::StopOnDrop;
 use crate::tasks::Tasks;
 
 pub use crate::compat::leases::*;
-pub(crate) use holdings::Grant;
+pub(crate) use holdings::{ForeignParts, Grant};
 pub use holdings::{Holdings, LeaseGuard};
 pub(crate) use id::LeaseId;
 pub use overview::{Overview, ShardOverview, SplitOverview, WorkerLoad, WorkerOverview, worker_loads};

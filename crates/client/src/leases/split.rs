@@ -1,7 +1,8 @@
 //! Decides which shards to split and to merge. No I/O.
 //!
-//! A split shard's keys are divided by name into parts, which are spread evenly over the workers. Each of those caches
-//! the whole shard, so only a shard that balancing cannot even out is split. Its holder makes every change of layout:
+//! A split shard's keys are divided by name into parts, which are spread evenly over the workers. Each of those
+//! watches the whole shard, so only a shard that balancing cannot even out is split. Its holder makes every change of
+//! layout:
 //!
 //! 1. **Split.** It rewrites the shard's record as split, which fences its own earlier writes. The parts are now free.
 //! 2. A worker acquires a part by writing its record with the number of the split. It starts work only after a read has

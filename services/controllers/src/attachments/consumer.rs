@@ -1,4 +1,4 @@
-//! The Pod that the attach/detach controller caches. The leader holds one for every running Pod in the cluster.
+//! The Pod that the attach/detach controller caches. The leader holds one for every running Pod that has a claim.
 
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

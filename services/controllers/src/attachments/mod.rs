@@ -71,8 +71,9 @@ fn controller(cluster: &Cluster, volumes: &Informer<PersistentVolume>) -> (Contr
     let consumers = cluster.leader_informer::<Consumer>(&ApiResource::of::<Pod>(), |all| {
         all.fields(consumer::SELECTOR)
             .transform(Consumer::strip)
+            .filter(|pod| pod.claims().next().is_some())
             .index(BY_CLAIM, |pod| pod.claims().map(|claim| claim.key.to_string()).collect())
-            .index(BY_NODE, |pod| pod.claims().take(1).map(|_| pod.node().to_owned()).collect())
+            .index(BY_NODE, |pod| vec![pod.node().to_owned()])
     });
     let reconciler = Arc::new(Attachments {
         client: cluster.client.clone(),

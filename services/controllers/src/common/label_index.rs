@@ -25,12 +25,11 @@ fn index_value(namespace: &str, key: &str, value: &str) -> String {
 pub(crate) fn select(pods: &Store<Pod>, namespace: &str, selector: &Selector) -> Vec<Arc<Pod>> {
     let keys = selector.requirements().iter().map(|requirement| &requirement.key);
     let required = keys.filter_map(|key| Some(index_value(namespace, key, selector.requires_exact(key)?)));
-    let mut candidates = match required.min_by_key(|value| pods.count_by_index(NAME, value)) {
-        Some(rarest) => pods.by_index(NAME, &rarest),
-        None => pods.in_namespace(namespace),
-    };
-    candidates.retain(|pod| selector.matches(&pod.metadata.labels));
-    candidates
+    let matches = |pod: &Arc<Pod>| selector.matches(&pod.metadata.labels);
+    match required.min_by_key(|value| pods.count_by_index(NAME, value)) {
+        Some(rarest) => pods.by_index(NAME, &rarest).into_iter().filter(matches).collect(),
+        None => pods.scan_namespace(namespace).filter(matches).collect(),
+    }
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
             let ObjectKey { namespace, name } = change.object().key();
             let uses =
                 |pod: &Pod| plan::entries(pod).iter().any(|it| it.resource_claim_template_name.as_ref() == Some(&name));
-            by_namespace.in_namespace(&namespace).iter().filter(|pod| uses(pod)).map(|pod| pod.key()).collect()
+            by_namespace.scan_namespace(&namespace).filter(|pod| uses(pod)).map(|pod| pod.key()).collect()
         });
     let reconciler = PodClaims {
         client: cluster.client.clone(),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use trireme_client::{ApiResource, Change, Informer, ObjectKey, ServedResource};
+use trireme_client::{ApiResource, Change, Informer, Interner, ObjectKey, ServedResource};
 
 use super::vertex::Vertex;
 use crate::cluster::Cluster;
@@ -49,7 +49,14 @@ impl Graph {
             let existing = previous.and_then(|g| g.informers.get(&name));
             let informer = existing.filter(|i| *i.resource() == resource).cloned().unwrap_or_else(|| {
                 let uids = |object: &Vertex| object.owners.iter().map(|owner| owner.uid.clone()).collect();
-                cluster.metadata(&resource, |informer| informer.index(OWNER, uids))
+                // Other kinds have few siblings.
+                let interner = (name == "pods").then(Interner::default);
+                let intern = move |object: &mut Vertex| {
+                    if let (Some(interner), Some(owner)) = (&interner, object.owners.first()) {
+                        object.owners = interner.share(&owner.uid, object.owners.clone());
+                    }
+                };
+                cluster.metadata(&resource, |informer| informer.transform(intern).index(OWNER, uids))
             });
             informers.insert(name, informer);
         }

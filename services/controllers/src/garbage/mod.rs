@@ -153,7 +153,7 @@ impl Collector {
 
     async fn reconcile_live(&self, item: &GraphObject) -> Result<Action, ReconcileError> {
         let mut owner_states = Vec::new();
-        for reference in &item.object.owners {
+        for reference in item.object.owners.iter() {
             owner_states.push(self.owner_state(item, reference).await?);
         }
         let waiting: Vec<bool> =

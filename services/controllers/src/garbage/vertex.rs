@@ -1,5 +1,7 @@
 //! The part of an object that the collector caches. It is small, since the leader has one for every object.
 
+use std::sync::Arc;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::Deserialize;
 use trireme_client::{Cacheable, MetaObject, ObjectKey, parse_revision};
@@ -14,7 +16,7 @@ pub(super) struct Vertex {
     pub(super) uid: Box<str>,
     /// The resourceVersion as text, since an aggregated API's need not be a number.
     pub(super) version: Box<str>,
-    pub(super) owners: Box<[OwnerReference]>,
+    pub(super) owners: Arc<[OwnerReference]>,
     pub(super) deleting: bool,
     /// It has the finalizer [`FOREGROUND`].
     pub(super) foreground: bool,

@@ -68,8 +68,8 @@ impl<K: Cacheable> Source for WatchedSource<K> {
 
     fn used(&self, quota: &Value, namespace: &str, context: &dyn EvaluatorContext) -> Option<Resources> {
         let objects =
-            self.informer.watches_partition(namespace).then(|| self.informer.store().in_namespace(namespace))?;
-        Some(self.evaluator.used(quota, objects.iter().map(|object| (self.to_value)(object)), context))
+            self.informer.watches_partition(namespace).then(|| self.informer.store().scan_namespace(namespace))?;
+        Some(self.evaluator.used(quota, objects.map(|object| (self.to_value)(&object)), context))
     }
 }
 

@@ -52,7 +52,10 @@ impl<K: Replicated> Reconciler for Replicas<K> {
         });
 
         let now = self.clock.now();
-        let plan = plan::plan(&set, &active, &self.related_pods(&*object), now);
+        // Only a scale-down needs them, and in a split shard they may have to be decompressed.
+        let has_surplus = active.len() > plan::desired_replicas(&set);
+        let related = if has_surplus { self.related_pods(&*object) } else { Vec::new() };
+        let plan = plan::plan(&set, &active, &related, now);
         let template = set.spec.template.clone().unwrap_or_default();
         // A set that has changed meanwhile is already queued again.
         let should_continue = || {

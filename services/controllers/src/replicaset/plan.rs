@@ -44,7 +44,7 @@ pub(crate) fn plan(set: &ReplicaSet, active: &[Arc<Pod>], related: &[Arc<Pod>], 
     Plan { create: desired.saturating_sub(active.len()).min(BURST_REPLICAS), delete }
 }
 
-fn desired_replicas(set: &ReplicaSet) -> usize {
+pub(super) fn desired_replicas(set: &ReplicaSet) -> usize {
     let replicas = set.spec.replicas.unwrap_or(1);
     usize::try_from(replicas).unwrap_or(0)
 }
