@@ -13,7 +13,7 @@ use super::storage::StorageInformers;
 use super::{Scheduler, replicas};
 use crate::cache::Cache;
 use crate::hints::{ClusterEvent, StorageEvent};
-use crate::model::{PodInfo, SlimPod, selector, trim_node, trim_replica_set};
+use crate::model::{PodInfo, SlimPod, selector, share_labels, trim_node, trim_replica_set, trim_service};
 use crate::preemption::Budget;
 
 /// The scheduler's informers.
@@ -39,12 +39,16 @@ impl Informers {
         // Finished Pods use no resources.
         let pods = Informer::dynamic(client, &Pod::resource())
             .fields("status.phase!=Succeeded,status.phase!=Failed")
+            .transform(share_labels())
             .start(tasks);
         Self {
             pods,
             nodes: Informer::builder(client).transform(trim_node).start(tasks),
             namespaces: watch_all(client, tasks),
-            services: Informer::builder(client).index(replicas::BY_SELECTOR, replicas::selector_index).start(tasks),
+            services: Informer::builder(client)
+                .transform(trim_service)
+                .index(replicas::BY_SELECTOR, replicas::selector_index)
+                .start(tasks),
             replication_controllers: watch_all(client, tasks),
             replica_sets: Informer::builder(client).transform(trim_replica_set).start(tasks),
             stateful_sets: watch_all(client, tasks),

@@ -14,7 +14,7 @@ pub(crate) use devices::{ClaimReference, ContainerRequests, PodDevices};
 pub use node::NodeInfo;
 pub use pod::{HostPort, PodClaim, PodInfo};
 pub use resources::Resources;
-pub(crate) use slim::{SlimPod, trim_node, trim_replica_set};
+pub(crate) use slim::{SlimPod, share_labels, trim_node, trim_replica_set, trim_service};
 pub use storage::Storage;
 
 use std::collections::BTreeMap;

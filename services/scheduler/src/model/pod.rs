@@ -42,7 +42,7 @@ struct Summary {
     name: Box<str>,
     uid: Box<str>,
     revision: i64,
-    labels: LabelMap,
+    labels: Arc<LabelMap>,
     node_name: Box<str>,
     priority: i32,
     start_time: Option<Timestamp>,
@@ -146,6 +146,11 @@ impl PodInfo {
         &self.summary.labels
     }
 
+    /// The labels, to replace them with an equal map that other Pods share.
+    pub(super) fn shared_labels(&mut self) -> &mut Arc<LabelMap> {
+        &mut self.summary.labels
+    }
+
     /// The specification, if there is one.
     pub fn spec(&self) -> Option<&PodSpec> {
         self.pod.spec.as_ref()
@@ -234,7 +239,7 @@ impl Summary {
             name: text(&metadata.name),
             uid: text(&metadata.uid),
             revision: pod.revision(),
-            labels: metadata.labels.clone().unwrap_or_default(),
+            labels: Arc::new(metadata.labels.clone().unwrap_or_default()),
             node_name: text(&spec.node_name),
             priority: spec.priority.unwrap_or_default(),
             start_time: started.or(metadata.creation_timestamp.as_ref()).map(|time| time.0),

@@ -1,4 +1,4 @@
-//! The trimmed forms of Pods, nodes and ReplicaSets that the informers cache.
+//! The trimmed forms of Pods, nodes, Services and ReplicaSets that the informers cache.
 //!
 //! k8s-openapi stores every optional struct inline, so even an empty Pod takes over 2 kB, and so does each container
 //! and volume. What scheduling needs is computed once, on decoding. A pending Pod then keeps only the fields that an
@@ -7,9 +7,9 @@
 use std::sync::{Arc, LazyLock};
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
-use k8s_openapi::api::core::v1::{Affinity, Node, NodeSpec, NodeStatus, Pod, PodSpec, PodStatus};
+use k8s_openapi::api::core::v1::{Affinity, Node, NodeSpec, NodeStatus, Pod, PodSpec, PodStatus, Service, ServiceSpec};
 use serde::Deserialize;
-use trireme_client::Cacheable;
+use trireme_client::{Cacheable, Interner};
 use trireme_machinery::shard::Identity;
 
 use super::{PodInfo, wire};
@@ -69,6 +69,22 @@ impl Cacheable for SlimPod {
     fn is_deleting(&self) -> bool {
         self.0.is_terminating()
     }
+}
+
+/// A transform that lets Pods with equal labels share one map, which is a third of a bound Pod's size.
+pub(crate) fn share_labels() -> impl Fn(&mut SlimPod) + Send + Sync {
+    let interner = Interner::default();
+    move |pod: &mut SlimPod| {
+        let labels = Arc::make_mut(&mut pod.0).shared_labels();
+        *labels = interner.share(&**labels, labels.clone());
+    }
+}
+
+/// Drops the bulk of a Service: only its selector is read.
+pub(crate) fn trim_service(service: &mut Service) {
+    (service.metadata.labels, service.metadata.annotations, service.status) = (None, None, None);
+    service.spec =
+        service.spec.take().map(|ServiceSpec { selector, .. }| ServiceSpec { selector, ..ServiceSpec::default() });
 }
 
 /// Drops the fields of a node that scheduling does not read.
