@@ -25,8 +25,10 @@ use trireme_telemetry::Cause;
 
 pub use crate::compat::manager::*;
 
-/// How often the manager looks for orphans and retries resizes.
+/// How often the manager retries resizes, and looks for orphans if containers changed or a Pod was removed.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(2);
+/// How often it looks for orphans otherwise.
+const ORPHAN_SEARCH_INTERVAL: Duration = Duration::from_secs(20);
 /// If a terminated Pod is still in the API after this time, its deletion is retried.
 const DELETE_RETRY_DELAY: Duration = Duration::from_secs(30);
 
@@ -122,6 +124,8 @@ pub struct Manager {
     files_ready: bool,
     /// The runtime is being searched for orphans.
     listing_orphans: bool,
+    /// When the last search for orphans began, unless there may be new ones since.
+    last_orphan_search: Option<Instant>,
     /// The UIDs whose directories and cgroups are being removed.
     sweeping: HashSet<String>,
     /// Pods that wait for the sweep of their UID to finish.
@@ -148,6 +152,7 @@ pub fn start(host: Arc<Host>, sources: (bool, bool)) -> (Address<Manager>, Start
         api_ready: !sources.0,
         files_ready: !sources.1,
         listing_orphans: false,
+        last_orphan_search: None,
         sweeping: HashSet::new(),
         deferred: Vec::new(),
         burstable_milli_cpu: None,
@@ -225,6 +230,7 @@ impl Handler<FromRuntime> for Manager {
     type Result = ();
 
     fn handle(&mut self, FromRuntime(changed): FromRuntime, _: &mut Self::Context) {
+        self.last_orphan_search = None;
         for uid in changed {
             if let Some(entry) = self.entries.get(&uid) {
                 entry.trigger_sync();
@@ -272,6 +278,7 @@ impl Handler<Terminated> for Manager {
         if entry.desired.borrow().gone {
             let readded = entry.readded.take();
             self.entries.remove(&uid);
+            self.last_orphan_search = None;
             if let Some(pod) = readded {
                 self.upsert(pod, Cause::default());
             }
@@ -363,6 +370,7 @@ impl Manager {
                 tracing::error!(%error, "failed to clean up after orphaned Pods");
             }
             manager.sweeping.clear();
+            manager.last_orphan_search = None;
             for (pod, cause) in std::mem::take(&mut manager.deferred) {
                 manager.upsert(pod, cause);
             }
@@ -493,6 +501,7 @@ impl Manager {
         entry.readded = None;
         if entry.finished.is_some() {
             self.entries.remove(uid);
+            self.last_orphan_search = None;
             return;
         }
         entry.desired.send_modify(|desired| {
@@ -562,13 +571,16 @@ impl Manager {
         }
         self.retry_resizes();
         self.sync_mirrors(ctx);
-        self.listing_orphans = true;
+        if self.last_orphan_search.is_some_and(|at| at.elapsed() < ORPHAN_SEARCH_INTERVAL) {
+            return;
+        }
+        (self.listing_orphans, self.last_orphan_search) = (true, Some(Instant::now()));
         let cri = self.host.cri.clone();
         let listing = async move { pods_in_runtime(&cri).await };
         ctx.spawn(listing.into_actor(self).map(|found, manager, ctx| match found {
             Ok(pods) => ctx.notify(Orphans(pods)),
             Err(error) => {
-                manager.listing_orphans = false;
+                (manager.listing_orphans, manager.last_orphan_search) = (false, None);
                 tracing::debug!(%error, "failed to search the runtime for orphans");
             }
         }));
