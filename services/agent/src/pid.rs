@@ -10,7 +10,7 @@ use nix::{
     errno::Errno,
     sys::{
         signal::{self, Signal},
-        wait::{WaitPidFlag, WaitStatus, waitpid},
+        wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid},
     },
     unistd::Pid,
 };
@@ -41,6 +41,11 @@ impl Handle {
 
     /// Describes how the process exited, and reaps it if it is a child. `None` if it is running.
     pub(crate) fn exit(self) -> Option<String> {
+        // For a child, this costs far less than reading /proc.
+        let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+        if waitid(Id::Pid(Pid::from_raw(self.pid)), flags) == Ok(WaitStatus::StillAlive) {
+            return None;
+        }
         let unknown = || Some("exited".to_owned());
         match stat(self.pid) {
             Some((handle, false)) if handle == self => None,
