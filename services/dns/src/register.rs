@@ -165,6 +165,12 @@ impl Registrar {
         Ok(())
     }
 
+    /// Whether the Service has an endpoint other than the one in this instance's slice.
+    pub(crate) fn has_other_endpoints(&self) -> bool {
+        let own = self.cluster.slice(NAMESPACE, &slice_name(&self.instance.host));
+        self.cluster.endpoints(NAMESPACE, NAME).len() > usize::from(own.is_some())
+    }
+
     /// Removes this instance from the Service's endpoints.
     ///
     /// # Errors

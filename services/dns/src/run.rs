@@ -81,8 +81,11 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         () = registration => {}
     }
     if let Some((registrar, _)) = &registrar {
+        let has_other_endpoints = registrar.has_other_endpoints();
         match timeout(SHUTDOWN_TIMEOUT, registrar.deregister()).await {
-            Ok(Ok(())) => sleep(DRAIN_DELAY).await,
+            Ok(Ok(())) if has_other_endpoints => sleep(DRAIN_DELAY).await,
+            // The queries have nowhere else to go.
+            Ok(Ok(())) => {}
             // Without an API server the proxy rules would not be updated anyway.
             Ok(Err(error)) => tracing::debug!(%error, "failed to remove this instance's endpoint"),
             Err(_) => tracing::debug!("timed out removing this instance's endpoint"),
