@@ -18,6 +18,8 @@ use crate::writer::{Append, Writer};
 
 /// Changes accumulate for this long, so that they are committed in large batches. Queries do not wait for it.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval after a sync that found no changes.
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the cursor is committed when only heartbeats move it, in microseconds.
 const IDLE_COMMIT_INTERVAL_MICROS: i64 = 10_000_000;
 
@@ -55,21 +57,22 @@ impl Follower {
     }
 
     fn poll(&mut self, context: &mut Context<Self>) {
-        context.wait(self.sync().map(|_, _, context: &mut Context<Self>| {
-            context.run_later(POLL_INTERVAL, Self::poll);
+        context.wait(self.sync().map(|recorded, _, context: &mut Context<Self>| {
+            context.run_later(if recorded == Some(0) { IDLE_POLL_INTERVAL } else { POLL_INTERVAL }, Self::poll);
         }));
     }
 
-    fn sync(&self) -> impl actix::ActorFuture<Self, Output = bool> + use<> {
+    /// Returns the number of changes that were read, or `None` after an error.
+    fn sync(&self) -> impl actix::ActorFuture<Self, Output = Option<usize>> + use<> {
         let (pipeline, started) = (self.pipeline.clone(), Instant::now());
         async move { pipeline.sync().await }.into_actor(self).map(move |result, this, _| {
             this.report(&result);
             this.last_sync = Some((started, result.is_ok()));
-            result.is_ok()
+            result.ok()
         })
     }
 
-    fn report(&self, result: &Result<(), Error>) {
+    fn report(&self, result: &Result<usize, Error>) {
         let was_healthy = self.last_sync.is_none_or(|(_, succeeded)| succeeded);
         let Err(error) = result else {
             if !was_healthy {
@@ -104,31 +107,33 @@ impl Handler<SyncUntil> for Follower {
         // Requests that queued up behind one sync share the next.
         match self.last_sync.filter(|(started, _)| *started >= requested_at) {
             Some((_, succeeded)) => AtomicResponse::new(Box::pin(actix::fut::ready(succeeded))),
-            None => AtomicResponse::new(Box::pin(self.sync())),
+            None => AtomicResponse::new(Box::pin(self.sync().map(|recorded, _, _| recorded.is_some()))),
         }
     }
 }
 
 impl Pipeline {
     /// Copies pages until the database has caught up with the store.
-    async fn sync(&self) -> Result<(), Error> {
+    async fn sync(&self) -> Result<usize, Error> {
+        let mut changes = 0;
         loop {
-            match self.step().await {
-                Ok(false) => return Ok(()),
+            match self.step(&mut changes).await {
+                Ok(false) => return Ok(changes),
                 Ok(true) | Err(Error::CursorMoved) => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Copies one page. Returns whether there are more.
-    async fn step(&self) -> Result<bool, Error> {
+    /// Copies one page, and counts its changes. Returns whether there are more.
+    async fn step(&self, changes: &mut usize) -> Result<bool, Error> {
         let cursor = self.db.cursor().await?;
         let page = match self.feed.changes(&cursor.position.store, cursor.position.revision).await {
             Err(error) if error.is_gone() => return resync(self, cursor).await.map(|()| true),
             page => page?,
         };
         let more = page.more;
+        *changes += page.items.len();
         let is_idle =
             page.items.is_empty() && !more && now_micros() - cursor.committed_micros < IDLE_COMMIT_INTERVAL_MICROS;
         if !is_idle {
