@@ -98,7 +98,7 @@ impl BootstrapController for Definitions {
     }
 
     fn interval(&self) -> Duration {
-        Duration::from_millis(200)
+        Duration::from_secs(5)
     }
 
     fn watched_kind(&self) -> Option<&Kind> {
