@@ -56,7 +56,7 @@ pub(crate) fn plan(spec: &Spec, machine: &Machine) -> anyhow::Result<Plan> {
     variables.retain(|(name, _)| name != "PATH");
     variables.push(("PATH".to_owned(), binaries::search_path().to_string_lossy().into_owned()));
     for process in &mut plan.processes {
-        process.environment.clone_from(&variables);
+        process.environment.extend_from_slice(&variables);
     }
     check_flags(&plan, spec, &machine.root).map(|()| plan)
 }

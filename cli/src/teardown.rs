@@ -60,8 +60,8 @@ pub(crate) fn stop(state: &StateDir) -> anyhow::Result<usize> {
     errors.into_result().map(|()| count)
 }
 
-/// Stops the agent, the services stage by stage, the Pods of each containerd that has a `socket`, and then containerd.
-/// With `sends_notice`, the Pods leave their Services first.
+/// Stops the agent and the services, stage by stage. After the first stage it also stops the Pods of each containerd
+/// that has a `socket`, and then containerd. With `sends_notice`, the Pods leave their Services first.
 pub(crate) fn stop_processes(
     processes: &Processes,
     socket: impl Fn(&str) -> Option<PathBuf>,
@@ -79,17 +79,27 @@ pub(crate) fn stop_processes(
     }
     let names = errors.record(processes.names()).unwrap_or_default();
     // Containers outlive containerd: stop them while it still runs, but after the kubelet, which would restart them.
-    let (runtimes, mut services): (Vec<_>, Vec<_>) = names.into_iter().partition(|n| service_name(n) == "containerd");
+    let (runtimes, services): (Vec<_>, Vec<_>) = names.into_iter().partition(|n| service_name(n) == "containerd");
     let stage = |name: &String| Component::of(name).map_or(0, |component| component.stop_stage);
-    services.sort_by_key(stage);
-    for names in services.chunk_by(|a, b| stage(a) == stage(b)) {
-        errors.record(processes.stop(names));
-    }
-    stop_pods(processes, &runtimes, socket, errors);
-    errors.record(processes.stop(&runtimes));
-    for socket in external_runtimes(processes, &plan).filter(|socket| UnixStream::connect(socket).is_ok()) {
-        errors.record(cri::remove_pods(socket).context("the container runtime failed to stop its Pods"));
-    }
+    let (clients, mut servers): (Vec<_>, Vec<_>) = services.into_iter().partition(|name| stage(name) == 0);
+    errors.record(processes.stop(&clients));
+    servers.sort_by_key(stage);
+    let stop_servers = || {
+        let mut errors = Errors::default();
+        for names in servers.chunk_by(|a, b| stage(a) == stage(b)) {
+            errors.record(processes.stop(names));
+        }
+        errors.into_result()
+    };
+    std::thread::scope(|scope| {
+        let servers = scope.spawn(stop_servers);
+        stop_pods(processes, &runtimes, socket, errors);
+        errors.record(processes.stop(&runtimes));
+        for socket in external_runtimes(processes, &plan).filter(|socket| UnixStream::connect(socket).is_ok()) {
+            errors.record(cri::remove_pods(socket).context("the container runtime failed to stop its Pods"));
+        }
+        errors.record(servers.join().unwrap_or_else(|_| Err(anyhow!("the thread panicked"))));
+    });
 }
 
 /// The sockets of the runtimes that the plan's kubelets use, if it has none of its own. A plan that was copied with the

@@ -62,8 +62,11 @@ impl Planned {
             machine.nodes.insert(*n, node(state, cluster, *n, selection)?);
         }
         let mut plan = machine::plan(spec, &machine)?;
-        if let Some(running) = previous.processes.first().filter(|_| selection.is_internal) {
-            plan.processes.iter_mut().for_each(|process| process.environment.clone_from(&running.environment));
+        if let Some(first) = previous.processes.first().filter(|_| selection.is_internal) {
+            for process in &mut plan.processes {
+                let running = previous.processes.iter().find(|running| running.name == process.name);
+                process.environment.clone_from(&running.unwrap_or(first).environment);
+            }
         }
 
         plan.issued().try_for_each(|identity| pki.issue(identity).map(drop))?;
