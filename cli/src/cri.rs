@@ -15,6 +15,8 @@ pub(crate) const MAX_GRACE_PERIOD: Duration = Duration::from_secs(10);
 const GRACE_PERIOD_ANNOTATION: &str = "io.kubernetes.pod.terminationGracePeriod";
 /// The additional timeout for the runtime to stop one Pod, and to list the Pods.
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// The additional timeout for each Pod of the node, since they are stopped at once and share the CPUs.
+const TIMEOUT_PER_POD: Duration = Duration::from_secs(1);
 /// How many times stopping and removing a Pod is retried, and the delay between attempts.
 const MAX_RETRIES: u32 = 10;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -46,9 +48,10 @@ pub(crate) fn remove_pods(socket: &Path) -> anyhow::Result<()> {
         for container in running {
             containers.entry(container.pod_sandbox_id.clone()).or_default().push(container);
         }
+        let timeout = MAX_GRACE_PERIOD + TIMEOUT + TIMEOUT_PER_POD.mul_f64(pods.len() as f64);
         let stops = pods.into_iter().map(|pod| {
             let pod_containers = containers.remove(&pod.id).unwrap_or_default();
-            remove_pod(client.clone(), pod.id, pod_containers)
+            remove_pod(client.clone(), pod.id, pod_containers, timeout)
         });
         // A Pod that fails to stop does not block the others.
         futures::future::join_all(stops).await.into_iter().collect()
@@ -59,6 +62,7 @@ async fn remove_pod(
     mut client: RuntimeServiceClient<Channel>,
     id: String,
     containers: Vec<Container>,
+    timeout: Duration,
 ) -> anyhow::Result<()> {
     let stopping = async {
         let stops = containers.into_iter().map(|container| {
@@ -78,7 +82,6 @@ async fn remove_pod(
             tokio::time::sleep(RETRY_DELAY).await;
         }
     };
-    let timeout = MAX_GRACE_PERIOD + TIMEOUT;
     tokio::time::timeout(timeout, stopping)
         .await
         .with_context(|| format!("sandbox {id} did not stop in {} s", timeout.as_secs()))?
