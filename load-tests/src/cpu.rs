@@ -4,13 +4,18 @@ use anyhow::Context as _;
 
 /// The CPU seconds that these processes have used so far (proc(5): fields 14 and 15 of `stat`).
 pub(crate) fn process_seconds(pids: &[i32]) -> anyhow::Result<f64> {
-    let mut ticks = 0.0;
-    for pid in pids {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        let (_, fields) = stat.rsplit_once(')').context("stat")?;
-        ticks += sum(fields.split_whitespace().skip(11).take(2))?;
-    }
-    Ok(ticks / ticks_per_second()?)
+    pids.iter().map(|pid| stat_seconds(*pid, 2)).sum()
+}
+
+/// The CPU seconds of a process and of its children that have exited (proc(5): fields 14 to 17 of `stat`).
+pub(crate) fn seconds_with_children(pid: i32) -> anyhow::Result<f64> {
+    stat_seconds(pid, 4)
+}
+
+fn stat_seconds(pid: i32, field_count: usize) -> anyhow::Result<f64> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    let (_, fields) = stat.rsplit_once(')').context("stat")?;
+    Ok(sum(fields.split_whitespace().skip(11).take(field_count))? / ticks_per_second()?)
 }
 
 /// The CPU seconds that this machine's processes used or that were stolen (proc(5): `user`, `nice`, `system` and

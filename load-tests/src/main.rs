@@ -3,6 +3,8 @@
 //!
 //! - `node` ([`startup`], [`memory`], [`pods`]): resource usage and latency of a single-node instance (root,
 //!   containerd);
+//! - `idle`, `pods` and `down` ([`single_node`]): the cost of an idle one-node cluster and the time to start 100 Pods,
+//!   both compared with Kubernetes, and the time to stop a cluster;
 //! - `tracing` ([`tracing`]): the overhead of recording traces;
 //! - `workers` ([`workers`]): how throughput and memory scale with the number of controller workers;
 //! - `recorder` ([`recorder`]): the recorder's overhead, and how its queries scale;
@@ -27,10 +29,13 @@ mod proxy;
 mod recorder;
 mod scan;
 mod scheduler;
+mod single_node;
 mod startup;
 mod store;
 mod tracing;
 mod workers;
+
+use std::path::Path;
 
 use anyhow::Context as _;
 use clap::{Parser, Subcommand};
@@ -55,6 +60,12 @@ struct Cli {
 enum Benchmark {
     /// Startup time, idle memory and Pod latency of a single-node cluster.
     Node,
+    /// CPU usage and disk writes of an idle one-node cluster, compared with Kubernetes.
+    Idle(single_node::idle::Options),
+    /// The time until 100 Pods are Ready, compared with direct CRI calls and with Kubernetes.
+    Pods(single_node::pods::Options),
+    /// The duration of `trireme down` with the example, and the Pods' own exit time.
+    Down(single_node::down::Options),
     /// Requests per second with no, some and all traces sampled.
     Tracing {
         /// Number of rounds per sampling rate.
@@ -89,6 +100,9 @@ fn main() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     match Cli::parse().benchmark {
         Benchmark::Node => node(&runtime),
+        Benchmark::Idle(options) => runtime.block_on(single_node::idle::measure(&options)),
+        Benchmark::Pods(options) => runtime.block_on(single_node::pods::measure(&options)),
+        Benchmark::Down(options) => runtime.block_on(single_node::down::measure(&options)),
         Benchmark::Tracing { rounds } => runtime.block_on(tracing::measure(rounds)),
         Benchmark::Workers(options) => runtime.block_on(workers::measure(&options)),
         Benchmark::Recorder(options) => runtime.block_on(recorder::measure(&options)),
@@ -115,7 +129,11 @@ fn node(runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
 
 /// A client with the administrator's credentials.
 async fn client(cluster: &Cluster) -> anyhow::Result<Client> {
-    let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig())?;
+    connect(&cluster.kubeconfig()).await
+}
+
+async fn connect(kubeconfig: &Path) -> anyhow::Result<Client> {
+    let kubeconfig = Kubeconfig::read_from(kubeconfig)?;
     let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
     Client::try_from(config).context("client")
 }

@@ -1,32 +1,45 @@
-//! `cargo xtask bench`: black-box benchmarks of the release build.
+//! `cargo xtask bench`: black-box benchmarks of the release build, or of the archive's.
+
+use std::{fs, os::unix::fs::symlink, path::PathBuf};
 
 use crate::{
     build::{self, Profile},
-    paths,
+    netns, paths,
     run::{cargo, command, run as execute},
-    tools::{ETCD, ETCD_BENCHMARK, GoBinary, KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_PROXY, KUBE_SCHEDULER},
+    tools::{
+        COREDNS, ETCD, ETCD_BENCHMARK, GoBinary, KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_PROXY, KUBE_SCHEDULER,
+        KUBELET,
+    },
 };
 
+/// The benchmarks that run in a network namespace with no route out.
+const ISOLATED: [&str; 3] = ["idle", "pods", "down"];
+
 /// Builds what is missing and prints the tables that `arguments` select (`node` by default).
-pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
-    let wants_help = arguments.iter().any(|argument| matches!(argument.as_str(), "help" | "--help" | "-h"));
-    let baselines = arguments.first().map(|benchmark| baselines_for(benchmark)).unwrap_or_default();
-    if !baselines.is_empty() && !wants_help {
-        return run_with_baselines(arguments, baselines);
+pub(crate) fn run(dist: bool, arguments: &[String]) -> anyhow::Result<()> {
+    let profile = if dist { Profile::Dist } else { Profile::Release };
+    let benchmark = arguments.first().map_or("node", String::as_str);
+    if arguments.iter().any(|argument| matches!(argument.as_str(), "help" | "--help" | "-h")) {
+        return execute(command(load_generator(false)?).args(arguments));
     }
-    if arguments.first().is_some_and(|benchmark| benchmark == "console") {
+    if benchmark == "console" {
         crate::setup::web::browser()?;
     }
-    if !wants_help {
-        build::services(Profile::Release)?;
+    build::services(profile)?;
+    if dist {
+        link_services()?;
     }
-    // Use the workspace's feature set, so that the test build is reused.
-    execute(cargo().args(["build", "--locked", "--workspace", "--bin", "figures"]))?;
-    let mut bench = command(paths::target().join("debug/figures"));
-    if arguments.is_empty() {
-        bench.arg("node");
+    let baselines = baselines_for(benchmark);
+    // The load generator shares the CPUs with the servers, so a comparison needs it built with optimization.
+    let mut bench = command(load_generator(!baselines.is_empty())?);
+    baselines.iter().try_for_each(GoBinary::ensure)?;
+    bench.arg(benchmark).args(arguments.iter().skip(1)).env("TRIREME_BIN", profile.directory());
+    bench.envs(baselines.iter().map(|peer| (peer.env_var(), peer.path())));
+    if !ISOLATED.contains(&benchmark) {
+        return execute(&mut bench);
     }
-    execute(bench.args(arguments).env("TRIREME_BIN", Profile::Release.directory()))
+    netns::prepare()?;
+    netns::isolated(|| execute(&mut bench))
 }
 
 /// The upstream binaries that a benchmark compares Trireme with.
@@ -36,19 +49,32 @@ fn baselines_for(benchmark: &str) -> &'static [GoBinary] {
         "scheduler" => &[KUBE_SCHEDULER],
         "store" => &[ETCD, ETCD_BENCHMARK],
         "control-plane" => &[ETCD, KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER],
+        "idle" | "pods" => {
+            &[ETCD, KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER, KUBELET, KUBE_PROXY, COREDNS]
+        }
         "proxy" => &[KUBE_PROXY],
         _ => &[],
     }
 }
 
-/// Runs the benchmark against its upstream baselines, which are built on first use.
-fn run_with_baselines(arguments: &[String], baselines: &[GoBinary]) -> anyhow::Result<()> {
-    build::services(Profile::Release)?;
-    // The load generator shares the CPUs with the servers, so it is built with optimization.
-    execute(cargo().args(["build", "--locked", "--release", "--package", "trireme-load-tests"]))?;
-    baselines.iter().try_for_each(GoBinary::ensure)?;
-    let mut bench = command(Profile::Release.directory().join("figures"));
-    bench.env("TRIREME_BIN", Profile::Release.directory());
-    bench.envs(baselines.iter().map(|peer| (peer.env_var(), peer.path())));
-    execute(bench.args(arguments))
+/// Builds the load generator, and returns its path.
+fn load_generator(is_optimized: bool) -> anyhow::Result<PathBuf> {
+    let (profile, arguments) = match is_optimized {
+        true => (Profile::Release, ["--release", "--package", "trireme-load-tests"]),
+        // Use the workspace's feature set, so that the test build is reused.
+        false => (Profile::Dev, ["--workspace", "--bin", "figures"]),
+    };
+    execute(cargo().args(["build", "--locked"]).args(arguments))?;
+    Ok(profile.directory().join("figures"))
+}
+
+/// The archive's build has only one binary, so the services that a benchmark starts by name are links to it.
+fn link_services() -> anyhow::Result<()> {
+    for service in fs::read_dir(paths::root().join("services"))? {
+        let link = Profile::Dist.directory().join(format!("trireme-{}", service?.file_name().display()));
+        if !link.exists() {
+            symlink("trireme", link)?;
+        }
+    }
+    Ok(())
 }

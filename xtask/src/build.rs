@@ -16,6 +16,8 @@ pub(crate) enum Profile {
     Dev,
     /// Quick to run.
     Release,
+    /// The release profile with link-time optimization, for the archive.
+    Dist,
 }
 
 impl Profile {
@@ -24,6 +26,7 @@ impl Profile {
         paths::target().join(match self {
             Self::Dev => "debug",
             Self::Release => "release",
+            Self::Dist => "dist",
         })
     }
 }
@@ -53,8 +56,11 @@ pub(crate) fn all_targets() -> anyhow::Result<()> {
 pub(crate) fn services(profile: Profile) -> anyhow::Result<()> {
     let mut command = cargo();
     command.args(["build", "--locked"]);
-    if profile == Profile::Release {
-        command.arg("--release");
-    }
+    command.args(match profile {
+        Profile::Dev => &[][..],
+        Profile::Release => &["--release"],
+        // Each binary is optimized as a whole, and this one contains every service.
+        Profile::Dist => &["--profile=dist", "--bin=trireme"],
+    });
     run(&mut command)
 }

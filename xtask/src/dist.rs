@@ -14,7 +14,7 @@ const DOCUMENTS: [&str; 5] = ["LICENSE", "NOTICE", "README.md", "docs", "example
 
 /// Builds the archive and its checksum file. Returns the archive's path.
 pub(crate) fn archive() -> anyhow::Result<PathBuf> {
-    build::services(Profile::Release)?;
+    build::services(Profile::Dist)?;
     let architecture = match ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -24,7 +24,7 @@ pub(crate) fn archive() -> anyhow::Result<PathBuf> {
     let staging = tempfile::tempdir()?;
     let root = staging.path().join(&name);
     fs::create_dir(&root)?;
-    symlink(Profile::Release.directory().join("trireme").canonicalize()?, root.join("trireme"))?;
+    symlink(Profile::Dist.directory().join("trireme").canonicalize()?, root.join("trireme"))?;
     for document in DOCUMENTS {
         symlink(paths::root().join(document), root.join(document))?;
     }

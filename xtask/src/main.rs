@@ -104,6 +104,9 @@ enum Command {
     /// Benchmark the release build (root); `bench --help` lists the benchmarks.
     #[command(disable_help_flag = true, visible_alias = "figures")]
     Bench {
+        /// Measure the release archive's build, with link-time optimization. Precedes the benchmark's name.
+        #[arg(long)]
+        dist: bool,
         /// The benchmark and its options.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
@@ -158,7 +161,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Golden(options) => golden::run(&options),
         Command::Conformance(options) => conformance::run(&options),
         Command::Verify(options) => verify::run(&options),
-        Command::Bench { arguments } => bench::run(&arguments),
+        Command::Bench { dist, arguments } => bench::run(dist, &arguments),
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Facts => facts::run(),
         Command::RecordRelease(options) => release::record(&options),

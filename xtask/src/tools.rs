@@ -60,6 +60,8 @@ pub(crate) const KUBE_SCHEDULER: GoBinary =
     GoBinary::kubernetes("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler");
 /// The baseline for benchmarks of Trireme's proxy.
 pub(crate) const KUBE_PROXY: GoBinary = GoBinary::kubernetes("kube-proxy", "k8s.io/kubernetes/cmd/kube-proxy");
+/// The baseline for benchmarks of Trireme's kubelet.
+pub(crate) const KUBELET: GoBinary = GoBinary::kubernetes("kubelet", "k8s.io/kubernetes/cmd/kubelet");
 /// Upstream's device plugin for tests.
 pub(crate) const SAMPLE_DEVICE_PLUGIN: GoBinary =
     GoBinary::kubernetes("sample-device-plugin", "k8s.io/kubernetes/test/images/sample-device-plugin");
@@ -71,7 +73,7 @@ pub(crate) const COMPONENTS: [GoBinary; 5] = [
     KUBE_APISERVER,
     KUBE_CONTROLLER_MANAGER,
     KUBE_SCHEDULER,
-    GoBinary::kubernetes("kubelet", "k8s.io/kubernetes/cmd/kubelet"),
+    KUBELET,
 ];
 
 impl GoBinary {
