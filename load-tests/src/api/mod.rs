@@ -5,10 +5,11 @@
 //! with the CPU time of the API server and store. The load generator shares the CPUs and may limit the former, but
 //! never the latter.
 //!
-//! All traffic is on loopback, with at most eight concurrent requests, 5,501 Pods plus those that a trial adds, and
-//! `--watchers` watchers.
+//! All traffic is on loopback, with at most eight concurrent requests, 5,501 Pods and 500 custom resources plus those
+//! that a trial adds, and `--watchers` watchers.
 
 mod loads;
+mod objects;
 mod watchers;
 
 use std::{
@@ -16,7 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use http::Method;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use trireme_pki::Pki;
@@ -31,7 +32,7 @@ use crate::{
     },
     memory::Memory,
 };
-use loads::{LOADS, WATCHED_LIST, WATCHED_POD};
+use loads::{LOADS, Load, WATCHED_LIST, WATCHED_POD};
 use watchers::Watchers;
 
 /// How many times both are started, each time on an empty store.
@@ -51,6 +52,9 @@ pub(crate) struct Options {
     /// Number of rounds per server.
     #[arg(long, default_value_t = 7)]
     rounds: usize,
+    /// Run only the loads whose names contain this text, and skip memory and watches.
+    #[arg(long, value_name = "TEXT")]
+    only: Option<String>,
     /// Number of watchers of one Pod.
     #[arg(long, default_value_t = 5000)]
     watchers: usize,
@@ -94,26 +98,33 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     // Each watcher is a connection.
     let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?;
+    let only = options.only.as_deref().unwrap_or_default();
+    let loads: Vec<&Load> = LOADS.iter().filter(|load| load.name.contains(only)).collect();
+    ensure!(!loads.is_empty(), "--only: no load's name contains {only:?}");
     let machine = Machine::sample().await?;
     let dir = tempfile::tempdir()?;
     let pki = Pki::open(dir.path())?;
     let mut comparison = Comparison::start(&[Binaries::current()?, baseline], &pki, machine).await?;
-    tokio::time::sleep(IDLE_TIME).await;
-    comparison.record_memory("idle", resident)?;
+    if options.only.is_none() {
+        tokio::time::sleep(IDLE_TIME).await;
+        comparison.record_memory("idle", resident)?;
+    }
     for side in &comparison.sides {
         loads::seed(&side.clients).await?;
     }
     // This round only warms up.
-    comparison.round(0, false).await?;
+    comparison.round(&loads, 0, false).await?;
     for round in 1..=options.rounds {
-        comparison.round(round, true).await?;
+        comparison.round(&loads, round, true).await?;
     }
-    tokio::time::sleep(IDLE_TIME).await;
-    comparison.record_memory("with 5,501 Pods", resident)?;
-    comparison.record_memory("at peak", Memory::peak)?;
-    for round in 0..options.watcher_rounds {
-        for side in order(round) {
-            comparison.measure_watch(side, options.watchers).await?;
+    if options.only.is_none() {
+        tokio::time::sleep(IDLE_TIME).await;
+        comparison.record_memory("with 5,501 Pods", resident)?;
+        comparison.record_memory("at peak", Memory::peak)?;
+        for round in 0..options.watcher_rounds {
+            for side in order(round) {
+                comparison.measure_watch(side, options.watchers).await?;
+            }
         }
     }
     println!("{}\n\n{}", comparison.machine.description()?, comparison.table);
@@ -151,9 +162,9 @@ impl Comparison {
         self.sides.iter().flat_map(|side| side.server.pids()).collect()
     }
 
-    /// Runs every load once on each side.
-    async fn round(&mut self, round: usize, is_measured: bool) -> anyhow::Result<()> {
-        for load in &LOADS {
+    /// Runs each load once on each side.
+    async fn round(&mut self, loads: &[&Load], round: usize, is_measured: bool) -> anyhow::Result<()> {
+        for load in loads {
             for side in order(round) {
                 let pids = self.pids();
                 let Side { server, clients } = &self.sides[side];
@@ -166,7 +177,7 @@ impl Comparison {
                     self.table.record(&format!("{}, requests/s", load.name), side, completed / seconds);
                     self.table.record(&format!("{}, CPU ms/request", load.name), side, cpu_seconds * 1e3 / completed);
                 }
-                loads::clear(clients.first().context("no client")?).await?;
+                load.clear(clients.first().context("no client")?).await?;
             }
         }
         Ok(())
@@ -186,7 +197,7 @@ impl Comparison {
         let mut latencies = Vec::with_capacity(EVENTS_PER_TRIAL);
         for event in 1..=EVENTS_PER_TRIAL {
             let started = Instant::now();
-            let patch = client.send(Method::PATCH, WATCHED_POD, loads::merge_patch(event));
+            let patch = client.send(Method::PATCH, WATCHED_POD, objects::merge_patch(event));
             tokio::try_join!(patch, watcher_set.wait_for_events(event + 1))?;
             latencies.push(started.elapsed().as_secs_f64() * 1e3);
             tokio::time::sleep(COOLDOWN).await;

@@ -71,6 +71,10 @@ impl Client {
     /// Sends a request and returns the response body if it succeeded. Patches are merge patches.
     pub(crate) async fn open(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Incoming> {
         let content_type = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+        self.open_as(method, path, content_type, body).await
+    }
+
+    async fn open_as(&self, method: Method, path: &str, content_type: &str, body: Bytes) -> anyhow::Result<Incoming> {
         let request = Request::builder()
             .method(method.clone())
             .uri(format!("https://localhost:{}{path}", self.port))
@@ -93,12 +97,21 @@ impl Client {
 
     /// Sends a request, and reads and discards the whole response.
     pub(crate) async fn send(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<()> {
-        let mut response = self.open(method, path, body).await?;
-        while let Some(frame) = response.frame().await {
-            frame?;
-        }
-        Ok(())
+        discard(self.open(method, path, body).await?).await
     }
+
+    /// Applies an object on the server, as `kubectl apply --server-side` does, and discards the response.
+    pub(crate) async fn apply(&self, path: &str, object: Bytes) -> anyhow::Result<()> {
+        let path = format!("{path}?fieldManager=bench");
+        discard(self.open_as(Method::PATCH, &path, "application/apply-patch+yaml", object).await?).await
+    }
+}
+
+async fn discard(mut response: Incoming) -> anyhow::Result<()> {
+    while let Some(frame) = response.frame().await {
+        frame?;
+    }
+    Ok(())
 }
 
 impl Drop for Client {
