@@ -9,7 +9,7 @@ use super::last_applied::{self, KUBECTL};
 use super::managers::{self, APPLY, Manager, UPDATE};
 use super::merge::{field_set, merge};
 use super::prune::Pruner;
-use super::set::Element;
+use super::set::{Element, Set};
 use super::versions::{ActiveVersions, ConversionError, Effects, Versions};
 use crate::meta;
 
@@ -59,22 +59,28 @@ impl FieldWriter<'_> {
         let last = others.iter().position(|manager| self.is_entry_for(manager, APPLY)).map(|at| others.remove(at));
 
         let applied = field_set(ty, config).without_trees(&self.version.ignored);
+        let mut owned = applied.without_trees(&SYSTEM_FIELDS);
+        owned.members.remove(&Element::field("metadata"));
+        // Usually a manager applies the same fields as last time, and then there are none to prune.
+        let is_repeat = last.as_ref().is_some_and(|last| {
+            last.api_version == self.version.api_version && last.fields.is_serialized_form_of(&owned)
+        });
+
         let mut new = merge(ty, Some(&live), Some(config)).unwrap_or_default();
-        if let Some(last) = &last {
+        if let Some(last) = last.as_ref().filter(|_| !is_repeat) {
             let pruning = Pruner { versions: &versions, last_applied: last, applied: &applied, others: &others };
             new = pruning.prune(new).await.map_err(ApplyError::Conversion)?;
         }
-
         let effects = versions.effects(&live, &new).await.map_err(ApplyError::Conversion)?;
         let conflicts = take_fields(&mut others, &effects);
         if !force {
             self.reject_conflicts(conflicts, &live)?;
         }
 
-        let time = if new == live { last.map(|last| last.time).unwrap_or_default() } else { self.time() };
-        let mut owned = applied.without_trees(&SYSTEM_FIELDS);
-        owned.members.remove(&Element::field("metadata"));
-        others.push(self.new_entry(APPLY, time, owned));
+        let (last_time, last_fields) = last.map(|last| (last.time, last.fields)).unwrap_or_default();
+        let time = if new == live { last_time } else { self.time() };
+        let fields = if is_repeat { last_fields } else { owned.into() };
+        others.push(Manager { fields, ..self.new_entry(APPLY, time, Set::default()) });
         managers::write(&mut new, others);
         if self.manager == KUBECTL {
             last_applied::update_annotation(&mut new, config);

@@ -1,6 +1,7 @@
 //! Checks an applied configuration against its type.
 
 use std::collections::HashSet;
+use std::fmt::Display;
 
 use serde_json::Value;
 
@@ -12,7 +13,7 @@ use crate::schema::Shape;
 /// Returns the schema violations as `.path: reason`, with Kubernetes' messages.
 pub(super) fn schema_violations(ty: TypeRef<'_>, value: &Value) -> Vec<String> {
     let mut violations = Vec::new();
-    check(ty, value, "", &mut violations);
+    check(ty, value, &"", &mut violations);
     violations
 }
 
@@ -24,13 +25,14 @@ pub fn format_violations(violations: &[String]) -> String {
     }
 }
 
-fn check(ty: TypeRef<'_>, value: &Value, path: &str, violations: &mut Vec<String>) {
+/// `path` is formatted only for a violation.
+fn check(ty: TypeRef<'_>, value: &Value, path: &dyn Display, violations: &mut Vec<String>) {
     let unstructured = || format!("&{{{}}}", go::sprint(value));
     let expected = match (ty.shape(), value) {
         (_, Value::Null) | (Shape::Any | Shape::Free | Shape::AnyOf(_), _) => return,
         (Shape::Object(_) | Shape::Map { .. }, Value::Object(fields)) => {
             for (name, value) in fields {
-                let path = format!("{path}{}", Element::field(name));
+                let path = format_args!("{path}.{name}");
                 match ty.child(name) {
                     Some(child) => check(child, value, &path, violations),
                     None => violations.push(format!("{path}: field not declared in schema")),
@@ -55,10 +57,11 @@ fn check(ty: TypeRef<'_>, value: &Value, path: &str, violations: &mut Vec<String
         (Shape::String | Shape::Bytes | Shape::Duration, _) => format!("expected string, got {}", unstructured()),
         _ => format!("expected any scalar, got {}", unstructured()),
     };
+    let path = path.to_string();
     violations.push(if path.is_empty() { expected } else { format!("{path}: {expected}") });
 }
 
-fn check_items(ty: TypeRef<'_>, items: &[Value], path: &str, violations: &mut Vec<String>) {
+fn check_items(ty: TypeRef<'_>, items: &[Value], path: &dyn Display, violations: &mut Vec<String>) {
     let Some(item_type) = ty.item() else { return };
     let mut seen = HashSet::new();
     for (index, item) in items.iter().enumerate() {
@@ -75,7 +78,7 @@ fn check_items(ty: TypeRef<'_>, items: &[Value], path: &str, violations: &mut Ve
         if seen.contains(&element) {
             violations.push(format!("{path}: duplicate entries for key {element}"));
         }
-        check(item_type, item, &format!("{path}{element}"), violations);
+        check(item_type, item, &format_args!("{path}{element}"), violations);
         seen.insert(element);
     }
 }

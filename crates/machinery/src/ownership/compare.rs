@@ -34,21 +34,26 @@ impl Comparison {
     /// Compares two differing values of one element. At least one is present.
     fn visit(
         &mut self,
-        element: &Element,
+        element: Element,
         ty: TypeRef<'_>,
         old: Option<&Value>,
         new: Option<&Value>,
         ignored: Ignored<'_>,
     ) {
-        if ignored.contains(element) {
+        if ignored.contains(&element) {
             return;
         }
         let mut nested = Self::default();
-        let is_leaf = nested.compare_children(ty, old, new, ignored.child(element));
-        let (added, removed) = (old.is_none(), old.is_some() && new.is_none());
-        self.modified.insert_element(element, is_leaf && !added && !removed, nested.modified);
-        self.removed.insert_element(element, removed, nested.removed);
-        self.added.insert_element(element, added, nested.added);
+        let is_leaf = nested.compare_children(ty, old, new, ignored.child(&element));
+        match (old, new) {
+            (None, _) => self.added.insert_element(element, true, nested.added),
+            (_, None) => self.removed.insert_element(element, true, nested.removed),
+            _ => {
+                self.added.insert_element(element.clone(), false, nested.added);
+                self.removed.insert_element(element.clone(), false, nested.removed);
+                self.modified.insert_element(element, is_leaf, nested.modified);
+            }
+        }
     }
 
     /// Compares the children. Returns whether the value is a leaf: it is atomic, or both sides are empty.
@@ -85,7 +90,7 @@ impl Comparison {
         for name in new.keys().chain(removed) {
             let (before, after) = (old.get(name), new.get(name));
             if let Some(child) = ty.child(name).filter(|_| before != after) {
-                self.visit(&Element::field(name), child, before, after, ignored);
+                self.visit(Element::field(name), child, before, after, ignored);
             }
         }
         is_replaced
@@ -113,7 +118,7 @@ impl Comparison {
             if before == after {
                 continue;
             }
-            let mut visit = |old, new| self.visit(element, list.item_type, old, new, ignored);
+            let mut visit = |old, new| self.visit(element.clone(), list.item_type, old, new, ignored);
             match (before, after) {
                 ([] | [_], [] | [_]) => visit(before.first().copied(), after.first().copied()),
                 // Duplicate items are treated as one.

@@ -61,7 +61,24 @@ fn is_canonical_subtree(subtree: &Value) -> bool {
 }
 
 fn is_canonical_key(key: &str) -> bool {
-    key.starts_with("f:") || parse_element(key).is_some_and(|element| encode_element(&element) == key)
+    key.starts_with("f:")
+        || is_plain_item_key(key)
+        || parse_element(key).is_some_and(|element| encode_element(&element) == key)
+}
+
+/// Recognizes most canonical keys of list items without parsing them: sorted names, and values that need no escapes.
+fn is_plain_item_key(key: &str) -> bool {
+    fn plain_string(text: &str) -> Option<&str> {
+        let content = text.strip_prefix('"')?.strip_suffix('"')?;
+        content.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\').then_some(content)
+    }
+    let is_number = |text: &str| !text.starts_with(['0', '+']) && text.parse::<u32>().is_ok();
+    let Some(pairs) = key.strip_prefix("k:{").and_then(|rest| rest.strip_suffix('}')) else { return false };
+    let last_name = pairs.split(',').try_fold("", |previous, pair| {
+        let (name, value) = pair.split_once(':')?;
+        plain_string(name).filter(|name| previous < *name && (plain_string(value).is_some() || is_number(value)))
+    });
+    last_name.is_some()
 }
 
 /// Whether a canonical set contains all paths of `set`.
@@ -92,10 +109,13 @@ fn encode_element(element: &Element) -> String {
         Element::Value(value) => format!("v:{value}"),
         Element::Index(index) => format!("i:{index}"),
         Element::Key(pairs) => {
-            let pair = |(key, value): &(String, String)| {
-                [&serde_json::to_string(key).unwrap_or_default(), ":", value].concat()
-            };
-            ["k:{", &pairs.iter().map(pair).collect::<Vec<_>>().join(","), "}"].concat()
+            let mut key = String::with_capacity(64);
+            key.push_str("k:{");
+            for (index, (name, value)) in pairs.iter().enumerate() {
+                let name = serde_json::to_string(name).unwrap_or_default();
+                key.extend([if index == 0 { "" } else { "," }, &name, ":", value]);
+            }
+            key + "}"
         }
     }
 }
@@ -132,6 +152,20 @@ mod tests {
         assert!(is_canonical(&fields) && contains_all(&fields, &set) && intersects(&fields, &set));
         assert!(read(&json!({"x": {}})).is_none());
         assert!(read(&json!([])).is_none());
+    }
+
+    #[test]
+    fn plain_item_keys_are_canonical() {
+        let names = [r#""a""#, r#""b""#, r#""""#, r#""a:b""#, r#""\u0061""#, "a", r#" "a""#];
+        let values = [r#""x""#, r#""::1""#, r#""x,y""#, r#""\/""#, "\"\t\"", "\"", "80", "080", "+8", "0", "8.0", "{}"];
+        let pairs = || names.iter().flat_map(|name| values.iter().map(move |value| format!("{name}:{value}")));
+        let two = pairs().flat_map(|first| pairs().map(move |second| format!("{first},{second}")));
+        let plain: Vec<String> =
+            pairs().chain(two).map(|pairs| format!("k:{{{pairs}}}")).filter(|key| is_plain_item_key(key)).collect();
+        assert!(plain.iter().any(|key| key == r#"k:{"a":80,"b":"x"}"#));
+        for key in plain {
+            assert_eq!(parse_element(&key).map(|element| encode_element(&element)), Some(key));
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub(super) fn field_set(ty: TypeRef<'_>, value: &Value) -> Set {
                 let Some(child) = ty.child(name) else { continue };
                 let is_empty = value.is_null() || value.as_object().is_some_and(Map::is_empty);
                 let is_leaf = is_leaf(child, value) || is_empty || !ty.has_field(name);
-                set.insert_element(&Element::field(name), is_leaf, field_set(child, value));
+                set.insert_element(Element::field(name), is_leaf, field_set(child, value));
             }
         }
         (Granularity::Items(list), Value::Array(items)) => {
@@ -26,7 +26,7 @@ pub(super) fn field_set(ty: TypeRef<'_>, value: &Value) -> Set {
                     // Duplicate items are treated as one.
                     _ => Set::default(),
                 };
-                set.insert_element(&element, true, subtree);
+                set.insert_element(element, true, subtree);
             }
         }
         _ => {}

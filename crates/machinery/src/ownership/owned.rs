@@ -36,6 +36,11 @@ impl OwnedFields {
         }
     }
 
+    /// Whether this is known to equal `set`, without parsing it.
+    pub(super) fn is_serialized_form_of(&self, set: &Set) -> bool {
+        self.set.is_none() && self.serialized == fields_v1::write(set)
+    }
+
     /// Whether there are no fields.
     pub(super) fn is_empty(&self) -> bool {
         match &self.set {

@@ -71,12 +71,14 @@ impl Set {
     }
 
     /// Adds an element, given whether it is a member and its children.
-    pub(super) fn insert_element(&mut self, element: &Element, is_member: bool, subtree: Self) {
-        if !subtree.is_empty() {
-            self.children.insert(element.clone(), subtree);
-        }
-        if is_member {
-            self.members.insert(element.clone());
+    pub(super) fn insert_element(&mut self, element: Element, is_member: bool, subtree: Self) {
+        match (is_member, subtree.is_empty()) {
+            (true, true) => _ = self.members.insert(element),
+            (false, true) => {}
+            (_, false) => {
+                self.members.extend(is_member.then(|| element.clone()));
+                self.children.insert(element, subtree);
+            }
         }
     }
 
