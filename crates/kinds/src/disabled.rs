@@ -55,24 +55,29 @@ impl Disabled {
 
     /// Drops the disabled fields from an object.
     pub(crate) fn drop_from(&self, obj: &mut Value) {
-        self.paths.iter().for_each(|path| drop_path(obj, path));
+        drop_paths(obj, &self.paths, 0);
     }
 }
 
-fn drop_path(value: &mut Value, path: &[Step]) {
-    match (path, value) {
-        ([Step::Field(name)], Value::Object(map)) => _ = map.remove(&**name),
-        ([Step::Field(name), rest @ ..], Value::Object(map)) => {
-            let Some(value) = map.get_mut(&**name) else { return };
-            let has_signal = value.get(STOP_SIGNAL).is_some();
-            drop_path(value, rest);
-            // Also drop a lifecycle that contained only a stop signal.
-            if has_signal && value.as_object().is_some_and(Map::is_empty) {
-                map.remove(&**name);
+/// Drops the fields at `paths`, whose first `depth` steps lead to `value`. Adjacent paths share their lookups.
+fn drop_paths(value: &mut Value, paths: &[FieldLocation], depth: usize) {
+    let same_step = |a: &FieldLocation, b: &FieldLocation| a[depth] == b[depth] && a.len().min(b.len()) > depth + 1;
+    for paths in paths.chunk_by(same_step) {
+        let descend = |value: &mut Value| drop_paths(value, paths, depth + 1);
+        match (&paths[0][depth..], &mut *value) {
+            ([Step::Field(name)], Value::Object(map)) => _ = map.remove(&**name),
+            ([Step::Field(name), ..], Value::Object(map)) => {
+                let Some(value) = map.get_mut(&**name) else { continue };
+                let has_signal = value.get(STOP_SIGNAL).is_some();
+                descend(value);
+                // Also drop a lifecycle that contained only a stop signal.
+                if has_signal && value.as_object().is_some_and(Map::is_empty) {
+                    map.remove(&**name);
+                }
             }
+            ([Step::Each, ..], Value::Array(list)) => list.iter_mut().for_each(descend),
+            ([Step::Each, ..], Value::Object(map)) => map.values_mut().for_each(descend),
+            _ => {}
         }
-        ([Step::Each, rest @ ..], Value::Array(list)) => list.iter_mut().for_each(|v| drop_path(v, rest)),
-        ([Step::Each, rest @ ..], Value::Object(map)) => map.values_mut().for_each(|v| drop_path(v, rest)),
-        _ => {}
     }
 }

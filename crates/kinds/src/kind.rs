@@ -105,7 +105,7 @@ impl Kind {
 
     /// The `apiVersion` of its objects.
     pub fn api_version(&self) -> String {
-        self.gvk().api_version()
+        if self.group.is_empty() { self.version.clone() } else { [&*self.group, "/", &*self.version].concat() }
     }
 
     /// Whether it is served with that verb.

@@ -225,7 +225,8 @@ impl Checker {
             return Ok(());
         }
         let new_value = to_cel_value(props, value);
-        let old_value = old.value.filter(|old| !old.is_null()).map(|old| to_cel_value(props, old));
+        let needs_old = rules.programs.iter().any(|rule| rule.uses_old_self || rule.message.is_some());
+        let old_value = old.value.filter(|old| needs_old && !old.is_null()).map(|old| to_cel_value(props, old));
         for (rule, compiled) in props.rules.iter().filter(|rule| !rule.rule.trim().is_empty()).zip(&rules.programs) {
             let old_self = if rule.optional_old_self == Some(true) {
                 Some(Cel::Optional(old_value.clone().map(Into::into)))
