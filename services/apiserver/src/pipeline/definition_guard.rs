@@ -23,17 +23,18 @@ impl Engine {
         }
         let definitions = self.definitions()?;
         let key = self.key(&definitions, "", &format!("{}.{}", write.kind.plural, write.kind.group));
-        guard(write, self.cache.get(&definitions.storage, &key).as_deref()).map(Some)
+        guard(write.kind, object_name(write), self.cache.get(&definitions.storage, &key).as_deref()).map(Some)
     }
 
     /// The guard to retry with after the definition has changed to `current`.
     pub(super) async fn renew_definition_guard(
         &self,
-        write: &Write<'_>,
+        kind: &Kind,
+        name: &str,
         current: Option<Box<KeyValue>>,
     ) -> Result<Guard, Status> {
         let (current, definitions) = (current.ok_or_else(Status::unknown_resource)?, self.definitions()?);
-        guard(write, Some(&self.decode_stored(&definitions, &current).await?))
+        guard(kind, name, Some(&self.decode_stored(&definitions, &current).await?))
     }
 
     fn definitions(&self) -> Result<Arc<Kind>, Status> {
@@ -42,10 +43,10 @@ impl Engine {
     }
 }
 
-fn guard(write: &Write<'_>, definition: Option<&Stored>) -> Result<Guard, Status> {
+fn guard(kind: &Kind, name: &str, definition: Option<&Stored>) -> Result<Guard, Status> {
     let definition = definition.ok_or_else(Status::unknown_resource)?;
     if definition.is_deleting() {
-        return Err(terminating(write.kind, object_name(write)));
+        return Err(terminating(kind, name));
     }
     Ok(Guard { key: definition.key.to_string(), revision: definition.revision })
 }

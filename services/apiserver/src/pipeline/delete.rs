@@ -1,5 +1,6 @@
 //! Delete and deletecollection.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
@@ -93,10 +94,12 @@ impl Engine {
             }
             Plan::AlreadyTerminating => self.response_object(kind, stored.clone()).await?,
             Plan::MarkTerminating(new) if options.dry_run => ObjectBody::Value(new),
-            Plan::MarkTerminating(new) => match write.replace(key, (stored, &old), Some(new), Vec::new()).await? {
-                Ok(marked) => self.response_object(kind, marked).await?,
-                Err(newer) => return Ok(Err(newer)),
-            },
+            Plan::MarkTerminating(new) => {
+                match write.replace(key, (stored, Cow::Owned(old)), Some(new), Vec::new()).await? {
+                    Ok(marked) => self.response_object(kind, marked).await?,
+                    Err(newer) => return Ok(Err(newer)),
+                }
+            }
         };
         Ok(Ok((Deleted::Object(object), false)))
     }
@@ -110,17 +113,17 @@ impl Engine {
         old: OldObject<'_>,
         mut last: Value,
     ) -> AttemptResult<Deleted> {
-        let (kind, (_, old_value)) = (&write.target.kind, old);
+        let (kind, (stored, old_value)) = (&write.target.kind, old);
         let mut marked = None;
         if meta::is_deleting(&last) && !meta::is_deleting(old_value) {
-            match write.replace(key, old, Some(last.clone()), Vec::new()).await? {
+            match write.replace(key, (stored, Cow::Borrowed(old_value)), Some(last.clone()), Vec::new()).await? {
                 Ok(written) => marked = Some(written),
                 Err(newer) => return Ok(Err(newer)),
             }
         }
-        let old = marked.as_deref().map_or(old, |marked| (marked, &last));
+        let (stored, current) = marked.as_deref().map_or(old, |marked| (marked, &last));
         let linked_writes = self.linked_writes_for(kind)?.map(|hooks| hooks.delete(old_value)).unwrap_or_default();
-        let removed = match (write.replace(key, old, None, linked_writes).await?, marked) {
+        let removed = match (write.replace(key, (stored, Cow::Borrowed(current)), None, linked_writes).await?, marked) {
             (Ok(removed), _) => removed,
             // Another client saw the mark and removed it first. Any object that now has this name is a different one.
             (Err(BaseVersion { stored, .. }), Some(marked))

@@ -76,17 +76,19 @@ impl Engine {
                 watcher.flow_guard = self.limits.register_watch(request);
                 Ok(ApiResponse::Watch(Box::new(watcher)))
             }
-            "create" => self.handle_create(context, &target, request).await,
-            "update" => self.handle_update(context, &target, request).await,
-            "patch" => self.handle_patch(context, &target, request).await,
-            "delete" => self.handle_delete(context, &target, request).await,
+            // Boxed, so that reads do not allocate and copy the much larger futures of writes.
+            "create" => Box::pin(self.handle_create(context, &target, request)).await,
+            "update" => Box::pin(self.handle_update(context, &target, request)).await,
+            "patch" => Box::pin(self.handle_patch(context, &target, request)).await,
+            "delete" => Box::pin(self.handle_delete(context, &target, request)).await,
             "deletecollection" => {
                 let list = ListOptions::read(request)?;
                 let options = DeleteOptions::read(request)?;
                 if let Some(warning) = delete::propagation_warning(&target.kind, &options) {
                     context.warn(warning);
                 }
-                let response = self.delete_collection(context, &target, &list, &options, RunAdmission::Yes).await?;
+                let response =
+                    Box::pin(self.delete_collection(context, &target, &list, &options, RunAdmission::Yes)).await?;
                 Ok(ApiResponse::List(Box::new(self.list_to_requested_version(response).await?)))
             }
             _ => Err(method_not_allowed()),

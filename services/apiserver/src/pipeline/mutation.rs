@@ -98,17 +98,6 @@ pub(crate) fn from_stored(kind: &Kind, api_version: &str, value: Value) -> Value
     conversion::from_storage_version(kind, value)
 }
 
-/// Returns the old object of a write in the storage version. Usually that is the requested version, which is already
-/// parsed.
-pub(crate) fn old_in_storage_version<'a>(
-    kind: &Kind,
-    stored_kind: &Kind,
-    stored: &Stored,
-    old: &'a Value,
-) -> Cow<'a, Value> {
-    if kind.api_version() == stored_kind.api_version() { Cow::Borrowed(old) } else { Cow::Owned(stored.value()) }
-}
-
 /// Returns a written object in the requested version.
 pub(crate) fn response_object(kind: &Kind, stored: Arc<Stored>) -> ObjectBody {
     if kind.api_version() == stored.type_meta.api_version {

@@ -46,66 +46,77 @@ pub(crate) enum CommitOutcome {
     LinkedKeyExists(String),
 }
 
-/// A write, encoded for the store.
-struct EncodedWrite {
+/// A write, encoded for the store. It does not refer to the parsed objects, which are many times larger.
+pub(super) struct EncodedWrite<'a> {
     codec: codec::Codec,
+    key: &'a str,
+    name: String,
+    old: Option<&'a Stored>,
+    /// The uid of an object that is being created.
+    created_uid: Option<String>,
     /// The new object as JSON; None deletes.
-    json: Option<Bytes>,
+    pub(super) json: Option<Bytes>,
     /// The object as the cache will hold it, without its revision and cause, if that is known in advance.
     pending_object: Option<Arc<Stored>>,
     cause: Option<Cause>,
+    transaction: Transaction,
 }
 
 // === impl Engine ===
 
 impl Engine {
     /// Commits a write.
-    pub(crate) async fn commit(&self, context: &Context, write: Write<'_>) -> Result<CommitOutcome, Status> {
-        let encoded = self.encode_write(context, &write)?;
-        let encrypt = |json: &Bytes| self.encryption.encrypt(&write.kind.group_resource(), write.key, json.clone());
-        let value = encoded.json.as_ref().map(encrypt).transpose()?;
-        let mut transaction = self.build_transaction(context, &write, value.clone(), encoded.cause).await?;
-        if let Some((value, object)) = value.zip(encoded.pending_object.clone()) {
+    pub(super) async fn commit(
+        &self,
+        context: &Context,
+        write: &mut EncodedWrite<'_>,
+    ) -> Result<CommitOutcome, Status> {
+        let value = write.transaction.changes.first().and_then(|change| change.value.clone());
+        if let Some((value, object)) = value.zip(write.pending_object.clone()) {
             self.cache.register_pending_write(value, object);
         }
-        let mut outcome = self.transact(context, &transaction).await?;
+        let mut outcome = self.transact(context, &write.transaction).await?;
         while let Outcome::GuardChanged { current } = outcome {
-            transaction.guard = Some(self.renew_definition_guard(&write, current).await?);
-            outcome = self.transact(context, &transaction).await?;
+            write.transaction.guard = Some(self.renew_definition_guard(&write.codec.kind, &write.name, current).await?);
+            outcome = self.transact(context, &write.transaction).await?;
         }
         match outcome {
             Outcome::GuardChanged { .. } => Err(Error::UnexplainedTxnFailure.into()),
-            Outcome::Written(revision) => {
-                self.on_written(context, &write, &encoded, revision).await.map(CommitOutcome::Done)
-            }
-            Outcome::Conflict { index: 0, current } => self.on_conflict(context, &write, &encoded, current).await,
+            Outcome::Written(revision) => self.on_written(context, write, revision).await.map(CommitOutcome::Done),
+            Outcome::Conflict { index: 0, current } => self.on_conflict(context, write, current).await,
             Outcome::Conflict { index, .. } => {
-                let key = transaction.changes.get(index).map(|change| change.key.clone()).unwrap_or_default();
+                let key = write.transaction.changes.get(index).map(|change| change.key.clone()).unwrap_or_default();
                 Ok(CommitOutcome::LinkedKeyExists(key))
             }
             Outcome::ShardLeaseLost { epoch } => {
-                let fence = context.fence.clone().unwrap_or_default();
-                Err(shard_lease_lost(
-                    &write.kind.group_resource(),
-                    object_name(&write),
-                    epoch_changed_message(&fence, epoch),
-                ))
+                let reason = epoch_changed_message(&context.fence.clone().unwrap_or_default(), epoch);
+                Err(shard_lease_lost(&write.codec.kind.group_resource(), &write.name, reason))
             }
         }
     }
 
-    fn encode_write(&self, context: &Context, write: &Write<'_>) -> Result<EncodedWrite, Status> {
+    /// Encodes a write. `key` and `old` are those of `write`, with a lifetime that is not that of its parsed objects.
+    pub(super) async fn encode_write<'a>(
+        &self,
+        context: &Context,
+        (key, old): (&'a str, Option<&'a Stored>),
+        write: &Write<'_>,
+    ) -> Result<EncodedWrite<'a>, Status> {
         let cause = self.cause(context, write.old, write.new);
         let codec = self.codec(write.kind)?;
-        let raw_data =
-            controller_revision::raw_data_to_store(context, write.kind, write.old.map(|(stored, _)| stored), write.new);
+        let raw_data = controller_revision::raw_data_to_store(context, write.kind, old, write.new);
         let raw_data = raw_data.as_deref().map(|text| (controller_revision::DATA, text));
-        let (json, pending_object) = write.new.map(|new| codec.write(write.key, new, raw_data)).unzip();
+        let (json, pending_object) = write.new.map(|new| codec.write(key, new, raw_data)).unzip();
         // Managed fields, defaults and webhooks may have increased the nesting depth.
         if json.as_ref().is_some_and(|json| !deep::is_within_depth_limit(json)) {
             return Err(decode::too_deep_error());
         }
-        Ok(EncodedWrite { codec, json, pending_object: pending_object.flatten().map(Arc::new), cause })
+        let encrypt = |json: &Bytes| self.encryption.encrypt(&write.kind.group_resource(), key, json.clone());
+        let value = json.as_ref().map(encrypt).transpose()?;
+        let transaction = self.build_transaction(context, write, value, cause).await?;
+        let (name, pending_object) = (object_name(write).to_owned(), pending_object.flatten().map(Arc::new));
+        let created_uid = created_uid(write).map(str::to_owned);
+        Ok(EncodedWrite { codec, key, name, old, created_uid, json, pending_object, cause, transaction })
     }
 
     /// Builds the transaction: the change to this value, its linked writes, and the shard lease that fences it.
@@ -142,8 +153,7 @@ impl Engine {
     async fn on_written(
         &self,
         context: &Context,
-        write: &Write<'_>,
-        encoded: &EncodedWrite,
+        write: &EncodedWrite<'_>,
         revision: i64,
     ) -> Result<Arc<Stored>, Status> {
         context.record_write(revision);
@@ -153,43 +163,31 @@ impl Engine {
         }
         // The cache has it by now, unless the cache lags, the object has changed since, or the store does not keep
         // causes.
-        let cached = self.cache.get(&write.kind.storage, write.key);
+        let cached = self.cache.get(&write.codec.kind.storage, write.key);
         let is_this_write =
-            |stored: &Arc<Stored>| stored.revision == revision && stored.cause.is_some() == encoded.cause.is_some();
-        if let Some(stored) = cached.filter(is_this_write) {
-            return Ok(stored);
+            |stored: &Arc<Stored>| stored.revision == revision && stored.cause.is_some() == write.cause.is_some();
+        match cached.filter(is_this_write) {
+            Some(stored) => Ok(stored),
+            None => write.written_version(revision),
         }
-        let cause = encoded.cause.map(Arc::new);
-        let stored = match (&encoded.pending_object, &encoded.json, write.old) {
-            (Some(object), ..) => codec::at_revision(object, revision, cause),
-            (None, Some(json), _) => encoded.codec.read(write.key, json, revision, cause)?,
-            (None, None, Some((last, _))) => codec::at_revision(last, revision, cause),
-            (None, None, None) => return Err(Status::internal("delete without an existing object")),
-        };
-        Ok(Arc::new(stored))
     }
 
     /// Handles an object that did not match the expected version. After a create whose response was lost, it may be
-    /// this request's own object.
+    /// this request's own object, which others may have changed since. The uid identifies it.
     async fn on_conflict(
         &self,
         context: &Context,
-        write: &Write<'_>,
-        encoded: &EncodedWrite,
+        write: &EncodedWrite<'_>,
         current: Option<Box<KeyValue>>,
     ) -> Result<CommitOutcome, Status> {
-        let create_revision = current.as_ref().map_or(0, |kv| kv.create_revision);
-        let current = match current {
-            Some(kv) => Some(self.decode_stored(write.kind, &kv).await?),
-            None => None,
-        };
-        let Some(created_object) = created_by_this_request(write, current.as_ref()) else {
-            return Ok(CommitOutcome::Conflict(current.map(Arc::new)));
-        };
-        context.record_write(create_revision);
-        let stored = encoded.codec.build(write.key, created_object, create_revision, encoded.cause.map(Arc::new));
-        self.wait_for_cache(create_revision, context).await;
-        Ok(CommitOutcome::Done(Arc::new(stored)))
+        let Some(kv) = current else { return Ok(CommitOutcome::Conflict(None)) };
+        let current = self.decode_stored(&write.codec.kind, &kv).await?;
+        if write.created_uid.as_deref() != Some(&*current.uid) {
+            return Ok(CommitOutcome::Conflict(Some(Arc::new(current))));
+        }
+        context.record_write(kv.create_revision);
+        self.wait_for_cache(kv.create_revision, context).await;
+        write.written_version(kv.create_revision).map(CommitOutcome::Done)
     }
 
     /// Runs a transaction as a step of the request.
@@ -250,6 +248,21 @@ impl Engine {
     }
 }
 
+// === impl EncodedWrite ===
+
+impl EncodedWrite<'_> {
+    /// The version that this write created at a revision. For a delete, it is the last version with that revision.
+    fn written_version(&self, revision: i64) -> Result<Arc<Stored>, Status> {
+        let cause = self.cause.map(Arc::new);
+        Ok(Arc::new(match (&self.pending_object, &self.json, self.old) {
+            (Some(object), ..) => codec::at_revision(object, revision, cause),
+            (None, Some(json), _) => self.codec.read(self.key, json, revision, cause)?,
+            (None, None, Some(last)) => codec::at_revision(last, revision, cause),
+            (None, None, None) => return Err(Status::internal("delete without an existing object")),
+        }))
+    }
+}
+
 /// Sets the fields that the API server assigns to a new object: the uid and creation timestamp.
 pub(crate) fn fill_system_fields(object: &mut Value, context: &Context) {
     if meta::uid(object).is_empty() {
@@ -260,12 +273,9 @@ pub(crate) fn fill_system_fields(object: &mut Value, context: &Context) {
     }
 }
 
-/// Returns the object of a create whose response was lost and which others have changed since. The uid identifies it as
-/// this request's.
-fn created_by_this_request<'a>(write: &Write<'a>, current: Option<&Stored>) -> Option<&'a Value> {
-    let new = write.new.filter(|_| write.old.is_none())?;
-    let uid = meta::uid(new);
-    current.is_some_and(|current| !uid.is_empty() && *current.uid == *uid).then_some(new)
+/// The uid of the object, if the write creates it.
+fn created_uid<'a>(write: &Write<'a>) -> Option<&'a str> {
+    write.new.filter(|_| write.old.is_none()).map(meta::uid).filter(|uid| !uid.is_empty())
 }
 
 #[cfg(test)]
@@ -277,20 +287,14 @@ mod tests {
     use crate::storage::codec::Codec;
 
     #[test]
-    fn recognizes_own_create_after_later_changes() {
+    fn only_a_create_is_recognized_by_its_uid() {
         let kind = Registry::builtin().by_resource("", "v1", "pods").unwrap();
-        let codec = Codec::new(kind.clone());
-        let pod = |uid: &str, node: &str| json!({"metadata": {"name": "p", "uid": uid}, "spec": {"nodeName": node}});
-        let (key, new) = ("/registry/pods/a/p", pod("u1", ""));
-        let write = Write { kind: &kind, key, old: None, new: Some(&new), linked_writes: &[] };
-        let bound = codec.build(key, &pod("u1", "n1"), 9, None);
-        let other = codec.build(key, &pod("u2", "n1"), 9, None);
-        assert_eq!(created_by_this_request(&write, Some(&bound)), Some(&new));
-        assert_eq!(created_by_this_request(&write, Some(&other)), None);
-        assert_eq!(created_by_this_request(&write, None), None);
-        // An update's comparison failed because of a concurrent write.
-        let old = pod("u1", "");
-        let update = Write { old: Some((&bound, &old)), ..write };
-        assert_eq!(created_by_this_request(&update, Some(&bound)), None);
+        let (key, pod) = ("/registry/pods/a/p", json!({"metadata": {"name": "p", "uid": "u1"}}));
+        let create = Write { kind: &kind, key, old: None, new: Some(&pod), linked_writes: &[] };
+        assert_eq!(created_uid(&create), Some("u1"));
+        assert_eq!(created_uid(&Write { new: Some(&json!({"metadata": {"name": "p"}})), ..create }), None);
+        // An update's comparison fails because of a concurrent write.
+        let stored = Codec::new(kind.clone()).build(key, &pod, 9, None);
+        assert_eq!(created_uid(&Write { old: Some((&stored, &pod)), ..create }), None);
     }
 }

@@ -1,5 +1,7 @@
 //! Update and patch: read, modify and write, retrying on conflict.
 
+use std::borrow::Cow;
+
 use async_trait::async_trait;
 use serde_json::Value;
 use trireme_kinds::Kind;
@@ -184,7 +186,7 @@ impl Engine {
         if options.dry_run {
             return Ok(Ok(Updated { object: super::versions::dry_run_result(&target.kind, new), created: false }));
         }
-        self.write_update(write, key, (stored, &old), new, linked_writes).await
+        self.write_update(write, key, (stored, old), new, linked_writes).await
     }
 
     /// Creates the missing target of an update, if the change allows that.
@@ -221,19 +223,18 @@ impl Engine {
         &self,
         write: &WriteOp<'_>,
         key: &str,
-        old: OldObject<'_>,
+        (stored, old): (&Stored, Value),
         new: Value,
         mut linked_writes: Vec<LinkedWrite>,
     ) -> AttemptResult<Updated> {
-        let (kind, (_, old_value)) = (&write.target.kind, old);
-        let (new, last) = if should_delete_during_update(kind, &new, old_value) {
-            linked_writes
-                .extend(self.linked_writes_for(kind)?.map(|hooks| hooks.delete(old_value)).unwrap_or_default());
+        let kind = &write.target.kind;
+        let (new, last) = if should_delete_during_update(kind, &new, &old) {
+            linked_writes.extend(self.linked_writes_for(kind)?.map(|hooks| hooks.delete(&old)).unwrap_or_default());
             (None, Some(self.round_trip(kind, new).await?))
         } else {
             (Some(new), None)
         };
-        let stored = match write.replace(key, old, new, linked_writes).await? {
+        let stored = match write.replace(key, (stored, Cow::Owned(old)), new, linked_writes).await? {
             Ok(stored) => stored,
             Err(newer) => return Ok(Err(newer)),
         };

@@ -10,11 +10,13 @@
 //!
 //! A delete has no new object, so plugins run once ([`WriteOp::admit_delete`]).
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
 use tracing::Instrument as _;
+use trireme_machinery::codec::deep;
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::status::Status;
 use trireme_machinery::{meta, tree};
@@ -51,6 +53,9 @@ pub(super) struct WriteOp<'a> {
 
 /// An object as stored, and in the requested version.
 pub(super) type OldObject<'a> = (&'a Stored, &'a Value);
+
+/// An [`OldObject`] whose parsed form can be freed once the write is encoded.
+pub(super) type ReplacedObject<'a> = (&'a Stored, Cow<'a, Value>);
 
 /// The result of an attempt. The inner error is the conflicting version.
 pub(super) type AttemptResult<T> = Result<Result<T, BaseVersion>, Status>;
@@ -227,24 +232,32 @@ impl WriteOp<'_> {
     pub(super) async fn persist(
         &self,
         key: &str,
-        old: Option<OldObject<'_>>,
+        old: Option<ReplacedObject<'_>>,
         new: Option<Value>,
         linked_writes: Vec<LinkedWrite>,
     ) -> Result<CommitOutcome, Status> {
         let (engine, kind) = (self.engine, &self.target.kind);
-        let stored_kind = engine.codec(kind)?.kind.clone();
+        let stored_kind = engine.codec(kind)?.kind;
         let mut new = match new {
             Some(new) => Some(engine.to_storage_version(kind, &stored_kind, new).await?),
             None => None,
         };
-        let old_value =
-            old.map(|(stored, old_value)| mutation::old_in_storage_version(kind, &stored_kind, stored, old_value));
-        let old = old.map(|(stored, _)| stored).zip(old_value.as_deref());
+        let (stored, old) = old.unzip();
+        // Usually the storage version is the requested one, which is already parsed.
+        let mut old = old.filter(|_| kind.api_version() == stored_kind.api_version());
         self.reached_store.store(true, Ordering::Relaxed);
         loop {
-            let write = Write { kind: &stored_kind, key, old, new: new.as_ref(), linked_writes: &linked_writes };
-            match engine.commit(self.context, write).await {
+            // The parsed objects are freed before the store is called. The next request then reuses their memory while
+            // it is in the CPU's caches.
+            let mut encoded = {
+                let (old, new) = (old.take().or_else(|| Some(Cow::Owned(stored?.value()))), new.take());
+                let (old, new) = (stored.zip(old.as_deref()), new.as_ref());
+                let write = Write { kind: &stored_kind, key, old, new, linked_writes: &linked_writes };
+                engine.encode_write(self.context, (key, stored), &write).await?
+            };
+            match engine.commit(self.context, &mut encoded).await {
                 Err(rejection) if self.may_drop_managed_fields && rejection == Error::TooLarge.status() => {
+                    new = encoded.json.and_then(|json| deep::from_slice(&json).ok());
                     new.as_mut().and_then(|new| tree::remove(new, &["metadata", "managedFields"])).ok_or(rejection)?;
                 }
                 outcome => return outcome,
@@ -256,7 +269,7 @@ impl WriteOp<'_> {
     pub(super) async fn replace(
         &self,
         key: &str,
-        old: OldObject<'_>,
+        old: ReplacedObject<'_>,
         new: Option<Value>,
         linked_writes: Vec<LinkedWrite>,
     ) -> AttemptResult<Arc<Stored>> {
