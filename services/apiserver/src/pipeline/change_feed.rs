@@ -28,7 +28,8 @@ impl Engine {
         if info.verb != "list" {
             return Err(method_not_allowed());
         }
-        let decoder = Decoder { root: &self.root, cache: &self.cache, encryption: &self.encryption };
+        let codec = |resource: &str| self.cache.codec(resource);
+        let decoder = Decoder { root: &self.root, codec: &codec, encryption: &self.encryption };
         let reader = Reader { client: &self.client, decoder, deadline: context.deadline };
         let param = |name| request.param(name).unwrap_or_default();
         let page = match info.resource.as_str() {

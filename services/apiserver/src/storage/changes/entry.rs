@@ -10,7 +10,6 @@ use trireme_proto::mvccpb::event::EventType;
 use trireme_proto::mvccpb::{Event, KeyValue};
 
 use super::redact::redact;
-use crate::cache::Cache;
 use crate::storage::codec::{self, Codec};
 use crate::storage::encryption::ENCRYPTED_PREFIX;
 use crate::storage::raw_object::RawObject;
@@ -51,7 +50,8 @@ enum Action {
 /// Decodes the values of any resource.
 pub(crate) struct Decoder<'a> {
     pub(crate) root: &'a str,
-    pub(crate) cache: &'a Cache,
+    /// Finds the codec of a resource by its part of the key.
+    pub(crate) codec: &'a (dyn Fn(&str) -> Option<Codec> + Sync),
     pub(crate) encryption: &'a Encryption,
 }
 
@@ -119,8 +119,8 @@ impl Decoder<'_> {
     }
 
     fn target<'k>(&self, key: &'k str) -> Option<Target<'k>> {
-        let registered = keys::resource_candidates(self.root, key)
-            .find_map(|(storage, rest)| Some((self.cache.codec(storage)?, rest)));
+        let registered =
+            keys::resource_candidates(self.root, key).find_map(|(storage, rest)| Some(((self.codec)(storage)?, rest)));
         let (resource, codec, rest) = match registered {
             Some((codec, rest)) => (codec.kind.group_resource(), Some(codec), rest),
             None => {
