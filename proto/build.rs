@@ -31,6 +31,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     let builder = || {
         let builder = tonic_prost_build::configure().bytes(".").build_transport(true);
+        let builder = builder.type_attribute(".trireme.multiplex", "#[non_exhaustive]");
         builder.message_attribute(".trireme.spans", "#[non_exhaustive]")
     };
     builder().compile_fds(descriptors.clone())?;

@@ -48,6 +48,16 @@ pub mod trireme {
             tonic::include_proto!("trireme.spans.v1");
         }
     }
+    /// The stream of an API server's calls to the store.
+    pub mod multiplex {
+        /// Version 1.
+        pub mod v1 {
+            tonic::include_proto!("trireme.multiplex.v1");
+
+            /// The number of calls of one stream that are handled concurrently. Further ones wait.
+            pub const MAX_CALLS_IN_FLIGHT: usize = 4096;
+        }
+    }
     /// The forwarding of writes from store members to their leader.
     pub mod forward {
         /// Version 1.

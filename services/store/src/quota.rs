@@ -5,11 +5,10 @@
 
 use std::time::Duration;
 
-use tonic::metadata::MetadataMap;
 use trireme_proto::etcdserverpb::alarm_request::AlarmAction;
 use trireme_proto::etcdserverpb::{AlarmRequest, AlarmType};
 use trireme_proto::raft::v1::command::Op;
-use trireme_proto::store::v1::{QUOTA_EXEMPT, QUOTA_METADATA, QUOTA_RESERVE};
+use trireme_proto::store::v1::{QUOTA_EXEMPT, QUOTA_RESERVE};
 
 use crate::raft::Node;
 
@@ -17,11 +16,11 @@ use crate::raft::Node;
 const MIN_RESERVE: usize = 16 << 20;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The size of the data above which a write with this metadata is rejected.
-pub(crate) fn limit(quota: usize, metadata: &MetadataMap) -> usize {
-    match metadata.get(QUOTA_METADATA).and_then(|value| value.to_str().ok()) {
-        Some(QUOTA_EXEMPT) => usize::MAX,
-        Some(QUOTA_RESERVE) => quota.saturating_add(MIN_RESERVE.max(quota / 8)),
+/// The size of the data above which a write that requests this `exemption` is rejected.
+pub(crate) fn limit(quota: usize, exemption: &str) -> usize {
+    match exemption {
+        QUOTA_EXEMPT => usize::MAX,
+        QUOTA_RESERVE => quota.saturating_add(MIN_RESERVE.max(quota / 8)),
         _ => quota,
     }
 }

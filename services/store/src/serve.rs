@@ -71,6 +71,7 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
         quota: config.quota(),
         progress_interval: config.watch_progress_notify_interval,
         min_ttl: config.min_ttl(),
+        shutdown: context.shutdown.clone(),
     };
     let routes = with_health(api::routes(node.clone(), api_settings), node.clone());
     for listener in client_listeners {

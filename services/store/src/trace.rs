@@ -5,7 +5,13 @@
 use std::sync::Arc;
 
 use tracing::Span;
-use trireme_telemetry::{Kind, Parent, SpanExt as _, TraceParent};
+use trireme_telemetry::{Hop, Kind, Parent, SpanExt as _, TraceParent};
+
+/// The span of a transaction that arrived on a stream, and so has none from the gRPC layer.
+pub(crate) fn txn_span(parent: &str) -> Span {
+    let Some(parent) = Hop::Store.propagate(TraceParent::parse(parent)) else { return Span::none() };
+    trireme_telemetry::span("kv.Txn").parent(Parent::Remote(parent)).kind(Kind::Server).start()
+}
 
 /// Returns a proposal's span and its traceparent. Both are empty if the caller's trace is not sampled.
 pub(crate) fn propose_span() -> (Span, Arc<str>) {

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::TryFutureExt as _;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Code, Response};
@@ -16,16 +17,17 @@ use trireme_proto::etcdserverpb::kv_client::KvClient;
 use trireme_proto::etcdserverpb::lease_client::LeaseClient;
 use trireme_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use trireme_proto::etcdserverpb::watch_client::WatchClient;
-use trireme_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use trireme_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 use trireme_proto::mvccpb::KeyValue;
+use trireme_proto::store::v1::ReadIndexResponse;
 use trireme_proto::store::v1::store_client::StoreClient;
-use trireme_proto::store::v1::{ReadIndexRequest, ReadIndexResponse};
 use trireme_proto::trireme::spans::v1::spans_client::SpansClient;
 use trireme_service::Backoff;
 use trireme_service::tls::Reloading;
 use trireme_telemetry::Hop;
 use trireme_telemetry::grpc::{ClientTrace, ClientTraceService};
 
+use super::multiplex::Multiplexer;
 use crate::config::Config;
 use crate::error::{Error, TOO_LARGE};
 
@@ -41,7 +43,7 @@ const MAX_BACKOFF: Duration = Duration::from_millis(200);
 /// The number of keys per page of a long read.
 const SCAN_PAGE_KEYS: i64 = 1000;
 
-type Transport = ClientTraceService<Channel>;
+pub(super) type Transport = ClientTraceService<Channel>;
 
 /// One member's services.
 #[derive(Clone)]
@@ -52,14 +54,13 @@ pub(crate) struct Member {
     pub(crate) watch: WatchClient<Transport>,
     /// The Lease service.
     pub(crate) lease: LeaseClient<Transport>,
-    /// The Trireme-specific extensions to etcd's API.
-    pub(crate) store: StoreClient<Transport>,
     /// The Cluster service.
     pub(crate) cluster: ClusterClient<Transport>,
     /// The Maintenance service.
     pub(crate) maintenance: MaintenanceClient<Transport>,
     /// The member's spans.
     pub(crate) spans: SpansClient<Transport>,
+    multiplexer: Arc<Multiplexer>,
 }
 
 /// A client of the store. Cheap to clone.
@@ -114,18 +115,13 @@ impl Client {
 
     /// The member that responded last.
     pub(crate) fn member(&self) -> Member {
-        self.current_member().1
+        let members = self.members.get();
+        members[self.current.load(Ordering::Relaxed) % members.len()].clone()
     }
 
     /// All members that the flags specify.
     pub(crate) fn members(&self) -> Vec<Member> {
         self.members.get().to_vec()
-    }
-
-    fn current_member(&self) -> (usize, Member) {
-        let members = self.members.get();
-        let index = self.current.load(Ordering::Relaxed) % members.len();
-        (index, members[index].clone())
     }
 
     /// Switches to another member, unless another caller has already switched from `from`.
@@ -144,14 +140,23 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, tonic::Status>>,
     {
+        self.retry(deadline, |member, _| op(member.clone()).map_ok(Response::into_inner)).await
+    }
+
+    /// Like [`Self::call`], for an operation that needs the deadline of its attempt.
+    async fn retry<T, F>(&self, deadline: Instant, op: impl Fn(&Member, Instant) -> F) -> Result<CallResult<T>, Error>
+    where
+        F: Future<Output = Result<T, tonic::Status>>,
+    {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF).with_jitter(1.0);
         let mut retried = false;
         loop {
-            let (index, member) = self.current_member();
+            let members = self.members.get();
+            let index = self.current.load(Ordering::Relaxed) % members.len();
             let attempt_deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
             let mut should_switch = true;
-            let reason = match timeout_at(attempt_deadline, op(member)).await {
-                Ok(Ok(response)) => return Ok(CallResult { response: response.into_inner(), retried }),
+            let reason = match timeout_at(attempt_deadline, op(&members[index], attempt_deadline)).await {
+                Ok(Ok(response)) => return Ok(CallResult { response, retried }),
                 Ok(Err(status)) if is_transient(&status) => {
                     should_switch = !is_leader_change(&status);
                     status.message().to_owned()
@@ -194,14 +199,17 @@ impl Client {
 
     /// The store's identity and its linearizable revision; None for etcd, which has no such call.
     pub(crate) async fn read_index(&self, deadline: Instant) -> Result<Option<ReadIndexResponse>, Error> {
-        let op = |mut member: Member| async move {
-            match member.store.read_index(ReadIndexRequest {}).await {
-                Ok(response) => Ok(response.map(Some)),
-                Err(status) if status.code() == Code::Unimplemented => Ok(tonic::Response::new(None)),
-                Err(status) => Err(status),
-            }
-        };
-        Ok(self.call(deadline, op).await?.response)
+        Ok(self.retry(deadline, |member, deadline| member.multiplexer.clone().read_index(deadline)).await?.response)
+    }
+
+    /// Runs a transaction, which may reach the store more than once. `quota` lets it exceed the store's quota.
+    pub(crate) async fn txn(
+        &self,
+        request: &TxnRequest,
+        quota: Option<&'static str>,
+        deadline: Instant,
+    ) -> Result<CallResult<TxnResponse>, Error> {
+        self.retry(deadline, |member, deadline| member.multiplexer.clone().txn(request, quota, deadline)).await
     }
 
     /// The id of the store's cluster; 0 before the store was first read.
@@ -259,17 +267,17 @@ impl Client {
 
 impl Member {
     fn new(channel: Channel) -> Self {
-        let transport = ServiceBuilder::new().layer(ClientTrace::new(Hop::Store)).service(channel);
+        let transport = ServiceBuilder::new().layer(ClientTrace::new(Hop::Store)).service(channel.clone());
+        let kv = KvClient::new(transport.clone());
+        let kv = kv.max_decoding_message_size(usize::MAX).max_encoding_message_size(usize::MAX);
         Self {
-            kv: KvClient::new(transport.clone())
-                .max_decoding_message_size(usize::MAX)
-                .max_encoding_message_size(usize::MAX),
+            multiplexer: Multiplexer::start(channel, kv.clone(), StoreClient::new(transport.clone())),
+            kv,
             watch: WatchClient::new(transport.clone()).max_decoding_message_size(usize::MAX),
             lease: LeaseClient::new(transport.clone()),
             cluster: ClusterClient::new(transport.clone()),
             maintenance: MaintenanceClient::new(transport.clone()),
-            spans: SpansClient::new(transport.clone()).max_decoding_message_size(usize::MAX),
-            store: StoreClient::new(transport),
+            spans: SpansClient::new(transport).max_decoding_message_size(usize::MAX),
         }
     }
 }

@@ -14,7 +14,6 @@ use trireme_proto::etcdserverpb::{CompactionRequest, Compare, PutRequest, RangeR
 use trireme_proto::store::v1::QUOTA_EXEMPT;
 
 use super::Client;
-use super::txn::with_quota;
 use crate::error::Error;
 
 /// Upstream's key.
@@ -67,13 +66,7 @@ async fn compact_once(client: &Client, version: i64, revision: i64) -> Result<(i
             })),
         }],
     };
-    let txn_response = client
-        .call(Instant::now() + TIMEOUT, |mut member| {
-            let request = with_quota(request.clone(), Some(QUOTA_EXEMPT));
-            async move { member.kv.txn(request).await }
-        })
-        .await?
-        .response;
+    let txn_response = client.txn(&request, Some(QUOTA_EXEMPT), Instant::now() + TIMEOUT).await?.response;
     let store_revision = txn_response.header.as_ref().map_or(0, |header| header.revision);
     if !txn_response.succeeded {
         let current_version = txn_response.responses.first().and_then(|response| match &response.response {

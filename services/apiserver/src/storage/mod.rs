@@ -15,6 +15,7 @@ pub(crate) mod hints;
 pub(crate) mod keys;
 pub(crate) mod kms;
 pub(crate) mod leases;
+mod multiplex;
 mod raw_object;
 pub(crate) mod read_index;
 mod serialized;

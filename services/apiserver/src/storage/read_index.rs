@@ -6,9 +6,7 @@
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
-use tonic::Code;
 use trireme_proto::etcdserverpb::RangeRequest;
-use trireme_proto::store::v1::ReadIndexRequest;
 
 use super::client::{self, Client};
 use crate::error::Error;
@@ -76,22 +74,9 @@ async fn run(client: Client, mut receiver: mpsc::Receiver<(Instant, Reply)>, lat
 
 async fn fetch(client: &Client, is_trireme: &mut bool, deadline: Instant) -> Result<i64, Error> {
     if *is_trireme {
-        let unimplemented = std::sync::atomic::AtomicBool::new(false);
-        let result = client
-            .call(deadline, |mut member| {
-                let unimplemented = &unimplemented;
-                async move {
-                    let response = member.store.read_index(ReadIndexRequest {}).await;
-                    if response.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
-                        unimplemented.store(true, std::sync::atomic::Ordering::Relaxed);
-                    }
-                    response
-                }
-            })
-            .await;
-        match result {
-            Err(_) if unimplemented.into_inner() => *is_trireme = false,
-            other => return other.map(|result| result.response.revision),
+        match client.read_index(deadline).await? {
+            Some(index) => return Ok(index.revision),
+            None => *is_trireme = false,
         }
     }
     let key = Bytes::from_static(super::compactor::KEY.as_bytes());

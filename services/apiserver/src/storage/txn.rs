@@ -8,7 +8,7 @@ use trireme_proto::etcdserverpb::response_op::Response as OpResponse;
 use trireme_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use trireme_proto::mvccpb::KeyValue;
 use trireme_proto::resources::v1::Fence;
-use trireme_proto::store::v1::{self as store, QUOTA_EXEMPT, QUOTA_METADATA, QUOTA_RESERVE};
+use trireme_proto::store::v1::{self as store, QUOTA_EXEMPT, QUOTA_RESERVE};
 use trireme_telemetry::Cause;
 
 use super::{Client, causes};
@@ -77,15 +77,6 @@ pub(crate) enum Outcome {
     },
 }
 
-/// Adds the metadata that lets a request exceed the store's quota.
-pub(super) fn with_quota(request: TxnRequest, quota: Option<&'static str>) -> tonic::Request<TxnRequest> {
-    let mut request = tonic::Request::new(request);
-    if let Some(quota) = quota {
-        request.metadata_mut().insert(QUOTA_METADATA, tonic::metadata::MetadataValue::from_static(quota));
-    }
-    request
-}
-
 // === impl Transaction ===
 
 impl Transaction {
@@ -101,12 +92,7 @@ impl Transaction {
         let request = self.request();
         let is_delete = self.changes.first().is_some_and(|change| change.value.is_none());
         let quota = if is_delete { Some(QUOTA_EXEMPT) } else { self.is_needed_to_free_space.then_some(QUOTA_RESERVE) };
-        let result = client
-            .call(deadline, |mut member| {
-                let request = with_quota(request.clone(), quota);
-                async move { member.kv.txn(request).await }
-            })
-            .await?;
+        let result = client.txn(&request, quota, deadline).await?;
         let reply = result.response;
         let revision = reply.header.as_ref().map_or(0, |header| header.revision);
         if reply.succeeded {

@@ -10,9 +10,11 @@ use trireme_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
 };
+use trireme_proto::mvccpb::KeyValue;
 use trireme_proto::raft::v1::Reply;
 use trireme_proto::raft::v1::command::Op;
 use trireme_proto::raft::v1::reply::Answer;
+use trireme_proto::store::v1::QUOTA_METADATA;
 
 use super::{Api, ETCD_MAX_MESSAGE_BYTES, MAX_REQUEST_BYTES};
 use crate::error::{Error, Result};
@@ -41,10 +43,22 @@ impl Api {
         self.header(header.map_or(0, |h| h.revision))
     }
 
-    async fn read_range(&self, request: &RangeRequest) -> Result<RangeResponse> {
-        mvcc::check_range(request)?;
-        let view = self.view(request.serializable).await?;
-        let mut response = view.state.range(request, None)?;
+    /// Runs a transaction. `exemption` may let it exceed the quota.
+    pub(super) async fn run_txn(&self, request: TxnRequest, exemption: &str) -> Result<TxnResponse> {
+        mvcc::check_txn(&request)?;
+        let mut response = if mvcc::is_read_only(&request) {
+            let view = self.view(is_serializable(&request)).await?;
+            let mut state: State = view.state.clone();
+            state.txn(&request)?.0
+        } else {
+            // A delete-only transaction must be accepted over quota, since it is how space is freed.
+            let limit = if mvcc::has_put(&request) { quota::limit(self.settings.quota, exemption) } else { usize::MAX };
+            let size = request.encoded_len();
+            match self.write(Op::Txn(request), size, limit).await?.answer {
+                Some(Answer::Txn(response)) => response,
+                other => return Err(unexpected_reply(other)),
+            }
+        };
         response.header = self.fill_header(response.header);
         Ok(response)
     }
@@ -63,7 +77,11 @@ fn is_serializable(request: &TxnRequest) -> bool {
 #[tonic::async_trait]
 impl Kv for Api {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        Ok(Response::new(self.read_range(&request.into_inner()).await?))
+        let request = request.into_inner();
+        mvcc::check_range(&request)?;
+        let mut response = self.view(request.serializable).await?.state.range(&request, None)?;
+        response.header = self.fill_header(response.header);
+        Ok(Response::new(response))
     }
 
     type RangeStreamStream = Pin<Box<dyn Stream<Item = Result<RangeStreamResponse, Status>> + Send>>;
@@ -72,8 +90,10 @@ impl Kv for Api {
         let request = request.into_inner();
         mvcc::check_range(&request)?;
         RangeQuery(&request).check_streamable().map_err(Error::Unsupported)?;
-        let response = self.read_range(&request).await?;
-        let chunks = split(response).into_iter().map(|chunk| Ok(RangeStreamResponse { range_response: Some(chunk) }));
+        let (mut totals, versions) = self.view(request.serializable).await?.state.select(&request, None)?;
+        totals.header = self.fill_header(totals.header);
+        let kvs = versions.into_iter().map(move |version| RangeQuery(&request).to_key_value(&version));
+        let chunks = split(kvs, totals).map(|chunk| Ok(RangeStreamResponse { range_response: Some(chunk) }));
         Ok(Response::new(Box::pin(tokio_stream::iter(chunks))))
     }
 
@@ -109,23 +129,9 @@ impl Kv for Api {
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        let limit = quota::limit(self.settings.quota, request.metadata());
-        let request = request.into_inner();
-        mvcc::check_txn(&request)?;
-        let mut response = if mvcc::is_read_only(&request) {
-            let view = self.view(is_serializable(&request)).await?;
-            let mut state: State = view.state.clone();
-            state.txn(&request)?.0
-        } else {
-            // A delete-only transaction must be accepted over quota, since it is how space is freed.
-            let (size, limit) = (request.encoded_len(), if mvcc::has_put(&request) { limit } else { usize::MAX });
-            match self.write(Op::Txn(request), size, limit).await?.answer {
-                Some(Answer::Txn(response)) => response,
-                other => return Err(unexpected_reply(other).into()),
-            }
-        };
-        response.header = self.fill_header(response.header);
-        Ok(Response::new(response))
+        let (metadata, _, request) = request.into_parts();
+        let exemption = metadata.get(QUOTA_METADATA).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        Ok(Response::new(self.run_txn(request, exemption).await?))
     }
 
     async fn compact(&self, request: Request<CompactionRequest>) -> Result<Response<CompactionResponse>, Status> {
@@ -134,23 +140,16 @@ impl Kv for Api {
     }
 }
 
-/// Splits a range response into chunks. Only the last one carries the fields that describe the whole range.
-fn split(response: RangeResponse) -> Vec<RangeResponse> {
-    let mut chunks = vec![RangeResponse::default()];
-    let mut bytes = 0;
-    for kv in response.kvs {
-        let size = kv.encoded_len();
-        if bytes > 0 && bytes + size > STREAM_CHUNK_BYTES {
-            chunks.push(RangeResponse::default());
-            bytes = 0;
+/// Splits a range into chunks, reading `kvs` only as far as needed. The last chunk carries the fields of `totals`.
+fn split(kvs: impl Iterator<Item = KeyValue>, totals: RangeResponse) -> impl Iterator<Item = RangeResponse> {
+    let (mut kvs, mut totals) = (kvs.peekable(), Some(totals));
+    std::iter::from_fn(move || {
+        let (mut chunk, mut bytes) = (Vec::new(), 0);
+        while let Some(kv) = kvs.next_if(|kv| bytes == 0 || bytes + kv.encoded_len() <= STREAM_CHUNK_BYTES) {
+            bytes += kv.encoded_len();
+            chunk.push(kv);
         }
-        bytes += size;
-        if let Some(chunk) = chunks.last_mut() {
-            chunk.kvs.push(kv);
-        }
-    }
-    if let Some(last) = chunks.last_mut() {
-        (last.header, last.more, last.count) = (response.header, response.more, response.count);
-    }
-    chunks
+        let rest = if kvs.peek().is_some() { RangeResponse::default() } else { totals.take()? };
+        Some(RangeResponse { kvs: chunk, ..rest })
+    })
 }

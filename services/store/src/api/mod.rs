@@ -1,9 +1,10 @@
-//! The client port: etcd's services and the Trireme-specific one.
+//! The client port: etcd's services and the Trireme-specific ones.
 mod auth;
 mod cluster;
 mod kv;
 mod lease;
 mod maintenance;
+mod multiplex;
 mod spans;
 mod store;
 mod watch;
@@ -11,7 +12,9 @@ mod watch;
 use tonic::service::Routes;
 use trireme_proto::etcdserverpb as etcd;
 use trireme_proto::store::v1::store_server::StoreServer;
+use trireme_proto::trireme::multiplex::v1::multiplex_server::MultiplexServer;
 use trireme_proto::trireme::spans::v1::spans_server::SpansServer;
+use trireme_service::CancellationToken;
 
 use crate::raft::{Node, View};
 
@@ -31,6 +34,8 @@ pub(crate) struct Settings {
     pub progress_interval: std::time::Duration,
     /// The minimum TTL of a lease, in seconds.
     pub min_ttl: i64,
+    /// Cancelled when the store shuts down.
+    pub shutdown: CancellationToken,
 }
 
 /// A handle to all services of the client port.
@@ -85,6 +90,7 @@ pub(crate) fn routes(node: Node, settings: Settings) -> Routes {
     add!(etcd::maintenance_server::MaintenanceServer<Api>);
     add!(etcd::auth_server::AuthServer<Api>);
     add!(StoreServer<Api>);
+    add!(MultiplexServer<Api>);
     add!(SpansServer<Api>);
     routes.prepare()
 }

@@ -100,7 +100,7 @@ impl RangeQuery<'_> {
     }
 
     /// Converts a version for the response. As in etcd, keys-only also omits the lease, except when sorting by value.
-    fn to_key_value(&self, version: &Version) -> KeyValue {
+    pub(crate) fn to_key_value(&self, version: &Version) -> KeyValue {
         let r = self.0;
         if !r.keys_only {
             return version.to_key_value();
@@ -143,6 +143,17 @@ fn sort_by<K: Ord>(versions: &mut [Arc<Version>], descending: bool, key: impl Fn
 impl State {
     /// Serves a range request. `pending` is the revision that the transaction in progress will get.
     pub(crate) fn range(&self, request: &RangeRequest, pending: Option<i64>) -> Result<RangeResponse> {
+        let (totals, versions) = self.select(request, pending)?;
+        let kvs = versions.iter().map(|version| RangeQuery(request).to_key_value(version)).collect();
+        Ok(RangeResponse { kvs, ..totals })
+    }
+
+    /// Like [`Self::range`], but returns the versions beside the response, with their values still compressed.
+    pub(crate) fn select(
+        &self,
+        request: &RangeRequest,
+        pending: Option<i64>,
+    ) -> Result<(RangeResponse, Vec<Arc<Version>>)> {
         let current = pending.unwrap_or(self.revision);
         if request.revision > current {
             return Err(Error::FutureRevision);
@@ -175,14 +186,20 @@ impl State {
         if let Some(limit) = limit {
             found.truncate(limit);
         }
-        let kvs = found.iter().map(|v| query.to_key_value(v)).collect();
         let header = Some(ResponseHeader { revision: current, ..Default::default() });
-        Ok(RangeResponse { header, kvs, more, count })
+        Ok((RangeResponse { header, kvs: Vec::new(), more, count }, found))
     }
 
     /// The latest version of a key, if it exists.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Arc<Version>> {
         self.live.get(key)
+    }
+
+    /// The latest version of the adjacent key that has the longer prefix in common with `key`.
+    pub(super) fn closest(&self, key: &[u8]) -> Option<&Arc<Version>> {
+        let adjacent = [self.live.get_prev(key), self.live.get_next(key)].into_iter().flatten();
+        let common_len = |other: &[u8]| std::iter::zip(key, other).take_while(|(a, b)| a == b).count();
+        adjacent.max_by_key(|(other, _)| common_len(other)).map(|(_, version)| version)
     }
 
     /// Visits the latest version of each key in the bounds, in key order.

@@ -125,13 +125,14 @@ impl<R: Read> SnapshotReader<R> {
         for _ in 0..self.head.versions {
             let v: SnapshotVersion = self.read_frame()?;
             let shared_key = versions.last().map(|last| &last.key).filter(|key| key[..] == v.key[..]).cloned();
+            let value = Value::new(v.value, || Some(&versions.last()?.value));
             versions.push(Arc::new(Version {
                 key: shared_key.unwrap_or_else(|| Key::from(&*v.key)),
                 main: v.main,
                 sub_revision: v.sub,
                 create_revision: v.create_revision,
                 version: v.version,
-                value: Value::new(v.value),
+                value,
                 lease: v.lease,
                 cause: v.cause.as_ref().map(PackedCause::new),
             }));

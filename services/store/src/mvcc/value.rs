@@ -1,61 +1,132 @@
 //! The value of a version, in the form in which it is held in memory.
+//!
+//! Versions of one object differ little, and so do the Pods or Events of one owner, whose keys are adjacent. A value is
+//! therefore compressed with a similar one as LZ4's dictionary, if that pays. A dictionary has no dictionary of its own,
+//! so a read decompresses at most two blocks. The log and the snapshots hold values uncompressed.
+use std::sync::Arc;
+
 use bytes::Bytes;
+use lz4_flex::block;
 
-/// Shorter values have too little repetition to be worth compressing.
+/// Shorter values have too little repetition to be worth compressing on their own.
 const MIN_COMPRESSED_LEN: usize = 1024;
+/// The lengths of values that use or serve as a dictionary. LZ4 refers back at most 64 KiB.
+const DICTIONARY_LENS: std::ops::Range<usize> = 384..64 << 10;
 
-/// A value, compressed with LZ4 if that saves at least a quarter. The log and the snapshots hold it uncompressed.
-#[derive(Debug, Default, PartialEq)]
+/// A value, which may be compressed.
+#[derive(Debug, Default)]
 pub(crate) struct Value {
+    block: Block,
+    /// The dictionary of `block`. It shares its data with another value, and may outlive it.
+    dictionary: Option<Arc<Block>>,
+}
+
+#[derive(Debug, Default, Clone)]
+struct Block {
     data: Bytes,
-    /// The uncompressed length. It equals that of `data` only if the value is not compressed.
+    /// The uncompressed length. It equals that of `data` only if the block is not compressed.
     len: usize,
 }
 
 impl Value {
-    /// Holds `bytes` without copying them, unless they are compressed.
-    pub(super) fn new(bytes: Bytes) -> Self {
+    /// Holds `bytes` without copying them, unless they are compressed. `similar` finds a value that may resemble them.
+    pub(super) fn new<'a>(bytes: Bytes, similar: impl FnOnce() -> Option<&'a Self>) -> Self {
         let len = bytes.len();
-        let compressed = (len >= MIN_COMPRESSED_LEN).then(|| lz4_flex::block::compress(&bytes));
-        // The encoder's buffer has room for the worst case, so the result is copied out of it.
-        let smaller = compressed.filter(|compressed| compressed.len() <= len / 4 * 3);
-        Self { data: smaller.map_or(bytes, |compressed| Bytes::copy_from_slice(&compressed)), len }
+        let dictionary = DICTIONARY_LENS.contains(&len).then(similar).flatten().map(Self::as_dictionary);
+        // A dictionary that outlives its own version must not take much more memory than this value would.
+        let is_usable = |dictionary: &Arc<Block>| DICTIONARY_LENS.contains(&dictionary.len) && dictionary.len < 2 * len;
+        if let Some(dictionary) = dictionary.filter(is_usable)
+            && let Some(block) = Block::within(&block::compress_with_dict(&bytes, &dictionary.read(&[])), len, len / 3)
+        {
+            return Self { block, dictionary: Some(dictionary) };
+        }
+        let compressed = (len >= MIN_COMPRESSED_LEN).then(|| Block::within(&block::compress(&bytes), len, len / 4 * 3));
+        Self { block: compressed.flatten().unwrap_or(Block { data: bytes, len }), dictionary: None }
+    }
+
+    /// The dictionary for a similar value: that of this value, or else this value itself.
+    fn as_dictionary(&self) -> Arc<Block> {
+        self.dictionary.clone().unwrap_or_else(|| Arc::new(self.block.clone()))
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.len
+        self.block.len
     }
 
     pub(crate) fn to_bytes(&self) -> Bytes {
+        self.block.read(&self.dictionary.as_ref().map(|dictionary| dictionary.read(&[])).unwrap_or_default())
+    }
+}
+
+impl PartialEq for Value {
+    fn eq(&self, other: &Self) -> bool {
+        self.to_bytes() == other.to_bytes()
+    }
+}
+
+impl Block {
+    /// The block of `len` bytes in their `compressed` form, unless that exceeds `limit`.
+    fn within(compressed: &[u8], len: usize, limit: usize) -> Option<Self> {
+        // The encoder's buffer has room for the worst case, so the result is copied out of it.
+        (compressed.len() <= limit).then(|| Self { data: Bytes::copy_from_slice(compressed), len })
+    }
+
+    fn read(&self, dictionary: &[u8]) -> Bytes {
         if self.data.len() == self.len {
             return self.data.clone();
         }
         // Continuing would serve a wrong value, and write it to the next snapshot.
         #[allow(clippy::expect_used, reason = "only corrupt memory can fail to decompress")]
-        lz4_flex::block::decompress(&self.data, self.len).expect("a value in memory is corrupt").into()
+        block::decompress_with_dict(&self.data, self.len, dictionary).expect("a value in memory is corrupt").into()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
     use proptest::prelude::*;
 
     use super::*;
 
+    fn noise(seed: u64, len: usize) -> Vec<u8> {
+        let byte = |index| BuildHasherDefault::<DefaultHasher>::default().hash_one((seed, index)) as u8;
+        (0..len).map(byte).collect()
+    }
+
     #[test]
-    fn only_a_long_repetitive_value_is_compressed() {
-        let stored_len = |len: usize| Value::new(vec![b'x'; len].into()).data.len();
+    fn only_a_long_repetitive_value_is_compressed_on_its_own() {
+        let stored_len = |len: usize| Value::new(vec![b'x'; len].into(), || None).block.data.len();
         assert_eq!([0, MIN_COMPRESSED_LEN - 1].map(stored_len), [0, MIN_COMPRESSED_LEN - 1]);
         assert!(stored_len(MIN_COMPRESSED_LEN) < 100);
     }
 
+    #[test]
+    fn similar_values_share_one_dictionary() {
+        let variant = |seed| Bytes::from([noise(0, 2000), noise(seed, 50)].concat());
+        let first = Value::new(variant(1), || None);
+        let second = Value::new(variant(2), || Some(&first));
+        let third = Value::new(variant(3), || Some(&second));
+        assert!(second.block.data.len() < 100 && third.block.data.len() < 100);
+        assert!(Arc::ptr_eq(second.dictionary.as_ref().unwrap(), third.dictionary.as_ref().unwrap()));
+        drop((first, second));
+        assert_eq!(third.to_bytes(), variant(3));
+
+        assert!(Value::new(noise(4, 2050).into(), || Some(&third)).dictionary.is_none());
+        assert!(Value::new(noise(0, 500).into(), || Some(&third)).dictionary.is_none());
+    }
+
     proptest! {
         #[test]
-        fn a_value_reads_back_unchanged(noise in prop::collection::vec(any::<u8>(), 0..2000), zeros in 0..2000usize) {
-            let bytes = Bytes::from([noise, vec![0; zeros]].concat());
-            let value = Value::new(bytes.clone());
-            prop_assert!(value.data.len() <= bytes.len());
-            prop_assert_eq!((value.len(), value.to_bytes()), (bytes.len(), bytes));
+        fn values_read_back_unchanged(shapes in prop::collection::vec((0..3u64, 0..2000usize, 0..2000usize), 1..5)) {
+            let mut previous = None;
+            for (seed, noise_len, zeros) in shapes {
+                let bytes = Bytes::from([noise(seed, noise_len), vec![0; zeros]].concat());
+                let value = Value::new(bytes.clone(), || previous.as_ref());
+                prop_assert!(value.block.data.len() <= bytes.len());
+                prop_assert_eq!((value.len(), value.to_bytes()), (bytes.len(), bytes));
+                previous = Some(value);
+            }
         }
     }
 }

@@ -38,13 +38,14 @@ impl<'a> WriteTxn<'a> {
     ) {
         let main = self.state.revision + 1;
         let (create_revision, version) = before.as_ref().map_or((main, 1), |v| (v.create_revision, v.version + 1));
+        let value = Value::new(value, || Some(&before.as_ref().or_else(|| self.state.closest(key))?.value));
         let version = Arc::new(Version {
             key: before.as_ref().map_or_else(|| Key::from(key), |v| v.key.clone()),
             main,
             sub_revision: self.changes.len() as i64,
             create_revision,
             version,
-            value: Value::new(value),
+            value,
             lease,
             cause: cause.map(PackedCause::new),
         });

@@ -1,0 +1,164 @@
+//! Sends transactions and read index requests to one member on a shared stream.
+//!
+//! That takes much less CPU time than a unary call each. Unary calls remain for large transactions, which would delay
+//! the others, and for etcd and earlier releases of the store, which have no such stream.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use prost::Message as _;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+use trireme_proto::etcdserverpb::kv_client::KvClient;
+use trireme_proto::etcdserverpb::{TxnRequest, TxnResponse};
+use trireme_proto::store::v1::store_client::StoreClient;
+use trireme_proto::store::v1::{QUOTA_METADATA, ReadIndexRequest, ReadIndexResponse};
+use trireme_proto::trireme::multiplex::v1::multiplex_client::MultiplexClient;
+use trireme_proto::trireme::multiplex::v1::{Call, MAX_CALLS_IN_FLIGHT, Outcome, call, outcome};
+use trireme_service::tasks;
+use trireme_telemetry::Hop;
+
+use super::client::Transport;
+
+/// Larger transactions are unary calls.
+const MAX_TXN_BYTES: usize = 128 << 10;
+
+/// Receives a call's result, which is `None` if the member has no stream.
+type Reply = oneshot::Sender<Result<Option<outcome::Response>, Status>>;
+type Calls = mpsc::Receiver<(Call, Reply)>;
+
+/// A handle to the task that owns the stream. The task exits when this is dropped.
+pub(super) struct Multiplexer {
+    calls: mpsc::Sender<(Call, Reply)>,
+    kv: KvClient<Transport>,
+    store: StoreClient<Transport>,
+}
+
+impl Multiplexer {
+    /// Opens the stream on first use. The other clients make the unary calls.
+    pub(super) fn start(channel: Channel, kv: KvClient<Transport>, store: StoreClient<Transport>) -> Arc<Self> {
+        let (calls, receiver) = mpsc::channel(MAX_CALLS_IN_FLIGHT);
+        tasks::detach(run(MultiplexClient::new(channel).max_decoding_message_size(usize::MAX), receiver));
+        Arc::new(Self { calls, kv, store })
+    }
+
+    /// Runs a transaction. `quota` lets it exceed the store's quota.
+    pub(super) async fn txn(
+        self: Arc<Self>,
+        txn: &TxnRequest,
+        quota: Option<&'static str>,
+        deadline: Instant,
+    ) -> Result<TxnResponse, Status> {
+        if !self.calls.is_closed() && txn.encoded_len() <= MAX_TXN_BYTES {
+            let parent = Hop::Store.propagate(trireme_telemetry::current()).filter(|parent| parent.sampled());
+            let mut call = Call::default();
+            call.traceparent = parent.map(String::from).unwrap_or_default();
+            call.quota = quota.unwrap_or_default().to_owned();
+            call.request = Some(call::Request::Txn(txn.clone()));
+            if let Some(outcome::Response::Txn(response)) = self.send(call, deadline).await? {
+                return Ok(response);
+            }
+        }
+        let mut request = tonic::Request::new(txn.clone());
+        if let Some(quota) = quota {
+            request.metadata_mut().insert(QUOTA_METADATA, tonic::metadata::MetadataValue::from_static(quota));
+        }
+        // Boxed, to keep the future small for the calls on the stream.
+        Ok(Box::pin(self.kv.clone().txn(request)).await?.into_inner())
+    }
+
+    /// The store's identity and its linearizable revision; `None` for etcd, which has no such call.
+    pub(super) async fn read_index(self: Arc<Self>, deadline: Instant) -> Result<Option<ReadIndexResponse>, Status> {
+        let mut call = Call::default();
+        call.request = Some(call::Request::ReadIndex(ReadIndexRequest {}));
+        if let Some(outcome::Response::ReadIndex(response)) = self.send(call, deadline).await? {
+            return Ok(Some(response));
+        }
+        match Box::pin(self.store.clone().read_index(ReadIndexRequest {})).await {
+            Ok(response) => Ok(Some(response.into_inner())),
+            Err(status) if status.code() == Code::Unimplemented => Ok(None),
+            Err(status) => Err(status),
+        }
+    }
+
+    /// Returns `None` if the member has no stream, in which case it has not received the call.
+    async fn send(&self, mut call: Call, deadline: Instant) -> Result<Option<outcome::Response>, Status> {
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        call.timeout_micros = timeout.as_micros().try_into().unwrap_or(u64::MAX);
+        let (reply, result) = oneshot::channel();
+        if self.calls.send((call, reply)).await.is_err() {
+            return Ok(None);
+        }
+        result.await.unwrap_or_else(|_| Err(Status::unavailable("the stream to the store was closed")))
+    }
+}
+
+/// Opens a stream whenever there is a call, until the member turns out to have none.
+async fn run(mut client: MultiplexClient<Channel>, mut calls: Calls) {
+    while let Some(first) = calls.recv().await {
+        let (sender, outgoing) = mpsc::unbounded_channel();
+        let mut stream = Stream { sender, next_id: 0, in_flight: HashMap::new() };
+        stream.send(first);
+        let result = match client.calls(UnboundedReceiverStream::new(outgoing)).await {
+            Ok(outcomes) => Err(stream.serve(outcomes.into_inner(), &mut calls).await),
+            Err(status) if status.code() == Code::Unimplemented => {
+                calls.close();
+                Ok(None)
+            }
+            Err(status) => Err(status),
+        };
+        // Calls that are queued fail too, so that they move to another member at once.
+        let result = result.map_err(|status| Status::unavailable(status.message()));
+        let queued = std::iter::from_fn(|| calls.try_recv().ok()).map(|(_, reply)| reply);
+        for reply in stream.in_flight.into_values().chain(queued) {
+            let _ = reply.send(result.clone());
+        }
+    }
+}
+
+/// An open stream.
+struct Stream {
+    /// Holds no more calls than are in flight.
+    sender: mpsc::UnboundedSender<Call>,
+    next_id: u64,
+    in_flight: HashMap<u64, Reply>,
+}
+
+impl Stream {
+    /// Forwards calls and their outcomes. Returns why the stream ended.
+    async fn serve(&mut self, mut outcomes: tonic::Streaming<Outcome>, calls: &mut Calls) -> Status {
+        loop {
+            tokio::select! {
+                call = calls.recv(), if self.in_flight.len() < MAX_CALLS_IN_FLIGHT => match call {
+                    Some(call) => self.send(call),
+                    None => return Status::cancelled("the client was dropped"),
+                },
+                outcome = outcomes.message() => match outcome {
+                    Ok(Some(outcome)) => self.deliver(outcome),
+                    Ok(None) => return Status::unavailable("the store is shutting down"),
+                    Err(status) => return status,
+                },
+            }
+        }
+    }
+
+    /// Sends a call, unless its caller has stopped waiting.
+    fn send(&mut self, (mut call, reply): (Call, Reply)) {
+        if !reply.is_closed() {
+            self.next_id += 1;
+            call.id = self.next_id;
+            self.in_flight.insert(call.id, reply);
+            // If this fails, the stream of outcomes fails too.
+            let _ = self.sender.send(call);
+        }
+    }
+
+    fn deliver(&mut self, Outcome { id, code, message, response, .. }: Outcome) {
+        if let Some(reply) = self.in_flight.remove(&id) {
+            let _ = reply.send(response.map(Some).ok_or_else(|| Status::new(code.into(), message)));
+        }
+    }
+}
