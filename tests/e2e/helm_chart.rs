@@ -60,6 +60,7 @@ fn a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback() -> anyhow::R
     acknowledged.iter().try_for_each(|name| check_recorded_once(&release, name))?;
 
     release.helm("test", &[])?;
+    release.follow_backup_manual()?;
     check_traces(&release)?;
     monitoring::check_metric_names(&release)?;
     monitoring::check_metrics_are_private(&release)?;

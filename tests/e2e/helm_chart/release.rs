@@ -7,7 +7,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
 use trireme_testkit::{
@@ -96,6 +96,24 @@ impl<'a> Release<'a> {
             ensure!(namespaces.contains("kube-system") && !namespaces.contains(NAMESPACE), "{namespaces}");
             Ok(())
         })
+    }
+
+    /// Takes a backup with the exact commands of the manual, and verifies it.
+    pub(super) fn follow_backup_manual(&self) -> anyhow::Result<()> {
+        let manual = include_str!("../../../docs/backup.md").lines().skip_while(|line| *line != "## Under Helm");
+        let script = manual.skip_while(|line| *line != "```sh").skip(1).take_while(|line| *line != "```");
+        let [mkdir, copy_keys, forward, backup] = script.collect::<Vec<_>>()[..] else { bail!("the steps changed") };
+        let shell = |line: &str| {
+            let mut shell = self.command("sh")?;
+            let line = line.replace("kubectl ", &format!("kubectl --namespace={NAMESPACE} "));
+            shell.args(["-c", &line.replace("trireme ", "\"$0\" ")]).arg(trireme_binary()?);
+            anyhow::Ok(shell)
+        };
+        kubectl::run(shell(&format!("{mkdir} && {copy_keys}"))?, "")?.ok()?;
+        let forward = format!("exec {}", forward.trim_end_matches('&'));
+        let _forwarding = KillOnDrop(shell(&forward)?.stdout(Stdio::null()).spawn()?);
+        poll::until("the backup to succeed", LONG_TIMEOUT, || kubectl::run(shell(backup)?, "")?.ok())?;
+        kubectl::run(shell("trireme restore demo.backup --verify-only")?, "")?.ok().map(drop)
     }
 
     /// A command with the environment of a user of the host cluster.
