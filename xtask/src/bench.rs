@@ -30,8 +30,8 @@ pub(crate) fn run(dist: bool, arguments: &[String]) -> anyhow::Result<()> {
         link_services()?;
     }
     let baselines = baselines_for(benchmark);
-    // The load generator shares the CPUs with the servers, so a comparison needs it built with optimization.
-    let mut bench = command(load_generator(!baselines.is_empty())?);
+    // The load generator shares the CPUs with the servers, so it is built with optimization.
+    let mut bench = command(load_generator(true)?);
     baselines.iter().try_for_each(GoBinary::ensure)?;
     bench.arg(benchmark).args(arguments.iter().skip(1)).env("TRIREME_BIN", profile.directory());
     bench.envs(baselines.iter().map(|peer| (peer.env_var(), peer.path())));
