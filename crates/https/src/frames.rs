@@ -14,8 +14,8 @@ use tokio::io::AsyncWrite;
 
 /// The length of a frame header.
 pub(crate) const FRAME_HEADER_LEN: usize = 9;
-/// A GOAWAY (RFC 9113, 6.8) with no error and the maximum stream ID, so that open streams continue.
-const GOAWAY: &[u8] = &[0, 0, 8, 7, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0];
+/// A GOAWAY with the maximum stream ID, so that open streams continue.
+const GOAWAY: &[u8] = &goaway(u32::MAX >> 1);
 /// The frames whose header block may continue in the next frame: HEADERS, PUSH_PROMISE, CONTINUATION.
 const HEADER_FRAME_TYPES: [u8; 3] = [1, 5, 9];
 /// The flag that ends a header block.
@@ -24,6 +24,12 @@ const END_HEADERS: u8 = 4;
 const PREFACE_LEN: usize = 24;
 /// The maximum size of a request's header frames, like Go's `MaxHeaderBytes` in kube-apiserver.
 const MAX_HEADER_BLOCK: usize = 1 << 20;
+
+/// A GOAWAY (RFC 9113, 6.8) with no error. It promises that later streams are not processed.
+pub(crate) const fn goaway(last_stream: u32) -> [u8; FRAME_HEADER_LEN + 8] {
+    let [a, b, c, d] = last_stream.to_be_bytes();
+    [0, 0, 8, 7, 0, 0, 0, 0, 0, a, b, c, d, 0, 0, 0, 0]
+}
 
 /// Whether the client should reconnect. Shared with the connection's data.
 #[derive(Debug, Clone, Default)]
@@ -176,7 +182,8 @@ impl Position {
         None
     }
 
-    fn at_boundary(&self) -> bool {
+    /// Whether a frame can be inserted here.
+    pub(crate) fn at_boundary(&self) -> bool {
         self.has_started && self.header_len == 0 && self.payload_remaining == 0 && !self.in_header_block
     }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use actix_http::{HttpService, Protocol, Request, Response};
-use actix_server::{Server, ServerBuilder};
+use actix_server::{GracefulShutdownSignal, Server, ServerBuilder};
 use actix_service::{
     IntoServiceFactory, Service, ServiceFactory, ServiceFactoryExt as _, apply_fn_factory, boxed, map_config,
 };
@@ -108,7 +108,8 @@ fn serve_boxed(
     let shutdown_signal = builder.graceful_shutdown_signal();
     let tls = (**tls).clone();
     let builder = builder.listen("https", listener, move || {
-        let shutdown_signal = shutdown_signal.clone();
+        // Actix applies its signal only to HTTP/1.1.
+        let (shutdown_signal, http2_shutdown_signal) = (shutdown_signal.clone(), shutdown_signal.clone());
         let http = HttpService::build()
             .graceful_shutdown_signal(move || {
                 let shutdown_signal = shutdown_signal.clone();
@@ -134,14 +135,18 @@ fn serve_boxed(
         acceptor.set_handshake_timeout(if settings.head.is_zero() { Duration::MAX } else { settings.head });
         acceptor
             .map_err(TlsError::into_service_error)
-            .map(move |io| wrap_connection(io, settings))
+            .map(move |io| wrap_connection(io, settings, http2_shutdown_signal.clone()))
             .and_then(http.map_err(TlsError::Service))
     })?;
     Ok(builder.run())
 }
 
 /// Wraps a connection after its handshake.
-fn wrap_connection(io: TlsStream<TcpStream>, settings: Settings) -> (AcceptedStream, Protocol, Option<SocketAddr>) {
+fn wrap_connection(
+    io: TlsStream<TcpStream>,
+    settings: Settings,
+    shutdown: GracefulShutdownSignal,
+) -> (AcceptedStream, Protocol, Option<SocketAddr>) {
     let (tcp, session) = io.get_ref();
     let http2 = session.alpn_protocol() == Some(b"h2".as_slice());
     // A failure only makes the connection slower.
@@ -149,6 +154,7 @@ fn wrap_connection(io: TlsStream<TcpStream>, settings: Settings) -> (AcceptedStr
     let peer = tcp.peer_addr().ok();
     let protocol = if http2 { Protocol::Http2 } else { Protocol::Http1 };
     let head = if http2 { Duration::ZERO } else { settings.head };
-    let io = HeadTimeout::new(StreamLimit::new(Linger::new(io), http2), head, settings.keep_alive);
+    let io = StreamLimit::new(Linger::new(io), http2, async move { shutdown.notified().await });
+    let io = HeadTimeout::new(io, head, settings.keep_alive);
     (InspectedStream::new(io, !http2, (http2 && settings.retires).then(FrameWriter::new)), protocol, peer)
 }

@@ -1,16 +1,18 @@
-//! Limits the concurrent streams of an HTTP/2 connection, for which actix has no setting.
+//! Tracks the open streams of an HTTP/2 connection, which actix neither limits nor checks at shutdown.
 //!
 //! The limit is added to the server's first SETTINGS frame, so that clients wait or open another connection. A client
-//! that exceeds it anyway is disconnected.
+//! that exceeds it anyway is disconnected. At shutdown, the connection is closed as soon as it has no open stream.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use futures::FutureExt as _;
+use futures::future::{Fuse, FusedFuture as _, LocalBoxFuture};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::frames::{FRAME_HEADER_LEN, Position};
+use crate::frames::{self, FRAME_HEADER_LEN, Position};
 
 /// The default of kube-apiserver's `--http2-max-streams-per-connection`.
 const MAX_STREAMS: u32 = 1000;
@@ -25,13 +27,11 @@ const SETTINGS: u8 = 4;
 const END_STREAM: u8 = 1;
 
 /// A connection whose streams are limited, if it uses HTTP/2.
-#[derive(Debug)]
 pub(crate) struct StreamLimit<S> {
     stream: S,
     state: Option<Box<State>>,
 }
 
-#[derive(Debug)]
 struct State {
     input: Position,
     output: Position,
@@ -40,18 +40,21 @@ struct State {
     /// The streams that were neither reset nor completely responded to.
     open: BTreeSet<u32>,
     last_stream: u32,
+    /// Completes when the server starts to shut down.
+    shutdown: Fuse<LocalBoxFuture<'static, ()>>,
 }
 
 // === impl StreamLimit ===
 
 impl<S> StreamLimit<S> {
-    pub(crate) fn new(stream: S, is_http2: bool) -> Self {
+    pub(crate) fn new(stream: S, is_http2: bool, shutdown: impl Future<Output = ()> + 'static) -> Self {
         let state = || State {
             input: Position::before_preface(),
             output: Position::default(),
             settings_written: Some(0),
             open: BTreeSet::new(),
             last_stream: 0,
+            shutdown: shutdown.boxed_local().fuse(),
         };
         Self { stream, state: is_http2.then(state).map(Box::new) }
     }
@@ -61,10 +64,18 @@ impl<S> StreamLimit<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for StreamLimit<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for StreamLimit<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+        let Self { stream, state } = &mut *self;
+        if Pin::new(&mut *stream).poll_read(cx, buf)?.is_pending() {
+            let Some(state) = state.as_mut() else { return Poll::Pending };
+            ready!(state.poll_drained(cx));
+            // This lets the client retry a request that is on its way. The end of the input closes the connection, with
+            // or without it.
+            let _ = Pin::new(stream).poll_write(cx, &frames::goaway(state.last_stream));
+            return Poll::Ready(Ok(()));
+        }
         let outcome = self.state.as_mut().map_or(Ok(()), |state| state.on_read(&buf.filled()[before..]));
         if outcome.is_err() {
             buf.set_filled(before);
@@ -93,6 +104,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for StreamLimit<S> {
         };
         state.settings_written = None;
         state.on_written(&buf[..written]);
+        state.wake_if_drained(cx);
         Poll::Ready(Ok(written))
     }
 
@@ -113,6 +125,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for StreamLimit<S> {
                 state.on_written(&buf[..len]);
                 remaining -= len;
             }
+            state.wake_if_drained(cx);
         }
         Poll::Ready(Ok(written))
     }
@@ -140,6 +153,20 @@ fn settings_with_limit(header: &[u8; FRAME_HEADER_LEN]) -> Option<Vec<u8>> {
 // === impl State ===
 
 impl State {
+    /// Ready once the server is shutting down, and every response has been written.
+    fn poll_drained(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let is_idle = self.open.is_empty() && self.output.at_boundary();
+        let is_drained = is_idle && (self.shutdown.is_terminated() || self.shutdown.poll_unpin(cx).is_ready());
+        if is_drained { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Makes the server read again after its last response, since only a read closes the connection.
+    fn wake_if_drained(&mut self, cx: &mut Context<'_>) {
+        if self.poll_drained(cx).is_ready() {
+            cx.waker().wake_by_ref();
+        }
+    }
+
     fn on_read(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while let Some(frame) = self.input.next_frame(&mut bytes) {
             match frame.kind {
@@ -177,7 +204,7 @@ mod tests {
 
     #[test]
     fn finished_and_reset_streams_make_room() {
-        let mut state = StreamLimit::new((), true).state.unwrap();
+        let mut state = StreamLimit::new((), true, std::future::pending()).state.unwrap();
         state.on_read(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
         let mut requests = (0..).map(|n| frame(HEADERS, END_STREAM, 2 * n + 1));
         let all: Vec<u8> = requests.by_ref().take(MAX_STREAMS as usize).flatten().collect();

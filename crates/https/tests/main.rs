@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::time::Duration;
 
+use actix_web::dev::ServerHandle;
 use actix_web::rt::System;
 use actix_web::rt::net::TcpStream;
 use actix_web::{App, HttpRequest, HttpResponse, web};
@@ -27,6 +28,7 @@ async fn app(http: HttpRequest, body: web::Payload) -> HttpResponse {
     match Upgrade::requested(&http) {
         Some(upgrade) => HttpResponse::SwitchingProtocols().upgrade(upgrade.name()).streaming(body),
         None if http.path() == "/" => std::future::pending().await,
+        None if http.path() == "/echo" => HttpResponse::Ok().streaming(body),
         None => {
             let port = http.conn_data::<Port>().map_or(0, |port| port.0);
             HttpResponse::Ok().body(format!("{} {} {port}", http.method(), http.path()))
@@ -40,6 +42,10 @@ fn with_server(test: impl AsyncFnOnce(u16)) {
 }
 
 fn with_head_timeout(head: Duration, test: impl AsyncFnOnce(u16)) {
+    with_handle(head, async |port, _| test(port).await);
+}
+
+fn with_handle(head: Duration, test: impl AsyncFnOnce(u16, ServerHandle)) {
     System::new().block_on(async {
         let certified_key = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
         let key = certified_key.signing_key.serialize_pem();
@@ -47,7 +53,8 @@ fn with_head_timeout(head: Duration, test: impl AsyncFnOnce(u16)) {
         let tls = tls::server_config(&identity, &ClientAuth::None, tls::ALPN_HTTP).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let settings = Settings { workers: 1, keep_alive: TIMEOUT, head, shutdown: 0, retires: false };
+        let settings =
+            Settings { workers: 1, keep_alive: TIMEOUT, head, shutdown: 2 * TIMEOUT.as_secs(), retires: false };
         let server = serve(
             listener,
             &tls,
@@ -60,7 +67,7 @@ fn with_head_timeout(head: Duration, test: impl AsyncFnOnce(u16)) {
         .unwrap();
         let handle = server.handle();
         actix_web::rt::spawn(server);
-        timeout(TIMEOUT, test(port)).await.expect("the test timed out");
+        timeout(TIMEOUT, test(port, handle.clone())).await.expect("the test timed out");
         handle.stop(false).await;
     });
 }
@@ -197,5 +204,36 @@ fn http2_announces_and_enforces_a_stream_limit() {
         client.write_all(&get(1000)).await.unwrap();
         // This returns only if the server closes the connection, cleanly or not.
         let _ = client.read_to_end(&mut received).await;
+    });
+}
+
+#[test]
+fn shutdown_closes_http2_connections_after_their_last_response() {
+    const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    /// The HEADERS of `POST https://a/echo` on stream 1.
+    const REQUEST: &[u8] = b"\0\0\x0c\x01\x04\0\0\0\x01\x83\x87\x04\x05/echo\x01\x01a";
+    let data = |flags: u8, text: &[u8; 4]| [&[0, 0, 4, 0, flags, 0, 0, 0, 1][..], text].concat();
+    let has_goaway = |output: &[u8], last_stream: u8| {
+        output.windows(17).any(|frame| frame == [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, last_stream, 0, 0, 0, 0])
+    };
+    with_handle(TIMEOUT, async |port, handle| {
+        let (mut idle, mut busy) = (connect_with(port, "h2").await, connect_with(port, "h2").await);
+        idle.write_all(PREFACE).await.unwrap();
+        idle.read_u8().await.unwrap();
+        busy.write_all(&[PREFACE, REQUEST, &data(0, b"ping")].concat()).await.unwrap();
+        let mut output = Vec::new();
+        while !output.ends_with(b"ping") {
+            output.push(busy.read_u8().await.unwrap());
+        }
+
+        let stopped = handle.stop(true);
+        idle.read_to_end(&mut output).await.unwrap();
+        assert!(has_goaway(&output, 0), "{output:?}");
+
+        output.clear();
+        busy.write_all(&data(1, b"last")).await.unwrap();
+        busy.read_to_end(&mut output).await.unwrap();
+        assert!(output.windows(4).any(|text| text == b"last") && has_goaway(&output, 1), "{output:?}");
+        stopped.await;
     });
 }

@@ -271,8 +271,6 @@ pub(super) fn cloud_controller(b: &mut Builder<'_>) -> anyhow::Result<ReadinessC
 /// Listens on loopback, where only the API server needs it, so that it also runs without nodes.
 pub(super) fn recorder(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     b.connect(Identity::recorder())?;
-    // It outlives the API server, whose shutdown waits five seconds for an idle HTTP/2 connection.
-    b.process.environment.push(("DISABLE_HTTP2".to_owned(), "true".to_owned()));
     use_database(b)?;
     b.flag("bind-address", LOOPBACK);
     b.flag("secure-port", b.port("recorder")?);

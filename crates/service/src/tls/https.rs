@@ -22,8 +22,7 @@ pub struct Https {
     pub patience: Duration,
     /// Whether to allow `http://` URLs (no TLS) as well.
     pub plain: bool,
-    /// Whether to use HTTP/2 if the server supports it. All requests then share one connection. As in client-go, a
-    /// non-empty `DISABLE_HTTP2` in the environment overrides it.
+    /// Whether to use HTTP/2 if the server supports it. All requests then share one connection.
     pub http2: bool,
 }
 
@@ -44,7 +43,7 @@ impl Https {
             Some(name) => builder.with_server_name_resolver(FixedServerNameResolver::new(ServerName::try_from(name)?)),
             None => builder,
         };
-        Ok(if self.http2 && std::env::var_os("DISABLE_HTTP2").is_none_or(|value| value.is_empty()) {
+        Ok(if self.http2 {
             builder.enable_all_versions().wrap_connector(tcp)
         } else {
             builder.enable_http1().wrap_connector(tcp)
