@@ -162,3 +162,93 @@ impl Stream {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures::StreamExt as _;
+    use futures::stream::BoxStream;
+    use tokio_stream::wrappers::TcpListenerStream;
+    use tonic::service::Routes;
+    use tower::Layer as _;
+    use trireme_proto::etcdserverpb::Compare;
+    use trireme_proto::trireme::multiplex::v1::multiplex_server::{Multiplex, MultiplexServer};
+    use trireme_telemetry::grpc::ClientTrace;
+
+    use super::*;
+
+    /// Responds to each pair of calls in reverse order. A transaction succeeds if it has no comparisons.
+    struct Member;
+
+    #[tonic::async_trait]
+    impl Multiplex for Member {
+        type CallsStream = BoxStream<'static, Result<Outcome, Status>>;
+
+        async fn calls(
+            &self,
+            request: tonic::Request<tonic::Streaming<Call>>,
+        ) -> Result<tonic::Response<Self::CallsStream>, Status> {
+            let calls = request.into_inner().chunks(2).flat_map(|pair| futures::stream::iter(pair.into_iter().rev()));
+            let outcomes = calls.map(|call| {
+                let (call, mut outcome) = (call?, Outcome::default());
+                outcome.id = call.id;
+                match (call.quota.as_str(), call.request) {
+                    ("break", _) => return Err(Status::internal("the stream broke")),
+                    ("", Some(call::Request::Txn(txn))) => {
+                        let response = TxnResponse { succeeded: txn.compare.is_empty(), ..TxnResponse::default() };
+                        outcome.response = Some(outcome::Response::Txn(response));
+                    }
+                    _ => outcome.code = Code::ResourceExhausted.into(),
+                }
+                Ok(outcome)
+            });
+            Ok(tonic::Response::new(outcomes.boxed()))
+        }
+    }
+
+    async fn connect(routes: Routes) -> Arc<Multiplexer> {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let server = tonic::transport::Server::builder().add_routes(routes);
+        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        let channel = Channel::from_shared(url).unwrap().connect_lazy();
+        let transport = ClientTrace::new(Hop::Store).layer(channel.clone());
+        Multiplexer::start(channel, KvClient::new(transport.clone()), StoreClient::new(transport))
+    }
+
+    async fn txn(member: &Arc<Multiplexer>, comparisons: usize, quota: Option<&'static str>) -> Result<bool, Code> {
+        let txn = TxnRequest { compare: vec![Compare::default(); comparisons], ..TxnRequest::default() };
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let result = tokio::time::timeout_at(deadline, member.clone().txn(&txn, quota, deadline)).await.unwrap();
+        result.map(|response| response.succeeded).map_err(|status| status.code())
+    }
+
+    #[tokio::test]
+    async fn each_call_gets_its_own_outcome() {
+        let member = connect(Routes::new(MultiplexServer::new(Member))).await;
+        assert_eq!(tokio::join!(txn(&member, 0, None), txn(&member, 1, None)), (Ok(true), Ok(false)));
+        let results = tokio::join!(txn(&member, 0, Some("fail")), txn(&member, 0, None));
+        assert_eq!(results, (Err(Code::ResourceExhausted), Ok(true)));
+    }
+
+    #[tokio::test]
+    async fn a_broken_stream_fails_its_calls_and_is_reopened() {
+        let member = connect(Routes::new(MultiplexServer::new(Member))).await;
+        let results = tokio::join!(txn(&member, 0, Some("break")), txn(&member, 0, Some("break")));
+        assert_eq!(results, (Err(Code::Unavailable), Err(Code::Unavailable)));
+        assert_eq!(tokio::join!(txn(&member, 0, None), txn(&member, 0, None)), (Ok(true), Ok(true)));
+    }
+
+    /// These servers have no KV service, so a unary call is recognized by its error. The stream never returns that one.
+    #[tokio::test]
+    async fn large_transactions_and_members_without_a_stream_get_unary_calls() {
+        let member = connect(Routes::new(MultiplexServer::new(Member))).await;
+        assert_eq!(txn(&member, MAX_TXN_BYTES, None).await, Err(Code::Unimplemented));
+
+        let member = connect(Routes::default()).await;
+        let results = tokio::join!(txn(&member, 0, None), txn(&member, 0, None));
+        assert_eq!(results, (Err(Code::Unimplemented), Err(Code::Unimplemented)));
+        assert!(member.calls.is_closed());
+    }
+}
