@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct TraceParent {
-    trace_id: TraceId,
-    span_id: SpanId,
+    // Bytes need no alignment, and every cached object has two of these.
+    trace_id: [u8; 16],
+    span_id: [u8; 8],
     flags: u8,
 }
 
@@ -26,12 +27,7 @@ impl TraceParent {
     /// Builds a parent from its parts. Returns `None` if an ID is all zeros, which W3C forbids.
     #[must_use]
     pub fn new(trace_id: [u8; 16], span_id: [u8; 8], sampled: bool) -> Option<Self> {
-        let (trace_id, span_id) = (TraceId::from_bytes(trace_id), SpanId::from_bytes(span_id));
-        (trace_id != TraceId::INVALID && span_id != SpanId::INVALID).then_some(Self {
-            trace_id,
-            span_id,
-            flags: u8::from(sampled),
-        })
+        (trace_id != [0; 16] && span_id != [0; 8]).then_some(Self { trace_id, span_id, flags: u8::from(sampled) })
     }
 
     /// Parses a `traceparent` header. Returns `None` if it is invalid.
@@ -56,13 +52,13 @@ impl TraceParent {
     /// The trace that the span belongs to.
     #[must_use]
     pub fn trace_id(&self) -> TraceId {
-        self.trace_id
+        TraceId::from_bytes(self.trace_id)
     }
 
     /// The span.
     #[must_use]
     pub fn span_id(&self) -> SpanId {
-        self.span_id
+        SpanId::from_bytes(self.span_id)
     }
 
     /// Whether the trace is recorded.
@@ -72,15 +68,11 @@ impl TraceParent {
     }
 
     pub(crate) fn from_context(context: &SpanContext) -> Option<Self> {
-        context.is_valid().then(|| Self {
-            trace_id: context.trace_id(),
-            span_id: context.span_id(),
-            flags: u8::from(context.is_sampled()),
-        })
+        Self::new(context.trace_id().to_bytes(), context.span_id().to_bytes(), context.is_sampled())
     }
 
     pub(crate) fn to_context(self) -> SpanContext {
-        SpanContext::new(self.trace_id, self.span_id, TraceFlags::new(self.flags), true, TraceState::default())
+        SpanContext::new(self.trace_id(), self.span_id(), TraceFlags::new(self.flags), true, TraceState::default())
     }
 }
 
@@ -105,7 +97,12 @@ fn nibble(digit: u8) -> Option<u8> {
 
 impl fmt::Display for TraceParent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "00-{}-{}-{:02x}", self.trace_id, self.span_id, self.flags)
+        // Several times as fast as formatting the IDs as numbers, and each write does this a few times.
+        let mut text = *b"00-00000000000000000000000000000000-0000000000000000-00";
+        for (start, bytes) in [(3, &self.trace_id[..]), (36, &self.span_id), (53, &[self.flags])] {
+            hex::encode_to_slice(bytes, &mut text[start..start + 2 * bytes.len()]).map_err(|_| fmt::Error)?;
+        }
+        f.write_str(str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }
 
