@@ -17,7 +17,7 @@ use tracing_subscriber::{EnvFilter, Layer as _};
 use crate::ids::IdSource;
 use crate::processor::Processor;
 use crate::spans::Recent;
-use crate::{environment, export, logs, prometheus, sampling};
+use crate::{environment, export, logs, prometheus, sampling, step};
 
 /// How long a shutdown waits for the last spans to be sent.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -141,7 +141,7 @@ pub fn init(mut settings: Settings) -> Result<Guard, Error> {
 
     let tracer = provider.tracer("trireme");
     let span_layer = tracing_opentelemetry::layer()
-        .with_tracer(tracer)
+        .with_tracer(tracer.clone())
         .with_location(false)
         .with_threads(false)
         .with_target(false)
@@ -167,6 +167,7 @@ pub fn init(mut settings: Settings) -> Result<Guard, Error> {
         let _ = provider.shutdown();
         return Err(Error::AlreadySet);
     }
+    step::TRACER.get_or_init(|| tracer);
     for warning in warnings {
         tracing::warn!("{warning}");
     }

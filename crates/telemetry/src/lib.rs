@@ -5,6 +5,7 @@
 //! - [`TraceParent`] is W3C's `traceparent`, and [`Cause`] is the trace context stored with a revision.
 //! - [`start`] and [`span`] open a span under an explicit parent: the current span, a remote one, none, or the root of
 //!   a given trace, which is how all requests of one `kubectl` command share a trace.
+//! - A [`Step`] gets a span only if it is slow.
 //! - [`attributes`] has the attribute names.
 //! - [`grpc`] and [`http`] are the middleware. Tests can disable each [`Hop`] with `TRIREME_TRACE_CUT` to show that it
 //!   is needed.
@@ -34,6 +35,7 @@ mod prometheus;
 mod sampling;
 mod span;
 pub mod spans;
+mod step;
 
 pub use cause::Cause;
 pub use hop::Hop;
@@ -43,3 +45,4 @@ pub use parent::{InvalidTraceParent, TraceParent};
 pub use processor::discard_if_idle;
 pub use prometheus::metrics_text;
 pub use span::{Builder, Kind, Parent, SpanExt, current, span, start};
+pub use step::Step;

@@ -208,10 +208,12 @@ impl Engine {
     }
 
     /// Opens the request's span. That depends on the user, so authentication is recorded afterwards.
-    pub(super) fn start_trace(&self, context: Context, request: &Request, arrived_at: Instant) -> Call {
+    pub(super) fn start_trace(&self, mut context: Context, request: &Request, arrived_at: Instant) -> Call {
+        let elapsed = arrived_at.elapsed();
+        context.trace.is_detailed = request.session.is_some();
         let span = self.open_span(request, &context);
-        if context.trace.is_recorded() {
-            let elapsed_micros = i64::try_from(arrived_at.elapsed().as_micros()).unwrap_or(i64::MAX);
+        if context.trace.is_recorded() && elapsed >= context.trace.min_step_duration() {
+            let elapsed_micros = i64::try_from(elapsed.as_micros()).unwrap_or(i64::MAX);
             span.in_scope(|| context.child_span("authenticate").attribute("took_us", elapsed_micros));
         }
         Call { context: Arc::new(context), span, arrived_at }
@@ -219,7 +221,7 @@ impl Engine {
 
     /// Authorizes the request. A resource request then waits until the watch cache has synced.
     pub(super) async fn authorize(&self, context: &Context, request: &Request) -> Result<(), Status> {
-        let _span = context.child_span("authorize");
+        let _step = context.trace.step("authorize");
         let selectors = selectors(request);
         let attributes = Attributes::from_request(&context.info).with_selectors(&selectors);
         let authorizer = &self.components()?.authorizer;
@@ -284,7 +286,7 @@ impl Engine {
         request: &Request,
         outcome: &Result<ApiResponse, Status>,
     ) -> impl Future<Output = Option<AuditGuard>> + use<> {
-        let Call { context, span, arrived_at } = call;
+        let Call { context, arrived_at, .. } = call;
         let code = outcome.as_ref().map_or_else(|status| status.code, ApiResponse::code);
         context.disarm_audit_guard();
         end_trace(call, outcome, code);
@@ -292,10 +294,7 @@ impl Engine {
         if let Err(status) = outcome {
             request_metrics::record_termination(&self.kinds(), request, status);
         }
-        let record = self.audit.as_ref().and_then(|audit| {
-            let audit_span = span.in_scope(|| context.child_span("audit"));
-            audit.response_record(context, request, outcome, code, audit_span)
-        });
+        let record = self.audit.as_ref().and_then(|audit| audit.response_record(context, request, outcome, code));
         audit::record_response(record)
     }
 }

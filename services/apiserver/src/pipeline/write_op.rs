@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
-use tracing::Instrument as _;
 use trireme_machinery::codec::deep;
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::status::Status;
@@ -117,9 +116,9 @@ impl WriteOp<'_> {
     /// Runs mutating admission, which may change or reject the object.
     pub(super) async fn mutate(&self, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
         if self.admit == RunAdmission::Yes {
-            let chain = &self.engine.components()?.admission;
+            let _step = self.context.trace.step("admit.mutate");
             let mut attributes = self.attributes(Some(&mut *object), old);
-            chain.mutate(&mut attributes).instrument(self.context.child_span("admit.mutate")).await?;
+            self.engine.components()?.admission.mutate(&mut attributes).await?;
         }
         mutation::dedup_owners(self.context, object, true);
         Ok(())
@@ -151,7 +150,9 @@ impl WriteOp<'_> {
             objects: self.engine,
         };
         let mut errors = guard.authorization_errors(kind, self.subresource, object, old_value).await;
-        errors.extend(context.child_span("validate").in_scope(|| self.validation_errors(object, old)));
+        let step = context.trace.step("validate");
+        errors.extend(self.validation_errors(object, old));
+        drop(step);
         if !errors.is_empty() {
             return Err(kind.invalid(meta::name(object), errors));
         }
@@ -196,13 +197,9 @@ impl WriteOp<'_> {
         if self.admit == RunAdmission::No {
             return Ok(());
         }
+        let _step = self.context.trace.step("admit.validate");
         let attributes = self.attributes(Some(object), old);
-        self.engine
-            .components()?
-            .admission
-            .validate(&attributes)
-            .instrument(self.context.child_span("admit.validate"))
-            .await
+        self.engine.components()?.admission.validate(&attributes).await
     }
 
     /// Rejects a role or binding that grants more than its writer holds.

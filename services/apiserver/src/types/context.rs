@@ -160,7 +160,7 @@ impl Context {
         context
     }
 
-    /// Returns a span for a step of the request, or a disabled span if the trace is not recorded. Call it within the
+    /// Returns a span for a call that the request makes, or a disabled span if the trace is not recorded. Call it within the
     /// request's span.
     pub(crate) fn child_span(&self, name: &'static str) -> tracing::Span {
         if self.trace.is_recorded() { trireme_telemetry::span(name).start() } else { tracing::Span::none() }

@@ -1,16 +1,22 @@
 //! A request's trace context.
 
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tracing::Span;
-use trireme_telemetry::{SpanExt as _, TraceParent};
+use trireme_telemetry::{SpanExt as _, Step, TraceParent};
+
+/// Spans for faster steps would double a write's spans, and explain nothing.
+const SLOW_STEP: Duration = Duration::from_millis(1);
 
 /// A request's trace context.
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
     resolved: OnceLock<(TraceParent, Origin)>,
     deferred: Mutex<Option<Span>>,
+    /// Whether fast steps have spans too.
+    pub(crate) is_detailed: bool,
 }
 
 /// How a request joined its trace.
@@ -30,7 +36,7 @@ impl Trace {
     /// Creates a trace within an existing span.
     pub(crate) fn within(span: Option<TraceParent>) -> Self {
         let resolved = span.map(|span| (span, Origin::Client)).map(OnceLock::from).unwrap_or_default();
-        Self { resolved, deferred: Mutex::default() }
+        Self { resolved, ..Self::default() }
     }
 
     /// The request's own span, which is the cause of its writes. `None` if the request is not traced, or its span is
@@ -42,6 +48,17 @@ impl Trace {
     /// Whether the request's span exists and is exported to the collector.
     pub(crate) fn is_recorded(&self) -> bool {
         self.trace_parent().is_some_and(|parent| parent.sampled())
+    }
+
+    /// Starts a step of the request, such as authorization. `None` if the trace is not recorded.
+    pub(crate) fn step(&self, name: &'static str) -> Option<Step> {
+        let parent = self.trace_parent().filter(TraceParent::sampled)?;
+        Some(Step::start(name, parent, self.min_step_duration()))
+    }
+
+    /// How long a step must take to get a span.
+    pub(crate) fn min_step_duration(&self) -> Duration {
+        if self.is_detailed { Duration::ZERO } else { SLOW_STEP }
     }
 
     /// How the request joined its trace.

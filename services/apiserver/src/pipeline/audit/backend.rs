@@ -1,21 +1,20 @@
 //! An audit backend: the log or a webhook, blocking or batched.
 
-use serde::{Serialize, Serializer};
-use serde_json::{Map, Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::event::Event;
 use super::queue::Queue;
 use crate::config::{AuditMode, BackendOptions};
 use trireme_service::rate_limit::TokenBucket;
 
 /// The maximum number of events written at once, and the queue capacity when requests block on their events.
 const MAX_BATCH: usize = 4096;
-/// The annotation that marks an event whose objects were omitted.
-const TRUNCATED_ANNOTATION: &str = "audit.k8s.io/truncated";
+/// In the log, each event names its kind.
+const LOG_LINE_START: &[u8] = br#"{"kind":"Event","apiVersion":"audit.k8s.io/v1","#;
 
 /// Where events are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,9 +39,6 @@ pub(super) struct Backend {
     max_event_bytes: Option<usize>,
     items: mpsc::Sender<Item>,
 }
-
-/// An event in an `EventList`, which has no kind of its own.
-struct ListItem<'a>(&'a Value);
 
 // === impl Backend ===
 
@@ -71,7 +67,7 @@ impl Backend {
 
     /// Queues an event and, in a blocking mode, waits until it is recorded or `deadline` passes. Returns whether the
     /// request may proceed.
-    pub(super) async fn record(&self, event: &Value, deadline: Instant) -> bool {
+    pub(super) async fn record(&self, event: &Event, deadline: Instant) -> bool {
         let Some(text) = self.encode(event) else { return true };
         if self.mode == AuditMode::Batch {
             self.try_enqueue(Item { text, done: None });
@@ -88,7 +84,7 @@ impl Backend {
     }
 
     /// Queues an event without waiting for it.
-    pub(super) fn record_nowait(&self, event: &Value) {
+    pub(super) fn record_nowait(&self, event: &Event) {
         if let Some(text) = self.encode(event) {
             self.try_enqueue(Item { text, done: None });
         }
@@ -115,21 +111,17 @@ impl Backend {
     }
 
     /// Serializes the event, or returns `None` if it is too large.
-    fn encode(&self, event: &Value) -> Option<Vec<u8>> {
+    fn encode(&self, event: &Event) -> Option<Vec<u8>> {
         let text = self.destination.encode(event);
         let Some(max_event_bytes) = self.max_event_bytes.filter(|max_event_bytes| text.len() > *max_event_bytes) else {
             return Some(text);
         };
-        let text = if matches!(event["level"].as_str(), Some("Request" | "RequestResponse")) {
-            self.destination.encode(&truncated(event))
-        } else {
-            text
-        };
+        let text = self.destination.encode(&event.truncated());
         if text.len() <= max_event_bytes {
             return Some(text);
         }
         metrics::counter!("apiserver_audit_error_total", "plugin" => "truncate").increment(1);
-        tracing::error!(id = %event["auditID"], "an audit event is too large even after truncating");
+        tracing::error!(id = event.audit_id, "an audit event is too large even after truncating");
         None
     }
 }
@@ -144,36 +136,16 @@ impl Destination {
         }
     }
 
-    fn encode(self, event: &Value) -> Vec<u8> {
+    fn encode(self, event: &Event) -> Vec<u8> {
+        let item = serde_json::to_vec(event).unwrap_or_default();
         match self {
-            Self::Log => {
-                let mut line = event.to_string().into_bytes();
-                line.push(b'\n');
-                line
-            }
-            Self::Webhook => serde_json::to_vec(&ListItem(event)).unwrap_or_default(),
+            Self::Log => [LOG_LINE_START, item.get(1..).unwrap_or_default(), b"\n"].concat(),
+            Self::Webhook => item,
         }
-    }
-}
-
-impl Serialize for ListItem<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let fields = self.0.as_object().into_iter().flatten();
-        serializer.collect_map(fields.filter(|(name, _)| !matches!(name.as_str(), "kind" | "apiVersion")))
     }
 }
 
 /// Counts dropped events.
 pub(super) fn count_dropped(destination: Destination, count: usize) {
     metrics::counter!("apiserver_audit_error_total", "plugin" => destination.name()).increment(count as u64);
-}
-
-/// Returns the event without its request and response objects.
-fn truncated(event: &Value) -> Value {
-    let fields = event.as_object().into_iter().flatten();
-    let fields = fields.filter(|(name, _)| !matches!(name.as_str(), "requestObject" | "responseObject"));
-    let fields: Map<String, Value> = fields.map(|(name, value)| (name.clone(), value.clone())).collect();
-    let mut event = Value::Object(fields);
-    event["annotations"][TRUNCATED_ANNOTATION] = json!("true");
-    event
 }

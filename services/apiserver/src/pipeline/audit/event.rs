@@ -1,6 +1,10 @@
 //! Events in the format of `audit.k8s.io/v1`.
 
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::Serialize;
+use serde_json::{Value, json};
 use trireme_machinery::codec::footprint::{self, Footprint};
 use trireme_machinery::codec::{self, Format};
 use trireme_machinery::status::Status;
@@ -8,33 +12,80 @@ use trireme_machinery::time;
 
 use crate::pipeline::ApiResponse;
 use crate::types::audit::{Level, Stage};
-use crate::types::{Context, Request};
+use crate::types::{Context, Request, UserInfo};
 
 /// The maximum length of the recorded user agent.
 const MAX_USER_AGENT_LEN: usize = 1024;
 
-/// Builds the event for a received request.
-pub(super) fn received(context: &Context, request: &Request) -> Value {
-    let info = &context.info;
-    let timestamp = time::format_micro(context.now);
-    let mut event = json!({
-        "kind": "Event",
-        "apiVersion": "audit.k8s.io/v1",
-        "level": context.audit.level.name(),
-        "auditID": context.audit_id,
-        "stage": Stage::RequestReceived.name(),
-        "requestURI": uri(request),
-        "verb": info.verb,
-        "user": context.impersonator.as_ref().map_or(&context.user, |impersonator| &impersonator.user),
-        "sourceIPs": context.source_ip.map(|source| vec![source.to_string()]).unwrap_or_default(),
-        "userAgent": truncate_user_agent(&context.user_agent),
-        "requestReceivedTimestamp": timestamp,
-        "stageTimestamp": timestamp,
-    });
-    if info.is_resource {
-        event["objectRef"] = object_ref(context);
+/// An audit event without its kind, as it appears in an `EventList`.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Event {
+    level: &'static str,
+    #[serde(rename = "auditID")]
+    pub(super) audit_id: String,
+    stage: &'static str,
+    #[serde(rename = "requestURI")]
+    pub(super) request_uri: String,
+    verb: String,
+    user: UserInfo,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    impersonated_user: Option<UserInfo>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    authentication_metadata: Option<Value>,
+    #[serde(rename = "sourceIPs")]
+    source_ips: Vec<IpAddr>,
+    user_agent: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    object_ref: Option<BTreeMap<&'static str, String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    response_status: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) request_object: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) response_object: Option<Value>,
+    request_received_timestamp: String,
+    stage_timestamp: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    annotations: Option<BTreeMap<String, String>>,
+}
+
+impl Event {
+    /// Sets the stage, which is reached now.
+    pub(super) fn advance(&mut self, stage: Stage) {
+        self.stage = stage.name();
+        self.stage_timestamp = time::format_micro(jiff::Timestamp::now());
     }
-    event
+
+    /// The event without its request and response objects.
+    pub(super) fn truncated(&self) -> Self {
+        let mut event = Self { request_object: None, response_object: None, ..self.clone() };
+        event.annotate("audit.k8s.io/truncated", "true".to_owned());
+        event
+    }
+
+    fn annotate(&mut self, key: &str, value: String) {
+        self.annotations.get_or_insert_default().insert(key.to_owned(), value);
+    }
+}
+
+/// Builds the event for a received request.
+pub(super) fn received(context: &Context, request: &Request) -> Event {
+    let timestamp = time::format_micro(context.now);
+    Event {
+        level: context.audit.level.name(),
+        audit_id: context.audit_id.clone(),
+        stage: Stage::RequestReceived.name(),
+        request_uri: uri(request),
+        verb: context.info.verb.clone(),
+        user: context.impersonator.as_ref().map_or(&context.user, |impersonator| &impersonator.user).clone(),
+        source_ips: Vec::from_iter(context.source_ip),
+        user_agent: truncate_user_agent(&context.user_agent),
+        object_ref: context.info.is_resource.then(|| object_ref(context)),
+        request_received_timestamp: timestamp.clone(),
+        stage_timestamp: timestamp,
+        ..Event::default()
+    }
 }
 
 /// Builds the event for a request and its outcome.
@@ -44,52 +95,41 @@ pub(super) fn responded(
     outcome: &Result<ApiResponse, Status>,
     code: u16,
     stage: Stage,
-) -> Value {
+) -> Event {
     let mut event = received(context, request);
-    event["stage"] = json!(stage.name());
-    event["stageTimestamp"] = json!(time::format_micro(jiff::Timestamp::now()));
-    event["responseStatus"] = response_status(outcome, code);
-    let mut annotations: Map<String, Value> =
-        context.audit_annotations().into_iter().map(|(key, value)| (key, Value::String(value))).collect();
+    event.advance(stage);
+    event.response_status = Some(response_status(outcome, code));
+    event.annotations = Some(context.audit_annotations().into_iter().collect());
     if let Some(trace) = context.trace.trace_parent() {
-        annotations.insert("trireme.dev/trace-id".to_owned(), json!(trace.trace_id().to_string()));
+        event.annotate("trireme.dev/trace-id", trace.trace_id().to_string());
     }
     if context.written_revision() > 0 {
-        annotations.insert("trireme.dev/revision".to_owned(), json!(context.written_revision().to_string()));
+        event.annotate("trireme.dev/revision", context.written_revision().to_string());
     }
-    event["annotations"] = Value::Object(annotations);
     if let Some(impersonator) = &context.impersonator {
-        event["impersonatedUser"] = json!(context.user);
+        event.impersonated_user = Some(context.user.clone());
         if !impersonator.constraint.is_empty() {
-            event["authenticationMetadata"] = json!({"impersonationConstraint": impersonator.constraint});
+            event.authentication_metadata = Some(json!({"impersonationConstraint": impersonator.constraint}));
         }
     }
     if !context.info.is_resource {
         return event;
     }
-    if context.audit.level >= Level::Request
-        && let Some(mut object) = request_object(context, request)
-    {
-        if context.audit.omit_managed_fields {
-            remove_managed_fields(&mut object);
-        }
-        event["requestObject"] = object;
+    if context.audit.level >= Level::Request {
+        event.request_object = request_object(context, request);
+        event.request_object.iter_mut().filter(|_| context.audit.omit_managed_fields).for_each(remove_managed_fields);
     }
-    if context.audit.level >= Level::RequestResponse
-        && let Some(object) = response_object(outcome, context.audit.omit_managed_fields)
-    {
-        event["responseObject"] = object;
+    if context.audit.level >= Level::RequestResponse {
+        event.response_object = response_object(outcome, context.audit.omit_managed_fields);
     }
     event
 }
 
 /// Builds the event for a request whose client disconnected before the response. The wording is upstream's.
-pub(super) fn abandoned(context: &Context, request: &Request) -> Value {
+pub(super) fn abandoned(context: &Context, request: &Request) -> Event {
     let response = Ok(ApiResponse::proxied(200));
-    let mut event = responded(context, request, &response, 200, Stage::ResponseComplete);
-    let message = "Connection closed early";
-    event["responseStatus"] = json!({"metadata": {}, "status": "Success", "message": message, "code": 200});
-    event
+    let status = json!({"metadata": {}, "status": "Success", "message": "Connection closed early", "code": 200});
+    Event { response_status: Some(status), ..responded(context, request, &response, 200, Stage::ResponseComplete) }
 }
 
 fn truncate_user_agent(user_agent: &str) -> String {
@@ -107,9 +147,9 @@ fn uri(request: &Request) -> String {
 }
 
 /// The request's object reference. Parts missing from the path may come from the body.
-fn object_ref(context: &Context) -> Value {
+fn object_ref(context: &Context) -> BTreeMap<&'static str, String> {
     let info = &context.info;
-    let mut object = json!({"resource": info.resource, "apiVersion": info.version});
+    let mut object = BTreeMap::from([("resource", info.resource.clone()), ("apiVersion", info.version.clone())]);
     let body = context.object_identity();
     let path_or_body = |path: &str, body: String| if path.is_empty() { body } else { path.to_owned() };
     for (key, value) in [
@@ -121,7 +161,7 @@ fn object_ref(context: &Context) -> Value {
         ("subresource", info.subresource.clone()),
     ] {
         if !value.is_empty() {
-            object[key] = Value::String(value);
+            object.insert(key, value);
         }
     }
     object
@@ -199,8 +239,8 @@ mod tests {
     use super::*;
     use crate::pipeline::audit::Policy;
     use crate::pipeline::{ObjectBody, ObjectResponse};
+    use crate::types::RequestInfo;
     use crate::types::audit::AuditSettings;
-    use crate::types::{RequestInfo, UserInfo};
 
     fn settings_for(level: &str, omit: bool) -> AuditSettings {
         let text = format!(
@@ -219,7 +259,7 @@ mod tests {
         context.record_object(&with_managed_fields("sent"));
         let response = ObjectResponse { code: 201, kind: None, object: ObjectBody::Value(with_managed_fields("made")) };
         let request = Request { info, ..Request::default() };
-        responded(&context, &request, &Ok(ApiResponse::Object(response)), 201, stage)
+        json!(responded(&context, &request, &Ok(ApiResponse::Object(response)), 201, stage))
     }
 
     #[test]
@@ -249,7 +289,7 @@ mod tests {
         let rejection = Err(Status::bad_request("no"));
         let event = responded(&context, &Request::default(), &rejection, 400, Stage::ResponseComplete);
         let status = json!({"metadata": {}, "status": "Failure", "message": "no", "reason": "BadRequest", "code": 400});
-        assert_eq!(event["responseStatus"], status);
+        assert_eq!(event.response_status, Some(status));
     }
 
     #[test]

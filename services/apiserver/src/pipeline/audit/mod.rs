@@ -14,15 +14,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use trireme_machinery::status::Status;
-use trireme_machinery::time;
 use trireme_service::tasks::{OnPanic, Tasks};
+use trireme_telemetry::Step;
 
 pub(crate) use policy::Policy;
 
+use self::event::Event;
 use self::log::Log;
 use super::ApiResponse;
 use super::limit::is_long_running;
@@ -45,15 +45,15 @@ pub(crate) struct Audit {
 
 /// The audit record of a response.
 pub(super) struct Record {
-    event: Value,
+    event: Event,
     /// Whether an event is recorded now, and whether one is recorded when the response ends.
     records_now: bool,
     records_end: bool,
     backends: Arc<[Backend]>,
     /// When the response stops waiting for the event.
     deadline: Instant,
-    /// Stays open until the event is recorded.
-    span: tracing::Span,
+    /// Ends when the event is recorded.
+    step: Option<Step>,
 }
 
 // === impl Audit ===
@@ -119,7 +119,6 @@ impl Audit {
         request: &Request,
         outcome: &Result<ApiResponse, Status>,
         code: u16,
-        span: tracing::Span,
     ) -> Option<Record> {
         let settings = context.audit;
         // A rejection before the user is known is recorded once, at the same stage as upstream.
@@ -135,15 +134,16 @@ impl Audit {
         if !records_end && !records_now {
             return None;
         }
+        let step = context.trace.step("audit");
         let event = event::responded(context, request, outcome, code, stage);
         let deadline = context.deadline.max(Instant::now() + MIN_WAIT);
-        Some(Record { event, records_now, records_end, backends: self.backends.clone(), deadline, span })
+        Some(Record { event, records_now, records_end, backends: self.backends.clone(), deadline, step })
     }
 }
 
 /// Records a response. If its end is a separate stage, the returned guard records that.
 pub(super) async fn record_response(record: Option<Record>) -> Option<AuditGuard> {
-    let Record { event, records_now, records_end, backends, deadline, span: _span } = record?;
+    let Record { event, records_now, records_end, backends, deadline, step: _step } = record?;
     // Create the guard before waiting, so that a disconnect in the meantime still records the end.
     let guard = records_end.then(|| completion_guard(event.clone(), backends.clone()));
     if records_now {
@@ -155,17 +155,16 @@ pub(super) async fn record_response(record: Option<Record>) -> Option<AuditGuard
 
 /// Sends an event to all backends concurrently, so that a disconnect while waiting for one does not keep it from the
 /// others. Returns whether the request may proceed.
-async fn send(backends: &[Backend], event: &Value, deadline: Instant) -> bool {
+async fn send(backends: &[Backend], event: &Event, deadline: Instant) -> bool {
     metrics::counter!("apiserver_audit_event_total").increment(1);
     let results: Vec<_> = backends.iter().map(|backend| backend.record(event, deadline)).collect();
     join_all(results).await.into_iter().all(|may_proceed| may_proceed)
 }
 
 /// Returns a guard that records the event as the end of the response when it is dropped.
-fn completion_guard(mut event: Value, backends: Arc<[Backend]>) -> AuditGuard {
+fn completion_guard(mut event: Event, backends: Arc<[Backend]>) -> AuditGuard {
     AuditGuard::new(move || {
-        event["stage"] = json!(Stage::ResponseComplete.name());
-        event["stageTimestamp"] = json!(time::format_micro(jiff::Timestamp::now()));
+        event.advance(Stage::ResponseComplete);
         metrics::counter!("apiserver_audit_event_total").increment(1);
         backends.iter().for_each(|backend| backend.record_nowait(&event));
     })

@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use trireme_machinery::status::Status;
 
 use super::backend::{Backend, Destination};
+use super::event::Event;
 use super::log::Log;
 use super::{Audit, Policy, Record, record_response, webhook};
 use crate::auth::testing::Objects;
@@ -31,8 +32,17 @@ fn deadline() -> Instant {
     Instant::now() + Duration::from_secs(60)
 }
 
-fn event(id: &str) -> Value {
-    json!({"kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": "Request", "auditID": id, "requestObject": "x".repeat(100)})
+fn event(id: &str) -> Event {
+    let mut event = Event::default();
+    (event.audit_id, event.request_object) = (id.to_owned(), Some(json!("x".repeat(100))));
+    event
+}
+
+/// An event as the log has it.
+fn with_kind(event: &Event) -> Value {
+    let mut event = json!(event);
+    (event["kind"], event["apiVersion"]) = (json!("Event"), json!("audit.k8s.io/v1"));
+    event
 }
 
 #[tokio::test]
@@ -45,7 +55,11 @@ async fn responses_wait_for_the_log_in_blocking_mode() {
     let writer = tokio::spawn(Log::open(&path, rotation).unwrap().run(queue));
     assert!(backend.record(&event("a"), deadline()).await);
     let text = std::fs::read_to_string(&path).unwrap();
-    assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), event("a"), "the event is written before the response");
+    assert_eq!(
+        serde_json::from_str::<Value>(&text).unwrap(),
+        with_kind(&event("a")),
+        "the event is written before the response"
+    );
     // Events still queued at shutdown are written.
     backend.record_nowait(&event("b"));
     shutdown.cancel();
@@ -131,7 +145,7 @@ async fn records_requests_of_disconnected_clients() {
 #[tokio::test]
 async fn records_authenticated_user_without_a_name() {
     let rejected = logged_events(UserInfo::new("", &["system:authenticated"]), |audit, context, request| {
-        audit.response_record(&context, request, &Err(Status::bad_request("no")), 400, tracing::Span::none())
+        audit.response_record(&context, request, &Err(Status::bad_request("no")), 400)
     });
     assert_eq!(rejected.await, complete("no"));
 }
@@ -139,24 +153,23 @@ async fn records_authenticated_user_without_a_name() {
 /// Based on upstream's `TestTruncatingEvents`.
 #[tokio::test]
 async fn oversized_events_are_truncated() {
-    let max_event_bytes = Some(event("a").to_string().len());
+    let max_event_bytes = Some(with_kind(&event("a")).to_string().len());
     let (backend, mut queue) = Backend::new(
         Destination::Log,
         &BackendOptions { max_event_bytes, ..options(AuditMode::Batch) },
         CancellationToken::new(),
     );
     let mut long = event("a");
-    long["responseObject"] = json!("y".repeat(100));
+    long.response_object = Some(json!("y".repeat(100)));
     let mut too_large = event("b");
-    too_large["requestURI"] = json!("z".repeat(1000));
+    too_large.request_uri = "z".repeat(1000);
     backend.record_nowait(&long);
     backend.record_nowait(&too_large);
     let batch = queue.next().await.unwrap();
     let recorded: Vec<Value> = batch.iter().map(|item| serde_json::from_slice(&item.text).unwrap()).collect();
-    let expected = json!({
-        "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": "Request", "auditID": "a",
-        "annotations": {"audit.k8s.io/truncated": "true"},
-    });
+    let mut expected = with_kind(&event("a"));
+    expected.as_object_mut().unwrap().remove("requestObject");
+    expected["annotations"] = json!({"audit.k8s.io/truncated": "true"});
     assert_eq!(recorded, [expected]);
 }
 
@@ -200,9 +213,8 @@ async fn webhook_batches_are_retried() {
     let sender = tokio::spawn(webhook::run(remote, Duration::from_millis(1), queue));
     shutdown.cancel();
     sender.await.unwrap();
-    let item = |id: &str| json!({"level": "Request", "auditID": id, "requestObject": "x".repeat(100)});
     let list = json!({
-        "kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": [item("a"), item("b")],
+        "kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": [event("a"), event("b")],
     });
     assert_eq!(server.received(), [list.clone(), list]);
 }
