@@ -100,13 +100,25 @@ fn three_machines_keep_serving_and_resume_an_interrupted_rotation() -> anyhow::R
     site.worker.connect()?;
 
     let mut interrupted = site.servers[1].spawn("rotate-keys")?;
-    poll::until("the first machine to switch", LONG_TIMEOUT * 3, || {
-        ensure!(fs::read_to_string(site.servers[0].state_dir().join("pki/rotation"))? == "switched\n");
+    let wait_for_switch = |server: usize| {
+        poll::until("a machine to switch", LONG_TIMEOUT * 3, || {
+            ensure!(fs::read_to_string(site.servers[server].state_dir().join("pki/rotation"))? == "switched\n");
+            Ok(())
+        })
+    };
+    let kubelet = || site.servers[0].pids()?.remove("kubelet-1").context("no kubelet");
+    wait_for_switch(1)?;
+    let old_kubelet = kubelet()?;
+    wait_for_switch(0)?;
+    interrupted.kill().and_then(|()| interrupted.wait())?;
+    // A machine writes its keys before it restarts its services, and is healthy in between.
+    poll::until("the kubelet to restart", LONG_TIMEOUT, || {
+        ensure!(kubelet()? != old_kubelet);
         Ok(())
     })?;
-    interrupted.kill().and_then(|()| interrupted.wait())?;
     site.servers.iter().try_for_each(|server| server.wait_until_healthy(3).map(drop))?;
-    assert!(site.servers[2].trireme("rotate-keys")?.stderr.contains("second has begun a rotation"));
+    let refusal = site.servers[2].trireme("rotate-keys")?.stderr;
+    assert!(refusal.contains("second has begun a rotation"), "{refusal}");
     assert!(site.servers[1].trireme("rotate-keys --finish")?.stderr.contains("without --finish first"));
     site.servers[1].trireme("rotate-keys")?.ok()?;
 
