@@ -6,15 +6,16 @@
 //! the original protocol, and [`relay`] relays the stream to a backend without parsing it.
 //!
 //! [`send_goaway`] sends a GOAWAY that makes an HTTP/2 client reconnect, which actix cannot do either (`frames`).
-//! `stream_limit` and `head_timeout` add two limits that actix lacks.
+//! `streams` and `head_timeout` add two limits that actix lacks, and `close` ends HTTP/2 connections at shutdown.
 
+mod close;
 mod compat;
 mod frames;
 mod head_timeout;
 mod inspect;
 mod linger;
 mod server;
-mod stream_limit;
+mod streams;
 mod upgrade;
 
 pub use crate::compat::root::*;

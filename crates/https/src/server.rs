@@ -23,10 +23,10 @@ use crate::frames::FrameWriter;
 use crate::head_timeout::{HeadTimeout, Requests, TrackedBody};
 use crate::inspect::InspectedStream;
 use crate::linger::Linger;
-use crate::stream_limit::StreamLimit;
+use crate::streams::TrackedStreams;
 
 /// A connection after its TLS handshake.
-type AcceptedStream = InspectedStream<HeadTimeout<StreamLimit<Linger<TlsStream<TcpStream>>>>>;
+type AcceptedStream = InspectedStream<HeadTimeout<TrackedStreams<Linger<TlsStream<TcpStream>>>>>;
 
 /// The maximum concurrent handshakes per thread, equal to actix's connection limit. With actix's lower default, idle
 /// clients soon use up all slots and block new connections.
@@ -154,7 +154,7 @@ fn wrap_connection(
     let peer = tcp.peer_addr().ok();
     let protocol = if http2 { Protocol::Http2 } else { Protocol::Http1 };
     let head = if http2 { Duration::ZERO } else { settings.head };
-    let io = StreamLimit::new(Linger::new(io), http2, async move { shutdown.notified().await });
+    let io = TrackedStreams::new(Linger::new(io), http2, async move { shutdown.notified().await });
     let io = HeadTimeout::new(io, head, settings.keep_alive);
     (InspectedStream::new(io, !http2, (http2 && settings.retires).then(FrameWriter::new)), protocol, peer)
 }

@@ -12,7 +12,8 @@ use futures::FutureExt as _;
 use futures::future::{Fuse, FusedFuture as _, LocalBoxFuture};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::frames::{self, FRAME_HEADER_LEN, Position};
+use crate::close::Close;
+use crate::frames::{FRAME_HEADER_LEN, Position};
 
 /// The default of kube-apiserver's `--http2-max-streams-per-connection`.
 const MAX_STREAMS: u32 = 1000;
@@ -26,8 +27,8 @@ const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
 const END_STREAM: u8 = 1;
 
-/// A connection whose streams are limited, if it uses HTTP/2.
-pub(crate) struct StreamLimit<S> {
+/// A connection whose streams are tracked, if it uses HTTP/2.
+pub(crate) struct TrackedStreams<S> {
     stream: S,
     state: Option<Box<State>>,
 }
@@ -42,11 +43,12 @@ struct State {
     last_stream: u32,
     /// Completes when the server starts to shut down.
     shutdown: Fuse<LocalBoxFuture<'static, ()>>,
+    close: Option<Close>,
 }
 
-// === impl StreamLimit ===
+// === impl TrackedStreams ===
 
-impl<S> StreamLimit<S> {
+impl<S> TrackedStreams<S> {
     pub(crate) fn new(stream: S, is_http2: bool, shutdown: impl Future<Output = ()> + 'static) -> Self {
         let state = || State {
             input: Position::before_preface(),
@@ -55,6 +57,7 @@ impl<S> StreamLimit<S> {
             open: BTreeSet::new(),
             last_stream: 0,
             shutdown: shutdown.boxed_local().fuse(),
+            close: None,
         };
         Self { stream, state: is_http2.then(state).map(Box::new) }
     }
@@ -62,19 +65,22 @@ impl<S> StreamLimit<S> {
     pub(crate) fn get_ref(&self) -> &S {
         &self.stream
     }
+
+    /// Output after the start of the close is discarded, since an error would end the connection early.
+    fn is_closing(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.close.is_some())
+    }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for StreamLimit<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for TrackedStreams<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        let Self { stream, state } = &mut *self;
-        if Pin::new(&mut *stream).poll_read(cx, buf)?.is_pending() {
-            let Some(state) = state.as_mut() else { return Poll::Pending };
+        if self.is_closing() || Pin::new(&mut self.stream).poll_read(cx, buf)?.is_pending() {
+            let Self { stream, state: Some(state) } = &mut *self else { return Poll::Pending };
             ready!(state.poll_drained(cx));
-            // This lets the client retry a request that is on its way. The end of the input closes the connection, with
-            // or without it.
-            let _ = Pin::new(stream).poll_write(cx, &frames::goaway(state.last_stream));
-            return Poll::Ready(Ok(()));
+            // Once this is ready, the server sees the end of the input and drops the connection.
+            let last_stream = state.last_stream;
+            return state.close.get_or_insert_with(|| Close::new(last_stream)).poll(stream, cx);
         }
         let outcome = self.state.as_mut().map_or(Ok(()), |state| state.on_read(&buf.filled()[before..]));
         if outcome.is_err() {
@@ -84,8 +90,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for StreamLimit<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for StreamLimit<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedStreams<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        if self.is_closing() {
+            return Poll::Ready(Ok(buf.len()));
+        }
         let Self { stream, state } = &mut *self;
         let Some(state) = state else { return Pin::new(stream).poll_write(cx, buf) };
         // The server's first write is its whole SETTINGS frame.
@@ -113,7 +122,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for StreamLimit<S> {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if self.state.as_ref().is_some_and(|state| state.settings_written.is_some()) {
+        if self.is_closing() || self.state.as_ref().is_some_and(|state| state.settings_written.is_some()) {
             let first = bufs.iter().find(|buf| !buf.is_empty());
             return self.poll_write(cx, first.map_or(&[][..], |buf| &buf[..]));
         }
@@ -196,7 +205,14 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+    use tokio::time::{Instant, sleep};
+
     use super::*;
+
+    const WINDOW_UPDATE: u8 = 8;
 
     fn frame(kind: u8, flags: u8, stream: u32) -> Vec<u8> {
         [&[0, 0, 1, kind, flags][..], &stream.to_be_bytes(), &[0]].concat()
@@ -204,7 +220,7 @@ mod tests {
 
     #[test]
     fn finished_and_reset_streams_make_room() {
-        let mut state = StreamLimit::new((), true, std::future::pending()).state.unwrap();
+        let mut state = TrackedStreams::new((), true, std::future::pending()).state.unwrap();
         state.on_read(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
         let mut requests = (0..).map(|n| frame(HEADERS, END_STREAM, 2 * n + 1));
         let all: Vec<u8> = requests.by_ref().take(MAX_STREAMS as usize).flatten().collect();
@@ -214,5 +230,33 @@ mod tests {
         state.on_written(&[frame(DATA, END_STREAM, 3), frame(RST_STREAM, 0, 5), frame(HEADERS, 0, 7)].concat());
         requests.by_ref().take(3).for_each(|request| state.on_read(&request).unwrap());
         assert!(state.on_read(&requests.next().unwrap()).is_err());
+    }
+
+    /// Go's server waits for a second too.
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_accepts_input_until_the_client_closes_it_or_a_second_passes() {
+        for (closes, expected) in [(true, 900), (false, 1000)] {
+            let (mut client, server) = duplex(64);
+            let mut server = TrackedStreams::new(server, true, std::future::ready(()));
+            server.write_all(&[0, 0, 0, SETTINGS, 0, 0, 0, 0, 0]).await.unwrap();
+            let start = Instant::now();
+            let serve = async move {
+                assert_eq!(server.read(&mut [0; 64]).await.unwrap(), 0);
+                start.elapsed()
+            };
+            let read_slowly = async {
+                let mut output = Vec::new();
+                client.read_to_end(&mut output).await.unwrap();
+                assert!(output.ends_with(&crate::frames::goaway(0)), "{output:?}");
+                for _ in 0..9 {
+                    sleep(Duration::from_millis(100)).await;
+                    client.write_all(&frame(WINDOW_UPDATE, 0, 0)).await.unwrap();
+                }
+                if closes {
+                    client.shutdown().await.unwrap();
+                }
+            };
+            assert_eq!(tokio::join!(biased; serve, read_slowly).0, Duration::from_millis(expected));
+        }
     }
 }
