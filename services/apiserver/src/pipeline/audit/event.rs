@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -41,9 +42,9 @@ pub(super) struct Event {
     #[serde(skip_serializing_if = "Option::is_none")]
     response_status: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) request_object: Option<Value>,
+    pub(super) request_object: Option<Arc<Value>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) response_object: Option<Value>,
+    pub(super) response_object: Option<Arc<Value>>,
     request_received_timestamp: String,
     stage_timestamp: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,7 +58,7 @@ impl Event {
         self.stage_timestamp = time::format_micro(jiff::Timestamp::now());
     }
 
-    /// The event without its request and response objects.
+    /// The event without its request and response objects. They are shared, so they are not copied.
     pub(super) fn truncated(&self) -> Self {
         let mut event = Self { request_object: None, response_object: None, ..self.clone() };
         event.annotate("audit.k8s.io/truncated", "true".to_owned());
@@ -116,11 +117,12 @@ pub(super) fn responded(
         return event;
     }
     if context.audit.level >= Level::Request {
-        event.request_object = request_object(context, request);
-        event.request_object.iter_mut().filter(|_| context.audit.omit_managed_fields).for_each(remove_managed_fields);
+        let mut object = request_object(context, request);
+        object.iter_mut().filter(|_| context.audit.omit_managed_fields).for_each(remove_managed_fields);
+        event.request_object = object.map(Arc::new);
     }
     if context.audit.level >= Level::RequestResponse {
-        event.response_object = response_object(outcome, context.audit.omit_managed_fields);
+        event.response_object = response_object(outcome, context.audit.omit_managed_fields).map(Arc::new);
     }
     event
 }

@@ -34,13 +34,21 @@ fn deadline() -> Instant {
 
 fn event(id: &str) -> Event {
     let mut event = Event::default();
-    (event.audit_id, event.request_object) = (id.to_owned(), Some(json!("x".repeat(100))));
+    (event.audit_id, event.request_object) = (id.to_owned(), Some(json!("x".repeat(100)).into()));
     event
 }
 
+/// The JSON of [`event`], with the field names of `audit.k8s.io/v1`.
+fn item(id: &str) -> Value {
+    json!({
+        "level": "", "auditID": id, "stage": "", "requestURI": "", "verb": "", "user": {}, "sourceIPs": [],
+        "userAgent": "", "requestObject": "x".repeat(100), "requestReceivedTimestamp": "", "stageTimestamp": "",
+    })
+}
+
 /// An event as the log has it.
-fn with_kind(event: &Event) -> Value {
-    let mut event = json!(event);
+fn log_line(id: &str) -> Value {
+    let mut event = item(id);
     (event["kind"], event["apiVersion"]) = (json!("Event"), json!("audit.k8s.io/v1"));
     event
 }
@@ -57,7 +65,7 @@ async fn responses_wait_for_the_log_in_blocking_mode() {
     let text = std::fs::read_to_string(&path).unwrap();
     assert_eq!(
         serde_json::from_str::<Value>(&text).unwrap(),
-        with_kind(&event("a")),
+        log_line("a"),
         "the event is written before the response"
     );
     // Events still queued at shutdown are written.
@@ -153,21 +161,21 @@ async fn records_authenticated_user_without_a_name() {
 /// Based on upstream's `TestTruncatingEvents`.
 #[tokio::test]
 async fn oversized_events_are_truncated() {
-    let max_event_bytes = Some(with_kind(&event("a")).to_string().len());
+    let max_event_bytes = Some(log_line("a").to_string().len());
     let (backend, mut queue) = Backend::new(
         Destination::Log,
         &BackendOptions { max_event_bytes, ..options(AuditMode::Batch) },
         CancellationToken::new(),
     );
     let mut long = event("a");
-    long.response_object = Some(json!("y".repeat(100)));
+    long.response_object = Some(json!("y".repeat(100)).into());
     let mut too_large = event("b");
     too_large.request_uri = "z".repeat(1000);
     backend.record_nowait(&long);
     backend.record_nowait(&too_large);
     let batch = queue.next().await.unwrap();
     let recorded: Vec<Value> = batch.iter().map(|item| serde_json::from_slice(&item.text).unwrap()).collect();
-    let mut expected = with_kind(&event("a"));
+    let mut expected = log_line("a");
     expected.as_object_mut().unwrap().remove("requestObject");
     expected["annotations"] = json!({"audit.k8s.io/truncated": "true"});
     assert_eq!(recorded, [expected]);
@@ -214,7 +222,7 @@ async fn webhook_batches_are_retried() {
     shutdown.cancel();
     sender.await.unwrap();
     let list = json!({
-        "kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": [event("a"), event("b")],
+        "kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": [item("a"), item("b")],
     });
     assert_eq!(server.received(), [list.clone(), list]);
 }
