@@ -23,6 +23,9 @@ fn a_helm_install_is_one_trace_that_outlives_a_restart() -> anyhow::Result<()> {
                 "no {step}"
             );
         }
+        for step in ["authenticate", "authorize", "admit.mutate", "validate", "admit.validate", "audit"] {
+            ensure!(spans(&trace).any(|span| span["name"] == step), "no {step}");
+        }
         let has_child = |parent: &Value| spans(&trace).any(|span| span["parent"] == parent["id"]);
         let is_reconcile = |span: &&Value| span["name"].as_str().is_some_and(|name| name.starts_with("reconcile "));
         let idle = spans(&trace).filter(is_reconcile).find(|span| !has_child(span) && span["error"].is_null());
