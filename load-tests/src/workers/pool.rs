@@ -85,7 +85,9 @@ impl WorkerPool {
                 *last = (Instant::now(), holders);
             }
             let (since, holders) = &*last;
-            (is_balanced(holders.values().map(String::as_str), count) && since.elapsed() > STABLE_PERIOD).then_some(())
+            // The workers balance objects, so one with larger shards holds fewer of them.
+            let is_shared = is_balanced(holders.values().map(String::as_str), count, 0.5);
+            (is_shared && since.elapsed() > STABLE_PERIOD).then_some(())
         };
         poll::until_some("the workers share the shards", TIMEOUT, balanced).await?;
         Ok(pool)
@@ -100,7 +102,7 @@ impl WorkerPool {
             let leases = leases.list(&ListParams::default()).await.ok()?.items;
             let holders =
                 leases.iter().filter(is_part).filter_map(|lease| lease.spec.as_ref()?.holder_identity.as_deref());
-            (self.0.len() == 1 || is_balanced(holders, self.0.len())).then_some(())
+            (self.0.len() == 1 || is_balanced(holders, self.0.len(), 0.75)).then_some(())
         };
         poll::until_some("the workers share the parts of a split shard", TIMEOUT, shared).await
     }
@@ -140,12 +142,12 @@ pub(super) async fn shard_holders(client: &Client) -> anyhow::Result<BTreeMap<u3
     Ok(leases.items.into_iter().filter_map(holder).collect())
 }
 
-/// Whether this many workers hold shard leases, each at least three quarters of an even share.
-fn is_balanced<'a>(holders: impl Iterator<Item = &'a str>, workers: usize) -> bool {
+/// Whether this many workers hold shard leases, each at least this fraction of an even share.
+fn is_balanced<'a>(holders: impl Iterator<Item = &'a str>, workers: usize, min_share: f64) -> bool {
     let mut counts = BTreeMap::<&str, usize>::new();
     holders.filter(|holder| !holder.is_empty()).for_each(|holder| *counts.entry(holder).or_default() += 1);
     let total: usize = counts.values().sum();
-    counts.len() == workers && counts.values().all(|shards| shards * workers * 4 >= total * 3)
+    counts.len() == workers && counts.values().all(|shards| (shards * workers) as f64 >= total as f64 * min_share)
 }
 
 #[cfg(test)]
@@ -155,7 +157,8 @@ mod tests {
     #[test]
     fn balanced_requires_a_fair_share_per_worker() {
         let holders = |a: usize, b: usize| std::iter::repeat_n("a", a).chain(std::iter::repeat_n("b", b));
-        assert!(is_balanced(holders(32, 32), 2) && is_balanced(holders(40, 25), 2));
-        assert!(!is_balanced(holders(64, 1), 2) && !is_balanced(holders(64, 0), 2) && !is_balanced(holders(32, 32), 3));
+        let check = |a, b, workers, min_share| is_balanced(holders(a, b), workers, min_share);
+        assert!(check(32, 32, 2, 0.75) && check(40, 25, 2, 0.75) && check(82, 46, 2, 0.5));
+        assert!(!check(82, 46, 2, 0.75) && !check(64, 1, 2, 0.5) && !check(64, 0, 2, 0.5) && !check(32, 32, 3, 0.5));
     }
 }
