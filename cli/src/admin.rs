@@ -10,10 +10,8 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use http::{Request, Response, StatusCode, header};
 use serde_json::Value;
-use trireme_agent::probe;
+use trireme_machine::{process::probe, state::StateDir};
 use trireme_pki::CaName;
-
-use crate::state::StateDir;
 
 /// Longer than an admission webhook may take.
 const TIMEOUT: Duration = Duration::from_secs(35);

@@ -5,14 +5,13 @@ use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::{Context as _, ensure};
 use clap::Parser as _;
-
-use crate::{
-    host::{node_service, prerequisites},
-    lock, requests,
-    state::StateDir,
-    supervise, teardown, up,
-    worker::{self, settings::STATE_DIR},
+use trireme_machine::{
+    host::prerequisites,
+    state::{StateDir, joined::STATE_DIR, lock},
+    teardown,
 };
+
+use crate::{node_service, requests, supervise, up, worker};
 
 /// Keeps the processes of a machine running.
 #[derive(clap::Parser)]

@@ -1,17 +1,19 @@
 //! `trireme console`: prints and opens a link that signs the kubeconfig's user in to the web console.
 
-use std::io::IsTerminal as _;
-use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::{
+    io::IsTerminal as _,
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    time::Duration,
+};
 
 use anyhow::{Context as _, anyhow, ensure};
 use tokio::net::TcpListener;
 use trireme_console::{Console, login};
 use trireme_inspect::access::{Api, ConnectionFlags};
+use trireme_machine::state::StateDir;
 
-use crate::state::StateDir;
 use crate::terminal;
 
 const PAGE_PREFIX: &str = "trireme-console-";

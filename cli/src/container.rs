@@ -5,8 +5,9 @@ use std::{fs, os::unix::process::CommandExt as _, process::Command};
 
 use anyhow::Context as _;
 use nix::mount::{MsFlags, mount};
+use trireme_machine::{host, multicall, state::RUN_DIR};
 
-use crate::{host, multicall, node::machine, state::RUN_DIR};
+use crate::node::machine;
 
 const STATE_DIR: &str = "/var/lib/trireme";
 const MANIFESTS_DIR: &str = "/etc/trireme/manifests";

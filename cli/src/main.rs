@@ -20,7 +20,7 @@
 //! trireme plugins  installs the last four as kubectl plugins
 //! ```
 //!
-//! All files of a cluster are in its state directory (`state.rs`). The names of host-wide kernel objects (bridges,
+//! All files of a cluster are in its state directory (`trireme_machine::state`). The names of host-wide kernel objects (bridges,
 //! network namespaces, tables, cgroups) include the cluster's id.
 #![allow(clippy::print_stderr, reason = "a command-line tool prints; standard output goes through `terminal::line`")]
 
@@ -28,29 +28,21 @@ mod admin;
 mod agent;
 mod audit;
 mod backup;
-mod binaries;
-mod cgroup;
 mod cipher;
 mod completions;
 mod console;
 mod container;
 mod control_plane;
-mod cri;
 mod down;
 mod dump;
 mod envtest;
-mod errors;
-mod foreign;
 mod history;
-mod host;
 mod images;
 mod join;
 mod kubeconfig;
-mod lock;
-mod machine;
 mod membership;
-mod multicall;
 mod node;
+mod node_service;
 mod output;
 mod pki;
 mod plugins;
@@ -60,13 +52,11 @@ mod remote;
 mod requests;
 mod restore;
 mod rotate;
+mod services;
 mod shell;
-mod shutdown_notice;
-mod state;
 mod status;
 mod sudo;
 mod supervise;
-mod teardown;
 mod terminal;
 mod tilde;
 mod trace;
@@ -125,7 +115,7 @@ enum Command {
     Pki(pki::Options),
     /// Manages container images without a registry.
     #[command(subcommand)]
-    Image(images::command::Command),
+    Image(images::Command),
     /// Explains what is blocking an object, or everything in a namespace, with evidence.
     Why(why::Options),
     /// Shows the distributed trace of an object's latest change.
@@ -154,7 +144,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    if let Some(service) = multicall::invoked_service(agent::main, envtest::api_server::main) {
+    if let Some(service) = services::invoked_service(agent::main, envtest::api_server::main) {
         return version::of_service(std::env::args_os())
             .map_or_else(service, |line| terminal::exit_code(terminal::line(line)));
     }
@@ -182,7 +172,7 @@ fn main() -> ExitCode {
         Command::Restore(options) => restore::run(&options),
         Command::Node(options) => node::run(&options),
         Command::Container(options) => container::run(&options),
-        Command::Image(command) => images::command::run(&command),
+        Command::Image(command) => images::run(&command),
         Command::Pki(options) => pki::run(&options),
         Command::Why(options) => match why::run(&options) {
             Ok(code) => return code,

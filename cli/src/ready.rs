@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use trireme_agent::{POLL_INTERVAL, Processes, probe};
 use trireme_cluster::{Process, Replacements};
+use trireme_machine::process::{POLL_INTERVAL, Processes, probe};
 
 /// Waits until `process` is ready. It may depend on any of `started`, so the wait fails as soon as one of them exits.
 pub(crate) async fn wait(
@@ -65,7 +65,7 @@ mod tests {
     use trireme_cluster::ReadinessCheck;
 
     use super::*;
-    use crate::state::StateDir;
+    use trireme_machine::state::StateDir;
 
     #[tokio::test]
     async fn waiting_stops_when_a_process_exits() {

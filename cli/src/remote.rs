@@ -9,11 +9,12 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
+use trireme_machine::state::StateDir;
 use trireme_machinery::tree::items;
 use trireme_pki::{CaName, Identity, Pair, Pki};
 use trireme_service::{connect, tls};
 
-use crate::{admin::AdminClient, state::StateDir};
+use crate::admin::AdminClient;
 
 const NODE_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// It allows for clock skew.

@@ -7,8 +7,9 @@ use std::{
 };
 
 use anyhow::Context as _;
+use trireme_machine::{images, state::StateDir};
 
-use crate::{images, rotate, state::StateDir, terminal, up::pooled};
+use crate::{rotate, terminal, up::pooled};
 
 /// The limit for anything but an image archive.
 const MAX_BODY: u64 = 1 << 20;

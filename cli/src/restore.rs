@@ -12,6 +12,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use indicatif::ProgressBar;
 use jiff::Timestamp;
 use trireme_cluster::{Spec, spec};
+use trireme_machine::state::{STATE_DIR, StateDir, lock};
 use trireme_store::backup::Seed;
 
 use crate::{
@@ -21,9 +22,7 @@ use crate::{
         keys,
         snapshot::Inspector,
     },
-    lock, shell,
-    state::{STATE_DIR, StateDir},
-    terminal, up,
+    shell, terminal, up,
 };
 
 /// Entries that do not count as a directory's contents.

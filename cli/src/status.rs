@@ -9,21 +9,23 @@ use std::{fs, os::unix::fs::MetadataExt as _, path::PathBuf, process::ExitCode};
 use anyhow::Context as _;
 use serde::Serialize;
 use serde_json::Value;
-use trireme_agent::{Processes, probe};
 use trireme_client::leases::{self, WorkerLoad};
 use trireme_cluster::service_name;
+use trireme_machine::{
+    process::{Processes, probe},
+    state::{STATE_DIR, StateDir},
+};
 use trireme_pki::rotation::Stage;
 
 use self::control_plane::ControlPlane;
-pub(crate) use self::control_plane::is_ready;
 use crate::{
     admin::{self, AdminClient},
     backup::keys,
-    state::{STATE_DIR, StateDir},
     terminal,
     version::{self, Version},
 };
 
+pub(crate) use self::control_plane::is_ready;
 /// The default name of the controller workers' group of shard leases.
 const WORKER_GROUP: &str = "trireme-controllers";
 

@@ -10,10 +10,16 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use nix::sys::signal::Signal;
-use trireme_agent::{Exit, NAME, POLL_INTERVAL, Processes, pid};
+use trireme_agent::{Exit, NAME};
 use trireme_cluster::{Plan, Process, ReadinessCheck};
+use trireme_machine::{
+    host::systemd,
+    process::{POLL_INTERVAL, Processes, pid},
+    state::{StateDir, lock},
+    teardown,
+};
 
-use crate::{host::systemd, lock, state::StateDir, teardown, terminal};
+use crate::terminal;
 
 /// How long the agent may take to start, and to stop every outdated process.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(120);

@@ -13,8 +13,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
 use trireme_database::{Database, Location};
-
-use crate::{binaries, state::StateDir};
+use trireme_machine::{binaries, state::StateDir};
 
 const HISTORY: &str = "data/recorder/recorder.db";
 const CHUNK_BYTES: u64 = 1 << 20;

@@ -8,9 +8,8 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
+use trireme_machine::state;
 use trireme_pki::rotation::{CROSS_CERTIFICATE_FILE, Files, JOURNAL_FILE, STAGE_FILE};
-
-use crate::state;
 
 const REQUIRED: [&str; 9] = [
     "ca.crt",

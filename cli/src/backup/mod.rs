@@ -21,14 +21,12 @@ use anyhow::{Context as _, ensure};
 use indicatif::HumanBytes;
 use jiff::Timestamp;
 use trireme_cluster::Spec;
+use trireme_machine::state::{LocalCluster, STATE_DIR, StateDir};
+
+use self::{directory::Retention, format::Manifest, source::Source};
+use crate::terminal;
 
 pub(crate) use self::passphrase::{Passphrase, PassphraseOptions};
-use self::{directory::Retention, format::Manifest, source::Source};
-use crate::{
-    state::{LocalCluster, STATE_DIR, StateDir},
-    terminal,
-};
-
 /// The longest delay before a failed scheduled backup is retried.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 

@@ -4,9 +4,14 @@ use std::net::{Ipv4Addr, UdpSocket};
 
 use anyhow::{Context as _, ensure};
 use trireme_cluster::Member;
+use trireme_machine::state::{StateDir, lock};
 
 use super::peer_url;
-use crate::{admin::AdminClient, lock, membership, membership::store::Store, state::StateDir, up};
+use crate::{
+    admin::AdminClient,
+    membership::{self, store::Store},
+    up,
+};
 
 const NODE_POOLS: &str = "/apis/nodes.trireme.dev/v1alpha1/nodepools";
 const NODE_POOL_DEFINITION: &str =

@@ -10,8 +10,9 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use trireme_cluster::{SHARED_PORTS, Spec};
+use trireme_machine::state::StateDir;
 
-use crate::{backup::keys, cipher, state::StateDir, up::SharedDatabase};
+use crate::{backup::keys, cipher, up::SharedDatabase};
 
 /// The key in the Secret.
 pub(crate) const SECRET_KEY: &str = "enrollment";

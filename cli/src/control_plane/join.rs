@@ -7,14 +7,13 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use trireme_cluster::{Member, Spec};
+use trireme_machine::state::{LocalCluster, StateDir, lock};
 use trireme_pki::{Identity, Pki};
 
 use super::{enrollment::Enrollment, peer_url};
 use crate::{
     backup::keys,
-    lock,
     membership::store::{Store, address_of},
-    state::{LocalCluster, StateDir},
     up,
 };
 
@@ -57,11 +56,12 @@ pub(crate) async fn enroll(state: &StateDir, applicant: Applicant, enrollment: E
     }
 
     let peers = members.iter().filter_map(address_of).filter(|peer| *peer != address).collect();
-    let (member, nodes) = (Some(Member::joining(name, address, peers)), [(1, true)].into());
+    let mut cluster = LocalCluster::new(state.id(), network, 1, [(1, true)].into());
+    cluster.member = Some(Member::joining(name, address, peers));
     database.map_or(Ok(()), |database| database.save(state))?;
     state.write_ports(&ports)?;
     state.write_spec(&spec)?;
-    state.write_cluster(&LocalCluster { id: state.id(), network, nodes, member, ..LocalCluster::default() })
+    state.write_cluster(&cluster)
 }
 
 /// The cluster's specification, with this machine's own settings.

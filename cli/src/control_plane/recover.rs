@@ -9,17 +9,15 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
+use trireme_machine::state::{LocalCluster, STATE_DIR, StateDir, lock};
 use trireme_store::backup::Seed;
 
 use super::remove::forget;
 use crate::{
     admin::AdminClient,
     backup::source::Source,
-    lock,
     membership::{registry, store::Store},
-    restore,
-    state::{LocalCluster, STATE_DIR, StateDir},
-    terminal, up,
+    restore, terminal, up,
 };
 
 /// The command line.
@@ -55,7 +53,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
             "this discards the other machines and may lose the latest writes; read --help, and add --yes"
         );
         (member.has_recovered, member.peers) = (true, Vec::new());
-        let previous = replace_store(&state, &LocalCluster { member: Some(member.clone()), ..cluster.clone() })?;
+        let mut recovered = cluster.clone();
+        recovered.member = Some(member.clone());
+        let previous = replace_store(&state, &recovered)?;
         eprintln!("The previous data is in {}.", previous.display());
     }
     drop(lock);

@@ -5,17 +5,22 @@ use std::{fs, net::Ipv4Addr, path::PathBuf, time::Duration};
 use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
 use trireme_inspect::access::escape;
+use trireme_machine::{
+    host::systemd,
+    state::{
+        LocalCluster, STATE_DIR, StateDir,
+        joined::{self, NodeSettings},
+    },
+    teardown,
+};
 
 use crate::{
     admin::AdminClient,
-    host::{node_service, systemd},
     membership::{
         registry,
         store::{Store, address_of},
     },
-    state::{LocalCluster, STATE_DIR, StateDir},
-    status, teardown, terminal,
-    worker::settings::{self, NodeSettings},
+    node_service, status, terminal,
 };
 
 const ROTATE: &str = "Its disk still has the cluster's keys; erase it, or replace them with `trireme rotate-keys`.";
@@ -37,7 +42,7 @@ pub(crate) struct Remove {
 #[derive(clap::Args)]
 pub(crate) struct Leave {
     /// State directory of this machine.
-    #[arg(long, value_name = "DIR", default_value = settings::STATE_DIR)]
+    #[arg(long, value_name = "DIR", default_value = joined::STATE_DIR)]
     state_dir: PathBuf,
 }
 

@@ -8,13 +8,13 @@ use anyhow::{Context as _, ensure};
 use clap::{ArgMatches, parser::ValueSource};
 use trireme_agent::NAME as AGENT;
 use trireme_cluster::service_name;
-
-use crate::{
+use trireme_machine::{
     host::systemd,
-    kubeconfig, lock, shell,
-    state::{STATE_DIR, StateDir},
-    teardown, terminal,
+    state::{STATE_DIR, StateDir, lock},
+    teardown,
 };
+
+use crate::{kubeconfig, shell, terminal};
 
 /// The command line.
 #[derive(clap::Args)]

@@ -3,14 +3,14 @@
 use anyhow::{Context as _, ensure};
 use trireme_cloud_controller::inventory;
 use trireme_cluster::{COMPONENTS, Scope, service_name};
-
-use crate::{
-    cgroup, cri,
+use trireme_machine::{
     errors::Errors,
-    host,
+    host::{self, cgroup},
     state::{LocalCluster, StateDir},
-    supervise, teardown, terminal,
+    teardown::{self, cri},
 };
+
+use crate::{supervise, terminal};
 
 /// Stops the node's processes and Pods, and takes it out of the cluster and the cloud-controller's inventory.
 pub(super) fn remove(state: &StateDir, name: &str) -> anyhow::Result<()> {

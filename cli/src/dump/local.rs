@@ -6,11 +6,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use trireme_machine::state::StateDir;
+
 use super::{
     archive::{Archive, MAX_LOG_BYTES},
     redact::Secrets,
 };
-use crate::state::StateDir;
 
 /// Remembers the cluster's keys, tokens and passwords.
 pub(super) fn add_secrets(state: &StateDir, secrets: &mut Secrets) {

@@ -23,14 +23,14 @@ use std::{cell::RefCell, env, future::Future, path::PathBuf, rc::Rc, time::Durat
 
 use anyhow::ensure;
 use tokio::time::{Instant, timeout_at};
-use trireme_inspect::access::{Api, ConnectionFlags, Resources};
-use trireme_inspect::{gather, history};
+use trireme_inspect::{
+    access::{Api, ConnectionFlags, Resources},
+    gather, history,
+};
+use trireme_machine::state::{STATE_DIR, StateDir};
 
 use self::{archive::Archive, objects::Objects, redact::Secrets};
-use crate::{
-    state::{STATE_DIR, StateDir},
-    status, terminal, why,
-};
+use crate::{status, terminal, why};
 
 /// The limit of requests in flight, for each source.
 const CONCURRENCY: usize = 8;

@@ -1,23 +1,26 @@
 //! The process that envtest starts as `kube-apiserver`. It starts the other components, and then becomes the API server.
 //! The kernel kills them when that exits.
 
-use std::ffi::OsString;
-use std::io::Write as _;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
-use std::time::Duration;
-use std::{env, fs};
+use std::{
+    env,
+    ffi::OsString,
+    fs,
+    io::Write as _,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    os::unix::process::CommandExt as _,
+    path::{Path, PathBuf},
+    process::{Command, ExitCode, Stdio},
+    time::Duration,
+};
 
 use anyhow::{Context as _, ensure};
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use nix::sys::prctl;
-use nix::sys::signal::Signal;
+use nix::sys::{prctl, signal::Signal};
 use serde_json::json;
+use trireme_machine::multicall;
 
 use super::{COMPONENTS_FILE, Components, nodes};
-use crate::{multicall, terminal};
+use crate::terminal;
 
 /// Test packages run in parallel, and nothing waits for a request once a test has ended.
 const DEFAULT_FLAGS: [&str; 2] = ["--resources-port=0", "--shutdown-timeout=0s"];

@@ -6,15 +6,18 @@
 pub(crate) mod api_server;
 mod nodes;
 
-use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
-use std::{env, fs};
+use std::{
+    env, fs,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+};
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use trireme_machine::{binaries, multicall};
 
-use crate::{binaries, multicall, terminal};
+use crate::terminal;
 
 const COMPONENTS_FILE: &str = "components.json";
 

@@ -6,8 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-
-use crate::binaries;
+use trireme_machine::binaries;
 
 /// `$DOCKER` selects a compatible client, such as podman.
 fn docker(arguments: &[&str]) -> Command {

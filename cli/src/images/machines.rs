@@ -6,10 +6,9 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use tokio_util::io::ReaderStream;
-use trireme_agent::probe::CHECK_TIMEOUT;
+use trireme_machine::{images::local, process::probe::CHECK_TIMEOUT, state::StateDir};
 
-use super::local;
-use crate::{remote::Remote, state::StateDir, terminal};
+use crate::{remote::Remote, terminal};
 
 /// How many machines receive the archive at once.
 const CONCURRENCY: usize = 8;

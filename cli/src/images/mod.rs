@@ -1,120 +1,133 @@
-//! Container images that reach nodes without a registry: the built-in ones, and those from `trireme image load`.
+//! `trireme image`.
 
-mod archive;
-mod builtin;
-mod catalog;
-pub(crate) mod command;
-mod containerd;
 mod docker;
-mod loaded;
-pub(crate) mod local;
 mod machines;
-pub(crate) mod pool;
 
 use std::{
-    fs,
-    os::unix::fs::MetadataExt as _,
+    fs::{self, File},
+    io::{self, Read},
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
+use trireme_machine::{
+    images::{LoadedImages, builtin, local, pool},
+    state::StateDir,
+};
 
-use self::archive::Contents;
-pub(crate) use self::{catalog::Catalog, loaded::LoadedImages};
-use crate::terminal;
+use crate::{terminal, tilde};
 
-/// The file names of compressed archives. Only gzip is supported, and the others are reported.
-const COMPRESSED: [&str; 5] = [".tar.gz", ".tgz", ".tar.zst", ".tar.xz", ".tar.bz2"];
-
-/// The archives in the directory that `--images` names. A compressed file that is not usable is skipped with a warning,
-/// since the directory may hold other tarballs.
-///
-/// # Errors
-/// The directory is unreadable or has no archives.
-pub(crate) fn archives(directory: Option<&Path>) -> anyhow::Result<Vec<PathBuf>> {
-    let Some(directory) = directory else { return Ok(Vec::new()) };
-    let no_archives = || format!("--images: no *.tar or *.tar.gz archives in {}", directory.display());
-    let mut archives = files_ending_in(directory, &COMPRESSED).with_context(no_archives)?;
-    archives.retain(|path| inspect_or_warn(path).is_some());
-    archives.extend(files_ending_in(directory, &[".tar"]).with_context(no_archives)?);
-    ensure!(!archives.is_empty(), no_archives());
-    Ok(archives)
+/// The subcommands of `trireme image`.
+#[derive(clap::Subcommand)]
+pub(crate) enum Command {
+    /// Loads local images onto every node.
+    ///
+    /// The target is the cluster running in ./.trireme, or else the Docker Compose cluster.
+    Load(Load),
+    /// Writes the built-in pause and echo images to a directory as OCI archives.
+    Export {
+        /// The directory, which is created if necessary.
+        directory: PathBuf,
+    },
 }
 
-/// Like [`archives`], by default those in `images` beside the binary's directory: `target/images` in a checkout.
-pub(crate) fn archives_or_default(directory: Option<&Path>) -> anyhow::Result<Vec<PathBuf>> {
-    match directory {
-        Some(_) => archives(directory),
-        None => Ok(std::env::current_exe().map(|binary| default_archives(&binary)).unwrap_or_default()),
-    }
+/// The options of `trireme image load`.
+#[derive(clap::Args)]
+pub(crate) struct Load {
+    /// A local Docker image, a Docker or OCI archive (optionally gzipped), or - for an archive on standard input.
+    #[arg(required = true, value_name = "NAME|FILE")]
+    images: Vec<String>,
+    /// Load into the `trireme up` cluster with this state directory.
+    #[arg(long, value_name = "DIR", group = "target")]
+    state_dir: Option<PathBuf>,
+    /// Load into this Docker Compose project.
+    #[arg(long, value_name = "NAME", group = "target")]
+    compose_project: Option<String>,
+    /// Load into the `trireme node` processes that share this directory.
+    #[arg(long, value_name = "DIR", env = "TRIREME_NODES_DIR", group = "target")]
+    nodes_dir: Option<PathBuf>,
 }
 
-/// The user did not name this directory, so it never causes a failure, must belong to the binary's owner, and does not
-/// replace the built-in images with those of an earlier build.
-fn default_archives(binary: &Path) -> Vec<PathBuf> {
-    let owner = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.uid());
-    let directory = binary.ancestors().nth(2).map(|parent| parent.join("images"));
-    let Some(directory) = directory.filter(|directory| owner(directory) == owner(binary)) else { return Vec::new() };
-    let is_builtin = |name: &String| builtin::IMAGES.iter().any(|image| image.reference() == *name);
-    let mut archives = files_ending_in(&directory, &[".tar"]).unwrap_or_default();
-    archives.retain(|path| inspect_or_warn(path).is_some_and(|contents| !contents.references().iter().any(is_builtin)));
-    archives
-}
-
-fn inspect_or_warn(path: &Path) -> Option<Contents> {
-    let contents = Contents::of_file(path).and_then(|contents| contents.check_platform().map(|()| contents));
-    let warn = |error| eprintln!("warning: {}", terminal::sanitize(&format!("skipping {}: {error:#}", path.display())));
-    contents.map_err(warn).ok()
-}
-
-fn files_ending_in(directory: &Path, suffixes: &[&str]) -> std::io::Result<Vec<PathBuf>> {
-    let mut files = fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>()?;
-    files.retain(|path| suffixes.iter().any(|suffix| path.as_os_str().as_encoded_bytes().ends_with(suffix.as_bytes())));
-    files.sort();
-    Ok(files)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_directory_without_archives_is_rejected() {
-        let directory = tempfile::tempdir().unwrap();
-        for path in [directory.path().to_owned(), directory.path().join("none")] {
-            let error = format!("{:#}", archives(Some(&path)).unwrap_err());
-            assert!(error.contains(&path.display().to_string()), "{error}");
+pub(crate) fn run(command: &Command) -> anyhow::Result<()> {
+    match command {
+        Command::Export { directory } => export(directory).with_context(|| directory.display().to_string()),
+        Command::Load(options) => {
+            let target = Target::find(options)?;
+            for image in &options.images {
+                load(image, &target).with_context(|| format!("failed to load {image}"))?;
+            }
+            Ok(())
         }
-        fs::write(directory.path().join("echo.tar"), "").unwrap();
-        assert_eq!(archives(Some(directory.path())).unwrap(), [directory.path().join("echo.tar")]);
     }
+}
 
-    fn app() -> Vec<u8> {
-        archive::archive(&[("manifest.json", serde_json::json!([{"RepoTags": ["app:1"]}]))])
+fn export(directory: &Path) -> anyhow::Result<()> {
+    fs::create_dir_all(directory)?;
+    for image in builtin::IMAGES {
+        let path = directory.join(format!("{}.tar", image.name));
+        fs::write(&path, image.archive()?)?;
+        terminal::line(path.display())?;
     }
+    Ok(())
+}
 
-    #[test]
-    fn gzipped_image_archives_are_included() {
-        let directory = tempfile::tempdir().unwrap();
-        let [image, other] = ["app.tar.gz", "sources.tgz"].map(|name| directory.path().join(name));
-        let mut gzipped = flate2::read::GzEncoder::new(std::io::Cursor::new(app()), flate2::Compression::fast());
-        std::io::copy(&mut gzipped, &mut fs::File::create(&image).unwrap()).unwrap();
-        fs::write(other, "no image").unwrap();
-        assert_eq!(archives(Some(directory.path())).unwrap(), [image]);
+fn load(image: &str, target: &Target) -> anyhow::Result<()> {
+    // A directory is often named like the image that is built from it.
+    let path = tilde::expand(image.as_ref());
+    match fs::metadata(&path) {
+        _ if image == "-" => target.load(&mut io::stdin()),
+        Ok(metadata) if !metadata.is_dir() => target.load(&mut File::open(&path)?),
+        _ => docker::save(image, |archive| target.load(archive)),
     }
+}
 
-    #[test]
-    fn the_default_directory_is_optional_and_does_not_replace_built_in_images() {
-        let target = tempfile::tempdir().unwrap();
-        let (binary, images) = (target.path().join("release/trireme"), target.path().join("images"));
-        fs::create_dir(target.path().join("release")).unwrap();
-        fs::write(&binary, "").unwrap();
-        assert!(default_archives(&binary).is_empty());
-        fs::create_dir(&images).unwrap();
-        for (name, bytes) in [("app.tar", app()), ("bad.tar", vec![]), ("p.tar", builtin::IMAGES[0].archive().unwrap())]
-        {
-            fs::write(images.join(name), bytes).unwrap();
+/// The cluster that receives the images.
+enum Target {
+    /// A `trireme up` cluster, or one joined node.
+    Local(StateDir),
+    /// Nodes that share this directory.
+    Pool(PathBuf),
+    /// A Compose cluster, reached through this node container.
+    Compose(String),
+}
+
+impl Target {
+    fn find(options: &Load) -> anyhow::Result<Self> {
+        match (&options.state_dir, &options.compose_project, &options.nodes_dir) {
+            (Some(directory), ..) => Self::local(directory),
+            (_, Some(project), _) => docker::node_container(project).map(Self::Compose),
+            (.., Some(directory)) => Ok(Self::Pool(directory.clone())),
+            _ => Self::local(Path::new(".trireme")).or_else(|local_error| {
+                let project = std::env::var("COMPOSE_PROJECT_NAME").unwrap_or_else(|_| "trireme".to_owned());
+                let container = docker::node_container(&project);
+                container
+                    .map(Self::Compose)
+                    .map_err(|compose_error| anyhow::anyhow!("no cluster found: {local_error:#}; {compose_error:#}"))
+            }),
         }
-        assert_eq!(default_archives(&binary), [images.join("app.tar")]);
+    }
+
+    fn local(directory: &Path) -> anyhow::Result<Self> {
+        let state = StateDir::existing(directory);
+        let state = state.with_context(|| format!("no node is running in {}", directory.display()))?;
+        local::running_nodes(&state).map(|_| Self::Local(state))
+    }
+
+    fn load(&self, archive: &mut dyn Read) -> anyhow::Result<()> {
+        let (names, nodes) = match self {
+            Self::Compose(container) => return docker::load_via(container, archive),
+            Self::Pool(directory) => LoadedImages::new(directory).add(archive, |_| pool::distribute(directory))?,
+            Self::Local(state) if state.is_joined_node() => local::load(state, archive, |_| Ok(()))?,
+            Self::Local(state) => machines::load(state, archive)?,
+        };
+        for name in names.iter().map(|name| terminal::sanitize(name)) {
+            terminal::line(format_args!("loaded {name} on {}", nodes.join(", ")))?;
+            if name.ends_with(":latest") {
+                eprintln!(
+                    "warning: Pods pull :latest from a registry by default; use another tag, or imagePullPolicy: IfNotPresent"
+                );
+            }
+        }
+        Ok(())
     }
 }

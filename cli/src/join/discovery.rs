@@ -6,14 +6,16 @@ use anyhow::{Context as _, anyhow, ensure};
 use http::Uri;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use trireme_client::{Client, Config, Error};
+use trireme_machine::state::{
+    ca_hash::{CaHash, ClusterCa},
+    joined::{CONFIG_KEY, CONFIG_MAP, ClusterSettings, SERVER_NAME},
+};
 use trireme_service::kubeconfig;
 
 use super::token::Token;
-use crate::control_plane::enrollment::{self, Enrollment};
-use crate::worker::{
-    address,
-    ca_hash::{CaHash, ClusterCa},
-    settings::{CONFIG_KEY, CONFIG_MAP, ClusterSettings, SERVER_NAME},
+use crate::{
+    control_plane::enrollment::{self, Enrollment},
+    worker::address,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -38,7 +40,7 @@ pub(super) async fn discover(server: &Uri, token: &Token, pinned: &CaHash) -> an
         error => anyhow!("failed to reach the API server at {name}: {error}"),
     })?;
     let ca = inline_ca(&cluster_info).with_context(|| format!("{name} publishes no valid CA"))?;
-    let ClusterCa { pem: ca, hash } = ClusterCa::parse(&ca)?;
+    let ClusterCa { pem: ca, hash, .. } = ClusterCa::parse(&ca)?;
     ensure!(
         hash == *pinned,
         "the CA of {name} does not match --ca-hash, so this is another cluster or the connection is intercepted. The token was \

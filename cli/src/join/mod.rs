@@ -19,26 +19,28 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use http::Uri;
 use k8s_openapi::api::core::v1::Node;
 use tokio::runtime::Runtime;
-use trireme_agent::POLL_INTERVAL;
 use trireme_client::Client;
 use trireme_cluster::Replacements;
+use trireme_machine::{
+    host::{prerequisites, systemd},
+    multicall,
+    process::POLL_INTERVAL,
+    state::{
+        StateDir,
+        ca_hash::{CaHash, ClusterCa},
+        joined::{NodeSettings, STATE_DIR},
+        lock,
+    },
+};
 
 use self::{discovery::Cluster, token::Token};
 use crate::{
     admin::AdminClient,
     agent,
     control_plane::{self, join::Applicant},
-    host::{node_service as service, prerequisites, systemd},
-    lock,
     membership::registry,
-    multicall, ready, shell,
-    state::StateDir,
-    terminal, up,
-    worker::{
-        self, address,
-        ca_hash::{CaHash, ClusterCa},
-        settings::{self, NodeSettings, STATE_DIR},
-    },
+    node_service as service, ready, shell, terminal, up,
+    worker::{self, address},
 };
 
 /// How long the controllers may take to approve and sign the node's certificate.
@@ -188,7 +190,7 @@ fn node_settings(options: &Options, state: &StateDir, cluster: &Cluster) -> anyh
         );
     }
     if let Some(directory) = options.kubelet_dir.as_ref().filter(|_| previous.is_none()) {
-        crate::foreign::check_kubelet_dir(directory)?;
+        trireme_machine::state::foreign::check_kubelet_dir(directory)?;
     }
     let (previous_name, previous_dir) = previous.map(|previous| (previous.name, previous.kubelet_dir)).unzip();
     let name = trireme_service::node_name(options.node_name.as_deref().or(previous_name.as_deref()))?;
@@ -198,18 +200,13 @@ fn node_settings(options: &Options, state: &StateDir, cluster: &Cluster) -> anyh
     ensure!(!matches!(name.split('.').next(), Some("localhost" | "kubernetes")), "{name} is reserved; use --node-name");
     let address = address::node_ip(options.node_ip, &options.server)?;
     let kubelet_dir = options.kubelet_dir.clone().or(previous_dir).unwrap_or_else(|| state.node_dir(1).join("kubelet"));
-    Ok(NodeSettings {
-        version: settings::VERSION,
-        name,
-        address,
-        address_is_fixed: options.node_ip.is_some(),
-        server: format!("https://{}", address::authority(&options.server)),
-        ca: cluster.ca.clone(),
-        cluster: cluster.settings.clone(),
-        kubelet_dir: std::path::absolute(kubelet_dir).context("--kubelet-dir")?,
-        flags: options.flags.to_arguments()?,
-        manages_disk: true,
-    })
+    let server = format!("https://{}", address::authority(&options.server));
+    let kubelet_dir = std::path::absolute(kubelet_dir).context("--kubelet-dir")?;
+    let mut settings =
+        NodeSettings::new(name, address, server, cluster.ca.clone(), cluster.settings.clone(), kubelet_dir);
+    settings.address_is_fixed = options.node_ip.is_some();
+    settings.flags = options.flags.to_arguments()?;
+    Ok(settings)
 }
 
 async fn wait_until_ready(client: &Client, name: &str, components: &Replacements) -> anyhow::Result<()> {

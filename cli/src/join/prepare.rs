@@ -12,19 +12,14 @@ use trireme_inspect::{
     access::{Api, RequestBody},
     manifests,
 };
+use trireme_machine::state::{
+    self, StateDir,
+    joined::{CONFIG_KEY, CONFIG_MAP, ClusterSettings},
+};
 use trireme_network::overlay::GATEWAY_LABEL;
 use trireme_pki::Identity;
 
-use crate::{
-    admin::AdminClient,
-    membership::registry,
-    rotate,
-    state::{self, StateDir},
-    worker::{
-        address,
-        settings::{CONFIG_KEY, CONFIG_MAP, ClusterSettings},
-    },
-};
+use crate::{admin::AdminClient, membership::registry, rotate, worker::address};
 
 const RBAC: &[u8] = include_bytes!("rbac.yaml");
 
@@ -112,7 +107,7 @@ async fn mark_gateway(api: &Api, state: &StateDir, address: Ipv4Addr) -> anyhow:
     let label = if pods.iter().any(|range| range.addr().is_ipv4()) {
         address.to_string()
     } else {
-        let ipv6 = crate::host::ipv6_beside(address);
+        let ipv6 = trireme_machine::host::ipv6_beside(address);
         let ipv6 =
             ipv6.with_context(|| format!("the cluster has only IPv6, but the interface of {address} has none"))?;
         ipv6.segments().map(|group| format!("{group:x}")).join("-")
@@ -146,17 +141,14 @@ async fn discover(api: &Api) -> anyhow::Result<ClusterSettings> {
     };
     let dns = cluster_ip("kube-system", "kube-dns").await?;
     let api_ip = cluster_ip("default", "kubernetes").await?.context("the Service kubernetes has no address")?;
-    Ok(ClusterSettings {
-        pod_cidr: DEFAULT_POD_CIDR.to_owned(),
-        // By convention, the tenth address of the Service range.
-        cluster_dns: dns.unwrap_or_else(|| match api_ip {
-            IpAddr::V4(api_ip) => IpAddr::V4(api_ip.to_bits().saturating_add(9).into()),
-            IpAddr::V6(api_ip) => IpAddr::V6(api_ip.to_bits().saturating_add(9).into()),
-        }),
-        node_dns: dns.is_none(),
-        resources_endpoint: None,
-        components: Replacements::default(),
-    })
+    // By convention, the tenth address of the Service range.
+    let cluster_dns = dns.unwrap_or_else(|| match api_ip {
+        IpAddr::V4(api_ip) => IpAddr::V4(api_ip.to_bits().saturating_add(9).into()),
+        IpAddr::V6(api_ip) => IpAddr::V6(api_ip.to_bits().saturating_add(9).into()),
+    });
+    let mut settings = ClusterSettings::new(DEFAULT_POD_CIDR.to_owned(), cluster_dns);
+    settings.node_dns = dns.is_none();
+    Ok(settings)
 }
 
 fn config_map(namespace: &str, name: &str, key: &str, value: &Value) -> Value {

@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 use trireme_cluster::spec::Ranges;
 use trireme_inspect::access::{Api, ConnectionFlags};
+use trireme_machine::state::{STATE_DIR, StateDir, ca_hash::ClusterCa};
 use trireme_service::args::parse_duration;
 
 use super::{
@@ -24,9 +25,8 @@ use crate::{
         enable,
         enrollment::{self, Enrollment},
     },
-    state::{STATE_DIR, StateDir},
     terminal,
-    worker::{address, ca_hash::ClusterCa},
+    worker::address,
 };
 
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";

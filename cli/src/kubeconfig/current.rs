@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use serde_json::Value;
+use trireme_machine::state::StateDir;
 use trireme_machinery::tree::items;
 
 use super::{entries, file, kubectl_files};
-use crate::state::StateDir;
 
 /// The state directory of the current context's cluster, if that cluster is running on this machine. Files that cannot
 /// be read are skipped, since the callers also work without a kubeconfig.

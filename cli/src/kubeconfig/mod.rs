@@ -14,15 +14,13 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use serde_json::json;
+use trireme_machine::state::{STATE_DIR, StateDir};
 use trireme_machinery::codec::yaml;
 
-pub(crate) use self::current::running_cluster;
 use self::entries::Entries;
-use crate::{
-    state::{STATE_DIR, StateDir},
-    sudo, terminal,
-};
+use crate::{sudo, terminal};
 
+pub(crate) use self::current::running_cluster;
 /// The command line.
 #[derive(clap::Args)]
 pub(crate) struct Options {

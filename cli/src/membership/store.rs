@@ -8,13 +8,12 @@ use std::{
 
 use anyhow::{Context as _, anyhow};
 use tonic::transport::Channel;
+use trireme_machine::state::StateDir;
 use trireme_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberRemoveRequest, MemberUpdateRequest, StatusRequest,
     cluster_client::ClusterClient, maintenance_client::MaintenanceClient,
 };
 use trireme_service::tls::{self, CaBundle, Identity};
-
-use crate::state::StateDir;
 
 /// Longer than the store's own request timeout, so that its error is the one reported.
 const TIMEOUT: Duration = Duration::from_secs(20);

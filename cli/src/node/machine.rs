@@ -9,10 +9,8 @@ use std::{
 
 use anyhow::Context as _;
 use nix::mount::{MsFlags, mount};
-use trireme_agent::POLL_INTERVAL;
+use trireme_machine::{host, process::POLL_INTERVAL};
 use trireme_netlink::Netlink;
-
-use crate::host;
 
 /// Where cgroups are mounted.
 const CGROUP_MOUNT: &str = "/sys/fs/cgroup";

@@ -6,15 +6,15 @@ mod pool;
 use std::{net::Ipv4Addr, path::PathBuf};
 
 use anyhow::{Context as _, ensure};
-use trireme_agent::Processes;
 use trireme_cloud_controller::inventory;
 use trireme_cluster::{
     Container, Machine, Node, Plan, ReadinessCheck, Replacements, Role, Setting, Spec, containerd::Containerd,
 };
+use trireme_machine::{errors::Errors, images, process::Processes, teardown};
+
+use crate::{supervise, terminal, tilde};
 
 pub(crate) use self::pool::NodePool;
-use crate::{errors::Errors, images, supervise, teardown, terminal, tilde};
-
 /// containerd's default socket, where its clients look for it.
 const SOCKET: &str = "/run/containerd/containerd.sock";
 /// The resolver for Pods that use the node's (`dnsPolicy: Default`). This container's own resolver listens on loopback,
@@ -77,8 +77,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     for Setting { service, flag, .. } in spec.set.extract_if(.., |it| options.components.replaces(&it.service)) {
         eprintln!("note: --set {service}.{flag} has no effect, since {service} is disabled");
     }
-    let plan = crate::machine::plan(&spec, &inspect(options, &name, address, directory.clone())?)?;
-    crate::machine::write_files(&plan)?;
+    let plan = trireme_machine::planning::plan(&spec, &inspect(options, &name, address, directory.clone())?)?;
+    trireme_machine::planning::write_files(&plan)?;
     std::fs::write(READINESS_URLS, readiness_urls(&plan)).context(READINESS_URLS)?;
     if let Some(instances) = &options.instances_dir {
         inventory::register(instances, &name, inventory::Entry { address, proxy_health_port: PROXY_HEALTH_PORT })?;
@@ -118,14 +118,14 @@ fn inspect(options: &Options, name: &str, address: Ipv4Addr, directory: PathBuf)
     container.resources_endpoint.clone_from(&options.resources_endpoint);
     container.has_cloud_controller = options.instances_dir.is_some();
     container.has_network_identity = options.pki.join("network.kubeconfig").exists();
-    let mut machine = crate::machine::inspect(Role::Container(container), &directory)?;
+    let mut machine = trireme_machine::planning::inspect(Role::Container(container), &directory)?;
     machine.pki.clone_from(&options.pki);
     let resolv_conf = directory.join("resolv.conf");
     std::fs::write(&resolv_conf, RESOLV_CONF).with_context(|| resolv_conf.display().to_string())?;
     let mut node = Node::new(name.to_owned(), address, directory, SOCKET.into(), "/trireme".to_owned());
     node.kubelet_dir = options.kubelet_dir.clone().unwrap_or(node.kubelet_dir);
     node.resolv_conf = Some(resolv_conf);
-    crate::machine::prepare_runtime(&mut node)?;
+    trireme_machine::planning::prepare_runtime(&mut node)?;
     machine.nodes.insert(1, node);
     Ok(machine)
 }

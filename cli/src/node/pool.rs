@@ -4,8 +4,7 @@
 use std::{net::Ipv4Addr, path::Path, str::FromStr};
 
 use anyhow::bail;
-
-use crate::lock::{self, Lock};
+use trireme_machine::state::lock::{self, Lock};
 
 /// The allowed prefix lengths, for pools of 2 to 254 nodes.
 const PREFIXES: std::ops::RangeInclusive<u8> = 24..=30;
@@ -44,7 +43,7 @@ impl NodePool {
     /// All nodes are taken, or the directory cannot be created.
     pub(crate) fn acquire(self, directory: &Path) -> anyhow::Result<(String, Ipv4Addr, Lock)> {
         for (name, address) in self.nodes() {
-            crate::foreign::check_node_dir(&directory.join(&name))?;
+            trireme_machine::state::foreign::check_node_dir(&directory.join(&name))?;
             if let Some(lock) = lock::try_acquire(&directory.join(&name))? {
                 return Ok((name, address, lock));
             }

@@ -69,7 +69,7 @@ impl Options {
 
 /// Generates what is missing or about to expire, and distributes it.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    crate::foreign::check_pki_dir(&options.dir)?;
+    trireme_machine::state::foreign::check_pki_dir(&options.dir)?;
     match &options.secrets.secret {
         Some(name) => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -4,9 +4,10 @@
 //! of a node's serving certificate.
 
 use anyhow::{Context as _, ensure};
+use trireme_machine::state::{StateDir, lock};
 use trireme_pki::rotation::{Files, Stage, advance, pem_blocks};
 
-use crate::{backup::keys, cipher, lock, state::StateDir, up};
+use crate::{backup::keys, cipher, up};
 
 const SALT_LENGTH: usize = 16;
 

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 use tokio::runtime::Runtime;
+use trireme_machine::state::{STATE_DIR, StateDir, lock};
 use trireme_pki::rotation::{self, Files, Stage};
 use trireme_service::connect::full_body;
 
@@ -26,10 +27,8 @@ use self::record::Record;
 use crate::{
     admin::AdminClient,
     backup::keys,
-    lock,
     membership::registry,
     remote::{Failure, Remote},
-    state::{STATE_DIR, StateDir},
     terminal,
 };
 

@@ -4,20 +4,24 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use nix::sys::signal::Signal;
-use trireme_agent::{NAME as AGENT, Processes, pid, probe};
+use trireme_agent::NAME as AGENT;
 use trireme_certificates::Certificate;
 use trireme_client::{Client, Config};
 use trireme_cluster::{Plan, keys_version};
+use trireme_machine::{
+    process::{Processes, pid, probe},
+    state::{StateDir, joined::NodeSettings, lock},
+};
 use trireme_service::tls::CaBundle;
 
-use crate::{lock, ready, state::StateDir, worker::settings::NodeSettings};
+use crate::ready;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// If another CA now comes first, it replaces the node's certificates. Returns once the services have restarted.
 pub(crate) fn accept(state: &StateDir, bundle: String) -> anyhow::Result<()> {
     let (_lock, processes) = (lock::acquire(&state.pki_dir())?, state.processes());
-    let settings = NodeSettings::read(state)?.context("it has not registered as a machine of the control plane")?;
+    let mut settings = NodeSettings::read(state)?.context("it has not registered as a machine of the control plane")?;
     let plan = processes.plan().context("its agent is not running")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     CaBundle::from_pem(bundle.as_bytes())?;
@@ -25,7 +29,8 @@ pub(crate) fn accept(state: &StateDir, bundle: String) -> anyhow::Result<()> {
     if signer(&bundle) != signer(&settings.ca) {
         runtime.block_on(renew(&settings, &plan))?;
     }
-    NodeSettings { ca: bundle, ..settings }.write(state)?;
+    settings.ca = bundle;
+    settings.write(state)?;
     let version = keys_version(&NodeSettings::read(state)?.context("node.json is missing")?.ca);
     if plan.agent.keys != version {
         // It then plans the node again.

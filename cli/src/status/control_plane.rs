@@ -5,8 +5,11 @@ use std::net::SocketAddr;
 use anyhow::Context as _;
 use bytes::Bytes;
 use serde::Serialize;
-use trireme_agent::probe::{self, CHECK_TIMEOUT};
 use trireme_cluster::failover::Server;
+use trireme_machine::{
+    process::probe::{self, CHECK_TIMEOUT},
+    state::StateDir,
+};
 
 use crate::{
     admin::AdminClient,
@@ -14,7 +17,6 @@ use crate::{
         registry,
         tolerance::{Machine, Tolerance, even_count_warning},
     },
-    state::StateDir,
 };
 
 #[derive(Serialize)]

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use tokio::net::TcpStream;
-use trireme_agent::probe::{self, CHECK_TIMEOUT};
 use trireme_cluster::ReadinessCheck;
+use trireme_machine::process::probe::{self, CHECK_TIMEOUT};
 
 const SERVICES: [&str; 3] = ["store", "controllers", "scheduler"];
 /// The maximum number of names in one message.

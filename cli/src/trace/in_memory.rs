@@ -1,20 +1,23 @@
 //! Fetches recent spans from the services themselves: the API server's through the API, and a local cluster's from
 //! `/debug/spans`.
 
-use std::fs::File;
-use std::io::{Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::path::Path;
-use std::thread;
-use std::time::Duration;
+use std::{
+    fs::File,
+    io::{Read as _, Write as _},
+    net::{Ipv4Addr, SocketAddr, TcpStream},
+    path::Path,
+    thread,
+    time::Duration,
+};
 
 use anyhow::{Context as _, bail};
 use nix::sched::{CloneFlags, setns};
 use serde_json::Value;
-use trireme_inspect::access::Api;
-use trireme_inspect::trace::{Span, decode_spans};
-
-use crate::state::{LocalCluster, StateDir};
+use trireme_inspect::{
+    access::Api,
+    trace::{Span, decode_spans},
+};
+use trireme_machine::state::{LocalCluster, StateDir};
 
 /// The request timeout.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,7 +3,7 @@
 
 use anyhow::ensure;
 use serde_json::Value;
-use trireme_agent::Processes;
+use trireme_machine::process::Processes;
 
 use super::{screen::Screen, startup::READY_TIMEOUT};
 use crate::{

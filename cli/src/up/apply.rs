@@ -8,8 +8,8 @@ use std::{
 use anyhow::{Context as _, ensure};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
-use trireme_agent::POLL_INTERVAL;
 use trireme_inspect::manifests;
+use trireme_machine::process::POLL_INTERVAL;
 
 use crate::admin::{self, AdminClient};
 

@@ -9,8 +9,7 @@ use std::{fs, io, os::unix::fs::PermissionsExt as _, path::PathBuf};
 use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
 use trireme_database::Location;
-
-use crate::state::{self, StateDir};
+use trireme_machine::state::{self, StateDir};
 
 /// The value of `--database-url` that returns to the default.
 const SQLITE: &str = "sqlite";

@@ -5,8 +5,7 @@ use std::{collections::BTreeMap, net::Ipv4Addr, path::Path};
 use anyhow::{Context as _, bail, ensure};
 use ipnet::IpNet;
 use trireme_cluster::Spec;
-
-use crate::{
+use trireme_machine::{
     host::{self, network_owner},
     state::{LocalCluster, PooledNode, StateDir},
 };
@@ -18,7 +17,8 @@ pub(super) fn update(
     has_node_components: bool,
     owner_file: &Path,
 ) -> anyhow::Result<LocalCluster> {
-    let stored = state.cluster()?.map(|stored| LocalCluster { id: state.id(), ..stored });
+    let mut stored = state.cluster()?;
+    stored.iter_mut().for_each(|stored| stored.id = state.id());
     if let Some(joined) = stored.as_ref().filter(|stored| stored.joined().is_some()) {
         ensure!(
             spec.nodes <= 1 && spec.store_members.is_none_or(|n| n == 1),
@@ -48,14 +48,15 @@ pub(super) fn update(
             nodes.entry(1).and_modify(|node| *node = host_network);
         }
     }
-    let LocalCluster { was_up, member, pooled, .. } = stored.clone().unwrap_or_default();
-    let id = state.id();
-    let network = match stored {
+    let mut cluster = stored.clone().unwrap_or_default();
+    cluster.id = state.id();
+    cluster.store_members = store_members;
+    cluster.network = match stored {
         Some(stored) if nodes.is_empty() || host::has_link(&stored.bridge()) => stored.network,
         // A copy, or any other interface, may have taken it while this cluster was down.
-        stored => find_free_network(&id, spec, stored.map(|stored| stored.network))?,
+        stored => find_free_network(&cluster.id, spec, stored.map(|stored| stored.network))?,
     };
-    let cluster = LocalCluster { id, network, store_members, nodes, was_up, member, pooled, ..LocalCluster::default() };
+    cluster.nodes = nodes;
     state.write_cluster(&cluster)?;
     Ok(cluster)
 }
@@ -73,15 +74,10 @@ pub(crate) fn record_restored(
     let network = network.map_or_else(|| find_free_network(&id, spec, None), Ok)?;
     state.write_spec(spec)?;
     let nodes = pooled.keys().map(|n| (*n, false)).collect();
-    state.write_cluster(&LocalCluster {
-        id,
-        network,
-        store_members,
-        nodes,
-        pooled,
-        was_up: true,
-        ..LocalCluster::default()
-    })
+    let mut cluster = LocalCluster::new(id, network, store_members, nodes);
+    cluster.pooled = pooled;
+    cluster.was_up = true;
+    state.write_cluster(&cluster)
 }
 
 /// A /24 of 10.200.0.0/13 that no interface, Pod or Service uses: `preferred`, else the next one from a start that the ID selects.

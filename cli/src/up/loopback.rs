@@ -8,8 +8,7 @@ use std::{
 };
 
 use trireme_cluster::Spec;
-
-use crate::{
+use trireme_machine::{
     host::resolver::{host_resolv_conf, loopback_resolvers, parse_loopback, pod_resolv_conf},
     state::{self, StateDir},
 };

@@ -31,6 +31,14 @@ use std::{path::Path, time::Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
 use trireme_agent::systemd;
+use trireme_machine::{
+    host::{self, network_owner},
+    images,
+    state::{LocalCluster, RUN_DIR, StateDir, lock},
+};
+
+use self::{planning::Planned, ports::Ports, screen::Screen, startup::Startup, store_data::StoreData};
+use crate::{supervise, terminal};
 
 pub(crate) use self::{
     database::SharedDatabase,
@@ -40,14 +48,6 @@ pub(crate) use self::{
     store_data::data_dir as store_data_dir,
     store_identity::renew_store_token,
 };
-use self::{planning::Planned, ports::Ports, screen::Screen, startup::Startup, store_data::StoreData};
-use crate::{
-    host::{self, network_owner},
-    images, lock,
-    state::{LocalCluster, RUN_DIR, StateDir},
-    supervise, terminal,
-};
-
 /// Brings a cluster up.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     bring_up(options).map_err(|error| match still_running_hint(&options.state_dir) {

@@ -16,13 +16,10 @@ use trireme_cluster::{
     spec::{IpFamily, ProxyMode, parse_otlp_endpoint, parse_store_members, parse_zone},
 };
 use trireme_inspect::manifests;
+use trireme_machine::state::{STATE_DIR, StateDir};
 
 use super::store_data;
-use crate::{
-    shell,
-    state::{STATE_DIR, StateDir},
-    tilde,
-};
+use crate::{shell, tilde};
 
 /// The options that are fields of the specification.
 const SPEC_OPTIONS: &[&str] = &[

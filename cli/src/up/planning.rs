@@ -3,18 +3,16 @@
 use std::collections::BTreeSet;
 
 use trireme_cloud_controller::inventory;
-use trireme_cluster::spec::bridge_ipv6;
-use trireme_cluster::{Component, ControlPlane, Node, Plan, Role, Spec, service_name};
+use trireme_cluster::{Component, ControlPlane, Node, Plan, Role, Spec, service_name, spec::bridge_ipv6};
+use trireme_machine::{
+    host::resolver,
+    images, planning,
+    state::{LocalCluster, StateDir},
+};
 use trireme_pki::{CaName, Pki};
 
 use super::{addons, database, loopback, options::Selection, ports::Ports, store_identity::StoreIdentity};
-use crate::{
-    backup::keys,
-    host::resolver,
-    images, machine,
-    node::PROXY_HEALTH_PORT,
-    state::{LocalCluster, StateDir},
-};
+use crate::{backup::keys, node::PROXY_HEALTH_PORT};
 
 const DATABASE_USERS: [&str; 2] = ["cloud-controller", "recorder"];
 
@@ -45,7 +43,7 @@ impl Planned {
         let previous = processes.plan().filter(|_| !running.is_empty()).unwrap_or_default();
         let existing = BTreeSet::from_iter(previous.processes.iter().map(|p| p.name.clone()).chain(running));
 
-        let mut machine = machine::inspect(Role::ControlPlane(control_plane(state, spec, cluster)?), state.root())?;
+        let mut machine = planning::inspect(Role::ControlPlane(control_plane(state, spec, cluster)?), state.root())?;
         (machine.id, machine.ports) = (cluster.id.clone(), ports.all());
         machine.ca = pki.ca(CaName::Cluster).certificate().to_owned();
         machine.retained = existing.iter().filter_map(|name| Component::of(name)).map(|c| c.name).collect();
@@ -61,7 +59,7 @@ impl Planned {
         for n in cluster.nodes.keys() {
             machine.nodes.insert(*n, node(state, cluster, *n, selection)?);
         }
-        let mut plan = machine::plan(spec, &machine)?;
+        let mut plan = planning::plan(spec, &machine)?;
         if let Some(first) = previous.processes.first().filter(|_| selection.is_internal) {
             for process in &mut plan.processes {
                 let running = previous.processes.iter().find(|running| running.name == process.name);
@@ -70,7 +68,7 @@ impl Planned {
         }
 
         plan.issued().try_for_each(|identity| pki.issue(identity).map(drop))?;
-        machine::write_files(&plan)?;
+        planning::write_files(&plan)?;
         let server = format!("https://127.0.0.1:{}", ports.get("apiserver")?);
         crate::pki::admin_kubeconfig(&pki, &server)?.write(&state.kubeconfig())?;
         if plan.has("apiserver") && machine.runs("recorder") {
@@ -97,12 +95,12 @@ pub(crate) fn validate(state: &StateDir, spec: &Spec) -> anyhow::Result<()> {
     for service in DATABASE_USERS {
         host.database_flags.insert(service, vec!["--database-url=sqlite:/absent".to_owned()]);
     }
-    let mut machine = machine::inspect(Role::ControlPlane(host), directory.path())?;
+    let mut machine = planning::inspect(Role::ControlPlane(host), directory.path())?;
     machine.ports = trireme_cluster::ports(1, spec.controllers, &[1]).into_iter().map(|port| (port.name, 1)).collect();
     let mut node = Node::new("node".to_owned(), address, "/".into(), "/socket".into(), "/".to_owned());
     node.ipv6_address = Some(bridge_ipv6(address));
     machine.nodes.insert(1, node);
-    machine::plan(spec, &machine).map(drop)
+    planning::plan(spec, &machine).map(drop)
 }
 
 fn control_plane(state: &StateDir, spec: &Spec, cluster: &LocalCluster) -> anyhow::Result<ControlPlane> {
@@ -124,13 +122,13 @@ fn node(state: &StateDir, cluster: &LocalCluster, n: u8, selection: &Selection) 
     let (name, address) = (cluster.node_name(n), cluster.node_address(n));
     let mut node = Node::new(name, address, state.node_dir(n), state.socket(n), cluster.cgroup(n));
     node.ipv6_address = match cluster.joined() {
-        Some(_) => crate::host::ipv6_beside(address),
+        Some(_) => trireme_machine::host::ipv6_beside(address),
         None => Some(bridge_ipv6(address)),
     };
     node.namespace = (cluster.nodes.get(&n) == Some(&false)).then(|| cluster.namespace(n));
     node.allocatable = cluster.pooled.get(&n).map(|pooled| pooled.resources.clone()).unwrap_or_default();
     if selection.has("containerd") {
-        machine::prepare_runtime(&mut node)?;
+        planning::prepare_runtime(&mut node)?;
     }
     if selection.has("containerd") || selection.has("kubelet") {
         node.resolv_conf = match cluster.joined() {

@@ -5,15 +5,15 @@ use std::{collections::BTreeMap, fs, ops::RangeInclusive};
 use anyhow::{Context as _, ensure};
 use trireme_agent::NAME as AGENT;
 use trireme_cluster::{Component, Scope};
+use trireme_machine::{
+    host, images,
+    state::{LocalCluster, PooledNode, StateDir, lock},
+};
 use trireme_machinery::{names, quantity::Quantity};
 use trireme_pki::Identity;
 
 use super::{Options, Screen, Startup, prepare, startup::READY_TIMEOUT};
-use crate::{
-    down, host, images, lock, ready,
-    state::{LocalCluster, PooledNode, StateDir},
-    supervise,
-};
+use crate::{down, ready, supervise};
 
 /// Their numbers lie between those of `--nodes` and the addresses of load balancers.
 const NUMBERS: RangeInclusive<u8> = 101..=126;

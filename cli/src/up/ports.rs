@@ -7,10 +7,11 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use trireme_agent::{POLL_INTERVAL, probe};
 use trireme_cluster::{Port, SHARED_PORTS, Spec};
-
-use crate::state::{LocalCluster, StateDir};
+use trireme_machine::{
+    process::{POLL_INTERVAL, probe},
+    state::{LocalCluster, StateDir},
+};
 
 /// Kubernetes' default API server port.
 const API_PORT: u16 = 6443;
@@ -204,7 +205,7 @@ mod tests {
 
     fn choose(state: &StateDir, store_members: u8, nodes: &[(u8, bool)]) -> anyhow::Result<Ports> {
         let nodes = nodes.iter().copied().collect();
-        let cluster = LocalCluster { store_members, nodes, ..LocalCluster::default() };
+        let cluster = LocalCluster::new(String::new(), [0; 3], store_members, nodes);
         Ports::choose(state, &cluster, &Spec::default(), true)
     }
 

@@ -2,9 +2,9 @@
 
 use anyhow::{anyhow, ensure};
 use trireme_cluster::{Spec, service_name};
+use trireme_machine::{host::prerequisites, state::StateDir};
 
 use super::options::Selection;
-use crate::{host::prerequisites, state::StateDir};
 
 pub(super) fn check(
     selection: &Selection,

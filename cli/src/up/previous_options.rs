@@ -4,8 +4,7 @@ use std::{collections::BTreeSet, fs, io};
 
 use anyhow::{Context as _, bail};
 use trireme_cluster::{Spec, spec::ProxyMode};
-
-use crate::state::{self, StateDir};
+use trireme_machine::state::{self, StateDir};
 
 /// One option on each line. Values are left out, since they may be secret.
 const OPTIONS_FILE: &str = "options";

@@ -11,9 +11,13 @@ use nix::{
     sched::{CloneFlags, unshare},
 };
 use trireme_cluster::{Plan, Process};
+use trireme_machine::{
+    state::StateDir,
+    teardown::{self, cri},
+};
 
 use super::{database, ports, screen::Screen, startup::READY_TIMEOUT, store_identity::StoreIdentity};
-use crate::{cri, ready, shell, state::StateDir, teardown};
+use crate::{ready, shell};
 
 /// Host directories that link container records to running containers.
 const HOST_RUNTIME_DIRS: [&str; 3] = ["/run/netns", "/run/containerd", "/var/lib/cni"];

@@ -10,9 +10,10 @@ use std::{
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressStyle};
 use trireme_cluster::{Process, ReadinessCheck};
+use trireme_machine::{binaries, state::StateDir};
 
 use super::options::state_dir_flag;
-use crate::{binaries, shell, state::StateDir, status, terminal};
+use crate::{shell, status, terminal};
 
 /// How often a slow step is reported when there is no terminal for the spinner.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);

@@ -9,8 +9,17 @@ use std::{
 
 use anyhow::ensure;
 use serde_json::json;
-use trireme_agent::{NAME as AGENT, probe};
+use trireme_agent::NAME as AGENT;
 use trireme_cluster::{Component, Plan, Process, Spec, failover::Server};
+use trireme_machine::{
+    host::network_owner,
+    images,
+    process::probe,
+    state::{
+        LocalCluster, StateDir,
+        lock::{self, Lock},
+    },
+};
 
 use super::{
     addons::Addons,
@@ -24,13 +33,8 @@ use super::{
 };
 use crate::{
     admin::AdminClient,
-    host::network_owner,
-    images,
-    lock::{self, Lock},
     membership::{registry, store::Store},
-    ready,
-    state::{LocalCluster, StateDir},
-    supervise,
+    ready, supervise,
 };
 
 /// The timeout for a service to become ready.
@@ -146,7 +150,9 @@ impl Startup {
             self.started.elapsed(),
         )?;
         if is_full_cluster && !cluster.was_up {
-            state.write_cluster(&LocalCluster { was_up: true, ..cluster.clone() })?;
+            let mut cluster = cluster.clone();
+            cluster.was_up = true;
+            state.write_cluster(&cluster)?;
         }
         Ok(())
     }

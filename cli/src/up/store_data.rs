@@ -7,13 +7,14 @@ use std::{
 
 use anyhow::bail;
 use trireme_cluster::{Process, ReadinessCheck, Spec, service_name, store_port_name};
+use trireme_machine::state::StateDir;
 
 use super::{
     options::{Selection, state_dir_flag},
     ports::Ports,
     store_identity::StoreIdentity,
 };
-use crate::{shell, state::StateDir};
+use crate::shell;
 
 /// What is left of the store's data.
 #[derive(Debug, PartialEq, Eq)]
@@ -133,14 +134,16 @@ fn has_files(dir: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use trireme_machine::state::LocalCluster;
+
     use super::*;
-    use crate::{state::LocalCluster, up::options::options};
+    use crate::up::options::options;
 
     /// A cluster that was never fully up, whose listed members have data.
     fn cluster(root: &Path, store_members: u8, with_data: &[u8]) -> StateDir {
         let state = StateDir::open(root).unwrap();
         let (id, nodes) = (state.id(), [].into());
-        let cluster = LocalCluster { id, store_members, nodes, ..LocalCluster::default() };
+        let cluster = LocalCluster::new(id, [0; 3], store_members, nodes);
         state.write_cluster(&cluster).unwrap();
         for wal in with_data.iter().map(|n| state.data_dir(&format!("store-{n}")).join("wal")) {
             fs::create_dir_all(&wal).unwrap();

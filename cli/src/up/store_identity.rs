@@ -5,8 +5,7 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use trireme_cluster::store_port_name;
-
-use crate::state::{self, LocalCluster, StateDir};
+use trireme_machine::state::{self, LocalCluster, StateDir};
 
 /// The store's bootstrap flags.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,19 +1,21 @@
-//! A joined node: its stored [`settings`], and the plan that follows from them.
+//! A joined node: its options, and the plan that follows from its stored settings.
 
 pub(crate) mod address;
-pub(crate) mod ca_hash;
-pub(crate) mod settings;
 
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Parser as _;
-use trireme_agent::POLL_INTERVAL;
 use trireme_certificates::Certificate;
 use trireme_cluster::{Machine, Node, Plan, Replacements, Role, Setting, Spec, Worker, containerd::Containerd, spec};
+use trireme_machine::{
+    host::resolver,
+    images, planning,
+    process::POLL_INTERVAL,
+    state::{StateDir, joined::NodeSettings},
+};
 
-use self::settings::NodeSettings;
-use crate::{host::resolver, images, machine, state::StateDir, tilde};
+use crate::tilde;
 
 /// The options of `join` that configure the node's processes.
 #[derive(clap::Parser)]
@@ -81,11 +83,11 @@ fn inspect(state: &StateDir, settings: &NodeSettings) -> anyhow::Result<Machine>
     let mut worker = Worker::new(settings.server.clone(), settings.cluster.cluster_dns);
     worker.resources_endpoint.clone_from(&settings.cluster.resources_endpoint);
     worker.is_self_contained = settings.cluster.node_dns;
-    let mut machine = machine::inspect(Role::Worker(worker), state.root())?;
+    let mut machine = planning::inspect(Role::Worker(worker), state.root())?;
     (machine.id, machine.ca) = (state.id(), settings.ca.clone());
     let cgroup = format!("/trireme-{}-n1", state.id());
     let mut node = Node::new(settings.name.clone(), settings.address, state.node_dir(1), state.socket(1), cgroup);
-    node.ipv6_address = crate::host::ipv6_beside(settings.address);
+    node.ipv6_address = trireme_machine::host::ipv6_beside(settings.address);
     node.kubelet_dir.clone_from(&settings.kubelet_dir);
     node.resolv_conf = resolver::upstream_conf();
     machine.nodes.insert(1, node);
@@ -96,7 +98,7 @@ fn inspect(state: &StateDir, settings: &NodeSettings) -> anyhow::Result<Machine>
 pub(crate) fn validate(state: &StateDir, settings: &NodeSettings) -> anyhow::Result<()> {
     let spec = spec(settings)?;
     images::archives(spec.images.as_deref())?;
-    machine::plan(&spec, &inspect(state, settings)?).map(drop)
+    planning::plan(&spec, &inspect(state, settings)?).map(drop)
 }
 
 /// Plans the node and writes its files. Also returns what must be done between the start of containerd and that of the
@@ -116,10 +118,10 @@ pub(crate) fn plan_start(
     ensure!(is_valid, "the node's certificate has expired or is missing; join again with a new token");
     let (spec, mut machine) = (spec(&settings)?, inspect(state, &settings)?);
     let archives = images::archives(spec.images.as_deref())?;
-    machine.nodes.values_mut().try_for_each(machine::prepare_runtime)?;
-    let plan = machine::plan(&spec, &machine)?;
-    machine::write_files(&plan)?;
-    crate::host::sysctls::record(&state.id())?;
+    machine.nodes.values_mut().try_for_each(planning::prepare_runtime)?;
+    let plan = planning::plan(&spec, &machine)?;
+    planning::write_files(&plan)?;
+    trireme_machine::host::sysctls::record(&state.id())?;
 
     let certificates =
         plan.requested.iter().map(|r| Certificate { identity: r.identity.clone(), file: r.file.clone() });

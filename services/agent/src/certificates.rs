@@ -7,10 +7,9 @@ use nix::sys::signal::Signal;
 use trireme_certificates::Certificate;
 use trireme_client::{Client, Config};
 use trireme_cluster::{Component, Plan};
+use trireme_machine::process::Processes;
 use trireme_pki::{Pki, rotation::JOURNAL_FILE};
 use trireme_service::tasks::{self, OnPanic, Tasks};
-
-use crate::Processes;
 
 const INTERVAL: Duration = Duration::from_secs(3600);
 

@@ -2,9 +2,8 @@
 
 use std::{fs, io, path::Path, time::Duration};
 
+use trireme_machine::process::Processes;
 use trireme_service::tasks;
-
-use crate::Processes;
 
 const MAX_BYTES: u64 = 10 << 20;
 const INTERVAL: Duration = Duration::from_secs(10);

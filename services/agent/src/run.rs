@@ -6,18 +6,22 @@ use anyhow::Context as _;
 use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
 use trireme_cluster::{AgentSettings, Process, ReadinessCheck};
+use trireme_machine::{
+    host::virtual_addresses,
+    process::{
+        FileId, Processes, Status,
+        control::{self, Submission},
+        pid::Handle,
+        probe,
+    },
+};
 use trireme_service::{
     CommonArgs, Context, Launcher,
     health::{Flag, Scope},
 };
 
 use crate::{
-    NAME, Processes, Status, certificates,
-    control::{self, Submission},
-    failover, logs,
-    pid::Handle,
-    probe,
-    processes::FileId,
+    NAME, certificates, failover, logs,
     supervisor::{Outcome, Reconcile, Supervisor},
     systemd,
 };
@@ -62,7 +66,7 @@ pub fn run(processes: &Processes, on_start: impl FnOnce() + Send) -> anyhow::Res
         Ok(())
     });
     if let Some(plan) = processes.plan()
-        && let Err(error) = failover::release_previous_addresses(&settings, &plan.agent)
+        && let Err(error) = virtual_addresses::release_previous_addresses(&settings, &plan.agent)
     {
         tracing::warn!("failed to release the previous virtual addresses: {error:#}");
     }

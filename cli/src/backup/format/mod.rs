@@ -37,7 +37,7 @@ pub(crate) struct Manifest {
     pub(crate) nodes: Option<usize>,
     /// Its nodes of NodePools by number, under which their volumes are archived. `nodes` does not count them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) pooled: BTreeMap<u8, crate::state::PooledNode>,
+    pub(crate) pooled: BTreeMap<u8, trireme_machine::state::PooledNode>,
     /// The ID of a cluster of `trireme up`.
     pub(crate) instance: Option<String>,
     /// The first three octets of its bridge's network, which holds the load balancers' addresses.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use trireme_cluster::Spec;
+use trireme_machine::state::{LocalCluster, StateDir};
 
 use self::ingress::Ingress;
 use super::{
@@ -17,11 +18,7 @@ use super::{
     screen::Screen,
     startup::Startup,
 };
-use crate::{
-    admin::AdminClient,
-    ready,
-    state::{LocalCluster, StateDir},
-};
+use crate::{admin::AdminClient, ready};
 
 /// How long an add-on may take to become available, including the pull of its image.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(300);

@@ -7,10 +7,10 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use anyhow::{Context as _, ensure};
 use trireme_inspect::manifests;
+use trireme_machine::state::{LocalCluster, StateDir};
 
 use crate::{
     admin::AdminClient,
-    state::{LocalCluster, StateDir},
     up::{
         apply::{self, Owner},
         screen::Screen,

@@ -13,13 +13,13 @@ use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, WrapFuture a
 use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
 use trireme_client::Informer;
 use trireme_cluster::failover::Failover;
+use trireme_machine::host::virtual_addresses;
 use trireme_service::{
     actor::{self, Address, Limits},
     tasks::{self, Tasks},
 };
 
 use super::{
-    addresses,
     monitor::{Peer, Peers},
     ownership,
 };
@@ -106,8 +106,8 @@ fn service_name(slice: &EndpointSlice) -> Option<&String> {
 
 /// Adds and removes addresses. While the load balancers are unknown, those that it holds count as wanted.
 fn apply(settings: &Failover, load_balancers: Option<Wanted>, peers: &[Peer], repeats: bool) -> anyhow::Result<()> {
-    let assignments = addresses::list()?;
-    let held = Vec::from_iter(addresses::held(&assignments, settings));
+    let assignments = virtual_addresses::list()?;
+    let held = Vec::from_iter(virtual_addresses::held(&assignments, settings));
     let mut wanted =
         load_balancers.unwrap_or_else(|| held.iter().map(|held| (held.address, BTreeSet::new())).collect());
     wanted.retain(|address, _| settings.is_virtual(*address));
@@ -115,8 +115,10 @@ fn apply(settings: &Failover, load_balancers: Option<Wanted>, peers: &[Peer], re
     let is_registered =
         peers.iter().any(|peer| peer.machine.as_ref().map(|(_, address)| *address) == settings.own_address);
 
-    let mut result =
-        held.iter().filter(|held| !wanted.contains_key(&held.address)).try_for_each(|held| addresses::remove(held));
+    let mut result = held
+        .iter()
+        .filter(|held| !wanted.contains_key(&held.address))
+        .try_for_each(|held| virtual_addresses::remove(held));
     for (address, preferred) in wanted {
         // Another machine may be in that subnet.
         let Some(link) = assignments.iter().find(|assignment| assignment.is_on_link(address)) else { continue };
@@ -132,9 +134,11 @@ fn apply(settings: &Failover, load_balancers: Option<Wanted>, peers: &[Peer], re
         }
         let assignment = link.with_virtual(address);
         result = result.and(match (should_hold, is_held) {
-            (true, false) => addresses::add(&assignment).and_then(|()| addresses::announce(&assignment)),
-            (true, true) if repeats => addresses::announce(&assignment),
-            (false, true) => addresses::remove(&assignment),
+            (true, false) => {
+                virtual_addresses::add(&assignment).and_then(|()| virtual_addresses::announce(&assignment))
+            }
+            (true, true) if repeats => virtual_addresses::announce(&assignment),
+            (false, true) => virtual_addresses::remove(&assignment),
             _ => Ok(()),
         });
     }

@@ -12,9 +12,8 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use tokio::{net::TcpStream, sync::watch, time::timeout};
 use trireme_client::{Client, context::untraced};
 use trireme_cluster::failover::{CONFIG_MAP, Failover, Server};
+use trireme_machine::process::{Processes, control, probe};
 use trireme_service::actor::{self, Address, Limits};
-
-use crate::{Processes, control, probe};
 
 const TICK: Duration = Duration::from_millis(250);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);

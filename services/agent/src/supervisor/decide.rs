@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use trireme_machine::process::pid::Handle;
 use trireme_service::backoff;
-
-use crate::pid::Handle;
 
 /// A process that ran this long is restarted at once.
 const STABLE_AFTER: Duration = Duration::from_secs(10);

@@ -13,15 +13,15 @@ use std::{
 use actix::{Actor, Handler, Message, MessageResult};
 use nix::sys::signal::Signal;
 use trireme_cluster::{Component, Process, ReadinessCheck};
-use trireme_service::actor::{self, Address, Limits};
-use trireme_telemetry::{Parent, SpanExt as _};
-
-use self::decide::{Action, State, decide, restart_delay};
-use crate::{
+use trireme_machine::process::{
     ProcessStatus, Processes, Status,
     control::Submission,
     pid::{Handle, STOP_GRACE},
 };
+use trireme_service::actor::{self, Address, Limits};
+use trireme_telemetry::{Parent, SpanExt as _};
+
+use self::decide::{Action, State, decide, restart_delay};
 
 /// How often processes are checked. Only the exit of a child wakes the agent, and adopted processes are no children.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -120,7 +120,8 @@ impl Supervisor {
                 }
                 (_, Some(handle), None) => State::Running(handle, now),
             };
-            let status = ProcessStatus { restarts: restarts.unwrap_or_default(), ..ProcessStatus::default() };
+            let mut status = ProcessStatus::default();
+            status.restarts = restarts.unwrap_or_default();
             let entry = Entry { process: process.clone(), state, failures: 0, status };
             // The command may have renewed its certificate.
             if let State::Running(handle, _) = state
@@ -141,7 +142,9 @@ impl Supervisor {
     fn outcome(&self, revision: u32, blocked: Vec<(String, ReadinessCheck)>, now: Instant) -> Outcome {
         let is_replacing = self.entries.iter().any(|entry| entry.state.is_being_replaced());
         let mut delay = if is_replacing || !blocked.is_empty() { BUSY_INTERVAL } else { IDLE_INTERVAL };
-        let mut status = Status { revision, is_replacing, ..Status::default() };
+        let mut status = Status::default();
+        status.revision = revision;
+        status.is_replacing = is_replacing;
         for entry in &self.entries {
             if let State::Waiting(until) = entry.state
                 && until > now
@@ -150,7 +153,7 @@ impl Supervisor {
             }
             let (name, is_running) = (&entry.process.name, entry.state.handle().is_some());
             running_gauge(name).set(u8::from(is_running));
-            status.processes.insert(name.clone(), ProcessStatus { is_running, ..entry.status.clone() });
+            status.processes.entry(name.clone()).insert_entry(entry.status.clone()).into_mut().is_running = is_running;
         }
         Outcome { status, blocked, delay }
     }

@@ -1,9 +1,9 @@
 //! The supervisor with real processes.
 
 use trireme_cluster::Plan;
+use trireme_machine::process::{POLL_INTERVAL, pid};
 
 use super::*;
-use crate::{POLL_INTERVAL, pid};
 
 struct Fixture {
     supervisor: Supervisor,

@@ -1,0 +1,130 @@
+//! Adds virtual addresses to this machine's interfaces, and announces them by gratuitous ARP.
+
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    os::fd::AsRawFd as _,
+};
+
+use anyhow::{Context as _, ensure};
+use nix::{
+    ifaddrs::getifaddrs,
+    sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, sendto, socket},
+};
+use trireme_cluster::{AgentSettings, failover::Failover};
+use trireme_netlink::Netlink;
+
+/// An IPv4 address of an interface.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Assignment {
+    /// The interface's name.
+    pub interface: String,
+    /// The address.
+    pub address: Ipv4Addr,
+    netmask: Ipv4Addr,
+}
+
+impl Assignment {
+    /// Whether the address is in this one's subnet.
+    pub fn is_on_link(&self, address: Ipv4Addr) -> bool {
+        self.netmask != Ipv4Addr::BROADCAST && self.address & self.netmask == address & self.netmask
+    }
+
+    /// A virtual address on the same interface.
+    pub fn with_virtual(&self, address: Ipv4Addr) -> Self {
+        Self { interface: self.interface.clone(), address, netmask: Ipv4Addr::BROADCAST }
+    }
+}
+
+/// The IPv4 addresses of all interfaces.
+pub fn list() -> anyhow::Result<Vec<Assignment>> {
+    let assignments = getifaddrs().context("failed to list the interfaces")?.filter_map(|entry| {
+        let (address, netmask) = (entry.address?.as_sockaddr_in()?.ip(), entry.netmask?.as_sockaddr_in()?.ip());
+        Some(Assignment { interface: entry.interface_name, address, netmask })
+    });
+    Ok(assignments.collect())
+}
+
+/// The virtual addresses that this machine holds.
+pub fn held<'a>(all: &'a [Assignment], settings: &'a Failover) -> impl Iterator<Item = &'a Assignment> {
+    // In some clouds a machine's own address has that netmask too, but then the interface has no subnet.
+    let has_link = |held: &Assignment| all.iter().any(|link| link.is_on_link(held.address));
+    all.iter()
+        .filter(move |held| held.netmask == Ipv4Addr::BROADCAST && settings.is_virtual(held.address) && has_link(held))
+}
+
+/// Returns a warning for each virtual address or pool that is in none of this machine's subnets.
+///
+/// # Errors
+/// One of them is the machine's own address.
+pub fn check_addresses(settings: &AgentSettings) -> anyhow::Result<Vec<String>> {
+    let failover = settings.failover.as_ref().filter(|failover| failover.announces());
+    let addresses = failover.map(validate).transpose()?.unwrap_or_default();
+    Ok(addresses
+        .iter()
+        .map(|address| format!("{address} is in no subnet of this machine, which will not hold it"))
+        .collect())
+}
+
+/// Removes the virtual addresses from this machine. The agent must have exited.
+///
+/// # Errors
+/// `ip` failed.
+pub fn release_addresses(settings: &AgentSettings) -> anyhow::Result<()> {
+    let Some(failover) = settings.failover.as_ref().filter(|failover| failover.announces()) else { return Ok(()) };
+    let interfaces = list()?;
+    held(&interfaces, failover).try_for_each(remove)
+}
+
+/// Like [`release_addresses`], if the next agent has other virtual addresses and so would not know these.
+///
+/// # Errors
+/// `ip` failed.
+pub fn release_previous_addresses(previous: &AgentSettings, next: &AgentSettings) -> anyhow::Result<()> {
+    let addresses = |settings: &AgentSettings| settings.failover.as_ref().map(|f| (f.api_address, f.pool));
+    if addresses(previous) == addresses(next) { Ok(()) } else { release_addresses(previous) }
+}
+
+/// Fails if a virtual address is this machine's own. Returns those of the API's and the pool's first that it cannot hold.
+pub(super) fn validate(settings: &Failover) -> anyhow::Result<Vec<Ipv4Addr>> {
+    let all = list()?;
+    for own in all.iter().filter(|own| own.netmask != Ipv4Addr::BROADCAST) {
+        ensure!(
+            !settings.is_virtual(own.address),
+            "{} is this machine's own address, so it cannot be virtual",
+            own.address
+        );
+    }
+    let addresses = settings.api_address.into_iter().chain(settings.pool.map(|pool| pool.cidr().first()));
+    Ok(addresses.filter(|address| !all.iter().any(|link| link.is_on_link(*address))).collect())
+}
+
+/// Adds an address to its interface.
+pub fn add(assignment: &Assignment) -> anyhow::Result<()> {
+    let mut netlink = Netlink::open()?;
+    let link = netlink.link(&assignment.interface)?;
+    Ok(netlink.add_address(link.index, IpAddr::V4(assignment.address).into())?)
+}
+
+/// Removes an address from its interface.
+pub fn remove(assignment: &Assignment) -> anyhow::Result<()> {
+    let mut netlink = Netlink::open()?;
+    let link = netlink.link(&assignment.interface)?;
+    Ok(netlink.delete_address(link.index, IpAddr::V4(assignment.address).into())?)
+}
+
+/// Makes the neighbours replace the previous holder's MAC address.
+pub fn announce(Assignment { interface, address, .. }: &Assignment) -> anyhow::Result<()> {
+    let mut entries = getifaddrs()?.filter(|entry| entry.interface_name == *interface);
+    let link = entries.find_map(|entry| entry.address?.as_link_addr().copied()).context("the interface is gone")?;
+    let mac = link.addr().context("the interface has no MAC address")?;
+    let socket = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)?;
+    sendto(socket.as_raw_fd(), &announcement(mac, *address), &link, MsgFlags::empty())?;
+    Ok(())
+}
+
+/// An Ethernet broadcast with an ARP Announcement (RFC 5227, section 2.3).
+fn announcement(mac: [u8; 6], address: Ipv4Addr) -> Vec<u8> {
+    // ARP; for Ethernet and IPv4, with their address lengths; a request.
+    const HEADER: [u8; 10] = [0x08, 0x06, 0, 1, 0x08, 0x00, 6, 4, 0, 1];
+    [&[0xff; 6][..], &mac, &HEADER, &mac, &address.octets(), &[0; 6], &address.octets()].concat()
+}
