@@ -11,6 +11,8 @@ use trireme_database::DatabaseArgs;
 use trireme_service::args::parse_duration;
 use trireme_service::{CommonArgs, ServingArgs};
 
+use crate::address_pool::AddressPool;
+
 /// Provides load balancers for Services, and syncs Nodes with their cloud instances.
 #[derive(Debug, Parser)]
 #[command(name = "trireme-cloud-controller", version)]
@@ -69,9 +71,10 @@ pub(crate) struct LocalArgs {
     /// Zone of the instances
     #[arg(long, value_name = "NAME", default_value = "local-a", value_parser = parse_zone)]
     pub(crate) zone: String,
-    /// Addresses for load balancers: one range, or one of each family; without it Services are not managed
-    #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_cidr)]
-    pub(crate) load_balancer_pool: Vec<IpNet>,
+    /// Addresses for load balancers: a CIDR or an IPv4 range such as 192.0.2.200-220, or one of each family; without it
+    /// Services are not managed
+    #[arg(long, value_name = "RANGE", value_delimiter = ',')]
+    pub(crate) load_balancer_pool: Vec<AddressPool>,
     /// Route load balancer addresses from this host to the nodes; false only allocates them
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true,
         default_missing_value = "true", action = clap::ArgAction::Set)]
@@ -101,12 +104,15 @@ impl Args {
             "--load-balancer-interface has no effect with --load-balancer-routes=false"
         );
         let pools = &self.local.load_balancer_pool;
-        for (flag, ranges) in [("--cluster-cidr", &self.cluster_cidr), ("--load-balancer-pool", pools)] {
-            let ipv4 = ranges.iter().filter(|range| range.addr().is_ipv4()).count();
+        for (flag, ranges) in [
+            ("--cluster-cidr", Vec::from_iter(self.cluster_cidr.iter().map(IpNet::addr))),
+            ("--load-balancer-pool", pools.iter().map(|pool| pool.first()).collect()),
+        ] {
+            let ipv4 = ranges.iter().filter(|first| first.is_ipv4()).count();
             anyhow::ensure!(ipv4 <= 1 && ranges.len() - ipv4 <= 1, "{flag} takes at most one range of each family");
         }
         anyhow::ensure!(
-            self.local.load_balancer_interface.is_none() || pools.iter().all(|pool| pool.addr().is_ipv4()),
+            self.local.load_balancer_interface.is_none() || pools.iter().all(|pool| pool.is_ipv4()),
             "--load-balancer-interface announces only an IPv4 pool"
         );
         let needs_provider = [
@@ -181,6 +187,7 @@ mod tests {
             ("--cloud-provider=none --load-balancer-pool=10.0.0.0/24", "--load-balancer-pool"),
             ("--cloud-provider=local --load-balancer-pool=fd00::/64,fd01::/64", "--load-balancer-pool"),
             ("--cloud-provider=local --load-balancer-pool=fd00::/64 --load-balancer-interface=a", "-interface"),
+            ("--cloud-provider=local --load-balancer-pool=10.0.0.1-9,10.0.1.0/24", "--load-balancer-pool"),
             ("--cloud-provider=local --publish=80=127.0.0.1:8080", "--load-balancer-pool"),
             ("--cloud-provider=local --load-balancer-pool=10.0.0.0/24 --publish=80:8080", "--publish"),
             ("--cloud-provider=local --load-balancer-pool=10.0.0.0/24 --load-balancer-interface=a\nb", "-interface"),

@@ -10,8 +10,10 @@
 //! Invariants:
 //! - Provider calls cannot be fenced, so each is idempotent by the object's UID.
 //! - An address in a Service's status is never given to another Service, regardless of the database's contents.
+//! - A load balancer neither gets nor keeps an address that a Node has.
 //! - A Node is deleted only if it is not Ready and its instance is known to be removed.
 
+mod address_pool;
 mod config;
 mod controllers;
 pub mod inventory;

@@ -76,6 +76,11 @@ pub(crate) trait NodeExt {
         internal.filter_map(|address| address.address.parse().ok())
     }
 
+    /// Its IP addresses of all types.
+    fn ips(&self) -> impl Iterator<Item = IpAddr> {
+        self.addresses().iter().filter_map(|address| address.address.parse().ok())
+    }
+
     /// Its first InternalIP in the family of a network.
     fn internal_ip_for(&self, network: IpNet) -> Option<IpAddr> {
         self.internal_ips().find(|address| address.is_ipv4() == network.addr().is_ipv4())

@@ -35,7 +35,7 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let services = Informer::<Service>::builder(&client).start(&tasks);
     let nodes = Informer::<Node>::builder(&client).start(&tasks);
     let provider = match args.cloud_provider {
-        ProviderName::Local => local::start(&args.local, services.store(), &tasks).await?,
+        ProviderName::Local => local::start(&args.local, services.store(), nodes.store(), &tasks).await?,
         ProviderName::None => Provider::default(),
     };
     metrics::counter!(provider::ERRORS_METRIC).increment(0);

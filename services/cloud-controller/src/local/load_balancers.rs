@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, PortStatus, Service};
 use trireme_client::Object as _;
 use trireme_service::actor::Address;
@@ -12,6 +11,7 @@ use trireme_service::actor::Address;
 use super::addresses::{self, Allocator};
 use super::publisher::{self, Publisher};
 use super::router::{self, Backend, Router};
+use crate::address_pool::AddressPool;
 use crate::inventory;
 use crate::objects::{NodeExt as _, ServiceExt as _, annotation};
 use crate::provider::{LoadBalancer, LoadBalancers, Rejected, Warning};
@@ -24,7 +24,7 @@ const PORT_CONFLICT: &str = "trireme.dev/PortConflict";
 
 /// The addresses of one family.
 pub(super) struct Pool {
-    pub(super) range: IpNet,
+    pub(super) range: AddressPool,
     pub(super) allocator: Address<Allocator>,
     pub(super) router: Address<Router>,
 }
@@ -84,7 +84,7 @@ impl LoadBalancers for LocalLoadBalancers {
 
 impl Pool {
     fn family(&self) -> &'static str {
-        if self.range.addr().is_ipv4() { "IPv4" } else { "IPv6" }
+        if self.range.is_ipv4() { "IPv4" } else { "IPv6" }
     }
 
     fn serves(&self, service: &Service) -> bool {
@@ -108,7 +108,7 @@ impl LocalLoadBalancers {
     async fn create(&self, service: &Service, nodes: &[Arc<Node>]) -> anyhow::Result<LoadBalancer> {
         let uid = || service.uid().to_owned();
         // The Service may have given up its second family.
-        let had_address = |pool: &Pool| service.ingress_addresses().any(|address| pool.range.contains(&address));
+        let had_address = |pool: &Pool| service.ingress_addresses().any(|address| pool.range.contains(address));
         for pool in self.pools.iter().filter(|pool| !pool.serves(service) && had_address(pool)) {
             pool.router.send(router::Change::Remove { uid: uid() }).await??;
             pool.allocator.send(addresses::Release { uid: uid() }).await??;
@@ -121,6 +121,10 @@ impl LocalLoadBalancers {
             if let Some(Rejected(message)) = allocation.unmet_request {
                 warnings
                     .push(Warning { reason: "AddressUnavailable", message: format!("Keeping {address}: {message}") });
+            }
+            if let Some((previous, node)) = allocation.ceded {
+                let message = format!("Replaced {previous} with {address}, because Node {node} has {previous}");
+                warnings.push(Warning { reason: "AddressChanged", message });
             }
             let published = match ingress.is_empty() {
                 true => self.publisher.send(publisher::Publish { service: service.clone(), address }).await?,
@@ -154,7 +158,7 @@ impl LocalLoadBalancers {
                 }
                 None => SocketAddr::new(node.internal_ips().next()?, PROXY_HEALTH_PORT),
             };
-            let next_hop = node.internal_ip_for(pool.range)?;
+            let next_hop = node.internal_ip_for(pool.range.first().into())?;
             Some(Backend { next_hop, check: health_check_node_port.map_or(proxy, |port| (next_hop, port).into()) })
         };
         Ok(nodes.iter().filter(|_| self.has_routes).filter_map(backend).collect())

@@ -21,7 +21,7 @@ mod table;
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Node, Service};
 use trireme_client::{Store, Tasks};
 
 use self::addresses::Allocator;
@@ -34,7 +34,12 @@ use crate::config::LocalArgs;
 use crate::provider::Provider;
 
 /// Starts the actors that the flags enable. It does not wait for the database.
-pub(crate) async fn start(args: &LocalArgs, services: Store<Service>, tasks: &Tasks) -> anyhow::Result<Provider> {
+pub(crate) async fn start(
+    args: &LocalArgs,
+    services: Store<Service>,
+    nodes: Store<Node>,
+    tasks: &Tasks,
+) -> anyhow::Result<Provider> {
     let mut provider = Provider { routes: Some(Arc::new(PodRoutes)), ..Provider::default() };
     if let Some(directory) = &args.instances_dir {
         provider.instances = Some(Arc::new(Inventory::start(directory, args)?));
@@ -44,7 +49,7 @@ pub(crate) async fn start(args: &LocalArgs, services: Store<Service>, tasks: &Ta
     }
     if !args.load_balancer_pool.is_empty() {
         let start = |&range| {
-            let allocator = Allocator::start(range, &args.database, services.clone())?;
+            let allocator = Allocator::start(range, &args.database, services.clone(), nodes.clone())?;
             anyhow::Ok(Pool { range, allocator, router: Router::start(range, args.load_balancer_interface.clone())? })
         };
         let pools = args.load_balancer_pool.iter().map(start).collect::<anyhow::Result<_>>()?;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use serde_json::json;
 use trireme_client::{
-    Action, Api, Client, EventRecorder, EventType, Object as _, ObjectKey, PatchParams, ReconcileError, Reconciler,
-    Store, Triggers, WorkQueue,
+    Action, Api, Change, Client, EventRecorder, EventType, Object as _, ObjectKey, PatchParams, ReconcileError,
+    Reconciler, Store, Triggers, WorkQueue,
 };
 
 use self::plan::{FINALIZER, NODES_KEY, ORPHANS_KEY};
@@ -25,11 +25,15 @@ const EVENT_REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
 const ORPHAN_CLEANUP_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) fn spawn(cluster: &Cluster, provider: Arc<dyn LoadBalancers>) {
-    let services = cluster.services.store();
+    let (services, nodes) = (cluster.services.store(), cluster.nodes.store());
+    let keys_for_node = {
+        let services = services.clone();
+        move |change: &Change<Node>| plan::keys_for_node(change, &services)
+    };
     let controller = cluster
         .controller("service")
-        .watch_changes(&cluster.services, move |change| plan::keys_for_service(change, &services))
-        .depends_on(&cluster.nodes, plan::keys_for_node)
+        .watch_changes(&cluster.services, move |change| plan::keys_for_service(change, &services, &nodes))
+        .depends_on(&cluster.nodes, keys_for_node)
         .initial_key(ObjectKey::cluster(ORPHANS_KEY))
         .skip_span_without_cause();
     let reconciler = ServiceController {

@@ -1,5 +1,8 @@
 //! Decides which changes need a sync, and which Nodes load balancers may use.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use k8s_openapi::api::core::v1::{Node, Service};
 use trireme_client::{Change, Object as _, ObjectKey, Store};
 
@@ -32,13 +35,27 @@ pub(super) fn needs_address_or_port(service: &Service) -> bool {
     service.is_pending() || service.wants_load_balancer() && (lacks_requested || lacks_port)
 }
 
+fn has_address(service: &Service, address: IpAddr) -> bool {
+    service.wants_load_balancer() && service.ingress_addresses().any(|own| own == address)
+}
+
 /// The keys to sync after a change: the Service's own first, then those of Services that may use what it released.
-pub(super) fn keys_for_service(change: &Change<Service>, services: &Store<Service>) -> Vec<ObjectKey> {
+pub(super) fn keys_for_service(
+    change: &Change<Service>,
+    services: &Store<Service>,
+    nodes: &Store<Node>,
+) -> Vec<ObjectKey> {
     let (own_key, may_release) = match change {
         Change::Added(service) => (is_managed(service).then(|| service.key()), false),
         Change::Updated { old, new } => {
             let lost_ingress = !old.ingress().is_empty() && old.ingress() != new.ingress();
-            (needs_sync(old, new).then(|| new.key()), lost_ingress || has_finalizer(old) && !has_finalizer(new))
+            // A Node may have appeared between the allocation of an address and its status.
+            let is_contested = old.ingress() != new.ingress()
+                && nodes.list().iter().any(|node| node.ips().any(|address| has_address(new, address)));
+            (
+                (is_contested || needs_sync(old, new)).then(|| new.key()),
+                lost_ingress || has_finalizer(old) && !has_finalizer(new),
+            )
         }
         Change::Deleted(service) => {
             let is_load_balancer = service.spec.as_ref().is_some_and(|s| s.type_.as_deref() == Some("LoadBalancer"));
@@ -73,7 +90,7 @@ pub(super) fn is_eligible(node: &Node) -> bool {
     label(node, EXCLUDE_LABEL).is_none_or(is_false) && !node.has_taint(TO_BE_DELETED_TAINT) && !node.is_deleting()
 }
 
-pub(super) fn keys_for_node(change: &Change<Node>) -> Vec<ObjectKey> {
+pub(super) fn keys_for_node(change: &Change<Node>, services: &Store<Service>) -> Vec<ObjectKey> {
     let is_relevant = match change {
         Change::Added(node) | Change::Deleted(node) => is_eligible(node),
         Change::Updated { old, new } => {
@@ -82,7 +99,26 @@ pub(super) fn keys_for_node(change: &Change<Node>) -> Vec<ObjectKey> {
                 || !old.internal_ips().eq(new.internal_ips())
         }
     };
-    Vec::from_iter(is_relevant.then(|| ObjectKey::cluster(NODES_KEY)))
+    let mut keys = keys_for_node_addresses(change, services);
+    keys.extend(is_relevant.then(|| ObjectKey::cluster(NODES_KEY)));
+    keys
+}
+
+/// The Services that have an address which the Node has gained, and those that may use one which it has lost.
+fn keys_for_node_addresses(change: &Change<Node>, services: &Store<Service>) -> Vec<ObjectKey> {
+    let (old, new): (BTreeSet<IpAddr>, BTreeSet<IpAddr>) = match change {
+        Change::Added(node) => (BTreeSet::new(), node.ips().collect()),
+        Change::Updated { old, new } => (old.ips().collect(), new.ips().collect()),
+        Change::Deleted(node) => (node.ips().collect(), BTreeSet::new()),
+    };
+    if old == new {
+        return Vec::new();
+    }
+    let is_affected = |service: &Service| {
+        new.difference(&old).any(|address| has_address(service, *address))
+            || !old.is_subset(&new) && needs_address_or_port(service)
+    };
+    services.list().iter().filter(|service| is_affected(service)).map(|service| service.key()).collect()
 }
 
 #[cfg(test)]
@@ -107,12 +143,20 @@ mod tests {
         json!({"type": "LoadBalancer"})
     }
 
+    /// It is excluded from load balancers, which does not free its address.
+    fn node(address: &str) -> Node {
+        let status = json!({"addresses": [{"type": "InternalIP", "address": address}]});
+        from_json(&json!({"metadata": {"name": "w", "labels": {EXCLUDE_LABEL: ""}}, "status": status}))
+    }
+
+    fn others() -> Store<Service> {
+        let pending = service("pending", &[FINALIZER], load_balancer(), None);
+        Store::of(Vec::new(), [pending, service("served", &[FINALIZER], load_balancer(), Some("10.0.0.9"))])
+    }
+
     fn key_names(change: &Change<Service>) -> Vec<String> {
-        let others = [
-            service("pending", &[FINALIZER], load_balancer(), None),
-            service("served", &[FINALIZER], load_balancer(), Some("10.0.0.9")),
-        ];
-        keys_for_service(change, &Store::of(Vec::new(), others)).into_iter().map(|key| key.name).collect()
+        let nodes = Store::of(Vec::new(), [node("10.0.0.7")]);
+        keys_for_service(change, &others(), &nodes).into_iter().map(|key| key.name).collect()
     }
 
     fn updated(old: &Service, new: &Service) -> Vec<String> {
@@ -146,6 +190,21 @@ mod tests {
         assert_eq!(updated(&provisioned, &retyped), ["a", "pending"]);
         assert_eq!(updated(&retyped, &cleaned), ["pending"]);
         assert_eq!(key_names(&Change::Deleted(Arc::new(provisioned))), [ORPHANS_KEY, "pending"]);
+    }
+
+    #[test]
+    fn a_service_is_synced_when_a_node_takes_or_frees_an_address() {
+        let names = |change| Vec::from_iter(keys_for_node(&change, &others()).into_iter().map(|key| key.name));
+        let [elsewhere, conflicting] = ["10.0.0.8", "10.0.0.9"].map(|address| Arc::new(node(address)));
+        assert!(names(Change::Added(elsewhere.clone())).is_empty());
+        assert!(names(Change::Updated { old: conflicting.clone(), new: conflicting.clone() }).is_empty());
+        assert_eq!(names(Change::Added(conflicting.clone())), ["served"]);
+        assert_eq!(names(Change::Deleted(conflicting.clone())), ["pending"]);
+        assert!(names(Change::Updated { old: elsewhere, new: conflicting }).contains(&"served".to_owned()));
+
+        let [pending, late] =
+            [None, Some("10.0.0.7")].map(|address| service("a", &[FINALIZER], load_balancer(), address));
+        assert_eq!(updated(&pending, &late), ["a"]);
     }
 
     #[test]

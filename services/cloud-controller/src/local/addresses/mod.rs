@@ -3,6 +3,8 @@
 //! An address is taken if it is in a Service's status, in the database, or in this actor's memory. The status survives
 //! the loss of the database. The database covers the time between an allocation and its status, across restarts and
 //! leaders, and memory covers that time if the database is lost meanwhile.
+//!
+//! A Node's address is taken too, even from a Service that had it first.
 
 mod plan;
 mod sql;
@@ -11,14 +13,14 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use actix::{Actor, ActorFutureExt as _, AtomicResponse, Handler, Message, WrapFuture as _};
-use ipnet::IpNet;
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Node, Service};
 use trireme_client::{Object as _, Store};
 use trireme_database::DatabaseArgs;
 use trireme_service::actor::{self, Address, Limits};
 
 use self::plan::{Allocations, Pool};
 use super::table::Table;
+use crate::address_pool::AddressPool;
 use crate::objects::ServiceExt as _;
 use crate::provider::Rejected;
 
@@ -28,6 +30,7 @@ pub(super) struct Allocator {
     table: Table,
     sql: &'static sql::Schema,
     services: Store<Service>,
+    nodes: Store<Node>,
     allocated: Allocations,
 }
 
@@ -41,6 +44,8 @@ pub(super) struct Allocation {
     pub(super) address: IpAddr,
     /// Why the Service keeps this address although its `loadBalancerIP` names another.
     pub(super) unmet_request: Option<Rejected>,
+    /// The address that the Service had, and the Node that has it now.
+    pub(super) ceded: Option<(IpAddr, String)>,
 }
 
 #[derive(Message)]
@@ -58,14 +63,20 @@ pub(super) struct Retain {
 }
 
 impl Allocator {
-    pub(super) fn start(pool: IpNet, args: &DatabaseArgs, services: Store<Service>) -> anyhow::Result<Address<Self>> {
-        let sql = if pool.addr().is_ipv4() { &sql::IPV4 } else { &sql::IPV6 };
+    pub(super) fn start(
+        pool: AddressPool,
+        args: &DatabaseArgs,
+        services: Store<Service>,
+        nodes: Store<Node>,
+    ) -> anyhow::Result<Address<Self>> {
+        let sql = if pool.is_ipv4() { &sql::IPV4 } else { &sql::IPV6 };
         let table = Table::open(args, sql.name, sql.migrations)?;
         let create = move || Self {
             pool: Pool(pool),
             table: table.clone(),
             sql,
             services: services.clone(),
+            nodes: nodes.clone(),
             allocated: Allocations::new(),
         };
         Ok(actor::spawn("allocator", create, Limits::default()))
@@ -82,19 +93,22 @@ impl Handler<Allocate> for Allocator {
     fn handle(&mut self, Allocate(service): Allocate, _: &mut Self::Context) -> Self::Result {
         let (pool, table, sql, allocated) = (self.pool, self.table.clone(), self.sql, self.allocated.clone());
         let (uid, services) = (service.uid().to_owned(), self.services.list());
+        let nodes = plan::node_addresses(&self.nodes.list());
         let allocate = async move {
             let current = pool.current_address(&service, &services);
+            let ceded = current.and_then(|address| Some((address, nodes.get(&address)?.clone())));
+            let current = current.filter(|_| ceded.is_none());
             // Skip the database, so that existing load balancers recover from a restart during a database outage.
             if let Some(address) = current.filter(|address| pool.matches_requested_ip(*address, &service)) {
-                return Ok(Allocation { address, unmet_request: None });
+                return Ok(Allocation { address, unmet_request: None, ceded });
             }
             let stored = table.run(async |db| sql.load(db).await).await?;
-            match (pool.choose(&service, &services, &[&allocated, &stored]), current) {
+            match (pool.choose(&service, &services, &nodes, &[&allocated, &stored]), current) {
                 (Ok(address), _) => {
                     table.run(async |db| sql.insert(db, service.uid(), address).await).await?;
-                    Ok(Allocation { address, unmet_request: None })
+                    Ok(Allocation { address, unmet_request: None, ceded })
                 }
-                (Err(rejected), Some(address)) => Ok(Allocation { address, unmet_request: Some(rejected) }),
+                (Err(rejected), Some(address)) => Ok(Allocation { address, unmet_request: Some(rejected), ceded }),
                 (Err(rejected), None) => Err(rejected.into()),
             }
         };
@@ -152,13 +166,43 @@ mod tests {
     use super::*;
     use crate::from_json;
 
-    #[tokio::test]
-    async fn allocations_survive_a_panic() {
-        let directory = tempfile::tempdir().unwrap();
+    fn start(directory: &tempfile::TempDir, pool: &str, nodes: Vec<Node>) -> Address<Allocator> {
         let url = format!("sqlite:{}", directory.path().join("cloud.db").display());
         let database = DatabaseArgs { database_url: Some(url), database_password_file: None };
         let services = Store::of(Vec::new(), Vec::<Service>::new());
-        let allocator = Allocator::start("10.0.0.0/29".parse().unwrap(), &database, services).unwrap();
+        Allocator::start(pool.parse().unwrap(), &database, services, Store::of(Vec::new(), nodes)).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_service_cedes_its_address_to_a_node() {
+        let directory = tempfile::tempdir().unwrap();
+        let addresses = json!([{"type": "Hostname", "address": "w"}, {"type": "ExternalIP", "address": "10.0.0.1"}]);
+        let node = from_json(&json!({"metadata": {"name": "w"}, "status": {"addresses": addresses}}));
+        let allocator = start(&directory, "10.0.0.1-2", vec![node]);
+        let allocate = async |name: &str, requested_ip: &str| {
+            let service = from_json(&json!({
+                "metadata": {"namespace": "default", "name": name, "uid": name},
+                "spec": {"type": "LoadBalancer", "loadBalancerIP": requested_ip},
+                "status": {"loadBalancer": {"ingress": [{"ip": "10.0.0.1"}]}},
+            }));
+            allocator.send(Allocate(service)).await.unwrap().map_err(|error| error.downcast::<Rejected>().unwrap().0)
+        };
+        assert_eq!(allocate("a", "10.0.0.1").await.unwrap_err(), "loadBalancerIP 10.0.0.1 is in use by Node w");
+        let ceded = Some(([10, 0, 0, 1].into(), "w".to_owned()));
+        assert_eq!(
+            allocate("a", "").await,
+            Ok(Allocation { address: [10, 0, 0, 2].into(), unmet_request: None, ceded })
+        );
+        assert_eq!(
+            allocate("b", "").await.unwrap_err(),
+            "the address pool 10.0.0.1-10.0.0.2 is exhausted; Node w has 10.0.0.1"
+        );
+    }
+
+    #[tokio::test]
+    async fn allocations_survive_a_panic() {
+        let directory = tempfile::tempdir().unwrap();
+        let allocator = start(&directory, "10.0.0.0/29", Vec::new());
         let allocate = async |name: &str| {
             let metadata = json!({"namespace": "default", "name": name, "uid": name});
             let service = from_json(&json!({"metadata": metadata, "spec": {"type": "LoadBalancer"}}));

@@ -4,25 +4,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ipnet::IpNet;
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Node, Service};
 use trireme_client::Object as _;
 
-use crate::objects::ServiceExt as _;
+use crate::address_pool::AddressPool;
+use crate::objects::{NodeExt as _, ServiceExt as _};
 use crate::provider::Rejected;
 
 /// Addresses by the UID of their Service.
 pub(super) type Allocations = BTreeMap<String, IpAddr>;
+/// The names of Nodes by their addresses.
+pub(super) type NodeAddresses = BTreeMap<IpAddr, String>;
 
 #[derive(Clone, Copy)]
-pub(super) struct Pool(pub(super) IpNet);
+pub(super) struct Pool(pub(super) AddressPool);
+
+pub(super) fn node_addresses(nodes: &[Arc<Node>]) -> NodeAddresses {
+    nodes.iter().flat_map(|node| node.ips().map(move |address| (address, node.name().to_owned()))).collect()
+}
 
 impl Pool {
     /// The Service's `loadBalancerIP`, unless that is meant for its other family.
     fn requested_ip(self, service: &Service) -> Option<&str> {
         let spec = service.spec.as_ref()?;
         let is_dual_stack = spec.ip_families.as_ref().is_some_and(|families| families.len() > 1);
-        let is_other_family = |address: IpAddr| is_dual_stack && address.is_ipv4() != self.0.addr().is_ipv4();
+        let is_other_family = |address: IpAddr| is_dual_stack && address.is_ipv4() != self.0.is_ipv4();
         spec.load_balancer_ip.as_deref().filter(|text| !text.is_empty() && !text.parse().is_ok_and(is_other_family))
     }
 
@@ -31,20 +37,10 @@ impl Pool {
         self.requested_ip(service).is_none_or(|text| text.parse() == Ok(address))
     }
 
-    /// Whether the address is in the pool, and not its first or last one. A pool of one or two addresses uses all.
-    fn has(self, address: &IpAddr) -> bool {
-        let is_reserved = [self.0.network(), self.0.broadcast()].contains(address);
-        self.0.contains(address) && (!is_reserved || self.0.max_prefix_len() - self.0.prefix_len() <= 1)
-    }
-
-    fn addresses(self) -> impl Iterator<Item = IpAddr> {
-        self.0.hosts().filter(move |address| self.has(address))
-    }
-
     /// The address in the Service's status, if it may keep it. Of two Services that were restored with the same
     /// address, the older one does.
     pub(super) fn current_address(self, service: &Service, services: &[Arc<Service>]) -> Option<IpAddr> {
-        let address = service.ingress_addresses().find(|address| self.has(address))?;
+        let address = service.ingress_addresses().find(|address| self.0.is_usable(*address))?;
         let creation_order = |svc: &Service| (svc.metadata.creation_timestamp.clone(), svc.uid().to_owned());
         let mut sharing = services.iter().filter(|other| other.ingress_addresses().any(|other| other == address));
         (!sharing.any(|other| other.wants_load_balancer() && creation_order(other) < creation_order(service)))
@@ -56,6 +52,7 @@ impl Pool {
         self,
         service: &Service,
         services: &[Arc<Service>],
+        nodes: &NodeAddresses,
         allocations: &[&Allocations],
     ) -> Result<IpAddr, Rejected> {
         let mut holders: BTreeMap<IpAddr, &str> = BTreeMap::new();
@@ -70,17 +67,27 @@ impl Pool {
         let pool = self.0;
         let Some(text) = self.requested_ip(service) else {
             let previous = allocations.iter().filter_map(|allocations| allocations.get(service.uid()).copied());
-            let mut candidates = previous.filter(|address| self.has(address)).chain(self.addresses());
-            let free = candidates.find(|address| !holders.contains_key(address));
-            return free.ok_or_else(|| Rejected(format!("the address pool {pool} is exhausted")));
+            let mut candidates = previous.filter(|address| self.0.is_usable(*address)).chain(pool.addresses());
+            let free = candidates.find(|address| !holders.contains_key(address) && !nodes.contains_key(address));
+            return free.ok_or_else(|| self.exhausted(nodes));
         };
-        let Some(address) = text.parse().ok().filter(|address| self.has(address)) else {
+        let Some(address) = text.parse().ok().filter(|address| self.0.is_usable(*address)) else {
             return Err(Rejected(format!("loadBalancerIP {text:?} is not a usable address of the pool {pool}")));
         };
+        if let Some(node) = nodes.get(&address) {
+            return Err(Rejected(format!("loadBalancerIP {address} is in use by Node {node}")));
+        }
         let Some(holder) = holders.get(&address) else { return Ok(address) };
         let holder = services.iter().find(|other| other.uid() == *holder);
         let holder = holder.map_or("a deleted Service".to_owned(), |holder| format!("Service {}", holder.key()));
         Err(Rejected(format!("loadBalancerIP {address} is in use by {holder}")))
+    }
+
+    /// Names a Node in the pool, since the Services alone would not explain why no address is left.
+    fn exhausted(self, nodes: &NodeAddresses) -> Rejected {
+        let node = nodes.iter().find(|(address, _)| self.0.is_usable(**address));
+        let node = node.map(|(address, name)| format!("; Node {name} has {address}"));
+        Rejected(format!("the address pool {} is exhausted{}", self.0, node.unwrap_or_default()))
     }
 }
 
@@ -137,15 +144,12 @@ mod tests {
 
     fn choose(requested_ip: &str, others: &[Arc<Service>], rows: &[(&str, u8)]) -> Result<IpAddr, String> {
         pool()
-            .choose(&service("new", requested_ip, None), others, &[&allocations(rows)])
+            .choose(&service("new", requested_ip, None), others, &NodeAddresses::new(), &[&allocations(rows)])
             .map_err(|Rejected(message)| message)
     }
 
     #[test]
     fn network_and_broadcast_addresses_are_not_allocated() {
-        assert!(pool().addresses().eq([address(1), address(2)]));
-        assert!(Pool("10.0.0.7/32".parse().unwrap()).addresses().eq([address(7)]));
-        assert_eq!(Pool("fd00::/64".parse().unwrap()).addresses().next(), "fd00::1".parse().ok());
         assert_eq!(choose("", &[], &[("a", 1), ("b", 2)]).unwrap_err(), "the address pool 10.0.0.0/30 is exhausted");
     }
 
@@ -167,6 +171,14 @@ mod tests {
     }
 
     #[test]
+    fn the_address_of_a_node_is_skipped_even_if_it_was_allocated() {
+        let nodes = [(address(1), "w".to_owned())].into();
+        for rows in [allocations(&[]), allocations(&[("new", 1)])] {
+            assert_eq!(pool().choose(&service("new", "", None), &[], &nodes, &[&rows]), Ok(address(2)));
+        }
+    }
+
+    #[test]
     fn a_requested_address_must_be_in_the_pool() {
         assert_eq!(choose("10.0.0.2", &[], &[]), Ok(address(2)));
         for text in ["10.0.0.3", "192.0.2.1", "fd00::1", "web"] {
@@ -177,8 +189,11 @@ mod tests {
     #[test]
     fn a_dual_stack_service_requests_the_address_of_one_family() {
         let service = from_json(&json!({"spec": {"ipFamilies": ["IPv4", "IPv6"], "loadBalancerIP": "fd00::7"}}));
-        assert_eq!(pool().choose(&service, &[], &[]), Ok(address(1)));
-        assert_eq!(Pool("fd00::/64".parse().unwrap()).choose(&service, &[], &[]).ok(), "fd00::7".parse().ok());
+        assert_eq!(pool().choose(&service, &[], &NodeAddresses::new(), &[]), Ok(address(1)));
+        assert_eq!(
+            Pool("fd00::/64".parse().unwrap()).choose(&service, &[], &NodeAddresses::new(), &[]).ok(),
+            "fd00::7".parse().ok()
+        );
     }
 
     #[test]

@@ -7,6 +7,8 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use trireme_netlink::{Netlink, Route, Rule};
 
+use crate::address_pool::AddressPool;
+
 /// Marks the load balancers' routes. No routing daemon uses this number.
 const PROTOCOL: u8 = 118;
 /// The routing table that ARP requests are looked up in, and the priority of its rule.
@@ -19,9 +21,9 @@ const IP_PROTOCOLS: [u8; 3] = [6, 17, 132];
 pub(super) type Routes = BTreeMap<IpAddr, BTreeSet<IpAddr>>;
 
 /// The pool's addresses that have a route.
-pub(super) fn routed(pool: IpNet) -> io::Result<Vec<IpAddr>> {
+pub(super) fn routed(pool: AddressPool) -> io::Result<Vec<IpAddr>> {
     let routes = Netlink::open()?.routes()?.into_iter();
-    let own = routes.filter(|route| route.protocol == PROTOCOL && pool.contains(&route.destination));
+    let own = routes.filter(|route| route.protocol == PROTOCOL && pool.contains(route.destination.addr()));
     Ok(own.map(|route| route.destination.addr()).collect())
 }
 

@@ -11,18 +11,18 @@ use std::time::Duration;
 
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, AtomicResponse, Handler, Message, WrapFuture as _};
 use anyhow::Context as _;
-use ipnet::IpNet;
 use trireme_service::actor::{self, Address, Limits};
 
 pub(super) use self::health::Backend;
 use self::health::Health;
 use self::kernel::Routes;
+use crate::address_pool::AddressPool;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Programs the routes of one pool.
 pub(super) struct Router {
-    pool: IpNet,
+    pool: AddressPool,
     /// The interface on which proxy ARP is set up for the addresses.
     interface: Option<String>,
     /// Each load balancer's address and backends, by the UID of its Service.
@@ -61,10 +61,11 @@ pub(super) struct Retain {
 }
 
 impl Router {
-    pub(super) fn start(pool: IpNet, interface: Option<String>) -> anyhow::Result<Address<Self>> {
+    pub(super) fn start(pool: AddressPool, interface: Option<String>) -> anyhow::Result<Address<Self>> {
         if let Some(interface) = &interface {
-            kernel::set_up_proxy_arp(pool, interface)
-                .with_context(|| format!("failed to set up {interface}, which needs NET_ADMIN"))?;
+            let result =
+                pool.networks().into_iter().try_for_each(|network| kernel::set_up_proxy_arp(network, interface));
+            result.with_context(|| format!("failed to set up {interface}, which needs NET_ADMIN"))?;
         }
         let create = move || Self {
             pool,
