@@ -9,6 +9,7 @@
 //! `trireme up`, `join` and `node` gather the facts and write the files, and the agent runs the processes. A new service
 //! is one entry in [`COMPONENTS`].
 
+mod address_range;
 pub mod bus;
 mod components;
 pub mod containerd;
@@ -24,6 +25,7 @@ mod replacements;
 mod schema;
 mod setting;
 pub mod spec;
+mod yaml;
 
 pub use components::{COMPONENTS, Component, Port, SHARED_PORTS, Scope, cleanup_commands, ports, store_port_name};
 pub use machine::{Container, ControlPlane, Machine, Member, Node, Role, Worker};

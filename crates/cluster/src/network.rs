@@ -10,12 +10,15 @@ use std::{
 use anyhow::ensure;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use trireme_machinery::cidr::Cidr;
+
+use crate::address_range::AddressRange;
 
 /// The Pod range of an IPv4 cluster that specifies none.
 pub const DEFAULT_POD_CIDR: &str = "10.244.0.0/16";
 /// The first groups of every bridge's IPv6 network, a unique local prefix.
 const BRIDGE_PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd74, 0x7269, 0, 0, 0, 0, 0, 0);
+/// The addresses of a /16.
+const MAX_POOL_SIZE: u64 = 1 << 16;
 
 const PODS: RangeRules =
     RangeRules { field: "podCIDR", ipv4: (DEFAULT_POD_CIDR, 8..=24), ipv6: ("fd00:10:244::/56", 48..=64) };
@@ -46,8 +49,9 @@ pub struct Network {
     /// `fd00:10:96::/112`. DNS gets the tenth address.
     #[serde(rename = "serviceCIDR", skip_serializing_if = "Option::is_none")]
     pub service_cidr: Option<Ranges>,
-    /// A CIDR of free IPv4 addresses of the machines' LAN, for load balancers. By default, load balancers get addresses
-    /// that only the cluster's machines reach.
+    /// Free IPv4 addresses of the machines' LAN, for load balancers: a CIDR, or an inclusive range such as
+    /// `192.0.2.200-192.0.2.220` or `192.0.2.200-220`. By default, load balancers get addresses that only the cluster's
+    /// machines reach.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load_balancer_pool: Option<AddressRange>,
     /// How the proxies implement Services.
@@ -89,12 +93,6 @@ pub struct Ranges {
     primary: IpNet,
     secondary: Option<IpNet>,
 }
-
-/// An IPv4 network in CIDR notation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(try_from = "String", into = "String")]
-pub struct AddressRange(Cidr);
 
 /// The IPv6 address that goes with an IPv4 address on a cluster's bridge. A /24 corresponds to a /64.
 #[must_use]
@@ -162,14 +160,11 @@ impl Network {
         }
         let overlaps = pods.iter().any(|range| services.overlaps(range));
         ensure!(!overlaps, "network.podCIDR {pods} overlaps network.serviceCIDR {services}");
-        if let Some(AddressRange(pool)) = self.load_balancer_pool {
-            let pool = IpNet::new(pool.first().into(), pool.bits())?;
-            check_prefix("loadBalancerPool", pool, &(16..=32))?;
+        if let Some(pool) = self.load_balancer_pool {
+            ensure!(pool.size() <= MAX_POOL_SIZE, "network.loadBalancerPool {pool} is larger than a /16");
             ensure!(pods.family() != IpFamily::Ipv6, "network.loadBalancerPool needs a cluster with IPv4");
-            ensure!(
-                !pods.overlaps(pool) && !services.overlaps(pool),
-                "network.loadBalancerPool overlaps another range"
-            );
+            let overlaps = pods.iter().chain(services.iter()).any(|range| pool.overlaps(range));
+            ensure!(!overlaps, "network.loadBalancerPool overlaps another range");
         }
         Ok(Self { ip_family: None, pod_cidr: Some(pods), service_cidr: Some(services), ..self })
     }
@@ -250,36 +245,6 @@ impl fmt::Display for Ranges {
     }
 }
 
-// === impl AddressRange ===
-
-impl AddressRange {
-    /// The network.
-    #[must_use]
-    pub fn cidr(self) -> Cidr {
-        self.0
-    }
-}
-
-impl TryFrom<String> for AddressRange {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse().map(Self).map_err(|_| "expected an IPv4 range, such as 10.244.0.0/16".to_owned())
-    }
-}
-
-impl From<AddressRange> for String {
-    fn from(range: AddressRange) -> Self {
-        range.to_string()
-    }
-}
-
-impl fmt::Display for AddressRange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -312,6 +277,13 @@ mod tests {
     }
 
     #[test]
+    fn only_the_addresses_of_a_pool_count_and_not_its_covering_network() {
+        for pool in ["10.97.255.250-10.98.0.5", "172.16.0.0/16", "172.16.0.1-172.17.0.0"] {
+            resolve(&format!("{{loadBalancerPool: {pool}}}"), None).unwrap();
+        }
+    }
+
+    #[test]
     fn contradictions_are_rejected() {
         for (text, expected) in [
             ("{ipFamily: dual, podCIDR: 10.0.0.0/16}", "does not match"),
@@ -321,6 +293,10 @@ mod tests {
             ("{podCIDR: 'fd00:10:96::/56'}", "overlaps network.serviceCIDR"),
             ("{podCIDR: 'fd74:7269::/56'}", "reserved for nodes"),
             ("{ipFamily: ipv6, loadBalancerPool: 192.0.2.0/28}", "needs a cluster with IPv4"),
+            ("{loadBalancerPool: 172.16.0.0/15}", "larger than a /16"),
+            ("{loadBalancerPool: 172.16.0.0-172.17.0.0}", "larger than a /16"),
+            ("{loadBalancerPool: 10.95.255.250-10.96.0.0}", "overlaps another range"),
+            ("{podCIDR: 172.16.1.0/24, loadBalancerPool: 172.16.0.9-172.16.2.9}", "overlaps another range"),
         ] {
             let error = resolve(text, None).unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");

@@ -18,7 +18,9 @@ const INTRODUCTION: &str = "\
 <!-- Generated from crates/cluster by `cargo xtask reference`. Do not edit. -->
 
 The specification describes a cluster in one YAML or JSON file, which [`trireme up --config FILE`](../start/up.md) applies.
-Only `version` is required. An unknown field is an error that names its line, and relative paths are relative to the file.
+Only `version` is required. Relative paths are relative to the file. A section or a list that has no entries, for example
+because they are commented out, has its defaults. The file may contain `---` and empty documents, but only one document with
+content. An unknown, repeated or invalid field is an error that names the field and its line.
 
 Editors that use the YAML language server complete and check the file against its [JSON Schema](cluster.schema.json).
 The comment in the first line gives the path of the schema, relative to the file.
@@ -102,21 +104,24 @@ fn render(prefix: &str, schema: &Value) -> String {
     table + &sections
 }
 
+fn has_type(value: &Value, name: &str) -> bool {
+    match name {
+        "null" => value.is_null(),
+        "boolean" => value.is_boolean(),
+        "integer" => value.is_i64(),
+        "string" => value.is_string(),
+        "array" => value.is_array(),
+        "object" => value.is_object(),
+        _ => panic!("the type {name} is not implemented"),
+    }
+}
+
 /// Validates a value by JSON Schema's rules. It panics on a keyword that it does not implement.
 fn is_valid(schema: &Value, value: &Value) -> bool {
     let fields = || value.as_object().into_iter().flatten();
-    let type_of_value = match value {
-        Value::Null => "null",
-        Value::Bool(_) => "boolean",
-        Value::Number(number) if number.is_f64() => "number",
-        Value::Number(_) => "integer",
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Object(_) => "object",
-    };
     schema.as_object().unwrap().iter().all(|(keyword, rule)| match keyword.as_str() {
         "$schema" | "title" | "description" | "default" | "format" => true,
-        "type" => types(schema).any(|name| name == type_of_value),
+        "type" => types(schema).any(|name| has_type(value, name)),
         "const" => rule == value,
         "enum" => items(rule).any(|allowed| allowed == value),
         "minimum" => !value.is_number() || value.as_f64() >= rule.as_f64(),
@@ -188,5 +193,58 @@ fn the_schema_and_the_parser_reject_the_same_mistakes() {
     ] {
         assert!(!is_valid(&schema, &mistake), "{mistake}");
         assert!(Spec::parse(&mistake.to_string()).and_then(|spec| spec.resolve(None)).is_err(), "{mistake}");
+    }
+}
+
+/// The path and the schema of every field, section and list item.
+fn all_fields(path: &str, schema: &Value) -> Vec<(String, Value)> {
+    let fields = schema["properties"].as_object().into_iter().flatten();
+    let fields = fields.map(|(name, field)| (format!("{path}.{name}").trim_start_matches('.').to_owned(), field));
+    let item = schema.get("items").map(|item| (format!("{path}[0]"), item));
+    let with_descendants = |(path, schema): (String, &Value)| {
+        let descendants = all_fields(&path, schema);
+        [(path, schema.clone())].into_iter().chain(descendants)
+    };
+    fields.chain(item).flat_map(with_descendants).collect()
+}
+
+/// A specification that has this value on its last line.
+fn file_with(path: &str, value: &str) -> String {
+    let keys = path.trim_end_matches("[0]").split('.').enumerate();
+    let keys = String::from_iter(keys.map(|(depth, key)| format!("\n{}{key}:", "  ".repeat(depth))));
+    let version = if path == "version" { "" } else { "version: 1" };
+    let dash = if path.ends_with("[0]") { "\n    -" } else { "" };
+    format!("{version}{keys}{dash} {value}\n")
+}
+
+#[test]
+fn a_wrong_value_of_any_field_is_reported_by_line_and_path() {
+    const PARSER_WORDS: &str =
+        "mapping sequence scalar struct enum variant option unit invalid type u8 u16 u32 i64 column";
+    let fields = all_fields("", &schema());
+    assert!(fields.iter().any(|(path, _)| path == "components.disable[0]"));
+    for (path, schema) in fields {
+        let mut rejected = 0;
+        for text in ["s3cret", "[[s3cret]]", "{a=s3cret: s3cret}", "-7", "1.5", "99999999999999999999", "true", ""] {
+            let file = file_with(&path, text);
+            let Err(error) = Spec::parse(&file).map_err(|error| format!("{error:#}")) else {
+                // A string needs no quotes, and a section or a list needs no value.
+                let accepts = |value| is_valid(&schema, &value);
+                let is_empty = text.is_empty() && (accepts(json!([])) || accepts(json!({})));
+                let value = serde_saphyr::from_str(text).unwrap();
+                assert!(is_empty || accepts(value) || accepts(json!(text)), "{file}");
+                continue;
+            };
+            if file == "\nversion: \n" {
+                assert_eq!(error, "the specification needs `version: 1`");
+                continue;
+            }
+            rejected += 1;
+            let is_parser_word = |word| PARSER_WORDS.split(' ').any(|parser_word| parser_word == word);
+            assert!(!error.split(|c: char| !c.is_alphanumeric()).any(is_parser_word), "{file}{error}");
+            assert!(error.starts_with(&format!("line {}: ", file.lines().count())), "{file}{error}");
+            assert!(error.contains(&path) && error.contains("expected") && !error.contains("s3cret"), "{file}{error}");
+        }
+        assert!(rejected >= 2, "{path}");
     }
 }

@@ -5,12 +5,13 @@ use std::{
     path::PathBuf,
 };
 
-use anyhow::{anyhow, ensure};
+use anyhow::{anyhow, bail, ensure};
 use serde::{Deserialize, Deserializer, Serialize, de};
 use trireme_machinery::names;
 
-pub use crate::network::{AddressRange, DEFAULT_POD_CIDR, IpFamily, Network, ProxyMode, Ranges, bridge_ipv6};
-use crate::{Replacements, Setting, containerd::Containerd};
+pub use crate::address_range::AddressRange;
+pub use crate::network::{DEFAULT_POD_CIDR, IpFamily, Network, ProxyMode, Ranges, bridge_ipv6};
+use crate::{Replacements, Setting, containerd::Containerd, yaml::Document};
 
 /// The version of the format.
 const VERSION: u32 = 1;
@@ -92,7 +93,7 @@ pub struct Api {
     /// Additional DNS names and addresses for the API server's certificate.
     pub names: Vec<String>,
     /// A free address of the machines' LAN, which one healthy machine of the control plane holds.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "ipv4_address", skip_serializing_if = "Option::is_none")]
     pub address: Option<Ipv4Addr>,
 }
 
@@ -129,18 +130,21 @@ impl Spec {
     /// Parses YAML or JSON.
     ///
     /// # Errors
-    /// The version is missing or unknown, or a field is unknown or invalid.
+    /// The syntax is invalid, the version is missing or unknown, or a field is unknown or invalid. The error names the
+    /// line and the field, and quotes no value.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
-        #[derive(Deserialize)]
+        #[derive(Default, Deserialize)]
         struct Versioned {
             version: Option<u32>,
         }
-        // A snippet could show a secret in a neighbouring line.
-        let describe = |error: serde_saphyr::Error| anyhow!("{}", error.without_snippet());
-        match serde_saphyr::from_str::<Option<Versioned>>(text).map_err(describe)?.and_then(|file| file.version) {
-            Some(VERSION) => serde_saphyr::from_str(text).map_err(describe),
-            Some(version) => Err(anyhow!("version {version} is unknown; this release reads version {VERSION}")),
-            None => Err(anyhow!("the specification needs `version: {VERSION}`")),
+        let document = Document::parse(text)?;
+        match document.peek() {
+            // Reading all fields reports a malformed version.
+            Some(Versioned { version: Some(VERSION) }) | None => document.read(),
+            Some(Versioned { version: Some(version) }) => {
+                bail!("version {version} is unknown; this release reads version {VERSION}")
+            }
+            Some(Versioned { version: None }) => bail!("the specification needs `version: {VERSION}`"),
         }
     }
 
@@ -150,7 +154,7 @@ impl Spec {
     /// A range differs from the existing cluster's, is too small or too large, or overlaps the other.
     pub fn resolve(mut self, existing: Option<&Self>) -> anyhow::Result<Self> {
         self.network = self.network.resolve(existing.map(|existing| &existing.network))?;
-        let is_in_pool = |address| self.network.load_balancer_pool.is_some_and(|pool| pool.cidr().has(address));
+        let is_in_pool = |address| self.network.load_balancer_pool.is_some_and(|pool| pool.contains(address));
         ensure!(!self.api.address.is_some_and(is_in_pool), "api.address is in the loadBalancerPool");
         ensure!(
             self.nodes <= 1 || !self.is_disabled("containerd"),
@@ -222,17 +226,24 @@ pub fn parse_store_members(text: &str) -> Result<u8, String> {
 
 fn otlp_endpoint<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
     let text = Option::<String>::deserialize(input)?;
-    text.map(|text| parse_otlp_endpoint(&text)).transpose().map_err(|error| de::Error::custom(format!("otlp: {error}")))
+    text.map(|text| parse_otlp_endpoint(&text)).transpose().map_err(de::Error::custom)
+}
+
+fn ipv4_address<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Ipv4Addr>, D::Error> {
+    let address = Option::<Ipv4Addr>::deserialize(input);
+    address.map_err(|_| de::Error::custom("expected an IPv4 address, such as 192.0.2.100"))
 }
 
 fn store_members<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u8>, D::Error> {
-    let count = Option::<i64>::deserialize(input)?.map(|count| parse_store_members(&count.to_string()));
-    count.transpose().map_err(|error| de::Error::custom(format!("storeMembers: {error}")))
+    // A value of another type gets the same error as a wrong number.
+    let count = Option::<i64>::deserialize(input).unwrap_or(Some(0));
+    count.map(|count| parse_store_members(&count.to_string())).transpose().map_err(de::Error::custom)
 }
 
 fn in_range<'de, D: Deserializer<'de>, const MIN: u8, const MAX: u8>(input: D) -> Result<u8, D::Error> {
-    let number = u8::try_from(i64::deserialize(input)?).ok().filter(|number| (MIN..=MAX).contains(number));
-    number.ok_or_else(|| de::Error::custom(format!("expected a number from {MIN} to {MAX}")))
+    let number = i64::deserialize(input).ok().and_then(|number| u8::try_from(number).ok());
+    let number = number.filter(|number| (MIN..=MAX).contains(number));
+    number.ok_or_else(|| de::Error::custom(format!("expected an integer from {MIN} to {MAX}")))
 }
 
 #[cfg(test)]
@@ -257,22 +268,6 @@ mod tests {
     }
 
     #[test]
-    fn an_error_has_its_line_and_quotes_no_other() {
-        for (line, expected) in [
-            ("node: 2", "unknown field `node`"),
-            ("network: {podCidr: 10.0.0.0/16}", "unknown field `podCidr`"),
-            ("network: {loadBalancerPool: 'fd00::/64'}", "expected an IPv4 range"),
-            ("nodes: 101", "from 0 to 100"),
-            ("storeMembers: 2", "expected 1, 3 or 5"),
-            ("otlp: localhost:4317", "expected an http or https URL"),
-            ("containerd: {runtimeHandlers: [runc=x]}", "built in"),
-        ] {
-            let error = resolve(&format!("set: [apiserver.token=s3cret]\n{line}\n"), None).unwrap_err();
-            assert!(error.contains(expected) && error.contains("line 3") && !error.contains("s3cret"), "{error}");
-        }
-    }
-
-    #[test]
     fn the_version_is_checked_before_the_fields() {
         let error = |text| Spec::parse(text).unwrap_err().to_string();
         assert!(error("version: 2\nfuture: true").contains("version 2 is unknown"));
@@ -285,6 +280,7 @@ mod tests {
             ("network: {podCIDR: 10.96.0.0/12}", "overlaps"),
             ("network: {podCIDR: 10.0.0.0/25}", "from /8 to /24"),
             ("network: {serviceCIDR: 10.0.0.0/29}", "from /12 to /28"),
+            ("api: {address: 192.0.2.220}\nnetwork: {loadBalancerPool: 192.0.2.200-220}", "in the loadBalancerPool"),
             ("registry: 80", "from 1024"),
             ("gatewayApiCrds: /crds", "needs `ingress: true`"),
             ("api: {names: ['https://api.example']}", "no DNS name"),
