@@ -14,6 +14,8 @@ use serde_saphyr::{
     DuplicateKeyPolicy, Error, ExternalMessageSource, NonFiniteFloatPolicy, Spanned, granit_parser::ErrorKind,
 };
 
+const TAB: &str = "YAML does not allow a tab here; use spaces";
+
 /// A text with valid syntax, in which at most one document is not empty.
 pub(crate) struct Document<'a> {
     text: &'a str,
@@ -22,7 +24,7 @@ pub(crate) struct Document<'a> {
 
 impl<'a> Document<'a> {
     pub(crate) fn parse(text: &'a str) -> anyhow::Result<Self> {
-        let documents = read_all::<Spanned<IgnoredAny>>(text).map_err(|error| syntax_error(&error))?;
+        let documents = read_all::<Spanned<IgnoredAny>>(text).map_err(|error| syntax_error(text, &error))?;
         let mut lines = documents.iter().map(|document| document.referenced.line());
         let first_line = lines.next().unwrap_or(1);
         if let Some(line) = lines.next() {
@@ -44,7 +46,7 @@ impl<'a> Document<'a> {
                 let line = error.location().map_or(self.first_line, |location| location.line());
                 match cause(&error) {
                     Error::Message { msg, .. } => bail!("line {line}: {msg}"),
-                    _ => Err(syntax_error(&error)),
+                    _ => Err(syntax_error(self.text, &error)),
                 }
             }
         }
@@ -68,7 +70,7 @@ fn cause(error: &Error) -> &Error {
     }
 }
 
-fn syntax_error(error: &Error) -> anyhow::Error {
+fn syntax_error(text: &str, error: &Error) -> anyhow::Error {
     let problem = match cause(error) {
         Error::ExternalMessage { source, .. } => match source.as_ref() {
             ExternalMessageSource::Parser(error) => syntax_problem(error.kind()),
@@ -79,10 +81,17 @@ fn syntax_error(error: &Error) -> anyhow::Error {
         _ => None,
     };
     let problem = problem.unwrap_or("invalid YAML; check the indentation, and quote a value with special characters");
-    match error.location() {
-        Some(location) => anyhow!("line {}, column {}: {problem}", location.line(), location.column()),
-        None => anyhow!(problem),
-    }
+    let Some(location) = error.location() else { return anyhow!(problem) };
+    let reported = (location.line(), location.column());
+    // For a tab that follows a value without quotes, the parser reports the start of that value.
+    let (line, column) = next_tab(text, reported.0).filter(|_| problem == TAB).unwrap_or(reported);
+    anyhow!("line {line}, column {column}: {problem}")
+}
+
+/// The line and the column of the first tab from this line on.
+fn next_tab(text: &str, first_line: u64) -> Option<(u64, u64)> {
+    let mut lines = (1..).zip(text.lines()).skip_while(|(number, _)| *number < first_line);
+    lines.find_map(|(number, line)| Some((number, (1..).zip(line.chars()).find(|(_, c)| *c == '\t')?.0)))
 }
 
 fn syntax_problem(kind: &ErrorKind) -> Option<&'static str> {
@@ -91,7 +100,7 @@ fn syntax_problem(kind: &ErrorKind) -> Option<&'static str> {
         | ErrorKind::TabInBlockIndentation
         | ErrorKind::TabInIndentation
         | ErrorKind::TabInPlainScalar
-        | ErrorKind::TabAtBlockScalarStart => "YAML does not allow a tab here; use spaces",
+        | ErrorKind::TabAtBlockScalarStart => TAB,
         ErrorKind::UnclosedQuotedScalar | ErrorKind::DocumentIndicatorInQuotedScalar => "a quote is not closed",
         ErrorKind::UnclosedFlowCollection { .. }
         | ErrorKind::MismatchedFlowCollectionEnd { .. }

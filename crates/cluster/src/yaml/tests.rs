@@ -85,3 +85,21 @@ fn a_mistake_in_a_field_names_its_line_and_path() {
     assert_eq!(error("# a\n- version: 1"), "line 2: expected fields in the form `NAME: VALUE`");
     assert_eq!(error("---\n# a\n---\n"), "the specification needs `version: 1`");
 }
+
+#[test]
+fn a_syntax_error_names_its_position_and_quotes_nothing() {
+    for (lines, line, expected) in [
+        ("api:\n\tport: 1", 3, "YAML does not allow a tab here; use spaces"),
+        ("api:\n  port: 1\n\tnames: []", 4, "YAML does not allow a tab here; use spaces"),
+        ("set:\n\t- a.b=s3cret", 3, "YAML does not allow a tab here; use spaces"),
+        ("set: ['a.b=s3cret]", 2, "a quote is not closed"),
+        ("set: [a.b=s3cret", 2, "the brackets do not match"),
+        ("set: [\"a.b=\\s3cret\"]", 2, "use single quotes"),
+        ("api: {names: [*.s3cret.example]}", 2, "a value that starts with `*` needs quotes, unless it names an anchor"),
+        ("nodes: 2\n  zone: s3cret", 3, "quote a value with special characters"),
+    ] {
+        let error = error(&format!("version: 1\n{lines}\n"));
+        assert!(error.starts_with(&format!("line {line}, column ")) && error.ends_with(expected), "{lines}: {error}");
+        assert!(!error.contains("s3cret"), "{error}");
+    }
+}
