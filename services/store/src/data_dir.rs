@@ -21,6 +21,7 @@ use crate::error::{Error, Result};
 
 const FORMAT_VERSION: u32 = 1;
 const MEMBER_FILE: &str = "member";
+const LOCK_FILE: &str = "lock";
 /// The marker file of a member that may not vote yet.
 pub(crate) const JOINING_FILE: &str = "joining";
 /// The file that a restore writes.
@@ -46,23 +47,30 @@ struct MemberFile {
 #[derive(Debug)]
 pub(crate) struct DataDir {
     dir: PathBuf,
-    _lock: File,
+    _lock: Option<File>,
 }
 
 impl DataDir {
     /// Opens and locks a member's data directory, creating it if needed.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         create_dir_durably(dir).map_err(|e| Error::file(dir, e))?;
-        let path = dir.join("lock");
+        let path = dir.join(LOCK_FILE);
         let lock = create_private(&path).map_err(|e| Error::file(&path, e))?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => {
-                return Err(Error::invalid_data(dir, "another process uses this directory"));
-            }
-            Err(TryLockError::Error(error)) => return Err(Error::file(&path, error)),
-        }
+        check_locked(dir, lock.try_lock())?;
         std::fs::set_permissions(dir, Permissions::from_mode(0o700)).map_err(|e| Error::file(dir, e))?;
+        Ok(Self { dir: dir.into(), _lock: Some(lock) })
+    }
+
+    /// Opens a stopped member's data directory without changing it. The member cannot start while it is open.
+    pub(crate) fn open_read_only(dir: &Path) -> Result<Self> {
+        std::fs::read_dir(dir).map_err(|e| Error::file(dir, e))?;
+        let path = dir.join(LOCK_FILE);
+        let lock = match File::open(&path) {
+            Ok(lock) => check_locked(dir, lock.try_lock_shared()).map(|()| Some(lock))?,
+            // No member has started here yet.
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            Err(error) => return Err(Error::file(&path, error)),
+        };
         Ok(Self { dir: dir.into(), _lock: lock })
     }
 
@@ -100,6 +108,22 @@ impl DataDir {
         let file = MemberFile { format: FORMAT_VERSION, cluster_id, member_id, name: Some(name.to_owned()) };
         write_durably(&self.dir, MEMBER_FILE, |out| Ok(serde_json::to_writer(out, &file)?))
     }
+}
+
+fn check_locked(dir: &Path, attempt: Result<(), TryLockError>) -> Result<()> {
+    attempt.map_err(|error| match error {
+        TryLockError::WouldBlock => Error::invalid_data(dir, "another process uses this directory"),
+        TryLockError::Error(error) => Error::file(&dir.join(LOCK_FILE), error),
+    })
+}
+
+/// The paths in a directory. A missing directory has none.
+pub(crate) fn list_dir(dir: &Path) -> Result<Vec<PathBuf>> {
+    let paths = match std::fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.and_then(|entries| entries.map(|entry| entry.map(|entry| entry.path())).collect()),
+    };
+    paths.map_err(|e| Error::file(dir, e))
 }
 
 /// Creates a directory and its parents durably, so that they survive a power loss.

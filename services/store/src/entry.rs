@@ -1,17 +1,35 @@
 //! The entry point, shared by this crate's binary and the `trireme` multi-call binary.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use trireme_service::{Launcher, report_startup_error};
 
 use crate::Config;
 
+/// The cluster's key-value store, compatible with etcd's v3 API.
+#[derive(clap::Parser)]
+#[command(name = "trireme-store", version)]
+struct Flags {
+    #[command(flatten)]
+    config: Config,
+    /// Write the data of a stopped member to this file as a snapshot, and exit. The data directory is not changed.
+    #[arg(long, value_name = "FILE")]
+    export_snapshot: Option<PathBuf>,
+}
+
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let config: Config = match trireme_service::parse() {
-        Ok(config) => config,
+    let Flags { config, export_snapshot } = match trireme_service::parse() {
+        Ok(flags) => flags,
         Err(error) => return report_startup_error("store", &error.into()),
     };
+    if let Some(file) = export_snapshot {
+        return match crate::export::run(&config.data_dir(), &file) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => report_startup_error("store", &error.into()),
+        };
+    }
     let launcher = Launcher::new("store", config.common.clone()).instance(config.name.clone());
     launcher.run(|context| async move { Ok(crate::run(config, context).await?) })
 }

@@ -19,6 +19,7 @@
 //! | publisher (actor) | its position in the stream of revisions, and the head timer | revisions; it skips ahead when it lags |
 //! | membership | on the leader, completing membership changes | a timer |
 //! | admission | when a member that started empty may vote | the other members' reports |
+//! | rollback | on the leader, starting a new term for a member that lost entries | the Raft client's reports |
 //! | snapshots | the decision to take a snapshot | the log's size |
 //!
 //! # Invariants
@@ -38,6 +39,7 @@ mod config;
 mod data_dir;
 mod entry;
 mod error;
+mod export;
 mod lease;
 mod metrics_task;
 mod mvcc;

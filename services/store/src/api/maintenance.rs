@@ -8,14 +8,13 @@ use tonic::{Request, Response, Status};
 use trireme_proto::etcdserverpb as pb;
 use trireme_proto::etcdserverpb::alarm_request::AlarmAction;
 use trireme_proto::etcdserverpb::maintenance_server::Maintenance;
-use trireme_proto::raft::v1::SnapshotMeta;
 use trireme_proto::raft::v1::command::Op;
 use trireme_proto::raft::v1::reply::Answer;
 use trireme_service::tasks;
 
 use super::Api;
 use crate::error::Error;
-use crate::mvcc::write_snapshot;
+use crate::mvcc::{padded_meta, write_snapshot};
 
 /// The etcd version whose API is implemented. Kubernetes uses it to detect features.
 pub(super) const VERSION: &str = "3.6.0";
@@ -101,12 +100,10 @@ impl Maintenance for Api {
         // The task reports its errors through the stream.
         let _task = tasks::blocking(move || {
             // Serialize twice, first to get the length and then to send, so that only one chunk is in memory.
-            let unpadded = match write_snapshot(&view.state, padded_meta(0), cluster_id, &mut ByteCounter(0)) {
-                Ok(length) => length,
+            let (meta, total) = match padded_meta(&view.state, cluster_id) {
+                Ok(padded) => padded,
                 Err(error) => return drop(chunks.blocking_send(Err(Status::internal(error.to_string())))),
             };
-            let padding = (SECTOR_BYTES + DIGEST_BYTES - unpadded % SECTOR_BYTES) % SECTOR_BYTES;
-            let (total, meta) = (unpadded + padding, padded_meta(padding));
             let sender = ChunkSender {
                 header,
                 chunks: chunks.clone(),
@@ -149,12 +146,6 @@ impl Maintenance for Api {
     }
 }
 
-/// Pads the snapshot ID. It is at least 128 bytes long, so that padding does not change the size of its Protobuf length
-/// prefix.
-fn padded_meta(padding: u64) -> SnapshotMeta {
-    SnapshotMeta { snapshot_id: format!("{:1$}", "backup", 128 + padding as usize), ..Default::default() }
-}
-
 async fn hash_state(view: std::sync::Arc<crate::raft::View>, revision: i64) -> Result<(u32, i64), Error> {
     let hash = tasks::blocking(move || view.state.hash(revision));
     hash.await?
@@ -162,22 +153,6 @@ async fn hash_state(view: std::sync::Arc<crate::raft::View>, revision: i64) -> R
 
 /// The number of snapshot bytes per message.
 const CHUNK_BYTES: usize = 256 << 10;
-/// etcdctl saves a snapshot only if its size is a whole number of sectors plus a SHA-256 digest.
-const SECTOR_BYTES: u64 = 512;
-const DIGEST_BYTES: u64 = 32;
-
-struct ByteCounter(u64);
-
-impl std::io::Write for ByteCounter {
-    fn write(&mut self, buf: &[u8]) -> std::io::Result<usize> {
-        self.0 += buf.len() as u64;
-        Ok(buf.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
 
 struct ChunkSender {
     header: Option<pb::ResponseHeader>,

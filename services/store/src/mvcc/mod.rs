@@ -27,7 +27,7 @@ use trireme_proto::mvccpb::{Event, KeyValue, event::EventType};
 
 use cause::PackedCause;
 pub(crate) use read::{Bounds, RangeQuery};
-pub(crate) use snapshot::{SnapshotReader, write_snapshot};
+pub(crate) use snapshot::{SnapshotReader, padded_meta, write_snapshot};
 pub(crate) use txn::{check_put, check_range, check_txn, has_put, is_read_only};
 use value::Value;
 

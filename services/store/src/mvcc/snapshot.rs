@@ -16,6 +16,22 @@ const MAGIC: &[u8; 12] = b"trireme-snap";
 const FORMAT_VERSION: u32 = 1;
 /// The maximum frame length in a valid file.
 const MAX_FRAME_BYTES: u32 = 64 << 20;
+/// etcdctl saves a snapshot only if its size is a whole number of sectors plus a SHA-256 digest.
+const SECTOR_BYTES: u64 = 512;
+const DIGEST_BYTES: u64 = 32;
+
+/// Returns the metadata that gives a backup of `state` a size that etcdctl accepts, and that size. It serializes the
+/// whole state to measure it.
+pub(crate) fn padded_meta(state: &State, cluster_id: u64) -> std::io::Result<(SnapshotMeta, u64)> {
+    // The ID is at least 128 bytes long, so that padding does not change the size of its Protobuf length prefix.
+    let meta = |padding: u64| SnapshotMeta {
+        snapshot_id: format!("{:1$}", "backup", 128 + padding as usize),
+        ..Default::default()
+    };
+    let unpadded = write_snapshot(state, meta(0), cluster_id, std::io::sink())?;
+    let padding = (SECTOR_BYTES + DIGEST_BYTES - unpadded % SECTOR_BYTES) % SECTOR_BYTES;
+    Ok((meta(padding), unpadded + padding))
+}
 
 /// Writes a state, and returns the number of bytes written.
 pub(crate) fn write_snapshot(

@@ -109,7 +109,10 @@ pub(crate) async fn discover(
                 if let Some((id, _)) = latest.effective.nodes().find(|(_, member)| member.peer_urls == urls) {
                     return Ok(Some(Identity { member_id: *id, ..latest.identity }));
                 }
-                reason = format!("no member has the peer URLs {}; run `etcdctl member add` first", urls.join(","));
+                reason = format!(
+                    "no member has the peer URLs {}; add the member first, as `trireme join --control-plane` does",
+                    urls.join(",")
+                );
             }
             None if legacy => return Ok(None),
             None => {}

@@ -157,11 +157,14 @@ async fn a_restarted_leader_reads_its_last_acknowledged_write() {
     poll::until_true("the cluster is bootstrapped", || !node.view().state.incarnation.is_empty()).await.unwrap();
     node.propose(pb::command::Op::LeaseGrant(LeaseGrantRequest { id: 5, ttl: 600 })).await.unwrap();
     let written = node.view().applied_index;
+    let term = node.cluster_status().term;
     node.stop().await;
 
     stalled.store(true, Ordering::Relaxed);
     let node = start(dir.path(), Some(&peer)).await;
-    let (index, _) = node.read_index_local().await.unwrap();
+    poll::until_true("the member is elected", || node.cluster_status().is_leader).await.unwrap();
+    let (index, new_term) = node.read_index_local().await.unwrap();
+    assert!(new_term > term, "the leader resumed term {term}");
     assert!(index >= written, "read index {index} misses the acknowledged entry {written}");
     let resume = async {
         tokio::time::sleep(ELECTION_TIMEOUT).await;

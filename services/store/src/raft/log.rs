@@ -62,6 +62,14 @@ impl Log {
         Ok(Self { contents: Arc::new(Mutex::new(contents)), locations, bytes, writes, durable })
     }
 
+    /// If the stored vote makes member `id` the leader, reduces it to that of a candidate and returns true. It must be
+    /// called before Raft starts; see [`super::rollback`].
+    pub(super) fn forget_leadership(&self, id: u64) -> bool {
+        let mut contents = self.contents.lock();
+        let own_vote = contents.vote.as_mut().filter(|vote| vote.leader_id.node_id == id);
+        own_vote.is_some_and(|vote| std::mem::take(&mut vote.committed))
+    }
+
     /// The size of the retained entries, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)

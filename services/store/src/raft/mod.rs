@@ -17,6 +17,8 @@ mod paced_file;
 mod peer;
 mod proposer;
 mod reads;
+mod replay;
+mod rollback;
 mod seed;
 mod snapshot_receiver;
 mod snapshot_store;
@@ -50,6 +52,7 @@ pub(crate) use forwarder::ForwardService;
 pub(crate) use machine::{AppliedRevision, ChangeFeed, View};
 pub(crate) use membership::{ClusterConfig, MemberChange};
 pub(crate) use peer::PeerService;
+pub(crate) use replay::replay;
 #[cfg(test)]
 pub(crate) use tests::single_member;
 pub(crate) use types::Member;
@@ -160,12 +163,12 @@ impl Node {
             };
             tasks::blocking(open).await??
         };
-        let last_at_start = log.last_id();
+        let was_leader = log.forget_leadership(settings.id);
         let peers = Peers::new(settings.cluster_id, settings.tls.clone(), log.last_index());
         let has_damaged_snapshot = !machine.damaged_snapshots().is_empty();
         let admission = if dir.join(JOINING_FILE).try_exists()? { Admission::Waiting } else { Admission::Admitted };
-        let raft =
-            Raft::new(settings.id, raft_config(&settings, admission)?, peers.clone(), log.clone(), machine).await;
+        let config = raft_config(&settings, admission == Admission::Admitted && !was_leader)?;
+        let raft = Raft::new(settings.id, config, peers.clone(), log.clone(), machine).await;
         let raft = raft.map_err(Error::raft("failed to start Raft"))?;
         if has_damaged_snapshot {
             raft.trigger().snapshot().await.map_err(Error::raft("failed to replace the damaged snapshot"))?;
@@ -196,11 +199,15 @@ impl Node {
         tasks.spawn_until_shutdown("proposer", OnPanic::Shutdown, proposer::run(node.raft().clone(), proposal_batches));
         tasks.spawn_until_shutdown("forwarder", OnPanic::Shutdown, node.clone().forward_writes(forward_batches));
         let (raft, follower) = (node.raft().clone(), node.clone());
-        let rounds = reads::run(reads_rx, move || reads::confirm_leadership(raft.clone(), last_at_start));
+        let rounds = reads::run(reads_rx, move || reads::confirm_leadership(raft.clone()));
         tasks.spawn_until_shutdown("read-index", OnPanic::Shutdown, rounds);
         let rounds = reads::run(follower_reads_rx, move || follower.clone().request_read_index());
         tasks.spawn_until_shutdown("follower-read-index", OnPanic::Shutdown, rounds);
         tasks.spawn_until_shutdown("admission", OnPanic::Shutdown, node.clone().admit_when_safe());
+        if was_leader {
+            tasks.spawn_until_shutdown("former-leader", OnPanic::Shutdown, node.clone().campaign_as_former_leader());
+        }
+        tasks.spawn_until_shutdown("rollback", OnPanic::Shutdown, node.clone().catch_up_reverted_members());
         tasks.spawn_until_shutdown("membership", OnPanic::Shutdown, node.clone().maintain_membership());
         tasks.spawn_until_shutdown("snapshots", OnPanic::Shutdown, node.clone().compact_log());
         tasks.spawn_until_shutdown("leadership", OnPanic::Log, node.clone().log_leader_changes());
@@ -354,7 +361,7 @@ fn has_one_voter(membership: &types::StoredMembership) -> bool {
     membership.membership().get_joint_config().iter().all(|voters| voters.len() == 1)
 }
 
-fn raft_config(settings: &Settings, admission: Admission) -> Result<Arc<Config>> {
+fn raft_config(settings: &Settings, enable_elect: bool) -> Result<Arc<Config>> {
     let election_timeout = settings.election_timeout.as_millis() as u64;
     let config = Config {
         cluster_name: format!("{:x}", settings.cluster_id),
@@ -362,7 +369,7 @@ fn raft_config(settings: &Settings, admission: Admission) -> Result<Arc<Config>>
         // A follower first waits for the leader's lease to expire (the maximum), and then for its own random timeout.
         election_timeout_min: election_timeout / 4,
         election_timeout_max: election_timeout / 2,
-        enable_elect: admission == Admission::Admitted,
+        enable_elect,
         install_snapshot_timeout: 120_000,
         max_payload_entries: 256,
         snapshot_policy: SnapshotPolicy::Never,

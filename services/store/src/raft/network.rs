@@ -1,5 +1,5 @@
 //! The Raft client for the other members.
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::future::Future;
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use openraft::raft::{
 use openraft::{AnyError, EntryPayload, RPCTypes, RaftNetwork, RaftNetworkFactory, Snapshot};
 use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
@@ -23,6 +23,7 @@ use trireme_proto::raft::v1 as pb;
 use trireme_proto::raft::v1::append_entries_response::Outcome;
 use trireme_proto::raft::v1::peer_client::PeerClient;
 
+use super::rollback::KnownCommit;
 use super::types::{
     Entry, LogId, Member, TypeConfig, Vote, entry_to_proto, log_id_from_proto, log_id_to_proto, meta_to_proto,
     vote_from_proto, vote_to_proto,
@@ -68,6 +69,9 @@ pub(crate) struct Peers {
     unreachable_members: Arc<Mutex<HashSet<u64>>>,
     /// Shared, because openraft replaces its clients at every membership change but remembers their progress.
     progress: Arc<Mutex<HashMap<u64, Progress>>>,
+    /// Notified whenever a member rejects an append because it has lost acknowledged entries.
+    reversion: Arc<Notify>,
+    pub(super) known_commit: KnownCommit,
     /// The last entry in the log at startup. Spans up to it have already been emitted.
     traced_until: u64,
 }
@@ -90,8 +94,22 @@ impl Peers {
             channels: Arc::default(),
             unreachable_members: Arc::default(),
             progress: Arc::default(),
+            reversion: Arc::default(),
+            known_commit: KnownCommit::default(),
             traced_until,
         }
+    }
+
+    /// Waits until a member rejects an append because it has lost acknowledged entries.
+    pub(super) async fn wait_for_reversion(&self) {
+        self.reversion.notified().await;
+    }
+
+    /// The members that have lost entries which they acknowledged to this member in `term`.
+    pub(super) fn reverted_members(&self, term: u64) -> BTreeSet<u64> {
+        let by_member = self.progress.lock();
+        let reverted = by_member.iter().filter(|(_, p)| p.reverted && p.vote.leader_id.term == term);
+        reverted.map(|(id, _)| *id).collect()
     }
 
     /// Logs once when a member becomes unreachable, and once when it recovers.
@@ -205,16 +223,16 @@ impl Peer {
     }
 
     /// Handles a member that has lost entries it had acknowledged. openraft would stop the leader over this, so the
-    /// member is reported as unreachable. A later leader does not know what it acknowledged, and treats it as lagging.
+    /// member is reported as unreachable until [`super::rollback`] has started a new term.
     fn handle_log_reversion(&self, vote: Vote, missing: Option<LogId>) -> Unreachable {
         if !self.with_progress(vote, |progress| std::mem::replace(&mut progress.reverted, true)) {
-            tracing::error!(
+            tracing::warn!(
                 member = self.member.name,
                 entry = missing.map(|id| id.index),
-                "a member lost data that it had acknowledged, so this leader no longer replicates to it; run `etcdctl \
-                 move-leader`, or replace it with `etcdctl member remove` and `add`"
+                "a member lost data that it had acknowledged; it will catch up after the next election"
             );
         }
+        self.peers.reversion.notify_one();
         unreachable(&Error::Corrupt("the member lost data that it had acknowledged".into()))
     }
 
@@ -296,7 +314,8 @@ impl RaftNetwork<TypeConfig> for Peer {
         let response = client.vote(Self::request(message, &option)).await.map_err(|s| rpc_error(&s))?.into_inner();
         Ok(VoteResponse {
             vote: vote_from_proto(response.vote.unwrap_or_default()),
-            vote_granted: response.vote_granted,
+            // The request is sent even if this member cannot win, because a voter with a longer log makes it back off.
+            vote_granted: response.vote_granted && rpc.last_log_id >= self.peers.known_commit.get(),
             last_log_id: response.last_log_id.map(log_id_from_proto),
         })
     }
@@ -317,6 +336,7 @@ impl RaftNetwork<TypeConfig> for Peer {
             target: self.target,
             ..Default::default()
         };
+        let last = snapshot.meta.last_log_id;
         let mut file = *snapshot.snapshot;
         let reading = async move {
             let mut chunk = first;
@@ -337,9 +357,11 @@ impl RaftNetwork<TypeConfig> for Peer {
             read.map_err(|e: std::io::Error| NetworkError::new(&e))?;
             // openraft backs off only from an unreachable member.
             let response = response.map_err(|s| Unreachable::new(&s))?.into_inner();
-            Ok::<_, StreamingError<TypeConfig, Fatal<u64>>>(SnapshotResponse::new(vote_from_proto(
-                response.vote.unwrap_or_default(),
-            )))
+            let member_vote = vote_from_proto(response.vote.unwrap_or_default());
+            if member_vote == vote {
+                self.with_progress(vote, |progress| progress.last = progress.last.max(last));
+            }
+            Ok::<_, StreamingError<TypeConfig, Fatal<u64>>>(SnapshotResponse::new(member_vote))
         };
         tokio::select! {
             result = tokio::time::timeout(SNAPSHOT_TIMEOUT, sending) => match result {

@@ -64,12 +64,14 @@ impl Peer for PeerService {
         let message = request.into_inner();
         self.check_target(message.cluster_id, message.target)?;
         let vote = vote_from_proto(message.vote.unwrap_or_default());
+        let leader_commit = message.leader_commit.map(log_id_from_proto);
+        self.node.0.peers.known_commit.advance(leader_commit);
         self.accept_leader(&vote)?;
         let entries = message.entries.into_iter().map(entry_from_proto).collect::<Result<Vec<_>>>()?;
         let rpc = AppendEntriesRequest {
             vote,
             prev_log_id: message.prev_log_id.map(log_id_from_proto),
-            leader_commit: message.leader_commit.map(log_id_from_proto),
+            leader_commit,
             entries,
         };
         let mut response = pb::AppendEntriesResponse::default();
@@ -94,6 +96,12 @@ impl Peer for PeerService {
         self.check_can_vote()?;
         let vote = vote_from_proto(message.vote.unwrap_or_default());
         let rpc = VoteRequest::new(vote, message.last_log_id.map(log_id_from_proto));
+        let committed = self.node.0.peers.known_commit.get();
+        // Raft compares the candidate's log only with this member's, which may have been rolled back.
+        if rpc.last_log_id.max(self.node.0.log.last_id()) < committed {
+            let last_log_id = committed.as_ref().map(log_id_to_proto);
+            return Ok(Response::new(pb::VoteResponse { vote: None, vote_granted: false, last_log_id }));
+        }
         let response = self.node.raft().vote(rpc).await.map_err(stopped)?;
         Ok(Response::new(pb::VoteResponse {
             vote: Some(vote_to_proto(&response.vote)),

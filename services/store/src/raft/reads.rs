@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use trireme_proto::raft::v1 as pb;
 
-use super::types::{LogId, Raft};
+use super::types::Raft;
 use super::{Node, REQUEST_TIMEOUT};
 use crate::error::{Error, Result};
 
@@ -44,15 +44,11 @@ async fn next_round(queue: &mpsc::Sender<ReadWaiter>) -> Result<(u64, u64)> {
 }
 
 /// Runs a read round on the leader: confirms its leadership with a quorum.
-///
-/// No read index is lower than `floor`, the end of the log when it was opened. A restarted leader resumes its term with
-/// the commit index on disk, which lags behind acknowledged writes. Log IDs order by term first, so the bound has no
-/// effect in later terms.
-pub(super) async fn confirm_leadership(raft: Raft, floor: Option<LogId>) -> Result<(u64, u64)> {
+pub(super) async fn confirm_leadership(raft: Raft) -> Result<(u64, u64)> {
     let deadline = Instant::now() + QUORUM_TIMEOUT;
     loop {
         match raft.get_read_log_id().await {
-            Ok((index, _)) => return Ok(index.max(floor).map_or((0, 0), |id| (id.index, id.leader_id.term))),
+            Ok((index, _)) => return Ok(index.map_or((0, 0), |id| (id.index, id.leader_id.term))),
             Err(RaftError::Fatal(_)) => return Err(Error::Stopped),
             Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => return Err(Error::NotLeader),
             Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {

@@ -15,7 +15,7 @@ use trireme_proto::raft::v1 as pb;
 
 use super::paced_file::PacedFile;
 use super::types::{LogId, SnapshotMeta, TypeConfig, meta_from_proto, meta_to_proto};
-use crate::data_dir::{create_dir_durably, create_private};
+use crate::data_dir::{create_dir_durably, create_private, list_dir};
 use crate::error::{Error, Result};
 use crate::mvcc::{SnapshotReader, State, write_snapshot};
 
@@ -55,6 +55,7 @@ pub(crate) struct SnapshotStore {
 }
 
 impl SnapshotStore {
+    /// Creates the directory if needed, and removes incomplete files.
     pub(super) fn open(dir: &Path, cluster_id: u64) -> Result<Self> {
         create_dir_durably(dir).map_err(|e| Error::file(dir, e))?;
         for entry in std::fs::read_dir(dir)? {
@@ -63,13 +64,18 @@ impl SnapshotStore {
                 std::fs::remove_file(path)?;
             }
         }
-        Ok(Self {
+        Ok(Self::new(dir, cluster_id))
+    }
+
+    /// Uses the directory as it is.
+    pub(super) fn new(dir: &Path, cluster_id: u64) -> Self {
+        Self {
             dir: dir.into(),
             cluster_id,
             temp_counter: Arc::default(),
             damaged: Arc::default(),
             durable: watch::Sender::new(None),
-        })
+        }
     }
 
     pub(super) fn durable_index(&self) -> DurableIndex {
@@ -93,8 +99,7 @@ impl SnapshotStore {
     /// Lists the snapshots, newest first.
     fn list(&self) -> Result<Vec<PathBuf>> {
         let mut paths = Vec::new();
-        for entry in std::fs::read_dir(&self.dir)? {
-            let path = entry?.path();
+        for path in list_dir(&self.dir)? {
             if path.extension().is_some_and(|e| e == "snap") {
                 paths.push(path);
             }

@@ -25,11 +25,13 @@ impl Node {
                 (m.snapshot.map_or(0, |id| id.index), m.purged.map_or(0, |id| id.index))
             };
             let (bytes, entries) = log.size_after(snapshot_index);
-            if is_due(bytes, entries > settings.snapshot_entries, self.view().state.size()) {
-                if let Err(error) = raft.trigger().snapshot().await {
-                    tracing::warn!(%error, "failed to create a snapshot");
-                }
-            } else if let Some(upto) =
+            if is_due(bytes, entries > settings.snapshot_entries, self.view().state.size())
+                && let Err(error) = raft.trigger().snapshot().await
+            {
+                tracing::warn!(%error, "failed to create a snapshot");
+            }
+            // Under heavy writes a snapshot is due at every tick, and the log must still be purged.
+            if let Some(upto) =
                 log.last_purgeable_index(RETAINED_BYTES, RETAINED_ENTRIES).map(|upto| upto.min(snapshot_index))
                 && upto > purged
                 && let Err(error) = raft.trigger().purge_log(upto).await

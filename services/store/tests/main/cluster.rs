@@ -169,28 +169,19 @@ async fn a_lagging_member_catches_up_from_the_leaders_log_files() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_member_does_not_crash_the_leader() {
     let mut cluster = Cluster::start(3, &[]).await;
-    let leader = cluster.leader().await;
-    let (wiped, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let wiped = (cluster.leader().await + 1) % 3;
     for i in 0..20 {
-        cluster.client(leader).put(&format!("a/{i}"), "x").await.unwrap();
+        cluster.client(wiped).put(&format!("a/{i}"), "x").await.unwrap();
     }
     // All members have the data, and the leader knows that.
     assert_same_data(&cluster, &[0, 1, 2]).await;
+    cluster.wait_until_published(wiped).await;
     cluster.kill(wiped);
     cluster.wipe(wiped);
-    cluster.spawn(wiped);
-    poll::until_some("the leader to report the data loss", TIMEOUT, async || {
-        cluster.log(leader).contains("lost data that it had acknowledged").then_some(())
-    })
-    .await
-    .unwrap();
-    assert_eq!(cluster.leader().await, leader);
-    cluster.client(leader).put("a/after", "x").await.unwrap();
-
-    let target_id = cluster.client(third).status().await.unwrap().header.unwrap().member_id;
-    cluster.client(leader).maintenance().move_leader(pb::MoveLeaderRequest { target_id }).await.unwrap();
+    cluster.restart(&[wiped]).await;
     assert_same_data(&cluster, &[0, 1, 2]).await;
-    assert_eq!(cluster.client(wiped).list("a/", true).await.unwrap().count, 21);
+    assert_eq!(cluster.client(wiped).list("a/", true).await.unwrap().count, 20);
+    poll::until_true("the member votes again", || !cluster.data_dir(wiped).join("joining").exists()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,9 +3,11 @@
 #![allow(clippy::print_stdout, reason = "shown for tests that fail")]
 
 mod cluster;
+mod export;
 mod history;
 mod membership;
 mod restore;
+mod rollback;
 mod single;
 mod support;
 mod trace;

@@ -4,6 +4,7 @@ use trireme_proto::etcdserverpb as pb;
 use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::cluster::assert_same_data;
+use crate::export::export;
 use crate::history::Load;
 use crate::support::{Client, Cluster, RpcResult};
 
@@ -109,6 +110,8 @@ async fn one_member_grows_to_three_under_load_and_is_then_removed() {
     remove_member(&second, initial_id).await;
     cluster.wait_for_exit(0).await;
     assert!(cluster.log(0).contains("the member has been permanently removed from the cluster"));
+    let exported = export(&cluster.data_dir(0)).unwrap();
+    assert!(trireme_store::backup::verify(&mut exported.as_slice()).unwrap() > 1, "a removed member keeps its data");
     cluster.kill(1);
     cluster.kill(2);
     cluster.restart(&[1, 2]).await;

@@ -15,11 +15,8 @@ async fn a_restored_cluster_has_the_keys_and_leases_but_no_history() {
     client.kv().put(pb::PutRequest { key: "k/leased".into(), lease: 7, ..Default::default() }).await.unwrap();
     client.put("k/a", "old").await.unwrap();
     let revision = client.put("k/a", "new").await.unwrap();
-    let (mut snapshot, keys) = (Vec::new(), client.list("k/", false).await.unwrap().kvs);
-    let mut chunks = client.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
-    while let Some(chunk) = chunks.message().await.unwrap() {
-        snapshot.extend_from_slice(&chunk.blob);
-    }
+    let keys = client.list("k/", false).await.unwrap().kvs;
+    let snapshot = client.snapshot().await;
     assert_eq!(snapshot.len() % 512, 32, "etcdctl requires it");
     let lost = client.put("k/lost", "x").await.unwrap();
 

@@ -96,6 +96,18 @@ impl Cluster {
         std::fs::remove_dir_all(self.data_dir(i)).unwrap();
     }
 
+    /// Copies an idle member's data, as a snapshot of its disk would.
+    pub(crate) fn copy_data(&self, i: usize) {
+        let copy = self.data_dir(i).with_extension("copy");
+        assert!(Command::new("cp").arg("-a").arg(self.data_dir(i)).arg(copy).status().unwrap().success());
+    }
+
+    /// Replaces a stopped member's data with the copy.
+    pub(crate) fn roll_back(&self, i: usize) {
+        self.wipe(i);
+        std::fs::rename(self.data_dir(i).with_extension("copy"), self.data_dir(i)).unwrap();
+    }
+
     /// Waits until a member's process exits by itself.
     pub(crate) async fn wait_for_exit(&mut self, i: usize) {
         let child = self.members[i].child.as_mut().unwrap();
@@ -116,6 +128,11 @@ impl Cluster {
 
     pub(crate) fn data_dir(&self, i: usize) -> PathBuf {
         self.dir.path().join(&self.members[i].name)
+    }
+
+    /// The first file of a member's write-ahead log.
+    pub(crate) fn first_wal_file(&self, i: usize) -> PathBuf {
+        self.data_dir(i).join("wal/0000000000000001.wal")
     }
 
     /// A member's log output.
@@ -307,6 +324,16 @@ impl Client {
 
     pub(crate) async fn status(&self) -> RpcResult<pb::StatusResponse> {
         Ok(self.maintenance().status(pb::StatusRequest {}).await?.into_inner())
+    }
+
+    /// Downloads a snapshot from the Maintenance service.
+    pub(crate) async fn snapshot(&self) -> Vec<u8> {
+        let mut snapshot = Vec::new();
+        let mut chunks = self.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
+        while let Some(chunk) = chunks.message().await.unwrap() {
+            snapshot.extend_from_slice(&chunk.blob);
+        }
+        snapshot
     }
 
     /// The hash of the data up to a revision.

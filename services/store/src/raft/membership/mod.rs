@@ -154,7 +154,7 @@ impl Node {
     }
 
     /// The members that respond and may vote.
-    async fn healthy_members(&self, config: &ClusterConfig) -> BTreeSet<u64> {
+    pub(super) async fn healthy_members(&self, config: &ClusterConfig) -> BTreeSet<u64> {
         let health = join_all(config.members.iter().map(|(id, member)| self.is_healthy(*id, member))).await;
         config.members.keys().zip(health).filter(|(_, healthy)| *healthy).map(|(id, _)| *id).collect()
     }

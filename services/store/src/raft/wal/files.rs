@@ -10,7 +10,7 @@ use super::super::frame::{FILE_HEADER_LEN, decode_frame, encode_file_header, enc
 use super::super::types::LogId;
 use super::contents::Contents;
 use super::locations::Locations;
-use crate::data_dir::create_private;
+use crate::data_dir::{create_private, list_dir};
 use crate::error::{Error, Result};
 
 pub(super) fn file_path(dir: &Path, number: u64) -> PathBuf {
@@ -19,13 +19,10 @@ pub(super) fn file_path(dir: &Path, number: u64) -> PathBuf {
 
 pub(super) fn file_numbers(dir: &Path) -> Result<Vec<u64>> {
     let mut numbers = Vec::new();
-    for entry in std::fs::read_dir(dir)? {
-        let name = entry?.file_name();
-        if let Some(number) = name.to_str().and_then(|n| n.strip_suffix(".wal")) {
-            numbers.push(
-                u64::from_str_radix(number, 16)
-                    .map_err(|_| Error::invalid_data(&dir.join(&name), "invalid log file name"))?,
-            );
+    for path in list_dir(dir)? {
+        if let Some(number) = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".wal")) {
+            let number = u64::from_str_radix(number, 16);
+            numbers.push(number.map_err(|_| Error::invalid_data(&path, "invalid log file name"))?);
         }
     }
     numbers.sort_unstable();
@@ -64,8 +61,8 @@ fn has_valid_frame(bytes: &[u8], from: usize) -> bool {
     (from..bytes.len()).any(|at| decode_frame(&bytes[at..]).is_some())
 }
 
-/// Reads a file into `contents` and `locations`. Padding, a torn write or an orphaned purge at the end of the last file
-/// is removed.
+/// Reads a file into `contents` and `locations`. If the last file ends in padding, a torn write or an orphaned purge,
+/// returns the length to which it must be truncated.
 pub(super) fn read_file(
     path: &Path,
     number: u64,
@@ -73,7 +70,7 @@ pub(super) fn read_file(
     snapshot: Option<LogId>,
     contents: &mut Contents,
     locations: &Locations,
-) -> Result<()> {
+) -> Result<Option<usize>> {
     let bytes = std::fs::read(path)?;
     if bytes.get(..FILE_HEADER_LEN) != Some(&encode_file_header(number)[..]) {
         return Err(Error::invalid_data(path, "not a log file of this format"));
@@ -86,20 +83,20 @@ pub(super) fn read_file(
                 return Err(Error::invalid_data(path, format!("log is damaged at byte {at}")));
             }
             tracing::warn!(file = %path.display(), at, dropped = end - at, "discarded a torn write");
-            return truncate(path, at);
+            return Ok(Some(at));
         };
         if is_last && at + length >= end && contents.is_orphaned_purge(&frame, snapshot, number == 1) {
             tracing::warn!(file = %path.display(), "rolled back an interrupted snapshot install");
-            return truncate(path, at);
+            return Ok(Some(at));
         }
         locations.record(&frame, number, at as u64, length);
         contents.apply(frame).map_err(|e| Error::invalid_data(path, format!("at byte {at}: {e}")))?;
         at += length;
     }
-    if at < bytes.len() { truncate(path, at) } else { Ok(()) }
+    Ok((at < bytes.len()).then_some(at))
 }
 
-fn truncate(path: &Path, length: usize) -> Result<()> {
+pub(super) fn truncate(path: &Path, length: usize) -> Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     file.set_len(length as u64)?;
     Ok(file.sync_all()?)

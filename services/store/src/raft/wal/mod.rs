@@ -10,6 +10,7 @@
 mod contents;
 mod files;
 mod locations;
+mod scan;
 #[cfg(test)]
 mod tests;
 
@@ -21,8 +22,9 @@ use std::path::{Path, PathBuf};
 use trireme_proto::raft::v1 as pb;
 
 pub(super) use contents::Contents;
-use files::{create_file, file_numbers, file_path, is_initialized, read_file};
+use files::{create_file, file_path, truncate};
 pub(super) use locations::Locations;
+use scan::Scan;
 
 use super::frame::encode_frame;
 use super::snapshot_store::DamagedSnapshot;
@@ -63,56 +65,18 @@ pub(super) struct Wal {
 }
 
 impl Wal {
-    /// Opens or creates the log in a directory. The log and the latest snapshot, which covers up to `snapshot`, must
-    /// together hold everything, including the contents of damaged snapshots. Fails if either was lost.
+    /// Reads the log in a directory without changing it. It fails in the same cases as [`Wal::open`].
+    pub(super) fn read(dir: &Path, snapshot: Option<LogId>, damaged: &[DamagedSnapshot]) -> Result<Contents> {
+        Ok(Scan::read(dir, snapshot, damaged)?.contents)
+    }
+
+    /// Opens or creates the log in a directory, and repairs it if [`Scan::read`] finds it valid.
     pub(super) fn open(dir: &Path, snapshot: Option<LogId>, damaged: &[DamagedSnapshot]) -> Result<(Self, Contents)> {
         create_dir_durably(dir).map_err(|e| Error::file(dir, e))?;
-        let mut contents = Contents { with_purged: !damaged.is_empty(), ..Contents::default() };
-        let mut numbers = file_numbers(dir)?;
-        // Only an uninitialized file is skipped. It is removed once everything else is known to be valid.
-        let last = numbers.last().copied();
-        let uninitialized = match last {
-            Some(last) if !is_initialized(&file_path(dir, last), last)? => numbers.pop(),
-            _ => None,
-        };
-        if let Some(gap) = numbers.windows(2).find(|pair| pair[0] + 1 != pair[1]) {
-            return Err(Error::invalid_data(&file_path(dir, gap[0] + 1), "log file is missing"));
-        }
-        let snapshot_index = snapshot.map(|id| id.index).max(damaged.first().map(|newest| newest.last.0));
-        if let (true, Some(index)) = (numbers.is_empty(), snapshot_index) {
-            let reason = format!("the log is missing, but there is a snapshot up to entry {index}");
-            return Err(Error::invalid_data(dir, reason));
-        }
-        let (mut old, locations) = (VecDeque::new(), Locations::new(dir));
-        for (i, number) in numbers.iter().enumerate() {
-            let path = file_path(dir, *number);
-            read_file(&path, *number, i + 1 == numbers.len(), snapshot, &mut contents, &locations)?;
-            old.push_back(OldFile { path, last_index: contents.last().map_or(0, |id| id.index) });
-        }
-        let purged_on_disk = contents.purged;
-        contents.recover_from_damaged_snapshots(snapshot, damaged)?;
-        if let (Some(first), Some(purged)) = (contents.entries.front(), contents.purged)
-            && first.log_id.index > purged.index + 1
-        {
-            let reason = format!("entries {} to {} are missing", purged.index + 1, first.log_id.index - 1);
-            return Err(Error::invalid_data(dir, reason));
-        }
-        if let Some(purged) = contents.purged
-            && snapshot.is_none_or(|id| id.index < purged.index)
-        {
-            let reason = format!(
-                "the log begins after entry {}, but there is no snapshot up to it: a file in snap/ was removed, or \
-                 an earlier version was interrupted while installing one. Restore the file; or, if all other members \
-                 are healthy, move this member's data directory aside, start it and run `etcdctl move-leader`",
-                purged.index
-            );
-            return Err(Error::invalid_data(dir, reason));
-        }
-        if let (Some(first), None, None) = (contents.entries.front(), contents.purged, snapshot)
-            && first.log_id.index > 0
-        {
-            let reason = format!("the log begins with entry {}, but there is no snapshot", first.log_id.index);
-            return Err(Error::invalid_data(dir, reason));
+        let Scan { contents, locations, files: mut old, last_number, purged_on_disk, valid_length, uninitialized } =
+            Scan::read(dir, snapshot, damaged)?;
+        if let Some((number, length)) = last_number.zip(valid_length) {
+            truncate(&file_path(dir, number), length)?;
         }
         if let Some(number) = uninitialized {
             std::fs::remove_file(file_path(dir, number))?;
@@ -120,12 +84,12 @@ impl Wal {
         let committed = contents.committed.as_ref().map(log_id_to_proto);
         let (vote, purged) = (contents.vote.as_ref().map(vote_to_proto), purged_on_disk.as_ref().map(log_id_to_proto));
         let last_index = contents.last().map_or(0, |id| id.index);
-        let (file, number, size) = match numbers.last() {
+        let (file, number, size) = match last_number {
             Some(number) => {
                 old.pop_back();
-                let file = OpenOptions::new().read(true).write(true).open(file_path(dir, *number))?;
+                let file = OpenOptions::new().read(true).write(true).open(file_path(dir, number))?;
                 let size = file.metadata()?.len();
-                (file, *number, size)
+                (file, number, size)
             }
             None => {
                 let (file, size) = create_file(dir, 1, &pb::LogFrame::default())?;

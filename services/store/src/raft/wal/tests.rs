@@ -3,6 +3,7 @@
 use super::super::frame::{FILE_HEADER_LEN, FRAME_HEADER_LEN, SECTOR_BYTES};
 use super::super::snapshot_store::DamagedSnapshot;
 use super::super::types::{LogId, Vote};
+use super::files::file_numbers;
 use super::*;
 
 /// Opens a log as if a snapshot covered all purged entries.
