@@ -4,9 +4,9 @@ pub(crate) mod address;
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail};
 use clap::Parser as _;
-use trireme_certificates::Certificate;
+use trireme_certificates::{Certificate, Invalid};
 use trireme_cluster::{Machine, Node, Plan, Replacements, Role, Setting, Spec, Worker, containerd::Containerd, spec};
 use trireme_machine::{
     host::resolver,
@@ -114,8 +114,9 @@ pub(crate) fn plan_start(
     if stored != Some(settings.address) {
         settings.write(state)?;
     }
-    let is_valid = settings.node_certificate().is_valid();
-    ensure!(is_valid, "the node's certificate has expired or is missing; join again with a new token");
+    if let Err(invalid @ (Invalid::Missing | Invalid::Expired { .. })) = settings.node_certificate().check() {
+        bail!("the node's certificate {invalid}; unless the clock is wrong, join again with a new token");
+    }
     let (spec, mut machine) = (spec(&settings)?, inspect(state, &settings)?);
     let archives = images::archives(spec.images.as_deref())?;
     machine.nodes.values_mut().try_for_each(planning::prepare_runtime)?;

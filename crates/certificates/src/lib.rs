@@ -17,8 +17,8 @@ use trireme_pki::Identity;
 
 use self::validity::Validity;
 
-/// The longest sleep between checks of the clock, which also advances while a machine is suspended.
-const CHECK_INTERVAL: Duration = Duration::from_secs(600);
+/// The longest sleep between checks of the clock, which may be corrected, and advances while a machine is suspended.
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
 const MAX_BACKOFF: Duration = Duration::from_secs(120);
 /// How long a renewal waits for approval before it submits a new request, as in Kubernetes.
@@ -52,6 +52,31 @@ pub enum Error {
     },
 }
 
+/// Why a certificate cannot be used. The message continues a sentence about the certificate.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Invalid {
+    /// The file holds no certificate that a CA has issued for the identity.
+    #[error("is missing")]
+    Missing,
+    /// The certificate's period has not begun.
+    #[error("is not valid before {not_before}, and this machine's clock shows {now:.0}")]
+    NotYetValid {
+        /// The start of the period.
+        not_before: Timestamp,
+        /// The time of the check.
+        now: Timestamp,
+    },
+    /// The certificate's period has ended.
+    #[error("expired at {not_after}, and this machine's clock shows {now:.0}")]
+    Expired {
+        /// The end of the period.
+        not_after: Timestamp,
+        /// The time of the check.
+        now: Timestamp,
+    },
+}
+
 /// A certificate and its key in one file.
 #[derive(Debug, Clone)]
 pub struct Certificate {
@@ -66,6 +91,15 @@ impl Certificate {
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.validity().is_some_and(|validity| Timestamp::now() < validity.not_after)
+    }
+
+    /// Checks the certificate against this machine's clock. Unlike [`Self::is_valid`], it also requires that the
+    /// certificate's period has begun.
+    ///
+    /// # Errors
+    /// The reason why the certificate cannot be used now.
+    pub fn check(&self) -> Result<(), Invalid> {
+        self.validity().ok_or(Invalid::Missing)?.check(Timestamp::now())
     }
 
     /// When the certificate expires, if the file holds one that a CA has issued for the identity.
@@ -94,16 +128,24 @@ impl Certificate {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         // Spreads the renewals of nodes that joined together.
         let fraction = rand::random_range(0.7..0.9);
+        // The last certificate, if it was not valid yet when it arrived.
+        let mut premature = None;
         loop {
-            let due = self.validity().map_or(Timestamp::MIN, |validity| validity.renewal_time(fraction));
-            if let Ok(remaining) = Duration::try_from(due.duration_since(Timestamp::now())) {
+            let until_renewal = |it: Validity| it.until_renewal(Timestamp::now(), fraction, premature == Some(it));
+            if let Some(remaining) = self.validity().and_then(until_renewal) {
                 backoff.reset();
                 tokio::time::sleep(remaining.min(CHECK_INTERVAL)).await;
                 continue;
             }
             let file = self.file.display();
+            if let Err(invalid @ (Invalid::NotYetValid { .. } | Invalid::Expired { .. })) = self.check() {
+                tracing::warn!(%file, "the certificate {invalid}");
+            }
             match self.obtain(client, APPROVAL_TIMEOUT).await {
-                Ok(()) => tracing::info!(%file, "renewed certificate"),
+                Ok(()) => {
+                    tracing::info!(%file, "renewed certificate");
+                    premature = self.validity().filter(|validity| validity.check(Timestamp::now()).is_err());
+                }
                 Err(error) => {
                     tracing::warn!(%file, %error, "failed to renew certificate");
                     on_failure();
@@ -174,7 +216,7 @@ mod tests {
         let pair = Pki::open(&directory.path().join("pki")).unwrap().issue(&certificate.identity).unwrap();
         certificate.store(&std::fs::read(pair.cert).unwrap(), &std::fs::read(pair.key).unwrap()).unwrap();
         certificate.ensure_placeholder().unwrap();
-        assert!(certificate.is_valid());
+        assert!(certificate.is_valid() && certificate.check().is_ok());
         assert!(!certificate_for("n1", "192.0.2.2").is_valid(), "the node has moved");
         assert!(!certificate_for("n2", "192.0.2.1").is_valid(), "the node was renamed");
     }

@@ -10,7 +10,8 @@
 //!
 //! Names follow Kubernetes' PKI conventions (`system:kube-scheduler`, `system:node:<name>` in `system:nodes`,
 //! `system:masters`), so upstream's RBAC defaults apply. Generation is idempotent: valid files are left alone,
-//! and a certificate that expires within thirty days or lacks a required address is reissued for the same key.
+//! and a certificate that is not valid yet, expires within thirty days or lacks a required address is reissued for the
+//! same key.
 //!
 //! Invariants: private keys are written with mode 0600, each file atomically; this crate makes no network calls.
 

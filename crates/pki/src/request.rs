@@ -13,7 +13,7 @@ use x509_parser::prelude::{FromDer as _, GeneralName, ParsedExtension, X509Certi
 use yasna::models::{GeneralizedTime, ObjectIdentifier, UTCTime};
 use yasna::{DERWriter, Tag};
 
-use crate::ca::{CLOCK_SKEW, attribute_strings};
+use crate::ca::{attribute_strings, backdate};
 use crate::{Ca, Error, Usage};
 
 /// Certificates with a shorter lifetime get their full lifetime from now; backdating does not shorten it.
@@ -150,7 +150,7 @@ impl Ca {
         let (_, block) = x509_parser::pem::parse_x509_pem(self.certificate().as_bytes()).map_err(request_error)?;
         let ca_certificate = block.parse_x509().map_err(request_error)?;
         let now = OffsetDateTime::now_utc().truncate_to_second();
-        let not_before = now - CLOCK_SKEW;
+        let not_before = backdate(now);
         let not_after = if options.lasts < SHORT_VALIDITY { now } else { not_before } + options.lasts;
         let not_after = not_after.min(ca_certificate.validity().not_after.to_datetime());
         if not_after <= now {

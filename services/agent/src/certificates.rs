@@ -1,10 +1,13 @@
 //! Renews a machine's certificates. Services reload the files, so a renewal restarts nothing.
 
-use std::{fs, time::Duration};
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, ensure};
 use nix::sys::signal::Signal;
-use trireme_certificates::Certificate;
+use trireme_certificates::{Certificate, Invalid};
 use trireme_client::{Client, Config};
 use trireme_cluster::{Component, Plan};
 use trireme_machine::process::Processes;
@@ -12,6 +15,8 @@ use trireme_pki::{Pki, rotation::JOURNAL_FILE};
 use trireme_service::tasks::{self, OnPanic, Tasks};
 
 const INTERVAL: Duration = Duration::from_secs(3600);
+/// How often the certificates are compared with the clock, which may have been corrected since they were issued.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Obtains and renews the certificates that a joined node requests from the cluster.
 pub(crate) fn keep_requested(plan: &Plan, tasks: &Tasks) -> anyhow::Result<()> {
@@ -23,16 +28,37 @@ pub(crate) fn keep_requested(plan: &Plan, tasks: &Tasks) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reissues the certificates that a control plane's host signs itself, once they are about to expire. Never returns.
+/// Reissues the certificates that a control plane's host signs itself, once they are about to expire or the clock has
+/// left their period. Never returns.
 pub(crate) async fn keep_issued(processes: Processes) {
+    // The command that submitted the plan has just issued them.
+    let mut last_renewal = Instant::now();
     loop {
-        // The command that submitted the plan has just issued them.
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(CLOCK_CHECK_INTERVAL).await;
+        let is_due = last_renewal.elapsed() >= INTERVAL;
+        if is_due {
+            last_renewal = Instant::now();
+        }
         let processes = processes.clone();
-        if let Ok(Err(error)) = tasks::blocking(move || reissue(&processes)).await {
+        let renew = move || if is_due { reissue(&processes) } else { follow_clock(&processes) };
+        if let Ok(Err(error)) = tasks::blocking(renew).await {
             tracing::warn!("failed to renew certificates: {error:#}");
         }
     }
+}
+
+/// Reissues the certificates if one is outside its period, and otherwise only reads them.
+fn follow_clock(processes: &Processes) -> anyhow::Result<()> {
+    let Some(plan) = processes.plan() else { return Ok(()) };
+    for identity in plan.issued() {
+        let file = processes.root().join(format!("pki/{}.crt", identity.file));
+        let certificate = Certificate { identity: identity.clone(), file };
+        if let Err(invalid @ (Invalid::NotYetValid { .. } | Invalid::Expired { .. })) = certificate.check() {
+            tracing::warn!(file = %certificate.file.display(), "the certificate {invalid}");
+            return reissue(processes);
+        }
+    }
+    Ok(())
 }
 
 fn reissue(processes: &Processes) -> anyhow::Result<()> {
@@ -61,12 +87,31 @@ fn reissue(processes: &Processes) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use trireme_cluster::{ControlPlane, Machine, Process, ReadinessCheck, Role, Spec};
 
     use super::*;
     use crate::POLL_INTERVAL;
+
+    #[test]
+    fn a_certificate_from_the_future_is_replaced_at_the_next_check_of_the_clock() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().canonicalize().unwrap();
+        let processes = Processes::new(&root);
+        let host = ControlPlane::new([10, 200, 0, 1].into(), String::new(), Vec::new());
+        let plan =
+            trireme_cluster::plan(&Spec::default(), &Machine::new(Role::ControlPlane(host), root.clone())).unwrap();
+        let identity = plan.issued().find(|identity| identity.common_name == "system:kube-scheduler").unwrap().clone();
+        processes.submit(plan).unwrap();
+        let file = Pki::open(&root.join("pki")).unwrap().issue(&identity).unwrap().cert;
+        follow_clock(&processes).unwrap();
+        assert!(!root.join("pki/apiserver.crt").exists(), "nothing is issued while the clock is right");
+
+        fs::write(&file, include_str!("../testdata/scheduler-2090.crt")).unwrap();
+        let certificate = Certificate { identity, file };
+        assert!(matches!(certificate.check(), Err(Invalid::NotYetValid { .. })));
+        follow_clock(&processes).unwrap();
+        certificate.check().unwrap();
+    }
 
     #[test]
     fn a_missing_certificate_is_reissued_and_the_bus_is_signaled() {

@@ -37,11 +37,12 @@ impl std::fmt::Debug for CachedToken {
 }
 
 impl CachedToken {
-    /// A token is renewed after 80% of its lifetime, or after 24 hours.
+    /// A token is renewed after 80% of its lifetime, or after 24 hours. One that was requested before the clock was set
+    /// back is not valid yet, and is renewed too.
     fn needs_renewal(&self, now: Timestamp) -> bool {
         let lifetime = self.expires_at.duration_since(self.requested_at);
         let age = now.duration_since(self.requested_at);
-        age > lifetime * 4 / 5 || age > SignedDuration::from_hours(24)
+        age.is_negative() || age > lifetime * 4 / 5 || age > SignedDuration::from_hours(24)
     }
 }
 
@@ -121,4 +122,16 @@ async fn request_token(
     let status = objects.token(view::namespace(pod), account, request).await?.status.unwrap_or_default();
     let expires_at = status.expiration_timestamp.map_or(now, |time| time.0);
     Ok(CachedToken { token: status.token.unwrap_or_default(), requested_at: now, expires_at })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_renewed_after_the_clock_was_set_back() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let cached = CachedToken { token: String::new(), requested_at: at(1000), expires_at: at(2000) };
+        assert_eq!([0, 1000, 1800, 1801].map(|second| cached.needs_renewal(at(second))), [true, false, false, true]);
+    }
 }
