@@ -15,7 +15,7 @@ const COMPOSE: &str = "package(trireme-tests) and binary(compose)";
 pub(super) const SYSTEM: &str = "(kind(test) and package(/^trireme-(kubelet|proxy|network|bus)$/)) \
     or (package(trireme-kubelet) and test(/^(volumes|loopback)::/)) \
     or package(trireme-netlink) \
-    or (package(trireme-machine) and test(/^host::/))";
+    or (package(trireme-machine) and test(/^(host|images::repair)::/))";
 /// The packages whose ignored tests read `$TRIREME_GOLDEN`.
 pub(super) const UPSTREAM: &str = "package(trireme-kinds) or package(trireme-apiserver)";
 /// The module whose ignored tests need a cgroup v2 mount.

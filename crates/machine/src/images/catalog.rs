@@ -13,8 +13,11 @@ use anyhow::Context as _;
 use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 
-use super::{LoadedImages, archive::Contents, builtin, containerd, loaded};
-use crate::state::{self, lock};
+use super::{LoadedImages, archive::Contents, builtin, containerd, loaded, repair};
+use crate::{
+    process::pid,
+    state::{self, lock},
+};
 
 /// When each archive of `--images` was first seen, by the digest of its content.
 const FIRST_SEEN_FILE: &str = "first-seen.json";
@@ -60,9 +63,12 @@ impl Catalog {
         Ok(Self(entries.into_iter().map(|(_, entry)| entry).collect()))
     }
 
-    /// Imports the archives into a node's containerd. A loaded archive that fails is left for [`LoadedImages::sync`] to
-    /// retry and report.
+    /// Repairs what a power cut has damaged in a node's containerd, and imports the archives into it. A loaded archive
+    /// that fails is left for [`LoadedImages::sync`] to retry and report.
     pub fn import(&self, node_dir: &Path, socket: &Path) -> anyhow::Result<()> {
+        if let Err(error) = repair::once_per_boot(node_dir, socket, &pid::boot_id()) {
+            crate::warn(format_args!("failed to check the node's images; the next start tries again: {error:#}"));
+        }
         let plan = self.plan(|path| loaded::is_imported(node_dir, path));
         for (Entry { source, .. }, is_needed) in self.0.iter().zip(plan) {
             match source {

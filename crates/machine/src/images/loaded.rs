@@ -50,6 +50,8 @@ impl LoadedImages {
         let earlier = self.archives()?;
         let path = self.directory.join(format!("{:020}{suffix}", Timestamp::now().as_nanosecond()));
         fs::rename(&incoming, &path)?;
+        // A power cut must not lose both this archive and the one that it replaces.
+        File::open(&self.directory)?.sync_all()?;
         let result = distribute(&path).inspect_err(|_| drop(fs::remove_file(&path)))?;
         for replaced in earlier.iter().filter(|path| path.to_string_lossy().ends_with(&suffix)) {
             fs::remove_file(replaced)?;
@@ -98,6 +100,15 @@ pub(super) fn set_imported(node_dir: &Path, archive: &Path, is_imported: bool) -
         _ => Ok(()),
     };
     result.with_context(|| marker.display().to_string())
+}
+
+/// Makes the node with this directory import every archive again.
+pub(super) fn forget_imports(node_dir: &Path) -> anyhow::Result<()> {
+    let markers = node_dir.join(MARKERS);
+    match fs::remove_dir_all(&markers) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.with_context(|| markers.display().to_string()),
+    }
 }
 
 fn receive(input: impl Read, path: &Path) -> anyhow::Result<BTreeSet<String>> {

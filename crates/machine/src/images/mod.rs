@@ -7,6 +7,8 @@ mod containerd;
 mod loaded;
 pub mod local;
 pub mod pool;
+mod repair;
+mod snapshots;
 
 use std::{
     fs,
