@@ -58,6 +58,8 @@ main() {
         esac
         shift
     done
+    # A shell does not expand the tilde in --bin-dir=~/bin.
+    case $bin_dir in \~ | \~/*) bin_dir=$HOME${bin_dir#?} ;; esac
     if [ -z "$from" ]; then
         [ -f "$0" ] || fail "specify where the release is with --from"
         from=$(dirname -- "$0")
@@ -89,7 +91,9 @@ main() {
     chmod 755 -- "$work/trireme"
     installed=$("$work/trireme" --version) || fail "the binary does not run on this machine; nothing was installed"
     mv -f -- "$work/trireme" "$bin_dir/trireme"
-    echo "Installed $installed in $bin_dir. To start a cluster, run: sudo $bin_dir/trireme up"
+    binary=$bin_dir/trireme
+    case $binary in *[!A-Za-z0-9/._-]*) binary="'$(printf %s "$binary" | sed "s/'/'\\\\''/g")'" ;; esac
+    printf 'Installed %s in %s. To start a cluster, run: sudo %s up\n' "$installed" "$bin_dir" "$binary"
 }
 
 main "$@"

@@ -58,6 +58,18 @@ mod tests {
     }
 
     #[test]
+    fn a_tilde_is_expanded_and_the_printed_command_runs() {
+        let directory = tempfile::tempdir().unwrap();
+        archive::write(&fake_binary(directory.path(), VERSION), directory.path()).unwrap();
+        let mut install = command("sh");
+        install.arg(write(directory.path(), None).unwrap()).arg("--bin-dir=~/Ann's bin").env("HOME", directory.path());
+        let printed = crate::run::output(install.current_dir(directory.path())).unwrap();
+        assert!(directory.path().join("Ann's bin/trireme").exists());
+        let (_, suggested) = printed.split_once("sudo ").unwrap();
+        assert_eq!(crate::run::output(command("sh").args(["-c", suggested])).unwrap().trim(), "up");
+    }
+
+    #[test]
     fn the_url_is_validated_and_becomes_the_default() {
         let directory = tempfile::tempdir().unwrap();
         assert!(write(directory.path(), Some("https://example.com/'; reboot")).is_err());
