@@ -45,7 +45,8 @@ impl Fragments {
         while let Some(anchor) = self.any_anchor.as_ref().and_then(|anchors| anchors.find_at(text, position)) {
             position = text.ceil_char_boundary(anchor.start() + 1);
             let Some([starting, ending]) = self.anchors.get(anchor.as_str()) else { continue };
-            let (after, before) = (&text[anchor.start()..], &text[..anchor.end()]);
+            let after = &text[anchor.start()..];
+            let before = &text[..anchor.end()];
             let starts = starting.iter().map(|index| common_length(self.values[*index].chars(), after.chars()));
             if let Some(range) = starts.max().map(|length| anchor.start()..anchor.start() + length)
                 && (range.len() >= MIN_FRAGMENT_BYTES || may_be_cut && range.end >= last)

@@ -424,7 +424,8 @@ mod tests {
 
     #[test]
     fn a_secrets_values_are_found_in_each_encoding() {
-        let (password, file) = ("p@ss \"wörd\"", "user = me\npassword = in-a-file\nthe-second-long-line\n");
+        let password = "p@ss \"wörd\"";
+        let file = "user = me\npassword = in-a-file\nthe-second-long-line\n";
         let data = json!({"a": STANDARD.encode(password), "b": STANDARD.encode(file), "c": STANDARD.encode("true")});
         let mut secrets = Secrets::default();
         secrets.strip(&mut json!({"kind": "Secret", "data": data}));
