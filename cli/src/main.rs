@@ -68,6 +68,7 @@ mod worker;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use nix::sys::stat::{Mode, umask};
 
 /// A Kubernetes-compatible cluster on this machine.
 #[derive(Parser)]
@@ -144,6 +145,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    // Whatever the caller's umask, other users must not be able to change a cluster's files or replace its sockets.
+    umask(umask(Mode::S_IWOTH) | Mode::S_IWOTH);
     if let Some(service) = services::invoked_service(agent::main, envtest::api_server::main) {
         return version::of_service(std::env::args_os())
             .map_or_else(service, |line| terminal::exit_code(terminal::line(line)));

@@ -46,6 +46,7 @@ mod node_pools;
 mod node_pressure;
 mod other_directory;
 mod overload;
+mod permissions;
 mod pod_features;
 mod pod_lifecycle;
 mod quotas;
