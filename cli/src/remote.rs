@@ -11,6 +11,7 @@ use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
 use trireme_machine::state::StateDir;
 use trireme_machinery::tree::items;
+use trireme_network::overlay::GATEWAY_LABEL;
 use trireme_pki::{CaName, Identity, Pair, Pki};
 use trireme_service::{connect, tls};
 
@@ -55,9 +56,9 @@ impl Remote {
         let mut remotes = Vec::new();
         for node in items(&nodes["items"]) {
             let name = node["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-            let is_local = cluster.nodes.keys().any(|n| cluster.node_name(*n) == name);
-            // node-1 stands for all nodes of the first host.
-            if !is_local && (name == "node-1" || !cluster.is_on_bridge(node)) {
+            let is_gateway = name == "node-1" || !node["metadata"]["labels"][GATEWAY_LABEL].is_null();
+            // Its gateway stands for all nodes of the first host.
+            if !cluster.has_node(&name) && (is_gateway || !cluster.is_on_bridge(node)) {
                 let kubelet = match is_alive(node, &leases) {
                     true => kubelet_address(node).ok_or("its Node has no address"),
                     false => Err("its kubelet does not report to this cluster"),

@@ -9,7 +9,10 @@ use std::{fs, os::unix::fs::MetadataExt as _, path::PathBuf, process::ExitCode};
 use anyhow::Context as _;
 use serde::Serialize;
 use serde_json::Value;
-use trireme_client::leases::{self, WorkerLoad};
+use trireme_client::{
+    Client, Config,
+    leases::{self, WorkerLoad},
+};
 use trireme_cluster::service_name;
 use trireme_machine::{
     process::{Processes, probe},
@@ -25,7 +28,6 @@ use crate::{
     version::{self, Version},
 };
 
-pub(crate) use self::control_plane::is_ready;
 /// The default name of the controller workers' group of shard leases.
 const WORKER_GROUP: &str = "trireme-controllers";
 
@@ -133,14 +135,26 @@ async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
     if cluster.is_none() && !state.is_joined_node() {
         return Ok(report);
     }
+    report.problems.extend(state.successor()?.map(|successor| successor.explain()));
     if processes.running()?.is_empty() && !(state.is_joined_node() && processes.any_started_here()?) {
         return Ok(Report { status: ClusterStatus::Stopped, ..report });
     }
-    if cluster.as_ref().is_some_and(|cluster| cluster.member.is_some()) {
-        let control_plane = ControlPlane::inspect(state).await?;
-        (report.problems, report.warnings) = (control_plane.problems(), control_plane.warnings(state));
+    let mut exclusion = None;
+    if let Some(member) = cluster.as_ref().and_then(|cluster| cluster.member.as_ref()) {
+        let mut control_plane = ControlPlane::inspect(state, member).await?;
+        exclusion = control_plane.exclusion.take();
+        report.problems.extend(control_plane.problems());
+        report.warnings = control_plane.warnings(state);
         report.control_plane = Some(control_plane);
     }
+    if state.is_joined_node() && is_rejected(&processes).await {
+        let problem = "the cluster rejects this node's certificate, as after `trireme remove`; to add the node again, stop it \
+                       and join with a new token";
+        exclusion = Some(problem.to_owned());
+    }
+    let agent = processes.status().unwrap_or_default();
+    report.problems.extend(agent.problems);
+    report.warnings.extend(agent.warnings);
     if keys::read(&state.pki_dir()).is_ok_and(|files| Stage::of(&files) != Stage::Settled) {
         let warning = "the old keys are still accepted, until `trireme rotate-keys --finish`";
         report.warnings.push(warning.to_owned());
@@ -173,8 +187,22 @@ async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
             Err(error) => report.problems.push(format!("failed to list nodes: {error:#}")),
         }
     }
+    // The other problems follow from it, and their advice would mislead.
+    if let Some(exclusion) = exclusion {
+        report.problems = vec![exclusion];
+    }
     report.status = if report.problems.is_empty() { ClusterStatus::Healthy } else { ClusterStatus::Degraded };
     Ok(report)
+}
+
+/// Whether the API server refuses a joined node's own certificate. Its processes stay ready on their open watches.
+async fn is_rejected(processes: &Processes) -> bool {
+    let request = async {
+        let kubeconfig = processes.plan()?.requested.pop()?.kubeconfig;
+        Client::new(Config::from_kubeconfig(kubeconfig, None).ok()?).ok()?.get_path("/api").await.err()
+    };
+    let error = tokio::time::timeout(probe::CHECK_TIMEOUT, request).await.ok().flatten();
+    matches!(error, Some(trireme_client::Error::Api(status)) if status.code() == 401)
 }
 
 /// False if that cannot be determined.
@@ -278,9 +306,14 @@ fn render(report: &Report) -> String {
     let row = |name: &str, status: Health| format!("{name:<16} {:<9}", format!("{status:?}"));
     let machines = report.control_plane.iter().flat_map(|plane| &plane.machines).map(|machine| {
         let status = if machine.ready { Health::Ready } else { Health::NotReady };
-        format!("{} {:<16} {}", row(&machine.name, status), machine.address, machine.zone.as_deref().unwrap_or("-"))
+        let zone = machine.zone.as_deref().unwrap_or("-");
+        let lag = machine.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string());
+        let store = format!("{:?}", machine.store);
+        format!("{} {:<16} {zone:<12} {store:<12} {lag}", row(&machine.name, status), machine.address)
     });
-    section(format!("{:<16} {:<9} {:<16} ZONE", "CONTROL PLANE", "STATUS", "ADDRESS"), machines.collect());
+    let heading =
+        format!("{:<16} {:<9} {:<16} {:<12} {:<12} LAG", "CONTROL PLANE", "STATUS", "ADDRESS", "ZONE", "STORE");
+    section(heading, machines.collect());
     let processes = report.processes.iter().map(|process| {
         let pid = process.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
         let endpoint = process.url.as_deref().or(process.endpoint.as_deref()).unwrap_or("-");

@@ -48,6 +48,10 @@ pub(crate) fn serve(
     prepare: impl FnOnce() -> anyhow::Result<()> + Send + 'static,
 ) -> anyhow::Result<()> {
     match run(&state.processes(), prepare)? {
+        (Exit::Terminated, _) if let Ok(Some(successor)) = state.successor() => {
+            eprintln!("trireme: {}", terminal::sanitize(&successor.explain()));
+            teardown::stop(state).map(drop)
+        }
         (Exit::Terminated, Ok(())) if systemd::is_restarting() => Ok(()),
         (Exit::Terminated, prepared) => prepared.and(teardown::stop(state).map(drop)),
         (Exit::Restart, _) => {

@@ -27,6 +27,13 @@ pub mod etcdserverpb {
 
 /// Packages that the etcd modules refer to by path.
 pub mod trireme {
+    /// The API of a machine's agent.
+    pub mod agent {
+        /// Version 1.
+        pub mod v1 {
+            tonic::include_proto!("trireme.agent.v1");
+        }
+    }
     /// The store's own protocol.
     pub mod store {
         /// Version 1.

@@ -35,17 +35,16 @@ fn three_machines_survive_a_power_failure_and_a_partition() -> anyhow::Result<()
     writer.wait_for_writes()?;
     site.verify(writer)?;
     site.servers[0].power_off()?;
-    check_recovery(&site, 1)
+    check_recovery(&site, 1)?;
+    site.servers[0].power_on()?;
+    site.servers[0].wait_until_superseded()?;
+    site.servers[1].wait_until_healthy(1).map(drop)
 }
 
 /// The quorum is lost.
 fn check_recovery(site: &Site, survivor: usize) -> anyhow::Result<()> {
     let survivor = &site.servers[survivor];
-    poll::until("status to name the quorum", LONG_TIMEOUT, || {
-        let problems = survivor.status()?["problems"].to_string();
-        ensure!(problems.contains("trireme recover"), "{problems}");
-        Ok(())
-    })?;
+    survivor.wait_for_problem("trireme recover")?;
     site.check_load_balancer()?;
     // The API's address may still be moving.
     poll::until("why to name the quorum", LONG_TIMEOUT, || {

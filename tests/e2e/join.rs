@@ -104,9 +104,12 @@ fn check_removal(cluster: &Cluster, machine: &mut Machine, join_command: &str) -
         anyhow::Ok(fs::read_dir(&old)?.flatten().filter(is_accepted).count())
     };
     assert_eq!(accepted()?, 4);
-    let mut remove = Command::new(trireme_binary()?);
-    remove.args(["remove", "east", "--state-dir"]).arg(cluster.state());
-    kubectl::run(remove, "")?.ok()?;
+    let remove = || {
+        let mut command = Command::new(trireme_binary()?);
+        command.args(["remove", "east", "--state-dir"]).arg(cluster.state());
+        kubectl::run(command, "")?.ok()
+    };
+    remove()?;
     assert_eq!(accepted()?, 0);
     machine.join(join_command)?;
     let kubectl = |line: &str| cluster.kubectl(line);
@@ -114,7 +117,12 @@ fn check_removal(cluster: &Cluster, machine: &mut Machine, join_command: &str) -
     deploy_echo_on(&kubectl, "east")?;
     check_connectivity(&kubectl, &["east", "node-1"])?;
     assert_eq!(accepted()?, 0);
-    Ok(())
+    remove()?;
+    poll::until("the removed node to say so", LONG_TIMEOUT, || {
+        let status = machine.status()?;
+        ensure!(status.contains("Degraded") && status.contains("rejects this node's certificate"), "{status}");
+        Ok(())
+    })
 }
 
 /// A volume that refers to a Secret would let the node read it.

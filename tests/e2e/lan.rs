@@ -119,6 +119,24 @@ impl Host {
         })
     }
 
+    /// Waits until `status` lists a problem with this text, and returns the report.
+    pub(crate) fn wait_for_problem(&self, text: &str) -> anyhow::Result<Value> {
+        poll::until(&format!("{} to report {text:?}", self.name), LONG_TIMEOUT, || {
+            let report = self.status()?;
+            ensure!(report["problems"].to_string().contains(text), "{}", report["problems"]);
+            Ok(report)
+        })
+    }
+
+    /// Waits until the host has met a newer generation, and has stopped.
+    pub(crate) fn wait_until_superseded(&self) -> anyhow::Result<()> {
+        poll::until(&format!("{} to stop", self.name), LONG_TIMEOUT, || {
+            let report = self.wait_for_problem("belongs to an earlier generation")?;
+            ensure!(report["status"] == "Stopped", "{}", report["status"]);
+            Ok(())
+        })
+    }
+
     /// Cuts the host off at the switch, so that it does not notice.
     pub(crate) fn disconnect(&self) -> anyhow::Result<()> {
         sh(&format!("ip link set port{} nomaster", self.number)).map(drop)

@@ -116,6 +116,11 @@ impl Machine {
         Ok(command)
     }
 
+    /// The output of `trireme status`.
+    pub(crate) fn status(&self) -> anyhow::Result<String> {
+        Ok(kubectl::run(self.command("trireme status")?, "")?.stdout)
+    }
+
     /// Runs a join command that is expected to fail, and returns its error.
     pub(crate) fn fail_to_join(&self, join_command: &str, name: &str) -> anyhow::Result<String> {
         let output = kubectl::run(self.command(&format!("{join_command} --foreground --node-name={name}"))?, "")?;

@@ -54,6 +54,7 @@ mod recorded_traces;
 mod released_data;
 mod released_json;
 mod relocation;
+mod repairs;
 mod replacements;
 mod runtimes;
 mod shards;

@@ -23,7 +23,7 @@ const CHUNK_BYTES: u64 = 1 << 20;
 pub(crate) struct Included {
     /// Include the local-path volumes of this host's nodes. They are copied while their Pods run.
     #[arg(long, conflicts_with = "endpoints")]
-    volumes: bool,
+    pub(crate) volumes: bool,
     /// Include the recorder's history, if it is in SQLite.
     #[arg(long, conflicts_with = "endpoints")]
     history: bool,

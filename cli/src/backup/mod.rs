@@ -24,7 +24,7 @@ use trireme_cluster::Spec;
 use trireme_machine::state::{LocalCluster, STATE_DIR, StateDir};
 
 use self::{directory::Retention, format::Manifest, source::Source};
-use crate::terminal;
+use crate::{terminal, up};
 
 pub(crate) use self::passphrase::{Passphrase, PassphraseOptions};
 /// The longest delay before a failed scheduled backup is retried.
@@ -53,7 +53,8 @@ pub(crate) struct Options {
     /// After each backup, delete all but this many of this cluster's latest. TARGET is a directory [default: delete none].
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
-    /// Do not require a quorum: use the member with the most data, which may lack the latest writes.
+    /// Do not require a quorum: use the member with the most data, which may lack the latest writes. It also
+    /// works while this machine's only member is stopped.
     #[arg(long)]
     allow_stale: bool,
     #[command(flatten)]
@@ -106,6 +107,8 @@ struct Cluster {
     /// The settings of a cluster of `trireme up`.
     local: Option<LocalCluster>,
     spec: Option<Spec>,
+    /// The data directory of its store member, if it has only one on this machine.
+    data: Option<PathBuf>,
     /// Whether the API server was given an encryption configuration other than the one in `pki`.
     has_external_keys: bool,
 }
@@ -118,6 +121,7 @@ impl Cluster {
                 pki,
                 local: None,
                 spec: None,
+                data: None,
                 has_external_keys: false,
             });
         }
@@ -128,11 +132,14 @@ impl Cluster {
         let client_ports =
             (1..=cluster.store_members).filter_map(|n| ports.get(&trireme_cluster::store_port_name("store", n)));
         let settings = fs::read_to_string(state.root().join("options")).unwrap_or_default();
+        let spec = state.spec()?;
+        let data = up::store_data_dir(&state, &spec.clone().unwrap_or_default(), "store-1");
         Ok(Self {
+            data: (cluster.store_members == 1).then_some(data),
             endpoints: client_ports.map(|port| format!("https://127.0.0.1:{port}")).collect(),
             pki: state.pki_dir(),
             local: Some(cluster),
-            spec: state.spec()?,
+            spec,
             has_external_keys: settings.contains("apiserver.encryption-provider-config"),
         })
     }
@@ -188,7 +195,11 @@ impl Backup<'_> {
                 "warning: the backup lacks the file of --encryption-provider-config, which Secrets need; save it too"
             );
         }
-        let source = Source::connect(&cluster.endpoints, &cluster.pki, self.options.allow_stale)?;
+        let source = match (Source::connect(&cluster.endpoints, &cluster.pki, self.options.allow_stale), &cluster.data)
+        {
+            (Err(_), Some(data)) if self.options.allow_stale => Err(data),
+            (source, _) => Ok(source?),
+        };
         let manifest = Manifest {
             created: Timestamp::now(),
             trireme: env!("CARGO_PKG_VERSION").to_owned(),
@@ -197,6 +208,8 @@ impl Backup<'_> {
             instance: cluster.local.as_ref().map(|local| local.id.clone()),
             network: cluster.local.as_ref().map(|local| local.network),
             ranges: cluster.spec.as_ref().map(|spec| spec.network.clone()),
+            spec: cluster.spec.as_ref().map(serde_json::to_value).transpose()?,
+            first_node: cluster.local.as_ref().map(|local| local.node_name(1)),
             api_names: cluster.spec.map(|spec| spec.api.names).unwrap_or_default(),
             files: self.options.files,
             pki: keys::read(&cluster.pki)?,
@@ -205,7 +218,10 @@ impl Backup<'_> {
             if let Some(state) = StateDir::existing(&self.options.state_dir).filter(|_| !manifest.files.is_empty()) {
                 manifest.files.write(&state, contents)?;
             }
-            let revision = source.download(contents)?;
+            let revision = match source {
+                Ok(running) => running.download(contents)?,
+                Err(data) => source::copy_stopped(data, contents)?,
+            };
             // Its Secrets may be encrypted with a key that the manifest lacks.
             anyhow::ensure!(
                 keys::read(&cluster.pki)? == manifest.pki,

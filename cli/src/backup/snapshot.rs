@@ -9,13 +9,17 @@ use std::{
 use anyhow::Context as _;
 use prost::Message as _;
 use serde_json::Value;
+use trireme_cluster::failover::CONFIG_MAP;
 use trireme_proto::raft::v1::{SnapshotHead, SnapshotVersion};
+
+use crate::membership::registry::Registry;
 
 /// The magic number and the format.
 const PREAMBLE_BYTES: usize = 16;
 /// A frame's length and checksum.
 const FRAME_HEADER_BYTES: usize = 8;
 const MAX_HEAD_BYTES: u64 = 64 << 20;
+const CONFIG_MAPS_PREFIX: &[u8] = b"/registry/configmaps/kube-system/";
 const SERVICES_PREFIX: &[u8] = b"/registry/services/";
 
 /// Passes a snapshot through, and inspects its frames.
@@ -27,11 +31,20 @@ pub(crate) struct Inspector<R> {
     versions_read: u64,
     /// The load balancer address of the latest version of each Service.
     addresses: BTreeMap<Vec<u8>, Option<Ipv4Addr>>,
+    /// The latest version of the list of the control plane's machines.
+    registry: Value,
 }
 
 impl<R: Read> Inspector<R> {
     pub(crate) fn new(input: R) -> Self {
-        Self { input, pending: Vec::new(), head: None, versions_read: 0, addresses: BTreeMap::new() }
+        Self {
+            input,
+            pending: Vec::new(),
+            head: None,
+            versions_read: 0,
+            addresses: BTreeMap::new(),
+            registry: Value::Null,
+        }
     }
 
     /// Reads only the header, and returns the ID of the store's history. A new or restored store has another.
@@ -51,6 +64,11 @@ impl<R: Read> Inspector<R> {
         self.addresses.values().flatten().copied()
     }
 
+    /// The machines of the control plane, in the frames that were read.
+    pub(crate) fn registry(&self) -> Registry {
+        Registry::parse(&self.registry)
+    }
+
     /// Inspects the frame at `offset` if it is complete, and returns where it ends.
     fn inspect_frame(&mut self, offset: usize) -> Option<usize> {
         let start = offset + if self.head.is_none() { PREAMBLE_BYTES } else { 0 };
@@ -66,6 +84,8 @@ impl<R: Read> Inspector<R> {
                 let version = SnapshotVersion::decode(frame).unwrap_or_default();
                 if version.key.starts_with(SERVICES_PREFIX) {
                     self.addresses.insert(version.key.to_vec(), load_balancer_address(&version.value));
+                } else if version.key.strip_prefix(CONFIG_MAPS_PREFIX) == Some(CONFIG_MAP.as_bytes()) {
+                    self.registry = serde_json::from_slice(&version.value).unwrap_or_default();
                 }
             }
         }

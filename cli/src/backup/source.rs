@@ -1,5 +1,6 @@
 //! Downloads and verifies a snapshot of the store.
 use std::{
+    fs::File,
     io::{self, Read, Write},
     path::Path,
     time::Duration,
@@ -9,11 +10,14 @@ use anyhow::{Context as _, anyhow, bail};
 use bytes::{Buf as _, Bytes};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use tempfile::TempPath;
 use tokio::runtime::Runtime;
 use tonic::{Streaming, transport::Channel};
-use trireme_proto::etcdserverpb::StatusRequest;
-use trireme_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse, maintenance_client::MaintenanceClient};
-use trireme_proto::store::v1::{ReadIndexRequest, store_client::StoreClient};
+use trireme_machine::multicall;
+use trireme_proto::{
+    etcdserverpb::{SnapshotRequest, SnapshotResponse, StatusRequest, maintenance_client::MaintenanceClient},
+    store::v1::{ReadIndexRequest, store_client::StoreClient},
+};
 use trireme_service::tls::{self, CaBundle, Identity};
 
 /// Longer than the store's own request timeout, so that its error is the one reported.
@@ -71,6 +75,24 @@ impl Source {
         let mut download = Download { runtime: &self.runtime, parts, part: Bytes::new(), output, progress };
         trireme_store::backup::verify(&mut download).map_err(|error| anyhow!("failed to save the snapshot: {error}"))
     }
+}
+
+/// Writes a snapshot of a member that is not running to a temporary file beside its data directory.
+pub(crate) fn export(data: &Path) -> anyhow::Result<TempPath> {
+    let file = tempfile::NamedTempFile::new_in(data.parent().unwrap_or(data));
+    let file = file.with_context(|| format!("failed to create a file beside {}", data.display()))?.into_temp_path();
+    std::fs::remove_file(&file)?;
+    let arguments = [format!("--data-dir={}", data.display()), format!("--export-snapshot={}", file.display())];
+    multicall::run("trireme-store", &arguments).map(|()| file)
+}
+
+/// Like [`Source::download`], for a member that is not running.
+pub(super) fn copy_stopped(data: &Path, output: &mut dyn Write) -> anyhow::Result<i64> {
+    let snapshot = export(data)?;
+    let revision = trireme_store::backup::verify(&mut File::open(&snapshot)?).map_err(|error| anyhow!("{error}"))?;
+    anyhow::ensure!(revision > 1, "{} has no data", data.display());
+    io::copy(&mut File::open(&snapshot)?, output)?;
+    Ok(revision)
 }
 
 /// A member's revision. Unless `allow_stale`, the member first catches up with the leader.

@@ -50,7 +50,9 @@ pub(crate) fn run(state: &StateDir, address: Ipv4Addr) -> anyhow::Result<()> {
             membership::registry::clear(&api).await?;
             store.set_peer_url(id, peer_url(address, state.port("store-peer")?)).await
         })?;
-        cluster.member = Some(Member::first(address));
+        let mut member = Member::first(address);
+        member.name = cluster.node_name(1);
+        cluster.member = Some(member);
         state.write_cluster(&cluster)?;
     }
     // Also if an earlier attempt was interrupted.

@@ -12,8 +12,12 @@ use trireme_pki::{Identity, Pki};
 
 use super::{enrollment::Enrollment, peer_url};
 use crate::{
+    admin::AdminClient,
     backup::keys,
-    membership::store::{Store, address_of},
+    membership::{
+        registry,
+        store::{Store, address_of},
+    },
     up,
 };
 
@@ -44,6 +48,9 @@ pub(crate) async fn enroll(state: &StateDir, applicant: Applicant, enrollment: E
         Err(_) => keys::write(&directory, &pki)?,
     }
     Pki::open(&directory)?.issue(&Identity::operator())?;
+    state.write_ports(&ports)?;
+    let api = AdminClient::open(state)?.at(sponsor);
+    let generation = registry::reserve(&api, &name, address).await?;
     let store = Store::connect(&directory, SocketAddrV4::new(sponsor, port("store")?))?;
     let members = store.members().await.with_context(|| format!("failed to reach the store at {sponsor}"))?;
     match members.iter().find(|member| address_of(member) == Some(address)) {
@@ -59,7 +66,7 @@ pub(crate) async fn enroll(state: &StateDir, applicant: Applicant, enrollment: E
     let mut cluster = LocalCluster::new(state.id(), network, 1, [(1, true)].into());
     cluster.member = Some(Member::joining(name, address, peers));
     database.map_or(Ok(()), |database| database.save(state))?;
-    state.write_ports(&ports)?;
+    state.enter_generation(generation, [])?;
     state.write_spec(&spec)?;
     state.write_cluster(&cluster)
 }

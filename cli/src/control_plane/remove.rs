@@ -1,12 +1,18 @@
 //! `trireme remove` takes another machine out of the cluster, and `trireme leave` this one.
 
-use std::{fs, net::Ipv4Addr, path::PathBuf, time::Duration};
+use std::{
+    fs,
+    net::{Ipv4Addr, SocketAddrV4},
+    path::PathBuf,
+    time::Duration,
+};
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
 use trireme_inspect::access::escape;
 use trireme_machine::{
     host::systemd,
+    process::probe::{self, CHECK_TIMEOUT},
     state::{
         LocalCluster, STATE_DIR, StateDir,
         joined::{self, NodeSettings},
@@ -17,10 +23,10 @@ use trireme_machine::{
 use crate::{
     admin::AdminClient,
     membership::{
-        registry,
+        forget, registry,
         store::{Store, address_of},
     },
-    node_service, status, terminal,
+    node_service, terminal,
 };
 
 const ROTATE: &str = "Its disk still has the cluster's keys; erase it, or replace them with `trireme rotate-keys`.";
@@ -52,14 +58,14 @@ pub(crate) fn remove(options: &Remove) -> anyhow::Result<()> {
     let cluster = state.cluster()?.with_context(no_cluster)?;
     let name = options.name.as_str();
     let is_own_address = cluster.member.as_ref().is_some_and(|member| member.address.to_string() == name);
-    let is_local = is_own_address || cluster.nodes.keys().any(|n| cluster.node_name(*n) == name);
+    let is_local = is_own_address || cluster.has_node(name);
     ensure!(!is_local, "{name} is this machine; use `trireme leave`, or `trireme down --node`");
 
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let api = AdminClient::open(&state)?;
-        let servers = if cluster.member.is_some() { registry::list(&api).await? } else { Default::default() };
-        let registered = servers.into_iter().find(|(key, server)| key == name || server.address.to_string() == name);
-        let mut address = registered.as_ref().map(|(_, server)| server.address).or(name.parse().ok());
+        let registry = if cluster.member.is_some() { registry::read(&api).await? } else { Default::default() };
+        let registered = registry.machines().find(|(key, address)| *key == name || address.to_string() == name);
+        let mut address = registered.map(|(_, address)| address).or(name.parse().ok());
         if address.is_none() && cluster.member.is_some() {
             // It may have been lost before it registered.
             let members = Store::of_machine(&state, Ipv4Addr::LOCALHOST)?.members().await?;
@@ -68,7 +74,7 @@ pub(crate) fn remove(options: &Remove) -> anyhow::Result<()> {
         let Some(address) = address else { return remove_node(&api, &cluster, name, options.force).await };
         let was_member = remove_member(&Store::of_machine(&state, Ipv4Addr::LOCALHOST)?, address).await?;
         ensure!(was_member || registered.is_some(), "the control plane has no machine at {address}");
-        forget(&api, registered.as_ref().map_or(name, |(name, _)| name), &cluster).await?;
+        forget::machine(&api, &cluster, registered.unwrap_or((name, address)), |_| false).await?;
         terminal::line(format_args!("Removed {name} from the control plane. {ROTATE}"))
     })
 }
@@ -81,7 +87,8 @@ async fn remove_node(api: &AdminClient, cluster: &LocalCluster, name: &str, forc
         node.is_some() || force,
         "there is no Node {name}; to revoke the certificates of a deleted one, add --force"
     );
-    let is_first_hosts = node.as_ref().is_some_and(|node| cluster.is_on_bridge(node));
+    // On the first host itself, such a Node is left from before a restore.
+    let is_first_hosts = cluster.joined().is_some() && node.as_ref().is_some_and(|node| cluster.is_on_bridge(node));
     ensure!(!is_first_hosts, "{name} runs on the first host; use `trireme down --node` there");
     // The API server revokes what was issued before this object was created.
     let record = format!("trireme-removed-{name}");
@@ -115,15 +122,19 @@ pub(crate) fn leave(options: &Leave) -> anyhow::Result<()> {
     runtime.block_on(async { remove_member(&Store::of_machine(&state, other)?, member.address).await })?;
     // Before its Nodes are deleted, which a kubelet would register again.
     let stopped = stop(&state);
-    runtime.block_on(forget(&AdminClient::open(&state)?.at(other), &member.name, &cluster))?;
+    let api = AdminClient::open(&state)?.at(other);
+    runtime.block_on(forget::machine(&api, &cluster, (&member.name, member.address), |_| false))?;
     stopped.and(terminal::line(format_args!("{} has left the cluster. {ROTATE} {next}", member.name)))
 }
 
 /// Another machine of the control plane that is ready.
 async fn find_other(state: &StateDir, own: Ipv4Addr) -> anyhow::Result<Ipv4Addr> {
-    let registered = registry::list(&AdminClient::open(state)?).await;
+    let registered = registry::read(&AdminClient::open(state)?).await.map(|registry| registry.servers);
+    let ca = state.pki_dir().join("ca.crt");
     for server in registered.unwrap_or_else(|_| state.processes().known_servers()).values() {
-        if server.address != own && status::is_ready(state, (server.address, server.port).into()).await {
+        if server.address != own
+            && probe::is_api_server_ready(SocketAddrV4::new(server.address, server.port), &ca, CHECK_TIMEOUT).await
+        {
             return Ok(server.address);
         }
     }
@@ -135,19 +146,6 @@ async fn remove_member(store: &Store, address: Ipv4Addr) -> anyhow::Result<bool>
     let members = store.members().await?;
     let Some(member) = members.iter().find(|member| address_of(member) == Some(address)) else { return Ok(false) };
     store.remove(member.id).await.map(|()| true)
-}
-
-/// Deletes a machine's registration and Nodes. The first host may have several.
-pub(super) async fn forget(api: &AdminClient, name: &str, cluster: &LocalCluster) -> anyhow::Result<()> {
-    let nodes = api.get("/api/v1/nodes").await?;
-    let nodes = nodes["items"].as_array().map_or(&[][..], Vec::as_slice);
-    let is_first_host = nodes.iter().any(|node| node["metadata"]["name"] == name && cluster.is_on_bridge(node));
-    for node in
-        nodes.iter().filter(|node| node["metadata"]["name"] == name || is_first_host && cluster.is_on_bridge(node))
-    {
-        api.delete(&format!("/api/v1/nodes/{}", node["metadata"]["name"].as_str().unwrap_or_default())).await?;
-    }
-    registry::unregister(api, name).await
 }
 
 fn stop(state: &StateDir) -> anyhow::Result<()> {

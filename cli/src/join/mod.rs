@@ -90,12 +90,16 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         _ => {}
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let as_service = !options.foreground && systemd::is_available();
+    // Before the cluster is contacted, which may have no quorum without this machine.
+    if let Some((state, name)) = find_interrupted_join(options)? {
+        return start_control_plane(&state, &name, as_service, runtime);
+    }
     let cluster = runtime.block_on(discovery::discover(&options.server, &token, &options.ca_hash))?;
     let components = options.flags.components.clone().inherit(&cluster.settings.components);
     prerequisites::check_node(&components)?;
     prerequisites::check_runtime(&components)?;
     let state = StateDir::open(&options.state_dir)?;
-    let as_service = !options.foreground && systemd::is_available();
     let settings = node_settings(options, &state, &cluster)?;
     // They mark the directory as Trireme's, should this attempt fail.
     multicall::link(state.root())?;
@@ -106,7 +110,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let is_new = NodeSettings::read(&state)?.is_none_or(|previous| previous.name != settings.name);
     ensure!(
         !is_new || runtime.block_on(cluster.client.api::<Node>().get_opt(&settings.name))?.is_none(),
-        "the cluster already has a node named {0}; use --node-name, or `kubectl delete node {0}` if that machine no longer exists",
+        "the cluster already has a node named {0}; use --node-name. If that machine no longer exists, run `trireme remove {0}` \
+         on the control plane, or delete the Node if the control plane has no state directory",
         settings.name
     );
     for warning in prerequisites::warnings(&[format!("trireme-{}", state.id())]) {
@@ -145,6 +150,27 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     terminal::line(format_args!("Joined as {name} ({address}). It runs as {}, and starts at boot.", service::UNIT))
 }
 
+/// The state directory and the name of this machine, if it has become a member of the cluster's store and has never
+/// finished starting. Fails if the directory holds any other control plane.
+fn find_interrupted_join(options: &Options) -> anyhow::Result<Option<(StateDir, String)>> {
+    let Some(state) = StateDir::existing(&options.state_dir) else { return Ok(None) };
+    let Some(cluster) = state.cluster()? else { return Ok(None) };
+    let successor = state.successor()?;
+    let ca = std::fs::read_to_string(state.pki_dir().join("ca.crt")).unwrap_or_default();
+    let is_same_cluster = ClusterCa::parse(&ca).is_ok_and(|ca| ca.hash == options.ca_hash);
+    let is_resumable = options.control_plane && is_same_cluster && !cluster.was_up && successor.is_none();
+    let member =
+        cluster.joined().filter(|it| is_resumable && options.node_name.as_ref().is_none_or(|name| *name == it.name));
+    let member = member.with_context(|| {
+        format!(
+            "{} holds a control plane already, which `trireme agent` runs. To join as a new machine, run `trireme down` \
+             and move that directory aside",
+            state.root().display()
+        )
+    })?;
+    Ok(Some((state, member.name.clone())))
+}
+
 fn start_control_plane(state: &StateDir, name: &str, as_service: bool, runtime: Runtime) -> anyhow::Result<()> {
     let flag = format!("--state-dir {}", shell::quoted(state.root()));
     if !as_service {
@@ -156,7 +182,7 @@ fn start_control_plane(state: &StateDir, name: &str, as_service: bool, runtime: 
     }
     service::start(state)?;
     let (api, processes) = (AdminClient::open(state)?, state.processes());
-    let check = async || registry::list(&api).await?.get(name).map(drop).context("it has not registered");
+    let check = async || registry::read(&api).await?.servers.get(name).map(drop).context("it has not registered");
     let registered = runtime.block_on(ready::poll_until(name, &[], &processes, READY_TIMEOUT * 2, check));
     registered
         .map_err(|error| anyhow!("{error:#}\nSee `trireme status {flag}` and `journalctl -u {}`.", service::UNIT))?;
@@ -176,10 +202,6 @@ async fn register(state: &StateDir, settings: &NodeSettings, client: &Client) ->
 
 fn node_settings(options: &Options, state: &StateDir, cluster: &Cluster) -> anyhow::Result<NodeSettings> {
     let root = state.root().display();
-    ensure!(
-        state.cluster()?.is_none(),
-        "{root} holds a control plane already; `trireme agent` runs it, or use another --state-dir"
-    );
     let previous = NodeSettings::read(state)?;
     if let Some(previous) = &previous {
         ensure!(

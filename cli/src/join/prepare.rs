@@ -114,8 +114,9 @@ async fn mark_gateway(api: &Api, state: &StateDir, address: Ipv4Addr) -> anyhow:
     };
     let patch = json!({"metadata": {"labels": {GATEWAY_LABEL: label}}});
     let body = RequestBody::new("application/merge-patch+json", &patch);
-    let response = api.call(Method::PATCH, "/api/v1/nodes/node-1", "application/json", Some(body)).await;
-    response.map(drop).map_err(|outcome| anyhow!("failed to label node-1: {outcome}"))
+    let name = cluster.node_name(1);
+    let response = api.call(Method::PATCH, &format!("/api/v1/nodes/{name}"), "application/json", Some(body)).await;
+    response.map(drop).map_err(|outcome| anyhow!("failed to label {name}: {outcome}"))
 }
 
 async fn resolve_settings(api: &Api, overrides: Overrides) -> anyhow::Result<ClusterSettings> {

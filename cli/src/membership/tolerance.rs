@@ -5,12 +5,37 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 /// A machine of the control plane.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(crate) struct Machine {
     pub(crate) name: String,
     pub(crate) address: String,
     pub(crate) zone: Option<String>,
     pub(crate) ready: bool,
+    /// Whether it has finished joining.
+    pub(crate) registered: bool,
+    pub(crate) store: StoreRole,
+    /// How many entries of the log its store member has yet to apply, compared with the most advanced one.
+    pub(crate) lag: Option<u64>,
+}
+
+/// The state of a machine's store member.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub(crate) enum StoreRole {
+    Leader,
+    #[default]
+    Follower,
+    /// It is catching up, and has no vote yet.
+    Learner,
+    Unreachable,
+    /// The machine is registered, but the store has no such member.
+    Removed,
+}
+
+impl StoreRole {
+    /// Whether it counts towards the size of the quorum.
+    pub(crate) fn votes(self) -> bool {
+        !matches!(self, Self::Learner | Self::Removed)
+    }
 }
 
 /// The further losses that leave the store its quorum.
@@ -28,7 +53,8 @@ pub(crate) struct Tolerance {
 
 impl Tolerance {
     pub(crate) fn of(machines: &[Machine]) -> Self {
-        let (quorum, ready) = (machines.len() / 2 + 1, machines.iter().filter(|machine| machine.ready).count());
+        let quorum = machines.iter().filter(|machine| machine.store.votes()).count() / 2 + 1;
+        let ready = machines.iter().filter(|machine| machine.ready).count();
         let mut zones = BTreeMap::<_, usize>::new();
         for machine in machines.iter().filter(|machine| machine.ready) {
             *zones.entry(machine.zone.clone()).or_default() += 1;
@@ -73,6 +99,7 @@ mod tests {
             address: String::new(),
             zone: (zone != '-').then(|| zone.to_ascii_lowercase().to_string()),
             ready: !zone.is_uppercase(),
+            ..Machine::default()
         };
         Tolerance::of(&Vec::from_iter(zones.chars().map(machine))).describe()
     }

@@ -166,7 +166,7 @@ impl<'a> Machines<'a> {
             let remotes = Remote::list(state).await.context("the cluster must be running")?;
             let is_member = state.cluster()?.is_some_and(|cluster| cluster.member.is_some());
             let registered =
-                if is_member { registry::list(&AdminClient::open(state)?).await? } else { Default::default() };
+                if is_member { registry::read(&AdminClient::open(state)?).await?.servers } else { Default::default() };
             for name in registered.keys().filter(|name| **name != own_name) {
                 ensure!(remotes.iter().any(|remote| remote.name == *name), unavailable(name, "it has no Node"));
             }

@@ -61,23 +61,22 @@ pub(super) fn update(
     Ok(cluster)
 }
 
-/// Records a restored cluster. It counts as having been up, so that no examples are applied to it. `network` is
+/// The settings of a restored cluster. It counts as having been up, so that no examples are applied to it. `network` is
 /// the original's; whether it is free is decided by `up`, as the original may be stopped until then.
-pub(crate) fn record_restored(
+pub(crate) fn restored_cluster(
     state: &StateDir,
     spec: &Spec,
     store_members: u8,
     network: Option<[u8; 3]>,
     pooled: BTreeMap<u8, PooledNode>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<LocalCluster> {
     let id = state.id();
     let network = network.map_or_else(|| find_free_network(&id, spec, None), Ok)?;
-    state.write_spec(spec)?;
     let nodes = pooled.keys().map(|n| (*n, false)).collect();
     let mut cluster = LocalCluster::new(id, network, store_members, nodes);
     cluster.pooled = pooled;
     cluster.was_up = true;
-    state.write_cluster(&cluster)
+    Ok(cluster)
 }
 
 /// A /24 of 10.200.0.0/13 that no interface, Pod or Service uses: `preferred`, else the next one from a start that the ID selects.

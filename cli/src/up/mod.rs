@@ -42,7 +42,7 @@ use crate::{supervise, terminal};
 
 pub(crate) use self::{
     database::SharedDatabase,
-    instance::{network_of, record_restored},
+    instance::{network_of, restored_cluster},
     options::Options,
     planning::validate,
     store_data::data_dir as store_data_dir,
@@ -77,7 +77,7 @@ pub(crate) fn serve_stored(state: &StateDir) -> anyhow::Result<()> {
 
 fn bring_up(options: &Options) -> anyhow::Result<()> {
     let startup = match prepare(options, || Screen::new(options.is_internal)) {
-        Err(error) if options.foreground => return supervise::resume(&options.state_dir, error),
+        Err(error) if options.foreground => return supervise::resume(&options.state_dir, error).or_else(stay_stopped),
         startup => startup?,
     };
     if !options.foreground {
@@ -100,6 +100,28 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     })
 }
 
+/// The refusal to start a machine of an earlier generation.
+#[derive(Debug)]
+struct Superseded(String);
+
+impl std::fmt::Display for Superseded {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Superseded {}
+
+/// systemd would start a superseded machine again every second if this were a failure.
+fn stay_stopped(error: anyhow::Error) -> anyhow::Result<()> {
+    if !error.is::<Superseded>() || std::env::var_os("NOTIFY_SOCKET").is_none() {
+        return Err(error);
+    }
+    eprintln!("trireme: {}", terminal::sanitize(&error.to_string()));
+    systemd::notify("READY=1\nSTATUS=superseded by a newer generation; see `trireme status`");
+    Ok(())
+}
+
 /// Everything before the processes start.
 fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result<Startup> {
     let started = Instant::now();
@@ -111,6 +133,9 @@ fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result
         "{} holds a joined node, which `trireme agent` runs; use another --state-dir",
         options.state_dir.display()
     );
+    if let Some(successor) = existing.as_ref().map(StateDir::successor).transpose()?.flatten() {
+        return Err(Superseded(successor.explain()).into());
+    }
     let database = options.database_url.as_deref().map(database::Backend::parse).transpose()?;
     let stored = existing.as_ref().map(StateDir::cluster).transpose()?.flatten();
     let spec = options.spec(existing.as_ref().filter(|_| stored.is_some()))?;
@@ -152,12 +177,15 @@ fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result
     relocate::adopt(&state, database.as_ref(), &screen)?;
     // Subnets and the host network are allocated under a host-wide lock, which is held until the allocation is visible.
     let host_lock = has_node_components.then(|| lock::acquire(Path::new(RUN_DIR))).transpose()?;
-    let cluster = instance::update(&state, &spec, has_node_components, Path::new(network_owner::OWNER_FILE))?;
+    let mut cluster = instance::update(&state, &spec, has_node_components, Path::new(network_owner::OWNER_FILE))?;
     if let Some([a, b, c]) = stored.map(|stored| stored.network).filter(|network| *network != cluster.network) {
         screen.progress(&format!(
             "warning: the cluster's network {a}.{b}.{c}.0/24 is in use on this host; load balancers get new addresses, \
              and each loadBalancerIP must be changed"
         ));
+    }
+    if let Some(address) = cluster.member.as_ref().map(|member| member.address).filter(|it| !host::has_address(*it)) {
+        screen.progress(&format!("warning: this machine does not have its address {address}; see `trireme status`"));
     }
     addons.check(&state, &cluster)?;
     let ports = Ports::choose(&state, &cluster, &spec, selection.has("store"))?;
@@ -171,6 +199,11 @@ fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result
     store_data.restrict(&mut planned.plan.processes, &ports)?;
     if selection.is_complete {
         previous_options::save(&state, &spec)?;
+    }
+    if selection.is_complete && cluster.has_restored_spec && !options.is_stored && !options.repeats_restored_spec() {
+        previous_options::compare(&state.spec()?.unwrap_or_default(), &spec).iter().for_each(|it| screen.progress(it));
+        cluster.has_restored_spec = false;
+        state.write_cluster(&cluster)?;
     }
     if selection.is_complete || state.spec()?.is_none() {
         state.write_spec(&spec)?;

@@ -237,10 +237,12 @@ impl Options {
             let mut spec = absolute(self.to_spec(), Path::new("."))?;
             let previous = stored.clone().unwrap_or_default();
             // Its settings came from the cluster and from `join`, so there is no command line to repeat.
-            let has_joined =
-                existing.map(StateDir::cluster).transpose()?.flatten().is_some_and(|c| c.joined().is_some());
-            if has_joined && spec == Spec::default() {
+            let cluster = existing.map(StateDir::cluster).transpose()?.flatten().unwrap_or_default();
+            if cluster.joined().is_some() && spec == Spec::default() {
                 spec = previous.clone();
+            } else if cluster.has_restored_spec && self.repeats_restored_spec() {
+                spec = previous.clone();
+                spec.nodes = self.nodes;
             }
             spec.zone = self.zone.clone().or(previous.zone);
             spec.api.names = if self.api_name.is_empty() { previous.api.names } else { self.api_name.clone() };
@@ -259,6 +261,13 @@ impl Options {
             spec.resolve(stored.as_ref().filter(|_| is_fixed))
         };
         read().with_context(|| file.display().to_string())
+    }
+
+    /// Whether this is the command that `restore` prints, which specifies at most the number of nodes.
+    pub(super) fn repeats_restored_spec(&self) -> bool {
+        let mut spec = self.to_spec();
+        spec.nodes = Spec::default().nodes;
+        self.config.is_none() && self.only.is_empty() && spec == Spec::default()
     }
 
     fn to_spec(&self) -> Spec {

@@ -24,6 +24,13 @@ pub(super) fn check(state: &StateDir, spec: &Spec) -> anyhow::Result<Option<Stri
     Ok((!omitted.is_empty()).then(warning))
 }
 
+/// Returns a warning if the first options of a restored cluster omit some of the backup's.
+pub(super) fn compare(restored: &Spec, spec: &Spec) -> Option<String> {
+    let omitted = Vec::from_iter(&specified_options(restored) - &specified_options(spec));
+    let warning = || format!("warning: these options of the backup return to their defaults: {}", omitted.join(", "));
+    (!omitted.is_empty()).then(warning)
+}
+
 /// Records the options of a run that starts the whole cluster.
 pub(super) fn save(state: &StateDir, spec: &Spec) -> anyhow::Result<()> {
     let mut specified = specified_options(spec);

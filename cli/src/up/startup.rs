@@ -17,6 +17,7 @@ use trireme_machine::{
     process::probe,
     state::{
         LocalCluster, StateDir,
+        generation::Generation,
         lock::{self, Lock},
     },
 };
@@ -33,7 +34,7 @@ use super::{
 };
 use crate::{
     admin::AdminClient,
-    membership::{registry, store::Store},
+    membership::{forget, registry, store::Store},
     ready, supervise,
 };
 
@@ -213,13 +214,17 @@ impl Startup {
             api.delete(&format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/trireme-proxy-{name}"))
                 .await?;
         }
-        let Some(member) = &self.cluster.member else { return Ok(()) };
+        let generation = state.history()?.generation;
+        let Some(member) = &self.cluster.member else {
+            // A restored cluster has the original's machines.
+            return if generation == Generation::default() { Ok(()) } else { forget::others(api, &self.cluster).await };
+        };
         let server =
             Server::new(member.address, [state.port("apiserver")?, state.port("resources")?], spec.zone.clone());
         let store = Store::of_machine(state, Ipv4Addr::LOCALHOST)?;
         let check = async || {
             ensure!(!store.is_learner().await?, "its store member has not caught up");
-            registry::register(api, &member.name, &server).await
+            registry::register(api, &member.name, &server, &generation).await
         };
         let (name, processes) = ("membership of the control plane", state.processes());
         self.screen.step_async(name, ready::poll_until(name, started, &processes, ROLLOUT_TIMEOUT, check)).await

@@ -9,6 +9,8 @@ use crate::{Machine, Role, Spec, spec::AddressRange};
 /// The ConfigMap in `kube-system` that lists the control plane's machines. Each key is a name, and its value a
 /// [`Server`] as JSON.
 pub const CONFIG_MAP: &str = "trireme-control-plane";
+/// The port at which the agents of a control plane's machines reach each other.
+pub const AGENT_PORT: u16 = 6445;
 /// The loopback ports of a joined node's balancer, for REST and gRPC.
 pub(crate) const BALANCER_PORTS: [u16; 2] = [10_267, 10_268];
 
@@ -105,6 +107,6 @@ impl Failover {
     /// Whether the address is the API's or in the pool.
     #[must_use]
     pub fn is_virtual(&self, address: Ipv4Addr) -> bool {
-        self.api_address == Some(address) || self.pool.is_some_and(|pool| pool.cidr().has(address))
+        self.api_address == Some(address) || self.pool.is_some_and(|pool| pool.contains(address))
     }
 }

@@ -5,18 +5,20 @@
 //! | `supervisor` | the actor that adopts, restarts and replaces processes |
 //! | `logs`, `certificates` | rotation and renewal |
 //! | `failover` | the balancer of a joined node, and the virtual addresses of the control plane |
+//! | `peers` | compares generations with the other machines of the control plane, over gRPC |
 //! | [`systemd`] | notifications to the service manager |
 //!
 //! The pid files, and the files through which commands and the agent communicate, are in `trireme-machine`.
 //!
 //! Invariants:
 //! - No process depends on the agent: each has its own process group and writes its own log. The next agent adopts it.
-//! - The agent stops a process only to replace it. The commands stop the others.
+//! - The agent stops a process only to replace it, or because a newer generation of the cluster exists.
 //! - An agent without a plan exits and leaves the processes alone, so a state directory can be moved or deleted.
 
 mod certificates;
 mod failover;
 mod logs;
+mod peers;
 mod run;
 mod supervisor;
 pub mod systemd;

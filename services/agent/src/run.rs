@@ -4,7 +4,11 @@ use std::{collections::BTreeSet, io, net::SocketAddr, path::Path, sync::Arc, tim
 
 use anyhow::Context as _;
 use clap::Parser;
-use tokio::signal::unix::{SignalKind, signal};
+use nix::sys::signal::Signal;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::watch,
+};
 use trireme_cluster::{AgentSettings, Process, ReadinessCheck};
 use trireme_machine::{
     host::virtual_addresses,
@@ -14,6 +18,7 @@ use trireme_machine::{
         pid::Handle,
         probe,
     },
+    state::StateDir,
 };
 use trireme_service::{
     CommonArgs, Context, Launcher,
@@ -22,6 +27,7 @@ use trireme_service::{
 
 use crate::{
     NAME, certificates, failover, logs,
+    peers::{self, Meetings},
     supervisor::{Outcome, Reconcile, Supervisor},
     systemd,
 };
@@ -33,7 +39,7 @@ const OWN_BINARY: &str = "/proc/self/exe";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Exit {
-    /// It received SIGTERM or SIGINT.
+    /// It received SIGTERM or SIGINT, or met a newer generation of the cluster.
     Terminated,
     /// It received SIGHUP, or its binary or settings in the plan changed.
     Restart,
@@ -81,8 +87,11 @@ async fn serve(mut plan: PlanReader<'_>, context: &Context, on_start: impl FnOnc
     context.tasks.supervise("log rotation", move || logs::keep_rotated(for_logs.clone()));
     context.tasks.supervise("certificate renewal", move || certificates::keep_issued(for_certificates.clone()));
     certificates::keep_requested(&plan.current.plan, &context.tasks)?;
-    if let Some(settings) = &settings.failover {
-        failover::start(processes, settings, &context.tasks).await?;
+    let state = StateDir::existing(processes.root()).context("the state directory is gone")?;
+    let Meetings { view, superseded } = peers::start(state, &settings, &context.tasks).await;
+    let (found_conflicts, conflicts) = watch::channel(Vec::new());
+    if let Some(settings) = settings.failover.as_ref().filter(|_| !superseded.is_cancelled()) {
+        failover::start(processes, settings, view.clone(), found_conflicts, &context.tasks).await?;
     }
     let supervisor = Supervisor::start(processes.clone());
     on_start();
@@ -91,6 +100,7 @@ async fn serve(mut plan: PlanReader<'_>, context: &Context, on_start: impl FnOnc
     loop {
         match plan.refresh() {
             Refresh::Removed => return Ok(Exit::Dismissed),
+            _ if superseded.is_cancelled() => return stop_serving(processes, &settings).map(|()| Exit::Terminated),
             _ if context.shutdown.is_cancelled() => return Ok(Exit::Terminated),
             Refresh::Changed if needs_restart(&settings, &plan.current.plan.agent) => return Ok(Exit::Restart),
             Refresh::Changed | Refresh::Unchanged => {}
@@ -98,7 +108,9 @@ async fn serve(mut plan: PlanReader<'_>, context: &Context, on_start: impl FnOnc
         let message = Reconcile { submission: plan.current.clone(), unblocked: std::mem::take(&mut unblocked) };
         let mut delay = Duration::from_secs(1);
         // After a panic, the next actor starts from the pid files.
-        if let Ok(Outcome { status, blocked, delay: next }) = supervisor.send(message).await {
+        if let Ok(Outcome { mut status, blocked, delay: next }) = supervisor.send(message).await {
+            status.problems = [view.borrow().problems.as_slice(), conflicts.borrow().as_slice()].concat();
+            status.warnings.clone_from(&view.borrow().warnings);
             reporter.report(status);
             unblocked = passing(blocked).await;
             delay = if unblocked.is_empty() { next } else { Duration::ZERO };
@@ -107,9 +119,17 @@ async fn serve(mut plan: PlanReader<'_>, context: &Context, on_start: impl FnOnc
             () = tokio::time::sleep(delay) => {}
             _ = child_exits.recv() => {}
             () = context.shutdown.cancelled() => {}
+            () = superseded.cancelled() => {}
             _ = hangups.recv() => return Ok(Exit::Restart),
         }
     }
+}
+
+/// Ends the writes of a superseded machine at once. The caller then stops the rest, as after SIGTERM.
+fn stop_serving(processes: &Processes, settings: &AgentSettings) -> anyhow::Result<()> {
+    tracing::error!("stopping this machine, because a newer generation of the cluster exists");
+    processes.find("apiserver").map_or(Ok(()), |server| server.signal(Signal::SIGKILL))?;
+    virtual_addresses::release_addresses(settings)
 }
 
 fn needs_restart(current: &AgentSettings, planned: &AgentSettings) -> bool {

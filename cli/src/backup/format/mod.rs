@@ -47,6 +47,12 @@ pub(crate) struct Manifest {
     /// The additional names of its API server.
     #[serde(default)]
     pub(crate) api_names: Vec<String>,
+    /// Its whole specification. It is parsed later, so that one from a newer release does not prevent a restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) spec: Option<serde_json::Value>,
+    /// The name of the machine's first node, to which its volumes are bound.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) first_node: Option<String>,
     /// The files that precede the snapshot.
     #[serde(default, skip_serializing_if = "files::Included::is_empty")]
     pub(crate) files: files::Included,

@@ -1,5 +1,6 @@
 //! The host's kernel objects: finds them, and removes a cluster's, whose names contain its ID.
 
+pub mod arp;
 pub mod bridge;
 pub mod cgroup;
 pub(crate) mod cni;
@@ -50,6 +51,11 @@ fn spawn_error(binary: &str, error: io::Error) -> anyhow::Error {
 /// The addresses of this host's interfaces.
 pub fn addresses() -> io::Result<Vec<Address>> {
     Netlink::open()?.addresses()
+}
+
+/// Whether one of this host's interfaces has the address.
+pub fn has_address(address: Ipv4Addr) -> bool {
+    addresses().is_ok_and(|all| all.iter().any(|own| own.network.addr() == address))
 }
 
 /// A lasting, routable IPv6 address of the interface that has this address.

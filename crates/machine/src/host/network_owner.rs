@@ -46,7 +46,7 @@ pub fn summary(cluster: &LocalCluster) -> String {
     match cluster.nodes.get(&1) {
         _ if cluster.joined().is_some() => String::new(),
         None => "The cluster has no nodes, so Pods stay Pending.".to_owned(),
-        Some(true) => "node-1 uses the host network, so Services are reachable from here.".to_owned(),
+        Some(true) => format!("{} uses the host network, so Services are reachable from here.", cluster.node_name(1)),
         Some(false) => format!(
             "Another cluster uses the host network, so Services are not reachable from here. Use:\n  \
              ip netns exec {} curl ADDRESS",

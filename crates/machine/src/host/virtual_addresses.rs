@@ -1,15 +1,9 @@
-//! Adds virtual addresses to this machine's interfaces, and announces them by gratuitous ARP.
+//! Adds virtual addresses to this machine's interfaces, and removes them.
 
-use std::{
-    net::{IpAddr, Ipv4Addr},
-    os::fd::AsRawFd as _,
-};
+use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Context as _, ensure};
-use nix::{
-    ifaddrs::getifaddrs,
-    sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, sendto, socket},
-};
+use nix::ifaddrs::getifaddrs;
 use trireme_cluster::{AgentSettings, failover::Failover};
 use trireme_netlink::Netlink;
 
@@ -94,7 +88,8 @@ pub(super) fn validate(settings: &Failover) -> anyhow::Result<Vec<Ipv4Addr>> {
             own.address
         );
     }
-    let addresses = settings.api_address.into_iter().chain(settings.pool.map(|pool| pool.cidr().first()));
+    let addresses =
+        settings.api_address.into_iter().chain(settings.pool.map(trireme_cluster::spec::AddressRange::first));
     Ok(addresses.filter(|address| !all.iter().any(|link| link.is_on_link(*address))).collect())
 }
 
@@ -110,21 +105,4 @@ pub fn remove(assignment: &Assignment) -> anyhow::Result<()> {
     let mut netlink = Netlink::open()?;
     let link = netlink.link(&assignment.interface)?;
     Ok(netlink.delete_address(link.index, IpAddr::V4(assignment.address).into())?)
-}
-
-/// Makes the neighbours replace the previous holder's MAC address.
-pub fn announce(Assignment { interface, address, .. }: &Assignment) -> anyhow::Result<()> {
-    let mut entries = getifaddrs()?.filter(|entry| entry.interface_name == *interface);
-    let link = entries.find_map(|entry| entry.address?.as_link_addr().copied()).context("the interface is gone")?;
-    let mac = link.addr().context("the interface has no MAC address")?;
-    let socket = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)?;
-    sendto(socket.as_raw_fd(), &announcement(mac, *address), &link, MsgFlags::empty())?;
-    Ok(())
-}
-
-/// An Ethernet broadcast with an ARP Announcement (RFC 5227, section 2.3).
-fn announcement(mac: [u8; 6], address: Ipv4Addr) -> Vec<u8> {
-    // ARP; for Ethernet and IPv4, with their address lengths; a request.
-    const HEADER: [u8; 10] = [0x08, 0x06, 0, 1, 0x08, 0x00, 6, 4, 0, 1];
-    [&[0xff; 6][..], &mac, &HEADER, &mac, &address.octets(), &[0; 6], &address.octets()].concat()
 }

@@ -41,6 +41,12 @@ pub struct Status {
     pub is_replacing: bool,
     /// The planned processes by name.
     pub processes: BTreeMap<String, ProcessStatus>,
+    /// What the agent has found wrong with other machines or with the virtual addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<String>,
+    /// Its findings that leave the cluster healthy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The history of a process since the agent started.

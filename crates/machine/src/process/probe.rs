@@ -1,7 +1,7 @@
 //! Readiness checks, and single requests to a cluster's own processes. Proxy variables do not apply.
 
 use std::{
-    net::{Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
     path::Path,
     sync::Arc,
     time::Duration,
@@ -56,6 +56,13 @@ pub async fn readyz(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static
     let failed: Vec<&str> = body.lines().filter(|line| !line.starts_with("[+]")).collect();
     ensure!(response.status().is_success(), "/readyz: {}: {}", response.status(), failed.join("; "));
     Ok(())
+}
+
+/// Whether an API server that the CAs in the file `ca` have certified is ready at this address, which takes a quorum.
+pub async fn is_api_server_ready(address: SocketAddrV4, ca: &Path, timeout: Duration) -> bool {
+    let name = crate::state::joined::SERVER_NAME;
+    let check = async { readyz(handshake(TcpStream::connect(address).await?, name.try_into()?, ca).await?).await };
+    matches!(tokio::time::timeout(timeout, check).await, Ok(Ok(())))
 }
 
 /// A lazily connected client of the container runtime at `socket`.

@@ -7,7 +7,9 @@ use anyhow::{Context as _, bail, ensure};
 use crate::state::{self, LocalCluster};
 
 /// The files of a state directory.
-const STATE_FILES: [&str; 9] = [
+const STATE_FILES: [&str; 11] = [
+    "generation.json",
+    "successor.json",
     "kubeconfig",
     "servers.json",
     "cluster.json",

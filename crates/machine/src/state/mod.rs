@@ -6,6 +6,8 @@
 //! ports.json          port assignments
 //! instance.json       id, network, nodes, and this machine's place in the control plane
 //! servers.json        the control plane's machines, as the agent last saw them
+//! generation.json     which history of the cluster's data this machine has
+//! successor.json      a newer generation that it has met
 //! store.json          the store's cluster token and peer URLs, and whether it has had data
 //! join-address        where other machines reach this host
 //! pki/                keys, certificates, kubeconfigs of components
@@ -21,6 +23,7 @@
 
 pub mod ca_hash;
 pub mod foreign;
+pub mod generation;
 pub mod joined;
 pub mod lock;
 
@@ -75,6 +78,12 @@ pub struct LocalCluster {
     /// Those of the nodes that belong to a NodePool.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pooled: BTreeMap<u8, PooledNode>,
+    /// The name of node 1, if it was restored with the volumes of a machine that had joined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_node: Option<String>,
+    /// Whether the specification is a backup's, so that there is no command line for `up` to repeat.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_restored_spec: bool,
 }
 
 /// A node of a NodePool, as the cloud-controller has requested it.
@@ -92,8 +101,18 @@ pub struct PooledNode {
 
 impl Default for LocalCluster {
     fn default() -> Self {
-        let (id, network, nodes, pooled) = Default::default();
-        Self { version: 1, id, network, store_members: 1, nodes, was_up: false, member: None, pooled }
+        Self {
+            version: 1,
+            id: String::new(),
+            network: [0; 3],
+            store_members: 1,
+            nodes: BTreeMap::new(),
+            was_up: false,
+            member: None,
+            pooled: BTreeMap::new(),
+            first_node: None,
+            has_restored_spec: false,
+        }
     }
 }
 
@@ -115,7 +134,12 @@ impl LocalCluster {
     /// The name of node `n`.
     pub fn node_name(&self, n: u8) -> String {
         let name = self.joined().map(|member| &member.name).or(self.pooled.get(&n).map(|node| &node.name));
-        name.cloned().unwrap_or_else(|| format!("node-{n}"))
+        name.or(self.first_node.as_ref().filter(|_| n == 1)).cloned().unwrap_or_else(|| format!("node-{n}"))
+    }
+
+    /// Whether a node of this name runs on this machine.
+    pub fn has_node(&self, name: &str) -> bool {
+        self.nodes.keys().any(|n| self.node_name(*n) == name)
     }
 
     /// The number of a pool's node.

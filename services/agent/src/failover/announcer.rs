@@ -4,44 +4,52 @@
 //! balancer's packets on to a Pod.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
     time::{Duration, Instant},
 };
 
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
 use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
+use tokio::sync::watch;
 use trireme_client::Informer;
 use trireme_cluster::failover::Failover;
-use trireme_machine::host::virtual_addresses;
+use trireme_machine::host::arp::Mac;
 use trireme_service::{
     actor::{self, Address, Limits},
     tasks::{self, Tasks},
 };
 
 use super::{
-    monitor::{Peer, Peers},
-    ownership,
+    monitor::Peers,
+    round::{Round, Strangers, Wanted},
 };
+use crate::peers::View;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// An announcement may be lost, or be overridden by a machine that returns from a partition.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The virtual addresses in use, each with the nodes that can serve it if not all can.
-type Wanted = BTreeMap<Ipv4Addr, BTreeSet<String>>;
 type Informers = (Informer<Service>, Informer<EndpointSlice>);
 
 /// After a panic it starts from the addresses of the interfaces.
 pub(super) struct Announcer {
     settings: Failover,
     peers: Peers,
+    view: watch::Receiver<View>,
     informers: Option<Informers>,
+    strangers: Strangers,
+    conflicts: watch::Sender<Vec<String>>,
     announced: Option<Instant>,
     last_error: String,
 }
 
-pub(super) fn start(settings: Failover, peers: Peers, tasks: &Tasks) -> Address<Announcer> {
+pub(super) fn start(
+    settings: Failover,
+    peers: Peers,
+    view: watch::Receiver<View>,
+    conflicts: watch::Sender<Vec<String>>,
+    tasks: &Tasks,
+) -> Address<Announcer> {
     // A host without a node has no load balancers, and no credentials for reading them.
     let informers = settings.pool.and_then(|_| super::client(&settings).ok()).map(|client| {
         let tasks = trireme_client::Tasks::from(tasks.clone());
@@ -51,6 +59,9 @@ pub(super) fn start(settings: Failover, peers: Peers, tasks: &Tasks) -> Address<
         settings: settings.clone(),
         peers: peers.clone(),
         informers: informers.clone(),
+        view: view.clone(),
+        strangers: Strangers::new(),
+        conflicts: conflicts.clone(),
         announced: None,
         last_error: String::new(),
     };
@@ -66,16 +77,40 @@ impl Announcer {
         let peers = self.peers.borrow_and_update().clone();
         let repeats = has_changed || self.announced.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL);
         self.announced = if repeats { Some(Instant::now()) } else { self.announced };
-        let work = tasks::blocking(move || apply(&settings, wanted, &peers, repeats)).into_actor(self);
-        context.spawn(work.map(|result, this, context| {
-            let error =
-                result.map_err(Into::into).flatten().err().map(|error| format!("{error:#}")).unwrap_or_default();
+        let view = self.view.borrow().clone();
+        let mut strangers = self.strangers.clone();
+        let work = tasks::blocking(move || {
+            let round = Round { settings: &settings, peers: &peers, view: &view, repeats };
+            (round.apply(wanted, &mut strangers), strangers)
+        });
+        context.spawn(work.into_actor(self).map(|outcome, this, context| {
+            let result = outcome.map_err(anyhow::Error::from).and_then(|(result, strangers)| {
+                this.report(strangers);
+                result
+            });
+            let error = result.err().map(|error| format!("{error:#}")).unwrap_or_default();
             if !error.is_empty() && error != this.last_error {
                 tracing::warn!("failed to update the virtual addresses: {error}");
             }
             this.last_error = error;
             context.run_later(INTERVAL, Self::sync);
         }));
+    }
+
+    fn report(&mut self, strangers: Strangers) {
+        if strangers == self.strangers {
+            return;
+        }
+        let describe = |(address, mac): (&Ipv4Addr, &Mac)| {
+            format!(
+                "the virtual address {address} is in use by a machine outside the control plane, with the MAC address \
+                 {mac}; stop that machine, or choose another address"
+            )
+        };
+        let conflicts = Vec::from_iter(strangers.iter().map(describe));
+        conflicts.iter().for_each(|conflict| tracing::warn!("{conflict}"));
+        self.conflicts.send_replace(conflicts);
+        self.strangers = strangers;
     }
 }
 
@@ -102,47 +137,6 @@ fn load_balancers((services, slices): &Informers) -> Wanted {
 
 fn service_name(slice: &EndpointSlice) -> Option<&String> {
     slice.metadata.labels.as_ref()?.get("kubernetes.io/service-name")
-}
-
-/// Adds and removes addresses. While the load balancers are unknown, those that it holds count as wanted.
-fn apply(settings: &Failover, load_balancers: Option<Wanted>, peers: &[Peer], repeats: bool) -> anyhow::Result<()> {
-    let assignments = virtual_addresses::list()?;
-    let held = Vec::from_iter(virtual_addresses::held(&assignments, settings));
-    let mut wanted =
-        load_balancers.unwrap_or_else(|| held.iter().map(|held| (held.address, BTreeSet::new())).collect());
-    wanted.retain(|address, _| settings.is_virtual(*address));
-    wanted.extend(settings.api_address.map(|address| (address, BTreeSet::new())));
-    let is_registered =
-        peers.iter().any(|peer| peer.machine.as_ref().map(|(_, address)| *address) == settings.own_address);
-
-    let mut result = held
-        .iter()
-        .filter(|held| !wanted.contains_key(&held.address))
-        .try_for_each(|held| virtual_addresses::remove(held));
-    for (address, preferred) in wanted {
-        // Another machine may be in that subnet.
-        let Some(link) = assignments.iter().find(|assignment| assignment.is_on_link(address)) else { continue };
-        let is_held = held.iter().any(|held| held.address == address);
-        let owner = ownership::owner(address, &preferred, peers, |machine| link.is_on_link(machine));
-        let should_hold = match (settings.own_address, owner) {
-            (None, _) => true,
-            (Some(own), Some(owner)) if is_registered => own == owner,
-            (Some(_), _) => is_held,
-        };
-        if should_hold != is_held {
-            tracing::info!(%address, ?owner, "{} virtual address", if should_hold { "taking" } else { "releasing" });
-        }
-        let assignment = link.with_virtual(address);
-        result = result.and(match (should_hold, is_held) {
-            (true, false) => {
-                virtual_addresses::add(&assignment).and_then(|()| virtual_addresses::announce(&assignment))
-            }
-            (true, true) if repeats => virtual_addresses::announce(&assignment),
-            (false, true) => virtual_addresses::remove(&assignment),
-            _ => Ok(()),
-        });
-    }
-    result
 }
 
 impl Actor for Announcer {

@@ -8,21 +8,30 @@ mod announcer;
 mod balancer;
 mod monitor;
 mod ownership;
+mod round;
 
+use tokio::sync::watch;
 use trireme_client::{Client, Config};
 use trireme_cluster::failover::Failover;
 use trireme_machine::process::Processes;
 use trireme_service::tasks::{OnPanic, Tasks};
 
 use self::monitor::Monitor;
+use crate::peers::View;
 
-/// Starts the parts that the settings ask for.
-pub(crate) async fn start(processes: &Processes, settings: &Failover, tasks: &Tasks) -> anyhow::Result<()> {
+/// Starts the parts that the settings ask for. `conflicts` gets a message for each virtual address that a stranger has.
+pub(crate) async fn start(
+    processes: &Processes,
+    settings: &Failover,
+    view: watch::Receiver<View>,
+    conflicts: watch::Sender<Vec<String>>,
+    tasks: &Tasks,
+) -> anyhow::Result<()> {
     let (monitor, peers) = Monitor::start(processes.clone(), settings.clone());
     if let Some(balancer) = &settings.balancer {
         balancer::start(balancer, &peers, tasks).await?;
     }
-    let announcer = settings.announces().then(|| announcer::start(settings.clone(), peers, tasks));
+    let announcer = settings.announces().then(|| announcer::start(settings.clone(), peers, view, conflicts, tasks));
     tasks.spawn_until_shutdown("failover", OnPanic::Log, async move {
         let _actors = (monitor, announcer);
         std::future::pending().await

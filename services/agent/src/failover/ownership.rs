@@ -1,29 +1,71 @@
 //! Decides which machine holds a virtual address. No I/O.
 //!
 //! Every machine computes the same result from its own probes (rendezvous hashing), so there is no election, and the loss
-//! of one machine moves only its own addresses. Two machines hold the same address only while they cannot reach each
-//! other.
+//! of one machine moves only its own addresses. Machines that cannot reach each other disagree, so each also asks the
+//! LAN who has the address: one without a quorum gives way to any other, and none takes a stranger's address.
 
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use super::monitor::{Health, Peer};
 
-/// The machine that should hold `address`, among those for which `is_on_link` is true. `preferred` names the machines
+/// The machine that should hold `address`, among those for which `can_hold` is true. `preferred` names the machines
 /// that have the Service's Pods, if only those can serve it. `None` if that cannot be told yet.
 pub(super) fn owner(
     address: Ipv4Addr,
     preferred: &BTreeSet<String>,
     peers: &[Peer],
-    is_on_link: impl Fn(Ipv4Addr) -> bool,
+    can_hold: impl Fn(Ipv4Addr) -> bool,
 ) -> Option<Ipv4Addr> {
     if peers.iter().any(|peer| peer.health == Health::Unknown) {
         return None;
     }
     let machines = peers.iter().filter_map(|peer| Some((peer.health, peer.machine.as_ref()?)));
-    let candidates = machines.filter(|(health, (_, machine))| *health != Health::Down && is_on_link(*machine));
+    let candidates = machines.filter(|(health, (_, machine))| *health != Health::Down && can_hold(*machine));
     let best = candidates
         .max_by_key(|(health, (name, machine))| (*health, preferred.contains(name), weight(address, *machine)));
     best.map(|(_, (_, machine))| *machine)
+}
+
+/// This machine's claim to an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Claim {
+    /// It is the owner, and its API server is ready.
+    Owner,
+    /// It is the owner only because it sees no ready machine. It may be the one that is cut off.
+    LastResort,
+    None,
+    /// It does not know the other machines yet.
+    Undecided,
+}
+
+/// Which other machine responds for an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Holder {
+    Nobody,
+    ControlPlane,
+    Stranger,
+}
+
+/// The claim of the machine at `own`. A host on its own has no such address, and no competitor.
+pub(super) fn claim(own: Option<Ipv4Addr>, owner: Option<Ipv4Addr>, peers: &[Peer]) -> Claim {
+    let registered = peers.iter().find(|peer| peer.machine.as_ref().map(|(_, address)| *address) == own);
+    match (own, owner, registered) {
+        (None, ..) => Claim::Owner,
+        (_, None, _) | (_, _, None) => Claim::Undecided,
+        _ if own != owner => Claim::None,
+        (_, _, Some(peer)) if peer.health == Health::Ready => Claim::Owner,
+        _ => Claim::LastResort,
+    }
+}
+
+/// An owner keeps an address that a stranger takes later, because one misconfigured host must not end the service.
+pub(super) fn should_hold(claim: Claim, is_held: bool, other: Holder) -> bool {
+    match claim {
+        Claim::Owner => is_held || other != Holder::Stranger,
+        Claim::LastResort => other == Holder::Nobody,
+        Claim::None => false,
+        Claim::Undecided => is_held,
+    }
 }
 
 /// The finalizer of SplitMix64. Machines of different releases must agree on it.
@@ -69,5 +111,31 @@ mod tests {
         assert_eq!(owners([Down, Unready, Down], &[]), [Some(2); 100]);
         assert_eq!(owners([Ready; 3], &["3", "worker"]), [Some(3); 100]);
         assert_eq!(owners([Ready, Unknown, Ready], &[]), [None; 100]);
+    }
+
+    #[test]
+    fn a_machine_that_is_cut_off_from_its_peers_gives_way_to_them() {
+        let claim_of = |own: u8, health: [Health; 3]| {
+            let peer = |(n, health): (u8, Health)| Peer {
+                machine: Some((n.to_string(), [192, 0, 2, n].into())),
+                endpoints: [None, None],
+                health,
+            };
+            let peers = Vec::from_iter((1..).zip(health).map(peer));
+            let owner = owner([192, 0, 2, 100].into(), &BTreeSet::new(), &peers, |_| true);
+            claim(Some([192, 0, 2, own].into()), owner, &peers)
+        };
+        let cut_off = claim_of(1, [Unready, Down, Down]);
+        assert!(should_hold(cut_off, true, Holder::Nobody), "it may be the only survivor");
+        assert!(!should_hold(cut_off, true, Holder::ControlPlane));
+        let takers = [2, 3].map(|n| should_hold(claim_of(n, [Down, Ready, Ready]), false, Holder::ControlPlane));
+        assert_ne!(takers[0], takers[1]);
+    }
+
+    #[test]
+    fn the_address_of_a_stranger_is_never_taken() {
+        for claim in [Claim::Owner, Claim::LastResort, Claim::None, Claim::Undecided] {
+            assert!(!should_hold(claim, false, Holder::Stranger), "{claim:?}");
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! `trireme restore`: prepares a new cluster from a backup. It verifies the whole file before it writes anything, and
 //! writes only to empty directories.
 
+mod settings;
+
 use std::{
     collections::BTreeSet,
     fs::{self, File},
@@ -11,7 +13,7 @@ use std::{
 use anyhow::{Context as _, anyhow, ensure};
 use indicatif::ProgressBar;
 use jiff::Timestamp;
-use trireme_cluster::{Spec, spec};
+use trireme_cluster::spec;
 use trireme_machine::state::{STATE_DIR, StateDir, lock};
 use trireme_store::backup::Seed;
 
@@ -22,6 +24,7 @@ use crate::{
         keys,
         snapshot::Inspector,
     },
+    membership::registry::Registry,
     shell, terminal, up,
 };
 
@@ -48,6 +51,9 @@ pub(crate) struct Options {
     pki_dir: Option<PathBuf>,
     #[command(flatten)]
     passphrase: PassphraseOptions,
+    /// Restore a separate cluster, which never stops the original's machines and takes none of its virtual addresses.
+    #[arg(long, conflicts_with = "data_dirs")]
+    copy: bool,
     /// Check that the backup can be restored, and write nothing.
     #[arg(long)]
     verify_only: bool,
@@ -61,6 +67,7 @@ struct Backup {
     revision: i64,
     /// The bridge's network under `trireme up`.
     network: Option<[u8; 3]>,
+    registry: Registry,
 }
 
 /// A temporary file that is created by the first write.
@@ -115,10 +122,7 @@ fn restore_state_directory(options: &Options) -> anyhow::Result<()> {
             archive.rewind()?;
             files::extract(archive, &state)?;
         }
-        let (mut spec, ranges) = (Spec::default(), backup.manifest.ranges.clone().unwrap_or_default());
-        (spec.network.pod_cidr, spec.network.service_cidr) = (ranges.pod_cidr, ranges.service_cidr);
-        spec.api.names.clone_from(&backup.manifest.api_names);
-        up::record_restored(&state, &spec, options.store_members, backup.network, backup.manifest.pooled.clone())
+        settings::write(&state, &backup, options)
     })?;
     eprintln!("{}", backup.manifest.files.omissions());
     let nodes = backup.manifest.nodes.filter(|nodes| *nodes != 1).map(|nodes| format!(" --nodes {nodes}"));
@@ -153,13 +157,14 @@ impl Backup {
                 let mut snapshot = Inspector::new(snapshot);
                 let seed = Seed::read(&mut snapshot, revision_bump(manifest.created, now))?;
                 // Earlier versions did not record the network.
-                Ok((seed, manifest.network.or_else(|| up::network_of(snapshot.load_balancer_addresses()))))
+                let network = manifest.network.or_else(|| up::network_of(snapshot.load_balancer_addresses()));
+                Ok((seed, network, snapshot.registry()))
             };
             format::read(open(&options.file)?, passphrase.as_ref(), load)
         };
-        let (manifest, (seed, network)) =
+        let (manifest, (seed, network, registry)) =
             read().with_context(|| format!("cannot restore {}", options.file.display()))?;
-        Ok(Self { revision: seed.revision() - revision_bump(manifest.created, now), manifest, seed, network })
+        Ok(Self { revision: seed.revision() - revision_bump(manifest.created, now), manifest, seed, network, registry })
     }
 
     fn write(&self, pki: &Path, members: &[PathBuf]) -> anyhow::Result<()> {
