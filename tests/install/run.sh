@@ -132,9 +132,11 @@ test_archive() {
 }
 
 test_cargo() {
-  local jobs
+  local jobs target=$TARGET_DIR/install
   jobs=$(sh xtask/src/build-jobs.sh "$(nproc)")
-  cargo install --locked --git "file://$PWD" --jobs "$jobs" --root "$WORK" --target-dir "$TARGET_DIR" trireme-cli
+  # cargo takes the sources of a git checkout for unchanged, and would link the crates of an earlier commit.
+  rm -rf "$target"/release/.fingerprint/trireme-*
+  cargo install --locked --git "file://$PWD" --jobs "$jobs" --root "$WORK" --target-dir "$target" trireme-cli
   "$WORK/bin/trireme" --version | grep -F "($(git rev-parse HEAD | cut -c 1-12))" || fail "--version lacks the commit"
   isolated run_binary "$WORK/bin/trireme"
 }
