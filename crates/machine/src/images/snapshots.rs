@@ -61,23 +61,21 @@ impl<'a> Snapshotter<'a> {
     pub(super) fn layers(&self) -> anyhow::Result<Vec<Layer>> {
         let tree = self.tree()?;
         // An interrupted check leaves its views behind.
-        self.run_for("rm", &[], tree.0.keys().filter(|key| key.starts_with(VIEW_PREFIX)))?;
+        self.remove_views()?;
         let mut committed = Vec::from_iter(tree.0.keys().filter(|key| tree.0[*key].is_committed));
         let usage = self.run_for("usage", &["-b"], committed.iter().copied())?;
 
         // The view of an image's top layer may name the directories of all its layers.
         committed.sort_by_key(|key| std::cmp::Reverse(tree.lineage(key).count()));
         let mut directories = BTreeMap::new();
-        let mut views = Vec::new();
         for key in committed {
             if !directories.contains_key(key.as_str()) {
-                let view = format!("{VIEW_PREFIX}{}", views.len());
+                let view = format!("{VIEW_PREFIX}{}", directories.len());
                 let mounts = self.run("view", &["--mounts", &view, key])?;
                 directories.extend(tree.lineage(key).zip(mounted_directories(&mounts)?));
-                views.push(view);
             }
         }
-        self.run_for("rm", &[], &views)?;
+        self.remove_views()?;
 
         let layer = |row: Vec<&str>| {
             let [key, bytes, inodes] = row[..] else { return None };
@@ -95,6 +93,17 @@ impl<'a> Snapshotter<'a> {
     /// Removes snapshots in this order.
     pub(super) fn remove(&self, keys: &[String]) -> anyhow::Result<()> {
         self.run_for("rm", &[], keys).map(drop)
+    }
+
+    /// A view has no lease, so containerd's garbage collector may remove it first.
+    fn remove_views(&self) -> anyhow::Result<()> {
+        for view in self.tree()?.0.keys().filter(|key| key.starts_with(VIEW_PREFIX)) {
+            match self.run("rm", &[view]) {
+                Err(error) if self.tree()?.0.contains_key(view) => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     fn tree(&self) -> anyhow::Result<Tree> {
