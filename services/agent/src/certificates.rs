@@ -98,8 +98,10 @@ mod tests {
         let root = directory.path().canonicalize().unwrap();
         let processes = Processes::new(&root);
         let host = ControlPlane::new([10, 200, 0, 1].into(), String::new(), Vec::new());
-        let plan =
-            trireme_cluster::plan(&Spec::default(), &Machine::new(Role::ControlPlane(host), root.clone())).unwrap();
+        let mut machine = Machine::new(Role::ControlPlane(host), root.clone());
+        machine.selected = ["scheduler"].into();
+        machine.ports = trireme_cluster::ports(1, 1, &[]).into_iter().map(|port| (port.name, 1)).collect();
+        let plan = trireme_cluster::plan(&Spec::default(), &machine).unwrap();
         let identity = plan.issued().find(|identity| identity.common_name == "system:kube-scheduler").unwrap().clone();
         processes.submit(plan).unwrap();
         let file = Pki::open(&root.join("pki")).unwrap().issue(&identity).unwrap().cert;
