@@ -73,7 +73,7 @@ main() {
         *) fail "there is no release for $(uname -m)" ;;
     esac
     # Beside the destination, so that the binary is replaced atomically, even while a cluster runs it.
-    if ! { mkdir -p -- "$bin_dir" && work=$(mktemp -d -- "$bin_dir/.trireme.XXXXXX"); } 2>/dev/null; then
+    if ! { (umask 022 && mkdir -p -- "$bin_dir") && work=$(mktemp -d -- "$bin_dir/.trireme.XXXXXX"); } 2>/dev/null; then
         fail "cannot write to $bin_dir; use sudo, or choose another directory with --bin-dir"
     fi
     trap 'rm -rf -- "$work"' EXIT
