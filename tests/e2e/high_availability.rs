@@ -17,11 +17,16 @@ fn three_machines_survive_a_power_failure_and_a_partition() -> anyhow::Result<()
     let writer = Writer::start(&site.kubeconfig())?;
 
     site.survive(&writer, "first host off", |servers| servers[0].power_off())?;
+    site.servers[1].trireme("config set set.kubelet.max-pods=77")?.ok()?;
+    wait_for_max_pods(&site, "third")?;
+    let warnings = site.servers[2].status()?["warnings"].to_string();
+    assert!(warnings.contains("node-1 lacks the change to set.kubelet.max-pods"), "{warnings}");
     let report = site.servers[1].status()?;
     assert_eq!(report["controlPlane"]["tolerates"]["machines"], 0, "{report}");
     site.eventually("top node worker")?;
     site.eventually("get --raw /apis/history.trireme.dev/v1/namespaces/default/histories/deployments.apps:web")?;
     site.recover_from_power_off(&[0])?;
+    wait_for_max_pods(&site, "node-1")?;
 
     let holder = site.holder(&site.load_balancer)?;
     site.survive(&writer, "partition", |servers| servers[holder].disconnect())?;
@@ -39,6 +44,14 @@ fn three_machines_survive_a_power_failure_and_a_partition() -> anyhow::Result<()
     site.servers[0].power_on()?;
     site.servers[0].wait_until_superseded()?;
     site.servers[1].wait_until_healthy(1).map(drop)
+}
+
+fn wait_for_max_pods(site: &Site, node: &str) -> anyhow::Result<()> {
+    poll::until(&format!("{node} to apply the change"), LONG_TIMEOUT, || {
+        let pods = site.kubectl(&format!("get node {node} -o jsonpath={{.status.capacity.pods}}"))?.ok()?;
+        ensure!(pods == "77", "{pods}");
+        Ok(())
+    })
 }
 
 /// The quorum is lost.

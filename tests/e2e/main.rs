@@ -14,6 +14,7 @@ mod bare;
 mod bus;
 mod certificates;
 mod clients;
+mod config;
 mod console;
 mod containers;
 mod credentials;

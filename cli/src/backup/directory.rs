@@ -8,8 +8,8 @@ use std::{
 use anyhow::Context as _;
 use jiff::{Timestamp, civil::DateTime};
 
-use super::{Passphrase, format, snapshot::Inspector};
-use crate::terminal;
+use super::{format, passphrase::Passphrase, snapshot::Inspector};
+use crate::ui::terminal;
 
 const PATTERN: &str = "trireme-%Y%m%dT%H%M%SZ.backup";
 /// The suffix of a file that is still being written, after the final name and a random part.

@@ -10,9 +10,8 @@ use anyhow::Context as _;
 use prost::Message as _;
 use serde_json::Value;
 use trireme_cluster::failover::CONFIG_MAP;
+use trireme_lifecycle::membership::registry::Registry;
 use trireme_proto::raft::v1::{SnapshotHead, SnapshotVersion};
-
-use crate::membership::registry::Registry;
 
 /// The magic number and the format.
 const PREAMBLE_BYTES: usize = 16;

@@ -10,6 +10,7 @@ use anyhow::{Context as _, anyhow, bail};
 use bytes::{Buf as _, Bytes};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use jiff::Timestamp;
 use tempfile::TempPath;
 use tokio::runtime::Runtime;
 use tonic::{Streaming, transport::Channel};
@@ -138,4 +139,12 @@ impl Read for Download<'_> {
         }
         (&mut self.part).reader().read(buffer)
     }
+}
+
+/// More revisions than any cluster can have written since the backup. It grows with time, so that a second restore of
+/// the same backup is also ahead of the first.
+pub(crate) fn revision_bump(created: Timestamp, now: Timestamp) -> i64 {
+    const MIN_BUMP: i64 = 1_000_000_000;
+    const PER_SECOND: i64 = 100_000;
+    MIN_BUMP + PER_SECOND * now.duration_since(created).as_secs().max(0)
 }

@@ -9,9 +9,8 @@ use anyhow::{Context as _, ensure};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use trireme_inspect::manifests;
+use trireme_lifecycle::admin::{self, AdminClient};
 use trireme_machine::process::POLL_INTERVAL;
-
-use crate::admin::{self, AdminClient};
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// How long a new custom resource kind or ServiceAccount may take to appear.

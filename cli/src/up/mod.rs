@@ -1,116 +1,121 @@
-//! `trireme up`: turns the options into a specification and a plan, hands that to the agent, and waits for the cluster.
+//! Brings this machine up, for the commands `up`, `agent`, `join`, `node` and `container`.
 //!
-//! | module | step |
-//! |---|---|
-//! | `options`, `preflight`, `store_data` | read and check the input |
-//! | `relocate`, `instance`, `ports`, `store_identity`, `database` | update the state directory |
-//! | `planning` | plan the processes, and write their files and certificates |
-//! | `pooled` | add or remove one node of a NodePool |
-//! | `startup` | wait until they are ready, import images, apply the `addons` and `examples` |
+//! `trireme_lifecycle::converge` starts the processes. This module adds what only a start has: the `addons`, the
+//! `examples`, the `summary`, and running the agent in the foreground.
 
-mod addons;
-mod aggregated_api;
+pub(crate) mod addons;
 mod apply;
-mod database;
-mod examples;
-mod instance;
-mod loopback;
-mod options;
-mod planning;
-pub(crate) mod pooled;
-mod ports;
-mod preflight;
-mod previous_options;
-mod relocate;
-mod screen;
-mod startup;
-mod store_data;
-mod store_identity;
+pub(crate) mod container;
+pub(crate) mod examples;
+pub(crate) mod node_service;
+pub(crate) mod summary;
+pub(crate) mod supervise;
 
 use std::{path::Path, time::Instant};
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::Context as _;
 use trireme_agent::systemd;
+use trireme_lifecycle::{
+    converge::{Startup, Superseded, Target},
+    specification, supervision, worker,
+};
 use trireme_machine::{
-    host::{self, network_owner},
-    images,
-    state::{LocalCluster, RUN_DIR, StateDir, lock},
+    state::{
+        StateDir,
+        lock::{self, Lock},
+    },
+    teardown,
 };
 
-use self::{planning::Planned, ports::Ports, screen::Screen, startup::Startup, store_data::StoreData};
-use crate::{supervise, terminal};
+use self::{addons::Addons, examples::Examples};
+use crate::ui::{screen::Screen, terminal};
 
-pub(crate) use self::{
-    database::SharedDatabase,
-    instance::{network_of, restored_cluster},
-    options::Options,
-    planning::validate,
-    store_data::data_dir as store_data_dir,
-    store_identity::renew_store_token,
-};
-/// Brings a cluster up.
-pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    bring_up(options).map_err(|error| match still_running_hint(&options.state_dir) {
-        Some(hint) => anyhow!("{error:#}\n{hint}"),
-        None => error,
-    })
+/// A control plane that is prepared to start.
+pub(crate) struct Launch {
+    pub(crate) startup: Startup,
+    pub(crate) lock: Lock,
+    pub(crate) addons: Addons,
+    pub(crate) examples: Examples,
+    pub(crate) screen: Screen,
+    pub(crate) started: Instant,
 }
 
-/// Applies the stored specification again, for another command.
-pub(crate) fn apply_stored(state: &StateDir) -> anyhow::Result<()> {
-    bring_up(&Options::stored(state, false)?)
-}
-
-/// Restarts the services whose keys have changed.
-pub(crate) fn apply_keys(state: &StateDir) -> anyhow::Result<()> {
-    let startup = prepare(&Options::stored(state, false)?, Screen::silent)?;
-    // It answers from its cache, which it could not fill while the API server is starting.
-    startup.restart_all_but("dns")?;
-    startup.submit()?;
-    startup.wait(true)
-}
-
-/// Runs the stored specification in the foreground.
-pub(crate) fn serve_stored(state: &StateDir) -> anyhow::Result<()> {
-    bring_up(&Options::stored(state, true)?)
-}
-
-fn bring_up(options: &Options) -> anyhow::Result<()> {
-    let startup = match prepare(options, || Screen::new(options.is_internal)) {
-        Err(error) if options.foreground => return supervise::resume(&options.state_dir, error).or_else(stay_stopped),
-        startup => startup?,
-    };
-    if !options.foreground {
-        startup.submit()?;
-        return startup.wait(true);
+impl Launch {
+    /// Prepares the stored specification.
+    fn stored(state: &StateDir) -> anyhow::Result<Self> {
+        let started = Instant::now();
+        let lock = lock::acquire(state.root())?;
+        let target = Target::complete(state, specification::stored(state)?)?;
+        // At boot, a cluster without its add-ons is of more use than none.
+        let addons = Addons::load(&target, state.cluster()?.as_ref()).unwrap_or_else(|error| {
+            eprintln!("warning: not applying the add-ons: {}", terminal::sanitize(&format!("{error:#}")));
+            Addons::default()
+        });
+        let screen = announce(state);
+        let startup = target.prepare(state, &screen.progress(), |cluster| addons.check(state, cluster))?;
+        Ok(Self { startup, lock, addons, examples: Examples::default(), screen, started })
     }
-    let (state, previous) = (startup.state.clone(), &startup.planned.previous.agent);
-    state.processes().dismiss_agent()?;
-    trireme_agent::release_previous_addresses(previous, &startup.planned.plan.agent)?;
-    startup.submit()?;
-    supervise::serve(&state, move || {
-        // The rest of the cluster is of more use than none, so a failure does not stop it.
-        let mut result = startup.wait(false);
+
+    /// Starts the agent in the background, and waits for the cluster.
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
+        self.startup.submit()?;
+        self.wait()
+    }
+
+    fn wait(&self) -> anyhow::Result<()> {
+        self.startup.wait(async |api, started| {
+            self.addons.apply(api, &self.startup.cluster, &self.startup.progress).await?;
+            self.addons.wait(api, &self.startup, started).await?;
+            self.examples.apply(api, &self.startup, started).await
+        })?;
+        self.screen.clear();
+        summary::print(&self.startup, self.started.elapsed())
+    }
+
+    /// The rest of the cluster is of more use than none, so a failure does not stop it.
+    fn wait_in_foreground(mut self) -> anyhow::Result<()> {
+        let mut result = self.wait();
         systemd::notify("READY=1");
         while let Err(error) = result {
             eprintln!("warning: {}", terminal::sanitize(&format!("{error:#}")));
-            result = startup.retry();
+            drop(self.lock);
+            self.lock = loop {
+                match self.startup.resubmit() {
+                    Ok(Some(lock)) => break lock,
+                    Ok(None) => return Ok(()),
+                    Err(error) => eprintln!("warning: {}", terminal::sanitize(&format!("{error:#}"))),
+                }
+            };
+            result = self.wait();
         }
         Ok(())
-    })
-}
-
-/// The refusal to start a machine of an earlier generation.
-#[derive(Debug)]
-struct Superseded(String);
-
-impl std::fmt::Display for Superseded {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Superseded {}
+/// Opens the display of a start.
+pub(crate) fn announce(state: &StateDir) -> Screen {
+    let screen = Screen::spinner();
+    screen.progress().line(&format!("Starting the cluster in {}", state.root().display()));
+    screen
+}
+
+/// Runs the control plane of `directory` in this process, until SIGTERM or SIGINT.
+pub(crate) fn serve(directory: &Path, launch: anyhow::Result<Launch>) -> anyhow::Result<()> {
+    let launch = match launch {
+        Ok(launch) => launch,
+        Err(error) => return supervise::resume(directory, error).or_else(stay_stopped),
+    };
+    let state = launch.startup.state.clone();
+    state.processes().dismiss_agent()?;
+    trireme_agent::release_previous_addresses(&launch.startup.previous_plan().agent, &launch.startup.plan().agent)?;
+    launch.startup.submit()?;
+    supervise::serve(&state, move || launch.wait_in_foreground())
+}
+
+/// Like [`serve`], with the stored specification.
+pub(crate) fn serve_stored(state: &StateDir) -> anyhow::Result<()> {
+    serve(state.root(), Launch::stored(state))
+}
 
 /// systemd would start a superseded machine again every second if this were a failure.
 fn stay_stopped(error: anyhow::Error) -> anyhow::Result<()> {
@@ -122,175 +127,19 @@ fn stay_stopped(error: anyhow::Error) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Everything before the processes start.
-fn prepare(options: &Options, screen: impl FnOnce() -> Screen) -> anyhow::Result<Startup> {
-    let started = Instant::now();
-    // The specification that it writes back must not be older than another command's.
-    let early_lock = options.changes_nodes.then(|| lock::acquire(&options.state_dir)).transpose()?;
-    let existing = StateDir::existing(&options.state_dir);
-    ensure!(
-        !existing.as_ref().is_some_and(StateDir::is_joined_node),
-        "{} holds a joined node, which `trireme agent` runs; use another --state-dir",
-        options.state_dir.display()
-    );
-    if let Some(successor) = existing.as_ref().map(StateDir::successor).transpose()?.flatten() {
-        return Err(Superseded(successor.explain()).into());
+/// Runs a joined node until SIGTERM or SIGINT.
+pub(crate) fn serve_worker(state: &StateDir) -> anyhow::Result<()> {
+    let _lock = lock::try_acquire(state.root())?.context("this node is already running")?;
+    let processes = state.processes();
+    // The agent of an earlier release wrote no pid files. If it was killed, its processes still have their ports.
+    if processes.names()?.is_empty() && processes.any_started_here()? {
+        teardown::stop(state)?;
     }
-    let database = options.database_url.as_deref().map(database::Backend::parse).transpose()?;
-    let stored = existing.as_ref().map(StateDir::cluster).transpose()?.flatten();
-    let spec = options.spec(existing.as_ref().filter(|_| stored.is_some()))?;
-    let selection = options.selection(&spec);
-    let nodes = stored.as_ref().map_or(0, |stored| stored.nodes.len()).max(spec.nodes.into());
-    let has_node_components = nodes > 0 && selection.is_any_on_node();
-    preflight::check(&selection, &spec, has_node_components, existing.as_ref())?;
-    let archives = match has_node_components && selection.has("containerd") {
-        true => images::archives_or_default(spec.images.as_deref())?,
-        false => Vec::new(),
-    };
-    let is_first_start =
-        selection.is_complete && nodes > 0 && !stored.as_ref().is_some_and(|s| s.was_up || s.member.is_some());
-    let examples = examples::load(options, is_first_start && spec.components.can_run_examples())?;
-    let addons = match stored.as_ref().and_then(LocalCluster::joined) {
-        Some(_) => addons::Addons::none_on_joined_machine(&spec),
-        None => match addons::Addons::load(&spec, &selection, nodes) {
-            // At boot, a cluster without its add-ons is of more use than none.
-            Err(error) if options.is_stored => {
-                eprintln!("warning: not applying the add-ons: {}", terminal::sanitize(&format!("{error:#}")));
-                addons::Addons::default()
-            }
-            addons => addons?,
-        },
-    };
-
-    let state = StateDir::open(&options.state_dir)?;
-    let lock = early_lock.map_or_else(|| lock::acquire(state.root()), Ok)?;
-    let store_data = StoreData::check(&state, &spec, &selection)?;
-    state.protect_contents()?;
-    let screen = screen();
-    screen.progress(&format!("Starting the cluster in {}", state.root().display()));
-    if selection.is_complete {
-        previous_options::check(&state, &spec)?.iter().for_each(|warning| screen.progress(warning));
+    if let Err(error) = node_service::upgrade(state) {
+        eprintln!("warning: failed to update {}: {error:#}", node_service::UNIT);
     }
-    if let Some(warning) = store_data.warning() {
-        screen.progress(&format!("warning: {warning}"));
-    }
-    relocate::adopt(&state, database.as_ref(), &screen)?;
-    // Subnets and the host network are allocated under a host-wide lock, which is held until the allocation is visible.
-    let host_lock = has_node_components.then(|| lock::acquire(Path::new(RUN_DIR))).transpose()?;
-    let mut cluster = instance::update(&state, &spec, has_node_components, Path::new(network_owner::OWNER_FILE))?;
-    if let Some([a, b, c]) = stored.map(|stored| stored.network).filter(|network| *network != cluster.network) {
-        screen.progress(&format!(
-            "warning: the cluster's network {a}.{b}.{c}.0/24 is in use on this host; load balancers get new addresses, \
-             and each loadBalancerIP must be changed"
-        ));
-    }
-    if let Some(address) = cluster.member.as_ref().map(|member| member.address).filter(|it| !host::has_address(*it)) {
-        screen.progress(&format!("warning: this machine does not have its address {address}; see `trireme status`"));
-    }
-    addons.check(&state, &cluster)?;
-    let ports = Ports::choose(&state, &cluster, &spec, selection.has("store"))?;
-    if let Some(database) = database {
-        database.save(&state)?;
-    }
-    let mut planned = Planned::new(&state, &spec, &selection, &cluster, &ports)?;
-    for warning in trireme_agent::check_addresses(&planned.plan.agent)? {
-        screen.progress(&format!("warning: {warning}"));
-    }
-    store_data.restrict(&mut planned.plan.processes, &ports)?;
-    if selection.is_complete {
-        previous_options::save(&state, &spec)?;
-    }
-    if selection.is_complete && cluster.has_restored_spec && !options.is_stored && !options.repeats_restored_spec() {
-        previous_options::compare(&state.spec()?.unwrap_or_default(), &spec).iter().for_each(|it| screen.progress(it));
-        cluster.has_restored_spec = false;
-        state.write_cluster(&cluster)?;
-    }
-    if selection.is_complete || state.spec()?.is_none() {
-        state.write_spec(&spec)?;
-    }
-    prepare_host(&cluster, &spec.network, &screen)?;
-    for n in cluster.nodes.keys() {
-        relocate::reset_node(&state, &planned.plan, *n).with_context(|| format!("failed to reset node-{n}"))?;
-    }
-    let host_lock = host_lock.into();
-    Ok(Startup {
-        state,
-        spec,
-        selection,
-        cluster,
-        planned,
-        archives,
-        addons,
-        examples,
-        screen,
-        started,
-        revision: 0.into(),
-        host_lock,
-        lock: Some(lock).into(),
-    })
-}
-
-/// Creates the nodes' network.
-fn prepare_host(
-    cluster: &LocalCluster,
-    network: &trireme_cluster::spec::Network,
-    screen: &Screen,
-) -> anyhow::Result<()> {
-    if cluster.nodes.is_empty() {
-        return Ok(());
-    }
-    host::sysctls::record(&cluster.id)?;
-    if cluster.joined().is_some() {
-        return Ok(());
-    }
-    host::bridge::ensure(cluster, network)?;
-    let (on_host, isolated): (Vec<_>, Vec<_>) = cluster.nodes.iter().partition(|(_, host_network)| **host_network);
-    let bridges =
-        [on_host.first().map(|_| format!("trireme-{}", cluster.id)), isolated.first().map(|_| cluster.bridge())];
-    for warning in host::prerequisites::warnings(&Vec::from_iter(bridges.into_iter().flatten())) {
-        screen.progress(&format!("warning: {warning}"));
-    }
-    Ok(())
-}
-
-/// Describes what a failed `up` left running, and how to stop it.
-fn still_running_hint(directory: &Path) -> Option<String> {
-    let state = StateDir::existing(directory).filter(|state| !state.is_joined_node())?;
-    let count = state.processes().running().ok().map(|running| running.len()).filter(|count| *count > 0)?;
-    let (subject, pronoun) = if count == 1 { ("process is", "it") } else { ("processes are", "them") };
-    Some(format!(
-        "{count} {subject} still running; stop {pronoun} with `trireme down{}`",
-        options::state_dir_flag(&state)
-    ))
-}
-
-/// Starts a process of this name that does nothing.
-#[cfg(test)]
-fn start_sleeper(state: &StateDir, name: &str) {
-    let sleeper = trireme_cluster::Process::new(name, "/bin/sleep", &["600"], trireme_cluster::ReadinessCheck::Tcp(1));
-    state.processes().start(&sleeper).unwrap();
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_failed_up_reports_running_processes() {
-        let directory = tempfile::tempdir().unwrap();
-        let root = directory.path().join("my state");
-        assert_eq!(still_running_hint(&root), None);
-        let state = StateDir::open(&root).unwrap();
-        assert_eq!(still_running_hint(&root), None);
-        for (name, expected) in [("a", "1 process is still running; "), ("b", "2 processes are still running; ")] {
-            start_sleeper(&state, name);
-            let hint = still_running_hint(&root).unwrap();
-            assert!(
-                hint.starts_with(expected) && hint.contains(&format!("--state-dir '{}'", root.display())),
-                "{hint}"
-            );
-        }
-        state.processes().stop_orphans().unwrap();
-        assert_eq!(still_running_hint(&root), None);
+    match worker::plan_start(state).and_then(|(plan, prepare)| supervision::submit_node(&processes, plan, prepare)) {
+        Ok(prepare) => supervise::serve(state, prepare),
+        Err(error) => supervise::resume(state.root(), error),
     }
 }

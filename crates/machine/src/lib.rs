@@ -8,18 +8,24 @@
 //! | [`host`] | bridges, firewall rules, cgroups, sysctls, virtual addresses and systemd |
 //! | [`images`] | the images that reach a node without a registry |
 //! | [`planning`] | gathers the facts for `trireme-cluster`'s planner, and writes a plan's files |
+//! | [`api`] | the client of the agent's socket |
+//! | [`inventory`] | the files that list the nodes for the cloud-controller |
 //! | [`teardown`] | stops everything, and reverts the changes to the host |
 #![allow(clippy::print_stderr, reason = "warnings go to the user's terminal, or to the agent's log")]
 
+pub mod api;
 pub mod binaries;
 pub mod errors;
 pub mod host;
 pub mod images;
+pub mod inventory;
 pub mod multicall;
 pub mod planning;
 pub mod process;
+pub mod shell;
 pub mod state;
 pub mod teardown;
+pub mod tilde;
 
 /// Prints a warning, which may quote a file or a server, without control characters.
 fn warn(message: impl std::fmt::Display) {

@@ -54,9 +54,10 @@ pub fn run(service: &str, arguments: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The path of the running binary.
+/// The path of the running binary, even if an upgrade has replaced that file.
 pub fn current_binary() -> anyhow::Result<PathBuf> {
-    env::current_exe().context("failed to locate the trireme binary")
+    let path = env::current_exe().context("failed to locate the trireme binary")?;
+    Ok(path.to_str().and_then(|path| path.strip_suffix(" (deleted)")).map_or_else(|| path.clone(), PathBuf::from))
 }
 
 #[cfg(test)]

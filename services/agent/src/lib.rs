@@ -1,14 +1,17 @@
-//! The supervisor of one machine's processes. It carries out the plan that `trireme up`, `join` or `node` has stored.
+//! The owner of a running machine. It carries out the plan that `trireme up`, `join` or `node` has stored, and every later
+//! change to the machine.
 //!
 //! | module | concern |
 //! |---|---|
 //! | `supervisor` | the actor that adopts, restarts and replaces processes |
+//! | `operations` | the gRPC API on the Unix socket, and the actor that follows the cluster's specification |
+//! | `watch` | notices a new plan |
 //! | `logs`, `certificates` | rotation and renewal |
 //! | `failover` | the balancer of a joined node, and the virtual addresses of the control plane |
 //! | `peers` | compares generations with the other machines of the control plane, over gRPC |
 //! | [`systemd`] | notifications to the service manager |
 //!
-//! The pid files, and the files through which commands and the agent communicate, are in `trireme-machine`.
+//! The pid files and the plan's file are in `trireme-machine`, and the operations themselves in `trireme-lifecycle`.
 //!
 //! Invariants:
 //! - No process depends on the agent: each has its own process group and writes its own log. The next agent adopts it.
@@ -18,10 +21,12 @@
 mod certificates;
 mod failover;
 mod logs;
+mod operations;
 mod peers;
 mod run;
 mod supervisor;
 pub mod systemd;
+mod watch;
 
 pub use run::{Exit, run};
 pub use trireme_machine::{

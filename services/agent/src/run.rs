@@ -27,11 +27,15 @@ use trireme_service::{
 
 use crate::{
     NAME, certificates, failover, logs,
+    operations::Operations,
     peers::{self, Meetings},
     supervisor::{Outcome, Reconcile, Supervisor},
     systemd,
+    watch::Watch,
 };
 
+/// How long the responses of the last operations get to reach their callers, before a restart.
+const RESPONSE_TIME: Duration = Duration::from_millis(200);
 /// The running binary, even if its file was replaced.
 const OWN_BINARY: &str = "/proc/self/exe";
 
@@ -60,6 +64,7 @@ struct Defaults {
 pub fn run(processes: &Processes, on_start: impl FnOnce() + Send) -> anyhow::Result<Exit> {
     let version = FileId::of(&processes.plan_file()).ok();
     let submission = processes.submission()?.context("there is nothing to run; start the cluster with `trireme up`")?;
+    trireme_lifecycle::supervision::become_agent();
     let mut args = Defaults::try_parse_from([NAME])?.common;
     args.otlp_endpoint = submission.plan.agent.otlp.clone().or(args.otlp_endpoint);
     args.worker_threads = 1;
@@ -82,18 +87,20 @@ pub fn run(processes: &Processes, on_start: impl FnOnce() + Send) -> anyhow::Res
 async fn serve(mut plan: PlanReader<'_>, context: &Context, on_start: impl FnOnce()) -> anyhow::Result<Exit> {
     let (processes, settings) = (plan.processes, plan.current.plan.agent.clone());
     let (mut child_exits, mut hangups) = (signal(SignalKind::child())?, signal(SignalKind::hangup())?);
+    let files = Watch::new(&processes.directory());
     let mut reporter = Reporter::start(processes, &settings, context).await?;
     let (for_logs, for_certificates) = (processes.clone(), processes.clone());
     context.tasks.supervise("log rotation", move || logs::keep_rotated(for_logs.clone()));
     context.tasks.supervise("certificate renewal", move || certificates::keep_issued(for_certificates.clone()));
     certificates::keep_requested(&plan.current.plan, &context.tasks)?;
     let state = StateDir::existing(processes.root()).context("the state directory is gone")?;
-    let Meetings { view, superseded } = peers::start(state, &settings, &context.tasks).await;
+    let Meetings { view, superseded } = peers::start(state.clone(), &settings, &context.tasks).await;
     let (found_conflicts, conflicts) = watch::channel(Vec::new());
     if let Some(settings) = settings.failover.as_ref().filter(|_| !superseded.is_cancelled()) {
         failover::start(processes, settings, view.clone(), found_conflicts, &context.tasks).await?;
     }
     let supervisor = Supervisor::start(processes.clone());
+    let operations = Operations::start(state, &settings, &context.tasks);
     on_start();
 
     let mut unblocked = BTreeSet::new();
@@ -102,7 +109,11 @@ async fn serve(mut plan: PlanReader<'_>, context: &Context, on_start: impl FnOnc
             Refresh::Removed => return Ok(Exit::Dismissed),
             _ if superseded.is_cancelled() => return stop_serving(processes, &settings).map(|()| Exit::Terminated),
             _ if context.shutdown.is_cancelled() => return Ok(Exit::Terminated),
-            Refresh::Changed if needs_restart(&settings, &plan.current.plan.agent) => return Ok(Exit::Restart),
+            Refresh::Changed if needs_restart(&settings, &plan.current.plan.agent) => {
+                if operations.close() {
+                    return Ok(Exit::Restart);
+                }
+            }
             Refresh::Changed | Refresh::Unchanged => {}
         }
         let message = Reconcile { submission: plan.current.clone(), unblocked: std::mem::take(&mut unblocked) };
@@ -120,7 +131,14 @@ async fn serve(mut plan: PlanReader<'_>, context: &Context, on_start: impl FnOnc
             _ = child_exits.recv() => {}
             () = context.shutdown.cancelled() => {}
             () = superseded.cancelled() => {}
-            _ = hangups.recv() => return Ok(Exit::Restart),
+            () = files.changed() => {}
+            _ = hangups.recv() => {
+                operations.close();
+            }
+            () = operations.finished() => {
+                tokio::time::sleep(RESPONSE_TIME).await;
+                return Ok(Exit::Restart);
+            }
         }
     }
 }

@@ -62,8 +62,11 @@ pub(crate) struct LocalArgs {
     /// Directory with one file for each running instance; without it Nodes are not managed
     #[arg(long, value_name = "DIR")]
     pub(crate) instances_dir: Option<PathBuf>,
-    /// Binary, then each argument, of the agent that starts and deletes nodes; without it there are no NodePools
-    #[arg(long, value_name = "WORD", requires = "instances_dir")]
+    /// Socket of the agent that starts and deletes nodes; without it there are no NodePools
+    #[arg(long, value_name = "FILE", requires = "instances_dir")]
+    pub(crate) agent_socket: Option<PathBuf>,
+    /// Deprecated: binary, then each argument, of a command to run in place of each call to --agent-socket
+    #[arg(long, value_name = "WORD", requires = "instances_dir", conflicts_with = "agent_socket")]
     pub(crate) agent_command: Vec<String>,
     /// How long an instance's file must be missing before the instance counts as removed
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]

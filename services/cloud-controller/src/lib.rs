@@ -16,11 +16,16 @@
 mod address_pool;
 mod config;
 mod controllers;
-pub mod inventory;
 mod local;
 mod objects;
 mod provider;
 mod run;
+
+/// The files that list the instances of the local provider.
+pub mod inventory {
+    pub(crate) use trireme_machine::inventory::read;
+    pub use trireme_machine::inventory::{Entry, deregister, register};
+}
 
 pub use run::main;
 

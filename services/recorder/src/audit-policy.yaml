@@ -98,6 +98,14 @@ rules:
       - system:serviceaccount:kube-system:ttl-controller
       - system:serviceaccount:kube-system:validatingadmissionpolicy-status-controller
       - system:serviceaccount:kube-system:volumeattributesclass-protection-controller
+  # The agents read these every few seconds, with the administrator's token.
+  - level: None
+    verbs: [get]
+    users: [admin]
+    namespaces: [kube-system]
+    resources:
+      - {group: "", resources: [secrets], resourceNames: [trireme-specification]}
+      - {group: "", resources: [configmaps], resourceNames: [trireme-control-plane]}
   # Delegated authentication and authorization.
   - level: None
     resources:

@@ -11,16 +11,20 @@ mod cipher;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::{
+    collections::BTreeMap,
+    io::{self, BufReader, BufWriter, Read, Write},
+};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use serde::{Deserialize, Serialize};
 
-use self::checksum::{ChecksumReader, ChecksumWriter};
-use self::cipher::{Decryptor, Encryptor, Key, Salt};
-use super::{Passphrase, files};
+use self::{
+    checksum::{ChecksumReader, ChecksumWriter},
+    cipher::{Decryptor, Encryptor, Key, Salt},
+};
+use super::{files, passphrase::Passphrase};
 
 const MAGIC: &[u8; 14] = b"trireme-backup";
 /// Only a backup with files has the later format, so that earlier releases can restore the others.

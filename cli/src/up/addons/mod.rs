@@ -2,30 +2,30 @@
 
 mod ingress;
 mod manifests;
-pub(super) mod registry;
+mod registry;
 
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use trireme_cluster::Spec;
+use trireme_lifecycle::{
+    Progress,
+    admin::AdminClient,
+    converge::{Startup, Target},
+    ready,
+};
 use trireme_machine::state::{LocalCluster, StateDir};
 
 use self::ingress::Ingress;
-use super::{
-    apply::{self, Owner},
-    options::Selection,
-    screen::Screen,
-    startup::Startup,
-};
-use crate::{admin::AdminClient, ready};
+use super::apply::{self, Owner};
 
 /// How long an add-on may take to become available, including the pull of its image.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The add-ons of one run.
 #[derive(Default)]
-pub(super) struct Addons {
+pub(crate) struct Addons {
     ingress: Option<Ingress>,
     /// The registry's port.
     registry: Option<u16>,
@@ -37,13 +37,16 @@ pub(super) struct Addons {
 }
 
 impl Addons {
-    /// Reads the add-ons' files. A command that only restarts services has no add-ons, and a run with `--only` has only
-    /// the manifests.
-    pub(super) fn load(spec: &Spec, selection: &Selection, nodes: usize) -> anyhow::Result<Self> {
-        if selection.is_internal || !selection.has("apiserver") {
+    /// Reads the add-ons' files. A run with `--only` has only the manifests.
+    pub(crate) fn load(target: &Target, stored: Option<&LocalCluster>) -> anyhow::Result<Self> {
+        let Target { spec, selection, nodes, .. } = target;
+        if stored.is_some_and(|stored| stored.joined().is_some()) {
+            return Ok(Self::none_on_joined_machine(spec));
+        }
+        if !selection.has("apiserver") {
             return Ok(Self::default());
         }
-        ensure!(nodes > 0 || !spec.ingress && spec.registry.is_none(), "--ingress and --registry need a node");
+        ensure!(*nodes > 0 || !spec.ingress && spec.registry.is_none(), "--ingress and --registry need a node");
         let manifests = spec.manifests.as_deref().map(manifests::load).transpose().context("--manifests")?;
         let ingress = (selection.is_complete && spec.ingress).then(|| Ingress::new(spec.gateway_api_crds.clone()));
         Ok(Self {
@@ -56,7 +59,7 @@ impl Addons {
     }
 
     /// A machine that joined has a copy of the first machine's specification, whose paths and port are not its own.
-    pub(super) fn none_on_joined_machine(spec: &Spec) -> Self {
+    fn none_on_joined_machine(spec: &Spec) -> Self {
         if spec.manifests.is_some() || spec.ingress || spec.registry.is_some() {
             eprintln!("note: only the cluster's first machine applies --manifests, --ingress and --registry");
         }
@@ -64,22 +67,30 @@ impl Addons {
     }
 
     /// Checks that this host can run them.
-    pub(super) fn check(&self, state: &StateDir, cluster: &LocalCluster) -> anyhow::Result<()> {
+    pub(crate) fn check(&self, state: &StateDir, cluster: &LocalCluster) -> anyhow::Result<()> {
         self.registry.map_or(Ok(()), |port| registry::check(port, state, cluster))
     }
 
     /// The user's manifests come last, since they may use the others.
-    pub(super) async fn apply(&self, api: &AdminClient, cluster: &LocalCluster, screen: &Screen) -> anyhow::Result<()> {
+    pub(super) async fn apply(
+        &self,
+        api: &AdminClient,
+        cluster: &LocalCluster,
+        progress: &Progress,
+    ) -> anyhow::Result<()> {
         if let Some(port) = self.registry {
-            registry::install(api, port, self.has_storage_class, cluster, screen).await.context("--registry")?;
+            registry::install(api, port, self.has_storage_class, cluster, progress).await.context("--registry")?;
         } else if self.stops_registry {
-            registry::stop(api, screen).await.context("failed to stop the registry")?;
+            registry::stop(api, progress).await.context("failed to stop the registry")?;
         }
         if let Some(ingress) = &self.ingress {
-            screen.step_async("Gateway API", ingress.install(api, screen)).await.context("--ingress")?;
+            progress.step_async("Gateway API", ingress.install(api, progress)).await.context("--ingress")?;
         }
         if !self.manifests.is_empty() {
-            screen.step_async("manifests", apply::all(api, &self.manifests, Owner::Up)).await.context("--manifests")?;
+            progress
+                .step_async("manifests", apply::all(api, &self.manifests, Owner::Up))
+                .await
+                .context("--manifests")?;
         }
         Ok(())
     }
@@ -90,7 +101,7 @@ impl Addons {
         if !startup.spec.components.can_run_examples() {
             return Ok(());
         }
-        let (screen, processes) = (&startup.screen, startup.state.processes());
+        let (progress, processes) = (&startup.progress, startup.state.processes());
         let available = async |path, why: &str| {
             let checked = apply::check_available(api, path).await;
             checked.with_context(|| format!("see `trireme why {why}`"))
@@ -101,12 +112,12 @@ impl Addons {
                 registry::check_listening(port).await
             };
             let name = format!("registry at localhost:{port}");
-            screen.step_async(&name, ready::poll_until(&name, started, &processes, ROLLOUT_TIMEOUT, check)).await?;
+            progress.step_async(&name, ready::poll_until(&name, started, &processes, ROLLOUT_TIMEOUT, check)).await?;
         }
         if self.ingress.is_some() {
             let check = async || available(ingress::DEPLOYMENT, "deployment/traefik --namespace traefik").await;
             let name = "ingress controller";
-            screen.step_async(name, ready::poll_until(name, started, &processes, ROLLOUT_TIMEOUT, check)).await?;
+            progress.step_async(name, ready::poll_until(name, started, &processes, ROLLOUT_TIMEOUT, check)).await?;
         }
         Ok(())
     }

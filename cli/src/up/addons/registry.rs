@@ -1,31 +1,21 @@
 //! `--registry`: a registry in a Pod on the host network, which listens only on the loopback interface.
 //!
-//! It has no authentication, so it has no Service either. The [`crate::relay`] forwards its port into the other nodes'
+//! It has no authentication, so it has no Service either. `trireme relay` forwards its port into the other nodes'
 //! network namespaces, and containerd accepts plain HTTP from `localhost`.
 
 use std::net::{Ipv4Addr, TcpListener};
 
 use anyhow::{Context as _, ensure};
 use trireme_inspect::manifests;
+use trireme_lifecycle::{Progress, admin::AdminClient};
 use trireme_machine::state::{LocalCluster, StateDir};
 
-use crate::{
-    admin::AdminClient,
-    up::{
-        apply::{self, Owner},
-        screen::Screen,
-    },
-};
+use crate::up::apply::{self, Owner};
 
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 const MANIFEST: &str = include_str!("registry.yaml");
 const HOSTING: &str = "/api/v1/namespaces/kube-public/configmaps/local-registry-hosting";
 pub(super) const DEPLOYMENT: &str = "/apis/apps/v1/namespaces/trireme-registry/deployments/registry";
-
-/// The relay's flag that makes the registry reachable from nodes.
-pub(in crate::up) fn relay_flag(port: u16) -> String {
-    format!("--tcp={}:{port}", Ipv4Addr::LOCALHOST)
-}
 
 /// Checks that the registry can listen on the host. Call it before the new specification is stored.
 pub(super) fn check(port: u16, state: &StateDir, cluster: &LocalCluster) -> anyhow::Result<()> {
@@ -47,7 +37,7 @@ pub(super) async fn install(
     port: u16,
     has_own_class: bool,
     cluster: &LocalCluster,
-    screen: &Screen,
+    progress: &Progress,
 ) -> anyhow::Result<()> {
     let manifest = MANIFEST.replace("$PORT", &port.to_string()).replace("$NODE", &cluster.node_name(1));
     let classes = api.get("/apis/storage.k8s.io/v1/storageclasses").await?;
@@ -61,7 +51,7 @@ pub(super) async fn install(
     let names = nodes["items"].as_array().into_iter().flatten().filter_map(|node| node["metadata"]["name"].as_str());
     let remote = Vec::from_iter(names.filter(|name| cluster.nodes.keys().all(|n| cluster.node_name(*n) != *name)));
     if !remote.is_empty() {
-        screen.progress(&format!("warning: other machines cannot pull from localhost:{port}: {}", remote.join(", ")));
+        progress.line(&format!("warning: other machines cannot pull from localhost:{port}: {}", remote.join(", ")));
     }
     Ok(())
 }
@@ -73,14 +63,14 @@ pub(super) async fn check_listening(port: u16) -> anyhow::Result<()> {
 }
 
 /// Stops the registry of an earlier run, and keeps its images. The ConfigMap of another registry is left alone.
-pub(super) async fn stop(api: &AdminClient, screen: &Screen) -> anyhow::Result<()> {
+pub(super) async fn stop(api: &AdminClient, progress: &Progress) -> anyhow::Result<()> {
     let hosting = api.get_opt(HOSTING).await?.unwrap_or_default();
     if hosting["metadata"]["labels"]["trireme.dev/add-on"] == "registry" {
         api.delete(HOSTING).await?;
     }
     if api.get_opt(DEPLOYMENT).await?.as_ref().is_some_and(apply::was_applied) {
         api.delete(DEPLOYMENT).await?;
-        screen.progress(
+        progress.line(
             "warning: stopping the registry, since --registry was omitted; \
              its images stay until you run `kubectl delete namespace trireme-registry`",
         );

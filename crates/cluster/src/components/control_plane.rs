@@ -263,7 +263,7 @@ pub(super) fn cloud_controller(b: &mut Builder<'_>) -> anyhow::Result<ReadinessC
         b.flag("load-balancer-routes", false);
     }
     if has_node_pools(b) {
-        b.agent_command();
+        b.path("agent-socket", b.machine.root.join("pids/agent.sock"));
     }
     b.health("cloud-controller")
 }

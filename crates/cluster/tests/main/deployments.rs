@@ -9,7 +9,7 @@ const COMPOSE_FILE: &str = include_str!("../../../../docker-compose.yml");
 const CONTAINER_SPECIFIC: [&str; 31] = [
     "--advertise-address",
     "--advertise-client-urls",
-    "--agent-command",
+    "--agent-socket",
     "--bind-address",
     "--cluster-cidr",
     "--data-dir",

@@ -1,5 +1,5 @@
-//! The files through which commands and the agent communicate. They are next to the pid files, and like those they mean
-//! nothing after a reboot.
+//! The files with the desired and the actual state of the processes, which outlive a crash of the agent. They are next to
+//! the pid files, and like those they mean nothing after a reboot.
 //!
 //! | file | writer | content |
 //! |---|---|---|
@@ -14,7 +14,6 @@ use std::{
 };
 
 use anyhow::Context as _;
-use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use trireme_cluster::{Plan, failover::Server};
 
@@ -95,7 +94,7 @@ impl Processes {
     pub fn submit(&self, plan: Plan) -> anyhow::Result<u32> {
         let submission = Submission { revision: rand::random(), boot: pid::boot_id(), plan };
         write(&self.plan_file(), &submission)?;
-        self.wake_agent().map(|()| submission.revision)
+        Ok(submission.revision)
     }
 
     /// The submitted plan, unless it is from before a reboot.
@@ -146,7 +145,7 @@ impl Processes {
             .with_context(|| file.display().to_string())
     }
 
-    /// Reverts [`Self::hold`]. The agent notices within a second, or when it is [woken](Self::wake_agent).
+    /// Reverts [`Self::hold`].
     ///
     /// # Errors
     /// The marker cannot be removed.
@@ -160,13 +159,12 @@ impl Processes {
         self.hold_file(name).exists()
     }
 
-    /// Makes a running agent look at its files now.
+    /// Does nothing: the agent watches its files.
     ///
     /// # Errors
-    /// It cannot be signaled.
+    /// None.
     pub fn wake_agent(&self) -> anyhow::Result<()> {
-        // It waits for this signal anyway, and one that is still starting ignores it.
-        self.find(AGENT).map_or(Ok(()), |agent| agent.signal(Signal::SIGCHLD))
+        Ok(())
     }
 }
 

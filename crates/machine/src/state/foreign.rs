@@ -7,11 +7,12 @@ use anyhow::{Context as _, bail, ensure};
 use crate::state::{self, LocalCluster};
 
 /// The files of a state directory.
-const STATE_FILES: [&str; 11] = [
+const STATE_FILES: [&str; 12] = [
     "generation.json",
     "successor.json",
     "kubeconfig",
     "servers.json",
+    "changes.json",
     "cluster.json",
     "instance.json",
     "node.json",

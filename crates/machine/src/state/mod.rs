@@ -3,6 +3,7 @@
 //! ```text
 //! kubeconfig          the administrator's credentials
 //! cluster.json        the specification
+//! changes.json        the changes to the specification since the last `up`, and which of the cluster's it has
 //! ports.json          port assignments
 //! instance.json       id, network, nodes, and this machine's place in the control plane
 //! servers.json        the control plane's machines, as the agent last saw them
@@ -16,7 +17,7 @@
 //! libexec/            links to the trireme binary, named after the services
 //! loaded-images/      archives from `trireme image load`
 //! logs/<process>.log
-//! pids/               pid files, and the agent's plan and status
+//! pids/               pid files, and the agent's plan, status and socket
 //! nodes/<node>/       containerd, CNI configuration, kubelet of a node
 //! lock                held by `up` and `down` while they work
 //! ```
@@ -25,6 +26,7 @@ pub mod ca_hash;
 pub mod foreign;
 pub mod generation;
 pub mod joined;
+pub mod keys;
 pub mod lock;
 
 use std::{
@@ -97,6 +99,13 @@ pub struct PooledNode {
     /// Whether the agent has its processes, and the node its images.
     #[serde(default)]
     pub is_started: bool,
+}
+
+impl PooledNode {
+    /// A node that has not been started.
+    pub fn new(name: String, resources: BTreeMap<String, String>) -> Self {
+        Self { name, resources, is_started: false }
+    }
 }
 
 impl Default for LocalCluster {

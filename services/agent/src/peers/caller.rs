@@ -138,7 +138,7 @@ fn summarize(own: VirtualAddresses, previous: &View, outcomes: Vec<(Ipv4Addr, Ta
             (Target::Member(name, _), Outcome::SameGeneration(addresses)) if addresses != own => {
                 view.warnings.push(format!(
                     "api.address or network.loadBalancerPool differs on {name}, and a virtual address moves only among \
-                     the machines that have it; set the same values on all of them"
+                     the machines that have it; `trireme config set` on that machine changes them"
                 ));
             }
             (Target::Member(name, _), Outcome::NoAgent) => view.warnings.push(format!(

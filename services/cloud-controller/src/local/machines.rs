@@ -1,53 +1,46 @@
 //! Starts and removes the nodes of pools through the host's agent.
 
 use std::collections::BTreeMap;
-use std::process::Stdio;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
+use anyhow::Context as _;
+use trireme_machine::api::{Agent, Client};
+use trireme_proto::trireme::agent::v1::{CreateNodeRequest, DeleteNodeRequest, Empty};
 
 use crate::provider::{InstanceRequest, Machines};
 
 /// A request waits for any `trireme up` that is running, and imports the node's images.
-const TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The agent's binary and arguments.
-pub(super) struct Agent(pub(super) Vec<String>);
+/// The path of the agent's socket.
+pub(super) struct AgentSocket(pub(super) PathBuf);
 
-impl Agent {
-    async fn request(&self, request: &str, body: &[u8]) -> anyhow::Result<Vec<u8>> {
-        let (binary, arguments) = self.0.split_first().context("--agent-command is empty")?;
-        let mut command = Command::new(binary);
-        command.args(arguments).arg(format!("--request={request}")).kill_on_drop(true);
-        let run = async {
-            let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-            if let Some(mut input) = child.stdin.take() {
-                input.write_all(body).await?;
-            }
-            child.wait_with_output().await
-        };
-        let output = tokio::time::timeout(TIMEOUT, run).await.context("the agent did not respond")?;
-        let output = output.with_context(|| format!("failed to run {binary}"))?;
-        let message = String::from_utf8_lossy(&output.stdout);
-        ensure!(output.status.success() || !message.is_empty(), "the agent failed: {}", output.status);
-        ensure!(output.status.success(), "{}", message.trim());
-        Ok(output.stdout)
-    }
+async fn with_timeout<T>(call: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    tokio::time::timeout(TIMEOUT, call).await.context("the agent did not respond")?
 }
 
 #[async_trait::async_trait]
-impl Machines for Agent {
+impl Machines for AgentSocket {
     async fn list(&self) -> anyhow::Result<BTreeMap<String, bool>> {
-        Ok(serde_json::from_slice(&self.request("list-nodes", b"").await?)?)
+        let list = |mut client: Client| async move { client.list_nodes(Empty::default()).await };
+        Ok(with_timeout(Agent::at(&self.0)?.call(list)).await?.nodes.into_iter().collect())
     }
 
-    async fn create(&self, request: &InstanceRequest) -> anyhow::Result<()> {
-        self.request("create-node", &serde_json::to_vec(request)?).await.map(drop)
+    async fn create(&self, instance: &InstanceRequest) -> anyhow::Result<()> {
+        let mut request = CreateNodeRequest::default();
+        request.name.clone_from(&instance.name);
+        request.resources = instance.resources.iter().map(|(name, amount)| (name.clone(), amount.0.clone())).collect();
+        let request = &request;
+        let create = |mut client: Client| async move { client.create_node(request.clone()).await };
+        with_timeout(Agent::at(&self.0)?.call(create)).await.map(drop)
     }
 
     async fn delete(&self, name: &str) -> anyhow::Result<()> {
-        self.request("delete-node", name.as_bytes()).await.map(drop)
+        let mut request = DeleteNodeRequest::default();
+        request.name = name.to_owned();
+        let request = &request;
+        let delete = |mut client: Client| async move { client.delete_node(request.clone()).await };
+        with_timeout(Agent::at(&self.0)?.call(delete)).await.map(drop)
     }
 }

@@ -11,6 +11,7 @@
 //! | `instances` | which instances exist, and the table `cloud_instances` |
 
 mod addresses;
+mod agent_command;
 mod instances;
 mod load_balancers;
 mod machines;
@@ -44,8 +45,10 @@ pub(crate) async fn start(
     if let Some(directory) = &args.instances_dir {
         provider.instances = Some(Arc::new(Inventory::start(directory, args)?));
     }
-    if !args.agent_command.is_empty() {
-        provider.machines = Some(Arc::new(machines::Agent(args.agent_command.clone())));
+    if let Some(socket) = &args.agent_socket {
+        provider.machines = Some(Arc::new(machines::AgentSocket(socket.clone())));
+    } else if !args.agent_command.is_empty() {
+        provider.machines = Some(Arc::new(agent_command::Agent(args.agent_command.clone())));
     }
     if !args.load_balancer_pool.is_empty() {
         let start = |&range| {

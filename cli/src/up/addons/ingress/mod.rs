@@ -7,15 +7,10 @@ use std::path::PathBuf;
 use anyhow::ensure;
 use serde_json::Value;
 use trireme_inspect::manifests;
+use trireme_lifecycle::{Progress, admin::AdminClient};
 
 use self::gateway_api::Source;
-use crate::{
-    admin::AdminClient,
-    up::{
-        apply::{self, Owner},
-        screen::Screen,
-    },
-};
+use crate::up::apply::{self, Owner};
 
 const TRAEFIK: &[u8] = include_bytes!("traefik.yaml");
 const GATEWAY: &[u8] = include_bytes!("gateway.yaml");
@@ -37,25 +32,25 @@ impl Ingress {
         Ok(Self { crds })
     }
 
-    pub(super) async fn install(&self, api: &AdminClient, screen: &Screen) -> anyhow::Result<()> {
+    pub(super) async fn install(&self, api: &AdminClient, progress: &Progress) -> anyhow::Result<()> {
         ensure!(
             api.get_opt(DEPLOYMENT).await?.as_ref().is_none_or(apply::was_applied),
             "the cluster already has a Deployment traefik/traefik from another source; delete it, or omit --ingress"
         );
-        let mut objects = self.missing_crds(api, screen).await?;
+        let mut objects = self.missing_crds(api, progress).await?;
         objects.extend(manifests::parse("traefik.yaml", TRAEFIK)?);
         objects.extend(manifests::parse("gateway.yaml", GATEWAY)?);
         apply::all(api, &objects, Owner::Up).await.map(drop)
     }
 
     /// Existing CRDs are not replaced, since other controllers may depend on their version.
-    async fn missing_crds(&self, api: &AdminClient, screen: &Screen) -> anyhow::Result<Vec<Value>> {
+    async fn missing_crds(&self, api: &AdminClient, progress: &Progress) -> anyhow::Result<Vec<Value>> {
         let mut missing = Vec::new();
         for crd in gateway_api::crds() {
             let name = crd.name();
             match api.get_opt(&format!("{CRDS}/{name}")).await? {
                 Some(existing) if serves_v1(&existing) => {}
-                Some(_) => screen.progress(&format!(
+                Some(_) => progress.line(&format!(
                     "warning: the cluster's CRD {name} does not serve v1; Traefik needs Gateway API 1.5 or later"
                 )),
                 None => {

@@ -1,0 +1,108 @@
+//! `trireme envtest`: stands in for the `etcd` and `kube-apiserver` that controller-runtime's envtest starts.
+//!
+//! The command makes a directory of links to this binary, and stores its options there. envtest starts and stops the
+//! processes. `api_server` is what runs as `kube-apiserver`, and `nodes` simulates kubelets.
+
+pub(crate) mod api_server;
+mod nodes;
+
+use std::{
+    env, fs,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+};
+
+use anyhow::Context as _;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use trireme_machine::{binaries, multicall};
+
+use crate::ui::terminal;
+
+const COMPONENTS_FILE: &str = "components.json";
+
+/// The command line.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
+    components: Components,
+    /// Directory for the links. By default one below ~/.cache/trireme/envtest that is named after the options.
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+}
+
+/// What runs beside each API server.
+#[derive(clap::Args, Serialize, Deserialize)]
+struct Components {
+    /// Run all controllers, or those in a list such as `garbagecollector,namespace`.
+    #[arg(long, value_name = "LIST", num_args = 0..=1, require_equals = true, default_missing_value = "*")]
+    #[arg(value_parser = |list: &str| trireme_controllers::check_controllers(list).map(|()| list.to_owned()))]
+    controllers: Option<String>,
+    /// Run the scheduler.
+    #[arg(long)]
+    scheduler: bool,
+    /// Simulate this many nodes, whose Pods become Ready without running. Implies --controllers and --scheduler.
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8))]
+    nodes: u8,
+}
+
+/// Prints the directory, for `KUBEBUILDER_ASSETS`.
+pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    let (binary, components) = (multicall::current_binary()?, serde_json::to_string(&options.components)?);
+    let dir = match &options.dir {
+        Some(dir) => std::path::absolute(dir)?,
+        None => default_dir(&format!("{}\n{components}", binary.display()))?,
+    };
+    let mut links = vec![("etcd", binary.clone()), ("kube-apiserver", binary)];
+    links.extend(binaries::find("kubectl").map(|kubectl| ("kubectl", kubectl)));
+    install(&dir, &links, &components).with_context(|| dir.display().to_string())?;
+    terminal::line(dir.display())
+}
+
+fn default_dir(key: &str) -> anyhow::Result<PathBuf> {
+    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let cache = cache.or_else(|| Some(env::home_dir()?.join(".cache"))).context("there is no home; specify --dir")?;
+    let name: String = Sha256::digest(key)[..6].iter().map(|byte| format!("{byte:02x}")).collect();
+    Ok(cache.join("trireme/envtest").join(name))
+}
+
+/// Each entry is renamed into place, since tests may be using the directory.
+fn install(dir: &Path, links: &[(&str, PathBuf)], components: &str) -> anyhow::Result<()> {
+    fs::create_dir_all(dir)?;
+    let staging = tempfile::tempdir_in(dir)?;
+    fs::write(staging.path().join(COMPONENTS_FILE), components)?;
+    let mut names = vec![COMPONENTS_FILE];
+    for (name, target) in links.iter().filter(|(name, target)| *target != dir.join(name)) {
+        let is_file = fs::symlink_metadata(dir.join(name)).is_ok_and(|existing| !existing.is_symlink());
+        anyhow::ensure!(!is_file, "{name} exists and is not a symlink; refusing to replace it");
+        symlink(target, staging.path().join(name))?;
+        names.push(name);
+    }
+    Ok(names.into_iter().try_for_each(|name| fs::rename(staging.path().join(name), dir.join(name)))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_misspelled_controller_is_rejected() {
+        let parse = |list: &str| <crate::Cli as clap::Parser>::try_parse_from(["trireme", "envtest", list]).map(drop);
+        parse("--controllers").unwrap();
+        parse("--controllers=*,garbagecollector,-job-controller").unwrap();
+        let error = parse("--controllers=namespace,garbagecolector").unwrap_err().to_string();
+        assert!(error.contains(r#"named "garbagecolector""#) && error.contains("garbage-collector"), "{error}");
+    }
+
+    #[test]
+    fn links_are_replaced_but_files_are_not() {
+        let dir = tempfile::tempdir().unwrap();
+        for target in ["/a", "/b"] {
+            install(dir.path(), &[("etcd", target.into())], "{}").unwrap();
+            assert_eq!(fs::read_link(dir.path().join("etcd")).unwrap(), Path::new(target));
+        }
+        fs::write(dir.path().join("kube-apiserver"), "upstream's").unwrap();
+        install(dir.path(), &[("etcd", "/c".into()), ("kube-apiserver", "/c".into())], "{}").unwrap_err();
+        assert_eq!(fs::read_link(dir.path().join("etcd")).unwrap(), Path::new("/b"));
+    }
+}

@@ -1,0 +1,170 @@
+//! `trireme why`: names the component that blocks an object, with evidence.
+//!
+//! `trireme-inspect` reads the cluster as the calling user, `trireme-diagnosis` applies the rules, and `dry_run.rs` submits
+//! manifests as dry runs.
+
+mod client_side;
+mod dependencies;
+mod dry_run;
+
+use std::{path::PathBuf, process::ExitCode};
+
+use anyhow::ensure;
+use jiff::Timestamp;
+use trireme_diagnosis::{Call, Component, Diagnosis, Facts, Outcome, Purpose, Report, Scan, Subject, diagnose};
+use trireme_inspect::{
+    access::{Api, ConnectionFlags, Resources, check_path_segment},
+    gather, manifests,
+};
+
+use super::{
+    diagnosis_text,
+    object::{explain_object, parse_object_ref},
+};
+use crate::ui::{output::Output, terminal};
+
+/// The command line.
+#[derive(clap::Args, Debug)]
+pub(crate) struct Options {
+    /// The object, as `KIND/NAME` or `KIND NAME`. Without one, everything in the namespace is scanned.
+    #[arg(num_args = 1..=2, value_name = "KIND/NAME")]
+    object: Vec<String>,
+    /// Scan all namespaces, and the nodes.
+    #[arg(short = 'A', long, conflicts_with_all = ["object", "filename"])]
+    all_namespaces: bool,
+    /// Follow a connection to the Service or Pod from this Pod or workload.
+    #[arg(long, value_name = "KIND/[NAMESPACE/]NAME", requires = "object")]
+    from: Option<String>,
+    /// Manifest file or directory to check with a server-side dry run; `-` reads standard input. May be repeated.
+    #[arg(short, long, value_name = "FILE", conflicts_with = "object")]
+    filename: Vec<PathBuf>,
+    /// Read the directories given with `-f` recursively.
+    #[arg(short = 'R', long, requires = "filename")]
+    recursive: bool,
+    /// Exit with 1 if there is a fault.
+    #[arg(long)]
+    exit_code: bool,
+    /// Output format.
+    #[arg(short, long, value_enum, default_value_t = Output::Text)]
+    output: Output,
+    #[command(flatten)]
+    access: ConnectionFlags,
+}
+
+/// Diagnoses the object or the namespace, and prints the result.
+pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let print = |text: String| terminal::line(terminal::sanitize(text.trim_end()));
+    let has_fault = if options.object.is_empty() && options.filename.is_empty() {
+        let scan = runtime.block_on(scan(options))?;
+        match options.output {
+            Output::Text => print(diagnosis_text::scan(&scan, Timestamp::now()))?,
+            output => output.print(&scan)?,
+        }
+        !scan.findings.is_empty()
+    } else {
+        let report = runtime.block_on(explain(options))?;
+        match options.output {
+            Output::Text => print(diagnosis_text::report(&report, Timestamp::now()))?,
+            output => output.print(&report)?,
+        }
+        is_problem(&report.diagnosis)
+    };
+    Ok(if has_fault && options.exit_code { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+/// The error is the diagnosis of why that failed.
+async fn connect(access: &ConnectionFlags) -> Result<(Api, Resources), Diagnosis> {
+    let api = match Api::open(access).await {
+        Ok(api) => api,
+        Err(outcome) => return Err(diagnose_unreachable(outcome, "kubeconfig", None).await),
+    };
+    match Resources::read(&api).await {
+        Ok(resources) => Ok((api, resources)),
+        Err(outcome) => Err(diagnose_unreachable(outcome, "GET /apis", Some(&api)).await),
+    }
+}
+
+async fn scan(options: &Options) -> anyhow::Result<Scan> {
+    let (api, resources) = match connect(&options.access).await {
+        Ok(connection) => connection,
+        Err(diagnosis) => return Ok(diagnosis.into()),
+    };
+    let namespace = if options.all_namespaces { "" } else { &api.namespace };
+    check_path_segment("namespace", namespace)?;
+    let response = api.get(&format!("/api/v1/namespaces/{}?limit=1", trireme_inspect::access::escape(namespace))).await;
+    let is_missing = matches!(response, Err(Outcome::Refused(status)) if status.code == 404);
+    ensure!(!is_missing, "the namespace {namespace} does not exist");
+    Ok(gather::scan(&api, &resources, namespace).await)
+}
+
+async fn explain(options: &Options) -> anyhow::Result<Report> {
+    let (api, resources) = match connect(&options.access).await {
+        Ok(connection) => connection,
+        Err(diagnosis) => return Ok(diagnosis.into()),
+    };
+    if options.filename.is_empty() {
+        let (kind, name) = parse_object_ref(&options.object)?;
+        return explain_object(&api, &resources, kind, name, options.from.as_deref()).await;
+    }
+    let namespace = options.access.namespace.as_deref().filter(|namespace| !namespace.is_empty());
+    dry_run::explain(&api, &resources, &manifest_files(options)?, namespace).await.map(Report::from)
+}
+
+/// Expands the `-f` arguments. Each is an existing path or a comma-separated list.
+fn manifest_files(options: &Options) -> anyhow::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for argument in &options.filename {
+        let list = argument.to_str().filter(|_| !argument.exists());
+        for path in list.map_or_else(|| vec![argument.clone()], |list| list.split(',').map(PathBuf::from).collect()) {
+            files.extend(manifests::files(&path, options.recursive)?);
+        }
+    }
+    Ok(files)
+}
+
+/// The diagnosis for an API server that cannot be reached.
+async fn diagnose_unreachable(outcome: Outcome, request: &str, api: Option<&Api>) -> Diagnosis {
+    let mut facts = Facts::new(Timestamp::now(), Subject { kind: "the request".to_owned(), ..Subject::default() });
+    if let Some(api) = api {
+        facts.expired = api.expired_credential.clone();
+        facts.failing = gather::failing_checks(api).await;
+    }
+    facts.calls.push(Call { request: request.to_owned(), purpose: Purpose::Subject, outcome });
+    diagnose(&facts)
+}
+
+/// Whether the diagnosis reports a problem.
+fn is_problem(diagnosis: &Diagnosis) -> bool {
+    diagnosis.component != Component::None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The client accepts neither a server without a scheme nor a two-line token.
+    #[test]
+    fn client_side_errors_are_diagnosed() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("config");
+        let text = "{clusters: [{name: c, cluster: {server: '127.0.0.1:1'}}], users: [{name: u, user: {}}], \
+                    contexts: [{name: x, context: {cluster: c, user: u}}], current-context: x}";
+        std::fs::write(&file, text).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        for (token, reason) in [(None, "Unreachable"), (Some("a\nb"), "KubeconfigInvalid")] {
+            let token = token.map(str::to_owned);
+            let mut access = ConnectionFlags::default();
+            (access.kubeconfig, access.token) = (Some(file.clone()), token);
+            assert_eq!(runtime.block_on(connect(&access)).err().unwrap().reason, reason);
+        }
+    }
+
+    #[test]
+    fn rejects_path_traversal_in_names() {
+        assert!(check_path_segment("name", "system:node a").is_ok());
+        for invalid in [".", "..", "../x", "a%2fb"] {
+            assert!(check_path_segment("name", invalid).is_err(), "{invalid}");
+        }
+    }
+}

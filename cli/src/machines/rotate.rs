@@ -1,0 +1,38 @@
+//! `trireme rotate-keys`: replaces the cluster's keys while it runs.
+
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use trireme_lifecycle::rotation;
+use trireme_machine::state::{STATE_DIR, StateDir};
+
+use crate::ui::screen::Screen;
+
+/// The command line.
+#[derive(clap::Args)]
+#[command(
+    after_help = "Every machine must be running. Services restart, one machine of the control plane at a time, and \
+                        Pods keep running. If it fails, fix the cause and run it again."
+)]
+pub(crate) struct Options {
+    /// State directory of this machine of the control plane.
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
+    state_dir: PathBuf,
+    /// Stop accepting the old keys.
+    #[arg(long)]
+    finish: bool,
+    /// Finish without giving Pods two minutes to read their new tokens.
+    #[arg(long, requires = "finish")]
+    force: bool,
+}
+
+pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    let no_cluster = || format!("there is no control plane in {}; use --state-dir", options.state_dir.display());
+    let state = StateDir::existing(&options.state_dir).with_context(no_cluster)?;
+    state.cluster()?.with_context(no_cluster)?;
+    let progress = Screen::plain().progress();
+    match options.finish {
+        true => rotation::drop_old_keys(&state, options.force, &progress),
+        false => rotation::switch(&state, &progress),
+    }
+}

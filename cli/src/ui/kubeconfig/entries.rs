@@ -1,0 +1,92 @@
+//! A cluster's three entries in a kubeconfig. No I/O.
+
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+use trireme_machinery::tree::{self, items};
+
+/// The extension that records a merged entry's state directory. A cluster's keys and port can change.
+const EXTENSION: &str = "trireme.dev/cluster";
+
+/// The state directory that a merged entry records.
+pub(crate) fn state_dir(entry: &Value) -> Option<&Path> {
+    let marker = items(&entry["extensions"]).find(|it| it["name"] == EXTENSION)?;
+    marker["extension"]["stateDir"].as_str().map(Path::new)
+}
+
+/// The cluster, user and context, which share a name.
+pub(crate) struct Entries {
+    pub(crate) name: String,
+    bodies: [(&'static str, Value); 3],
+    marker: Value,
+}
+
+impl Entries {
+    /// `source` is the kubeconfig that `up` wrote.
+    pub(crate) fn new(source: &Value, name: &str, server: Option<&str>, state_dir: &Path) -> anyhow::Result<Self> {
+        let (mut cluster, user) = (source["clusters"][0]["cluster"].clone(), source["users"][0]["user"].clone());
+        ensure!(cluster.is_object() && user.is_object(), "the cluster's kubeconfig is damaged; run `trireme up`");
+        if let Some(server) = server {
+            cluster["server"] = json!(server);
+        }
+        Ok(Self {
+            name: name.to_owned(),
+            bodies: [("cluster", cluster), ("user", user), ("context", json!({"cluster": name, "user": name}))],
+            marker: json!({"name": EXTENSION, "extension": {"stateDir": state_dir.to_string_lossy()}}),
+        })
+    }
+
+    /// A kubeconfig with nothing else.
+    pub(crate) fn document(&self) -> Value {
+        let mut document = json!({"apiVersion": "v1", "kind": "Config", "current-context": self.name});
+        for (kind, body) in &self.bodies {
+            document[format!("{kind}s")] = json!([{"name": self.name, *kind: body}]);
+        }
+        document
+    }
+
+    /// Whether a document has an entry of this name.
+    ///
+    /// # Errors
+    /// The entry belongs to another cluster.
+    pub(crate) fn find_in(&self, document: &Value) -> anyhow::Result<bool> {
+        let mut found = Vec::new();
+        for (kind, body) in &self.bodies {
+            for entry in items(&document[format!("{kind}s")]).filter(|entry| entry["name"] == self.name) {
+                let existing = &entry[kind];
+                let is_same = match items(&existing["extensions"]).find(|it| it["name"] == EXTENSION) {
+                    Some(marker) => *marker == self.marker,
+                    // The user has copied the cluster's kubeconfig.
+                    None if *kind == "context" => existing["cluster"] == self.name && found.contains(&"cluster"),
+                    None => existing == body,
+                };
+                ensure!(is_same, "the {kind} {:?} belongs to another cluster; choose a name with --name", self.name);
+                found.push(*kind);
+            }
+        }
+        Ok(!found.is_empty())
+    }
+
+    /// Adds or updates the entries. Their other fields, such as the context's namespace, are kept.
+    pub(crate) fn insert_into(&self, document: &mut Value) -> anyhow::Result<()> {
+        self.find_in(document)?;
+        tree::set_default(document, &["apiVersion"], "v1");
+        tree::set_default(document, &["kind"], "Config");
+        for (kind, body) in &self.bodies {
+            let list = &mut document[format!("{kind}s")];
+            let index = items(list).position(|entry| entry["name"] == self.name);
+            let index = index.unwrap_or_else(|| {
+                tree::push(list, json!({"name": self.name, *kind: {}}));
+                items(list).count() - 1
+            });
+            let existing = list[index][kind].as_object_mut().with_context(|| format!("invalid {kind}"))?;
+            existing.extend(body.as_object().cloned().unwrap_or_default());
+            let extensions = existing.entry("extensions").or_insert(Value::Null);
+            if !items(extensions).any(|extension| *extension == self.marker) {
+                tree::push(extensions, self.marker.clone());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,26 @@
+//! The user's kubeconfig. `entries` decides what changes in a document, and `file` reads and replaces the user's files.
+//! `current` finds the cluster that those files select.
+
+mod current;
+pub(crate) mod entries;
+pub(crate) mod file;
+
+use std::{env, path::PathBuf};
+
+use anyhow::{Context as _, ensure};
+
+pub(crate) use self::current::running_cluster;
+use super::sudo;
+
+/// The files that the invoking user's kubectl reads. There is at least one.
+pub(crate) fn kubectl_files() -> anyhow::Result<Vec<PathBuf>> {
+    let list = env::var_os("KUBECONFIG").unwrap_or_default();
+    // The error must not echo a kubeconfig that was put into the variable.
+    ensure!(!list.as_encoded_bytes().contains(&b'\n'), "KUBECONFIG must be a list of files");
+    let files = Vec::from_iter(env::split_paths(&list).filter(|path| !path.as_os_str().is_empty()));
+    if !files.is_empty() {
+        return Ok(files);
+    }
+    let home = sudo::invoking_user().map(|user| user.dir).or_else(env::home_dir);
+    Ok(vec![home.context("there is no home directory; set KUBECONFIG")?.join(".kube/config")])
+}

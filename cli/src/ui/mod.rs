@@ -1,0 +1,9 @@
+//! The user's terminal, command line and kubeconfig.
+
+pub(crate) mod arguments;
+pub(crate) mod kubeconfig;
+pub(crate) mod operation;
+pub(crate) mod output;
+pub(crate) mod screen;
+pub(crate) mod sudo;
+pub(crate) mod terminal;

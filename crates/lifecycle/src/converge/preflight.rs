@@ -1,0 +1,67 @@
+//! Checks that the selected components can start, before anything is changed.
+
+use anyhow::{anyhow, ensure};
+use trireme_cluster::{Spec, service_name};
+use trireme_machine::{host::prerequisites, state::StateDir};
+
+use super::Selection;
+
+pub(super) fn check(
+    selection: &Selection,
+    spec: &Spec,
+    has_node_components: bool,
+    state: Option<&StateDir>,
+) -> anyhow::Result<()> {
+    if has_node_components {
+        let checked = prerequisites::check(|name| selection.has(name));
+        checked.map_err(|error| anyhow!("{error}\nUse --nodes 0 to start only the control plane."))?;
+        prerequisites::check_runtime(&spec.components)?;
+    }
+    let running = state.map(|state| state.processes().running()).transpose()?.unwrap_or_default();
+    if let Some(stored) = state.filter(|_| !running.is_empty()).map(StateDir::spec).transpose()?.flatten() {
+        check_node_components(&stored, spec)?;
+    }
+    let has_store = selection.has("store")
+        || spec.setting("apiserver", "etcd-servers").is_some()
+        || running.iter().any(|name| service_name(name) == "store");
+    ensure!(
+        has_store || !selection.has("apiserver"),
+        "the API server needs a running store; use --only store,apiserver"
+    );
+    Ok(())
+}
+
+/// Running Pods depend on their runtime and network, and the rules of two proxies would conflict.
+fn check_node_components(running: &Spec, spec: &Spec) -> anyhow::Result<()> {
+    let is_changed = |name| running.is_disabled(name) != spec.is_disabled(name);
+    for (option, is_changed) in [
+        ("--disable network", is_changed("network")),
+        ("--disable proxy", is_changed("proxy")),
+        ("--container-runtime-endpoint", running.components.runtime_socket() != spec.components.runtime_socket()),
+    ] {
+        ensure!(
+            !is_changed,
+            "`{option}` differs from the running cluster's; repeat its options, or run `trireme down` first"
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::converge::{selection::only, spec};
+
+    #[test]
+    fn an_api_server_without_a_store_is_rejected() {
+        let check = |components: &str, spec: Spec| {
+            check(&only(components, &spec), &spec, false, None).map_err(|error| error.to_string())
+        };
+        assert!(check("apiserver", spec("")).unwrap_err().contains("needs a running store"));
+        assert!(check("apiserver,scheduler", spec("")).is_err());
+        for components in ["store,apiserver", "scheduler", ""] {
+            assert_eq!(check(components, spec("")), Ok(()), "{components}");
+        }
+        assert_eq!(check("apiserver", spec("set: ['apiserver.etcd-servers=http://127.0.0.1:2379']")), Ok(()));
+    }
+}

@@ -1,0 +1,62 @@
+//! Opens the control plane of a single host to other machines.
+
+use std::net::{Ipv4Addr, UdpSocket};
+
+use anyhow::{Context as _, ensure};
+use trireme_cluster::Member;
+use trireme_machine::state::{StateDir, lock};
+
+use super::{peer_url, store::Store};
+use crate::{Progress, admin::AdminClient, converge, specification};
+
+const NODE_POOLS: &str = "/apis/nodes.trireme.dev/v1alpha1/nodepools";
+const NODE_POOL_DEFINITION: &str =
+    "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/nodepools.nodes.trireme.dev";
+
+/// Moves the host's store, bus and DNS to `address`, which restarts the control plane. Pods keep running. Does nothing
+/// if that was done before.
+pub fn run(state: &StateDir, address: Ipv4Addr, progress: &Progress) -> anyhow::Result<()> {
+    let lock = lock::acquire(state.root())?;
+    let mut cluster = state.cluster()?.context("the state directory holds no cluster")?;
+    if cluster.member.is_none() {
+        let spec = state.spec()?.context("this cluster was started by an earlier release; run `trireme up` first")?;
+        ensure!(!spec.network.prefers_ipv6(), "a control plane of several machines needs IPv4 as the primary family");
+        ensure!(
+            cluster.store_members == 1,
+            "this host has {} store members; back it up, and restore it with one",
+            cluster.store_members
+        );
+        ensure!(cluster.nodes.get(&1) == Some(&true), "other machines can join only if node-1 uses the host's network");
+        ensure!(
+            UdpSocket::bind((address, 0)).is_ok() && spec.api.address != Some(address),
+            "{address} is not this host's own address; specify that with --address"
+        );
+        converge::SharedDatabase::read(state)?;
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let api = AdminClient::open(state)?;
+            let pools = api.get_opt(NODE_POOLS).await?.unwrap_or_default();
+            ensure!(
+                cluster.pooled.is_empty() && pools["items"][0].is_null(),
+                "a control plane of several machines has no NodePools; delete them first"
+            );
+            api.delete(NODE_POOL_DEFINITION).await?;
+            progress.line(&format!("Moving the control plane to {address}, which restarts it. Pods keep running."));
+            let store = Store::of_machine(state, Ipv4Addr::LOCALHOST)?;
+            let id = store.members().await?.first().context("the store lists no member")?.id;
+            super::registry::clear(&api).await?;
+            specification::forget_sharing(state, &api).await?;
+            store.set_peer_url(id, peer_url(address, state.port("store-peer")?)).await
+        })?;
+        let mut member = Member::first(address);
+        member.name = cluster.node_name(1);
+        cluster.member = Some(member);
+        state.write_cluster(&cluster)?;
+    }
+    // Also if an earlier attempt was interrupted.
+    if is_done(state) { Ok(()) } else { converge::replan_stored(state, &lock, progress)?.apply() }
+}
+
+/// Whether the machine runs as one of several.
+pub fn is_done(state: &StateDir) -> bool {
+    state.processes().plan().and_then(|plan| plan.agent.failover).is_some_and(|failover| failover.own_address.is_some())
+}

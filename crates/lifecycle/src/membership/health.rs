@@ -1,0 +1,211 @@
+//! The machines of a control plane that has several, as its store knows them, and which failures it tolerates.
+
+use std::{
+    collections::BTreeMap,
+    net::{Ipv4Addr, SocketAddrV4},
+};
+
+use futures::future::join_all;
+use serde::Serialize;
+use tokio::time::timeout;
+use trireme_cluster::Member;
+use trireme_machine::{
+    host,
+    process::probe::{self, CHECK_TIMEOUT},
+    state::StateDir,
+};
+
+use super::{
+    registry::{self, Registry},
+    store::{Store, address_of},
+    survey::{self, Quorum},
+    tolerance::{Machine, StoreRole, Tolerance, even_count_warning},
+};
+use crate::admin::AdminClient;
+
+/// The state of the control plane, as one of its machines sees it.
+#[derive(Serialize)]
+#[non_exhaustive]
+pub struct ControlPlane {
+    /// The machines, by name.
+    pub machines: Vec<Machine>,
+    /// The further losses that it survives.
+    pub tolerates: Tolerance,
+    /// Why this machine cannot take part, which explains every other problem.
+    #[serde(skip)]
+    pub exclusion: Option<String>,
+}
+
+impl ControlPlane {
+    /// Contacts every machine.
+    pub async fn inspect(state: &StateDir, own: &Member) -> anyhow::Result<Self> {
+        let api = AdminClient::open(state)?;
+        let store = Store::of_machine(state, Ipv4Addr::LOCALHOST)?;
+        let (registry, members) =
+            tokio::join!(timeout(CHECK_TIMEOUT, registry::read(&api)), timeout(CHECK_TIMEOUT, store.known_members()));
+        let stored = || Registry { servers: state.processes().known_servers(), ..Registry::default() };
+        let registry = registry.ok().and_then(Result::ok).unwrap_or_else(stored);
+        let members = members.ok().and_then(Result::ok).unwrap_or_default();
+        let members = BTreeMap::from_iter(members.iter().filter_map(|member| Some((address_of(member)?, member))));
+
+        let mut names = BTreeMap::from_iter(members.keys().map(|address| (*address, address.to_string())));
+        for (name, address) in registry.machines() {
+            // A machine that has only reserved its name is not part of the control plane yet.
+            if members.contains_key(&address) || registry.servers.contains_key(name) {
+                names.insert(address, name.to_owned());
+            }
+        }
+        let api_port = state.port("apiserver")?;
+        let ca = state.pki_dir().join("ca.crt");
+        let inspect = async |(address, name): (Ipv4Addr, String)| {
+            let server = registry.servers.get(&name).filter(|server| server.address == address);
+            let is_ready = probe::is_api_server_ready(SocketAddrV4::new(address, api_port), &ca, CHECK_TIMEOUT);
+            let (is_ready, status) = tokio::join!(is_ready, store.status_of(address));
+            let role = match (&status, members.get(&address)) {
+                (_, None) if !members.is_empty() => StoreRole::Removed,
+                (_, Some(member)) if member.is_learner => StoreRole::Learner,
+                (None, _) => StoreRole::Unreachable,
+                (Some(it), _) if it.header.as_ref().is_some_and(|header| header.member_id == it.leader) => {
+                    StoreRole::Leader
+                }
+                (Some(_), _) => StoreRole::Follower,
+            };
+            let machine = Machine {
+                name,
+                address: address.to_string(),
+                zone: server.and_then(|server| server.zone.clone()),
+                ready: is_ready && server.is_some() && role != StoreRole::Removed,
+                registered: server.is_some(),
+                store: role,
+                lag: None,
+            };
+            (machine, status.map(|status| status.raft_applied_index))
+        };
+        let inspected = join_all(names.into_iter().map(inspect)).await;
+        let latest = inspected.iter().filter_map(|(_, index)| *index).max().unwrap_or_default();
+        let with_lag =
+            |(machine, index): (Machine, Option<u64>)| Machine { lag: index.map(|it| latest - it), ..machine };
+        let mut machines = Vec::from_iter(inspected.into_iter().map(with_lag));
+        machines.sort_by(|a, b| a.name.cmp(&b.name));
+
+        let is_serving = machines.iter().any(|machine| machine.ready && machine.name == own.name);
+        let exclusion = match is_serving {
+            true => None,
+            false => {
+                explain_exclusion(own, host::has_address(own.address), survey::find_quorum(state, CHECK_TIMEOUT).await?)
+            }
+        };
+        Ok(Self { tolerates: Tolerance::of(&machines), machines, exclusion })
+    }
+
+    /// What is wrong, each with its remedy.
+    pub fn problems(&self) -> Vec<String> {
+        let voters = Vec::from_iter(self.machines.iter().filter(|machine| machine.store.votes()));
+        let (silent, responding): (Vec<&Machine>, Vec<_>) =
+            voters.iter().partition(|it| it.store == StoreRole::Unreachable);
+        let needed = voters.len() / 2 + 1;
+        let has_quorum = responding.len() >= needed || voters.iter().any(|machine| machine.ready);
+        let mut problems = Vec::new();
+        if !has_quorum && voters.len() > 1 {
+            let silent = Vec::from_iter(silent.iter().map(|machine| format!("{} ({})", machine.name, machine.address)));
+            problems.push(format!(
+                "the store has lost its quorum, which takes {needed} of its {} members; start {}, or restore the network \
+                 in between. Only if they are lost for good, see `trireme recover --help`",
+                voters.len(),
+                silent.join(" or ")
+            ));
+        }
+        for Machine { name, store, registered, .. } in self.machines.iter().filter(|machine| !machine.ready) {
+            let remove = format!("run `trireme remove {name}`");
+            problems.push(match store {
+                StoreRole::Removed => format!("{name}: its removal was interrupted; {remove}"),
+                _ if !registered && has_quorum => {
+                    format!("{name}: it has not finished joining; if it never will, {remove}")
+                }
+                _ if !registered => format!("{name}: it has not finished joining; run `trireme agent` there"),
+                StoreRole::Unreachable if has_quorum => {
+                    format!(
+                        "{name}: its API server is not ready; start the machine, or {remove} if it is lost for good"
+                    )
+                }
+                _ => format!("{name}: its API server is not ready"),
+            });
+        }
+        problems
+    }
+
+    /// The risks that leave it healthy.
+    pub fn warnings(&self, state: &StateDir) -> Vec<String> {
+        let has_history = state.processes().plan().is_some_and(|plan| plan.has("recorder"));
+        let history = (has_history && !state.root().join("postgres/url").exists()).then(|| {
+            "history is in SQLite, so a machine's audit records, and the changes from before the others joined, are lost \
+             with it; use --database-url"
+                .to_owned()
+        });
+        let voters = self.machines.iter().filter(|machine| machine.store.votes()).count();
+        even_count_warning(voters).into_iter().chain(history).collect()
+    }
+}
+
+/// `elsewhere` is the quorum of other machines, if they have one.
+fn explain_exclusion(own: &Member, has_address: bool, elsewhere: Option<Quorum>) -> Option<String> {
+    match elsewhere {
+        Some(quorum) => quorum.explain_exclusion(&own.name, own.address, has_address),
+        None if has_address => None,
+        None => Some(format!(
+            "this machine no longer has the address {}; give it that address again. If the control plane has no other \
+             machine left, `trireme recover --yes` moves it to the new address",
+            own.address
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use StoreRole::{Follower, Leader, Learner, Unreachable};
+
+    use super::*;
+
+    /// Each machine's role, whether it is registered, and whether it is ready. They are named a, b and c.
+    fn problems(machines: &[(StoreRole, bool, bool)]) -> String {
+        let machine = |(name, &(store, registered, ready)): (char, _)| Machine {
+            name: name.to_string(),
+            address: format!("address-{name}"),
+            zone: None,
+            ready,
+            registered,
+            store,
+            lag: None,
+        };
+        let machines = Vec::from_iter(('a'..).zip(machines).map(machine));
+        ControlPlane { tolerates: Tolerance::of(&machines), machines, exclusion: None }.problems().join("\n")
+    }
+
+    #[test]
+    fn a_member_counts_towards_the_quorum_before_it_has_registered() {
+        let text = problems(&[(Follower, true, false), (Unreachable, false, false)]);
+        assert!(text.contains("takes 2 of its 2 members; start b (address-b)"), "{text}");
+        assert!(text.contains("`trireme agent` there") && !text.contains("trireme remove"), "{text}");
+    }
+
+    #[test]
+    fn recover_is_not_advised_while_the_store_has_a_quorum() {
+        for third in [(Unreachable, true, false), (Learner, false, false)] {
+            let text = problems(&[(Leader, true, true), (Follower, true, true), third]);
+            assert!(text.contains("`trireme remove c`") && !text.contains("recover"), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_removed_or_moved_machine_says_so() {
+        let own = Member::first([192, 0, 2, 1].into());
+        let quorum = |members: &[u8]| {
+            let members = members.iter().map(|n| [192, 0, 2, *n].into()).collect();
+            Some(Quorum { witness: [192, 0, 2, 2].into(), members })
+        };
+        assert!(explain_exclusion(&own, true, quorum(&[2, 3])).unwrap().contains("was removed"));
+        assert!(explain_exclusion(&own, false, quorum(&[1, 2, 3])).unwrap().contains("`trireme remove node-1`"));
+        assert!(explain_exclusion(&own, false, None).unwrap().contains("`trireme recover --yes`"));
+        assert_eq!(explain_exclusion(&own, true, quorum(&[1, 2, 3])), None);
+    }
+}

@@ -1,0 +1,87 @@
+//! Reports the steps of an operation, to a terminal, a log or the caller of the agent's API.
+
+use std::{
+    pin::pin,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use trireme_inspect::text::sanitize;
+
+/// How often a slow step is reported to an output that cannot show it.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Where the lines go. They contain no control characters.
+pub trait Output: Send + Sync {
+    /// Writes a line of progress, or a warning.
+    fn line(&self, text: &str);
+
+    /// Writes a result.
+    fn result(&self, text: &str) -> anyhow::Result<()> {
+        self.line(text);
+        Ok(())
+    }
+
+    /// Shows the step that is running, or none if `name` is empty. Returns whether the user can see it.
+    fn show(&self, _name: &str) -> bool {
+        false
+    }
+}
+
+/// The reporter of one operation.
+#[derive(Clone)]
+pub struct Progress(Arc<dyn Output>);
+
+struct Warnings;
+
+impl Output for Warnings {
+    fn line(&self, text: &str) {
+        if text.starts_with("warning") {
+            eprintln!("{text}");
+        }
+    }
+}
+
+impl Progress {
+    /// Reports to `output`.
+    pub fn new(output: Arc<dyn Output>) -> Self {
+        Self(output)
+    }
+
+    /// Prints only warnings, on standard error.
+    pub fn silent() -> Self {
+        Self(Arc::new(Warnings))
+    }
+
+    /// Reports progress, or a warning.
+    pub fn line(&self, text: &str) {
+        self.0.line(&sanitize(text));
+    }
+
+    /// Reports a result.
+    pub fn notice(&self, text: &str) -> anyhow::Result<()> {
+        self.0.result(&sanitize(text))
+    }
+
+    /// Reports the result of a step and passes it on.
+    pub(crate) fn step<T>(&self, name: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
+        self.0.show("");
+        self.line(&format!("  {:<8}{name}", if result.is_ok() { "ready" } else { "failed" }));
+        result
+    }
+
+    /// Shows a step while it runs, then its result.
+    pub async fn step_async<T>(&self, name: &str, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+        let is_shown = self.0.show(&sanitize(name));
+        let mut work = pin!(work);
+        let started = Instant::now();
+        loop {
+            if let Ok(result) = tokio::time::timeout(REPORT_INTERVAL, &mut work).await {
+                return self.step(name, result);
+            }
+            if !is_shown {
+                self.line(&format!("  waiting {name} ({} s)", started.elapsed().as_secs()));
+            }
+        }
+    }
+}
