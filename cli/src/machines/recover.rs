@@ -68,7 +68,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         eprintln!("The previous data is in {}.", replace_store(&state, &cluster, &previous)?.display());
     }
     drop(lock);
-    converge::apply_stored(&state, &Screen::spinner_on_stderr().progress())?;
+    converge::apply_stored(&state, &Screen::spinner().progress())?;
     runtime.block_on(async {
         let api = AdminClient::open(&state)?;
         forget::others(&api, &cluster).await?;

@@ -15,7 +15,6 @@ use super::terminal;
 #[derive(Clone)]
 pub(crate) struct Screen {
     bar: ProgressBar,
-    has_stdout: bool,
 }
 
 impl Screen {
@@ -26,17 +25,12 @@ impl Screen {
             bar.set_style(style);
         }
         bar.enable_steady_tick(Duration::from_millis(100));
-        Self { bar, has_stdout: true }
-    }
-
-    /// The same, for a command that prints its own result.
-    pub(crate) fn spinner_on_stderr() -> Self {
-        Self { has_stdout: false, ..Self::spinner() }
+        Self { bar }
     }
 
     /// Prints only whole lines.
     pub(crate) fn plain() -> Self {
-        Self { bar: ProgressBar::hidden(), has_stdout: true }
+        Self { bar: ProgressBar::hidden() }
     }
 
     pub(crate) fn progress(&self) -> Progress {
@@ -55,11 +49,7 @@ impl Output for Screen {
     }
 
     fn result(&self, text: &str) -> anyhow::Result<()> {
-        if self.has_stdout {
-            return self.bar.suspend(|| terminal::line(text));
-        }
-        self.line(text);
-        Ok(())
+        self.bar.suspend(|| terminal::line(text))
     }
 
     fn show(&self, name: &str) -> bool {

@@ -42,6 +42,19 @@ impl Output for Warnings {
     }
 }
 
+/// The output of a step of a larger operation, which has its own result.
+struct Nested(Arc<dyn Output>);
+
+impl Output for Nested {
+    fn line(&self, text: &str) {
+        self.0.line(text);
+    }
+
+    fn show(&self, name: &str) -> bool {
+        self.0.show(name)
+    }
+}
+
 impl Progress {
     /// Reports to `output`.
     pub fn new(output: Arc<dyn Output>) -> Self {
@@ -51,6 +64,11 @@ impl Progress {
     /// Prints only warnings, on standard error.
     pub fn silent() -> Self {
         Self(Arc::new(Warnings))
+    }
+
+    /// Reports results as progress, so that scripts read only the result of the whole operation.
+    pub(crate) fn nested(&self) -> Self {
+        Self(Arc::new(Nested(self.0.clone())))
     }
 
     /// Reports progress, or a warning.

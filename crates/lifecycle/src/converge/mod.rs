@@ -179,7 +179,7 @@ impl Target {
 /// Plans a specification again for a machine that exists. Its services keep their environment, because this process's
 /// has nothing to do with them.
 pub(crate) fn replan(state: &StateDir, spec: Spec, _lock: &Lock, progress: &Progress) -> anyhow::Result<Startup> {
-    let mut startup = Target::complete(state, spec)?.prepare(state, progress, |_| Ok(()))?;
+    let mut startup = Target::complete(state, spec)?.prepare(state, &progress.nested(), |_| Ok(()))?;
     startup.planned.keep_environment();
     Ok(startup)
 }
