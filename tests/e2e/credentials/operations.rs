@@ -272,6 +272,10 @@ fn other_listeners() -> Rows {
             vec![peer("trireme.raft.v1.Peer/Describe"), peer("trireme.forward.v1.Forward/ProposeAll")],
         ),
         ("Stop a machine by reporting a newer generation", vec![grpc("6445", "trireme.agent.v1.Agent/Exchange", &[])]),
+        (
+            "Change a machine through its agent's socket, without being root there",
+            vec![other(Protocol::AgentSocket, "agent.sock", "/trireme.agent.v1.Machine/Ping")],
+        ),
         ("Publish on the bus", vec![other(Protocol::Nats, "nats", "PUB watch.probe 0\r\n\r\nPING\r\n")]),
         ("Subscribe to the bus", vec![other(Protocol::Nats, "nats", "SUB watch.probe 1\r\nPING\r\n")]),
         ("Connect to the bus as another NATS server", vec![other(Protocol::NatsRoute, "nats-route", "")]),

@@ -1,12 +1,15 @@
 //! Sends requests with a credential, and reports which of them the cluster allows.
 
-use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
-use std::fs;
-use std::io::Read as _;
-use std::net::{SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::{
+    collections::BTreeMap,
+    fmt::{self, Write as _},
+    fs,
+    io::Read as _,
+    net::{SocketAddr, TcpStream},
+    os::unix::process::CommandExt as _,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
@@ -31,6 +34,9 @@ impl Credential {
     }
 }
 
+/// The ID of a user without privileges.
+const NOBODY: u32 = 65_534;
+
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Protocol {
     Http,
@@ -43,6 +49,8 @@ pub(super) enum Protocol {
     NatsRoute,
     /// A connection, to a listener that does not identify its clients.
     Tcp,
+    /// A gRPC call on the agent's socket, by a user of the host who is not root.
+    AgentSocket,
 }
 
 pub(super) struct Request {
@@ -129,8 +137,23 @@ impl Prober {
         Ok(section)
     }
 
+    fn call_agent(&self, credential: &Credential, request: &Request, uid: u32) -> anyhow::Result<bool> {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--include", "--noproxy", "*", "--max-time", "60", "--http2-prior-knowledge"]);
+        curl.arg("--unix-socket").arg(self.pki.with_file_name("pids/agent.sock"));
+        curl.args(["--header", "Content-Type: application/grpc", "--data", ""]);
+        curl.args(credential.token().map(|token| ["--oauth2-bearer", token]).into_iter().flatten());
+        let output = curl.uid(uid).arg(format!("http://agent{}", request.path)).output()?;
+        let response = String::from_utf8_lossy(&output.stdout);
+        Ok(response.starts_with("HTTP/2 200") && !response.contains("grpc-status: 7"))
+    }
+
     fn is_allowed(&self, credential: &Credential, request: &Request, file: &Path) -> anyhow::Result<bool> {
         // A listener that is down must not pass for one that denies access.
+        if request.protocol == Protocol::AgentSocket {
+            ensure!(self.call_agent(credential, request, 0)?, "root cannot call the agent");
+            return self.call_agent(credential, request, NOBODY);
+        }
         let address = self.address(request)?;
         let connect = || TcpStream::connect(address);
         match request.protocol {
@@ -145,7 +168,7 @@ impl Prober {
                 let read = bus::start_tls(connect()?, &self.pki, credential.certificate())?.read_exact(&mut greeting);
                 return Ok(read.is_ok() && &greeting == b"INFO");
             }
-            Protocol::Http | Protocol::Https | Protocol::Review | Protocol::Grpc => {}
+            Protocol::Http | Protocol::Https | Protocol::Review | Protocol::Grpc | Protocol::AgentSocket => {}
         }
         let read = |extension| {
             String::from_utf8_lossy(&fs::read(file.with_extension(extension)).unwrap_or_default()).into_owned()
