@@ -112,6 +112,8 @@ pub struct Config {
     pub(crate) host_paths: HostPaths,
     /// Set once the kubelet runs. It is here because `Host` and `Registration` are released, and cannot gain a field.
     pub(crate) devices: Option<Devices>,
+    /// Set at startup, like `devices`.
+    pub(crate) device_health: Option<tokio::sync::watch::Receiver<crate::device_health::Snapshot>>,
     /// Likewise, unless the kubelet is standalone.
     pub(crate) claims: Option<Claims>,
     /// The most that Pods are offered of each resource.
@@ -265,6 +267,7 @@ impl Config {
             host_paths: HostPaths::default(),
             allocatable: Vec::new(),
             devices: None,
+            device_health: None,
             claims: None,
             eviction: settings.eviction()?,
             image_gc: settings.image_gc()?,

@@ -12,7 +12,7 @@
 //! A module imports only those before it.
 //! 1. Without I/O of their own: `error`, `blocking`, `files`, `host_paths`, `thresholds`, `model`, `capacity`, `pressure`.
 //! 2. The node's interfaces: `cri`, `runtime_health`, `logs`, `log_rotation`, `pleg`, `api`, `cgroup`, `sockets`,
-//!    `unix_grpc`, `plugins`, `csi`, `volumes`, `dra`, `devices`, `waits`.
+//!    `unix_grpc`, `plugins`, `csi`, `volumes`, `dra`, `devices`, `device_health`, `waits`.
 //! 3. Decisions about one Pod: `admission`, `desired`, `probe`, `pod`.
 //! 4. What the workers share: `config`, `certificates`, `stats`, `host`.
 //! 5. Running Pods: `containers`, `worker`, `mirror`, `manager`, `sources`.
@@ -38,6 +38,7 @@ mod containers;
 pub mod cri;
 pub mod csi;
 mod desired;
+mod device_health;
 mod devices;
 mod dra;
 mod entry;
@@ -181,6 +182,10 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     let (devices, registration) = devices::Devices::start(volumes.root_dir())?;
     context.tasks.spawn_until_shutdown("device plugins", OnPanic::Shutdown, registration);
     config.devices = Some(devices.clone());
+    let (health_tx, health) = watch::channel(device_health::Snapshot::new());
+    let polling = device_health::poll(config.claims.clone(), devices.clone(), health_tx, changed.clone());
+    context.tasks.spawn_until_shutdown("device health", OnPanic::Shutdown, polling);
+    config.device_health = Some(health);
     let host = Arc::new(Host {
         puller: Puller::new(cri.clone(), objects, events, config.parallel_pulls, records),
         reporter: Reporter::start(api.pods.clone()),

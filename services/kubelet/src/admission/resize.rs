@@ -7,7 +7,10 @@ use crate::capacity::Allocatable;
 use crate::model::resources::pod_request;
 use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use trireme_machinery::quantity::Quantity;
 
 /// Why a resize is not granted: the reason and message of the condition `PodResizePending`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,11 +76,29 @@ pub(crate) fn with_status_resources(pod: &Pod) -> Option<Pod> {
         }
     }
     if let Some(own) = reported.spec.as_mut().and_then(|spec| spec.resources.as_mut())
-        && let Some(resources) = &status.resources
+        && let Some(totals) = &status.resources
     {
-        own.clone_from(resources);
+        let overhead = spec(pod).overhead.as_ref();
+        take_totals(&mut own.requests, totals.requests.as_ref(), overhead);
+        take_totals(&mut own.limits, totals.limits.as_ref(), overhead);
     }
     (reported.spec != pod.spec).then_some(reported)
+}
+
+type Amounts = BTreeMap<String, QuantityText>;
+
+/// Sets a Pod's own amounts to those in its status, which also has the overhead and the resources of its containers.
+fn take_totals(own: &mut Option<Amounts>, totals: Option<&Amounts>, overhead: Option<&Amounts>) {
+    let amount = |amounts: Option<&Amounts>, name: &str| Quantity::parse(&amounts?.get(name)?.0).ok();
+    let Some(own) = own else { return };
+    own.retain(|name, text| {
+        let Some(total) = amount(totals, name) else { return false };
+        let reported = total.sub(&amount(overhead, name).unwrap_or_else(Quantity::zero));
+        if Quantity::parse(&text.0).is_ok_and(|desired| desired != reported) {
+            text.0 = reported.to_string();
+        }
+        true
+    });
 }
 
 fn containers_mut(pod: &mut Pod) -> impl Iterator<Item = &mut Container> {

@@ -54,6 +54,15 @@ impl Resource {
             .map(|device| &device.id)
     }
 
+    /// A device's health, as a Pod's status reports it.
+    pub(crate) fn health(&self, id: &str) -> &'static str {
+        match self.devices.get(id).filter(|_| self.plugin.is_some()) {
+            Some(device) if device.health == "Healthy" => "Healthy",
+            Some(_) => "Unhealthy",
+            None => "Unknown",
+        }
+    }
+
     fn plugin(&self, name: &str) -> Result<&Plugin> {
         self.plugin.as_deref().ok_or_else(|| Error::Pod(format!("the device plugin of {name} is not registered")))
     }

@@ -1,17 +1,20 @@
 //! The calls to one instance of a DRA driver.
 
 use super::checkpoint::Device;
+use super::health::{self, Reports};
 use crate::error::{Error, Result};
 use crate::plugins::{Handler, Plugin};
 use crate::unix_grpc::{CallError, Connection};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
 use tonic::{Code, Status};
 use tracing::Instrument as _;
 use trireme_proto::dra as pb;
 use trireme_proto::pluginregistration::PluginInfo;
+use trireme_service::tasks;
 use trireme_telemetry::{Kind, SpanExt as _};
 
 /// As upstream.
@@ -29,6 +32,7 @@ pub(super) struct Driver {
     pub(super) name: String,
     service: &'static str,
     connection: Connection,
+    reports: watch::Receiver<Reports>,
 }
 
 impl Driver {
@@ -38,7 +42,17 @@ impl Driver {
                 "none of services supported by the plugin ({offered:?}) are supported by the kubelet ({SERVICES:?})"
             )));
         };
-        Ok(Self { name, service, connection: Connection::new(socket, TIMEOUT)? })
+        let connection = Connection::new(socket, TIMEOUT)?;
+        let (sender, reports) = watch::channel(Reports::default());
+        if let Some(service) = health::SERVICES.into_iter().find(|service| offered.iter().any(|it| it == service)) {
+            tasks::detach(health::follow(name.clone(), connection.channel.clone(), service, sender));
+        }
+        Ok(Self { name, service, connection, reports })
+    }
+
+    /// A device's health and message, if this instance has reported it recently.
+    pub(super) fn health(&self, device: &Device) -> Option<(&'static str, String)> {
+        self.reports.borrow().get(&device.pool, &device.name, Instant::now())
     }
 
     /// Whether a server responds at the socket, which a driver that has crashed leaves behind.

@@ -6,6 +6,7 @@
 mod cdi;
 mod checkpoint;
 mod driver;
+mod health;
 mod references;
 mod slices;
 mod store;
@@ -13,14 +14,14 @@ mod store;
 pub(crate) use self::checkpoint::{Claim, Device};
 use self::driver::Driver;
 pub(crate) use self::driver::HANDLER;
-pub(crate) use self::references::is_backed_by_claim;
+pub(crate) use self::references::{claim_name, is_backed_by_claim};
 use self::store::Store;
 use crate::blocking;
 use crate::error::{Error, Result};
 use crate::host_paths::HostPaths;
 use crate::model::view;
 use crate::plugins::Registry;
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceHealth};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -35,6 +36,23 @@ pub(crate) struct Claims {
     registry: Registry,
     store: Store,
     host_paths: HostPaths,
+}
+
+/// A prepared device of a claim.
+#[derive(Debug, PartialEq)]
+pub(crate) struct ClaimedDevice {
+    pub(crate) claim: String,
+    /// If empty, the device belongs to every request of the claim.
+    pub(crate) requests: Vec<String>,
+    pub(crate) health: ResourceHealth,
+}
+
+impl ClaimedDevice {
+    /// Whether a container gets the device through this request. `None` stands for all requests.
+    pub(crate) fn serves(&self, request: Option<&str>) -> bool {
+        let parent = request.and_then(|request| request.split('/').next());
+        self.requests.is_empty() || parent.is_none_or(|parent| self.requests.iter().any(|own| own == parent))
+    }
 }
 
 impl Claims {
@@ -107,6 +125,33 @@ impl Claims {
     /// The container's claims, each with only the devices that the container gets.
     pub(crate) fn of_container(&self, pod: &Pod, container: &Container) -> Result<Vec<Claim>> {
         self.store.read().select(view::uid(pod), references::of_container(pod, container)?)
+    }
+
+    /// The prepared devices, each with the UID of a Pod that uses it.
+    pub(crate) fn health(&self) -> Vec<(String, ClaimedDevice)> {
+        let drivers = self.registry.plugins::<Driver>();
+        let mut all = Vec::new();
+        for claim in self.store.read().claims() {
+            let devices = claim.drivers.iter().flat_map(|(name, it)| it.iter().flatten().map(move |it| (name, it)));
+            for (name, device) in devices {
+                let report = drivers.iter().rev().filter(|it| it.name == *name).find_map(|it| it.health(device));
+                let (health, message) = report.unwrap_or(("Unknown", String::new()));
+                let own_id = || format!("{name}/{}/{}", device.pool, device.name);
+                let health = ResourceHealth {
+                    resource_id: device.cdi_ids.first().cloned().unwrap_or_else(own_id),
+                    health: Some(health.to_owned()),
+                    message: Some(message).filter(|message| !message.is_empty()),
+                };
+                for uid in claim.pods.keys() {
+                    let requests = device.requests.clone();
+                    all.push((
+                        uid.clone(),
+                        ClaimedDevice { claim: claim.name.clone(), requests, health: health.clone() },
+                    ));
+                }
+            }
+        }
+        all
     }
 
     /// The newest instance of a driver that responds. There are several during its rolling update.

@@ -37,6 +37,12 @@ pub(super) fn of_container<'a>(pod: &'a Pod, container: &'a Container) -> Result
     Ok(requests)
 }
 
+/// The name of the ResourceClaim behind an entry of the Pod's `resourceClaims`.
+pub(crate) fn claim_name<'a>(pod: &'a Pod, entry: &str) -> Option<&'a str> {
+    let entry = view::spec(pod).resource_claims.iter().flatten().find(|it| it.name == entry)?;
+    Some(resolve(pod, entry).ok()??.name)
+}
+
 /// Whether the Pod gets this extended resource from a DRA driver, and not from a device plugin.
 pub(crate) fn is_backed_by_claim(pod: &Pod, resource: &str) -> bool {
     extended(pod).is_some_and(|status| status.request_mappings.iter().any(|mapping| mapping.resource_name == resource))

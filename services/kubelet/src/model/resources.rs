@@ -54,6 +54,17 @@ pub fn quota(milli_cpu: i64) -> Option<i64> {
     (milli_cpu > 0).then(|| (milli_cpu * CPU_PERIOD / 1000).max(MIN_QUOTA))
 }
 
+/// The requests and limits of a whole Pod: its own where it has them, else the total of its containers.
+pub(crate) fn pod_totals(pod: &Pod) -> ResourceRequirements {
+    let spec = serde_json::json!(spec(pod));
+    let total = |field| {
+        let amounts = trireme_machinery::resources::of_pod_with_overhead(&spec, field).into_iter();
+        let amounts = Resources::from_iter(amounts.map(|(name, amount)| (name, QuantityText(amount.to_string()))));
+        (!amounts.is_empty()).then_some(amounts)
+    };
+    ResourceRequirements { requests: total("requests"), limits: total("limits"), claims: None }
+}
+
 /// The cgroup settings of one container.
 pub fn container_limits(pod: &Pod, container: &Container, node_memory: i64) -> pb::LinuxContainerResources {
     let resources = container.resources.as_ref();

@@ -2,6 +2,7 @@
 
 use crate::cri::Identity;
 use k8s_openapi::api::core::v1::{NodeSwapStatus, NodeSystemInfo};
+use std::os::unix::fs::MetadataExt as _;
 
 /// The version that this kubelet is compatible with.
 const VERSION: &str = "v1.37.2";
@@ -28,10 +29,17 @@ pub(super) fn read(runtime: &Identity) -> NodeSystemInfo {
             if uuid.is_empty() { machine_id.clone() } else { uuid }
         },
         machine_id,
-        running_in_user_namespace: None,
+        running_in_user_namespace: is_in_user_namespace(),
         // A capacity of zero is invalid: a node without swap omits the field.
         swap: swap.filter(|capacity| *capacity > 0).map(|capacity| NodeSwapStatus { capacity: Some(capacity) }),
     }
+}
+
+/// `None` on a kernel without user namespaces.
+fn is_in_user_namespace() -> Option<bool> {
+    /// The kernel's fixed inode number for the initial user namespace.
+    const INITIAL: u64 = 0xEFFF_FFFD;
+    std::fs::metadata("/proc/self/ns/user").ok().map(|namespace| namespace.ino() != INITIAL)
 }
 
 fn os_image() -> String {

@@ -4,6 +4,7 @@ use super::trace::Trace;
 use crate::blocking;
 use crate::cri::state::{ContainerState, PodState, Stage};
 use crate::desired::Desired;
+use crate::device_health;
 use crate::error::Result;
 use crate::host::Host;
 use crate::model::failure::StartFailure;
@@ -102,6 +103,10 @@ impl StatusTracker {
             now: Timestamp::now(),
         };
         let mut status = status::generate(&inputs);
+        if let Some(health) = &self.host.config.device_health {
+            let pod = &ctx.desired.pod;
+            device_health::report(pod, health.borrow().get(view::uid(pod)), &self.previous, &mut status);
+        }
         if let Some(eviction) = ctx.desired.evicted.as_ref().filter(|eviction| eviction.is_disruption)
             && status.reason.as_deref() == Some(eviction.reason())
         {

@@ -4,6 +4,7 @@ use super::conditions;
 use crate::cri::state::{ContainerState as Observed, PodState, Stage};
 use crate::model::downward;
 use crate::model::failure::StartFailure;
+use crate::model::resources;
 use crate::model::view::{self, Role, spec};
 use crate::pod::plan::{resize, restart};
 use crate::probe::Results;
@@ -62,8 +63,9 @@ pub fn generate(inputs: &Inputs<'_>) -> PodStatus {
     let inits = view::init_containers(pod);
     let ephemeral = view::ephemeral_containers(pod);
     if !was_rejected(inputs) {
-        status.resources.clone_from(&spec(pod).resources);
-        status.allocated_resources = spec(pod).resources.as_ref().and_then(|resources| resources.requests.clone());
+        let totals = resources::pod_totals(pod);
+        status.allocated_resources.clone_from(&totals.requests);
+        status.resources = Some(totals);
         status.container_statuses = non_empty(container_statuses(
             inputs,
             Role::Regular,

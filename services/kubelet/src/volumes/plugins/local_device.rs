@@ -3,18 +3,25 @@
 //! A volume in the mode `Block` is the device itself. Otherwise each Pod mounts the device's file system, which the
 //! kernel shares among the mounts.
 
+use super::expansion::{self, ExpansionReason, Failure};
+use super::node_expansion;
+use crate::csi::Csi;
 use crate::error::{Error, Result};
 use crate::files::create_private_dir;
+use crate::volumes::claim::BoundVolume;
 use crate::volumes::plugin::{Mounter, Plugin, Request, Sharing, Source};
 use crate::volumes::volume::{ClaimRef, Kind, Mounted};
 use crate::volumes::{mountinfo, ownership};
 use async_trait::async_trait;
+use k8s_openapi::api::core::v1::Pod;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::Read as _;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::time::Duration;
+use tokio::runtime::Handle;
 
 const RECORD_FILE: &str = "volume.json";
 /// The file systems that an empty device can get. The first is the default.
@@ -22,7 +29,8 @@ const FILE_SYSTEMS: [&str; 4] = ["ext4", "ext3", "ext2", "xfs"];
 /// The exit code with which `blkid` reports that it has found no signature.
 const NO_SIGNATURE: i32 = 2;
 
-pub(super) struct LocalDevice;
+/// Without a connection to the API server, volumes are not expanded.
+pub(super) struct LocalDevice(pub(super) Option<Csi>);
 
 /// Written once the volume is set up, so that a restarted kubelet needs no API server to use it.
 #[derive(Serialize, Deserialize)]
@@ -39,6 +47,8 @@ struct DeviceMounter {
     fs_type: Option<String>,
     options: Vec<String>,
     fs_group: Option<ownership::FsGroup>,
+    /// Set if the claim waits for this node to expand the file system.
+    expansion: Option<(Csi, Pod, BoundVolume)>,
 }
 
 #[async_trait]
@@ -55,7 +65,9 @@ impl Plugin for LocalDevice {
         if !is_raw && !tokio::fs::metadata(&device).await.is_ok_and(|file| file.file_type().is_block_device()) {
             return Ok(None);
         }
+        let is_requested = expansion::expansion_reason(bound, i64::MAX).is_some() && !bound.read_only;
         Ok(Some(Box::new(DeviceMounter {
+            expansion: self.0.clone().filter(|_| is_requested).map(|csi| (csi, request.pod.clone(), bound.clone())),
             record: Record { device, is_raw, claimed: bound.claim_ref.clone(), read_only: bound.read_only },
             fs_type: local.fs_type.clone().filter(|name| !name.is_empty()),
             options: bound.spec.mount_options.clone().unwrap_or_default(),
@@ -67,6 +79,11 @@ impl Plugin for LocalDevice {
         let record: Record = serde_json::from_slice(&fs::read(dir.join(RECORD_FILE)).ok()?).ok()?;
         let mounted = record.locate(dir).ok()?;
         (record.is_raw || mountinfo::is_mount(&mounted.path).ok()?).then_some(mounted)
+    }
+
+    /// Often enough to notice an expansion.
+    fn refresh_period(&self) -> Option<Duration> {
+        Some(Duration::from_secs(30))
     }
 }
 
@@ -90,6 +107,22 @@ impl Record {
 
 impl Mounter for DeviceMounter {
     fn set_up(&self, dir: &Path, sharing: Sharing) -> Result<Mounted> {
+        let mounted = match LocalDevice(None).recover(dir) {
+            Some(mounted) => mounted,
+            None => self.set_up_once(dir, sharing)?,
+        };
+        if let Some((csi, pod, bound)) = &self.expansion {
+            let grow = async {
+                self.grow(&mounted.path).map_err(|error| Failure { message: error.to_string(), is_final: false })
+            };
+            Handle::current().block_on(node_expansion::run(csi, pod, bound, ExpansionReason::Requested, grow));
+        }
+        Ok(mounted)
+    }
+}
+
+impl DeviceMounter {
+    fn set_up_once(&self, dir: &Path, sharing: Sharing) -> Result<Mounted> {
         let mounted = self.record.locate(dir)?;
         create_private_dir(dir)?;
         if !self.record.is_raw {
@@ -104,9 +137,21 @@ impl Mounter for DeviceMounter {
         fs::write(&file, json).map_err(|error| Error::io("write", &file, error))?;
         Ok(mounted)
     }
-}
 
-impl DeviceMounter {
+    /// Expands the mounted file system to the size of its device.
+    fn grow(&self, target: &Path) -> Result<()> {
+        if self.record.is_raw {
+            return Ok(());
+        }
+        let device = self.record.resolve_device()?;
+        let probed = run(Command::new("blkid").args(["-p", "-s", "TYPE", "-o", "value"]).arg(&device), &[0])?;
+        match String::from_utf8_lossy(&probed.stdout).trim() {
+            "ext3" | "ext4" => run(Command::new("resize2fs").arg(&device), &[0]).map(drop),
+            "xfs" => run(Command::new("xfs_growfs").arg("-d").arg(target), &[0]).map(drop),
+            other => Err(Error::Pod(format!("the file system {other:?} cannot be expanded while it is mounted"))),
+        }
+    }
+
     fn mount(&self, target: &Path) -> Result<()> {
         if target.exists() && mountinfo::is_mount(target)? {
             return Ok(());
@@ -154,4 +199,24 @@ fn run(command: &mut Command, exit_codes: &[i32]) -> Result<Output> {
         return Ok(output);
     }
     Err(Error::Pod(format!("{} failed: {}", program.display(), String::from_utf8_lossy(&output.stderr).trim())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_device_without_any_signature_counts_as_empty() {
+        let is_empty_with = |offset: usize, signature: &[u8]| {
+            let mut content = vec![0; 1 << 21];
+            content[offset..][..signature.len()].copy_from_slice(signature);
+            let file = tempfile::NamedTempFile::new().unwrap();
+            fs::write(&file, content).unwrap();
+            is_empty(file.path()).unwrap()
+        };
+        assert!(is_empty_with(0, b""));
+        assert!(!is_empty_with(510, b"\x55\xaa"), "an MBR partition table");
+        assert!(!is_empty_with(0, b"LUKS\xba\xbe\x00\x01"), "an encrypted volume");
+        assert!(is_empty(tempfile::NamedTempFile::new().unwrap().path()).is_err(), "a device that cannot be read");
+    }
 }

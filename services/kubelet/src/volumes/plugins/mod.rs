@@ -2,8 +2,10 @@
 
 mod csi;
 mod empty_dir;
+mod expansion;
 mod host_path;
 mod local_device;
+mod node_expansion;
 mod persistent;
 mod projected;
 
@@ -23,7 +25,7 @@ pub(super) fn built_in(root: &VolumeRoot, local_path_dir: Option<PathBuf>, csi: 
         Arc::new(empty_dir::EmptyDir),
         Arc::new(host_path::HostPath(root.host_paths())),
         // Before the plugin for directories, whose volumes are `local` too.
-        Arc::new(local_device::LocalDevice),
+        Arc::new(local_device::LocalDevice(csi.clone())),
         Arc::new(persistent::NodeLocal { local_path_dir, is_exposed: root.node.is_some() }),
     ];
     // Last, since the built-in local-path driver's volumes are CSI volumes too.

@@ -4,11 +4,11 @@
 //! calls, [`mount`] makes the calls, and [`expansion`] grows the volume.
 
 mod attachment;
-mod expansion;
 mod mount;
 mod record;
 mod spec;
 
+use super::expansion;
 use crate::csi::Csi;
 use crate::error::{Error, Result};
 use crate::model::view;

@@ -1,6 +1,5 @@
 //! The calls to a driver that set a volume up and release it. They run on the volume manager's blocking threads.
 
-use super::expansion::{self, ExpansionReason};
 use super::record::Record;
 use super::spec::{Features, Parameters, Spec};
 use crate::csi::{CallError, Capability, Csi, Driver};
@@ -10,14 +9,15 @@ use crate::volumes::claim::BoundVolume;
 use crate::volumes::mountinfo;
 use crate::volumes::ownership::FsGroup;
 use crate::volumes::plugin::{Mounter, Sharing};
+use crate::volumes::plugins::expansion::{self, ExpansionReason, Failure};
+use crate::volumes::plugins::node_expansion;
 use crate::volumes::volume::Mounted;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use k8s_openapi::jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::runtime::Handle;
+use tonic::Code;
 use tracing::Instrument as _;
-use trireme_client::PostParams;
 use trireme_client::csi::is_attached;
 use trireme_proto::csi::v1 as pb;
 
@@ -161,34 +161,20 @@ impl Mount {
             volume_capability: Some(self.spec.capability(self.features())),
             secrets: self.secrets.expand.clone(),
         };
-        let outcome = match reason {
-            ExpansionReason::Requested => self.expand_and_report(bound, request).await,
-            ExpansionReason::PerNodeExpansion if !self.driver.supports(Capability::ExpandVolume) => {
-                return expansion::size(bound);
-            }
-            ExpansionReason::PerNodeExpansion => self.driver.expand(request).await.map_err(Error::from),
-        };
-        let (volume, node) = (&bound.claim_ref.volume, &self.csi.node_name);
-        if let Err(error) = outcome {
-            let message = format!("NodeExpandVolume.NodeExpandVolume failed for volume {volume:?} : {error}");
-            self.csi.events.pod(&self.pod, None, true, "VolumeResizeFailed", message);
-            return size;
+        if reason == ExpansionReason::PerNodeExpansion && !self.driver.supports(Capability::ExpandVolume) {
+            return expansion::size(bound);
         }
-        let message = format!("MountVolume.NodeExpandVolume succeeded for volume {volume:?} {node}");
-        self.csi.events.pod(&self.pod, None, false, "FileSystemResizeSuccessful", message);
-        expansion::size(bound)
-    }
-
-    async fn expand_and_report(&self, bound: &BoundVolume, request: pb::NodeExpandVolumeRequest) -> Result<()> {
-        let claims = self.csi.client.namespaced::<PersistentVolumeClaim>(&bound.claim_ref.namespace);
-        let claim = claims.update_status(&PostParams::default(), &expansion::mark_started(bound.claim.clone())).await?;
-        let outcome = self.driver.expand(request).await;
-        let claim = match &outcome {
-            Ok(()) => expansion::mark_finished(claim, bound),
-            Err(error) => expansion::mark_failed(claim, error, Timestamp::now()),
+        let expand = async {
+            self.driver.expand(request).await.map_err(|error| Failure {
+                is_final: matches!(error.0.code(), Code::InvalidArgument | Code::OutOfRange | Code::NotFound),
+                message: error.to_string(),
+            })
         };
-        claims.update_status(&PostParams::default(), &claim).await?;
-        Ok(outcome?)
+        if node_expansion::run(&self.csi, &self.pod, bound, reason, expand).await {
+            expansion::size(bound)
+        } else {
+            size
+        }
     }
 }
 

@@ -2,14 +2,12 @@
 //!
 //! The driver's resizer grows the PersistentVolume first, and then marks the claim `NodeResizePending`.
 
-use crate::csi::CallError;
 use crate::volumes::claim::BoundVolume;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use std::collections::BTreeMap;
-use tonic::Code;
 use trireme_client::storage::annotation;
 
 const STORAGE: &str = "storage";
@@ -23,6 +21,12 @@ pub(super) enum ExpansionReason {
     Requested,
     /// Another node has finished the claim's expansion, but each node that has the volume mounted must expand it too.
     PerNodeExpansion,
+}
+
+pub(super) struct Failure {
+    pub(super) message: String,
+    /// Another attempt cannot succeed.
+    pub(super) is_final: bool,
 }
 
 /// The size of the PersistentVolume in bytes.
@@ -80,7 +84,7 @@ pub(super) fn mark_finished(mut claim: PersistentVolumeClaim, bound: &BoundVolum
 /// An expansion that can never succeed is not tried again.
 pub(super) fn mark_failed(
     mut claim: PersistentVolumeClaim,
-    error: &CallError,
+    failure: &Failure,
     now: Timestamp,
 ) -> PersistentVolumeClaim {
     let conditions = claim.status.get_or_insert_default().conditions.get_or_insert_default();
@@ -88,14 +92,11 @@ pub(super) fn mark_failed(
     conditions.push(PersistentVolumeClaimCondition {
         type_: ERROR_CONDITION.to_owned(),
         status: "True".to_owned(),
-        message: Some(format!("failed to expand pvc with {error}")),
+        message: Some(format!("failed to expand pvc with {}", failure.message)),
         last_transition_time: previous.and_then(|condition| condition.last_transition_time).or(Some(Time(now))),
         ..PersistentVolumeClaimCondition::default()
     });
-    match error.0.code() {
-        Code::InvalidArgument | Code::OutOfRange | Code::NotFound => with_state(claim, "NodeResizeInfeasible"),
-        _ => claim,
-    }
+    if failure.is_final { with_state(claim, "NodeResizeInfeasible") } else { claim }
 }
 
 fn with_state(mut claim: PersistentVolumeClaim, state: &str) -> PersistentVolumeClaim {
@@ -109,7 +110,6 @@ mod tests {
     use super::*;
     use crate::volumes::ClaimRef;
     use serde_json::{Value, from_value, json};
-    use tonic::Status;
 
     const OLD_SIZE: i64 = 1 << 30;
 
@@ -151,11 +151,9 @@ mod tests {
 
     #[test]
     fn only_infeasible_expansion_is_not_retried() {
-        for (status, expected) in
-            [(Status::out_of_range("no"), None), (Status::internal("no"), Some(ExpansionReason::Requested))]
-        {
+        for (is_final, expected) in [(true, None), (false, Some(ExpansionReason::Requested))] {
             let mut bound = expanded_volume("ReadWriteOnce", in_state("NodeResizeInProgress"));
-            bound.claim = mark_failed(bound.claim, &CallError(status), Timestamp::UNIX_EPOCH);
+            bound.claim = mark_failed(bound.claim, &Failure { message: "no".into(), is_final }, Timestamp::UNIX_EPOCH);
             assert_eq!(expansion_reason(&bound, OLD_SIZE), expected);
             assert_eq!(json!(bound.claim.status)["conditions"][1]["type"], "NodeResizeError");
         }
