@@ -97,7 +97,11 @@ class Builder:
         image(f"{E2E}/regression-issue-74839:1.5", [debian, server], ["/regression-issue-74839"])
         setuid = layer(self._binary("nonewprivs", "usr/local/bin/nnp", 0o6755))
         image(f"{E2E}/nonewprivs:1.4", [debian, setuid], cmd=["nnp"])
-        consumer = layer(self._binary("resource-consumer", "consumer"), self._binary("consume-cpu"))
+        consumer = layer(
+            self._binary("resource-consumer", "consumer"),
+            directory("consume-cpu"),
+            self._binary("consume-cpu", "consume-cpu/consume-cpu"),
+        )
         image(f"{E2E}/resource-consumer:1.14", [debian, consumer], ["/consumer"], ports=[8080])
 
     def _agnhost_images(self, debian: Descriptor) -> None:
