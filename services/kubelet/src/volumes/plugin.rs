@@ -59,7 +59,7 @@ pub(super) trait Plugin: Send + Sync {
     }
 
     /// How often a volume that is set up is prepared and set up again, besides the refreshes of Pod syncs.
-    fn refresh_period(&self) -> Option<Duration> {
+    fn refresh_period(&self, _mounted: &Mounted) -> Option<Duration> {
         None
     }
 

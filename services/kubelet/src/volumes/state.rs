@@ -180,7 +180,7 @@ impl VolumeState {
     }
 
     fn refresh_period(&self) -> Option<Duration> {
-        self.plugin.as_ref()?.refresh_period()
+        self.plugin.as_ref()?.refresh_period(self.mounted.as_ref()?)
     }
 
     pub(super) fn is_due(&self, now: Instant) -> bool {

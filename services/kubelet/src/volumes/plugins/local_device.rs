@@ -82,7 +82,7 @@ impl Plugin for LocalDevice {
     }
 
     /// Often enough to notice an expansion.
-    fn refresh_period(&self) -> Option<Duration> {
+    fn refresh_period(&self, _: &Mounted) -> Option<Duration> {
         Some(Duration::from_secs(30))
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn built_in(root: &VolumeRoot, local_path_dir: Option<PathBuf>, csi: 
         Arc::new(host_path::HostPath(root.host_paths())),
         // Before the plugin for directories, whose volumes are `local` too.
         Arc::new(local_device::LocalDevice(csi.clone())),
-        Arc::new(persistent::NodeLocal { local_path_dir, is_exposed: root.node.is_some() }),
+        Arc::new(persistent::NodeLocal { local_path_dir, is_exposed: root.node.is_some(), csi: csi.clone() }),
     ];
     // Last, since the built-in local-path driver's volumes are CSI volumes too.
     plugins.extend(csi.map(|csi| Arc::new(csi::CsiPlugin(csi)) as Arc<dyn Plugin>));

@@ -3,6 +3,9 @@
 //! The runtime bind mounts the data directly. The Pod's directory has a record of the volume and, for backup agents, a
 //! mount at upstream's path.
 
+use super::expansion::{self, ExpansionReason};
+use super::node_expansion;
+use crate::csi::Csi;
 use crate::error::{Error, Result};
 use crate::files::create_private_dir;
 use crate::host_paths::KUBELET_DIR;
@@ -15,6 +18,7 @@ use nix::mount::MsFlags;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use trireme_client::csi::LOCAL_PATH_DRIVER;
 
 const RECORD_FILE: &str = "volume.json";
@@ -24,6 +28,8 @@ pub(super) struct NodeLocal {
     pub(super) local_path_dir: Option<PathBuf>,
     /// Whether the data is mounted in the Pod's directory.
     pub(super) is_exposed: bool,
+    /// Without a connection to the API server, no expansion is reported.
+    pub(super) csi: Option<Csi>,
 }
 
 /// Written once the volume is set up, so that a restarted kubelet does not change its ownership again.
@@ -60,6 +66,11 @@ impl Plugin for NodeLocal {
             let options = options.join(",");
             return Err(Error::Pod(format!("mount options are not supported for this volume type: {options}")));
         }
+        let awaits_expansion = bound.spec.local.is_some() && expansion::expansion_reason(bound, i64::MAX).is_some();
+        if let Some(csi) = self.csi.as_ref().filter(|_| awaits_expansion) {
+            // As upstream: a directory has the size of the file system that it is in.
+            node_expansion::run(csi, request.pod, bound, ExpansionReason::Requested, async { Ok(()) }).await;
+        }
         let driver_read_only = bound.spec.csi.as_ref().is_some_and(|csi| csi.read_only == Some(true));
         let read_only = bound.read_only || driver_read_only;
         Ok(Some(Box::new(NodeLocalMounter {
@@ -73,6 +84,12 @@ impl Plugin for NodeLocal {
         let record: Record = serde_json::from_slice(&fs::read(dir.join(RECORD_FILE)).ok()?).ok()?;
         let mounted = record.locate(self.local_path_dir.as_deref()).ok()?;
         self.expose(&record, &mounted, dir).ok().map(|()| mounted)
+    }
+
+    /// Often enough to notice the expansion of a `local` volume.
+    fn refresh_period(&self, mounted: &Mounted) -> Option<Duration> {
+        let is_local_path = self.local_path_dir.as_ref().is_some_and(|dir| mounted.path.starts_with(dir));
+        (mounted.kind == Kind::Persistent && !is_local_path).then_some(Duration::from_secs(30))
     }
 }
 
@@ -110,6 +127,9 @@ struct NodeLocalMounter {
 
 impl Mounter for NodeLocalMounter {
     fn set_up(&self, dir: &Path, sharing: Sharing) -> Result<Mounted> {
+        if let Some(mounted) = self.plugin.recover(dir) {
+            return Ok(mounted);
+        }
         let mounted = self.record.locate(self.plugin.local_path_dir.as_deref())?;
         // As upstream: never for hostPath, and not while another Pod is working on the files.
         let manages_ownership = mounted.kind == Kind::Persistent && !mounted.read_only && sharing == Sharing::Exclusive;

@@ -72,7 +72,7 @@ impl Plugin for CsiPlugin {
     }
 
     /// Often enough to notice an expansion, and for drivers with `requiresRepublish`.
-    fn refresh_period(&self) -> Option<Duration> {
+    fn refresh_period(&self, _: &Mounted) -> Option<Duration> {
         Some(Duration::from_secs(30))
     }
 
