@@ -78,7 +78,7 @@ fn make_endpoint(config: &Config, address: &str) -> Result<Endpoint, Error> {
         .keep_alive_while_idle(true);
     if address.starts_with("https://") {
         let mut tls = ClientTlsConfig::new();
-        if let Some(ca) = &config.certificate_authority {
+        if let Some(ca) = config.certificate_authority.as_ref().filter(|_| !config.insecure_skip_tls_verify) {
             tls = tls.ca_certificate(Certificate::from_pem(ca));
         }
         if let Some((certificate, key)) = &config.identity {
@@ -87,7 +87,12 @@ fn make_endpoint(config: &Config, address: &str) -> Result<Endpoint, Error> {
         if let Some(name) = &config.tls_server_name {
             tls = tls.domain_name(name.clone());
         }
-        endpoint = endpoint.tls_config(tls).map_err(|e| invalid(e.to_string()))?;
+        let configured = if config.insecure_skip_tls_verify {
+            endpoint.tls_config_with_verifier(tls, trireme_service::tls::accept_any_server())
+        } else {
+            endpoint.tls_config(tls)
+        };
+        endpoint = configured.map_err(|e| invalid(e.to_string()))?;
     }
     Ok(endpoint)
 }
