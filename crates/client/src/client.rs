@@ -118,7 +118,7 @@ impl Client {
     /// # Errors
     /// The request failed or was rejected.
     pub fn get_path<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Bytes, Error>> {
-        Box::pin(self.inner.rest.get_path(path, "application/json"))
+        Box::pin(async { self.discard_rejected_token(self.inner.rest.get_path(path, "application/json").await).await })
     }
 
     /// Like [`Self::get_path`], and decodes JSON.
@@ -176,12 +176,16 @@ impl Client {
                     record_write(&request, response);
                 }
             }
-            Err(error) => {
-                record_error(&span, error);
-                if let Some(bearer) = self.inner.bearer.as_ref().filter(|_| error.code() == Some(401)) {
-                    bearer.invalidate().await;
-                }
-            }
+            Err(error) => record_error(&span, error),
+        }
+        self.discard_rejected_token(result).await
+    }
+
+    /// After a 401, the next request gets a new token.
+    async fn discard_rejected_token<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        let is_rejected = result.as_ref().is_err_and(|error| error.code() == Some(401));
+        if let Some(bearer) = self.inner.bearer.as_ref().filter(|_| is_rejected) {
+            bearer.invalidate().await;
         }
         result
     }
@@ -207,7 +211,7 @@ impl Client {
         if let Err(error) = &result {
             record_error(&span, error);
         }
-        result
+        self.discard_rejected_token(result).await
     }
 
     pub(crate) async fn watch(&self, request: &Request) -> Result<WatchStream, Error> {
@@ -215,7 +219,7 @@ impl Client {
         self.throttle().await;
         let result = self.transport(&request.resource).watch(request).await;
         self.inner.metrics.record(request, &result, started);
-        result
+        self.discard_rejected_token(result).await
     }
 
     /// Applies the rate limit, except to heartbeats.
