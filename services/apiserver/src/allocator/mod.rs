@@ -124,7 +124,7 @@ impl Allocator {
             "kind": "IPAddress",
             "metadata": {"name": address.to_string(), "labels": {FAMILY_LABEL: family, MANAGED_BY: MANAGER}},
             "spec": {"parentRef": {
-                "group": "", "resource": "services",
+                "resource": "services",
                 "namespace": meta::namespace(service), "name": meta::name(service),
             }},
         })
