@@ -9,7 +9,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use regex::{Captures, Regex, RegexBuilder};
 use serde_json::Value;
 use trireme_inspect::access::escape;
-use trireme_machinery::tree;
+use trireme_machinery::{quantity::Quantity, tree};
 
 use super::{fragments::Fragments, log_lines::LogLines};
 
@@ -328,9 +328,22 @@ impl Redactor {
     /// Redacts each string, since YAML would fold and escape them.
     pub(super) fn value(&self, value: &mut Value) {
         match value {
+            // A variable or a ConfigMap may hold today's date or a size, and a fork could not read the object without them.
+            Value::String(text) if text.parse::<jiff::Timestamp>().is_ok() || Quantity::parse(text).is_ok() => {
+                *text = replace(text, self.find_confidential(text));
+            }
             Value::String(text) => *text = self.text(text),
             Value::Array(items) => items.iter_mut().for_each(|item| self.value(item)),
-            Value::Object(fields) => fields.values_mut().for_each(|value| self.value(value)),
+            Value::Object(fields) => {
+                for (key, value) in fields {
+                    match value {
+                        Value::String(text) if matches!(key.as_str(), "apiVersion" | "kind") => {
+                            *text = replace(text, self.find_confidential(text));
+                        }
+                        value => self.value(value),
+                    }
+                }
+            }
             _ => {}
         }
     }
@@ -348,6 +361,17 @@ mod tests {
         let mut secrets = Secrets::default();
         values.iter().for_each(|value| secrets.add(value.as_bytes()));
         secrets.redactor().unwrap()
+    }
+
+    #[test]
+    fn an_object_keeps_the_times_sizes_and_kinds_that_a_config_map_repeats() {
+        let mut secrets = Secrets::default();
+        secrets.strip(&mut json!({"kind": "ConfigMap", "data": {"a": "2026-01-01", "b": "1000Mi", "c": "Deployment"}}));
+        secrets.add(b"123456");
+        let object = |note, pin| json!({"kind": "Deployment", "at": "2026-01-01T00:00:00Z", "size": "1000Mi", "note": note, "pin": pin});
+        let mut redacted = object("since 2026-01-01", "123456");
+        secrets.redactor().unwrap().value(&mut redacted);
+        assert_eq!(redacted, object("since (redacted)", REDACTED));
     }
 
     #[test]
