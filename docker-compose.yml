@@ -202,6 +202,7 @@ services:
       - --audit-webhook-batch-throttle-enable=false
       - --audit-webhook-initial-backoff=5s
       - --enable-change-feed
+      - --enable-checkpoints
     volumes: ["pki-apiserver:/pki:ro"]
     healthcheck:
       <<: *health

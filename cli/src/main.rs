@@ -9,7 +9,7 @@
 //! | `machines` | `token`, `join`, `leave`, `remove`, `recover`, `rotate-keys` |
 //! | `backup` | `backup`, `restore` |
 //! | `inspect` | `why`, `trace`, `history`, `audit`, `dump`, `console`, `plugins` |
-//! | `dev` | `envtest`, `completions` |
+//! | `dev` | `test`, `fork`, `envtest`, `completions` |
 //!
 //! The modules `ui` and `up` are below all groups.
 //!
@@ -98,12 +98,17 @@ enum Command {
     Dump(inspect::dump::Options),
     /// Prints and opens a one-time link to the web console.
     Console(inspect::console::Options),
+    /// Runs a server for tests, and checkpoints, resets, breaks or fast-forwards a cluster.
+    #[command(subcommand)]
+    Test(dev::test::Command),
+    /// Runs a throwaway copy of a cluster, a checkpoint, a backup or a dump, without root.
+    Fork(dev::fork::Options),
     /// Prints a directory for KUBEBUILDER_ASSETS, with which controller-runtime's envtest runs on Trireme.
     #[allow(clippy::doc_markdown, reason = "this is help text")]
     Envtest(dev::envtest::Options),
     /// Runs a component beside envtest's API server.
     #[command(hide = true)]
-    EnvtestCompanion(dev::envtest::api_server::Companion),
+    EnvtestCompanion(dev::control_plane::companion::Options),
     /// Installs `why`, `trace`, `history` and `audit` as kubectl plugins.
     Plugins(inspect::plugins::Options),
     /// Prints a shell completion script.
@@ -116,7 +121,9 @@ enum Command {
 fn main() -> ExitCode {
     // Whatever the caller's umask, other users must not be able to change a cluster's files or replace its sockets.
     umask(umask(Mode::S_IWOTH) | Mode::S_IWOTH);
-    if let Some(service) = services::invoked_service(cluster::agent::main, dev::envtest::api_server::main) {
+    if let Some(service) =
+        services::invoked_service(cluster::agent::main, dev::envtest::api_server::main, dev::envtest::etcd::main)
+    {
         return version::of_service(std::env::args_os())
             .map_or_else(service, |line| terminal::exit_code(terminal::line(line)));
     }
@@ -125,10 +132,7 @@ fn main() -> ExitCode {
     let matches = ui::arguments::expand_arguments(Cli::command()).get_matches_from(arguments);
     let result = match Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command {
         Command::Up(options) => cluster::up::run(&options),
-        Command::Status(options) => match cluster::status::run(&options) {
-            Ok(code) => return code,
-            Err(error) => Err(error),
-        },
+        Command::Status(options) => return terminal::own_exit_code(cluster::status::run(&options)),
         Command::Completions(options) => dev::completions::run(&options, &Cli::command()),
         Command::Relay(options) => cluster::relay::run(&options),
         Command::Down(options) => cluster::down::run(&options, &matches),
@@ -147,17 +151,18 @@ fn main() -> ExitCode {
         Command::Container(options) => cluster::container::run(&options),
         Command::Image(command) => cluster::images::run(&command),
         Command::Pki(options) => cluster::pki::run(&options),
-        Command::Why(options) => match inspect::why::run(&options) {
-            Ok(code) => return code,
-            Err(error) => Err(error),
-        },
+        Command::Why(options) => return terminal::own_exit_code(inspect::why::run(&options)),
         Command::Trace(options) => inspect::trace::run(&options),
         Command::History(options) => inspect::history::run(&options),
         Command::Audit(options) => inspect::audit::run(&options),
         Command::Dump(options) => inspect::dump::run(&options),
         Command::Console(options) => inspect::console::run(&options),
         Command::Envtest(options) => dev::envtest::run(&options),
-        Command::EnvtestCompanion(options) => dev::envtest::api_server::run_companion(&options),
+        Command::EnvtestCompanion(options) => {
+            return terminal::own_exit_code(dev::control_plane::companion::start(&options));
+        }
+        Command::Test(command) => return terminal::own_exit_code(dev::test::run(&command)),
+        Command::Fork(options) => return terminal::own_exit_code(dev::fork::run(&options)),
         Command::Plugins(options) => inspect::plugins::run(&options),
     };
     terminal::exit_code(result)

@@ -21,8 +21,8 @@ const SERVICES: &[(&str, Main)] = &[
 ];
 
 /// The entry point of the service that this process was invoked as.
-pub(crate) fn invoked_service(agent: Main, kube_apiserver: Main) -> Option<Main> {
-    let others = [("trireme-agent", agent), ("kube-apiserver", kube_apiserver), ("etcd", trireme_store::main)];
+pub(crate) fn invoked_service(agent: Main, kube_apiserver: Main, etcd: Main) -> Option<Main> {
+    let others = [("trireme-agent", agent), ("kube-apiserver", kube_apiserver), ("etcd", etcd)];
     let argv0 = PathBuf::from(env::args_os().next()?);
     SERVICES.iter().chain(&others).find(|(name, _)| argv0.ends_with(name)).map(|(_, main)| *main)
 }

@@ -14,6 +14,7 @@
 //! - `store` ([`store`]): the store compared with etcd;
 //! - `control-plane` ([`control_plane`]): how the whole control plane scales, compared with Kubernetes;
 //! - `envtest` ([`envtest`]): the start and stop of envtest, compared with etcd and kube-apiserver;
+//! - `test-clusters` ([`test_clusters`]): the start, the reset and the fork of a test server;
 //! - `failover` ([`failover`]): how long a control plane of three machines is interrupted when it loses one;
 //! - `proxy` ([`proxy`]): how the cost of an endpoint change scales with the number of Services.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command that prints")]
@@ -37,6 +38,7 @@ mod scheduler;
 mod single_node;
 mod startup;
 mod store;
+mod test_clusters;
 mod tracing;
 #[path = "../../tests/e2e/traffic.rs"]
 mod traffic;
@@ -100,6 +102,8 @@ enum Benchmark {
     ControlPlane(control_plane::Options),
     /// The start and stop of controller-runtime's envtest, compared with etcd and kube-apiserver.
     Envtest(envtest::Options),
+    /// The start, the reset and the fork of a test server, compared with a new etcd and kube-apiserver.
+    TestClusters(test_clusters::Options),
     /// The gaps in writes, load balancing and DNS when one of three machines is lost.
     Failover(failover::Options),
     /// The cost of one endpoint change as the number of Services grows.
@@ -125,6 +129,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Store(options) => runtime.block_on(store::measure(&options)),
         Benchmark::ControlPlane(options) => runtime.block_on(control_plane::measure(&options)),
         Benchmark::Envtest(options) => envtest::measure(&options),
+        Benchmark::TestClusters(options) => runtime.block_on(test_clusters::measure(&options)),
         Benchmark::Failover(options) => failover::measure(&options, &runtime),
         Benchmark::Proxy(options) => runtime.block_on(proxy::measure(&options)),
     }

@@ -2,18 +2,15 @@
 
 use std::{
     collections::BTreeSet,
-    fs::File,
-    io::{self, Read},
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, anyhow, ensure};
-use indicatif::ProgressBar;
+use anyhow::ensure;
 use trireme_cluster::spec;
-use trireme_lifecycle::backup::restore::{self, Backup, Seed};
+use trireme_lifecycle::backup::restore;
 use trireme_machine::{shell, state::STATE_DIR};
 
-use super::PassphraseOptions;
+use super::{PassphraseOptions, read};
 use crate::ui::terminal;
 
 /// The command line.
@@ -44,30 +41,13 @@ pub(crate) struct Options {
     verify_only: bool,
 }
 
-struct StoreSeed(trireme_store::backup::Seed);
-
-impl Seed for StoreSeed {
-    fn read(snapshot: &mut dyn Read, bump: i64) -> anyhow::Result<Self> {
-        Ok(Self(trireme_store::backup::Seed::read(snapshot, bump)?))
-    }
-
-    fn revision(&self) -> i64 {
-        self.0.revision()
-    }
-
-    fn keys(&self) -> usize {
-        self.0.keys()
-    }
-
-    fn write(&self, directory: &Path) -> anyhow::Result<()> {
-        self.0.write(directory).map_err(|error| anyhow!("failed to write {error}"))
-    }
-}
-
 /// Restores a backup.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     if options.verify_only {
-        return terminal::line(format_args!("the backup is intact: {}", read(options, None)?));
+        return terminal::line(format_args!(
+            "the backup is intact: {}",
+            read(&options.file, &options.passphrase, None)?
+        ));
     }
     match &options.pki_dir {
         Some(pki) => restore_directories(options, pki),
@@ -78,7 +58,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 fn restore_state_directory(options: &Options) -> anyhow::Result<()> {
     let dir = options.state_dir.as_path();
     restore::check_state_dir(dir)?;
-    let backup = read(options, Some(dir))?;
+    let backup = read(&options.file, &options.passphrase, Some(dir))?;
     for warning in backup.restore_state_dir(dir, options.store_members, options.copy)? {
         eprintln!("warning: {}", terminal::sanitize(&warning));
     }
@@ -94,27 +74,10 @@ fn restore_directories(options: &Options, pki: &Path) -> anyhow::Result<()> {
     let dirs: Vec<&Path> = members.iter().map(PathBuf::as_path).chain([pki]).collect();
     ensure!(BTreeSet::from_iter(&dirs).len() == dirs.len(), "--data-dirs and --pki-dir name a directory twice");
     restore::ensure_empty(&dirs)?;
-    let backup = read(options, None)?;
+    let backup = read(&options.file, &options.passphrase, None)?;
     if !backup.files().is_empty() {
         eprintln!("warning: the backup's volumes and history are restored only into a state directory");
     }
     backup.restore_directories(pki, members)?;
     terminal::line(format_args!("restored {backup}"))
-}
-
-fn read(options: &Options, state_dir: Option<&Path>) -> anyhow::Result<Backup<StoreSeed>> {
-    let passphrase = options.passphrase.read()?;
-    let read = || Backup::read(open(&options.file)?, passphrase.as_ref(), state_dir);
-    read().with_context(|| format!("cannot restore {}", options.file.display()))
-}
-
-fn open(path: &Path) -> io::Result<Box<dyn Read>> {
-    if path == Path::new("-") {
-        return Ok(Box::new(io::stdin()));
-    }
-    if path.as_os_str().as_encoded_bytes().starts_with(b"s3://") && !path.exists() {
-        return Err(io::Error::other("download the file with an S3 client first, or pipe it into `trireme restore -`"));
-    }
-    let file = File::open(path)?;
-    Ok(Box::new(ProgressBar::new(file.metadata()?.len()).wrap_read(file)))
 }

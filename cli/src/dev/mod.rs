@@ -1,4 +1,8 @@
-//! The commands for a developer's tools.
+//! The commands for development. `control_plane` and `objects` are what they share.
 
 pub(crate) mod completions;
+pub(crate) mod control_plane;
 pub(crate) mod envtest;
+pub(crate) mod fork;
+mod objects;
+pub(crate) mod test;

@@ -14,6 +14,11 @@ pub(crate) fn exit_code(result: anyhow::Result<()>) -> std::process::ExitCode {
     std::process::ExitCode::FAILURE
 }
 
+/// Like [`exit_code`], for a command that chooses its own.
+pub(crate) fn own_exit_code(result: anyhow::Result<std::process::ExitCode>) -> std::process::ExitCode {
+    result.unwrap_or_else(|error| exit_code(Err(error)))
+}
+
 /// Writes a line to standard output. If the reader has closed the pipe, as `head` does, the error is ignored and the
 /// command finishes normally.
 pub(crate) fn line(text: impl Display) -> anyhow::Result<()> {

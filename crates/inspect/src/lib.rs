@@ -12,5 +12,6 @@ pub mod access;
 pub mod gather;
 pub mod history;
 pub mod manifests;
+pub mod notices;
 pub mod text;
 pub mod trace;

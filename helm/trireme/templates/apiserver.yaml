@@ -53,6 +53,7 @@ spec:
             - --audit-webhook-initial-backoff=5s
             - --enable-change-feed
             {{- end }}
+            - --enable-checkpoints
             {{- include "trireme.natsFlags" (list . "apiserver-store-client") | trim | nindent 12 }}
             {{- include "trireme.commonFlags" (list . .Values.apiserver) | nindent 12 }}
           env:

@@ -1,4 +1,4 @@
-//! Simulated nodes: Node objects that are ready and renew their Leases, but have no kubelet and run no Pods.
+//! The simulated kubelet's Nodes and Leases. This module sends their requests itself, so that it can time each one.
 
 use std::{cell::Cell, convert::Infallible, time::Duration};
 
@@ -7,6 +7,7 @@ use http::Method;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::sleep;
+use trireme_simulator::node as simulated;
 
 use super::{
     cluster::Cluster,
@@ -52,9 +53,8 @@ impl Nodes {
     /// Creates the Nodes and their Leases.
     pub(super) async fn register(&self, client: &Client) -> anyhow::Result<()> {
         let register = |number: usize| async move {
-            client.send(Method::POST, NODES, node(number).to_string().into()).await?;
-            let spec = json!({"holderIdentity": name(number), "leaseDurationSeconds": 40, "renewTime": now()});
-            let lease = json!({"metadata": {"name": name(number)}, "spec": spec});
+            client.send(Method::POST, NODES, node(number)?.to_string().into()).await?;
+            let lease = simulated::lease(&name(number), Timestamp::now());
             client.send(Method::POST, LEASES, lease.to_string().into()).await?;
             self.states[number].set(State::Idle);
             anyhow::Ok(())
@@ -120,27 +120,12 @@ fn now() -> String {
     format!("{:.6}", Timestamp::now())
 }
 
-fn node(number: usize) -> Value {
-    let resources = json!({"cpu": "32", "memory": "128Gi", "pods": MAX_PODS.to_string()});
-    let now = format!("{:.0}", Timestamp::now());
-    let condition = |kind: &str, status: &str| json!({"type": kind, "status": status, "lastHeartbeatTime": now, "lastTransitionTime": now});
-    json!({
-        "metadata": {
-            "name": name(number),
-            "labels": {
-                "kubernetes.io/hostname": name(number),
-                "topology.kubernetes.io/zone": format!("zone-{}", number % ZONES),
-            },
-        },
-        "status": {
-            "capacity": resources,
-            "allocatable": resources,
-            "conditions": [
-                condition("Ready", "True"),
-                condition("MemoryPressure", "False"),
-                condition("DiskPressure", "False"),
-                condition("PIDPressure", "False"),
-            ],
-        },
-    })
+/// The simulated kubelet's Node, in a zone.
+fn node(number: usize) -> anyhow::Result<Value> {
+    let mut node = simulated::object(number.try_into()?, Timestamp::now());
+    node["metadata"]["labels"]["topology.kubernetes.io/zone"] = json!(format!("zone-{}", number % ZONES));
+    for field in ["capacity", "allocatable"] {
+        node["status"][field] = json!({"cpu": "32", "memory": "128Gi", "pods": MAX_PODS.to_string()});
+    }
+    Ok(node)
 }

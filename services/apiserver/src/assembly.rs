@@ -87,6 +87,11 @@ pub(crate) fn install_components(
         aggregation,
         shutdown_requested,
     };
+    let maintained = engine.clone();
+    tasks.supervise("checkpoints", move || maintained.clone().maintain_checkpoints());
+    if engine.testing.fork.is_some() {
+        engine.mark_roles_ready();
+    }
     let ready = engine.clone();
     controllers::start(&deps, &allocator, tasks, &engine.health, move |controller| {
         if controller == controllers::roles::CHECK_NAME {

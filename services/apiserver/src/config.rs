@@ -6,6 +6,7 @@ mod authorization;
 mod enabled;
 mod features;
 mod listeners;
+mod testing;
 mod tokens;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -19,7 +20,9 @@ use trireme_service::args::parse_duration;
 
 pub(crate) use audit::{AuditArgs, AuditMode, BackendOptions, Rotation};
 pub(crate) use authorization::AuthorizationArgs;
+pub(crate) use features::Gates;
 pub(crate) use listeners::ListenerArgs;
+pub(crate) use testing::TestingArgs;
 pub(crate) use tokens::TokenArgs;
 
 use accepted::IgnoredArgs;
@@ -245,6 +248,10 @@ pub struct Config {
     /// Maximum age of a write whose trace is continued; work caused by an older write starts a new trace.
     #[arg(long, default_value = "10m", value_parser = parse_duration)]
     pub(crate) trace_window: Duration,
+
+    /// The API for tests.
+    #[command(flatten)]
+    pub(crate) testing: TestingArgs,
 
     /// Upstream flags that are accepted and ignored.
     #[command(flatten)]

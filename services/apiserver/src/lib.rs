@@ -23,12 +23,13 @@
 //! | `flowcontrol` | API Priority and Fairness | its controller |
 //! | `conversion` | conversion between versions | |
 //! | `admission` | admission plugins | |
-//! | `pipeline` | the verbs: authenticate, authorize, decode, mutate, validate, admit, persist | threads for costly writes |
+//! | `pipeline` | the verbs: authenticate, authorize, decode, mutate, validate, admit, persist; the API for tests | threads for costly writes; the task that finishes resets |
 //! | `describe`, `tables` | field descriptions and table output | |
 //! | `rest`, `grpc` | the two listeners, which only translate | one task per connection |
 //! | `openapi`, `aggregation`, `discovery` | API documents and extension API servers | |
 //! | `allocator` | cluster IPs and node ports, allocated in the Service's transaction | |
 //! | `subresources` | binding, eviction, logs, exec and proxies | |
+//! | `fork` | loads the objects of a fork | |
 //! | `checks`, `controllers` | health checks and bootstrap controllers | one task per controller |
 //! | `assembly`, `shutdown_delay`, `server` | wiring, startup and graceful shutdown | |
 //!
@@ -57,6 +58,7 @@ mod document;
 mod entry;
 mod error;
 mod flowcontrol;
+mod fork;
 mod grpc;
 mod handshake;
 mod input;

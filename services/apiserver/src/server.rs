@@ -22,13 +22,14 @@ use crate::pipeline::Engine;
 use crate::pipeline::audit::Audit;
 use crate::pipeline::engine::EngineConfig;
 use crate::pipeline::limit::{Limits, Pools};
+use crate::pipeline::testing::{Forked, Testing};
 use crate::rest::{Drain, Middleware};
 use crate::shutdown_delay::ShutdownDelay;
 use crate::storage::hints::Follower;
 use crate::storage::read_index::ReadIndex;
 use crate::storage::{Client, Encryption, compactor, follow};
 use crate::webhooks::Clients;
-use crate::{assembly, checks, grpc, rest};
+use crate::{assembly, checks, fork, grpc, outbound, rest};
 
 /// The listen backlog.
 const BACKLOG: u32 = 4096;
@@ -55,7 +56,6 @@ async fn serve(
     drain: Drain,
 ) -> anyhow::Result<()> {
     let config = Arc::new(config);
-    let kinds = Registry::builtin();
     let client = Client::new(&config)?;
     let encryption = match &config.encryption_provider_config {
         Some(path) => Encryption::load(path)?,
@@ -70,8 +70,17 @@ async fn serve(
         tasks.supervise(format!("KMS plugin {}", kms.name()), move || kms.clone().poll());
     }
 
-    let disabled = config.enabled.disabled_kinds(kinds).map_err(Error::InvalidFlag)?;
-    let builtin_kinds = BuiltinKinds { all: kinds, disabled, internal: reservation_kind(kinds).into_iter().collect() };
+    let testing = Testing::new(&config.testing, load_fork(&config, &client, &root, &encryption).await?);
+    let mut kinds = Registry::builtin().clone();
+    let disabled = config.enabled.disabled_kinds(&kinds).map_err(Error::InvalidFlag)?;
+    testing.kinds().for_each(|kind| kinds.insert(kind.clone()));
+    for version in config.enabled.unserved_versions() {
+        tracing::warn!(
+            "--runtime-config: {version} is not implemented, so its requests get 404; use the stable version"
+        );
+    }
+    let builtin_kinds =
+        BuiltinKinds { all: &kinds, disabled, internal: reservation_kind(&kinds).into_iter().collect() };
     let (cache, feeds) = Cache::start(builtin_kinds, root.clone(), encryption.clone());
     let (read_index, read_index_task) = ReadIndex::new(client.clone());
     tasks.spawn_until_shutdown("read index", OnPanic::Shutdown, read_index_task);
@@ -103,6 +112,8 @@ async fn serve(
         delete_workers: config.delete_collection_workers,
         change_feed: config.enable_change_feed,
         bus,
+        testing,
+        gates: config.enabled.gates(),
     });
 
     let listener = listen(config.rest_address(), config.listeners.permit_port_sharing)
@@ -148,6 +159,18 @@ async fn serve(
             handle.stop(true).await;
         } => Ok(()),
     }
+}
+
+/// Isolates a fork, and stores its objects.
+async fn load_fork(
+    config: &Config,
+    client: &Client,
+    root: &str,
+    encryption: &Encryption,
+) -> anyhow::Result<Option<Forked>> {
+    let Some(dir) = &config.testing.fork_dir else { return Ok(None) };
+    outbound::isolate();
+    fork::load(dir, client, root, encryption).await.map(Some)
 }
 
 /// Feeds the cache from the bus if there is one, or else from the store's Watch alone. Returns the bus.

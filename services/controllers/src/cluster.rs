@@ -39,7 +39,7 @@ use crate::informers::Informers;
 use crate::leases::Leases;
 use crate::nodes::ipam;
 use crate::slim::Pod;
-use crate::{Config, bootstrap, token_secrets, volumes};
+use crate::{Config, bootstrap, test_clock, token_secrets, volumes};
 
 /// Index of pods by the uid of their controller; pods without one are at [`orphan_index_key`] their namespace.
 pub(crate) const PODS_BY_CONTROLLER: &str = "controller";
@@ -162,6 +162,9 @@ impl Cluster {
 
     fn with_lease(&self, name: &'static str, lease: Option<&ShardLease>) -> Controller {
         let mut controller = Controller::new(name).clock(&self.clock).trace_window(self.config.trace_window);
+        if let Some(delays) = test_clock::delays(name) {
+            controller = controller.holds_clock(delays);
+        }
         if let Some(period) = self.config.resync_period() {
             controller = controller.resync(period);
         }

@@ -24,11 +24,14 @@ struct Flags {
     /// Plain HTTP metrics listeners of this host's store members, to publish at --metrics-advertise-address.
     #[arg(long, value_name = "IP:PORT,…", value_delimiter = ',', requires = "metrics_advertise_address")]
     store_metrics_addresses: Vec<SocketAddr>,
+    /// Carry out the advances of the API server's --enable-test-clock. This must be the only worker, and an administrator.
+    #[arg(long)]
+    enable_test_clock: bool,
 }
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let Flags { config, mask_sizes, metrics_advertise_address, store_metrics_addresses } =
+    let Flags { config, mask_sizes, metrics_advertise_address, store_metrics_addresses, enable_test_clock } =
         match trireme_service::parse() {
             Ok(flags) => flags,
             Err(error) => return report_startup_error("controllers", &error.into()),
@@ -41,5 +44,5 @@ pub fn main() -> ExitCode {
         publishers.extend(store_metrics_addresses.into_iter().map(forward));
     }
     Launcher::new("controllers", config.common.clone())
-        .run(|context| crate::run_with(config, mask_sizes, context, publishers))
+        .run(|context| crate::run_with(config, mask_sizes, context, publishers, enable_test_clock))
 }

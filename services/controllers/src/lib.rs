@@ -46,6 +46,7 @@ mod root_ca;
 mod service_account;
 mod slim;
 mod statefulset;
+mod test_clock;
 mod token_secrets;
 mod volumes;
 
@@ -57,7 +58,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::ReplicationController;
-use trireme_client::{Client, Config as ClientConfig, Controller, Reconciler, Tasks, delegation};
+use trireme_client::{Client, Clock, Config as ClientConfig, Controller, Reconciler, Tasks, delegation};
 use trireme_monitoring::Publisher;
 use trireme_service::Context;
 use trireme_service::health::Scope;
@@ -77,7 +78,7 @@ const COMPONENT: &str = "kube-controller-manager";
 /// # Errors
 /// The flags contradict each other, a file cannot be read, or the port is in use.
 pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
-    run_with(config, MaskSizes::default(), context, Vec::new()).await
+    run_with(config, MaskSizes::default(), context, Vec::new(), false).await
 }
 
 async fn run_with(
@@ -85,6 +86,7 @@ async fn run_with(
     mask_sizes: MaskSizes,
     context: Context,
     publishers: Vec<Publisher>,
+    has_test_clock: bool,
 ) -> anyhow::Result<()> {
     if let Some(warning) = config.warning() {
         tracing::warn!("{warning}");
@@ -105,7 +107,10 @@ async fn run_with(
     let leases = config.leader_elect.then(|| leases::Leases::start(&client, &config, &tasks)).transpose()?;
     let workers = config.concurrent_syncs;
     let accounts = config.use_service_account_credentials.then(|| client.service_accounts()).transpose()?;
-    let cluster = Cluster::new(client.clone(), accounts, tasks.clone(), Arc::new(config), leases.clone());
+    let mut cluster = Cluster::new(client.clone(), accounts, tasks.clone(), Arc::new(config), leases.clone());
+    if has_test_clock {
+        cluster.clock = Clock::adjustable();
+    }
     if let Some(leases) = leases {
         leases.serve_debug_endpoint(&context.pages);
         let (for_total, for_weights) = (cluster.clone(), cluster.clone());
@@ -116,6 +121,9 @@ async fn run_with(
     }
     for (name, controller) in build_controllers(&cluster, workers, mask_sizes)? {
         tasks.spawn(name, controller);
+    }
+    if has_test_clock {
+        tasks.spawn("test clock", test_clock::run(cluster));
     }
     if context.shutdown.run_until_cancelled(client.wait_until_reachable()).await.is_some() {
         reachable.pass();

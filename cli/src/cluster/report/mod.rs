@@ -12,6 +12,10 @@ use trireme_client::{
     leases::{self, WorkerLoad},
 };
 use trireme_cluster::service_name;
+use trireme_inspect::{
+    access::{Api, ConnectionFlags},
+    notices,
+};
 use trireme_lifecycle::{
     admin::{self, AdminClient},
     backup::schedule::{Scheduler, Summary},
@@ -25,6 +29,7 @@ use trireme_machine::{
 };
 
 use crate::{
+    ui::terminal,
     up::summary::browser_url,
     version::{self, Version},
 };
@@ -155,6 +160,9 @@ pub(super) async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
         let (nodes, workers, rotation) =
             tokio::join!(get(&admin, "/api/v1/nodes"), worker_shares(&admin), rotation::warning(state));
         report.warnings.extend(rotation);
+        if nodes.is_ok() {
+            report.warnings.extend(notices(state).await);
+        }
         match workers {
             Ok(workers) => report.workers = workers,
             Err(error) if nodes.is_ok() => report.problems.push(format!("failed to list shard leases: {error:#}")),
@@ -182,6 +190,14 @@ async fn is_rejected(processes: &Processes) -> bool {
     };
     let error = tokio::time::timeout(probe::CHECK_TIMEOUT, request).await.ok().flatten();
     matches!(error, Some(trireme_client::Error::Api(status)) if status.code() == 401)
+}
+
+/// How tests affect the cluster.
+async fn notices(state: &StateDir) -> Vec<String> {
+    let mut access = ConnectionFlags::default();
+    access.kubeconfig = Some(state.kubeconfig());
+    let Ok(api) = Api::open(&access).await else { return Vec::new() };
+    Vec::from_iter(notices::read(&api).await.iter().map(|notice| terminal::sanitize(notice).to_string()))
 }
 
 /// False if that cannot be determined.

@@ -9,33 +9,18 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
-    process::{Command, ExitCode, Stdio},
-    time::Duration,
+    process::{Command, ExitCode},
 };
 
-use anyhow::{Context as _, ensure};
-use kube::config::{KubeConfigOptions, Kubeconfig};
-use nix::sys::{prctl, signal::Signal};
+use anyhow::Context as _;
 use serde_json::json;
 use trireme_machine::multicall;
 
-use super::{COMPONENTS_FILE, Components, nodes};
-use crate::ui::terminal;
-
-/// Test packages run in parallel, and nothing waits for a request once a test has ended.
-const DEFAULT_FLAGS: [&str; 2] = ["--resources-port=0", "--shutdown-timeout=0s"];
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// A component that starts once the API server is ready.
-#[derive(clap::Args)]
-pub(crate) struct Companion {
-    /// The API server's process.
-    parent: u32,
-    kubeconfig: PathBuf,
-    /// A service and its flags, or `nodes` and their number.
-    #[arg(allow_hyphen_values = true, required = true)]
-    command: Vec<String>,
-}
+use super::COMPONENTS_FILE;
+use crate::{
+    dev::control_plane::{Components, Endpoint, companion, free_ports},
+    ui::terminal,
+};
 
 /// Through any other link of that name, this is the plain API server.
 pub(crate) fn main() -> ExitCode {
@@ -48,52 +33,54 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn start(file: &Path, arguments: &[OsString]) -> anyhow::Result<()> {
-    let components = serde_json::from_slice(&fs::read(file)?).with_context(|| file.display().to_string())?;
-    let binary = multicall::current_binary()?;
-    let mut server = Command::new(&binary);
-    server.arg0("trireme-apiserver").args(DEFAULT_FLAGS).args(arguments);
-    let commands = plan(&components, arguments);
-    if !commands.is_empty() {
+    let components: Components =
+        serde_json::from_slice(&fs::read(file)?).with_context(|| file.display().to_string())?;
+    let mut server = Command::new(multicall::current_binary()?);
+    server.arg0("trireme-apiserver").arg("--resources-port=0").args(components.server_flags());
+    // No Pod runs, so an offline machine needs no address for the `kubernetes` Service.
+    let address = |name| flag(arguments, name).and_then(|address| address.parse().ok());
+    let bound = address("bind-address").unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    if trireme_service::reachable_address(address("advertise-address"), bound).is_none() {
+        server.arg("--endpoint-reconciler-type=none");
+    }
+    server.args(arguments);
+    if !components.is_empty() {
         let (tokens, kubeconfig) = write_credentials(arguments)?;
-        server.arg("--token-auth-file").arg(tokens);
-        for command in commands {
-            let mut companion = Command::new(&binary);
-            companion.args(["envtest-companion", &std::process::id().to_string()]).arg(&kubeconfig);
-            companion.args(command).stdin(Stdio::null()).spawn()?;
+        let chosen = flag(arguments, "resources-port").and_then(|port| port.parse().ok()).filter(|port| *port != 0);
+        let port = chosen.map_or_else(|| free_ports().map(|[port]| port), Ok)?;
+        server.arg(format!("--resources-port={port}")).arg("--token-auth-file").arg(tokens);
+        let serving =
+            flag(arguments, "tls-cert-file").map_or_else(|| kubeconfig.with_file_name("apiserver.crt"), PathBuf::from);
+        let endpoint = Endpoint {
+            resources: SocketAddr::new(host(arguments), port),
+            signing_key: flag(arguments, "service-account-signing-key-file").map(Path::new),
+            root_ca: Some(&serving),
+        };
+        for command in components.commands(&endpoint) {
+            companion::command(Some(&kubeconfig), &command)?.spawn()?;
         }
     }
     Err(server.exec().into())
 }
 
-/// The commands of the [`Companion`]s.
-fn plan(components: &Components, arguments: &[OsString]) -> Vec<Vec<String>> {
-    let has_nodes = components.nodes > 0;
-    let mut commands = Vec::new();
-    if let Some(list) = components.controllers.as_deref().or(has_nodes.then_some("*")) {
-        let key = flag(arguments, "service-account-signing-key-file");
-        let mut command = ["trireme-controllers", "--secure-port=0", "--leader-elect=false"].map(String::from).to_vec();
-        // It removes the taint that every new node has.
-        let required = if has_nodes { ",nodelifecycle" } else { "" };
-        command.push(format!("--controllers={list}{required}"));
-        command.extend(key.map(|key| format!("--service-account-private-key-file={key}")));
-        commands.push(command);
-    }
-    if components.scheduler || has_nodes {
-        commands.push(vec!["trireme-scheduler".to_owned(), "--secure-port=0".to_owned()]);
-    }
-    commands.extend(has_nodes.then(|| vec!["nodes".to_owned(), components.nodes.to_string()]));
-    commands
+/// The last value of a flag. Go's envtest writes `--name=value`, and Java's two words.
+fn flag<'a>(arguments: &'a [OsString], name: &str) -> Option<&'a str> {
+    let value_at = |index: usize| match arguments[index].to_str()?.strip_prefix("--")?.strip_prefix(name)? {
+        "" => arguments.get(index + 1)?.to_str(),
+        rest => rest.strip_prefix('='),
+    };
+    (0..arguments.len()).rev().find_map(value_at)
 }
 
-/// envtest always writes `--name=value`.
-fn flag<'a>(arguments: &'a [OsString], name: &str) -> Option<&'a str> {
-    let prefix = format!("--{name}=");
-    arguments.iter().rev().find_map(|argument| argument.to_str()?.strip_prefix(&prefix))
+/// The address at which this machine reaches the API server.
+fn host(arguments: &[OsString]) -> IpAddr {
+    let bound = flag(arguments, "bind-address").and_then(|address| address.parse::<IpAddr>().ok());
+    bound.filter(|host| !host.is_unspecified()).unwrap_or(Ipv4Addr::LOCALHOST.into())
 }
 
 /// Returns a token file, with the test's own tokens too, and a kubeconfig. envtest deletes their directory.
 fn write_credentials(arguments: &[OsString]) -> anyhow::Result<(PathBuf, PathBuf)> {
-    let required = |name| flag(arguments, name).with_context(|| format!("--{name}=VALUE is required"));
+    let required = |name| flag(arguments, name).with_context(|| format!("--{name} is required"));
     let dir = Path::new(required("cert-dir")?);
     let write = |name: &str, text: String| {
         let mut file = tempfile::NamedTempFile::new_in(dir).with_context(|| dir.display().to_string())?;
@@ -104,9 +91,7 @@ fn write_credentials(arguments: &[OsString]) -> anyhow::Result<(PathBuf, PathBuf
     let read = |path| fs::read_to_string(path).with_context(|| format!("--token-auth-file: {path}"));
     let others = flag(arguments, "token-auth-file").map(read).transpose()?.unwrap_or_default();
     let token = format!("{:032x}", rand::random::<u128>());
-    let host = flag(arguments, "bind-address").and_then(|address| address.parse::<IpAddr>().ok());
-    let host = host.filter(|host| !host.is_unspecified()).unwrap_or(Ipv4Addr::LOCALHOST.into());
-    let address = SocketAddr::new(host, required("secure-port")?.parse().context("--secure-port")?);
+    let address = SocketAddr::new(host(arguments), required("secure-port")?.parse().context("--secure-port")?);
     // envtest keeps its CA in memory.
     let kubeconfig = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "envtest",
@@ -118,37 +103,18 @@ fn write_credentials(arguments: &[OsString]) -> anyhow::Result<(PathBuf, PathBuf
     Ok((write("trireme-tokens.csv", tokens)?, write("trireme.kubeconfig", kubeconfig.to_string())?))
 }
 
-pub(crate) fn run_companion(Companion { parent, kubeconfig, command }: &Companion) -> anyhow::Result<()> {
-    prctl::set_pdeathsig(Signal::SIGKILL)?;
-    ensure!(std::os::unix::process::parent_id() == *parent, "the API server has exited");
-    let _already_installed = rustls::crypto::ring::default_provider().install_default();
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let (file, options) = (Kubeconfig::read_from(kubeconfig)?, KubeConfigOptions::default());
-        let mut config = kube::Config::from_custom_kubeconfig(file, &options).await?;
-        config.proxy_url = None;
-        let client = kube::Client::try_from(config)?;
-        while client.request_text(http::Request::get("/readyz").body(Vec::new())?).await.is_err() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        match command.as_slice() {
-            [name, count] if name == "nodes" => nodes::simulate(client, count.parse()?).await,
-            _ => {
-                let mut service = Command::new(multicall::current_binary()?);
-                service.arg0(&command[0]).args(&command[1..]).arg("--kubeconfig").arg(kubeconfig);
-                Err(service.exec().into())
-            }
-        }
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn nodes_add_the_controller_that_makes_them_schedulable() {
-        let components = Components { controllers: Some("deployment".to_owned()), scheduler: false, nodes: 1 };
-        assert!(plan(&components, &[])[0].contains(&"--controllers=deployment,nodelifecycle".to_owned()));
+    fn a_value_may_be_a_word_of_its_own() {
+        let arguments =
+            ["--cert-dir", "a", "--cert-dir-other=b", "--secure-port=1", "--secure-port", "2"].map(OsString::from);
+        assert_eq!(
+            ["cert-dir", "secure-port", "absent"].map(|name| flag(&arguments, name)),
+            [Some("a"), Some("2"), None]
+        );
     }
 
     #[test]

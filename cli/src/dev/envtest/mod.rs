@@ -1,10 +1,10 @@
 //! `trireme envtest`: stands in for the `etcd` and `kube-apiserver` that controller-runtime's envtest starts.
 //!
 //! The command makes a directory of links to this binary, and stores its options there. envtest starts and stops the
-//! processes. `api_server` is what runs as `kube-apiserver`, and `nodes` simulates kubelets.
+//! processes. `api_server` is what runs as `kube-apiserver`, and `etcd` what runs as `etcd`.
 
 pub(crate) mod api_server;
-mod nodes;
+pub(crate) mod etcd;
 
 use std::{
     env, fs,
@@ -13,10 +13,10 @@ use std::{
 };
 
 use anyhow::Context as _;
-use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use trireme_machine::{binaries, multicall};
 
+use super::control_plane::Components;
 use crate::ui::terminal;
 
 const COMPONENTS_FILE: &str = "components.json";
@@ -29,21 +29,6 @@ pub(crate) struct Options {
     /// Directory for the links. By default one below ~/.cache/trireme/envtest that is named after the options.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-}
-
-/// What runs beside each API server.
-#[derive(clap::Args, Serialize, Deserialize)]
-struct Components {
-    /// Run all controllers, or those in a list such as `garbagecollector,namespace`.
-    #[arg(long, value_name = "LIST", num_args = 0..=1, require_equals = true, default_missing_value = "*")]
-    #[arg(value_parser = |list: &str| trireme_controllers::check_controllers(list).map(|()| list.to_owned()))]
-    controllers: Option<String>,
-    /// Run the scheduler.
-    #[arg(long)]
-    scheduler: bool,
-    /// Simulate this many nodes, whose Pods become Ready without running. Implies --controllers and --scheduler.
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8))]
-    nodes: u8,
 }
 
 /// Prints the directory, for `KUBEBUILDER_ASSETS`.

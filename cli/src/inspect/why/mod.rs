@@ -11,7 +11,9 @@ use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::ensure;
 use jiff::Timestamp;
+use serde_json::{Value, json};
 use trireme_diagnosis::{Call, Component, Diagnosis, Facts, Outcome, Purpose, Report, Scan, Subject, diagnose};
+use trireme_inspect::notices;
 use trireme_inspect::{
     access::{Api, ConnectionFlags, Resources, check_path_segment},
     gather, manifests,
@@ -54,20 +56,36 @@ pub(crate) struct Options {
 /// Diagnoses the object or the namespace, and prints the result.
 pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let print = |text: String| terminal::line(terminal::sanitize(text.trim_end()));
-    let has_fault = if options.object.is_empty() && options.filename.is_empty() {
-        let scan = runtime.block_on(scan(options))?;
-        match options.output {
-            Output::Text => print(diagnosis_text::scan(&scan, Timestamp::now()))?,
-            output => output.print(&scan)?,
+    let connection = runtime.block_on(connect(&options.access));
+    let notices = match &connection {
+        Ok((api, resources)) if resources.listable().any(|it| it.group == trireme_testing::GROUP) => {
+            runtime.block_on(notices::read(api))
         }
+        _ => Vec::new(),
+    };
+    let print = |text: String, mut value: Value| {
+        if options.output == Output::Text {
+            let notes = String::from_iter(notices.iter().map(|notice| format!("Note: {notice}\n")));
+            return terminal::line(terminal::sanitize(&(notes + text.trim_end())));
+        }
+        if !notices.is_empty() {
+            value["notices"] = json!(notices);
+        }
+        options.output.print(&value)
+    };
+    let has_fault = if options.object.is_empty() && options.filename.is_empty() {
+        let scan = match connection {
+            Ok((api, resources)) => runtime.block_on(scan(options, &api, &resources))?,
+            Err(diagnosis) => diagnosis.into(),
+        };
+        print(diagnosis_text::scan(&scan, Timestamp::now()), json!(scan))?;
         !scan.findings.is_empty()
     } else {
-        let report = runtime.block_on(explain(options))?;
-        match options.output {
-            Output::Text => print(diagnosis_text::report(&report, Timestamp::now()))?,
-            output => output.print(&report)?,
-        }
+        let report = match connection {
+            Ok((api, resources)) => runtime.block_on(explain(options, &api, &resources))?,
+            Err(diagnosis) => diagnosis.into(),
+        };
+        print(diagnosis_text::report(&report, Timestamp::now()), json!(report))?;
         is_problem(&report.diagnosis)
     };
     Ok(if has_fault && options.exit_code { ExitCode::FAILURE } else { ExitCode::SUCCESS })
@@ -85,30 +103,22 @@ async fn connect(access: &ConnectionFlags) -> Result<(Api, Resources), Diagnosis
     }
 }
 
-async fn scan(options: &Options) -> anyhow::Result<Scan> {
-    let (api, resources) = match connect(&options.access).await {
-        Ok(connection) => connection,
-        Err(diagnosis) => return Ok(diagnosis.into()),
-    };
+async fn scan(options: &Options, api: &Api, resources: &Resources) -> anyhow::Result<Scan> {
     let namespace = if options.all_namespaces { "" } else { &api.namespace };
     check_path_segment("namespace", namespace)?;
     let response = api.get(&format!("/api/v1/namespaces/{}?limit=1", trireme_inspect::access::escape(namespace))).await;
     let is_missing = matches!(response, Err(Outcome::Refused(status)) if status.code == 404);
     ensure!(!is_missing, "the namespace {namespace} does not exist");
-    Ok(gather::scan(&api, &resources, namespace).await)
+    Ok(gather::scan(api, resources, namespace).await)
 }
 
-async fn explain(options: &Options) -> anyhow::Result<Report> {
-    let (api, resources) = match connect(&options.access).await {
-        Ok(connection) => connection,
-        Err(diagnosis) => return Ok(diagnosis.into()),
-    };
+async fn explain(options: &Options, api: &Api, resources: &Resources) -> anyhow::Result<Report> {
     if options.filename.is_empty() {
         let (kind, name) = parse_object_ref(&options.object)?;
-        return explain_object(&api, &resources, kind, name, options.from.as_deref()).await;
+        return explain_object(api, resources, kind, name, options.from.as_deref()).await;
     }
     let namespace = options.access.namespace.as_deref().filter(|namespace| !namespace.is_empty());
-    dry_run::explain(&api, &resources, &manifest_files(options)?, namespace).await.map(Report::from)
+    dry_run::explain(api, resources, &manifest_files(options)?, namespace).await.map(Report::from)
 }
 
 /// Expands the `-f` arguments. Each is an existing path or a comma-separated list.

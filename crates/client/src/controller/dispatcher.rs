@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::task::{self, Poll};
 use std::time::Duration;
 
-use actix::{Actor, Context, Handler, Message};
-use futures::FutureExt as _;
+use actix::{Actor, Context, Handler, Message, MessageResult};
+use futures::stream::BoxStream;
+use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -22,6 +23,7 @@ use super::queue_metrics::QueueMetrics;
 use super::reactions::Reactions;
 use super::reconciler::Action;
 use super::terms::{Term, Terms};
+use crate::clock::Activity;
 use crate::key::ObjectKey;
 use crate::leases::{Grant, Holdings};
 use crate::queue::Work;
@@ -44,6 +46,7 @@ pub(super) struct Dispatcher {
     reactions: Reactions,
     metrics: QueueMetrics,
     next_due: Timer,
+    clock_moves: BoxStream<'static, ()>,
     next_sample: Timer,
     /// A held shard has no term, because the informers have not synced.
     is_syncing: bool,
@@ -71,6 +74,11 @@ pub(super) struct SetHoldings(pub(super) Arc<Holdings>);
 #[rtype(result = "Vec<Term>")]
 pub(super) struct BeginTerms(pub(super) Vec<Grant>);
 
+/// Reports what is left to do.
+#[derive(Clone, Message)]
+#[rtype(result = "Activity")]
+pub(super) struct GetActivity;
+
 #[derive(Message)]
 #[rtype(result = "()")]
 enum Input {
@@ -83,7 +91,7 @@ impl Actor for Dispatcher {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
-        self.backlog.recover(Instant::now());
+        self.backlog.recover(self.executor.clock.monotonic());
         self.busy_workers = self.backlog.busy_workers();
         self.dispatch();
         actor::poll_inputs(context, Self::poll_input);
@@ -153,6 +161,18 @@ impl Handler<BeginTerms> for Dispatcher {
     }
 }
 
+impl Handler<GetActivity> for Dispatcher {
+    type Result = MessageResult<GetActivity>;
+
+    fn handle(&mut self, _: GetActivity, _: &mut Context<Self>) -> Self::Result {
+        self.add_due();
+        self.dispatch();
+        let Backlog { queue, terms, in_flight, .. } = &self.backlog;
+        let is_busy = self.is_syncing || terms.len() == 0 || queue.depth() > 0 || !in_flight.is_empty();
+        MessageResult(Activity { is_busy, next_deadline: queue.next_due() })
+    }
+}
+
 impl Handler<Input> for Dispatcher {
     type Result = ();
 
@@ -160,7 +180,7 @@ impl Handler<Input> for Dispatcher {
         match input {
             Input::Progress(Progress::Reconciled(key, outcome)) => self.on_reconciled(&key, outcome),
             Input::Progress(Progress::Released(key)) => self.release(&key),
-            Input::KeysDue => self.metrics.adds.increment(self.backlog.queue.add_due(Instant::now())),
+            Input::KeysDue => self.add_due(),
             Input::SampleDue => self.sample(),
         }
         self.dispatch();
@@ -183,6 +203,7 @@ impl Dispatcher {
             reactions: Reactions::new(executor.trace_window),
             metrics: QueueMetrics::new(name),
             next_due: Timer::default(),
+            clock_moves: executor.clock.moves(),
             next_sample: Timer::default(),
             is_syncing: false,
             stall: StallDetector::new("queue", name.to_owned()),
@@ -192,7 +213,7 @@ impl Dispatcher {
 
     fn poll_input(&mut self, cx: &mut task::Context<'_>) -> Poll<Input> {
         self.stall.poll_stalled(cx);
-        if self.next_due.poll_expired(cx) {
+        if self.next_due.poll_expired(cx) || self.clock_moves.poll_next_unpin(cx) == Poll::Ready(Some(())) {
             return Poll::Ready(Input::KeysDue);
         }
         if self.next_sample.poll_expired(cx) {
@@ -204,8 +225,13 @@ impl Dispatcher {
         }
     }
 
+    fn add_due(&mut self) {
+        self.metrics.adds.increment(self.backlog.queue.add_due(self.executor.clock.monotonic()));
+    }
+
     fn enqueue(&mut self, batch: &[Work<ObjectKey>]) {
-        let (Backlog { queue, terms, .. }, now) = (&mut self.backlog, Instant::now());
+        let Backlog { queue, terms, .. } = &mut self.backlog;
+        let now = self.executor.clock.monotonic();
         for work in batch.iter().filter(|work| terms.get(&work.key).is_some()) {
             if queue.add(work.clone(), now) {
                 self.metrics.adds.increment(1);
@@ -219,7 +245,7 @@ impl Dispatcher {
             && let Some((work, added)) = self.backlog.queue.pop()
         {
             if let Some(term) = self.backlog.terms.get(&work.key).cloned() {
-                self.metrics.queue_duration.record(added.elapsed());
+                self.metrics.queue_duration.record(self.executor.clock.monotonic() - added);
                 self.start_task(work, term);
             } else {
                 // It was requeued by a reconciliation that outlived its term.
@@ -228,7 +254,7 @@ impl Dispatcher {
             }
         }
         self.metrics.depth.set(self.backlog.queue.depth() as f64);
-        self.next_due.set(self.backlog.queue.next_due());
+        self.next_due.set(self.backlog.queue.next_due().map(|due| due - self.executor.clock.offset()));
         if !self.backlog.in_flight.is_empty() {
             self.next_sample.start(SAMPLE_PERIOD);
         }
@@ -252,7 +278,7 @@ impl Dispatcher {
         let Backlog { queue, in_flight, .. } = &mut self.backlog;
         let Some(triggers) = in_flight.get_mut(key).and_then(|entry| entry.reconciling.take()) else { return };
         self.busy_workers -= 1;
-        let now = Instant::now();
+        let now = self.executor.clock.monotonic();
         match outcome {
             Outcome::Succeeded(action) => {
                 queue.forget(key);

@@ -8,15 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Handler, Message};
+use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt as _, StreamExt as _};
-use tokio::sync::Notify;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinSet;
 use trireme_service::actor::{ActorError, Address};
 
-use super::dispatcher::{BeginTerms, Dispatcher, Enqueue, EnqueueAcquired, SetHoldings};
+use super::dispatcher::{BeginTerms, Dispatcher, Enqueue, EnqueueAcquired, GetActivity, SetHoldings};
 use super::source::{Batch, Sources};
 use super::terms::{KeyFilter, Term};
+use crate::clock::{Activity, Delays, Participant};
 use crate::key::ObjectKey;
 use crate::leases::{Grant, Holdings};
 use crate::queue::{Work, WorkQueue};
@@ -30,26 +33,46 @@ pub(super) struct Enqueuer {
     /// Keys that are queued whenever work begins.
     pub(super) initial_keys: Vec<ObjectKey>,
     pub(super) resync: Option<Duration>,
+    pub(super) delays: Option<Delays>,
+    /// One for each source. A sender that is passed to it is dropped once its earlier changes have been forwarded.
+    pub(super) flushes: Mutex<Vec<mpsc::Sender<oneshot::Sender<()>>>>,
+}
+
+impl Participant for Enqueuer {
+    fn activity(&self) -> BoxFuture<'_, Activity> {
+        Box::pin(async {
+            self.sources.wait_for_refresh().await;
+            let flushes = self.flushes.lock().clone();
+            for flush in flushes {
+                let (marker, forwarded) = oneshot::channel();
+                if flush.send(marker).await.is_ok() {
+                    let _dropped = forwarded.await;
+                }
+            }
+            let activity = self.send(GetActivity).await;
+            let next_deadline = activity.next_deadline.filter(|_| self.delays == Some(Delays::Deadlines));
+            Activity { next_deadline, ..activity }
+        })
+    }
 }
 
 impl Enqueuer {
     /// Runs until dropped.
-    pub(super) async fn run(self) {
-        let this = Arc::new(self);
-        let mut tasks = this.spawn_tasks();
-        let mut changes = this.sources.scope.changes();
-        let mut holdings = this.sources.scope.holdings();
+    pub(super) async fn run(self: Arc<Self>) {
+        let mut tasks = self.spawn_tasks();
+        let mut changes = self.sources.scope.changes();
+        let mut holdings = self.sources.scope.holdings();
         loop {
-            let missing = this.send(SetHoldings(holdings.clone())).await;
+            let missing = self.send(SetHoldings(holdings.clone())).await;
             let count = missing.len().max(1);
             let syncing: FuturesUnordered<_> =
-                missing.into_iter().map(|grant| this.sources.wait_for_sync(grant)).collect();
+                missing.into_iter().map(|grant| self.sources.wait_for_sync(grant)).collect();
             let mut syncing = syncing.ready_chunks(count);
             tokio::select! {
                 Some(changed) = changes.next() => holdings = changed,
                 Some(synced) = syncing.next() => {
                     drop(syncing);
-                    this.begin_terms(synced, &holdings, &mut tasks).await;
+                    self.begin_terms(synced, &holdings, &mut tasks).await;
                 }
                 Some(result) = tasks.join_next() => if let Some(panic) = result.err().and_then(|e| e.try_into_panic().ok()) {
                     std::panic::resume_unwind(panic);
@@ -97,8 +120,17 @@ impl Enqueuer {
     }
 
     async fn forward_changes(self: Arc<Self>, mut batches: BoxStream<'static, Batch>) {
-        while let Some(batch) = batches.next().await {
-            self.enqueue(batch.work).await;
+        let (flush, mut markers) = mpsc::channel(1);
+        self.flushes.lock().push(flush);
+        loop {
+            tokio::select! {
+                biased;
+                batch = batches.next() => match batch {
+                    Some(batch) => self.enqueue(batch.work).await,
+                    None => return,
+                },
+                Some(marker) = markers.recv() => drop(marker),
+            }
         }
     }
 

@@ -31,7 +31,7 @@ use self::enqueuer::Enqueuer;
 use self::executor::Executor;
 use self::source::{Source, Sources, TriggerOn, key_fn};
 use self::terms::Granularity;
-use crate::clock::Clock;
+use crate::clock::{Clock, Delays};
 use crate::informer::{Change, Informer};
 use crate::key::ObjectKey;
 use crate::leases::ShardLease;
@@ -50,6 +50,7 @@ pub struct Controller {
     lease: Option<ShardLease>,
     granularity: Granularity,
     clock: Clock,
+    delays: Option<Delays>,
     trace_window: Duration,
     backoff: RangeInclusive<Duration>,
     resync: Option<Duration>,
@@ -69,6 +70,7 @@ impl Controller {
             lease: None,
             granularity: Granularity::Key,
             clock: Clock::system(),
+            delays: None,
             trace_window: Duration::from_secs(600),
             backoff: DEFAULT_BACKOFF,
             resync: None,
@@ -152,6 +154,13 @@ impl Controller {
         self
     }
 
+    /// Counts this controller's work in the [activity](Clock::activity) of an adjustable clock.
+    #[must_use]
+    pub fn holds_clock(mut self, delays: Delays) -> Self {
+        self.delays = Some(delays);
+        self
+    }
+
     /// Sets the maximum age of a parent cause. A reconciliation for an older one starts a new trace.
     #[must_use]
     pub fn trace_window(mut self, window: Duration) -> Self {
@@ -219,6 +228,7 @@ impl Controller {
             lease,
             granularity,
             clock,
+            delays,
             trace_window,
             backoff,
             resync,
@@ -234,13 +244,24 @@ impl Controller {
             lease,
             sources: sources.clone(),
             reconciler,
-            clock,
+            clock: clock.clone(),
             trace_window,
             backoff,
             skip_span_without_cause: quiet,
         };
         let dispatcher = Dispatcher::spawn(executor, workers.max(1), stopped.clone());
-        let enqueuer = Enqueuer { sources, dispatcher: dispatcher.clone(), external: queue, initial_keys, resync };
+        let enqueuer = Arc::new(Enqueuer {
+            sources,
+            dispatcher: dispatcher.clone(),
+            external: queue,
+            initial_keys,
+            resync,
+            delays,
+            flushes: Default::default(),
+        });
+        if delays.is_some() {
+            clock.add_participant(Arc::<Enqueuer>::downgrade(&enqueuer));
+        }
         let guards = (stopped.drop_guard(), StopOnDrop(dispatcher.clone()));
         let running = async move {
             let _guards = guards;

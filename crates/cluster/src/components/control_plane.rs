@@ -110,6 +110,7 @@ pub(super) fn apiserver(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     b.flags(&[
         "--authorization-mode=Node,RBAC",
         "--enable-bootstrap-token-auth",
+        "--enable-checkpoints",
         "--kubelet-preferred-address-types=InternalIP,Hostname",
     ]);
     b.certificate_flags(KUBELET_CLIENT, Identity::apiserver_kubelet_client());

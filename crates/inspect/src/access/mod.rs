@@ -17,6 +17,8 @@ mod transport;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, Method, Request, header};
 use http_body_util::BodyExt as _;
 use jiff::Timestamp;
@@ -108,6 +110,31 @@ impl Api {
     /// The request got no response.
     pub async fn forward(&self, request: Request<bytes::Bytes>) -> Result<http::Response<Body>, Outcome> {
         self.client.send(request.map(Body::from)).await.map_err(|e| connect_error::classify(&e))
+    }
+
+    /// A kubeconfig for the same cluster, with this token as its credentials.
+    #[must_use]
+    pub fn kubeconfig_with_token(&self, token: &str) -> Value {
+        let pem = |der: &Vec<u8>| {
+            let lines = Vec::from_iter(der.chunks(48).map(|chunk| STANDARD.encode(chunk))).join("\n");
+            format!("-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----\n")
+        };
+        let mut cluster = serde_json::json!({"server": self.server.to_string().trim_end_matches('/')});
+        match self.config.root_cert.as_ref().filter(|roots| !roots.is_empty()) {
+            Some(roots) => {
+                cluster["certificate-authority-data"] = STANDARD.encode(String::from_iter(roots.iter().map(pem))).into()
+            }
+            None => cluster["insecure-skip-tls-verify"] = self.config.accept_invalid_certs.into(),
+        }
+        if let Some(name) = &self.config.tls_server_name {
+            cluster["tls-server-name"] = name.as_str().into();
+        }
+        serde_json::json!({
+            "apiVersion": "v1", "kind": "Config", "current-context": "default",
+            "clusters": [{"name": "default", "cluster": cluster}],
+            "users": [{"name": "default", "user": {"token": token}}],
+            "contexts": [{"name": "default", "context": {"cluster": "default", "user": "default", "namespace": self.namespace}}],
+        })
     }
 
     /// Sets the default timeout of later requests.

@@ -102,7 +102,7 @@ impl Aggregation {
     pub(crate) fn servers(&self) -> Arc<[Arc<Server>]> {
         let Inner { reader, api_services, identity, servers: cache, .. } = &*self.inner;
         cache.get(&**reader, [api_services], |previous| {
-            let objects = reader.list(api_services, None);
+            let objects = if crate::outbound::is_isolated() { Vec::new() } else { reader.list(api_services, None) };
             let servers =
                 objects.iter().filter_map(|object| Server::from_api_service(&object.value(), identity.as_ref()));
             // Reuse a server whose APIService is unchanged, so that it need not be queried again.

@@ -6,10 +6,27 @@ use std::sync::Arc;
 use clap::Args;
 use trireme_kinds::{Kind, Registry};
 
-use super::features::{self, parse_bool};
+use super::features::{self, Gates, parse_bool};
 
 /// The API version that configures priority and fairness.
 const FLOW_CONTROL: &str = "flowcontrol.apiserver.k8s.io/v1";
+/// The versions that Kubernetes 1.37 has but does not serve by default. Trireme has none of them.
+const UNSERVED_VERSIONS: [&str; 14] = [
+    "admissionregistration.k8s.io/v1alpha1",
+    "authentication.k8s.io/v1alpha1",
+    "certificates.k8s.io/v1alpha1",
+    "coordination.k8s.io/v1alpha2",
+    "internal.apiserver.k8s.io/v1alpha1",
+    "lifecycle.k8s.io/v1alpha1",
+    "networking.k8s.io/v1beta1",
+    "resource.k8s.io/v1alpha3",
+    "resource.k8s.io/v1beta1",
+    "resource.k8s.io/v1beta2",
+    "scheduling.k8s.io/v1alpha3",
+    "scheduling.k8s.io/v1beta1",
+    "storage.k8s.io/v1alpha1",
+    "storage.k8s.io/v1beta1",
+];
 /// A predicate for whether a version belongs to a set.
 type VersionPredicate = fn(&str) -> bool;
 
@@ -48,6 +65,17 @@ impl ApiEnablementArgs {
         self.disabled_kinds(Registry::builtin()).map(drop)
     }
 
+    pub(crate) fn gates(&self) -> Gates {
+        Gates::new(&self.feature_gates)
+    }
+
+    /// The versions that are requested, but not served. Test suites often enable more than they use.
+    pub(crate) fn unserved_versions(&self) -> Vec<&'static str> {
+        let overrides = self.overrides();
+        let is_requested = |version: &&str| overrides.get(*version).is_some_and(|value| parse_bool(value) != Ok(false));
+        UNSERVED_VERSIONS.into_iter().filter(is_requested).collect()
+    }
+
     /// The built-in kinds that are disabled.
     pub(crate) fn disabled_kinds(&self, builtin: &Registry) -> Result<Vec<Arc<Kind>>, String> {
         let overrides = self.overrides();
@@ -84,8 +112,7 @@ impl ApiEnablementArgs {
                 text => parse_bool(text).map_err(|reason| format!("invalid value of {key}: {text}, err: {reason}"))?,
             };
             if !versions.contains_key(&(group, version)) {
-                if !enabled && is_prerelease(version) {
-                    // No such version is served here anyway.
+                if (!enabled && is_prerelease(version)) || UNSERVED_VERSIONS.contains(&key.as_str()) {
                     continue;
                 }
                 return Err(match builtin.has_group(group) {

@@ -5,6 +5,29 @@ use trireme_machinery::go::quote;
 /// One gate per line: its name and its state.
 const GATES: &str = include_str!("features.txt");
 
+/// The gates that Trireme implements with either value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Gates {
+    pub(crate) api_server_identity: bool,
+    pub(crate) cross_namespace_volume_data_source: bool,
+    pub(crate) watch_list: bool,
+}
+
+impl Gates {
+    /// Reads settings that have been validated.
+    pub(super) fn new(settings: &[String]) -> Self {
+        let value = |name: &str| {
+            let pairs = settings.iter().rev().filter_map(|setting| setting.rsplit(':').next()?.split_once('='));
+            pairs.filter(|(key, _)| key.trim() == name).find_map(|(_, value)| parse_bool(value.trim()).ok())
+        };
+        Self {
+            api_server_identity: value("APIServerIdentity").unwrap_or(true),
+            cross_namespace_volume_data_source: value("CrossNamespaceVolumeDataSource").unwrap_or(false),
+            watch_list: value("WatchList").unwrap_or(true),
+        }
+    }
+}
+
 /// Rejects unknown gates and unsupported values.
 pub(super) fn validate(gates: &[String]) -> Result<(), String> {
     gates.iter().filter(|gate| !gate.trim().is_empty()).try_for_each(|gate| validate_gate(gate))
@@ -32,7 +55,7 @@ fn validate_gate(gate: &str) -> Result<(), String> {
     let state = state(name).ok_or_else(|| format!("unrecognized feature gate: {name}"))?;
     let prefix = format!("cannot set feature gate {name} to {requested}");
     match (state, requested) {
-        ("any", _) | ("on" | "on locked", true) | ("off" | "off locked", false) => Ok(()),
+        ("any" | "either", _) | ("on" | "on locked", true) | ("off" | "off locked", false) => Ok(()),
         ("on locked" | "off locked", _) => Err(format!("{prefix}, feature is locked to {}", !requested)),
         ("on" | "off", _) => Err(format!("{prefix}: it is always {state} here")),
         _ => Err(format!("{prefix}: every gate keeps its own default here")),
@@ -77,7 +100,7 @@ mod tests {
                 "invalid value of WatchList=maybe, err: strconv.ParseBool: parsing \"maybe\": invalid syntax",
             ),
             ("other:WatchList=true", "component not registered: other"),
-            ("NodeSwap=true,WatchList=false", "cannot set feature gate WatchList to false: it is always on here"),
+            ("NodeSwap=true,EnvFiles=false", "cannot set feature gate EnvFiles to false: it is always on here"),
             (
                 "CBORServingAndStorage=true",
                 "cannot set feature gate CBORServingAndStorage to true: it is always off here",

@@ -126,16 +126,28 @@ where
             });
         }
     };
+    // The others would rewrite a fork's objects to describe this server.
+    if deps.config.testing.fork_dir.is_some() {
+        spawn_all(vec![
+            Arc::new(definitions::Definitions::new(deps)?),
+            Arc::new(namespaces::Namespaces::new(deps)?),
+            Arc::new(repair::Repair::new(deps, allocator)?),
+            Arc::new(priority_classes::PriorityClasses::new(deps)?),
+            Arc::new(service_cidr::ServiceCidr::new(deps, allocator)?),
+        ]);
+        return Ok(());
+    }
     // In the order of upstream's health endpoints.
-    let identity = identity::Identity::new(deps)?;
-    let lease_collector = identity.lease_collector();
     spawn_all(vec![
         Arc::new(definitions::Definitions::new(deps)?),
         Arc::new(namespaces::Namespaces::new(deps)?),
         Arc::new(authentication_config::AuthenticationConfig::new(deps)?),
-        Arc::new(identity),
-        Arc::new(lease_collector),
     ]);
+    if deps.config.enabled.gates().api_server_identity {
+        let identity = identity::Identity::new(deps)?;
+        let lease_collector = identity.lease_collector();
+        spawn_all(vec![Arc::new(identity), Arc::new(lease_collector)]);
+    }
     checks::add_cache_sync_check(health, "poststarthook/storage-readiness", Scope::Live, &deps.cache);
     spawn_all(vec![
         Arc::new(repair::Repair::new(deps, allocator)?),

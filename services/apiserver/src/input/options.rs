@@ -112,6 +112,13 @@ impl ListOptions {
     }
 }
 
+/// Rejects a watch with initial events, for a server whose WatchList feature gate is off.
+pub(crate) fn reject_watch_list(request: &Request) -> Result<(), Status> {
+    let reason = "sendInitialEvents is forbidden for watch unless the WatchList feature gate is enabled";
+    let error = request.param("sendInitialEvents").map(|_| field::forbidden(&Path::new("sendInitialEvents"), reason));
+    reject_invalid_options("ListOptions", error.into_iter().collect())
+}
+
 fn check_list(version: &str, revision_match: &str, token: &str, initial_events: Option<bool>) -> ErrorList {
     let path = Path::new("resourceVersionMatch");
     let mut errors = ErrorList::new();

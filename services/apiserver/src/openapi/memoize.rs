@@ -11,6 +11,8 @@ use trireme_machinery::gvk::GroupVersionResource;
 use crate::cache::CacheReader;
 use crate::error::Error;
 use crate::openapi::RemoteApis;
+use crate::storage::codec::Codec;
+use crate::types::testing;
 use crate::types::{Reader as _, Stored};
 
 /// The inputs of the documents: the served kinds, the CustomResourceDefinitions, and the aggregated API servers.
@@ -68,7 +70,12 @@ impl Sources {
     pub(super) fn custom_resources(&self, kinds: &Registry) -> Vec<CustomResource> {
         let custom = |kind: &Arc<Kind>| {
             let name = format!("{}.{}", kind.plural, kind.group);
-            Some(CustomResource { kind: kind.clone(), definition: self.reader.get(&self.definitions, "", &name)? })
+            let built_in = || {
+                let definition = &testing::find(&kind.plural).filter(|it| Arc::ptr_eq(&it.kind, kind))?.definition;
+                Some(Arc::new(Codec::new(self.definitions.clone()).build(&name, definition, 0, None)))
+            };
+            let definition = self.reader.get(&self.definitions, "", &name).or_else(built_in)?;
+            Some(CustomResource { kind: kind.clone(), definition })
         };
         kinds.iter().filter(|kind| kind.custom.is_some()).filter_map(custom).collect()
     }

@@ -54,6 +54,9 @@ impl Endpoint<'_> {
         headers: HeaderMap,
         body: Body,
     ) -> Result<Response<Incoming>, Status> {
+        if super::is_isolated() {
+            return Err(Status::bad_request(super::ISOLATED));
+        }
         let Self { host, port, .. } = self;
         let dial_error = |operation: &str, reason: &dyn std::fmt::Display| {
             Status::internal(format!("error dialing backend: {operation} {host}:{port}: {reason}"))

@@ -75,8 +75,9 @@ impl Engine {
         let from_cache = ListOptions { revision: Some(0), ..ListOptions::default() };
         let leases = self.list_objects(context, &target, &from_cache).await?.items;
         let leases: Vec<Value> = leases.iter().map(|lease| lease.value()).collect();
-        let elected =
-            ELECTED_COMPONENTS.map(|(name, prefixes)| status(name, check_leases(&leases, &prefixes, Timestamp::now())));
+        // Leases have the real time, even if the test clock is ahead.
+        let now = context.now.min(Timestamp::now());
+        let elected = ELECTED_COMPONENTS.map(|(name, prefixes)| status(name, check_leases(&leases, &prefixes, now)));
         Ok(elected.into_iter().chain([store]).collect())
     }
 }

@@ -18,7 +18,12 @@ use crate::types::Stored;
 impl Engine {
     /// The guard for a write, from the cache. Only the creation of a custom resource has one.
     pub(super) fn definition_guard(&self, write: &Write<'_>) -> Result<Option<Guard>, Status> {
-        if write.kind.custom.is_none() || write.old.is_some() {
+        let defined_group =
+            write.new.filter(|_| write.kind.kind == "CustomResourceDefinition" && write.kind.custom.is_none());
+        if defined_group.and_then(|it| it["spec"]["group"].as_str()).is_some_and(|group| self.testing.owns(group)) {
+            return Err(Status::forbidden(&write.kind.group_resource(), object_name(write), "its group is built in"));
+        }
+        if write.kind.custom.is_none() || write.old.is_some() || self.testing.owns(&write.kind.group) {
             return Ok(None);
         }
         let definitions = self.definitions()?;

@@ -71,6 +71,9 @@ impl Engine {
                 Ok(ApiResponse::List(Box::new(self.list_to_requested_version(list).await?)))
             }
             "watch" => {
+                if !self.gates.watch_list && request.rpc.is_none() {
+                    options::reject_watch_list(request)?;
+                }
                 let options = ListOptions::read(request)?;
                 let mut watcher = self.watch_objects(context, &target, &options).await?;
                 watcher.flow_guard = self.limits.register_watch(request);

@@ -15,9 +15,11 @@ use super::audit::Audit;
 use super::limit::Limits;
 use super::memory::MemoryBudget;
 use super::startup::RolesReady;
+use super::testing::Testing;
 use crate::admission;
 use crate::auth::{Authenticator, Authorizer};
 use crate::cache::{Cache, CacheReader};
+use crate::config::Gates;
 use crate::conversion::Converter;
 use crate::storage::codec::Codec;
 use crate::storage::leases::Leases;
@@ -67,6 +69,10 @@ pub(crate) struct Inner {
     pub(crate) change_feed: bool,
     /// The event bus, if there is one.
     pub(crate) bus: Option<trireme_bus::Bus>,
+    /// The parts of the API for tests that are enabled.
+    pub(crate) testing: Testing,
+    /// The feature gates.
+    pub(crate) gates: Gates,
     /// When the server started, and for how long `/livez` treats post-start hooks as complete.
     pub(super) started: Instant,
     pub(super) livez_grace: Duration,
@@ -128,6 +134,10 @@ pub(crate) struct EngineConfig {
     pub(crate) change_feed: bool,
     /// The event bus, if there is one.
     pub(crate) bus: Option<trireme_bus::Bus>,
+    /// The parts of the API for tests that are enabled.
+    pub(crate) testing: Testing,
+    /// The feature gates.
+    pub(crate) gates: Gates,
 }
 
 /// The object or collection that a request addresses.
@@ -166,6 +176,8 @@ impl Engine {
                 delete_workers: config.delete_workers.max(1),
                 change_feed: config.change_feed,
                 bus: config.bus,
+                testing: config.testing,
+                gates: config.gates,
                 started: Instant::now(),
                 livez_grace: config.livez_grace,
                 roles: RolesReady::default(),

@@ -38,6 +38,7 @@ mod serve;
 mod stages;
 mod startup;
 mod store_topology;
+pub(crate) mod testing;
 mod trace;
 mod update;
 mod versions;

@@ -82,6 +82,7 @@ impl Engine {
         }
         match outcome {
             Outcome::GuardChanged { .. } => Err(Error::UnexplainedTxnFailure.into()),
+            Outcome::Overtaken => Err(super::testing::overtaken(&write.codec.kind.group_resource(), &write.name)),
             Outcome::Written(revision) => self.on_written(context, write, revision).await.map(CommitOutcome::Done),
             Outcome::Conflict { index: 0, current } => self.on_conflict(context, write, current).await,
             Outcome::Conflict { index, .. } => {
@@ -132,6 +133,7 @@ impl Engine {
         let change = Change { key: write.key.to_owned(), expected_revision: Some(expected), value, lease, cause };
         let mut transaction = Transaction::new(change);
         transaction.guard = self.definition_guard(write)?;
+        transaction.reset = self.reset_guard(context, write)?;
         // Graceful deletion and finalizers take updates, and the controllers that make them need their Leases and
         // their ServiceAccounts, which they create on first use.
         let is_terminating = write.new.is_some_and(|new| !new["metadata"]["deletionTimestamp"].is_null());

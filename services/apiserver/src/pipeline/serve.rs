@@ -88,6 +88,7 @@ impl Engine {
     /// counted and audited like any other.
     async fn enter(&self, request: &Request) -> (Call, Result<Permit, Status>) {
         let (mut context, arrived_at) = Self::new_context(request);
+        self.stamp_arrival(&mut context);
         let authenticated = async {
             context.deadline = self.deadline(request, arrived_at)?;
             self.authenticate(&mut context, request).await

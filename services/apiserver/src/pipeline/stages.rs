@@ -268,7 +268,7 @@ impl Engine {
     pub(super) async fn execute(&self, call: &Call, request: &Request) -> Result<ApiResponse, Status> {
         let context = &call.context;
         let mut in_flight = InFlight { engine: self, context, request, is_done: false };
-        let outcome = self.dispatch_within_limits(context, request).await;
+        let outcome = self.dispatch_with_testing(context, request).await;
         in_flight.is_done = true;
         outcome
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use tokio::sync::mpsc::error::TryRecvError;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 use trireme_kinds::Kind;
 use trireme_machinery::status::Status;
@@ -17,6 +17,7 @@ use super::converted_selection::{UnfilteredEvents, prefilter};
 use super::engine::{Engine, Target};
 use super::limit::Permit;
 use super::read::Freshness;
+use super::testing::WatchFaults;
 use super::versions;
 use crate::cache::{Cache, Change, Dispatch, Event, Head, Selection, Subscription, WatchStart, queue};
 use crate::conversion::{Converter, uses_webhook};
@@ -76,6 +77,10 @@ pub(crate) struct Watcher {
     pub(super) audit_guard: Option<AuditGuard>,
     /// Dropped once the initial events have been delivered.
     initial_events_sent: Option<oneshot::Sender<()>>,
+    /// Set if Faults are enabled. The lock only lets them be awaited together with the next event.
+    faults: Option<Arc<Mutex<WatchFaults>>>,
+    /// The number of buffered items that no Fault holds back.
+    released: usize,
 }
 
 // === impl Engine ===
@@ -153,6 +158,8 @@ impl Watcher {
             flow_guard: None,
             audit_guard: None,
             initial_events_sent: None,
+            faults: None,
+            released: 0,
         }
     }
 
@@ -176,6 +183,7 @@ impl Watcher {
                 self.buffer.push_back(WatchItem::Bookmark(subscription.revision, true));
             }
         }
+        self.released = self.buffer.len();
         for (change, event) in subscription.backlog {
             self.enqueue(Dispatch::Event(change, event));
         }
@@ -223,6 +231,46 @@ impl Watcher {
 
     /// Returns the next item, or `None` at the end. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<WatchItem> {
+        if let Some(faults) = self.faults.clone().filter(|_| self.released == 0) {
+            Box::pin(self.wait_for_release(&faults)).await?;
+        }
+        let item = self.next_item().await;
+        self.released = self.released.saturating_sub(1);
+        item
+    }
+
+    /// Lets Faults affect everything after the initial events.
+    pub(super) fn inject(&mut self, faults: WatchFaults) {
+        self.faults = Some(Arc::new(Mutex::new(faults)));
+    }
+
+    /// Waits for items, and then until the Faults let them pass. Returns `None` at the end. Cancel safe.
+    async fn wait_for_release(&mut self, faults: &Mutex<WatchFaults>) -> Option<()> {
+        let mut faults = faults.lock().await;
+        let mut outcome = tokio::select! {
+            biased;
+            error = faults.expired() => Err(error),
+            item = self.next_item() => {
+                self.buffer.push_front(item?);
+                Ok(())
+            }
+        };
+        if outcome.is_ok() {
+            while let Ok(dispatch) = self.events.try_recv() {
+                self.enqueue(dispatch);
+            }
+            outcome = timeout_at(self.deadline, faults.release()).await.ok()?;
+        }
+        if let Err(error) = outcome {
+            self.buffer.clear();
+            self.unfiltered = None;
+            self.fail(error);
+        }
+        self.released = self.buffer.len();
+        Some(())
+    }
+
+    async fn next_item(&mut self) -> Option<WatchItem> {
         loop {
             self.filter_converted().await;
             self.convert().await;
@@ -316,9 +364,10 @@ impl Watcher {
 
     /// Returns the next item if one is ready.
     pub(crate) fn try_next(&mut self) -> Option<WatchItem> {
-        if self.converter.is_some() {
+        if self.converter.is_some() || (self.faults.is_some() && self.released == 0) {
             return None;
         }
+        self.released = self.released.saturating_sub(1);
         if self.buffer.is_empty()
             && !self.ended
             && let Ok(dispatch) = self.events.try_recv()

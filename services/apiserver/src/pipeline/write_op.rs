@@ -136,12 +136,20 @@ impl WriteOp<'_> {
             return Err(kind.invalid(meta::name(object), vec![error]));
         }
         let linked_writes = self.linked_writes(object, old_value).await?;
+        // The kind's rules drop a reference to another namespace, as they must without this gate.
+        let keeps_source = self.engine.gates.cross_namespace_volume_data_source
+            && kind.storage == "persistentvolumeclaims"
+            && self.subresource.is_empty();
+        let source = keeps_source.then(|| object["spec"]["dataSourceRef"].clone());
         match old_value {
             None => {
                 kind.hooks.warnings_before_create(object).into_iter().for_each(|warning| context.warn(warning));
                 mutation::with_kind_context(context, |hooks| kind.prepare_create(object, hooks));
             }
             Some(old_value) => update::prepare(context, kind, self.subresource, object, old_value),
+        }
+        if let Some(source) = source.filter(|source| source["namespace"].as_str().is_some_and(|it| !it.is_empty())) {
+            object["spec"]["dataSourceRef"] = source;
         }
         self.forbid_escalation(object, old_value).await?;
         let guard = devices::ClaimAuthorizer {

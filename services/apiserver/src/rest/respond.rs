@@ -140,6 +140,9 @@ pub(super) fn builder(context: &Context, code: u16) -> HttpResponseBuilder {
     let mut response = HttpResponse::build(StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR));
     response.insert_header(("Audit-Id", context.audit_id.clone()));
     response.insert_header((header::CACHE_CONTROL, "no-cache, private"));
+    if context.is_frozen {
+        response.insert_header(header::Date(std::time::SystemTime::from(context.now).into()));
+    }
     if let Some(flow) = &context.flow {
         response.insert_header((FLOW_SCHEMA_HEADER, flow.schema.as_str()));
         response.insert_header((PRIORITY_LEVEL_HEADER, flow.level.as_str()));

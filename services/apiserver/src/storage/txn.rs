@@ -14,6 +14,11 @@ use trireme_telemetry::Cause;
 use super::{Client, causes};
 use crate::error::Error;
 
+/// The store allows 128 operations in a transaction, and a few are needed for its guards and its author.
+const MAX_BATCH_CHANGES: usize = 120;
+/// A revision of this size still fits in a message of the bus.
+const MAX_BATCH_BYTES: usize = 256 << 10;
+
 /// A change of one key that was computed from a version of it.
 #[derive(Debug, Clone)]
 pub(crate) struct Change {
@@ -47,8 +52,12 @@ pub(crate) struct Transaction {
     pub(crate) fence_key: String,
     /// It may use the store's reserve, because space could not be freed without it.
     pub(crate) is_needed_to_free_space: bool,
+    /// It may exceed the store's quota.
+    pub(crate) is_exempt_from_quota: bool,
     /// A further condition.
     pub(crate) guard: Option<Guard>,
+    /// The last Reset before the request.
+    pub(crate) reset: Option<Guard>,
     /// The creation time, in Unix nanoseconds.
     time: i64,
 }
@@ -70,6 +79,8 @@ pub(crate) enum Outcome {
         /// Its current value.
         current: Option<Box<KeyValue>>,
     },
+    /// A reset of the cluster has begun since the request arrived.
+    Overtaken,
     /// The writer no longer holds the shard lease at the epoch it specified.
     ShardLeaseLost {
         /// The lease's current revision; 0 if it was deleted.
@@ -82,8 +93,13 @@ pub(crate) enum Outcome {
 impl Transaction {
     /// A transaction of one change.
     pub(crate) fn new(change: Change) -> Self {
+        Self::of(vec![change])
+    }
+
+    /// A transaction of several changes.
+    pub(crate) fn of(changes: Vec<Change>) -> Self {
         let time = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or(i64::MAX);
-        Self { changes: vec![change], time, ..Self::default() }
+        Self { changes, time, ..Self::default() }
     }
 
     /// Commits the transaction at most once. If an attempt gets no response and the retry finds this transaction's
@@ -91,7 +107,11 @@ impl Transaction {
     pub(crate) async fn run(&self, client: &Client, deadline: Instant) -> Result<Outcome, Error> {
         let request = self.request();
         let is_delete = self.changes.first().is_some_and(|change| change.value.is_none());
-        let quota = if is_delete { Some(QUOTA_EXEMPT) } else { self.is_needed_to_free_space.then_some(QUOTA_RESERVE) };
+        let quota = if is_delete || self.is_exempt_from_quota {
+            Some(QUOTA_EXEMPT)
+        } else {
+            self.is_needed_to_free_space.then_some(QUOTA_RESERVE)
+        };
         let result = client.txn(&request, quota, deadline).await?;
         let reply = result.response;
         let revision = reply.header.as_ref().map_or(0, |header| header.revision);
@@ -127,6 +147,13 @@ impl Transaction {
             if current.as_ref().map_or(0, |kv| kv.mod_revision) != guard.revision {
                 return Ok(Outcome::GuardChanged { current: current.map(Box::new) });
             }
+        }
+        if self
+            .reset
+            .as_ref()
+            .is_some_and(|reset| ranges.next().flatten().map_or(0, |kv| kv.mod_revision) != reset.revision)
+        {
+            return Ok(Outcome::Overtaken);
         }
         for ((index, change), current) in self.compared_count().zip(current) {
             if change.expected_revision != Some(current.as_ref().map_or(0, |kv| kv.mod_revision)) {
@@ -209,7 +236,7 @@ impl Transaction {
             request.compare.push(mod_revision_equals(&self.fence_key, fence.epoch));
             request.failure.push(range_op(&self.fence_key));
         }
-        if let Some(guard) = &self.guard {
+        for guard in self.guard.iter().chain(&self.reset) {
             request.compare.push(mod_revision_equals(&guard.key, guard.revision));
             request.failure.push(range_op(&guard.key));
         }
@@ -230,6 +257,24 @@ impl Transaction {
         }
         request
     }
+}
+
+/// Splits changes into as few transactions as the store allows, in order.
+pub(crate) fn batches(changes: Vec<Change>) -> Vec<Vec<Change>> {
+    let mut batches: Vec<Vec<Change>> = Vec::new();
+    let mut bytes = 0;
+    for change in changes {
+        let size = 3 * change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
+        bytes += size;
+        match batches.last_mut().filter(|batch| batch.len() < MAX_BATCH_CHANGES && bytes <= MAX_BATCH_BYTES) {
+            Some(batch) => batch.push(change),
+            None => {
+                batches.push(vec![change]);
+                bytes = size;
+            }
+        }
+    }
+    batches
 }
 
 fn mod_revision_equals(key: &str, revision: i64) -> Compare {

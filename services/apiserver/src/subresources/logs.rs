@@ -38,6 +38,9 @@ impl Subresources {
                 body: Body::Full(Bytes::new()),
             }));
         }
+        if let Some(dir) = &self.inner.saved_logs {
+            return Ok(text_response(Body::Full(super::saved_logs::read(dir, request, &container).await?.into())));
+        }
         let location = self.inner.kubelets.locate(node).await?;
         let path = format!("/containerLogs/{}/{}/{container}?{}", info.namespace, info.name, forwarded_query(request));
         let verify = !bool_param(request, "insecureSkipTLSVerifyBackend").unwrap_or(false);

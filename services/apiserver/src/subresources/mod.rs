@@ -14,6 +14,7 @@ mod links;
 pub(crate) mod logs;
 pub(crate) mod proxy;
 mod reverse_proxy;
+mod saved_logs;
 mod streams;
 
 use std::sync::Arc;
@@ -61,6 +62,8 @@ struct Inner {
     aggregation: Aggregation,
     /// Whether redirects from aggregated servers are withheld from clients.
     rejects_redirects: bool,
+    /// The Pod logs of a fork.
+    saved_logs: Option<std::path::PathBuf>,
     pods: Arc<Kind>,
     budgets: Arc<Kind>,
 }
@@ -112,6 +115,7 @@ impl Subresources {
             issuer,
             chain,
             aggregation,
+            saved_logs: config.testing.fork_dir.as_ref().map(|dir| dir.join("pods")),
             rejects_redirects: config.aggregator_reject_forwarding_redirect,
         };
         Ok(Self { inner: Arc::new(inner) })

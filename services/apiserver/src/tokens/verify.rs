@@ -62,7 +62,7 @@ impl ServiceAccountTokens {
 
     /// Authenticates a token for one of the `requested` audiences (if empty, the API server's own).
     pub(crate) fn authenticate(&self, token: &str, requested: &[String]) -> Result<Authenticated, String> {
-        self.authenticate_at(token, requested, jiff::Timestamp::now().as_second())
+        self.authenticate_at(token, requested, crate::types::testing::now(&*self.reader).as_second())
     }
 
     fn authenticate_at(&self, token: &str, requested: &[String], now: i64) -> Result<Authenticated, String> {

@@ -47,6 +47,10 @@ pub struct Context {
     pub(crate) fence: Option<Fence>,
     /// When it arrived; the time that is written into objects.
     pub(crate) now: jiff::Timestamp,
+    /// Whether `now` is the time at which a fork was frozen.
+    pub(crate) is_frozen: bool,
+    /// The revision of the last Reset when it arrived, if that is known.
+    pub(crate) reset_revision: Option<i64>,
     /// When the request times out.
     pub(crate) deadline: Instant,
     /// Its FlowSchema and priority level; `None` if flow control does not apply.
@@ -125,6 +129,8 @@ impl Context {
             trace: Trace::default(),
             fence: None,
             now: jiff::Timestamp::now(),
+            is_frozen: false,
+            reset_revision: None,
             deadline: Instant::now() + DEFAULT_TIMEOUT,
             flow: None,
             internal: false,

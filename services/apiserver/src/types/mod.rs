@@ -12,6 +12,7 @@ pub(crate) mod objects;
 mod pairs;
 pub(crate) mod request;
 pub(crate) mod stored;
+pub(crate) mod testing;
 pub(crate) mod trace;
 pub(crate) mod user;
 mod warnings;

@@ -17,8 +17,8 @@ use trireme_telemetry::Hop;
 
 use super::identity::ClientCredentials;
 use super::{Identities, Target, errors};
-use crate::outbound::dial::authority;
 use crate::outbound::trust;
+use crate::outbound::{self, dial::authority};
 use crate::types::Reader;
 use trireme_service::cache::LookupCache;
 
@@ -121,6 +121,9 @@ impl Clients {
     }
 
     async fn exchange(&self, target: &Target, query: &str, body: Bytes) -> Result<(response::Parts, Bytes), CallError> {
+        if outbound::is_isolated() {
+            return Err(outbound::ISOLATED.to_owned().into());
+        }
         let origin = match &target.service {
             Some(service) => {
                 let (host, port) = service.resolve(&*self.reader).map_err(|status| status.message)?;

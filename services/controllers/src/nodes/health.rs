@@ -69,6 +69,11 @@ impl Health {
         now.saturating_duration_since(self.last_heartbeat)
     }
 
+    /// Leaves this time out of the age of the last heartbeat.
+    pub(super) fn skip(&mut self, skipped: Duration) {
+        self.last_heartbeat += skipped;
+    }
+
     /// Restarts the grace period, after a time in which no heartbeat could be observed.
     pub(super) fn restart_grace_period(&mut self, now: Instant) {
         self.last_heartbeat = now;

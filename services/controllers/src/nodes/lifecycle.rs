@@ -8,7 +8,6 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 use trireme_client::{
     Action, Client, Clock, Controller, Error, EventRecorder, Object, ObjectKey, Patch, PatchParams, ReconcileError,
     Reconciler, Store,
@@ -21,6 +20,7 @@ use super::zones::EvictionRates;
 use super::{record_event, record_status_event};
 use crate::cluster::Cluster;
 use crate::common::conditions;
+use crate::test_clock;
 
 const NAME: &str = "node-lifecycle";
 const LEASE_NAMESPACE: &str = "kube-node-lease";
@@ -80,12 +80,15 @@ impl Reconciler for Nodes {
             }
             return Ok(Action::Done);
         };
+        let is_beating = |name: &str| self.nodes.find("", name).is_some_and(|node| test_clock::is_beating(&node));
+        self.monitor.lock().follow_clock(self.clock.offset(), is_beating);
         let node = if self.is_unresponsive(&node) && self.confirm_unresponsive(&node).await? {
             self.mark_unknown(node).await?
         } else {
             node
         };
         let retry_after = self.sync_labels_and_taints(&node).await?;
+        retry_after.inspect(|delay| self.clock.stop_after(*delay));
         Ok(Action::RequeueAfter(retry_after.map_or(self.period, |delay| delay.min(self.period))))
     }
 }
@@ -100,11 +103,19 @@ impl Nodes {
     fn is_unresponsive(&self, node: &Arc<Node>) -> bool {
         let name = node.key().name;
         let heartbeats = Heartbeats::of(node, self.renew_time(&name));
-        let Some(since_heartbeat) = self.monitor.lock().observe(node, heartbeats, Instant::now()) else {
+        let since_heartbeat = self.monitor.lock().observe(node, heartbeats, self.clock.monotonic());
+        let grace = health::grace_period(node, self.grace, self.startup_grace);
+        // One period after the grace period has ended, this node's next check is certain to be due.
+        if let Some(remaining) = (grace + self.period).checked_sub(since_heartbeat.unwrap_or_default())
+            && !test_clock::is_beating(node)
+        {
+            self.clock.stop_after(remaining.max(self.period));
+        }
+        let Some(since_heartbeat) = since_heartbeat else {
             record_event(&self.events, node, "RegisteredNode", &format!("Registered Node {name} in Controller"));
             return false;
         };
-        since_heartbeat > health::grace_period(node, self.grace, self.startup_grace)
+        since_heartbeat > grace
     }
 
     /// Reads the Lease from the API server, since the informer may be behind or disconnected.
@@ -115,7 +126,7 @@ impl Nodes {
             monitor.record_read_failure();
         }
         let renewed = lease?.and_then(|l| l.spec?.renew_time).map(|t| t.0);
-        Ok(monitor.confirm_unresponsive(node, Heartbeats::of(node, renewed), Instant::now()))
+        Ok(monitor.confirm_unresponsive(node, Heartbeats::of(node, renewed), self.clock.monotonic()))
     }
 
     async fn mark_unknown(&self, node: Arc<Node>) -> Result<Arc<Node>, Error> {
@@ -135,7 +146,8 @@ impl Nodes {
 
     /// Updates taints and labels. Returns a requeue delay if a taint is rate-limited.
     async fn sync_labels_and_taints(&self, node: &Node) -> Result<Option<Duration>, Error> {
-        let (eviction, retry_after) = self.monitor.lock().decide_eviction(node, || self.nodes.list(), Instant::now());
+        let (eviction, retry_after) =
+            self.monitor.lock().decide_eviction(node, || self.nodes.list(), self.clock.monotonic());
         let mut patch = serde_json::Map::new();
         if let Some(taints) = taints::plan(node, eviction, self.clock.now_seconds()) {
             patch.insert("spec".to_owned(), json!({"taints": taints}));

@@ -30,12 +30,32 @@ pub(super) struct Monitor {
     limiter: RateLimiter,
     /// Whether no node is ready; `None` before the first check.
     disrupted: Option<bool>,
+    /// How far the clock was ahead at the last check.
+    clock_offset: Duration,
 }
 
 impl Monitor {
     pub(super) fn new(period: Duration, rates: EvictionRates) -> Self {
         let (health, limiter) = (HashMap::new(), RateLimiter::default());
-        Self { period, rates, health, last_check: None, read_failed: false, zones: None, limiter, disrupted: None }
+        Self {
+            period,
+            rates,
+            health,
+            last_check: None,
+            read_failed: false,
+            zones: None,
+            limiter,
+            disrupted: None,
+            clock_offset: Duration::ZERO,
+        }
+    }
+
+    /// Accounts for the time that a test has skipped. The nodes that are sending heartbeats would have sent more.
+    pub(super) fn follow_clock(&mut self, offset: Duration, is_beating: impl Fn(&str) -> bool) {
+        let Some(skipped) = offset.checked_sub(self.clock_offset).filter(|skipped| !skipped.is_zero()) else { return };
+        self.clock_offset = offset;
+        self.last_check = self.last_check.map(|at| at + skipped);
+        self.health.iter_mut().filter(|(name, _)| is_beating(name)).for_each(|(_, (health, _))| health.skip(skipped));
     }
 
     /// Returns the time since the node's last heartbeat, or `None` for a new node.

@@ -77,8 +77,10 @@ impl<R: RecordStore> LeaseManager<R> {
     fn end_lost_terms(&mut self, snapshot: &GroupSnapshot) {
         let lost = self.terms.extract_if(.., |id, term| !snapshot.is_assigned_to(*id, &self.identity, term.epoch()));
         let lost: Vec<LeaseId> = lost.map(|(id, _)| id).collect();
-        // The parts of a merged shard end as planned.
-        for id in lost.into_iter().filter(|id| id.part.is_none() || snapshot.layout(id.shard).is_split()) {
+        // A reset of the cluster rewrites the records without moving them, and the parts of a merged shard end as planned.
+        let has_moved = |id: &LeaseId| snapshot.records.get(id).is_none_or(|record| record.holder != self.identity);
+        let moved = lost.into_iter().filter(has_moved);
+        for id in moved.filter(|id| id.part.is_none() || snapshot.layout(id.shard).is_split()) {
             self.record_move("lost");
             tracing::warn!(group = self.group, shard = %id, "lost shard lease; pausing its reconciliation");
         }

@@ -80,7 +80,7 @@ impl Webhooks {
 
     /// The webhooks that may apply to a write.
     fn applicable(&self, attributes: &Attributes<'_>) -> Arc<[Webhook]> {
-        if is_exempt(attributes) { Arc::default() } else { self.source.current() }
+        if is_exempt(attributes) || crate::outbound::is_isolated() { Arc::default() } else { self.source.current() }
     }
 
     /// How a write matches a webhook, and the objects to send to it; `None` if the webhook is skipped.

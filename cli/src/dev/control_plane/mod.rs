@@ -1,0 +1,124 @@
+//! The control planes for tests, which need no root: the components that run beside an API server, and the [`server`]
+//! that starts them all.
+
+pub(crate) mod companion;
+pub(super) mod server;
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+/// What runs beside the API server, and what it offers to tests.
+#[derive(Clone, Default, clap::Args, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Components {
+    /// Run all controllers, or those in a list such as `garbagecollector,namespace`.
+    #[arg(long, value_name = "LIST", num_args = 0..=1, require_equals = true, default_missing_value = "*")]
+    #[arg(value_parser = |list: &str| trireme_controllers::check_controllers(list).map(|()| list.to_owned()))]
+    pub(super) controllers: Option<String>,
+    /// Run the scheduler.
+    #[arg(long)]
+    pub(super) scheduler: bool,
+    /// Simulate this many nodes, whose Pods become Ready without running. Implies --controllers and --scheduler.
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8))]
+    pub(super) nodes: u8,
+    /// Let an administrator inject faults into one user's requests.
+    #[arg(long)]
+    pub(super) faults: bool,
+    /// Let an administrator advance the clock. Implies --controllers.
+    #[arg(long)]
+    pub(super) clock: bool,
+    /// Whether the Nodes of a fork are simulated.
+    #[arg(skip)]
+    pub(super) adopts_nodes: bool,
+}
+
+/// What the components must know about their API server.
+pub(super) struct Endpoint<'a> {
+    /// Its gRPC listener, which fences their writes.
+    pub(super) resources: SocketAddr,
+    pub(super) signing_key: Option<&'a Path>,
+    /// The certificate that Pods would trust.
+    pub(super) root_ca: Option<&'a Path>,
+}
+
+impl Components {
+    pub(super) fn has_kubelet(&self) -> bool {
+        self.nodes > 0 || self.adopts_nodes
+    }
+
+    fn controllers(&self) -> Option<&str> {
+        self.controllers.as_deref().or((self.has_kubelet() || self.clock).then_some("*"))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.controllers().is_none() && !self.scheduler
+    }
+
+    /// The API server's flags. Test packages run in parallel, and nothing waits for a request once a test has ended.
+    pub(super) fn server_flags(&self) -> [String; 4] {
+        [
+            "--shutdown-timeout=0s".to_owned(),
+            "--enable-checkpoints".to_owned(),
+            format!("--enable-faults={}", self.faults),
+            format!("--enable-test-clock={}", self.clock),
+        ]
+    }
+
+    /// The commands of the [`companion`]s.
+    pub(super) fn commands(&self, server: &Endpoint<'_>) -> Vec<Vec<String>> {
+        let command = |words: &[&str]| {
+            let endpoint = format!("--resources-endpoint=https://{}", server.resources);
+            Vec::from_iter(words.iter().map(|word| (*word).to_owned()).chain([endpoint]))
+        };
+        let clock = self.clock.then(|| "--enable-test-clock".to_owned());
+        let mut commands = Vec::new();
+        if let Some(list) = self.controllers() {
+            // It removes the taint that every new node has.
+            let required = if self.has_kubelet() { ",nodelifecycle" } else { "" };
+            let list = format!("--controllers={list}{required}");
+            let mut controllers = command(&["trireme-controllers", "--secure-port=0", "--shards=1", &list]);
+            let files = [("service-account-private-key-file", server.signing_key), ("root-ca-file", server.root_ca)];
+            controllers
+                .extend(files.into_iter().filter_map(|(flag, file)| Some(format!("--{flag}={}", file?.display()))));
+            controllers.extend(clock.clone());
+            commands.push(controllers);
+        }
+        if self.scheduler || self.has_kubelet() {
+            commands.push(command(&["trireme-scheduler", "--secure-port=0"]));
+        }
+        if self.has_kubelet() {
+            let mut kubelet = command(&[companion::KUBELET, &self.nodes.to_string()]);
+            kubelet.extend(clock);
+            kubelet.extend(self.adopts_nodes.then(|| "--provision-all-classes".to_owned()));
+            commands.push(kubelet);
+        }
+        commands
+    }
+}
+
+/// Distinct ports that are free at the moment.
+pub(super) fn free_ports<const N: usize>() -> io::Result<[u16; N]> {
+    let mut listeners = Vec::new();
+    let mut ports = [0; N];
+    for port in &mut ports {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        *port = listener.local_addr()?.port();
+        listeners.push(listener);
+    }
+    Ok(ports)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_add_the_controller_that_makes_them_schedulable() {
+        let components = Components { controllers: Some("deployment".to_owned()), nodes: 1, ..Components::default() };
+        let server = Endpoint { resources: (Ipv4Addr::LOCALHOST, 1).into(), signing_key: None, root_ca: None };
+        assert!(components.commands(&server)[0].contains(&"--controllers=deployment,nodelifecycle".to_owned()));
+    }
+}

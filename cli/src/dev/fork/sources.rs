@@ -1,0 +1,118 @@
+//! Reads the objects of a fork. Nothing here writes to a source.
+
+use std::path::Path;
+
+use anyhow::{Context as _, bail, ensure};
+use jiff::Timestamp;
+use serde_json::Value;
+use trireme_diagnosis::Outcome;
+use trireme_inspect::{
+    access::{Api, ConnectionFlags, check_path_segment, escape},
+    manifests,
+};
+use trireme_machinery::meta;
+use trireme_testing::{CHECKPOINTS, Fork, GROUP, PATH};
+
+use crate::{
+    backup::{self, PassphraseOptions},
+    dev::{
+        control_plane::{Components, server::Server},
+        objects,
+    },
+    ui::terminal,
+};
+
+const MAX_OBJECTS: usize = 500_000;
+
+/// What the caller may list: in the namespace of `-n`, else everywhere, else in the context's namespace.
+pub(super) async fn cluster(access: &ConnectionFlags) -> anyhow::Result<Fork> {
+    let api = objects::connect(access).await?;
+    let objects = read_all(&api, access.namespace.as_deref().unwrap_or_default()).await?;
+    let host = api.server.authority().map(|it| it.as_str().rsplit('@').next().unwrap_or_default());
+    let mut fork = fork(format!("the cluster at {}", host.unwrap_or_default()), objects)?;
+    fork.frozen_at = Some(Timestamp::now());
+    Ok(fork)
+}
+
+pub(super) async fn checkpoint(access: &ConnectionFlags, name: &str) -> anyhow::Result<Fork> {
+    check_path_segment("checkpoint", name)?;
+    let api = objects::connect(access).await?;
+    let response = api.get(&format!("{PATH}/{CHECKPOINTS}/{}/objects", escape(name))).await.map_err(objects::error);
+    let mut list = response.with_context(|| format!("cannot read the checkpoint {name}"))?.body;
+    fork(format!("the checkpoint {name}"), serde_json::from_value(list["items"].take())?)
+}
+
+/// Only an API server can decrypt the backup's Secrets, so one runs on its data for a moment.
+pub(super) async fn backup(file: &Path, passphrase: &PassphraseOptions) -> anyhow::Result<Fork> {
+    let mut server = Server::new()?;
+    let keys = server.path("backup-pki");
+    backup::read(file, passphrase, None)?.restore_directories(&keys, &[server.data_dir()])?;
+    let mut flags = vec![super::write(&server, &Fork::default(), None)?];
+    let encryption = keys.join("encryption.yaml");
+    flags.extend(encryption.exists().then(|| format!("--encryption-provider-config={}", encryption.display())));
+    let api = server.start(&Components::default(), &flags).await?;
+    fork(format!("the backup {}", file.display()), read_all(&api, "").await?)
+}
+
+pub(super) fn dump(dir: &Path) -> anyhow::Result<Fork> {
+    let lists = dir.join("objects");
+    ensure!(lists.is_dir(), "{} is not a directory of `trireme dump`: it has no objects", dir.display());
+    let mut objects = manifests::read(&lists)?;
+    // A dump has no values, only a placeholder that is not base64.
+    for object in objects.iter_mut().filter(|object| meta::kind(object) == "ConfigMap") {
+        super::prepare::empty_values(object, "binaryData");
+    }
+    fork(format!("the dump {}", dir.display()), objects)
+}
+
+fn fork(source: String, mut objects: Vec<Value>) -> anyhow::Result<Fork> {
+    objects.retain(|object| object["metadata"].is_object() && !meta::api_version(object).starts_with(GROUP));
+    ensure!(!objects.is_empty(), "{source} has no objects that you may list");
+    ensure!(objects.len() <= MAX_OBJECTS, "{source} has more than {MAX_OBJECTS} objects; choose a namespace with -n");
+    let mut fork = Fork::default();
+    // Heartbeats show when the objects were saved.
+    let renewed = objects.iter().filter_map(|object| object["spec"]["renewTime"].as_str()?.parse().ok());
+    fork.frozen_at = renewed.chain(objects.iter().filter_map(meta::creation_timestamp)).max();
+    fork.source = source;
+    fork.objects = objects;
+    Ok(fork)
+}
+
+async fn read_all(api: &Api, namespace: &str) -> anyhow::Result<Vec<Value>> {
+    check_path_segment("namespace", namespace)?;
+    let resources = objects::stored_resources(api).await?;
+    let mut all = Vec::new();
+    let mut readable = Vec::new();
+    let [mut partial, mut missing] = [Vec::new(), Vec::new()];
+    for (resource, mut result) in objects::list_all(api, &resources, namespace).await {
+        let is_forbidden = matches!(&result, Err(Outcome::Refused(status)) if status.is_forbidden());
+        if is_forbidden && resource.namespaced && namespace.is_empty() {
+            result = objects::list(api, resource, &api.namespace).await;
+            partial.extend(result.is_ok().then(|| resource.name()));
+        }
+        match result {
+            Ok(objects) => {
+                readable.push(resource);
+                all.extend(objects);
+            }
+            Err(Outcome::Refused(status)) if status.is_forbidden() => missing.push(resource.name()),
+            // One broken conversion webhook must not keep the rest from being forked.
+            Err(outcome @ Outcome::Refused(_)) => warn(&format!("the fork lacks {}: {outcome}", resource.name())),
+            Err(outcome) => bail!("cannot list {}: {outcome}", resource.name()),
+        }
+    }
+    if readable.iter().all(|resource| resource.kind != "CustomResourceDefinition") {
+        all.extend(readable.into_iter().filter_map(super::prepare::definition));
+    }
+    if !partial.is_empty() {
+        warn(&format!("you may list these only in the namespace {}: {}", api.namespace, partial.join(", ")));
+    }
+    if !missing.is_empty() {
+        warn(&format!("the fork lacks what you may not list: {}", missing.join(", ")));
+    }
+    Ok(all)
+}
+
+fn warn(text: &str) {
+    eprintln!("warning: {}", terminal::sanitize(text));
+}

@@ -1,0 +1,22 @@
+//! The flags of the API for tests.
+
+use std::path::PathBuf;
+
+use clap::{ArgAction, Args};
+
+/// Checkpoints, faults, the clock and forks.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct TestingArgs {
+    /// Serve Checkpoints and Resets, with which an administrator returns the cluster to an earlier state.
+    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) enable_checkpoints: bool,
+    /// Serve Faults, with which an administrator makes one user's requests fail. For test clusters only.
+    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) enable_faults: bool,
+    /// Serve ClockAdvances, with which an administrator moves the clock ahead. The controllers need the same flag.
+    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) enable_test_clock: bool,
+    /// Run as a fork, which loads the objects that `trireme fork` has put in this directory and calls no other server.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) fork_dir: Option<PathBuf>,
+}
