@@ -47,6 +47,7 @@ jobs:
           path: |
             target/dist/*.tar.gz
             target/dist/*.deb
+            target/dist/*.whl
             target/dist/*.sha256
             target/dist/install.sh
           if-no-files-found: error

@@ -67,6 +67,7 @@ mod storage;
 mod store_members;
 mod streams;
 mod support;
+mod test_clusters;
 mod trace;
 mod trace_waits;
 mod traffic;

@@ -45,7 +45,7 @@ pub(crate) fn run(dist: bool, arguments: &[String]) -> anyhow::Result<()> {
 /// The upstream binaries that a benchmark compares Trireme with.
 fn baselines_for(benchmark: &str) -> &'static [GoBinary] {
     match benchmark {
-        "api" | "envtest" => &[ETCD, KUBE_APISERVER],
+        "api" | "envtest" | "test-clusters" => &[ETCD, KUBE_APISERVER],
         "scheduler" => &[KUBE_SCHEDULER],
         "store" => &[ETCD, ETCD_BENCHMARK],
         "control-plane" => &[ETCD, KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER],

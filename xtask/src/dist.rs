@@ -3,6 +3,7 @@
 mod archive;
 mod debian;
 mod script;
+mod wheel;
 
 use std::{
     env::consts::ARCH,
@@ -32,7 +33,7 @@ pub(crate) struct Options {
     pub(crate) url: Option<String>,
 }
 
-/// Writes the archive, the Debian package, their checksums and the install script. Returns the archive's path.
+/// Writes the archive, the Debian package, the Python wheel, their checksums and the install script. Returns the archive's path.
 pub(crate) fn run(options: &Options) -> anyhow::Result<PathBuf> {
     let directory = directory();
     fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
@@ -43,6 +44,11 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<PathBuf> {
         eprintln!("xtask: wrote {}", debian::write(&binary, &directory)?.display());
     } else {
         eprintln!("xtask: warning: no Debian package was built, because dpkg-deb is not installed");
+    }
+    if host::find("python3").is_some() && host::find("readelf").is_some() {
+        eprintln!("xtask: wrote {}", wheel::write(&binary, &directory)?.display());
+    } else {
+        eprintln!("xtask: warning: no Python wheel was built, because python3 or readelf is not installed");
     }
     eprintln!("xtask: wrote {}", script.display());
     Ok(archive)

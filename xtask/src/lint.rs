@@ -9,7 +9,9 @@ use crate::{
 };
 
 /// The Python code that ruff and mypy check.
-const PYTHON_SOURCES: [&str; 3] = ["tests/golden", "tests/conformance", "tests/diagnosis"];
+const PYTHON_SOURCES: [&str; 4] = ["cli/python", "tests/golden", "tests/conformance", "tests/diagnosis"];
+/// The Python tests, which only ruff checks.
+const PYTHON_TESTS: &str = "tests/test_clusters";
 
 /// rustfmt, unused dependencies, clippy and licenses.
 pub(crate) fn rust() -> anyhow::Result<()> {
@@ -27,7 +29,9 @@ pub(crate) fn rust() -> anyhow::Result<()> {
 /// ruff and mypy.
 pub(crate) fn python() -> anyhow::Result<()> {
     let ruff = |arguments: &[&str]| {
-        run(run::python("ruff").args(arguments).args(["--no-cache", "--config=.config/ruff.toml"]).args(PYTHON_SOURCES))
+        let mut ruff = run::python("ruff");
+        ruff.args(arguments).args(["--no-cache", "--config=.config/ruff.toml"]);
+        run(ruff.args(PYTHON_SOURCES).arg(PYTHON_TESTS))
     };
     let mut mypy = run::python("mypy");
     mypy.args(["--strict", "--cache-dir"]).arg(paths::target().join("mypy")).args(PYTHON_SOURCES);

@@ -24,10 +24,8 @@ const COMPLETIONS: [(&str, &str); 3] = [
 
 /// Writes the package and its checksum into a directory. Returns the package's path.
 pub(super) fn write(binary: &Path, directory: &Path) -> anyhow::Result<PathBuf> {
-    let symbols = output(command("readelf").args(["--wide", "--version-info"]).arg(binary))?;
-    let glibc = newest_glibc(&symbols).context("the binary does not use glibc")?;
     let staging = tempfile::tempdir()?;
-    stage(binary, glibc, staging.path())?;
+    stage(binary, &required_glibc(binary)?, staging.path())?;
     let package = super::package(directory);
     let mut dpkg = command("dpkg-deb");
     // Ubuntu's default, zstd, is too new for some versions of dpkg.
@@ -35,6 +33,12 @@ pub(super) fn write(binary: &Path, directory: &Path) -> anyhow::Result<PathBuf> 
     run(dpkg.stdout(Stdio::null()))?;
     write_checksum(&package)?;
     Ok(package)
+}
+
+/// The oldest version of glibc on which a binary runs.
+pub(super) fn required_glibc(binary: &Path) -> anyhow::Result<String> {
+    let symbols = output(command("readelf").args(["--wide", "--version-info"]).arg(binary))?;
+    Ok(newest_glibc(&symbols).context("the binary does not use glibc")?.to_owned())
 }
 
 /// Writes the package's files below `root`.

@@ -31,6 +31,7 @@ pub(super) const SLOW: &str = "(test(=bad_input::long_lists_are_validated_quickl
     or test(=addons::tilt::tilt_builds_deploys_and_updates_an_application) \
     or test(=dual_stack::an_ipv6_cluster_serves_only_that_family) \
     or test(=replacements::nodes_without_the_built_in_network_use_the_standard_directories) \
+    or test(=test_clusters::exploring_finds_each_planted_bug_and_no_other) \
     or test(=tutorial::every_section_works_as_written) \
     or test(=trace::a_hop_that_drops_the_cause_is_detected) \
     or test(=trace_waits::each_delay_is_measured_within_a_tenth_or_a_second) \
