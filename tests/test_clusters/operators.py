@@ -92,7 +92,10 @@ def lead():
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         spec = {"holderIdentity": "operator", "leaseDurationSeconds": LEASE_SECONDS, "renewTime": now}
         with contextlib.suppress(ApiError):
-            [lease] = items(cluster, LEASES) or [create(cluster, LEASES, "lock", spec=spec)]
+            if not items(cluster, LEASES):
+                create(cluster, LEASES, "lock", spec=spec)
+                renewals.append(started)
+            [lease] = items(cluster, LEASES)
             if lease["spec"] != seen:
                 seen, seen_at = lease["spec"], started
             if seen["holderIdentity"] == "operator" or started - seen_at > LEASE_SECONDS:

@@ -118,7 +118,7 @@ mod tests {
         for gate in gates {
             let (name, state) = gate.split_once(' ').unwrap();
             assert!(name.chars().all(|c| c.is_ascii_alphanumeric()), "{gate}");
-            assert!(["on", "off", "any", "mixed", "on locked", "off locked"].contains(&state), "{gate}");
+            assert!(["on", "off", "any", "either", "mixed", "on locked", "off locked"].contains(&state), "{gate}");
         }
     }
 }

@@ -84,7 +84,8 @@ async fn with_checkpoint(
 ) -> anyhow::Result<ExitCode> {
     let checkpoint =
         objects::create(api, CHECKPOINTS, json!({"metadata": {"generateName": "explore-"}}), false).await?;
-    let runner = Runner { api, options, identity, checkpoint: meta::name(&checkpoint) };
+    let runner =
+        Runner { api, options, identity, checkpoint: meta::name(&checkpoint), test_duration: Default::default() };
     let outcome = signals.interrupt(explore(&runner)).await;
     let restore = async {
         runner.remove_faults().await?;

@@ -1,6 +1,7 @@
 //! One run: resets the cluster, injects a fault, runs the test, and waits for the operator to finish.
 
 use std::{
+    cell::Cell,
     fs::{self, File},
     time::Duration,
 };
@@ -35,6 +36,8 @@ pub(super) struct Runner<'a> {
     pub(super) identity: &'a Identity,
     /// Also the prefix of the Faults' names.
     pub(super) checkpoint: &'a str,
+    /// How long the test last took without a fault.
+    pub(super) test_duration: Cell<Duration>,
 }
 
 #[derive(Default)]
@@ -109,7 +112,12 @@ impl Runner<'_> {
                 let (failure, writes) = tokio::join!(self.test(log), self.hold_lease());
                 run = Run { test_failure: failure?, writes_without_lease: writes?, was_injected: true, ..run };
             }
-            _ => run.test_failure = self.test(log).await?,
+            Some(_) => run.test_failure = self.test(log).await?,
+            None => {
+                let started = Instant::now();
+                run.test_failure = self.test(log).await?;
+                self.test_duration.set(started.elapsed());
+            }
         }
         if let Some((Trial::HoldEvents(_), _)) = trial {
             // An event is held for up to twice the delay.
@@ -153,10 +161,10 @@ impl Runner<'_> {
         Ok(duration)
     }
 
-    /// Keeps the Lease during the start of the test. Returns what the operator has written meanwhile.
+    /// Keeps the Lease for as long as the test takes without a fault. Returns what the operator has written meanwhile.
     async fn hold_lease(&self) -> anyhow::Result<Vec<Request>> {
         let before = self.status("record").await?.requests.len();
-        sleep(self.options.settle * 2).await;
+        sleep(self.test_duration.get() + self.options.settle * 2).await;
         let mut requests = self.status("record").await?.requests.split_off(before);
         requests.retain(|request| trial::is_work(request) && request.code < 300);
         objects::delete(self.api, &self.path("fault")).await?;
