@@ -68,7 +68,14 @@ fn a_host_and_its_node_get_new_keys_and_reject_the_old_ones() -> anyhow::Result<
     };
 
     assert!(host.trireme("rotate-keys --finish")?.stderr.contains("without --finish first"));
+    let create = |fields: &str| {
+        kubectl_with(&current, &host, "create -f -", &format!("apiVersion: testing.trireme.dev/v1\n{fields}"))?.ok()
+    };
+    create("kind: Checkpoint\nmetadata: {name: before}")?;
+    kubectl("delete secret password")?.ok()?;
     let output = host.trireme("rotate-keys")?.ok()?;
+    // It must bring back neither the old encryption key's value nor the join token.
+    create("kind: Reset\nmetadata: {name: last}\nspec: {checkpoint: before}")?;
     assert!(output.contains("the token in the Secret default/robot"), "{output}");
     assert!(host.status()?["warnings"].to_string().contains("rotate-keys --finish"));
     assert!(host.trireme("token create")?.stderr.contains("being rotated"));

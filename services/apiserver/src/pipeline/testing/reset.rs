@@ -176,7 +176,7 @@ impl Engine {
             };
             let value = match &restored {
                 // Some objects have fields whose exact bytes matter.
-                _ if restored == old => saved_value.cloned(),
+                _ if restored == old => saved_value.map(|it| self.with_current_key(&resource, key, it)).transpose()?,
                 Some(object) => Some(self.encryption.encrypt(&resource, key, codec::value(object))?),
                 None => None,
             };
@@ -193,6 +193,12 @@ impl Engine {
         }
         steps.sort_by_key(|step| reset_plan::rank(&step.resource));
         Ok(Plan { steps, shard_leases: self.rewrite_shard_leases(&current).await? })
+    }
+
+    /// A rotation may be about to retire the key that encrypted a saved value.
+    fn with_current_key(&self, resource: &GroupResource, key: &str, value: &Bytes) -> Result<Bytes, Status> {
+        let plain = self.encryption.decrypt(resource, key, value)?;
+        Ok(if plain.stale { self.encryption.encrypt(resource, key, plain.value)? } else { value.clone() })
     }
 
     async fn parse_optional(&self, key: &str, value: Option<&Bytes>) -> Result<Option<Value>, Status> {

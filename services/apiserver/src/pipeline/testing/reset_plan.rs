@@ -42,10 +42,7 @@ pub(super) fn decide(
         {
             return None;
         }
-        // The cluster's membership, specification and keys.
-        ("", "configmaps" | "secrets") if namespace == "kube-system" && meta::name(object).starts_with("trireme-") => {
-            return None;
-        }
+        ("", "configmaps" | "secrets") if describes_cluster(namespace, meta::name(object)) => return None,
         ("storage.k8s.io", "csinodes") if is_machine(meta::name(object)) => return None,
         ("storage.k8s.io", "volumeattachments") | ("resource.k8s.io", "resourceslices") if is_on_machine(object) => {
             return None;
@@ -73,6 +70,15 @@ pub(super) fn decide(
         }
     };
     Some((action, restored))
+}
+
+/// The cluster's membership, specification, keys and join tokens.
+fn describes_cluster(namespace: &str, name: &str) -> bool {
+    match namespace {
+        "kube-system" => name.starts_with("trireme-") || name.starts_with("bootstrap-token-"),
+        "kube-public" => name == "cluster-info",
+        _ => false,
+    }
 }
 
 /// Whether an update can turn `current` into `saved`: none changes a UID, cancels a deletion or unbinds a Pod.
