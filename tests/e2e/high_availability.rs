@@ -32,7 +32,10 @@ fn three_machines_survive_a_power_failure_and_a_partition() -> anyhow::Result<()
     site.survive(&writer, "partition", |servers| servers[holder].disconnect())?;
     site.servers[holder].connect()?;
     site.servers[holder].wait_until_healthy(3)?;
-    assert_eq!(site.holder(&site.load_balancer)?, holder);
+    poll::until("the address to return to its first holder", LONG_TIMEOUT, || {
+        ensure!(site.holder(&site.load_balancer)? == holder);
+        Ok(())
+    })?;
 
     site.servers[2].trireme("leave")?.ok()?;
     let report = site.servers[1].wait_until_healthy(2)?;
