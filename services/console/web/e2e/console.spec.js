@@ -140,6 +140,7 @@ test("names and logs stay text, a command runs, and Secrets are hidden", async (
   expect(await page.content()).not.toContain("aHVudGVyMjIy");
   await button(page, "Reveal the values").click();
   await expect(page.getByRole("main")).toContainText("key: aHVudGVyMjIy");
+  await expect(page.getByRole("group", { name: "Decoded values" })).toContainText("hunter222");
 });
 
 test("YAML is read as kubectl reads it", async ({ page }) => {
@@ -154,6 +155,90 @@ test("YAML is read as kubectl reads it", async ({ page }) => {
   expect(JSON.parse(kubectl("get configmap plain -o json"))).toMatchObject({ data, immutable: false });
 });
 
+test("typed text survives, and objects that need each other are applied with exact values", async ({ page }) => {
+  const open = await signIn(page);
+  await open("/apply");
+  const editor = page.getByRole("textbox", { name: "YAML" });
+  await editor.click();
+  await page.keyboard.type("kind: ConfigMap # the quick brown fox");
+  await link(page, "Overview").click();
+  await page.reload();
+  await link(page, "Apply YAML").click();
+  await expect(editor).toHaveText("kind: ConfigMap # the quick brown fox");
+
+  const columns = `[{name: Name, type: string, jsonPath: .spec.topic}, {name: Id, type: integer, jsonPath: .spec.id},
+    {name: Age, type: date, jsonPath: .spec.since}]`;
+  const schema = "{openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}";
+  const topic = (name, id) => `{apiVersion: example.com/v1, kind: Topic, metadata: {name: ${name}},
+    spec: {topic: shop.orders, id: ${id}, since: "2020-01-01T00:00:00Z", blank: " \\n"}}`;
+  const documents = [
+    `{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: topics.example.com},
+      spec: {group: example.com, scope: Namespaced, names: {kind: Topic, plural: topics},
+      versions: [{name: v1, served: true, storage: true, schema: ${schema}, additionalPrinterColumns: ${columns}}]}}`,
+    topic("a", "1234567890123456789"),
+    topic("b", "7"),
+  ];
+  expect(await write(page, documents.join("\n---\n"), "Apply")).toContain("no dry run");
+  await expect(page.getByRole("dialog")).toBeHidden();
+  await open("/resources/topics.example.com?ns=default");
+  await expect(page.locator("tbody tr").first()).toHaveText(/^ashop.orders1234567890123456789\d+y/);
+  await button(page, "Id").click();
+  await expect(page.locator("tbody a")).toHaveText(["b", "a"]);
+
+  await link(page, "a").click();
+  await link(page, "YAML").click();
+  await button(page, "Edit").click();
+  await editor.press("ControlOrMeta+End");
+  await page.keyboard.type("extra: 1");
+  await link(page, "History").click();
+  await link(page, "YAML").click();
+  await button(page, "Review").click();
+  await button(page.getByRole("dialog"), "Save").click();
+  await expect(page.getByRole("dialog")).toBeHidden();
+  const stored = kubectl("get topic a -o json");
+  for (const field of ['"id": 1234567890123456789', '"blank": " \\n"', '"extra": 1']) expect(stored).toContain(field);
+});
+
+test("logs open on the default container in seven tabs, with colors and earlier lines", async ({ page }) => {
+  const say = (name, text) => ({ name, image: "trireme.local/echo:1", command: ["/echo", "say", text] });
+  const containers = [
+    say("proxy", "sidecar"),
+    say("app", `early\n${"line\n".repeat(1500)}\u001b[32m\u001b[Kdone\u001b[m`),
+  ];
+  const metadata = { name: "chatty", annotations: { "kubectl.kubernetes.io/default-container": "app" } };
+  const spec = { restartPolicy: "Never", containers };
+  kubectl("apply -f -", JSON.stringify({ apiVersion: "v1", kind: "Pod", metadata, spec }));
+  const open = await signIn(page);
+  for (let count = 0; count < 6; count++) {
+    const tab = await page.context().newPage();
+    await tab.goto(new URL("/resources/deployments.apps/web?ns=default&tab=logs", page.url()).href);
+    await expect(tab.locator(".output")).not.toContainText("Loading");
+  }
+  await open("/resources/pods/chatty?ns=default&tab=logs");
+  await expect(page.locator(".log .green")).toHaveText("done");
+  await page.getByLabel("Filter lines").fill("early");
+  await button(page, "Load earlier lines").click();
+  await expect(page.getByRole("log")).toHaveText("early");
+  await expectAccessible(page);
+  const download = page.waitForEvent("download");
+  await button(page, "Download").click();
+  expect(readFileSync(await (await download).path(), "utf8")).toMatch(/^early\n/);
+});
+
+test("no page is wider than a phone", async ({ page }) => {
+  await page.setViewportSize({ width: 390, height: 800 });
+  const open = await signIn(page);
+  const object = "/resources/deployments.apps/web?ns=default";
+  for (const path of ["/", "/applies", "/timeline", "/resources/events", object, `${object}&tab=history`]) {
+    await open(path);
+    await expect(page.locator("main .card").first()).toBeVisible();
+    await expect(page.locator(".loading")).toHaveCount(0);
+    for (const element of await page.locator("html, main").all()) {
+      expect(await element.evaluate((it) => it.scrollWidth - it.clientWidth), path).toBe(0);
+    }
+  }
+});
+
 test("a viewer sees only its namespace", async ({ page }) => {
   kubectl("create namespace shop");
   kubectl("create rolebinding view --clusterrole=view --user=ann -n shop");
@@ -166,6 +251,11 @@ test("a viewer sees only its namespace", async ({ page }) => {
   await expect(region(page, "Nodes")).toContainText("cart-");
   await expect(region(page, "Controller workers")).toContainText("Not visible to you");
   await expect(main).not.toContainText("web-");
+  await link(page, "Resources").click();
+  await link(page, "Deployment").click();
+  await link(page, "cart").click();
+  await expect(region(page, "Facts")).toContainText("trireme.local/echo:1");
+  await expect(page.getByRole("button", { name: /^(Scale|Restart|Delete)$/ })).toHaveCount(0);
   await link(page, "Applies").click();
   await expect(region(page, "Critical path")).toContainText("cri.StartContainer");
   await open(`/applies/${foreign.changes[0].traceId}`);

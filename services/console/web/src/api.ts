@@ -1,5 +1,6 @@
 // Requests to the console's server. It forwards those below /k8s to the API server, as the signed-in user.
 
+import { fromJson, toJson } from "./json";
 import { Store } from "./store";
 
 const TOKEN_KEY = "trireme.session";
@@ -33,7 +34,7 @@ export async function send(path: string, { method, body, headers, signal }: Opti
   const response = await fetch(path, {
     method,
     signal,
-    body: typeof body === "string" || body === undefined ? body : JSON.stringify(body),
+    body: typeof body === "string" || body === undefined ? body : toJson(body),
     headers: { authorization: `Bearer ${token}`, "content-type": "application/json", ...headers },
   }).catch(() => null);
   signal?.throwIfAborted();
@@ -48,7 +49,7 @@ export async function send(path: string, { method, body, headers, signal }: Opti
 }
 
 export async function request<T>(path: string, options?: Options): Promise<T> {
-  return (await (await send(path, options)).json()) as T;
+  return fromJson<T>(await (await send(path, options)).text());
 }
 
 export function socket(path: string, protocols: string[]): WebSocket {
@@ -65,6 +66,7 @@ export async function signIn(code: string): Promise<void> {
 export async function signOut(): Promise<void> {
   await send("/console/session", { method: "DELETE" }).catch(() => undefined);
   localStorage.removeItem(TOKEN_KEY);
+  sessionStorage.clear();
   signedOut.set("You have signed out.");
 }
 

@@ -6,6 +6,14 @@ export function age(time: string, now: number): string {
   return seconds < 172_800 ? `${Math.floor(seconds / 3600)}h` : `${Math.floor(seconds / 86_400)}d`;
 }
 
+const UNIT_SECONDS: Record<string, number> = { s: 1, m: 60, h: 3600, d: 86_400, y: 31_536_000 };
+
+/** The seconds of an age as kubectl prints it, such as `3m20s`. Undefined for any other text. */
+export function parseAge(text: string): number | undefined {
+  const parts = /^(\d+[smhdy])+$/.test(text) ? [...text.matchAll(/(\d+)(\w)/g)] : undefined;
+  return parts?.reduce((sum, [, number, unit = ""]) => sum + Number(number) * (UNIT_SECONDS[unit] ?? 0), 0);
+}
+
 export const duration = (micros: number): string =>
   micros < 1e6 ? `${(micros / 1e3).toFixed(1)} ms` : `${(micros / 1e6).toFixed(2)} s`;
 
@@ -26,6 +34,6 @@ export const spanName = (name: string): string =>
 
 /** The class that colours a status such as a Pod's. */
 export function tone(status: string): string {
-  if (/^(Running|Ready|Active|Bound|Completed?|Available|True)$/.test(status)) return "good";
-  return /Err|BackOff|Fail|NotReady|OOM|Evicted|Invalid|Lost|Unknown/.test(status) ? "bad" : "warn";
+  if (/^(Running|Ready|Active|Bound|Completed?|Available|True|Healthy|Synced|Succeeded)$/.test(status)) return "good";
+  return /Err|BackOff|Fail|NotReady|OOM|Evicted|Invalid|Lost|Unknown|Degraded|Unhealthy/.test(status) ? "bad" : "warn";
 }

@@ -1,6 +1,7 @@
 import "./styles/base.css";
 import "./styles/components.css";
 import "./styles/cluster.css";
+import "./styles/narrow.css";
 
 import { render } from "preact";
 

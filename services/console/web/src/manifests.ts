@@ -1,18 +1,23 @@
 // Converts between objects and YAML, and plans the writes that the user reviews.
 
 import { structuredPatch } from "diff";
-import { parseAllDocuments, type ScalarTag, stringify, type Tags } from "yaml";
+import { Document, parseAllDocuments, type ScalarTag, type Tags, visit } from "yaml";
 
-import { ApiError, request, send } from "./api";
+import { ApiError, request, send, sleep } from "./api";
+import { fromJson } from "./json";
 import { href } from "./router";
 import { apiPath } from "./session";
 import type { KubeObject, Resource } from "./types";
 
 const LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration";
+const RETRY_DELAY = 250;
+const MAX_ATTEMPTS = 20;
+const TAKE_OVER_HINT = '\nTo overwrite these fields, check "Take over fields of other managers".';
 const SERVER_FIELDS = ["managedFields", "resourceVersion", "generation", "uid", "creationTimestamp"];
 /** As kubectl, which reads `yes` and `0644` by YAML 1.1, but `2020-01-01`, `22:22`, `.` and `e1` as strings. */
 const YAML_OPTIONS = {
   version: "1.1",
+  intAsBigInt: true,
   customTags: (tags: Tags): Tags =>
     (tags as ScalarTag[])
       .filter(({ tag, format }) => !tag.endsWith(":timestamp") && format !== "TIME")
@@ -49,13 +54,23 @@ export function hideValues(secret: KubeObject & { data?: object }, other?: KubeO
 export function toYaml(object: KubeObject): string {
   const { apiVersion, kind, metadata, ...rest } = object;
   const ordered = { apiVersion, kind, metadata: without(metadata, ["managedFields"]), ...rest };
-  return stringify(ordered, { version: "1.1", lineWidth: 0, aliasDuplicateObjects: false });
+  const document = new Document(ordered, { version: "1.1", aliasDuplicateObjects: false });
+  // A block scalar cannot hold only white space.
+  visit(document, {
+    Scalar(_key, scalar) {
+      if (typeof scalar.value === "string" && scalar.value.trim() === "") scalar.type = "QUOTE_DOUBLE";
+    },
+  });
+  return document.toString({ lineWidth: 0, directives: false });
 }
+
+const toNumberIfExact = (_key: unknown, value: unknown): unknown =>
+  typeof value === "bigint" && Number.isSafeInteger(Number(value)) ? Number(value) : value;
 
 export function parse(text: string): KubeObject[] {
   const objects = parseAllDocuments(text, YAML_OPTIONS).flatMap((document) => {
     if (document.errors[0]) throw document.errors[0];
-    const value = document.toJS() as (KubeObject & { items?: KubeObject[] }) | null;
+    const value = document.toJS({ reviver: toNumberIfExact }) as (KubeObject & { items?: KubeObject[] }) | null;
     return value?.kind === "List" ? (value.items ?? []) : value === null ? [] : [value];
   });
   if (objects.length === 0) throw new Error("There is no object.");
@@ -80,6 +95,9 @@ export interface Step {
   title: string;
   /** Empty if nothing would change. */
   diff: string;
+  /** Whether there was no dry run, because the object needs an earlier one of the same text. */
+  isUnchecked: boolean;
+  isNew: boolean;
   /** Returns the write's trace ID. Writes with the same `session` share a trace. */
   commit: (session: string) => Promise<string | undefined>;
 }
@@ -90,9 +108,12 @@ const hasInexactNumber = (value: unknown): boolean =>
     ? !(Math.abs(value) <= Number.MAX_SAFE_INTEGER)
     : typeof value === "object" && Object.values(value ?? {}).some(hasInexactNumber);
 
+const lacksObject = (error: unknown): boolean =>
+  error instanceof ApiError && (error.code === 404 || /not found|no \w+ with name/i.test(error.message));
+
 type Write = (current: KubeObject | undefined) => { method: string; path: string; body: unknown; type?: string };
 
-async function plan(resource: Resource, object: KubeObject, write: Write, isPending = false): Promise<Step> {
+async function plan(resource: Resource, object: KubeObject, write: Write, followsNewObject = false): Promise<Step> {
   const { name, namespace = "" } = object.metadata;
   const read = (): Promise<KubeObject | undefined> =>
     request<KubeObject>(apiPath(resource, namespace, name)).catch((error: unknown) => {
@@ -107,18 +128,43 @@ async function plan(resource: Resource, object: KubeObject, write: Write, isPend
     return send(href(path, query), { method, body, headers });
   };
   const before = await read();
-  const after = isPending && !before ? object : ((await (await run(before, "All")).json()) as KubeObject);
+  const after = await run(before, "All").then(
+    async (response) => fromJson<KubeObject>(await response.text()),
+    (error: unknown) => {
+      if (followsNewObject && lacksObject(error)) return undefined;
+      if (error instanceof ApiError && error.message.startsWith("Apply failed")) error.message += TAKE_OVER_HINT;
+      throw error;
+    },
+  );
+  // The API server needs a moment to serve a new kind, and a controller to give a new namespace its ServiceAccount.
+  const attempt = async (session: string, attempts: number): Promise<Response> =>
+    run(await read(), "", session).catch(async (error: unknown) => {
+      if (attempts === 1 || !lacksObject(error)) throw error;
+      await sleep(RETRY_DELAY, new AbortController().signal);
+      return attempt(session, attempts - 1);
+    });
   return {
     title: `${resource.kind} ${namespace && `${namespace}/`}${name}`,
-    diff: diff(before, after),
-    commit: async (session) => (await run(await read(), "", session)).headers.get("traceparent")?.split("-")[1],
+    diff: diff(before, after ?? object),
+    isUnchecked: !after,
+    isNew: !before,
+    commit: async (session) =>
+      (await attempt(session, after ? 1 : MAX_ATTEMPTS)).headers.get("traceparent")?.split("-")[1],
   };
 }
 
-/** Server-side apply. An object in a namespace that the same text creates has no dry run. */
-export function planApply(text: string, resources: Resource[], namespace: string, force: boolean): Promise<Step[]> {
+/** The resource that a CustomResourceDefinition adds. */
+function definedResource({ kind, spec }: KubeObject): Resource[] {
+  const { group, names, scope } = (spec ?? {}) as { group: string; names?: Resource; scope: string };
+  if (kind !== "CustomResourceDefinition" || !names) return [];
+  return [{ ...names, group, namespaced: scope === "Namespaced" }];
+}
+
+/** Server-side apply, in the order of the text. */
+export async function planApply(text: string, served: Resource[], namespace: string, force: boolean): Promise<Step[]> {
   const objects = parse(text);
-  const created = objects.filter((object) => object.kind === "Namespace").map((object) => object.metadata.name);
+  const resources = [...served, ...objects.flatMap(definedResource)];
+  const steps: Step[] = [];
   const step = (object: KubeObject): Promise<Step> => {
     const [version = "", group = ""] = (object.apiVersion ?? "").split("/").reverse();
     const found = resources.find((resource) => resource.kind === object.kind && resource.group === group);
@@ -129,9 +175,15 @@ export function planApply(text: string, resources: Resource[], namespace: string
     const body = { ...object, metadata: { ...without(object.metadata, SERVER_FIELDS), namespace: target } };
     const path = href(apiPath(resource, target ?? "", object.metadata.name), { force: String(force) });
     const write = { method: "PATCH", path, body, type: "application/apply-patch+yaml" };
-    return plan(resource, body, () => write, created.includes(target ?? ""));
+    return plan(
+      resource,
+      body,
+      () => write,
+      steps.some((earlier) => earlier.isNew),
+    );
   };
-  return Promise.all(objects.map(step));
+  for (const object of objects) steps.push(await step(object));
+  return steps;
 }
 
 /** Replaces the object, or creates it again. It fails if more than its status has changed since `base`. */

@@ -7,6 +7,8 @@ import { request } from "./api";
 import { href, useParameter } from "./router";
 import type { Resource } from "./types";
 
+export const ACCESS_REVIEWS = "/k8s/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+
 export interface Session {
   user: string;
   /** That of the user's kubeconfig. */
@@ -21,9 +23,8 @@ export const useSession = (): Session => useContext(SessionContext);
 export async function loadSession(): Promise<Session> {
   const identity = await request<{ user: string; namespace: string }>("/console/session");
   const body = { spec: { resourceAttributes: { verb: "list", resource: "pods" } } };
-  const path = "/k8s/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
   const [review, resources] = await Promise.all([
-    request<{ status: { allowed: boolean } }>(path, { method: "POST", body }),
+    request<{ status: { allowed: boolean } }>(ACCESS_REVIEWS, { method: "POST", body }),
     request<Resource[]>("/console/resources"),
   ]);
   return { ...identity, isClusterWide: review.status.allowed, resources };

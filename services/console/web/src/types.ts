@@ -34,6 +34,7 @@ export type Node = KubeObject<
 export type Pod = KubeObject<{
   containers: { name: string }[];
   initContainers?: { name: string }[];
+  ephemeralContainers?: { name: string }[];
   tolerations?: { key?: string; effect?: string; tolerationSeconds?: number }[];
 }>;
 
@@ -55,10 +56,15 @@ export interface KubeEvent extends KubeObject {
 /** An object's metadata with the cells of its row in the server's table. */
 export interface Row extends KubeObject {
   cells: unknown[];
+  /** The time that the ages in its cells are relative to. */
+  received: number;
 }
 
 export interface Column {
   name: string;
+  type: string;
+  format: string;
+  description: string;
   priority: number;
 }
 

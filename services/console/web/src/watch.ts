@@ -4,6 +4,7 @@
 import { useEffect, useState } from "preact/hooks";
 
 import { ApiError, request, sleep, socket, toError } from "./api";
+import { fromJson } from "./json";
 import { href } from "./router";
 import type { Column, KubeObject, Row } from "./types";
 
@@ -35,7 +36,8 @@ const key = ({ metadata }: KubeObject): string => `${metadata.namespace}/${metad
 function rows(page: Page): Row[] {
   return (page.rows ?? []).map(({ cells, object }) => {
     const { name, namespace, uid, resourceVersion, creationTimestamp, deletionTimestamp, labels } = object.metadata;
-    return { cells, metadata: { name, namespace, uid, resourceVersion, creationTimestamp, deletionTimestamp, labels } };
+    const metadata = { name, namespace, uid, resourceVersion, creationTimestamp, deletionTimestamp, labels };
+    return { cells, metadata, received: Date.now() };
   });
 }
 
@@ -93,7 +95,7 @@ class Follower {
     let wasOpen = false;
     stream.onopen = () => (wasOpen = true);
     stream.onmessage = ({ data }: MessageEvent<string>) => {
-      const event = JSON.parse(data) as { type: string; object: Page & KubeObject };
+      const event = fromJson<{ type: string; object: Page & KubeObject }>(data);
       if (event.type === "ERROR") return close();
       for (const object of this.isTable ? rows(event.object) : [event.object]) {
         if (event.type === "DELETED") this.objects.delete(key(object));

@@ -15,11 +15,13 @@ const HIGHLIGHT = HighlightStyle.define([
   { tag: tags.comment, color: "var(--muted)" },
 ]);
 
-/** Shows YAML, and lets the user edit it if there is `onChange`. */
+/** Shows YAML. With `onChange` the user owns the text, and `text` is only its first value: a later one may be stale. */
 export function Editor({ text, onChange }: { text: string; onChange?: (text: string) => void }): JSX.Element {
   const [parent, view] = [useRef<HTMLDivElement>(null), useRef<EditorView>(null)];
   const listener = useRef(onChange);
   listener.current = onChange;
+  const latest = useRef(text);
+  latest.current = text;
   const isReadOnly = !onChange;
   useEffect(() => {
     const extensions = [
@@ -34,13 +36,13 @@ export function Editor({ text, onChange }: { text: string; onChange?: (text: str
       EditorView.contentAttributes.of({ "aria-label": "YAML", tabindex: "0" }),
       EditorView.updateListener.of((update) => update.docChanged && listener.current?.(update.state.doc.toString())),
     ];
-    const editor = new EditorView({ extensions, parent: parent.current ?? undefined });
+    const editor = new EditorView({ doc: latest.current, extensions, parent: parent.current ?? undefined });
     view.current = editor;
     return () => editor.destroy();
   }, [isReadOnly, parent, view]);
   useEffect(() => {
     const editor = view.current;
-    if (editor && editor.state.doc.toString() !== text) {
+    if (editor && isReadOnly && editor.state.doc.toString() !== text) {
       editor.dispatch({ changes: { from: 0, to: editor.state.doc.length, insert: text } });
     }
   }, [text, isReadOnly, view]);

@@ -48,6 +48,7 @@ export function Review({ verb, plan, onDone, onClose }: Props): JSX.Element {
         {steps?.map((step) => (
           <>
             <h3>{step.title}</h3>
+            {step.isUnchecked && <p class="muted">It has had no dry run, because it needs an object before it.</p>}
             {step.diff ? <Diff text={step.diff} /> : <p class="muted">Nothing changes.</p>}
           </>
         ))}

@@ -18,6 +18,7 @@ export const Empty = ({ title, children }: { title: string; children?: Component
 /** Stands in for data that has not arrived, or will not. */
 export function Pending({ error }: { error?: ApiError }): JSX.Element {
   if (!error) return <Loading />;
+  if (error.message.trim() === "404 page not found") return <Empty title="This cluster does not offer this" />;
   const titles: Record<number, string> = { 403: "You do not have permission to see this", 404: "Not found" };
   return <Empty title={titles[error.code] ?? "This is unavailable"}>{error.message}</Empty>;
 }

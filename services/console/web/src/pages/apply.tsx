@@ -3,6 +3,7 @@ import { useState } from "preact/hooks";
 
 import { Review } from "../components/review";
 import { Loading } from "../components/states";
+import { useDraft } from "../drafts";
 import { useModule } from "../hooks";
 import { href, navigate } from "../router";
 import { useNamespace, useSession } from "../session";
@@ -10,7 +11,7 @@ import { useNamespace, useSession } from "../session";
 export function Apply(): JSX.Element {
   const [ns, session] = [useNamespace(), useSession()];
   const editor = useModule(() => import("../components/editor"));
-  const [text, setText] = useState("");
+  const [text = "", setText] = useDraft<string>("apply");
   const [force, setForce] = useState(false);
   const [isReviewing, setReviewing] = useState(false);
   const namespace = ns || session.namespace;
@@ -29,12 +30,15 @@ export function Apply(): JSX.Element {
           </button>
         </span>
       </header>
-      {editor ? <editor.Editor text={text} onChange={setText} /> : <Loading />}
+      {editor ? <editor.Editor text={text} onChange={(text) => setText(text || undefined)} /> : <Loading />}
       {isReviewing && (
         <Review
           verb="Apply"
           plan={async () => (await import("../manifests")).planApply(text, session.resources, namespace, force)}
-          onDone={(trace) => navigate(href(trace ? `/applies/${trace}` : "/", { ns }))}
+          onDone={(trace) => {
+            setText(undefined);
+            navigate(href(trace ? `/applies/${trace}` : "/", { ns }));
+          }}
           onClose={() => setReviewing(false)}
         />
       )}

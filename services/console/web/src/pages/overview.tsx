@@ -25,6 +25,7 @@ export function Overview(): JSX.Element {
   const path = pods.items || pods.error ? href("/console/scan", { namespace }) : undefined;
   const { data: scan, error } = useResult<Scan>(path, SCAN_INTERVAL, pods.items);
   const findings = useMemo(() => scan?.findings.slice(0, MAX_FINDINGS), [scan]);
+  const gaps = scan?.notChecked ?? [];
   const summary = scan && `${count(scan.findings.length, "problem")} in ${count(scan.objects, "object")}`;
   return (
     <div class="overview">
@@ -32,12 +33,11 @@ export function Overview(): JSX.Element {
       <Card title="Problems" aside={<span class="muted">{summary}</span>}>
         {!findings && <Pending error={error} />}
         {findings?.length === 0 && (
-          <article class="finding good">
-            <h3>No fault found</h3>
-            <p>The scan covered the workloads, Services and volumes in {namespace || "the cluster"}.</p>
-            {scan?.notChecked.map((gap) => (
-              <p class="muted">Not checked: {gap}</p>
-            ))}
+          <article class={`finding ${gaps.length > 0 ? "warn" : "good"}`}>
+            <h3>No fault found{gaps.length > 0 && " in what could be checked"}</h3>
+            {gaps.length === 0 && (
+              <p>The scan covered the workloads, Services and volumes in {namespace || "the cluster"}.</p>
+            )}
           </article>
         )}
         {findings?.map((finding) => (
@@ -51,6 +51,9 @@ export function Overview(): JSX.Element {
               {finding.affects.length > MAX_AFFECTED && `and ${finding.affects.length - MAX_AFFECTED} more`}
             </p>
           </Finding>
+        ))}
+        {gaps.map((gap) => (
+          <p class="muted">Not checked: {gap}</p>
         ))}
       </Card>
       <Card title="Cluster">

@@ -1,12 +1,12 @@
 import type { JSX } from "preact";
 import { useMemo, useState } from "preact/hooks";
 
-import { Age } from "../components/bits";
+import { Cell, cellText, compareRows } from "../components/cell";
 import { Empty, Pending } from "../components/states";
-import { count, tone } from "../format";
+import { count } from "../format";
 import { href, useParameter } from "../router";
 import { apiPath, findResource, objectHref, qualified, useNamespace, useSession } from "../session";
-import type { Column, Resource, Row } from "../types";
+import type { Resource, Row } from "../types";
 import { useTable } from "../watch";
 
 const COMMON: Record<string, string[]> = {
@@ -18,7 +18,8 @@ const COMMON: Record<string, string[]> = {
 /** Only the rows near the viewport exist. The height is also in the style sheet. */
 const ROW_HEIGHT = 34;
 const WINDOW = 100;
-const collator = new Intl.Collator("en", { numeric: true });
+/** Not "Name", which a custom resource may have as a column of its own. */
+const BY_NAME = "metadata.name";
 
 export const Resources = ({ resource }: { resource: Resource }): JSX.Element => (
   <div class="split">
@@ -73,9 +74,6 @@ function Kinds({ current }: { current: Resource }): JSX.Element {
   );
 }
 
-const cellText = (cell: unknown): string =>
-  cell === null || cell === undefined ? "" : typeof cell === "object" ? JSON.stringify(cell) : String(cell);
-
 function searchText({ cells, metadata }: Row): string {
   const labels = Object.entries(metadata.labels ?? {}).map(([key, value]) => `${key}=${value}`);
   return [metadata.namespace, metadata.name, ...cells.map(cellText), ...labels].join(" ").toLowerCase();
@@ -86,15 +84,21 @@ function Listing({ resource }: { resource: Resource }): JSX.Element {
   const { items, columns, isComplete, error } = useTable(apiPath(resource, namespace));
   const [search, setSearch] = useParameter("q");
   const [wide, setWide] = useParameter("wide");
+  const [chosenOrder, setOrder] = useParameter("sort");
+  const order = chosenOrder || (resource.kind === "Event" ? "Last Seen" : BY_NAME);
   const [scrolled, setScrolled] = useState(0);
   const rows = useMemo(() => {
     const words = search.toLowerCase().split(" ").filter(Boolean);
     const found = items?.filter((row) => words.every((word) => searchText(row).includes(word)));
-    const compare = ({ metadata: a }: Row, { metadata: b }: Row): number =>
-      collator.compare(a.namespace ?? "", b.namespace ?? "") || collator.compare(a.name, b.name);
-    return found?.sort(compare);
-  }, [items, search]);
-  const shown = [...columns.entries()].filter(([, { name, priority }]) => name !== "Name" && (wide || priority === 0));
+    const sorted = found?.sort(compareRows(columns, order.replace(/^-/, "")));
+    return order.startsWith("-") ? sorted?.reverse() : sorted;
+  }, [items, columns, search, order]);
+  const shown = [...columns.entries()].filter(([, it]) => it.format !== "name" && (wide || it.priority === 0));
+  const heading = (label: string, key = label): JSX.Element => (
+    <th aria-sort={order === key ? "ascending" : order === `-${key}` ? "descending" : undefined}>
+      <button onClick={() => setOrder(order === key ? `-${key}` : key)}>{label}</button>
+    </th>
+  );
   const hasNamespaces = resource.namespaced && !namespace;
   const first = Math.max(0, Math.min(scrolled, rows?.length ?? 0) - WINDOW / 4);
   const spacer = (rows: number): JSX.Element | false =>
@@ -129,14 +133,12 @@ function Listing({ resource }: { resource: Resource }): JSX.Element {
             {resource.namespaced && `In ${namespace ? `the namespace ${namespace}` : "any namespace"}.`}
           </Empty>
         ) : (
-          <table class="rows">
+          <table class={resource.kind === "Event" ? "rows messages" : "rows"}>
             <thead>
               <tr>
                 {hasNamespaces && <th>Namespace</th>}
-                <th>Name</th>
-                {shown.map(([, column]) => (
-                  <th>{column.name}</th>
-                ))}
+                {heading("Name", BY_NAME)}
+                {shown.map(([, column]) => heading(column.name))}
               </tr>
             </thead>
             <tbody>
@@ -151,11 +153,7 @@ function Listing({ resource }: { resource: Resource }): JSX.Element {
                   </td>
                   {shown.map(([index, column]) => (
                     <td>
-                      <Cell
-                        column={column}
-                        text={cellText(row.cells[index])}
-                        created={row.metadata.creationTimestamp}
-                      />
+                      <Cell column={column} row={row} index={index} />
                     </td>
                   ))}
                 </tr>
@@ -166,15 +164,5 @@ function Listing({ resource }: { resource: Resource }): JSX.Element {
         )}
       </div>
     </div>
-  );
-}
-
-function Cell({ column, text, created }: { column: Column; text: string; created?: string }): JSX.Element {
-  if (column.name === "Age" && created) return <Age time={created} />;
-  if (column.name === "Status" && text) return <span class={`badge ${tone(text)}`}>{text}</span>;
-  return (
-    <span class={text === "<none>" ? "muted" : ""} title={text}>
-      {text}
-    </span>
   );
 }

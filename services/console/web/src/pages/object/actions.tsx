@@ -5,7 +5,7 @@ import { type Options, send, toError } from "../../api";
 import { Dialog } from "../../components/bits";
 import { Failure } from "../../components/states";
 import type { KubeObject } from "../../types";
-import { pathOf, type Target } from "./target";
+import { pathOf, type Target, useIsAllowed } from "./target";
 
 const RESTARTABLE = ["Deployment", "StatefulSet", "DaemonSet"];
 
@@ -21,6 +21,11 @@ export function Actions({ target, object }: { target: Target; object: KubeObject
   const { resource, name } = target;
   const [action, setAction] = useState<Action>();
   const [failure, setFailure] = useState("");
+  const isAllowed = {
+    Scale: useIsAllowed(target, "patch", "scale"),
+    Restart: useIsAllowed(target, "patch"),
+    Delete: useIsAllowed(target, "delete"),
+  };
   const available: Action[] = [
     ...(resource.subresources.includes("scale") ? (["Scale"] as const) : []),
     ...(resource.group === "apps" && RESTARTABLE.includes(resource.kind) ? (["Restart"] as const) : []),
@@ -40,11 +45,13 @@ export function Actions({ target, object }: { target: Target; object: KubeObject
   };
   return (
     <span class="actions">
-      {available.map((name) => (
-        <button class={name === "Delete" ? "danger" : ""} onClick={() => setAction(name)}>
-          {name}
-        </button>
-      ))}
+      {available
+        .filter((name) => isAllowed[name])
+        .map((name) => (
+          <button class={name === "Delete" ? "danger" : ""} onClick={() => setAction(name)}>
+            {name}
+          </button>
+        ))}
       {action && (
         <Dialog title={`${action} ${resource.kind} ${name}`} onClose={close}>
           <form

@@ -1,70 +1,82 @@
 import type { JSX } from "preact";
-import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 
-import { type ApiError, send, sleep, toError } from "../../api";
-import { Empty, Pending } from "../../components/states";
+import { runs, withoutEscapes } from "../../ansi";
+import { send, toError } from "../../api";
+import { Empty, Failure, Pending } from "../../components/states";
+import { count } from "../../format";
 import { href, useParameter } from "../../router";
+import { isCut, useLog } from "./log-stream";
+import type { Stream } from "./pod-picker";
 
-const TAIL_LINES = 1000;
-const MAX_CHARS = 1 << 20;
-const RETRY_DELAY = 3000;
-// eslint-disable-next-line no-control-regex -- a terminal's colours
-const COLOURS = /\u001b\[[\d;]*m/g;
+const FIRST_LINES = 1000;
+const MAX_LINES = 100_000;
 
-export function Logs({ path, container }: { path: string; container: string }): JSX.Element {
-  const [previous, setPrevious] = useParameter("previous");
+function Toggle({ label, parameter }: { label: string; parameter: string }): JSX.Element {
+  const [value, set] = useParameter(parameter);
+  return (
+    <label>
+      <input type="checkbox" checked={value !== ""} onChange={() => set(value ? "" : "1")} /> {label}
+    </label>
+  );
+}
+
+async function download(url: string, name: string): Promise<void> {
+  const blob = await (await send(url)).blob();
+  const link = Object.assign(document.createElement("a"), { href: URL.createObjectURL(blob), download: name });
+  link.click();
+  URL.revokeObjectURL(link.href);
+}
+
+export function Logs({ path, container, pickers }: Stream): JSX.Element {
+  const [previous] = useParameter("previous");
+  const [timestamps] = useParameter("timestamps");
   const [search, setSearch] = useParameter("q");
-  const [log, setLog] = useState<{ text?: string; error?: ApiError }>({});
-  const [view, isAtEnd] = [useRef<HTMLPreElement>(null), useRef(true)];
-  const url = href(`${path}/log`, {
-    container,
-    tailLines: TAIL_LINES,
-    ...(previous ? { previous: "true" } : { follow: "true" }),
-  });
-  useEffect(() => {
-    const controller = new AbortController();
-    const { signal } = controller;
-    const read = async (): Promise<void> => {
-      const reader = (await send(url, { signal })).body?.pipeThrough(new TextDecoderStream()).getReader();
-      setLog((shown) => ({ text: shown.text ?? "" }));
-      for (let text = "", chunk; (chunk = (await reader?.read())?.value) !== undefined;) {
-        text = (text + chunk).slice(-MAX_CHARS);
-        setLog({ text });
-      }
-    };
-    // The stream ends when the container exits, and it may start again.
-    const follow = async (): Promise<void> => {
-      for (; !signal.aborted; await sleep(RETRY_DELAY, signal)) {
-        await read().catch(
-          (error: unknown) => signal.aborted || setLog((shown) => ({ ...shown, error: toError(error) })),
-        );
-      }
-    };
-    setLog({});
-    void follow();
-    return () => controller.abort();
-  }, [url]);
+  const [tailLines, setTailLines] = useState(FIRST_LINES);
+  const [failure, setFailure] = useState("");
+  const view = useRef<HTMLPreElement>(null);
+  const isAtEnd = useRef(true);
+  const whole = href(`${path}/log`, { container, previous: previous && "true", timestamps: timestamps && "true" });
+  const { text, error } = useLog(href(whole, { tailLines }), !previous);
+  const shown = useMemo(() => {
+    const matches = (line: string): boolean => withoutEscapes(line).toLowerCase().includes(search.toLowerCase());
+    return runs((search ? text?.split("\n").filter(matches).join("\n") : text) ?? "");
+  }, [text, search]);
   useLayoutEffect(() => {
     if (isAtEnd.current) view.current?.scrollTo(0, view.current.scrollHeight);
   });
-  const lines = log.text?.replace(COLOURS, "").split("\n");
+  const save = (): void => {
+    download(whole, `${path.split("/").at(-1)}-${container}.log`).then(
+      () => setFailure(""),
+      (error: unknown) => setFailure(toError(error).message),
+    );
+  };
   return (
     <>
-      <input
-        type="search"
-        aria-label="Filter lines"
-        placeholder="Filter lines"
-        value={search}
-        onInput={(event) => setSearch(event.currentTarget.value)}
-      />
-      <label>
-        <input type="checkbox" checked={previous !== ""} onChange={() => setPrevious(previous ? "" : "1")} /> Previous
-        run
-      </label>
+      <div class="controls">
+        {pickers}
+        <input
+          type="search"
+          aria-label="Filter lines"
+          placeholder="Filter lines"
+          value={search}
+          onInput={(event) => setSearch(event.currentTarget.value)}
+        />
+        <Toggle label="Previous run" parameter="previous" />
+        <Toggle label="Timestamps" parameter="timestamps" />
+        <button onClick={save}>Download</button>
+        {text !== undefined && isCut(text, tailLines) && (
+          <span class="muted">
+            Lines earlier than the last {count(text.split("\n").length - 1, "line")} are not shown or searched.{" "}
+            {tailLines < MAX_LINES && <button onClick={() => setTailLines(tailLines * 10)}>Load earlier lines</button>}
+          </span>
+        )}
+      </div>
+      <Failure message={failure} />
       <div class="output">
-        {!lines ? (
-          <Pending error={log.error} />
-        ) : log.text === "" ? (
+        {text === undefined ? (
+          <Pending error={error} />
+        ) : text === "" ? (
           <Empty title="The container has logged nothing" />
         ) : (
           <pre
@@ -78,7 +90,7 @@ export function Logs({ path, container }: { path: string; container: string }): 
               (isAtEnd.current = it.scrollHeight - it.scrollTop - it.clientHeight < 20)
             }
           >
-            {lines.filter((line) => line.toLowerCase().includes(search.toLowerCase())).join("\n")}
+            {shown.map((run) => (run.color ? <span class={run.color}>{run.text}</span> : run.text))}
           </pre>
         )}
       </div>

@@ -12,9 +12,10 @@ import { type List, useList } from "../../watch";
 import { Actions } from "./actions";
 import { Addresses } from "./addresses";
 import { Devices } from "./devices";
+import { Facts } from "./facts";
 import { History } from "./history";
 import { Logs } from "./logs";
-import { PodPicker } from "./pod-picker";
+import { PodPicker, type Stream } from "./pod-picker";
 import { escapeField, pathOf, podQuery, podsPath, type Target } from "./target";
 import { Usage } from "./usage";
 import { Yaml } from "./yaml";
@@ -58,12 +59,8 @@ export function ObjectPage({ target }: { target: Target }): JSX.Element {
     if (!object && !list.items) return <Pending error={list.error?.code === 403 ? single.error : list.error} />;
     if (!object) return <Empty title="This object does not exist">If it was deleted, its history shows by whom.</Empty>;
     if (tab === "yaml") return <Yaml target={target} object={object} />;
-    if (tab === "logs")
-      return <PodPicker pods={pods}>{(path, container) => <Logs path={path} container={container} />}</PodPicker>;
-    if (tab === "terminal")
-      return (
-        <PodPicker pods={pods}>{(path, container) => <LazyTerminal path={path} container={container} />}</PodPicker>
-      );
+    if (tab === "logs") return <PodPicker pods={pods}>{(stream) => <Logs {...stream} />}</PodPicker>;
+    if (tab === "terminal") return <PodPicker pods={pods}>{(stream) => <LazyTerminal {...stream} />}</PodPicker>;
     return <Summary target={target} object={object} pods={pods} />;
   };
   return (
@@ -99,7 +96,7 @@ export function ObjectPage({ target }: { target: Target }): JSX.Element {
   );
 }
 
-function LazyTerminal(props: { path: string; container: string }): JSX.Element {
+function LazyTerminal(props: Stream): JSX.Element {
   const module = useModule(() => import("./terminal"));
   return module ? <module.Terminal {...props} /> : <Loading />;
 }
@@ -122,6 +119,7 @@ function Summary({ target, object, pods }: { target: Target; object: KubeObject;
         </Card>
       </div>
       <div>
+        <Facts object={object} group={resource.group} />
         <Usage target={target} object={object} />
         {resource.kind === "Pod" && !resource.group && <Devices pod={object} />}
         {["", "networking.k8s.io"].includes(resource.group) && <Addresses object={object} />}

@@ -1,4 +1,4 @@
-import { Fragment, type JSX } from "preact";
+import type { JSX } from "preact";
 
 import { Empty, Pending } from "../../components/states";
 import { useParameter } from "../../router";
@@ -6,9 +6,18 @@ import { scope } from "../../session";
 import type { Pod } from "../../types";
 import type { List } from "../../watch";
 
+const DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container";
+
+export interface Stream {
+  path: string;
+  container: string;
+  /** The controls that choose them. */
+  pickers: JSX.Element;
+}
+
 interface Props {
   pods: List<Pod>;
-  children: (path: string, container: string) => JSX.Element;
+  children: (stream: Stream) => JSX.Element;
 }
 
 /** Lets the user choose one container of these Pods. */
@@ -19,8 +28,10 @@ export function PodPicker({ pods: { items, error }, children }: Props): JSX.Elem
   const pod =
     items.find((it) => it.metadata.name === podName) ?? items.find((it) => !it.metadata.deletionTimestamp) ?? items[0];
   if (!pod) return <Empty title="It has no Pods" />;
-  const containers = [...(pod.spec?.containers ?? []), ...(pod.spec?.initContainers ?? [])].map((it) => it.name);
-  const container = containers.find((name) => name === containerName) ?? containers[0] ?? "";
+  const lists = [pod.spec?.containers, pod.spec?.initContainers, pod.spec?.ephemeralContainers];
+  const containers = lists.flatMap((list) => list ?? []).map((it) => it.name);
+  const choices = [containerName, pod.metadata.annotations?.[DEFAULT_CONTAINER] ?? "", ...containers];
+  const container = choices.find((name) => containers.includes(name)) ?? "";
   const picker = (label: string, value: string, options: string[], set: (value: string) => void): JSX.Element => (
     <select aria-label={label} value={value} onChange={(event) => set(event.currentTarget.value)}>
       {options.map((name) => (
@@ -30,8 +41,8 @@ export function PodPicker({ pods: { items, error }, children }: Props): JSX.Elem
       ))}
     </select>
   );
-  return (
-    <div class="streams">
+  const pickers = (
+    <>
       {picker(
         "Pod",
         pod.metadata.name,
@@ -39,9 +50,12 @@ export function PodPicker({ pods: { items, error }, children }: Props): JSX.Elem
         setPod,
       )}
       {picker("Container", container, containers, setContainer)}
-      <Fragment key={`${pod.metadata.uid} ${container}`}>
-        {children(`/k8s/api/v1${scope(pod.metadata.namespace ?? "")}/pods/${pod.metadata.name}`, container)}
-      </Fragment>
+    </>
+  );
+  const path = `/k8s/api/v1${scope(pod.metadata.namespace ?? "")}/pods/${pod.metadata.name}`;
+  return (
+    <div class="streams" key={`${pod.metadata.uid} ${container}`}>
+      {children({ path, container, pickers })}
     </div>
   );
 }

@@ -6,9 +6,14 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { socket } from "../../api";
 import { Empty } from "../../components/states";
 import { nonce } from "../../nonce";
+import type { Stream } from "./pod-picker";
 
 /** The channels of Kubernetes' streaming protocol. */
 const [STDIN, STATUS, RESIZE] = [0, 3, 4];
+
+/** Splits a command at the spaces that are not quoted. */
+const splitWords = (command: string): string[] =>
+  (command.match(/(?:"[^"]*"|'[^']*'|\S)+/g) ?? []).map((word) => word.replace(/"([^"]*)"|'([^']*)'/g, "$1$2"));
 
 /** xterm.js has no option for a nonce, and creates its style sheets while it opens. */
 function openWithNonce(terminal: Xterm, element: HTMLElement): void {
@@ -44,8 +49,10 @@ function attach(element: HTMLElement, url: string): () => void {
   openWithNonce(terminal, element);
   let typedAhead = "";
   terminal.onData((text) => (stream.readyState === WebSocket.CONNECTING ? (typedAhead += text) : write(STDIN, text)));
-  // Tab belongs to the shell, so this is the keyboard's way out.
-  terminal.attachCustomKeyEventHandler((event) => !(event.key === "Tab" && event.shiftKey));
+  // Tab belongs to the shell, so this is the keyboard's way out. The browser pastes on Ctrl+V.
+  terminal.attachCustomKeyEventHandler(
+    ({ key, shiftKey, ctrlKey }) => !((key === "Tab" && shiftKey) || (key === "v" && ctrlKey)),
+  );
   terminal.focus();
   let ending = "The connection was refused. The container must be running, and you need permission for pods/exec.";
   stream.binaryType = "arraybuffer";
@@ -74,7 +81,7 @@ function attach(element: HTMLElement, url: string): () => void {
 }
 
 /** The command is not in the URL, so that no link can run one. */
-export function Terminal({ path, container }: { path: string; container: string }): JSX.Element {
+export function Terminal({ path, container, pickers }: Stream): JSX.Element {
   const [run, setRun] = useState<{ words: string[] }>();
   const screen = useRef<HTMLDivElement>(null);
   useEffect(() => {
@@ -86,12 +93,15 @@ export function Terminal({ path, container }: { path: string; container: string 
   return (
     <>
       <form
+        class="controls"
         onSubmit={(event) => {
           event.preventDefault();
-          setRun({ words: String(new FormData(event.currentTarget).get("command")).split(" ").filter(Boolean) });
+          setRun({ words: splitWords(String(new FormData(event.currentTarget).get("command"))) });
         }}
       >
-        <input name="command" aria-label="Command" defaultValue="sh" required /> <button class="primary">Run</button>
+        {pickers}
+        <input name="command" aria-label="Command" defaultValue="sh" required />
+        <button class="primary">Run</button>
       </form>
       <div class="output">
         {run ? (

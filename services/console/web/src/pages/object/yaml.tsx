@@ -3,21 +3,42 @@ import { useState } from "preact/hooks";
 
 import { Review } from "../../components/review";
 import { Loading } from "../../components/states";
+import { useDraft } from "../../drafts";
+import { count } from "../../format";
 import { useModule } from "../../hooks";
 import type { Step } from "../../manifests";
 import { navigate } from "../../router";
-import { objectHref } from "../../session";
+import { apiPath, objectHref } from "../../session";
 import type { KubeObject } from "../../types";
-import type { Target } from "./target";
+import { Definitions } from "./facts";
+import { type Target, useIsAllowed } from "./target";
+
+function decode(base64: string): string {
+  const bytes = Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
+  try {
+    return new TextDecoder("utf-8", { fatal: true }).decode(bytes);
+  } catch {
+    return `(${count(bytes.length, "byte")} of binary data)`;
+  }
+}
+
+const DecodedValues = ({ secret }: { secret: KubeObject & { data?: Record<string, string> } }): JSX.Element => (
+  <div class="card decoded" role="group" aria-label="Decoded values" tabIndex={0}>
+    <Definitions entries={Object.entries(secret.data ?? {}).map(([key, value]) => [key, decode(value ?? "")])} />
+  </div>
+);
 
 export function Yaml({ target, object }: { target: Target; object: KubeObject }): JSX.Element {
   const editor = useModule(() => import("../../components/editor"));
   const manifests = useModule(() => import("../../manifests"));
   const [isRevealed, setRevealed] = useState(false);
-  const [draft, setDraft] = useState<{ base: KubeObject; text: string }>();
+  const [draft, setDraft] = useDraft<{ base: KubeObject; text: string }>(
+    apiPath(target.resource, target.namespace, target.name),
+  );
   const [isReviewing, setReviewing] = useState(false);
+  const mayEdit = useIsAllowed(target, "update");
   if (!editor || !manifests) return <Loading />;
-  const isHidden = manifests.isSecret(object) && !isRevealed;
+  const isHidden = manifests.isSecret(object) && !isRevealed && !draft;
   const plan = (base: KubeObject, text: string): Promise<Step[]> => {
     const [edited, other] = manifests.parse(text);
     if (!edited || other) throw new Error("The text must be one object.");
@@ -29,9 +50,11 @@ export function Yaml({ target, object }: { target: Target; object: KubeObject })
         {isHidden ? (
           <button onClick={() => setRevealed(true)}>Reveal the values</button>
         ) : !draft ? (
-          <button onClick={() => setDraft({ base: object, text: manifests.toYaml(manifests.desired(object)) })}>
-            Edit
-          </button>
+          mayEdit && (
+            <button onClick={() => setDraft({ base: object, text: manifests.toYaml(manifests.desired(object)) })}>
+              Edit
+            </button>
+          )
         ) : (
           <>
             <button class="primary" onClick={() => setReviewing(true)}>
@@ -41,6 +64,7 @@ export function Yaml({ target, object }: { target: Target; object: KubeObject })
           </>
         )}
       </p>
+      {manifests.isSecret(object) && !isHidden && <DecodedValues secret={object} />}
       <editor.Editor
         key={draft ? "draft" : "live"}
         text={draft?.text ?? manifests.toYaml(isHidden ? manifests.hideValues(object) : object)}
@@ -50,7 +74,10 @@ export function Yaml({ target, object }: { target: Target; object: KubeObject })
         <Review
           verb="Save"
           plan={() => plan(draft.base, draft.text)}
-          onDone={() => navigate(objectHref(target.resource, target.namespace, target.name))}
+          onDone={() => {
+            setDraft(undefined);
+            navigate(objectHref(target.resource, target.namespace, target.name));
+          }}
           onClose={() => setReviewing(false)}
         />
       )}
