@@ -33,7 +33,7 @@ fn a_reset_undoes_random_changes() -> anyhow::Result<()> {
 
 #[test]
 fn a_cluster_with_real_pods_is_reset_and_forked() -> anyhow::Result<()> {
-    pytest("test_real_cluster.py", Some(&Cluster::up(without_add_ons(""))?))
+    pytest("test_real_cluster.py", Some(&Cluster::up(without_add_ons("--set apiserver.enable-checkpoints=true"))?))
 }
 
 #[test]

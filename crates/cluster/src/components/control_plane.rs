@@ -110,7 +110,6 @@ pub(super) fn apiserver(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     b.flags(&[
         "--authorization-mode=Node,RBAC",
         "--enable-bootstrap-token-auth",
-        "--enable-checkpoints",
         "--kubelet-preferred-address-types=InternalIP,Hostname",
     ]);
     b.certificate_flags(KUBELET_CLIENT, Identity::apiserver_kubelet_client());
@@ -128,6 +127,8 @@ pub(super) fn apiserver(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     if b.machine.runs("recorder") {
         b.path("audit-policy-file", b.pki_file("audit-policy.yaml"));
         b.path("audit-webhook-config-file", b.pki_file("audit-webhook.kubeconfig"));
+        // A reset must be audited. Without the recorder, the API groups are also exactly those of Kubernetes.
+        b.flags(&["--enable-checkpoints"]);
         // Audit events are batched, so no request waits.
         b.flags(&[
             "--enable-change-feed",
