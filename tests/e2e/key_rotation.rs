@@ -91,7 +91,8 @@ fn a_host_and_its_node_get_new_keys_and_reject_the_old_ones() -> anyhow::Result<
     assert_eq!(kubectl("get secret password -o jsonpath={.data.a}")?.ok()?, "Yg==");
     assert_eq!(kubectl("get pods -o jsonpath={..containerID}")?.ok()?, containers);
     check_connectivity(&kubectl, &["node-1", "worker"])?;
-    assert_eq!(host.wait_until_healthy(0)?["warnings"], serde_json::json!([]));
+    let warnings: [String; 1] = serde_json::from_value(host.wait_until_healthy(0)?["warnings"].take())?;
+    assert!(warnings[0].contains("reset the cluster"), "{warnings:?}");
     assert!(!host.trireme("token list")?.ok()?.contains(&join_command.split(' ').nth(4).context("no token")?[..6]));
     Ok(())
 }
