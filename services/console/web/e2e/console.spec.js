@@ -195,8 +195,8 @@ test("typed text survives, and objects that need each other are applied with exa
   await button(page, "Review").click();
   await button(page.getByRole("dialog"), "Save").click();
   await expect(page.getByRole("dialog")).toBeHidden();
-  const stored = kubectl("get topic a -o json");
-  for (const field of ['"id": 1234567890123456789', '"blank": " \\n"', '"extra": 1']) expect(stored).toContain(field);
+  const stored = kubectl("get --raw /apis/example.com/v1/namespaces/default/topics/a");
+  for (const field of ['"id":1234567890123456789', '"blank":" \\n"', '"extra":1']) expect(stored).toContain(field);
 });
 
 test("logs open on the default container in seven tabs, with colors and earlier lines", async ({ page }) => {
