@@ -103,13 +103,15 @@ impl Nodes {
     fn is_unresponsive(&self, node: &Arc<Node>) -> bool {
         let name = node.key().name;
         let heartbeats = Heartbeats::of(node, self.renew_time(&name));
-        let since_heartbeat = self.monitor.lock().observe(node, heartbeats, self.clock.monotonic());
+        let mut monitor = self.monitor.lock();
+        let now = monitor.now();
+        let since_heartbeat = monitor.observe(node, heartbeats, now);
+        drop(monitor);
         let grace = health::grace_period(node, self.grace, self.startup_grace);
-        // One period after the grace period has ended, this node's next check is certain to be due.
-        if let Some(remaining) = (grace + self.period).checked_sub(since_heartbeat.unwrap_or_default())
-            && !test_clock::is_beating(node)
-        {
-            self.clock.stop_after(remaining.max(self.period));
+        // A test's clock must stop until the node is marked: a late heartbeat or a failed write takes another check. One
+        // period after the grace period has ended, that check is certain to be due.
+        if !test_clock::is_beating(node) && conditions::of_node(node, "Ready").is_none_or(|it| it.status != "Unknown") {
+            self.clock.stop_after(grace.saturating_sub(since_heartbeat.unwrap_or_default()) + self.period);
         }
         let Some(since_heartbeat) = since_heartbeat else {
             record_event(&self.events, node, "RegisteredNode", &format!("Registered Node {name} in Controller"));
@@ -126,7 +128,8 @@ impl Nodes {
             monitor.record_read_failure();
         }
         let renewed = lease?.and_then(|l| l.spec?.renew_time).map(|t| t.0);
-        Ok(monitor.confirm_unresponsive(node, Heartbeats::of(node, renewed), self.clock.monotonic()))
+        let now = monitor.now();
+        Ok(monitor.confirm_unresponsive(node, Heartbeats::of(node, renewed), now))
     }
 
     async fn mark_unknown(&self, node: Arc<Node>) -> Result<Arc<Node>, Error> {
@@ -146,8 +149,11 @@ impl Nodes {
 
     /// Updates taints and labels. Returns a requeue delay if a taint is rate-limited.
     async fn sync_labels_and_taints(&self, node: &Node) -> Result<Option<Duration>, Error> {
-        let (eviction, retry_after) =
-            self.monitor.lock().decide_eviction(node, || self.nodes.list(), self.clock.monotonic());
+        let (eviction, retry_after) = {
+            let mut monitor = self.monitor.lock();
+            let now = monitor.now();
+            monitor.decide_eviction(node, || self.nodes.list(), now)
+        };
         let mut patch = serde_json::Map::new();
         if let Some(taints) = taints::plan(node, eviction, self.clock.now_seconds()) {
             patch.insert("spec".to_owned(), json!({"taints": taints}));

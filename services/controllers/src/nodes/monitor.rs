@@ -58,6 +58,11 @@ impl Monitor {
         self.health.iter_mut().filter(|(name, _)| is_beating(name)).for_each(|(_, (health, _))| health.skip(skipped));
     }
 
+    /// The time as of the last [`Self::follow_clock`]. The clock itself may have been moved again since then.
+    pub(super) fn now(&self) -> Instant {
+        Instant::now() + self.clock_offset
+    }
+
     /// Returns the time since the node's last heartbeat, or `None` for a new node.
     pub(super) fn observe(&mut self, node: &Arc<Node>, heartbeats: Heartbeats, now: Instant) -> Option<Duration> {
         let before = self.last_check.replace(now);
