@@ -5,10 +5,12 @@ pub(crate) mod companion;
 pub(super) mod server;
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use serde::{Deserialize, Serialize};
+use tokio::net::TcpSocket;
 
 /// What runs beside the API server, and what it offers to tests.
 #[derive(Clone, Default, clap::Args, Serialize, Deserialize)]
@@ -99,21 +101,41 @@ impl Components {
     }
 }
 
-/// Distinct ports that are free at the moment.
-pub(super) fn free_ports<const N: usize>() -> io::Result<[u16; N]> {
-    let mut listeners = Vec::new();
-    let mut ports = [0; N];
-    for port in &mut ports {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        *port = listener.local_addr()?.port();
-        listeners.push(listener);
+/// A free port that stays reserved for a child process.
+///
+/// Its socket is bound but does not listen. The kernel then gives the port to no other connection and to nobody who binds
+/// port 0, while a server that sets `SO_REUSEADDR` can still listen on it.
+pub(super) struct Port {
+    pub(super) number: u16,
+    socket: TcpSocket,
+}
+
+impl Port {
+    pub(super) fn reserve() -> io::Result<Self> {
+        let socket = TcpSocket::new_v4()?;
+        socket.set_reuseaddr(true)?;
+        socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
+        Ok(Self { number: socket.local_addr()?.port(), socket })
     }
-    Ok(ports)
+
+    /// Keeps the reservation when this process becomes another.
+    pub(super) fn keep_across_exec(&self) -> io::Result<()> {
+        fcntl(&self.socket, FcntlArg::F_SETFD(FdFlag::empty()))?;
+        Ok(())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reserved_port_is_free_only_for_a_server_that_names_it() {
+        let port = Port::reserve().unwrap();
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port.number));
+        assert_eq!(TcpSocket::new_v4().unwrap().bind(address).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        std::net::TcpListener::bind(address).unwrap();
+    }
 
     #[test]
     fn nodes_add_the_controller_that_makes_them_schedulable() {

@@ -27,7 +27,7 @@ use tokio::{
 use trireme_inspect::access::{Api, ConnectionFlags};
 use trireme_pki::{CaName, Identity, Pki};
 
-use super::{Components, Endpoint, companion, free_ports};
+use super::{Components, Endpoint, Port, companion};
 use crate::{dev::objects, ui::terminal};
 
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -67,7 +67,8 @@ impl Server {
     /// Starts everything, and returns a client once Pods can be created and scheduled. `flags` are the API server's.
     pub(in crate::dev) async fn start(&mut self, components: &Components, flags: &[String]) -> anyhow::Result<Api> {
         let pki = Pki::open(&self.path("pki"))?;
-        let [store, peer, https, resources] = free_ports()?;
+        let ports = [Port::reserve()?, Port::reserve()?, Port::reserve()?, Port::reserve()?];
+        let [store, peer, https, resources] = ports.each_ref().map(|port| port.number);
         let file = |flag: &str, path: &Path| format!("--{flag}={}", path.display());
         let store_url = format!("https://127.0.0.1:{store}");
         let store_ca = pki.ca_file(CaName::Store);

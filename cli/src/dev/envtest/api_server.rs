@@ -18,7 +18,7 @@ use trireme_machine::multicall;
 
 use super::COMPONENTS_FILE;
 use crate::{
-    dev::control_plane::{Components, Endpoint, companion, free_ports},
+    dev::control_plane::{Components, Endpoint, Port, companion},
     ui::terminal,
 };
 
@@ -44,10 +44,11 @@ fn start(file: &Path, arguments: &[OsString]) -> anyhow::Result<()> {
         server.arg("--endpoint-reconciler-type=none");
     }
     server.args(arguments);
+    let reserved = Port::reserve()?;
     if !components.is_empty() {
         let (tokens, kubeconfig) = write_credentials(arguments)?;
         let chosen = flag(arguments, "resources-port").and_then(|port| port.parse().ok()).filter(|port| *port != 0);
-        let port = chosen.map_or_else(|| free_ports().map(|[port]| port), Ok)?;
+        let port = chosen.unwrap_or(reserved.number);
         server.arg(format!("--resources-port={port}")).arg("--token-auth-file").arg(tokens);
         let serving =
             flag(arguments, "tls-cert-file").map_or_else(|| kubeconfig.with_file_name("apiserver.crt"), PathBuf::from);
@@ -59,6 +60,7 @@ fn start(file: &Path, arguments: &[OsString]) -> anyhow::Result<()> {
         for command in components.commands(&endpoint) {
             companion::command(Some(&kubeconfig), &command)?.spawn()?;
         }
+        reserved.keep_across_exec()?;
     }
     Err(server.exec().into())
 }
