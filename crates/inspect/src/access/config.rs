@@ -20,14 +20,16 @@ const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount
 
 /// The kubeconfig entries in use.
 struct Selection {
+    /// The cluster's name; empty if it has no entry.
+    name: String,
     cluster: Section,
     user: Section,
     namespace: Option<String>,
 }
 
-/// Loads the kubeconfig, applies the flags and obtains credentials.
-pub(super) fn resolve(flags: &ConnectionFlags) -> anyhow::Result<(kube::Config, Option<Proxy>)> {
-    let Selection { cluster, user, namespace } = select(&Kubeconfig::load(flags.kubeconfig.as_deref())?, flags)?;
+/// Loads the kubeconfig, applies the flags and obtains credentials. Also returns the cluster's name.
+pub(super) fn resolve(flags: &ConnectionFlags) -> anyhow::Result<(kube::Config, Option<Proxy>, String)> {
+    let Selection { name, cluster, user, namespace } = select(&Kubeconfig::load(flags.kubeconfig.as_deref())?, flags)?;
     let server = flags.server.as_ref().map(Uri::to_string).or(cluster.text("server")?);
     let mut config = kube::Config::new(server_url(&server.context("the cluster has no server")?)?);
     if let Some(namespace) = non_empty(flags.namespace.as_deref()).or(namespace) {
@@ -54,7 +56,7 @@ pub(super) fn resolve(flags: &ConnectionFlags) -> anyhow::Result<(kube::Config, 
     config.auth_info = credentials.into_auth_info()?;
     set_impersonation(&mut config.auth_info, &user, flags)?;
     let proxy = Proxy::select(cluster.text("proxy-url")?, &config.cluster_url, env_var)?;
-    Ok((config, proxy))
+    Ok((config, proxy, if flags.server.is_some() { String::new() } else { name }))
 }
 
 /// An empty flag counts as absent.
@@ -85,7 +87,8 @@ fn select(file: &Kubeconfig, flags: &ConnectionFlags) -> anyhow::Result<Selectio
         (None, Some(name)) => required("cluster", &file.clusters, &name)?,
         (None, None) => return in_cluster(user, namespace),
     };
-    Ok(Selection { cluster, user: user.unwrap_or_default(), namespace })
+    let name = non_empty(flags.cluster.as_deref()).or(context.text("cluster")?).unwrap_or_default();
+    Ok(Selection { name, cluster, user: user.unwrap_or_default(), namespace })
 }
 
 /// Falls back to the in-cluster configuration when no cluster is configured.
@@ -99,6 +102,7 @@ fn in_cluster(user: Option<Section>, namespace: Option<String>) -> anyhow::Resul
     let mounted_namespace =
         || non_empty(std::fs::read_to_string(directory.join("namespace")).ok().as_deref().map(str::trim));
     Ok(Selection {
+        name: String::new(),
         cluster: Section::new(cluster, directory)?,
         user: user.map_or_else(|| Section::new(json!({"tokenFile": "token"}), directory), Ok)?,
         namespace: namespace.or_else(|| env_var("POD_NAMESPACE")).or_else(mounted_namespace),

@@ -14,13 +14,16 @@ use super::{Api, config};
 pub struct Identity {
     user: AuthInfo,
     namespace: String,
+    #[serde(default)]
+    cluster_name: String,
 }
 
 impl Api {
     /// The credentials of this client, after its files have been read and its plugin has run.
     #[must_use]
     pub fn identity(&self) -> Identity {
-        Identity { user: self.config.auth_info.clone(), namespace: self.namespace.clone() }
+        let cluster_name = self.cluster_name().to_owned();
+        Identity { user: self.config.auth_info.clone(), namespace: self.namespace.clone(), cluster_name }
     }
 
     /// The CAs that the kubeconfig names.
@@ -43,7 +46,8 @@ impl Api {
             config.default_namespace = identity.namespace;
             Ok(config)
         };
-        Self::new(resolve().map_err(|error| Outcome::Unusable(format!("{error:#}")))?, None)
+        let api = Self::new(resolve().map_err(|error| Outcome::Unusable(format!("{error:#}")))?, None)?;
+        Ok(Self { cluster_name: identity.cluster_name, ..api })
     }
 }
 

@@ -45,6 +45,7 @@ pub struct Api {
     /// `--request-timeout`, which overrides `timeout`.
     chosen_timeout: Option<Duration>,
     filter: Option<Arc<Filter>>,
+    cluster_name: String,
     /// The API server's URL.
     pub server: http::Uri,
     /// The default namespace.
@@ -85,8 +86,8 @@ impl Api {
         let flags = options.clone();
         // A credential plugin may wait for the user.
         let resolved = tasks::blocking(move || config::resolve(&flags)).await.unwrap_or_else(|e| Err(e.into()));
-        let (config, proxy) = resolved.map_err(|e| Outcome::Unusable(format!("{e:#}")))?;
-        Ok(Self { chosen_timeout: options.request_timeout, ..Self::new(config, proxy)? })
+        let (config, proxy, cluster_name) = resolved.map_err(|e| Outcome::Unusable(format!("{e:#}")))?;
+        Ok(Self { chosen_timeout: options.request_timeout, cluster_name, ..Self::new(config, proxy)? })
     }
 
     fn new(config: kube::Config, proxy: Option<proxy::Proxy>) -> Result<Self, Outcome> {
@@ -97,6 +98,7 @@ impl Api {
             timeout: TIMEOUT,
             chosen_timeout: None,
             filter: None,
+            cluster_name: String::new(),
             server: config.cluster_url.clone(),
             namespace: config.default_namespace.clone(),
             expired_credential: expiry::expired_credential(&config.auth_info, Timestamp::now()),
@@ -137,6 +139,13 @@ impl Api {
         })
     }
 
+    /// The cluster's name in the kubeconfig, or else the API server's host and port.
+    #[must_use]
+    pub fn cluster_name(&self) -> &str {
+        let host = self.server.authority().and_then(|it| it.as_str().rsplit('@').next()).unwrap_or_default();
+        if self.cluster_name.is_empty() { host } else { &self.cluster_name }
+    }
+
     /// Sets the default timeout of later requests.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
@@ -153,6 +162,7 @@ impl Api {
             timeout: self.timeout,
             chosen_timeout: self.chosen_timeout,
             filter: Some(Arc::new(filter)),
+            cluster_name: self.cluster_name.clone(),
             server: self.server.clone(),
             namespace: self.namespace.clone(),
             expired_credential: self.expired_credential.clone(),
