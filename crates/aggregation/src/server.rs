@@ -6,15 +6,18 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Limited, StreamBody};
+use hyper::body::Frame;
 use hyper::server::conn::http1;
-use hyper_util::rt::TokioTimer;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use serde::Serialize;
 use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 use tracing::{Instrument as _, Span};
 use trireme_client::Client;
 use trireme_machinery::gvk::GroupResource;
@@ -51,11 +54,13 @@ pub struct Request<'a> {
     body: hyper::body::Incoming,
 }
 
-/// A complete response.
+/// A response.
 pub struct Response {
     code: u16,
     content_type: &'static str,
     body: Bytes,
+    /// The parts of a body that are not known yet.
+    rest: Option<mpsc::Receiver<Bytes>>,
 }
 
 /// A bound port.
@@ -82,25 +87,41 @@ impl Response {
     /// # Errors
     /// The value cannot be serialized.
     pub fn json(value: &impl Serialize) -> Result<Self, Status> {
-        Ok(Self { code: 200, content_type: JSON, body: serde_json::to_vec(value).map_err(Status::internal)?.into() })
+        Ok(Self {
+            code: 200,
+            content_type: JSON,
+            body: serde_json::to_vec(value).map_err(Status::internal)?.into(),
+            rest: None,
+        })
+    }
+
+    /// A successful response of JSON that is sent part by part, as a watch is. It ends when the sender is dropped.
+    #[must_use]
+    pub fn stream(parts: mpsc::Receiver<Bytes>) -> Self {
+        Self { code: 200, content_type: JSON, body: Bytes::new(), rest: Some(parts) }
     }
 
     /// A successful response in another format.
     #[must_use]
     pub fn bytes(content_type: &'static str, body: Vec<u8>) -> Self {
-        Self { code: 200, content_type, body: body.into() }
+        Self { code: 200, content_type, body: body.into(), rest: None }
     }
 }
 
 impl From<Status> for Response {
     fn from(status: Status) -> Self {
-        Self { code: status.code, content_type: JSON, body: serde_json::to_vec(&status).unwrap_or_default().into() }
+        Self {
+            code: status.code,
+            content_type: JSON,
+            body: serde_json::to_vec(&status).unwrap_or_default().into(),
+            rest: None,
+        }
     }
 }
 
 impl From<EndpointResponse> for Response {
     fn from(response: EndpointResponse) -> Self {
-        Self { code: response.status, content_type: response.content_type, body: response.body.into() }
+        Self { code: response.status, content_type: response.content_type, body: response.body.into(), rest: None }
     }
 }
 
@@ -163,24 +184,30 @@ pub fn method_not_allowed() -> Status {
 async fn serve_connection<H: Handler>(connection: Connection, handler: Arc<H>) {
     let chain = connection.info().chain.clone();
     let (handler, chain) = (&*handler, chain.as_slice());
-    let handler: connect::Handler<'_> = Box::new(move |request| {
+    let service = service_fn(move |request: http::Request<hyper::body::Incoming>| {
         let (head, body) = request.into_parts();
         let span = server_span(H::SPAN, &head);
-        Box::pin(respond(handler, Request { head, peer_certificates: chain, body }).instrument(span))
+        respond(handler, Request { head, peer_certificates: chain, body }).instrument(span).never_error()
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
-    if let Err(error) = connect::serve(Box::new(connection), &http, handler).await {
+    if let Err(error) = http.serve_connection(TokioIo::new(connection), service).await {
         tracing::debug!(%error, "connection failed");
     }
 }
 
-async fn respond<H: Handler>(handler: &H, request: Request<'_>) -> http::Response<Full<Bytes>> {
-    let Response { code, content_type, body } = handler.handle(request).await.unwrap_or_else(Response::from);
+async fn respond<H: Handler>(handler: &H, request: Request<'_>) -> http::Response<connect::Body> {
+    let Response { code, content_type, body, rest } = handler.handle(request).await.unwrap_or_else(Response::from);
     let code = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     Span::current().attribute(HTTP_STATUS, i64::from(code.as_u16()));
     metrics::counter!(H::REQUESTS_METRIC, "code" => code.as_str().to_owned()).increment(1);
-    let mut response = http::Response::new(Full::from(body));
+    let mut response = http::Response::new(match rest {
+        Some(mut parts) => {
+            let parts = futures::stream::poll_fn(move |context| parts.poll_recv(context));
+            StreamBody::new(parts.map(|part| Ok(Frame::data(part)))).boxed_unsync()
+        }
+        None => connect::full_body(body),
+    });
     *response.status_mut() = code;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use actix::{
     Actor, ActorFutureExt as _, AsyncContext as _, AtomicResponse, Context, Handler, Message, WrapFuture as _,
 };
+use tokio::sync::watch;
 use trireme_service::actor::{self, Address, Limits};
 use trireme_service::health::Flag;
 
@@ -18,7 +19,7 @@ use crate::writer::{Append, Writer};
 
 /// Changes accumulate for this long, so that they are committed in large batches. Queries do not wait for it.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval after a sync that found no changes.
+/// The interval after a sync that found no changes, unless the timeline is watched.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the cursor is committed when only heartbeats move it, in microseconds.
 const IDLE_COMMIT_INTERVAL_MICROS: i64 = 10_000_000;
@@ -29,6 +30,8 @@ pub(crate) struct Pipeline {
     pub(crate) feed: Feed,
     pub(crate) db: Db,
     pub(crate) writer: Address<Writer>,
+    /// The `seq` of the latest row, for the watches of the timeline.
+    pub(crate) latest: watch::Sender<i64>,
 }
 
 /// The readiness checks that a sync determines.
@@ -57,8 +60,9 @@ impl Follower {
     }
 
     fn poll(&mut self, context: &mut Context<Self>) {
-        context.wait(self.sync().map(|recorded, _, context: &mut Context<Self>| {
-            context.run_later(if recorded == Some(0) { IDLE_POLL_INTERVAL } else { POLL_INTERVAL }, Self::poll);
+        context.wait(self.sync().map(|recorded, this: &mut Self, context: &mut Context<Self>| {
+            let is_idle = recorded == Some(0) && this.pipeline.latest.is_closed();
+            context.run_later(if is_idle { IDLE_POLL_INTERVAL } else { POLL_INTERVAL }, Self::poll);
         }));
     }
 
@@ -145,6 +149,8 @@ impl Pipeline {
     }
 
     pub(crate) async fn append(&self, cursor: Cursor, batch: Batch) -> Result<Cursor, Error> {
-        self.writer.send(Append { cursor, batch }).await?
+        let cursor = self.writer.send(Append { cursor, batch }).await??;
+        self.latest.send_if_modified(|latest| std::mem::replace(latest, cursor.next_seq - 1) != *latest);
+        Ok(cursor)
     }
 }

@@ -56,10 +56,12 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         let retention =
             Retention { age: args.retention, bytes: args.retention_size, span_bytes: args.span_retention_size };
         let writer = Writer::start(db.clone(), retention);
-        let pipeline = Pipeline { feed: Feed(client.clone()), db: db.clone(), writer: writer.clone() };
+        let latest = tokio::sync::watch::Sender::new(0);
+        let pipeline =
+            Pipeline { feed: Feed(client.clone()), db: db.clone(), writer: writer.clone(), latest: latest.clone() };
         let follower = Follower::start(pipeline, checks);
         let (jaeger_url, stores_spans) = (args.jaeger_url, retention.span_bytes > 0);
-        let api = Api { client, front_proxy, client_ca, jaeger_url, stores_spans, db, follower, writer };
+        let api = Api { client, front_proxy, client_ca, jaeger_url, stores_spans, db, follower, writer, latest };
         tracing::info!(endpoint = %listener.endpoint(), "serving {}", API_GROUP.name);
         // The APIService outlives this process: it does not affect discovery, and shows `trireme why` that a recorder
         // is expected.

@@ -8,7 +8,7 @@ mod traces;
 use http::Method;
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use trireme_aggregation::{
     Access, ApiGroup, FrontProxy, Handler, Request, ResourceAccess, Response, authorize, method_not_allowed,
 };
@@ -47,6 +47,7 @@ pub(crate) struct Api {
     pub(crate) db: Db,
     pub(crate) follower: Address<Follower>,
     pub(crate) writer: Address<Writer>,
+    pub(crate) latest: watch::Sender<i64>,
 }
 
 /// A response body with its `kind` and `apiVersion`.
@@ -83,6 +84,7 @@ impl Api {
             Route::History(query) => respond("History", self.history(&caller, &query).await?),
             Route::Trace(id) => respond("Trace", self.trace(&caller, &id).await?),
             Route::Timeline(query) => respond("Timeline", self.timeline(&caller, &query).await?),
+            Route::TimelineWatch => timeline::watch(&self.latest),
             Route::Spans => self.receive_spans(request).await,
             Route::AuditLog(filter) => respond("AuditLog", self.audit_log(&caller, &filter).await?),
         }
@@ -128,11 +130,16 @@ impl Api {
     }
 }
 
+fn typed<T>(kind: &'static str, content: T) -> Typed<T> {
+    Typed { kind, api_version: format!("{GROUP}/{VERSION}"), content }
+}
+
 fn respond(kind: &'static str, content: impl Serialize) -> Result<Response, Status> {
-    Response::json(&Typed { kind, api_version: format!("{GROUP}/{VERSION}"), content })
+    Response::json(&typed(kind, content))
 }
 
 /// Nothing can be listed or deleted, so backup tools, garbage collection and namespace deletion skip the group.
+/// The watch of the timeline is not announced either, since an informer would list first.
 fn resources() -> Value {
     json!([
         {"name": AUDIT_LOGS, "singularName": "auditlog", "namespaced": true, "kind": "AuditLog", "verbs": ["get"]},

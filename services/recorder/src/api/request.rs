@@ -26,6 +26,7 @@ pub(super) enum Route {
     History(HistoryQuery),
     AuditLog(AuditFilter),
     Timeline(TimelineQuery),
+    TimelineWatch,
     Trace(String),
     /// An OTLP export.
     Spans,
@@ -77,6 +78,9 @@ impl Route {
                 before: parse_param(request, "continue")?,
                 limit: limit(request, MAX_CHANGES)?,
             })),
+            [TIMELINES] if matches!(query_param(request, "watch").as_deref(), Some("1" | "true")) => {
+                Ok(Self::TimelineWatch)
+            }
             [TRACES, id] if namespace.is_none() => match hex::decode(id) {
                 Ok(bytes) if bytes.len() == 16 => Ok(Self::Trace(hex::encode(bytes))),
                 _ => Err(Status::bad_request("a trace ID has 32 hexadecimal digits")),

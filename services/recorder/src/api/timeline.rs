@@ -1,7 +1,11 @@
 //! Serves the recent changes and Events of the resources that the caller may list.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use serde_json::json;
+use tokio::sync::{mpsc, watch};
+use trireme_aggregation::Response;
 use trireme_history::Timeline;
 use trireme_machinery::status::Status;
 use trireme_service::access::Caller;
@@ -9,7 +13,7 @@ use trireme_service::tasks;
 
 use super::history::to_change;
 use super::request::TimelineQuery;
-use super::{Api, MAX_SUBJECTS, READS};
+use super::{Api, MAX_SUBJECTS, READS, typed};
 use crate::db::{self, ChangeFilter, EVENTS, Key};
 use crate::traces::visibility::Subject;
 
@@ -18,6 +22,35 @@ const WINDOW: i64 = 20_000;
 const MAX_CANDIDATES: usize = 1000;
 /// A page ends when its diffs are larger.
 const MAX_DIFF_BYTES: usize = 4 << 20;
+const MAX_WATCHES: usize = 1000;
+const WATCH_TIMEOUT: Duration = Duration::from_mins(30);
+
+/// Sends a Timeline without entries at once, and again whenever `latest` changes. The client then gets the entries, so
+/// each read is authorized anew.
+pub(super) fn watch(latest: &watch::Sender<i64>) -> Result<Response, Status> {
+    if latest.receiver_count() >= MAX_WATCHES {
+        return Err(Status::too_many_requests(format!("the timeline has {MAX_WATCHES} watches already"), 10));
+    }
+    let mut latest = latest.subscribe();
+    let (sender, receiver) = mpsc::channel(1);
+    tasks::detach(async move {
+        let announce = async {
+            loop {
+                let mut timeline = Timeline::default();
+                timeline.latest = *latest.borrow_and_update();
+                let event = json!({"type": "MODIFIED", "object": typed("Timeline", timeline)});
+                if sender.send(format!("{event}\n").into()).await.is_err() || latest.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            _ = tokio::time::timeout(WATCH_TIMEOUT, announce) => {}
+            () = sender.closed() => {}
+        }
+    });
+    Ok(Response::stream(receiver))
+}
 
 impl Api {
     pub(super) async fn timeline(&self, caller: &Caller, query: &TimelineQuery) -> Result<Timeline, Status> {
