@@ -33,7 +33,8 @@ pub struct Relation {
 }
 
 fn vertex(object: &Object) -> Vertex {
-    let state = if object.kind() == "Pod" && !object.is_ready() { "unready" } else { "" };
+    let is_healthy = object.kind() != "Pod" || object.is_ready() || object.text("/status/phase") == "Succeeded";
+    let state = if is_healthy { "" } else { "unready" };
     Vertex { state, ..named(object.kind(), object.namespace(), object.name()) }
 }
 
