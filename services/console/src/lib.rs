@@ -8,6 +8,7 @@
 //! | [`login`] | how `trireme console` hands a user's credentials to a console that is running |
 //! | `assets` | the embedded files |
 //! | `proxy` | Kubernetes' API, with its streams |
+//! | `streams` | a page's watches and logs, on one WebSocket |
 //! | `inspect` | diagnoses and traces, from `trireme-inspect` |
 //!
 //! Invariants:
@@ -24,6 +25,7 @@ mod response;
 mod run;
 mod server;
 mod sessions;
+mod streams;
 
 pub use run::main;
 pub use server::Console;

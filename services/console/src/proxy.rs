@@ -18,6 +18,7 @@ use crate::sessions::Session;
 pub(crate) const SESSION_PROTOCOL: &str = "trireme.session.";
 const TABLE_PROTOCOL: &str = "trireme.table";
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
+pub(crate) const USER_AGENT: &str = "trireme-console";
 /// The API server's limit.
 const MAX_BODY_BYTES: usize = 3 << 20;
 /// A request with a body, which is buffered, counts as this many.
@@ -82,7 +83,7 @@ pub(crate) async fn forward(session: &Session, path: &str, mut request: Request)
 
 fn request_headers(received: &HeaderMap) -> HeaderMap {
     let mut headers = select(received, &REQUEST_HEADERS);
-    headers.insert(header::USER_AGENT, HeaderValue::from_static("trireme-console"));
+    headers.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
     if protocols(received).any(|name| name == TABLE_PROTOCOL) {
         headers.insert(header::ACCEPT, HeaderValue::from_static(TABLE));
     }

@@ -25,7 +25,7 @@ use trireme_telemetry::{Kind, Parent, span};
 use crate::login::{self, Receiver};
 use crate::response::{self, Request, Response, upstream_error};
 use crate::sessions::{CreateLink, End, Find, Redeem, Session, Sessions};
-use crate::{assets, guard, inspect, proxy};
+use crate::{assets, guard, inspect, proxy, streams};
 
 const MAX_CONNECTIONS: usize = 1024;
 /// For a request's head, and between requests.
@@ -129,8 +129,9 @@ impl Console {
             (&Method::GET, "console", "session") => {
                 let session = self.authenticate(&request).await?;
                 let Session { user, api, .. } = &*session;
-                Ok(response::json(&json!({"user": user, "namespace": api.namespace})))
+                Ok(response::json(&json!({"user": user, "namespace": api.namespace, "cluster": api.cluster_name()})))
             }
+            (&Method::GET, "console", "streams") => streams::accept(self.authenticate(&request).await?, request),
             (&Method::GET, "console", route) => {
                 let session = self.authenticate(&request).await?;
                 let span =

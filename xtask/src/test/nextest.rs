@@ -29,6 +29,7 @@ pub(super) const SLOW: &str = "(test(=bad_input::long_lists_are_validated_quickl
     or test(=addons::ingress::traefik_serves_an_ingress_and_an_http_route) \
     or test(=addons::ingress::the_compose_profiles_script_installs_the_same) \
     or test(=addons::tilt::tilt_builds_deploys_and_updates_an_application) \
+    or test(=console::the_console_works_on_kubernetes) \
     or test(=dual_stack::an_ipv6_cluster_serves_only_that_family) \
     or test(=replacements::nodes_without_the_built_in_network_use_the_standard_directories) \
     or test(=test_clusters::exploring_finds_each_planted_bug_and_no_other) \

@@ -21,7 +21,7 @@ pub(super) enum Suite {
     Lint,
     /// ruff and mypy.
     Python,
-    /// tsc, ESLint and Prettier on the console (Node.js).
+    /// tsc, ESLint, Prettier and the unit tests of the console's browser code (Node.js).
     Web,
     /// actionlint, and the linters for shell and Go.
     Workflows,

@@ -4,55 +4,12 @@ import { readFileSync } from "node:fs";
 import { env } from "node:process";
 import { URL } from "node:url";
 
-import AxeBuilder from "@axe-core/playwright";
-import { expect, test as base } from "@playwright/test";
+import { expect } from "@playwright/test";
 
 import { kubectl, loginLink, trireme } from "./cluster.js";
+import { button, expectAccessible, link, region, signIn, test, WEB, write } from "./support.js";
 
-const WEB = readFileSync(new URL("../../../../examples/web.yaml", import.meta.url), "utf8");
 const MARKUP = "<img src=x onerror=alert(1)>";
-
-/** A test fails on an exception, a violation of the security policy, or a request to another host. */
-const test = base.extend({
-  page: async ({ page }, run) => {
-    const problems = [];
-    page.on("pageerror", (error) => problems.push(error.stack));
-    page.on("console", (message) => /Content Security Policy/.test(message.text()) && problems.push(message.text()));
-    page.on("request", (request) => new URL(request.url()).hostname === "127.0.0.1" || problems.push(request.url()));
-    await run(page);
-    expect(problems).toEqual([]);
-  },
-});
-
-/** Returns a function that opens a path. */
-async function signIn(page, link = loginLink()) {
-  await page.goto(link);
-  await expect(button(page, "Sign out")).toBeVisible();
-  return (path) => page.goto(new URL(path, link).href);
-}
-
-const button = (scope, name) => scope.getByRole("button", { name, exact: true });
-const link = (scope, name) => scope.getByRole("link", { name, exact: true });
-const region = (page, name) => page.getByRole("region", { name, exact: true });
-
-async function expectAccessible(page, colorScheme = "light") {
-  await page.emulateMedia({ colorScheme });
-  const { violations } = await new AxeBuilder({ page }).analyze();
-  const serious = violations.filter(({ impact }) => ["serious", "critical"].includes(impact));
-  expect(serious.map(({ id, nodes }) => [id, nodes[0].html, nodes[0].failureSummary])).toEqual([]);
-}
-
-async function write(page, text, verb) {
-  await page.context().grantPermissions(["clipboard-write"]);
-  await page.evaluate((text) => globalThis.navigator.clipboard.writeText(text), text);
-  await page.getByRole("textbox", { name: "YAML" }).press("ControlOrMeta+a");
-  await page.keyboard.press("ControlOrMeta+v");
-  await button(page, "Review").click();
-  await expect(button(page.getByRole("dialog"), verb)).toBeEnabled();
-  const diff = await page.getByRole("dialog").innerText();
-  await button(page.getByRole("dialog"), verb).click();
-  return diff;
-}
 
 test("an apply is followed, broken and reverted", async ({ page }) => {
   const open = await signIn(page);
@@ -134,6 +91,11 @@ test("names and logs stay text, a command runs, and Secrets are hidden", async (
   await page.keyboard.type("ping\n");
   await expect(page.locator(".xterm-rows")).toContainText(/ping\s*ping/);
   await expectAccessible(page);
+  await link(page, "Logs").click();
+  await link(page, "Terminal").click();
+  await page.locator(".xterm").click();
+  await page.keyboard.type("pong\n");
+  await expect(page.locator(".xterm-rows")).toContainText(/ping\s*pong\s*pong/);
 
   await open("/resources/secrets/key?ns=default&tab=yaml");
   await expect(page.getByRole("main")).toContainText("key: (hidden)");
@@ -190,13 +152,15 @@ test("typed text survives, and objects that need each other are applied with exa
   await button(page, "Edit").click();
   await editor.press("ControlOrMeta+End");
   await page.keyboard.type("extra: 1");
+  kubectl("label topic a meanwhile=1");
   await link(page, "History").click();
   await link(page, "YAML").click();
   await button(page, "Review").click();
   await button(page.getByRole("dialog"), "Save").click();
   await expect(page.getByRole("dialog")).toBeHidden();
   const stored = kubectl("get --raw /apis/example.com/v1/namespaces/default/topics/a");
-  for (const field of ['"id":1234567890123456789', '"blank":" \\n"', '"extra":1']) expect(stored).toContain(field);
+  for (const field of ['"id":1234567890123456789', '"blank":" \\n"', '"extra":1', '"meanwhile":"1"'])
+    expect(stored).toContain(field);
 });
 
 test("logs open on the default container in seven tabs, with colors and earlier lines", async ({ page }) => {
@@ -223,6 +187,90 @@ test("logs open on the default container in seven tabs, with colors and earlier 
   const download = page.waitForEvent("download");
   await button(page, "Download").click();
   expect(readFileSync(await (await download).path(), "utf8")).toMatch(/^early\n/);
+});
+
+test("a workload's logs are merged on one connection, and outlive a Pod", async ({ page }) => {
+  kubectl("create deployment pair --image=trireme.local/echo:1 --replicas=2");
+  kubectl("rollout status deployment/pair");
+  const open = await signIn(page);
+  await expect(region(page, "Nodes")).toContainText("pair-");
+  const pods = kubectl("get pods -l app=pair -o jsonpath={.items[*].metadata.name}").split(" ");
+  const sockets = [];
+  page.on("websocket", (socket) => sockets.push(socket));
+  await open("/resources/deployments.apps/pair?ns=default&tab=logs");
+  [0, 1, 0].forEach((pod, number) => kubectl(`exec ${pods[pod]} -- /echo get 127.0.0.1:8080/n${number}`));
+  const merged = new RegExp(`${pods[0]} .*/n0.*\\n${pods[1]} .*/n1.*\\n${pods[0]} .*/n2`);
+  await expect.poll(() => page.getByRole("log").innerText()).toMatch(merged);
+  kubectl(`delete pod ${pods[1]}`);
+  await expect(page.getByLabel("Pod", { exact: true })).not.toContainText(pods[1]);
+  expect(await page.getByRole("log").innerText()).toMatch(merged);
+  expect(sockets).toHaveLength(1);
+
+  await link(page, "Terminal").click();
+  await button(page, "Run").click();
+  await expect(page.locator(".xterm-rows")).toContainText("A debug container brings its own shell");
+  await button(page, "Debug container").click();
+  await page.getByLabel("Image").fill("trireme.local/echo:1");
+  await button(page, "Add").click();
+  await expect(page.getByRole("main")).toContainText(/Running in debugger-/);
+  kubectl("delete deployment pair --wait=false");
+});
+
+test("a finding is reverted or remedied, and the search finds its object", async ({ page }) => {
+  kubectl("create namespace fixes");
+  kubectl("apply -n fixes -f -", WEB);
+  kubectl("rollout status -n fixes deployment/web");
+  kubectl("set resources -n fixes deployment/web --requests=cpu=640");
+  kubectl("label -n fixes deployment/web later=kept");
+  const open = await signIn(page);
+  await page.keyboard.press("Control+k");
+  await page.getByRole("combobox", { name: "Name, kind or namespace" }).pressSequentially("deploy web fixes");
+  await expect(page.getByRole("option", { name: "web Deployment in fixes", selected: true })).toBeVisible();
+  await expectAccessible(page);
+  await page.keyboard.press("Enter");
+  await button(region(page, "Diagnosis"), "Revert this change").click();
+  await button(page.getByRole("dialog"), "Revert").click();
+  await expect(region(page, "Diagnosis")).toContainText("No fault was found");
+  expect(kubectl("get -n fixes deployment/web -o yaml")).toMatch(/later: kept/);
+
+  kubectl('patch -n fixes service/web -p {"spec":{"selector":{"app":"wbe"}}}');
+  await open("/resources/services/web?ns=fixes");
+  await button(page, "Apply the remedy").click();
+  await expect(page.locator(".diff .added")).toHaveText(/app: web/);
+  await button(page.getByRole("dialog"), "Apply").click();
+  await expect(region(page, "Diagnosis")).toContainText("No fault was found");
+
+  await open("/apply?ns=fixes");
+  await write(page, WEB, "Apply");
+  await expect(page.getByRole("dialog")).toBeHidden();
+
+  kubectl("run crash -n fixes --image=trireme.local/echo:1 --env=ECHO_EXIT=3");
+  await open("/resources/pods/crash?ns=fixes");
+  await link(page, "Open the previous log").click();
+  await expect(page.getByLabel("Previous run")).toBeChecked();
+  kubectl("delete namespace fixes --wait=false");
+  await open("/timeline?q=namespaces");
+  await expect(page.getByRole("listitem").filter({ hasText: "Namespace fixes" }).getByText("Deleting")).toBeVisible();
+});
+
+test("the timeline is watched, and resets to a checkpoint", async ({ page }) => {
+  const open = await signIn(page);
+  await open("/timeline?ns=default&q=configmaps");
+  await button(page, "Take a checkpoint").click();
+  await page.getByLabel("Name", { exact: true }).fill("before");
+  await page.keyboard.press("Enter");
+  await expect(button(page, "Reset to it")).toBeEnabled();
+  kubectl("create configmap afterwards");
+  await expect(link(page, "ConfigMap default/afterwards")).toBeVisible();
+  await button(page, "Reset to it").click();
+  await expect(page.locator(".diff .removed", { hasText: "configmaps default/afterwards" })).toBeVisible();
+  await button(page.getByRole("dialog"), "Reset").click();
+  await expect(link(page, "ConfigMap default/afterwards")).toHaveCount(2);
+  const watch = "/apis/history.trireme.dev/v1/namespaces/default/timelines?watch=1";
+  const watcher = spawn(env.KUBECTL ?? "kubectl", ["get", "--raw", watch, "--as", "ann"]);
+  const [event] = await once(watcher.stdout, "data");
+  watcher.kill();
+  expect(JSON.parse(String(event).split("\n")[0]).object).toMatchObject({ kind: "Timeline", entries: [] });
 });
 
 test("no page is wider than a phone", async ({ page }) => {

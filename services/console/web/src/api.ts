@@ -10,9 +10,15 @@ export class ApiError extends Error {
   constructor(
     readonly code: number,
     message: string,
+    readonly causes: { reason?: string; message?: string; field?: string }[] = [],
   ) {
     super(message);
   }
+}
+
+interface Status {
+  message?: string;
+  details?: { causes?: ApiError["causes"] };
 }
 
 export const connected = new Store(true);
@@ -43,9 +49,10 @@ export async function send(path: string, { method, body, headers, signal }: Opti
   if (response.ok) return response;
   const text = await response.text();
   const isStatus = response.headers.get("content-type")?.includes("json");
-  const message = (isStatus ? (JSON.parse(text) as { message?: string }).message : text) ?? response.statusText;
+  const status = isStatus ? (JSON.parse(text) as Status) : { message: text };
+  const message = status.message ?? response.statusText;
   if (response.status === 401) signedOut.set(message);
-  throw new ApiError(response.status, message);
+  throw new ApiError(response.status, message, status.details?.causes);
 }
 
 export async function request<T>(path: string, options?: Options): Promise<T> {
@@ -76,6 +83,7 @@ export const toError = (error: unknown): ApiError =>
 /** Resolves after the delay, or as soon as the signal aborts. */
 export function sleep(milliseconds: number, signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
+    if (signal.aborted) return resolve();
     const done = (): void => {
       clearTimeout(timer);
       signal.removeEventListener("abort", done);

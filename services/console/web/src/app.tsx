@@ -2,6 +2,7 @@ import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 
 import { connected, signedOut, signOut, toError } from "./api";
+import { SearchBox } from "./components/search-box";
 import { Empty, Loading } from "./components/states";
 import { Applies } from "./pages/applies";
 import { Apply } from "./pages/apply";
@@ -12,6 +13,7 @@ import { Timeline } from "./pages/timeline";
 import { href, navigate, useLocation } from "./router";
 import { findResource, loadSession, type Session, SessionContext, useNamespace, useSession } from "./session";
 import { useStore } from "./store";
+import { useObserver } from "./timeline/observed";
 import { useTable } from "./watch";
 
 const SECTIONS = [
@@ -65,32 +67,36 @@ function Shell(): JSX.Element {
   const [section = "", ...rest] = pathname.slice(1).split("/").map(decodeSegment);
   const ns = searchParams.get("ns") ?? "";
   const isConnected = useStore(connected);
+  const { cluster, user, hasRecorder } = useSession();
+  useObserver();
   const main = useRef<HTMLElement>(null);
   useEffect(() => {
     const title = SECTIONS.find(([path]) => path === section)?.[1] ?? "Apply";
-    document.title = `${decodeSegment(pathname.split("/").at(3) ?? title)} · Trireme`;
+    document.title = `${decodeSegment(pathname.split("/").at(3) ?? title)} · ${cluster}`;
     // As after loading a page, unless the link that was used is still there.
     if (document.activeElement === document.body) main.current?.focus();
-  }, [pathname, section]);
+  }, [pathname, section, cluster]);
   return (
     <>
       <header class="top">
         <a class="brand" href={href("/", { ns })}>
-          <img src="/assets/icon.svg" alt="" width={24} height={24} /> Trireme
+          <img src="/assets/icon.svg" alt="" width={24} height={24} />{" "}
+          <span title={`The cluster ${cluster}`}>{cluster}</span>
         </a>
         <nav aria-label="Main">
-          {SECTIONS.map(([path, label]) => (
+          {SECTIONS.filter(([path]) => hasRecorder || path !== "applies").map(([path, label]) => (
             <a href={href(`/${path}`, { ns })} aria-current={path === section ? "page" : undefined}>
               {label}
             </a>
           ))}
         </nav>
+        <SearchBox />
         <NamespacePicker />
         <a class="button primary" href={href("/apply", { ns })}>
           Apply YAML
         </a>
         <ThemeSwitch />
-        <span class="user">{useSession().user}</span>
+        <span class="user">{user}</span>
         <button onClick={() => void signOut()}>Sign out</button>
       </header>
       <div role="status">
@@ -112,9 +118,11 @@ function decodeSegment(segment: string): string {
 }
 
 function Page({ section, rest: [first, second] }: { section: string; rest: string[] }): JSX.Element {
-  const { resources } = useSession();
+  const { resources, hasRecorder } = useSession();
   const namespace = useNamespace();
   if (section === "") return <Overview />;
+  if (section === "applies" && !hasRecorder)
+    return <Empty title="This cluster records no traces">They need Trireme's recorder.</Empty>;
   if (section === "applies") return <Applies id={first} />;
   if (section === "timeline") return <Timeline />;
   if (section === "apply") return <Apply />;

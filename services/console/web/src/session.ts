@@ -8,26 +8,43 @@ import { href, useParameter } from "./router";
 import type { Resource } from "./types";
 
 export const ACCESS_REVIEWS = "/k8s/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+export const COMMON_KINDS: Record<string, string[]> = {
+  Workloads: ["Pod", "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob"],
+  Network: ["Service", "Ingress", "NetworkPolicy"],
+  Data: ["ConfigMap", "Secret", "PersistentVolumeClaim"],
+  Cluster: ["Node", "Namespace", "Event"],
+};
 
 export interface Session {
   user: string;
   /** That of the user's kubeconfig. */
   namespace: string;
+  cluster: string;
   isClusterWide: boolean;
+  hasRecorder: boolean;
   resources: Resource[];
 }
 
-export const SessionContext = createContext<Session>({ user: "", namespace: "", isClusterWide: false, resources: [] });
+export const SessionContext = createContext<Session>({
+  user: "",
+  namespace: "",
+  cluster: "",
+  isClusterWide: false,
+  hasRecorder: false,
+  resources: [],
+});
 export const useSession = (): Session => useContext(SessionContext);
 
 export async function loadSession(): Promise<Session> {
-  const identity = await request<{ user: string; namespace: string }>("/console/session");
+  const identity = await request<{ user: string; namespace: string; cluster: string }>("/console/session");
   const body = { spec: { resourceAttributes: { verb: "list", resource: "pods" } } };
-  const [review, resources] = await Promise.all([
+  const [review, resources, { groups }] = await Promise.all([
     request<{ status: { allowed: boolean } }>(ACCESS_REVIEWS, { method: "POST", body }),
     request<Resource[]>("/console/resources"),
+    request<{ groups: { name: string }[] }>("/k8s/apis"),
   ]);
-  return { ...identity, isClusterWide: review.status.allowed, resources };
+  const hasRecorder = groups.some(({ name }) => name === "history.trireme.dev");
+  return { ...identity, isClusterWide: review.status.allowed, hasRecorder, resources };
 }
 
 /** The selected namespace; empty for all. */

@@ -31,12 +31,27 @@ export type Node = KubeObject<
   { conditions?: Condition[] }
 >;
 
-export type Pod = KubeObject<{
-  containers: { name: string }[];
-  initContainers?: { name: string }[];
-  ephemeralContainers?: { name: string }[];
-  tolerations?: { key?: string; effect?: string; tolerationSeconds?: number }[];
-}>;
+export interface Container {
+  name: string;
+  securityContext?: object;
+  resources?: { requests?: Record<string, string>; limits?: Record<string, string> };
+}
+
+export interface ContainerStatus {
+  name: string;
+  restartCount: number;
+  state?: Record<string, { reason?: string; message?: string }>;
+}
+
+export type Pod = KubeObject<
+  {
+    containers: Container[];
+    initContainers?: Container[];
+    ephemeralContainers?: Container[];
+    tolerations?: { key?: string; effect?: string; tolerationSeconds?: number }[];
+  },
+  { phase?: string; ephemeralContainerStatuses?: ContainerStatus[] }
+>;
 
 export type ResourceClaim = KubeObject<
   Record<string, unknown>,
@@ -50,6 +65,7 @@ export interface KubeEvent extends KubeObject {
   count?: number;
   lastTimestamp?: string | null;
   eventTime?: string | null;
+  series?: { count: number; lastObservedTime: string };
   involvedObject: { kind?: string; name?: string };
 }
 
@@ -78,6 +94,28 @@ export interface Resource {
   shortNames: string[];
 }
 
+/** The change that most likely led to a fault. A creation or a deletion has no fields. */
+export interface SuspectedChange {
+  kind: string;
+  namespace: string;
+  name: string;
+  time: string;
+  fields: string[];
+  summary: string;
+}
+
+/** A write that would remove a fault. */
+export interface Remedy {
+  action: "patch" | "create" | "delete";
+  apiVersion: string;
+  kind: string;
+  namespace: string;
+  name: string;
+  patchType?: string;
+  patch?: unknown;
+  object?: KubeObject;
+}
+
 export interface Diagnosis {
   component: string;
   reason: string;
@@ -85,6 +123,8 @@ export interface Diagnosis {
   since: string | null;
   evidence: { kind: string; ref: string; text: string }[];
   next: string[];
+  change?: SuspectedChange | null;
+  remedy?: Remedy[];
 }
 
 export interface Report extends Diagnosis {

@@ -1,11 +1,11 @@
-// Lists a resource page by page, and then follows it. Watches use WebSockets, because a browser opens only six HTTP
-// connections to a host.
+// Lists a resource page by page, and then follows it.
 
 import { useEffect, useState } from "preact/hooks";
 
-import { ApiError, request, sleep, socket, toError } from "./api";
+import { ApiError, request, sleep, toError } from "./api";
 import { fromJson } from "./json";
 import { href } from "./router";
+import { readLines } from "./streams";
 import type { Column, KubeObject, Row } from "./types";
 
 const TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io";
@@ -31,6 +31,10 @@ interface Page {
   rows?: { cells: unknown[]; object: KubeObject }[];
 }
 
+/** An object before and after a change. */
+type Pair = [KubeObject | undefined, KubeObject | undefined];
+type Listener = (changes: Pair[], isFirstList: boolean) => void;
+
 const key = ({ metadata }: KubeObject): string => `${metadata.namespace}/${metadata.name}`;
 
 function rows(page: Page): Row[] {
@@ -52,6 +56,7 @@ class Follower {
     private readonly isTable: boolean,
     private readonly signal: AbortSignal,
     private readonly publish: (update: (previous: List<KubeObject>) => List<KubeObject>) => void,
+    private readonly onChanges?: Listener,
   ) {}
 
   async run(): Promise<void> {
@@ -78,6 +83,7 @@ class Follower {
       for (const object of page.items ?? rows(page)) objects.set(key(object), object);
       this.columns = page.columnDefinitions ?? this.columns;
       token = page.metadata.continue;
+      if (!token && this.onChanges) this.compare(objects);
       // After a reconnect, the previous list stays until this one is complete.
       if (!token || !this.isComplete) {
         [this.objects, this.isComplete] = [objects, !token];
@@ -88,27 +94,42 @@ class Follower {
   }
 
   /** Resolves when the watch ends, with whether it had opened. */
-  private watch(resourceVersion: string): Promise<boolean> {
-    const stream = socket(href(this.path, { watch: 1, resourceVersion }), this.isTable ? ["trireme.table"] : []);
-    const close = (): void => stream.close();
-    this.signal.addEventListener("abort", close);
+  private async watch(resourceVersion: string): Promise<boolean> {
     let wasOpen = false;
-    stream.onopen = () => (wasOpen = true);
-    stream.onmessage = ({ data }: MessageEvent<string>) => {
-      const event = fromJson<{ type: string; object: Page & KubeObject }>(data);
-      if (event.type === "ERROR") return close();
-      for (const object of this.isTable ? rows(event.object) : [event.object]) {
-        if (event.type === "DELETED") this.objects.delete(key(object));
-        else this.objects.set(key(object), object);
+    const onLines = (lines: string[]): void => {
+      wasOpen = true;
+      for (const event of lines.map(fromJson<{ type: string; object: Page & KubeObject }>)) {
+        // The server ends the watch after an error.
+        if (event.type === "ERROR") return;
+        for (const object of this.isTable ? rows(event.object) : [event.object]) {
+          const isDeleted = event.type === "DELETED";
+          this.onChanges?.(
+            [[isDeleted ? object : this.objects.get(key(object)), isDeleted ? undefined : object]],
+            false,
+          );
+          if (isDeleted) this.objects.delete(key(object));
+          else this.objects.set(key(object), object);
+        }
+        this.timer ??= setTimeout(() => this.flush(), RENDER_DELAY);
       }
-      this.timer ??= setTimeout(() => this.flush(), RENDER_DELAY);
     };
-    return new Promise((resolve) => {
-      stream.onclose = () => {
-        this.signal.removeEventListener("abort", close);
-        resolve(wasOpen);
-      };
-    });
+    const options = { signal: this.signal, accept: this.isTable ? TABLE : undefined, onLines };
+    // The list that follows reports the reason.
+    await readLines(href(this.path, { watch: 1, resourceVersion }), options).catch(() => undefined);
+    return wasOpen;
+  }
+
+  /** Reports what differs in a new list. */
+  private compare(objects: Map<string, KubeObject>): void {
+    const previous = this.isComplete ? this.objects : new Map<string, KubeObject>();
+    const pairs = [...new Set([...previous.keys(), ...objects.keys()])].map((id): Pair => [
+      previous.get(id),
+      objects.get(id),
+    ]);
+    this.onChanges?.(
+      pairs.filter(([a, b]) => a?.metadata.resourceVersion !== b?.metadata.resourceVersion),
+      !this.isComplete,
+    );
   }
 
   private flush(): void {
@@ -117,6 +138,10 @@ class Follower {
     if (!this.signal.aborted) this.publish(() => list);
   }
 }
+
+/** Reports the changes of the objects at a path, until the signal aborts. */
+export const follow = (path: string, signal: AbortSignal, onChanges: Listener): void =>
+  void new Follower(path, false, signal, () => undefined, onChanges).run();
 
 const EMPTY = { columns: [], isComplete: false };
 

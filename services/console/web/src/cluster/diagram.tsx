@@ -5,13 +5,16 @@ import type { ComponentChildren, JSX } from "preact";
 import type { ApiError } from "../api";
 import { count } from "../format";
 import { useNow, useResult } from "../hooks";
-import type { KubeObject, Lease, Row } from "../types";
+import { useSession } from "../session";
+import type { Condition, KubeObject, Lease, Row } from "../types";
 import { type List, useList } from "../watch";
-import { apiServers, type Instance, instances, type Member, shards } from "./model";
+import { apiServers, type Instance, instances, isTriremeLease, type Member, shards } from "./model";
 import { Nodes } from "./nodes";
 import { type Box, Wires } from "./wires";
 
 const WORKERS = "trireme-controllers";
+const CLOUD_CONTROLLER = ["trireme-cloud-controller-0", "cloud-controller-manager"] as const;
+const MEMBERS = "trireme.dev/members";
 const COLOURS = 8;
 /** A ComponentStatus cannot be watched. */
 const STORE_POLL_INTERVAL = 3000;
@@ -29,6 +32,11 @@ export function Diagram({ user, pods, activity }: { user: string; pods: List<Row
   const [all, now] = [leases.isComplete ? leases.items : undefined, useNow()];
   const annotations = store.data && (store.data.metadata.annotations ?? {});
   const bus = annotations?.["trireme.dev/bus"];
+  // Another vendor's cluster has neither Trireme's recorder, nor its annotations, nor its Leases.
+  const isForeign = !useSession().hasRecorder && !annotations?.[MEMBERS] && !all?.some(isTriremeLease);
+  // A managed control plane may run without a Lease that its users can see.
+  const absent = isForeign ? "It holds no Lease here" : "Not running";
+  const hasCloud = !isForeign || (all && instances(all, ...CLOUD_CONTROLLER, now).length > 0);
   const box = (name: Box, title: string, content: ComponentChildren, error?: ApiError): JSX.Element => (
     <section data-box={name} class={`box ${activity?.to === name ? "active" : ""}`} aria-label={title}>
       <h3>{title}</h3>
@@ -36,27 +44,38 @@ export function Diagram({ user, pods, activity }: { user: string; pods: List<Row
     </section>
   );
   const elected = (group: string, upstream: string): JSX.Element | undefined =>
-    all && <Instances list={instances(all, group, upstream, now)} />;
+    all && <Instances list={instances(all, group, upstream, now)} absent={absent} />;
   return (
     <div class="diagram">
-      <Wires from={activity?.from} to={activity?.to} />
+      <Wires from={activity?.from} to={activity?.to} key={`${isForeign} ${hasCloud} ${!store.data}`} />
       <div class="column">
-        {box("store", "Raft store", annotations && <Store json={annotations["trireme.dev/members"]} />, store.error)}
-        {box("bus", "Event bus", annotations && <Bus state={bus} />, store.error)}
+        {isForeign ? (
+          store.data && box("store", "etcd", <Etcd status={store.data} />)
+        ) : (
+          <>
+            {box("store", "Raft store", annotations && <Store json={annotations[MEMBERS]} />, store.error)}
+            {box("bus", "Event bus", annotations && <Bus state={bus} />, store.error)}
+          </>
+        )}
       </div>
       <div class="column middle">
         {box("user", "User", <p>{user}</p>)}
-        {box("apiserver", "API servers", all && <Instances list={apiServers(all, now)} />, leases.error)}
+        {box(
+          "apiserver",
+          "API servers",
+          all && <Instances list={apiServers(all, now)} absent={absent} />,
+          leases.error,
+        )}
       </div>
       <div class="column">
         {box("scheduler", "Scheduler", elected("trireme-scheduler-0", "kube-scheduler"), leases.error)}
-        {box("controllers", "Controller workers", all && <Workers leases={all} now={now} />, leases.error)}
         {box(
-          "cloud-controller",
-          "Cloud controller",
-          elected("trireme-cloud-controller-0", "cloud-controller-manager"),
+          "controllers",
+          isForeign ? "Controller manager" : "Controller workers",
+          all && <Workers leases={all} now={now} absent={absent} />,
           leases.error,
         )}
+        {hasCloud && box("cloud-controller", "Cloud controller", elected(...CLOUD_CONTROLLER), leases.error)}
       </div>
       {box("nodes", "Nodes", <Nodes pods={pods} activePod={activity?.pod} />)}
     </div>
@@ -71,8 +90,8 @@ const Line = (props: { tone: string; name: string; note?: string }): JSX.Element
   </li>
 );
 
-function Instances({ list }: { list: Instance[] }): JSX.Element {
-  if (list.length === 0) return <p class="muted">Not running</p>;
+function Instances({ list, absent }: { list: Instance[]; absent: string }): JSX.Element {
+  if (list.length === 0) return <p class="muted">{absent}</p>;
   const hasLeader = list.some((instance) => instance.isLeader);
   const role = ({ isLive, isLeader }: Instance): string =>
     !isLive ? "down" : !hasLeader ? "" : isLeader ? "leader" : "standby";
@@ -104,6 +123,15 @@ function Store({ json = "[]" }: { json?: string }): JSX.Element {
   );
 }
 
+function Etcd({ status }: { status: KubeObject & { conditions?: Condition[] } }): JSX.Element {
+  const isHealthy = status.conditions?.some((it) => it.type === "Healthy" && it.status === "True");
+  return (
+    <ul class="instances">
+      <Line tone={isHealthy ? "good" : "bad"} name={status.metadata.name} note={isHealthy ? "healthy" : "unhealthy"} />
+    </ul>
+  );
+}
+
 function Bus({ state = "none" }: { state?: string }): JSX.Element {
   if (state === "none") return <p class="muted">None: API servers watch the store</p>;
   return (
@@ -113,9 +141,9 @@ function Bus({ state = "none" }: { state?: string }): JSX.Element {
   );
 }
 
-function Workers({ leases, now }: { leases: Lease[]; now: number }): JSX.Element {
+function Workers({ leases, now, absent }: { leases: Lease[]; now: number; absent: string }): JSX.Element {
   const [workers, holders] = [instances(leases, WORKERS, "kube-controller-manager", now), shards(leases, WORKERS)];
-  if (workers.length === 0 || holders.length === 0) return <Instances list={workers} />;
+  if (workers.length === 0 || holders.length === 0) return <Instances list={workers} absent={absent} />;
   const colours = new Map(workers.map(({ id, isLive }, index) => [id, isLive ? `worker-${index % COLOURS}` : "bad"]));
   const share = ({ id, isLive }: Instance): string =>
     isLive ? count(holders.filter((it) => it === id).length, "shard") : "down";

@@ -28,8 +28,7 @@ function isLive({ spec }: Lease, now: number, seconds = spec?.leaseDurationSecon
   return now - Date.parse(spec?.renewTime ?? "") <= (seconds + CLOCK_TOLERANCE) * 1000;
 }
 
-/** An identity is a host name and a UUID. */
-const shortName = (identity: string): string => identity.replace(/_(\w{4}).*/, " $1");
+export const isTriremeLease = (lease: Lease): boolean => label(lease, GROUP) !== "";
 
 export function apiServers(leases: Lease[], now: number): Instance[] {
   const own = leases.filter((lease) => label(lease, "apiserver.kubernetes.io/identity"));
@@ -54,9 +53,10 @@ export function instances(leases: Lease[], group: string, upstream: string, now:
   const age = (lease: Lease): string => `${lease.metadata.creationTimestamp} ${lease.metadata.name}`;
   return members
     .sort((a, b) => age(a).localeCompare(age(b)))
-    .map((lease) => ({
+    .map((lease, index) => ({
       id: holder(lease),
-      name: shortName(holder(lease)),
+      // An identity is a host name and a UUID.
+      name: `${members.length > 1 ? `#${index + 1} on ` : ""}${holder(lease).replace(/_.*/, "")}`,
       isLive: isLive(lease, now),
       isLeader: leaders.has(holder(lease)),
     }));

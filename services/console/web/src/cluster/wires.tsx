@@ -28,13 +28,18 @@ export function Wires({ from, to }: { from?: Box; to?: Box }): JSX.Element {
   useEffect(() => {
     const parent = svg.current?.parentElement;
     if (!parent) return;
-    const rectangle = (name: Box): DOMRect => {
-      const [box, origin] = [parent.querySelector(`[data-box="${name}"]`) ?? parent, parent.getBoundingClientRect()];
+    const find = (name: Box): Element | null => parent.querySelector(`[data-box="${name}"]`);
+    const rectangle = (box: Element): DOMRect => {
+      const origin = parent.getBoundingClientRect();
       const { x, y, width, height } = box.getBoundingClientRect();
       const zoom = origin.width / parent.offsetWidth;
       return new DOMRect((x - origin.x) / zoom, (y - origin.y) / zoom, width / zoom, height / zoom);
     };
-    const observer = new ResizeObserver(() => setPaths(WIRES.map(([a, b]) => route(rectangle(a), rectangle(b)))));
+    const path = (wire: Box[]): string => {
+      const [from, to] = wire.map(find);
+      return from && to ? route(rectangle(from), rectangle(to)) : "";
+    };
+    const observer = new ResizeObserver(() => setPaths(WIRES.map(path)));
     [parent, ...parent.querySelectorAll("[data-box]")].forEach((element) => observer.observe(element));
     return () => observer.disconnect();
   }, []);

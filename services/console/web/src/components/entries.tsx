@@ -3,20 +3,16 @@ import { useState } from "preact/hooks";
 
 import { href } from "../router";
 import { findResource, objectHref, useNamespace, useSession } from "../session";
-import type { Change, Entry } from "../types";
+import { actionOf, summarize } from "../timeline/entries";
+import type { Entry } from "../types";
 import { Age, Diff, ObjectLink } from "./bits";
 
-const MAX_FIELDS = 2;
-
-export function summarize({ action, fields }: Change): string {
-  if (action !== "Updated" || fields.length === 0) return "";
-  const rank = ({ path }: { path: string }): number => ["status", "metadata"].findIndex((it) => path.startsWith(it));
-  const ordered = fields.toSorted((a, b) => rank(a) - rank(b));
-  const shown = ordered
-    .slice(0, MAX_FIELDS)
-    .map((it) => `${it.path}: ${it.before ?? "(none)"} → ${it.after ?? "(none)"}`);
-  return shown.join(", ") + (fields.length > MAX_FIELDS ? `, and ${fields.length - MAX_FIELDS} more` : "");
-}
+export const ObservedNote = (): JSX.Element => (
+  <p class="muted">
+    This cluster has no recorder. These are its Events, and the changes of common kinds that this tab has seen in the
+    selected namespace since it was opened.
+  </p>
+);
 
 /** An Event that recurs has a version for each time. */
 function withoutRepeats(entries: Entry[]): Entry[] {
@@ -39,20 +35,23 @@ export const Entries = ({ entries }: { entries: Entry[] }): JSX.Element => (
 function Item({ entry }: { entry: Entry }): JSX.Element | null {
   const { change, event, namespace, name } = entry;
   const [isOpen, setOpen] = useState(false);
-  const [resource, ns] = [findResource(useSession().resources, entry.resource), useNamespace()];
+  const { resources, hasRecorder } = useSession();
+  const resource = findResource(resources, entry.resource);
+  const ns = useNamespace();
   const origin = change ?? event;
   if (!origin) return null;
-  const tone = event ? (event.type === "Warning" ? "warn" : "") : change?.action === "Deleted" ? "bad" : "info";
+  const action = change && actionOf(change);
+  const tone = event ? (event.type === "Warning" ? "warn" : "") : action?.startsWith("Delet") ? "bad" : "info";
   return (
     <li>
       <Age time={origin.time} />
       <span>
-        <span class={`badge ${tone}`}>{change?.action ?? event?.reason}</span>
+        <span class={`badge ${tone}`}>{action ?? event?.reason}</span>
       </span>
       <div>
         <ObjectLink kind={entry.resource} namespace={namespace} name={name} />{" "}
         {event && event.count > 1 && <span class="muted">{event.count} times</span>}
-        {change && (
+        {change && hasRecorder && (
           <span class="muted">
             by {origin.user.replace("system:serviceaccount:kube-system:", "") || "an unknown user"}
             {origin.impersonator && ` (impersonated by ${origin.impersonator})`}
@@ -66,7 +65,7 @@ function Item({ entry }: { entry: Entry }): JSX.Element | null {
             Diff
           </button>
         )}
-        {change && resource && change.action !== "Deleted" && (
+        {change && hasRecorder && resource && change.action !== "Deleted" && (
           <a href={objectHref(resource, namespace, name, { tab: "history", at: change.time })}>This version</a>
         )}
         {origin.traceId && <a href={href(`/applies/${origin.traceId}`, { ns })}>Trace</a>}

@@ -1,7 +1,9 @@
 import type { ComponentChildren, JSX } from "preact";
 
+import { pieces } from "../prose";
 import type { Diagnosis } from "../types";
 import { Age } from "./bits";
+import { FindingActions } from "./finding-actions";
 
 interface Props {
   diagnosis: Diagnosis;
@@ -9,6 +11,23 @@ interface Props {
   showEvidence?: boolean;
   children?: ComponentChildren;
 }
+
+/** Shows code as code, and times in the user's zone. */
+const Prose = ({ text }: { text: string }): JSX.Element => (
+  <>
+    {pieces(text).map(({ kind, text }) =>
+      kind === "code" ? (
+        <code>{text}</code>
+      ) : kind === "time" ? (
+        <time dateTime={text} title={text}>
+          {new Date(text).toLocaleString()}
+        </time>
+      ) : (
+        text
+      ),
+    )}
+  </>
+);
 
 /** One result of `why`. */
 export function Finding({ diagnosis, isWarning, showEvidence, children }: Props): JSX.Element {
@@ -28,15 +47,18 @@ export function Finding({ diagnosis, isWarning, showEvidence, children }: Props)
           </small>
         )}
       </h3>
-      <p>{sentence}</p>
+      <p>
+        <Prose text={sentence} />
+      </p>
       {children}
       {next.length > 0 && (
         <ul class="next" aria-label="Next steps">
           {next.map((step) => (
-            <li>{/^(kubectl|trireme) /.test(step) ? <code>{step}</code> : step}</li>
+            <li>{/^(kubectl|trireme) /.test(step) ? <code>{step}</code> : <Prose text={step} />}</li>
           ))}
         </ul>
       )}
+      <FindingActions diagnosis={diagnosis} />
       {evidence.length > 0 && (
         <details open={showEvidence}>
           <summary>Evidence</summary>

@@ -2,7 +2,7 @@ import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 
 import { toError } from "../api";
-import type { Step } from "../manifests";
+import type { Step } from "../plans";
 import { Dialog, Diff } from "./bits";
 import { Failure, Loading } from "./states";
 

@@ -4,7 +4,7 @@ import { Age } from "../components/bits";
 import { Empty, Pending } from "../components/states";
 import { href, useParameter } from "../router";
 import { findResource, useNamespace, useSession } from "../session";
-import { useTimeline } from "../timeline";
+import { useTimeline } from "../timeline/recorded";
 import type { Entry } from "../types";
 import { Follow } from "./follow";
 

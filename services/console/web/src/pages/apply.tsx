@@ -34,10 +34,10 @@ export function Apply(): JSX.Element {
       {isReviewing && (
         <Review
           verb="Apply"
-          plan={async () => (await import("../manifests")).planApply(text, session.resources, namespace, force)}
+          plan={async () => (await import("../plans")).planApply(text, session.resources, namespace, force)}
           onDone={(trace) => {
             setText(undefined);
-            navigate(href(trace ? `/applies/${trace}` : "/", { ns }));
+            navigate(href(trace && session.hasRecorder ? `/applies/${trace}` : "/", { ns }));
           }}
           onClose={() => setReviewing(false)}
         />

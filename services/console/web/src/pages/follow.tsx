@@ -18,6 +18,8 @@ const STEP_DELAY = 900;
 /** A trace grows while its rollout runs, and a new one takes a moment to be recorded. */
 const GROWTH_PERIOD = 60_000;
 const ARRIVAL_PERIOD = 10_000;
+/** In microseconds. Shorter waits are only in the waterfall. */
+const MIN_LISTED_WAIT = 500_000;
 const MAX_ROWS = 2000;
 const MAX_INDENT = 12;
 const USER = "enduser.id";
@@ -82,6 +84,40 @@ function describe({ service, name, attributes }: Span, wait?: Wait): string {
   if (name.startsWith("sync pod ")) return `The kubelet syncs ${name.slice(9)}.`;
   if (name.startsWith("cri.")) return `The kubelet calls the container runtime: ${name.slice(4)}.`;
   return service ? `${service}: ${name}` : "No component has reported what happened in this time.";
+}
+
+/** The longest first. */
+function Waits({ waits, spans }: { waits: Wait[]; spans: Span[] }): JSX.Element | null {
+  const ns = useNamespace();
+  const length = (wait: Wait): number => spans.find((span) => span.id === wait.id)?.duration ?? 0;
+  const long = waits
+    .filter((wait) => wait.ongoing || length(wait) >= MIN_LISTED_WAIT)
+    .sort((a, b) => length(b) - length(a));
+  if (long.length === 0) return null;
+  return (
+    <Card title="Waits">
+      <ol class="events">
+        {long.map((wait) => (
+          <li key={wait.id}>
+            <span class={`badge ${wait.ongoing ? "bad" : "warn"}`}>{wait.reason}</span> <b>{duration(length(wait))}</b>
+            {wait.ongoing && " so far"} <span class="muted">{wait.name}</span>
+            <p>
+              {wait.message}
+              {wait.endedBy && (
+                <>
+                  . It ended after{" "}
+                  <a href={wait.endedBy.trace ? href(`/applies/${wait.endedBy.trace}`, { ns }) : undefined}>
+                    {wait.endedBy.change}
+                  </a>
+                  .
+                </>
+              )}
+            </p>
+          </li>
+        ))}
+      </ol>
+    </Card>
+  );
 }
 
 export function Follow({ id, title }: { id: string; title: string }): JSX.Element {
@@ -150,6 +186,7 @@ export function Follow({ id, title }: { id: string; title: string }): JSX.Elemen
         {current && describe(current, wait)}{" "}
         {wait?.endedBy?.trace && <a href={href(`/applies/${wait.endedBy.trace}`, { ns })}>Show that change</a>}
       </p>
+      <Waits waits={data.waits} spans={data.path} />
       <div class="follow">
         <Card title="Cluster">
           <Diagram

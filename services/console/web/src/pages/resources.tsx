@@ -5,16 +5,10 @@ import { Cell, cellText, compareRows } from "../components/cell";
 import { Empty, Pending } from "../components/states";
 import { count } from "../format";
 import { href, useParameter } from "../router";
-import { apiPath, findResource, objectHref, qualified, useNamespace, useSession } from "../session";
+import { apiPath, COMMON_KINDS, findResource, objectHref, qualified, useNamespace, useSession } from "../session";
 import type { Resource, Row } from "../types";
 import { useTable } from "../watch";
 
-const COMMON: Record<string, string[]> = {
-  Workloads: ["Pod", "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob"],
-  Network: ["Service", "Ingress", "NetworkPolicy"],
-  Data: ["ConfigMap", "Secret", "PersistentVolumeClaim"],
-  Cluster: ["Node", "Namespace", "Event"],
-};
 /** Only the rows near the viewport exist. The height is also in the style sheet. */
 const ROW_HEIGHT = 34;
 const WINDOW = 100;
@@ -32,7 +26,7 @@ function Kinds({ current }: { current: Resource }): JSX.Element {
   const [ns, { resources }] = [useNamespace(), useSession()];
   const [filter, setFilter] = useState("");
   const groups = new Map(
-    Object.entries(COMMON).map(([title, kinds]) => [
+    Object.entries(COMMON_KINDS).map(([title, kinds]) => [
       title,
       kinds.flatMap((kind) => findResource(resources, kind) ?? []),
     ]),

@@ -1,10 +1,12 @@
 import type { JSX } from "preact";
 
-import { Entries, summarize } from "../components/entries";
+import { Entries, ObservedNote } from "../components/entries";
 import { Empty, Failure, Pending } from "../components/states";
 import { useParameter } from "../router";
-import { useNamespace } from "../session";
-import { useTimeline } from "../timeline";
+import { useNamespace, useSession } from "../session";
+import { Checkpoints } from "../timeline/checkpoints";
+import { summarize } from "../timeline/entries";
+import { useTimeline } from "../timeline/recorded";
 import type { Entry } from "../types";
 
 const FILTERS: Record<string, [string, (entry: Entry) => boolean]> = {
@@ -20,6 +22,7 @@ const searchText = ({ resource, namespace, name, change, event }: Entry): string
     .toLowerCase();
 
 export function Timeline(): JSX.Element {
+  const { hasRecorder } = useSession();
   const [show, setShow] = useParameter("show");
   const [search, setSearch] = useParameter("q");
   const { entries, error, loadEarlier } = useTimeline(useNamespace(), show === "users");
@@ -32,9 +35,11 @@ export function Timeline(): JSX.Element {
         <h1>Timeline</h1>
         <span class="actions">
           <select aria-label="Show" value={show} onChange={(event) => setShow(event.currentTarget.value)}>
-            {Object.entries(FILTERS).map(([value, [label]]) => (
-              <option value={value}>{label}</option>
-            ))}
+            {Object.entries(FILTERS)
+              .filter(([value]) => hasRecorder || value !== "users")
+              .map(([value, [label]]) => (
+                <option value={value}>{label}</option>
+              ))}
           </select>
           <input
             type="search"
@@ -45,6 +50,8 @@ export function Timeline(): JSX.Element {
           />
         </span>
       </header>
+      {!hasRecorder && <ObservedNote />}
+      <Checkpoints />
       <Failure message={entries && error?.message} />
       <div class="card">
         {!shown ? (

@@ -1,11 +1,11 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 
-import { type Options, send, toError } from "../../api";
-import { Dialog } from "../../components/bits";
-import { Failure } from "../../components/states";
+import { type Options, send } from "../../api";
+import { FormDialog } from "../../components/form-dialog";
+import { useIsAllowed } from "../../rights";
 import type { KubeObject } from "../../types";
-import { pathOf, type Target, useIsAllowed } from "./target";
+import { pathOf, type Target } from "./target";
 
 const RESTARTABLE = ["Deployment", "StatefulSet", "DaemonSet"];
 
@@ -20,7 +20,6 @@ const patch = (body: unknown): Options => ({
 export function Actions({ target, object }: { target: Target; object: KubeObject }): JSX.Element {
   const { resource, name } = target;
   const [action, setAction] = useState<Action>();
-  const [failure, setFailure] = useState("");
   const isAllowed = {
     Scale: useIsAllowed(target, "patch", "scale"),
     Restart: useIsAllowed(target, "patch"),
@@ -31,10 +30,6 @@ export function Actions({ target, object }: { target: Target; object: KubeObject
     ...(resource.group === "apps" && RESTARTABLE.includes(resource.kind) ? (["Restart"] as const) : []),
     "Delete",
   ];
-  const close = (): void => {
-    setAction(undefined);
-    setFailure("");
-  };
   const run = (form: FormData): Promise<unknown> => {
     const path = `${pathOf(target)}${action === "Scale" ? "/scale" : ""}?fieldManager=trireme-console`;
     if (action === "Scale") return send(path, patch({ spec: { replicas: Number(form.get("replicas")) } }));
@@ -53,38 +48,27 @@ export function Actions({ target, object }: { target: Target; object: KubeObject
           </button>
         ))}
       {action && (
-        <Dialog title={`${action} ${resource.kind} ${name}`} onClose={close}>
-          <form
-            onSubmit={(event) => {
-              event.preventDefault();
-              run(new FormData(event.currentTarget)).then(close, (error: unknown) =>
-                setFailure(toError(error).message),
-              );
-            }}
-          >
-            {action === "Scale" && (
-              <label>
-                Replicas{" "}
-                <input
-                  name="replicas"
-                  type="number"
-                  min={0}
-                  required
-                  defaultValue={String(object.spec?.replicas ?? "")}
-                />
-              </label>
-            )}
-            {action === "Restart" && <p>Its Pods are replaced, as its update strategy specifies.</p>}
-            {action === "Delete" && <p>The objects that it owns or contains are deleted too.</p>}
-            <Failure message={failure} />
-            <footer>
-              <button type="button" onClick={close}>
-                Cancel
-              </button>
-              <button class={action === "Delete" ? "danger" : "primary"}>{action}</button>
-            </footer>
-          </form>
-        </Dialog>
+        <FormDialog
+          title={`${action} ${resource.kind} ${name}`}
+          verb={action}
+          onSubmit={run}
+          onClose={() => setAction(undefined)}
+        >
+          {action === "Scale" && (
+            <label>
+              Replicas{" "}
+              <input
+                name="replicas"
+                type="number"
+                min={0}
+                required
+                defaultValue={String(object.spec?.replicas ?? "")}
+              />
+            </label>
+          )}
+          {action === "Restart" && <p>Its Pods are replaced, as its update strategy specifies.</p>}
+          {action === "Delete" && <p>The objects that it owns or contains are deleted too.</p>}
+        </FormDialog>
       )}
     </span>
   );

@@ -3,19 +3,13 @@
 import type { ComponentChildren, JSX } from "preact";
 
 import { Card, ObjectLink } from "../../components/bits";
-import type { KubeObject } from "../../types";
+import type { ContainerStatus, KubeObject } from "../../types";
 
 interface Container {
   name: string;
   image?: string;
   ports?: { containerPort: number; protocol?: string }[];
   resources?: { requests?: object; limits?: object };
-}
-
-interface ContainerStatus {
-  name: string;
-  restartCount: number;
-  state?: Record<string, { reason?: string }>;
 }
 
 interface ServicePort {

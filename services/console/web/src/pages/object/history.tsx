@@ -1,12 +1,15 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 
-import { Entries } from "../../components/entries";
+import { Entries, ObservedNote } from "../../components/entries";
 import { Review } from "../../components/review";
 import { Empty, Loading, Pending } from "../../components/states";
 import { useModule, useResult } from "../../hooks";
+import { useIsAllowed } from "../../rights";
 import { href, navigate, useParameter } from "../../router";
-import { historyPath, objectHref, qualified } from "../../session";
+import { historyPath, objectHref, qualified, useSession } from "../../session";
+import { useStore } from "../../store";
+import { observed } from "../../timeline/observed";
 import type { Change, Entry, KubeObject } from "../../types";
 import type { Target } from "./target";
 
@@ -25,10 +28,25 @@ const pathOf = ({ resource, namespace, name }: Target): string =>
 
 export function History({ target, object }: { target: Target; object?: KubeObject }): JSX.Element {
   const [at] = useParameter("at");
+  if (!useSession().hasRecorder) return <Observed target={target} />;
   return at ? (
     <Version key={at} target={target} at={at} current={object} />
   ) : (
     <Changes target={target} object={object} />
+  );
+}
+
+function Observed({ target: { resource, namespace, name } }: { target: Target }): JSX.Element {
+  const isOwn = (entry: Entry): boolean =>
+    [resource.kind, qualified(resource)].includes(entry.resource) &&
+    entry.name === name &&
+    (!namespace || entry.namespace === namespace);
+  const entries = useStore(observed).filter(isOwn);
+  return (
+    <>
+      <ObservedNote />
+      <div class="card">{entries.length > 0 ? <Entries entries={entries} /> : <Empty title="No changes so far" />}</div>
+    </>
   );
 }
 
@@ -66,18 +84,21 @@ function Version({ target, at, current }: { target: Target; at: string; current?
   const editor = useModule(() => import("../../components/editor"));
   const manifests = useModule(() => import("../../manifests"));
   const [isReviewing, setReviewing] = useState(false);
+  const mayRevert = useIsAllowed(target, current ? "update" : "create");
   if (!data) return <Pending error={error} />;
   if (!editor || !manifests) return <Loading />;
   const { object } = data;
   if (!object) return <Empty title="The object did not exist then" />;
-  const text = manifests.toYaml(object);
+  const text = manifests.toYaml(manifests.withoutLastApplied(object));
   const isRedacted = manifests.isSecret(object) || text.includes("(redacted");
   return (
     <>
       <p class="toolbar">
-        <button class="primary" disabled={isRedacted} onClick={() => setReviewing(true)}>
-          Revert to this version
-        </button>
+        {mayRevert && (
+          <button class="primary" disabled={isRedacted} onClick={() => setReviewing(true)}>
+            Revert to this version
+          </button>
+        )}
         <span class="muted">
           As it was at {new Date(at).toLocaleString()}.
           {isRedacted && " Its values were not recorded, so it cannot be restored."}
@@ -87,8 +108,8 @@ function Version({ target, at, current }: { target: Target; at: string; current?
       {isReviewing && (
         <Review
           verb="Revert"
-          plan={() =>
-            manifests.planReplace(
+          plan={async () =>
+            (await import("../../plans")).planReplace(
               { ...target.resource, version: object.apiVersion?.split("/").at(-1) ?? "" },
               current,
               object,

@@ -1,5 +1,5 @@
 import type { JSX } from "preact";
-import { useMemo } from "preact/hooks";
+import { useMemo, useRef } from "preact/hooks";
 
 import { Age, Card } from "../../components/bits";
 import { Finding } from "../../components/finding";
@@ -7,6 +7,7 @@ import { Empty, Loading, Pending } from "../../components/states";
 import { useModule, useResult } from "../../hooks";
 import { href, useParameter } from "../../router";
 import { apiPath, objectHref, qualified, scope } from "../../session";
+import { eventTime } from "../../timeline/entries";
 import type { KubeEvent, KubeObject, Pod, Relation, Report } from "../../types";
 import { type List, useList } from "../../watch";
 import { Actions } from "./actions";
@@ -15,7 +16,7 @@ import { Devices } from "./devices";
 import { Facts } from "./facts";
 import { History } from "./history";
 import { Logs } from "./logs";
-import { PodPicker, type Stream } from "./pod-picker";
+import { NodePods } from "./node-pods";
 import { escapeField, pathOf, podQuery, podsPath, type Target } from "./target";
 import { Usage } from "./usage";
 import { Yaml } from "./yaml";
@@ -43,6 +44,9 @@ export function ObjectPage({ target }: { target: Target }): JSX.Element {
   const query = podQuery(target, object);
   const pods = useList<Pod>(podsPath("api/v1", target, query));
   const [tab] = useParameter("tab");
+  // A shell keeps running while another tab of the page is shown.
+  const hasTerminal = useRef(false);
+  hasTerminal.current ||= tab === "terminal";
   const tabs = [
     ["", "Summary"],
     ["yaml", "YAML"],
@@ -54,13 +58,14 @@ export function ObjectPage({ target }: { target: Target }): JSX.Element {
       : []),
     ["history", "History"],
   ];
-  const content = (): JSX.Element => {
+  const content = (): JSX.Element | null => {
     if (tab === "history") return <History target={target} object={object} />;
     if (!object && !list.items) return <Pending error={list.error?.code === 403 ? single.error : list.error} />;
     if (!object) return <Empty title="This object does not exist">If it was deleted, its history shows by whom.</Empty>;
     if (tab === "yaml") return <Yaml target={target} object={object} />;
-    if (tab === "logs") return <PodPicker pods={pods}>{(stream) => <Logs {...stream} />}</PodPicker>;
-    if (tab === "terminal") return <PodPicker pods={pods}>{(stream) => <LazyTerminal {...stream} />}</PodPicker>;
+    if (["logs", "terminal"].includes(tab) && !pods.items) return <Pending error={pods.error} />;
+    if (tab === "logs") return <Logs pods={pods.items ?? []} isWorkload={qualified(resource) !== "pods"} />;
+    if (tab === "terminal") return null;
     return <Summary target={target} object={object} pods={pods} />;
   };
   return (
@@ -92,11 +97,16 @@ export function ObjectPage({ target }: { target: Target }): JSX.Element {
         ))}
       </nav>
       {content()}
+      {hasTerminal.current && pods.items && (
+        <div key="terminal" class="streams" hidden={tab !== "terminal"}>
+          <LazyTerminal pods={pods.items} />
+        </div>
+      )}
     </>
   );
 }
 
-function LazyTerminal(props: Stream): JSX.Element {
+function LazyTerminal(props: { pods: Pod[] }): JSX.Element {
   const module = useModule(() => import("./terminal"));
   return module ? <module.Terminal {...props} /> : <Loading />;
 }
@@ -114,13 +124,17 @@ function Summary({ target, object, pods }: { target: Target; object: KubeObject;
     <div class="summary">
       <div>
         <Card title="Diagnosis">{data ? <Findings report={data.report} /> : <Pending error={error} />}</Card>
-        <Card title="Related objects">
-          {data && graph ? <graph.Graph relations={data.relations} target={target} /> : <Pending error={error} />}
-        </Card>
+        {qualified(resource) === "nodes" ? (
+          <NodePods node={name} />
+        ) : (
+          <Card title="Related objects">
+            {data && graph ? <graph.Graph relations={data.relations} target={target} /> : <Pending error={error} />}
+          </Card>
+        )}
       </div>
       <div>
         <Facts object={object} group={resource.group} />
-        <Usage target={target} object={object} />
+        <Usage target={target} object={object} pods={pods.items ?? []} />
         {resource.kind === "Pod" && !resource.group && <Devices pod={object} />}
         {["", "networking.k8s.io"].includes(resource.group) && <Addresses object={object} />}
         <Card title="Events">
@@ -156,16 +170,15 @@ const Findings = ({ report }: { report: Report }): JSX.Element => (
 function Events({ events: { items, error } }: { events: List<KubeEvent> }): JSX.Element {
   if (!items) return <Pending error={error} />;
   if (items.length === 0) return <Empty title="No recent Events" />;
-  const time = (event: KubeEvent): string =>
-    event.lastTimestamp ?? event.eventTime ?? event.metadata.creationTimestamp ?? "";
-  const newest = items.toReversed().sort((a, b) => time(b).localeCompare(time(a)));
+  const times = (event: KubeEvent): number => event.series?.count ?? event.count ?? 1;
+  const newest = items.toReversed().sort((a, b) => eventTime(b).localeCompare(eventTime(a)));
   return (
     <ol class="events">
       {newest.slice(0, MAX_EVENTS).map((event) => (
         <li key={event.metadata.name}>
           <span class={`badge ${event.type === "Warning" ? "warn" : ""}`}>{event.reason}</span>{" "}
           <span class="muted">
-            <Age time={time(event)} /> ago{(event.count ?? 1) > 1 && `, ${event.count} times`}
+            <Age time={eventTime(event)} /> ago{times(event) > 1 && `, ${times(event)} times`}
           </span>
           <p>{event.message}</p>
         </li>

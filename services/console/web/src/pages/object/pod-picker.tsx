@@ -1,61 +1,51 @@
+// Chooses a container among an object's Pods.
+
 import type { JSX } from "preact";
 
-import { Empty, Pending } from "../../components/states";
-import { useParameter } from "../../router";
 import { scope } from "../../session";
 import type { Pod } from "../../types";
-import type { List } from "../../watch";
 
 const DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container";
 
-export interface Stream {
-  path: string;
-  container: string;
-  /** The controls that choose them. */
-  pickers: JSX.Element;
+export const podPath = ({ metadata }: Pod): string =>
+  `/k8s/api/v1${scope(metadata.namespace ?? "")}/pods/${metadata.name}`;
+
+export const containersOf = ({ spec }: Pod): string[] =>
+  [spec?.containers, spec?.initContainers, spec?.ephemeralContainers]
+    .flatMap((list) => list ?? [])
+    .map((it) => it.name);
+
+/** The named container if the Pod has it, or else the one that kubectl would choose. */
+export function chooseContainer(pod: Pod, name: string): string {
+  const containers = containersOf(pod);
+  const choices = [name, pod.metadata.annotations?.[DEFAULT_CONTAINER] ?? "", ...containers];
+  return choices.find((it) => containers.includes(it)) ?? "";
+}
+
+/** First the running Pods, and among equals the newest. */
+export function byRelevance(pods: Pod[]): Pod[] {
+  const rank = ({ metadata, status }: Pod): number =>
+    metadata.deletionTimestamp ? 2 : Number(status?.phase !== "Running");
+  const created = (pod: Pod): string => pod.metadata.creationTimestamp ?? "";
+  return pods.toSorted((a, b) => rank(a) - rank(b) || created(b).localeCompare(created(a)));
 }
 
 interface Props {
-  pods: List<Pod>;
-  children: (stream: Stream) => JSX.Element;
+  label: string;
+  value: string;
+  options: string[];
+  /** The text of the option whose value is empty. */
+  all?: string;
+  onChange: (value: string) => void;
 }
 
-/** Lets the user choose one container of these Pods. */
-export function PodPicker({ pods: { items, error }, children }: Props): JSX.Element {
-  const [podName, setPod] = useParameter("pod");
-  const [containerName, setContainer] = useParameter("container");
-  if (!items) return <Pending error={error} />;
-  const pod =
-    items.find((it) => it.metadata.name === podName) ?? items.find((it) => !it.metadata.deletionTimestamp) ?? items[0];
-  if (!pod) return <Empty title="It has no Pods" />;
-  const lists = [pod.spec?.containers, pod.spec?.initContainers, pod.spec?.ephemeralContainers];
-  const containers = lists.flatMap((list) => list ?? []).map((it) => it.name);
-  const choices = [containerName, pod.metadata.annotations?.[DEFAULT_CONTAINER] ?? "", ...containers];
-  const container = choices.find((name) => containers.includes(name)) ?? "";
-  const picker = (label: string, value: string, options: string[], set: (value: string) => void): JSX.Element => (
-    <select aria-label={label} value={value} onChange={(event) => set(event.currentTarget.value)}>
-      {options.map((name) => (
-        <option key={name} value={name}>
-          {name}
-        </option>
-      ))}
-    </select>
-  );
-  const pickers = (
-    <>
-      {picker(
-        "Pod",
-        pod.metadata.name,
-        items.map((it) => it.metadata.name),
-        setPod,
-      )}
-      {picker("Container", container, containers, setContainer)}
-    </>
-  );
-  const path = `/k8s/api/v1${scope(pod.metadata.namespace ?? "")}/pods/${pod.metadata.name}`;
-  return (
-    <div class="streams" key={`${pod.metadata.uid} ${container}`}>
-      {children({ path, container, pickers })}
-    </div>
-  );
-}
+export const Picker = ({ label, value, options, all, onChange }: Props): JSX.Element => (
+  <select aria-label={label} value={value} onChange={(event) => onChange(event.currentTarget.value)}>
+    {all && <option value="">{all}</option>}
+    {options.map((name) => (
+      <option key={name} value={name}>
+        {name}
+      </option>
+    ))}
+  </select>
+);

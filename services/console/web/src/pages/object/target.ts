@@ -1,8 +1,5 @@
-import { useEffect, useState } from "preact/hooks";
-
-import { request } from "../../api";
 import { href } from "../../router";
-import { ACCESS_REVIEWS, apiPath, scope } from "../../session";
+import { apiPath, scope } from "../../session";
 import type { KubeObject, Resource } from "../../types";
 
 /** The object that a page is about. */
@@ -45,17 +42,3 @@ export function podQuery({ resource, name }: Target, object?: KubeObject): Recor
 
 export const podsPath = (api: string, { namespace }: Target, query?: Record<string, string>): string | undefined =>
   query && href(`/k8s/${api}${scope(namespace)}/pods`, query);
-
-/** False once the API server has said that the user may not do this. */
-export function useIsAllowed({ resource, namespace, name }: Target, verb: string, subresource = ""): boolean {
-  const [isAllowed, setAllowed] = useState(true);
-  const { group, plural } = resource;
-  useEffect(() => {
-    const body = { spec: { resourceAttributes: { verb, group, resource: plural, subresource, namespace, name } } };
-    request<{ status: { allowed: boolean } }>(ACCESS_REVIEWS, { method: "POST", body }).then(
-      ({ status }) => setAllowed(status.allowed),
-      () => setAllowed(true),
-    );
-  }, [verb, group, plural, subresource, namespace, name]);
-  return isAllowed;
-}

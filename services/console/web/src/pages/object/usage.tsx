@@ -5,7 +5,7 @@ import { Card } from "../../components/bits";
 import { Empty, Pending } from "../../components/states";
 import { quantity } from "../../format";
 import { useResult } from "../../hooks";
-import type { KubeObject } from "../../types";
+import type { KubeObject, Pod } from "../../types";
 import { podQuery, podsPath, type Target } from "./target";
 
 const API = "apis/metrics.k8s.io/v1beta1";
@@ -23,7 +23,15 @@ const usages = ({ usage, containers, items }: Metrics): { cpu: string; memory: s
   usage ? [usage] : (containers ?? items ?? []).flatMap(usages);
 
 /** The CPU and memory of a node, or of an object's Pods. */
-export function Usage({ target, object }: { target: Target; object: KubeObject }): JSX.Element | null {
+export function Usage({
+  target,
+  object,
+  pods,
+}: {
+  target: Target;
+  object: KubeObject;
+  pods: Pod[];
+}): JSX.Element | null {
   const isNode = target.resource.kind === "Node" && !target.resource.group;
   const path = isNode ? `/k8s/${API}/nodes/${target.name}` : podsPath(API, target, podQuery(target, object));
   const { data, error } = useResult<Metrics>(path, INTERVAL);
@@ -35,12 +43,37 @@ export function Usage({ target, object }: { target: Target; object: KubeObject }
       setSamples((previous) => [...previous, { cpu: sum("cpu"), memory: sum("memory") }].slice(-MAX_SAMPLES));
   }, [data]);
   if (!path) return null;
+  const bound = (name: string, factor: number): Bound | undefined => {
+    const containers = pods
+      .filter((pod) => pod.status?.phase === "Running")
+      .flatMap((pod) => pod.spec?.containers ?? []);
+    const candidates = {
+      allocatable: isNode ? [(object.status?.allocatable as Record<string, string> | undefined)?.[name]] : [],
+      limit: containers.map((it) => it.resources?.limits?.[name]),
+      request: containers.map((it) => it.resources?.requests?.[name]),
+    };
+    const [label, parts] =
+      Object.entries(candidates).find(([, parts]) => parts.length > 0 && parts.every(Boolean)) ?? [];
+    return label && parts
+      ? { label, value: parts.reduce((sum, it) => sum + quantity(it ?? ""), 0) * factor }
+      : undefined;
+  };
   return (
     <Card title="CPU and memory">
       {samples.length > 0 ? (
         <div class="usage">
-          <Chart label="CPU" unit="millicores" values={samples.map((sample) => sample.cpu * 1000)} />
-          <Chart label="Memory" unit="MiB" values={samples.map((sample) => sample.memory / 2 ** 20)} />
+          <Chart
+            label="CPU"
+            unit="millicores"
+            values={samples.map((sample) => sample.cpu * 1000)}
+            bound={bound("cpu", 1000)}
+          />
+          <Chart
+            label="Memory"
+            unit="MiB"
+            values={samples.map((sample) => sample.memory / 2 ** 20)}
+            bound={bound("memory", 2 ** -20)}
+          />
         </div>
       ) : data || error?.code === 404 ? (
         <Empty title="No samples yet">
@@ -53,21 +86,34 @@ export function Usage({ target, object }: { target: Target; object: KubeObject }
   );
 }
 
-function Chart({ label, unit, values }: { label: string; unit: string; values: number[] }): JSX.Element {
-  const [latest, top] = [values.at(-1) ?? 0, Math.max(1, ...values) * 1.25];
-  const series = values.length > 1 ? values : [latest, latest];
-  const points = series
-    .map((value, index) => `${(index / (series.length - 1)) * 100},${40 - (value / top) * 40}`)
+/** What the usage is compared with. */
+interface Bound {
+  label: string;
+  value: number;
+}
+
+/** It fills from the right, as samples arrive. */
+function Chart(props: { label: string; unit: string; values: number[]; bound?: Bound }): JSX.Element {
+  const { label, unit, values, bound } = props;
+  const latest = values.at(-1) ?? 0;
+  const top = Math.max(1, bound?.value ?? 0, ...values) * 1.1;
+  const y = (value: number): number => 40 - (value / top) * 40;
+  const left = 100 - (values.length / MAX_SAMPLES) * 100;
+  const points = [values[0] ?? 0, ...values]
+    .map((value, index) => `${left + (index / MAX_SAMPLES) * 100},${y(value)}`)
     .join(" ");
+  const round = (value: number): string => value.toFixed(value < 10 ? 1 : 0);
   return (
     <figure>
       <figcaption>
-        <span class="muted">{label}</span> <b>{latest.toFixed(latest < 10 ? 1 : 0)}</b> {unit}
+        <span class="muted">{label}</span> <b>{round(latest)}</b> {unit}
       </figcaption>
       <svg viewBox="0 0 100 40" preserveAspectRatio="none" aria-hidden="true">
-        <polygon points={`0,40 ${points} 100,40`} />
+        <line x2={100} y1={y(bound?.value ?? top / 1.1)} y2={y(bound?.value ?? top / 1.1)} />
+        <polygon points={`${left},40 ${points} 100,40`} />
         <polyline points={points} />
       </svg>
+      <small>{bound ? `${bound.label} ${round(bound.value)}` : `scale ${round(top / 1.1)}`}, last 10 minutes</small>
     </figure>
   );
 }

@@ -6,12 +6,13 @@ import { Loading } from "../../components/states";
 import { useDraft } from "../../drafts";
 import { count } from "../../format";
 import { useModule } from "../../hooks";
-import type { Step } from "../../manifests";
+import type { Step } from "../../plans";
+import { useIsAllowed } from "../../rights";
 import { navigate } from "../../router";
 import { apiPath, objectHref } from "../../session";
 import type { KubeObject } from "../../types";
 import { Definitions } from "./facts";
-import { type Target, useIsAllowed } from "./target";
+import type { Target } from "./target";
 
 function decode(base64: string): string {
   const bytes = Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
@@ -38,11 +39,12 @@ export function Yaml({ target, object }: { target: Target; object: KubeObject })
   const [isReviewing, setReviewing] = useState(false);
   const mayEdit = useIsAllowed(target, "update");
   if (!editor || !manifests) return <Loading />;
+  const shown = manifests.withoutLastApplied(object);
   const isHidden = manifests.isSecret(object) && !isRevealed && !draft;
-  const plan = (base: KubeObject, text: string): Promise<Step[]> => {
+  const plan = async (base: KubeObject, text: string): Promise<Step[]> => {
     const [edited, other] = manifests.parse(text);
     if (!edited || other) throw new Error("The text must be one object.");
-    return manifests.planReplace(target.resource, base, edited);
+    return (await import("../../plans")).planReplace(target.resource, base, edited);
   };
   return (
     <>
@@ -51,7 +53,7 @@ export function Yaml({ target, object }: { target: Target; object: KubeObject })
           <button onClick={() => setRevealed(true)}>Reveal the values</button>
         ) : !draft ? (
           mayEdit && (
-            <button onClick={() => setDraft({ base: object, text: manifests.toYaml(manifests.desired(object)) })}>
+            <button onClick={() => setDraft({ base: object, text: manifests.toYaml(manifests.desired(shown)) })}>
               Edit
             </button>
           )
@@ -67,7 +69,7 @@ export function Yaml({ target, object }: { target: Target; object: KubeObject })
       {manifests.isSecret(object) && !isHidden && <DecodedValues secret={object} />}
       <editor.Editor
         key={draft ? "draft" : "live"}
-        text={draft?.text ?? manifests.toYaml(isHidden ? manifests.hideValues(object) : object)}
+        text={draft?.text ?? manifests.toYaml(isHidden ? manifests.hideValues(shown) : shown)}
         onChange={draft && ((text) => setDraft({ ...draft, text }))}
       />
       {draft && isReviewing && (

@@ -1,13 +1,18 @@
-// Follows the recorder's timeline. It has no watch, so this polls for the entries after the latest.
+// Follows the recorder's timeline. Its watch announces new entries, which are then fetched.
 
 import { useEffect, useState } from "preact/hooks";
 
-import { ApiError, request, sleep, toError } from "./api";
-import { href } from "./router";
-import { historyPath } from "./session";
-import type { Entry } from "./types";
+import { type ApiError, request, sleep, toError } from "../api";
+import { href } from "../router";
+import { historyPath, useSession } from "../session";
+import { useStore } from "../store";
+import { readLines } from "../streams";
+import type { Entry } from "../types";
+import { observed } from "./observed";
 
-const POLL_INTERVAL = 2000;
+/** The shortest time between two requests. */
+const MIN_INTERVAL = 500;
+const RETRY_DELAY = 2000;
 const PAGE = 100;
 /** A page may be empty although earlier ones are not. */
 const MAX_EMPTY_PAGES = 10;
@@ -47,30 +52,45 @@ function prepend(newer: Page, page: Page | undefined): Page {
   };
 }
 
+/** On a cluster without a recorder, it has what this tab has observed. */
 export function useTimeline(namespace: string, usersOnly: boolean): Timeline {
   const path = href(historyPath(namespace, "timelines/recent"), { usersOnly: String(usersOnly), limit: PAGE });
+  const { hasRecorder } = useSession();
+  const seen = useStore(observed);
   const [page, setPage] = useState<Page>();
   const [error, setError] = useState<ApiError>();
   useEffect(() => {
     const controller = new AbortController();
+    const { signal } = controller;
+    let isStale = true;
+    const watch = async (): Promise<void> => {
+      const onLines = (lines: string[]): void => void (isStale ||= lines.length > 0);
+      for (; !signal.aborted; await sleep(RETRY_DELAY, signal)) {
+        // Without a watch this polls, and the request reports the reason.
+        await readLines(historyPath(namespace, "timelines?watch=1"), { signal, onLines }).catch(() => (isStale = true));
+      }
+    };
     const run = async (): Promise<void> => {
-      for (let after: number | undefined; !controller.signal.aborted; await sleep(POLL_INTERVAL, controller.signal)) {
-        if (document.hidden && after !== undefined) continue;
+      for (let after: number | undefined; !signal.aborted; await sleep(MIN_INTERVAL, signal)) {
+        if (!isStale || (document.hidden && after !== undefined)) continue;
+        isStale = false;
         try {
           const newer = await fetchPage(href(path, { after }));
-          if (controller.signal.aborted) return;
+          if (signal.aborted) return;
           after = newer.latest;
           setPage((previous) => prepend(newer, previous));
           setError(undefined);
         } catch (thrown) {
+          isStale = true;
           setError(toError(thrown));
+          await sleep(RETRY_DELAY, signal);
         }
       }
     };
     setPage(undefined);
-    void run();
+    if (hasRecorder) void Promise.all([run(), watch()]);
     return () => controller.abort();
-  }, [path]);
+  }, [path, namespace, hasRecorder]);
   const append = (earlier: Page): void =>
     setPage((current) =>
       current && current.continue === page?.continue
@@ -79,10 +99,6 @@ export function useTimeline(namespace: string, usersOnly: boolean): Timeline {
     );
   const loadEarlier = (): void =>
     void fetchPage(path, page?.continue).then(append, (thrown) => setError(toError(thrown)));
-  const isAbsent = error?.code === 404;
-  return {
-    entries: page?.entries,
-    error: isAbsent ? new ApiError(0, "This cluster has no recorder, so it keeps no history.") : error,
-    loadEarlier: page?.continue ? loadEarlier : undefined,
-  };
+  if (!hasRecorder) return { entries: seen.filter((entry) => !namespace || entry.namespace === namespace) };
+  return { entries: page?.entries, error, loadEarlier: page?.continue ? loadEarlier : undefined };
 }

@@ -1,0 +1,51 @@
+import type { JSX } from "preact";
+
+import { Card, ObjectLink } from "../../components/bits";
+import { Cell, compareRows } from "../../components/cell";
+import { Empty, Pending } from "../../components/states";
+import { count } from "../../format";
+import { href } from "../../router";
+import { useTable } from "../../watch";
+
+const COLUMNS = ["Ready", "Status", "Restarts", "Age"];
+
+export function NodePods({ node }: { node: string }): JSX.Element {
+  const { items, columns, error } = useTable(href("/k8s/api/v1/pods", { fieldSelector: `spec.nodeName=${node}` }));
+  const shown = [...columns.entries()].filter(([, column]) => COLUMNS.includes(column.name));
+  return (
+    <Card title="Pods" aside={<span class="muted">{items && count(items.length, "Pod")}</span>}>
+      {!items ? (
+        <Pending error={error} />
+      ) : items.length === 0 ? (
+        <Empty title="No Pods" />
+      ) : (
+        <div class="scroll" tabIndex={0}>
+          <table class="rows">
+            <thead>
+              <tr>
+                <th>Name</th>
+                {shown.map(([, column]) => (
+                  <th>{column.name}</th>
+                ))}
+              </tr>
+            </thead>
+            <tbody>
+              {items.toSorted(compareRows(columns, "")).map((row) => (
+                <tr key={row.metadata.uid}>
+                  <td>
+                    <ObjectLink kind="pods" namespace={row.metadata.namespace ?? ""} name={row.metadata.name} />
+                  </td>
+                  {shown.map(([index, column]) => (
+                    <td>
+                      <Cell column={column} row={row} index={index} />
+                    </td>
+                  ))}
+                </tr>
+              ))}
+            </tbody>
+          </table>
+        </div>
+      )}
+    </Card>
+  );
+}
