@@ -10,6 +10,7 @@
 //! | `backup` | `backup`, `restore` |
 //! | `inspect` | `why`, `trace`, `history`, `audit`, `dump`, `console`, `plugins` |
 //! | `dev` | `test`, `fork`, `envtest`, `completions` |
+//! | `mcp` | `mcp` |
 //!
 //! The modules `ui` and `up` are below all groups.
 //!
@@ -24,6 +25,7 @@ mod inspect;
 #[cfg(test)]
 mod layers;
 mod machines;
+mod mcp;
 mod services;
 mod ui;
 mod up;
@@ -98,6 +100,8 @@ enum Command {
     Dump(inspect::dump::Options),
     /// Prints and opens a one-time link to the web console.
     Console(inspect::console::Options),
+    /// Serves the Model Context Protocol on standard input and output, for coding agents.
+    Mcp(mcp::Options),
     /// Runs a server for tests, and checkpoints, resets, breaks or fast-forwards a cluster.
     #[command(subcommand)]
     Test(dev::test::Command),
@@ -157,6 +161,7 @@ fn main() -> ExitCode {
         Command::Audit(options) => inspect::audit::run(&options),
         Command::Dump(options) => inspect::dump::run(&options),
         Command::Console(options) => inspect::console::run(&options),
+        Command::Mcp(options) => mcp::run(&options),
         Command::Envtest(options) => dev::envtest::run(&options),
         Command::EnvtestCompanion(options) => {
             return terminal::own_exit_code(dev::control_plane::companion::start(&options));

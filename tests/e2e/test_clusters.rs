@@ -4,7 +4,7 @@
 use std::{path::Path, process::Command};
 
 use anyhow::ensure;
-use trireme_testkit::{Cluster, installed, kubectl, trireme_binary};
+use trireme_testkit::{Cluster, Options, installed, kubectl, trireme_binary};
 
 use crate::support::without_add_ons;
 
@@ -34,6 +34,11 @@ fn a_reset_undoes_random_changes() -> anyhow::Result<()> {
 #[test]
 fn a_cluster_with_real_pods_is_reset_and_forked() -> anyhow::Result<()> {
     pytest("test_real_cluster.py", Some(&Cluster::up(without_add_ons("--set apiserver.enable-checkpoints=true"))?))
+}
+
+#[test]
+fn an_agent_reads_the_cluster_and_tries_changes_on_forks() -> anyhow::Result<()> {
+    pytest("test_mcp.py", Some(&Cluster::up(Options::new("--no-metrics-server"))?))
 }
 
 #[test]

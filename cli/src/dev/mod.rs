@@ -1,8 +1,9 @@
-//! The commands for development. `control_plane` and `objects` are what they share.
+//! The commands for development. `control_plane`, `forking` and `objects` are what they share.
 
 pub(crate) mod completions;
 pub(crate) mod control_plane;
 pub(crate) mod envtest;
 pub(crate) mod fork;
-mod objects;
+pub(crate) mod forking;
+pub(crate) mod objects;
 pub(crate) mod test;

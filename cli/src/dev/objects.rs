@@ -16,16 +16,16 @@ const CONCURRENCY: usize = 8;
 /// Above the API server's own, whose error says more.
 const TIMEOUT: Duration = Duration::from_secs(70);
 
-pub(super) async fn connect(access: &ConnectionFlags) -> anyhow::Result<Api> {
+pub(crate) async fn connect(access: &ConnectionFlags) -> anyhow::Result<Api> {
     Ok(Api::open(access).await.map_err(error)?.with_timeout(TIMEOUT))
 }
 
-pub(super) fn error(outcome: Outcome) -> anyhow::Error {
+pub(crate) fn error(outcome: Outcome) -> anyhow::Error {
     anyhow!("{outcome}")
 }
 
 /// The resources whose objects are in the cluster's own store, each in one version.
-pub(super) async fn stored_resources(api: &Api) -> anyhow::Result<Vec<Resource>> {
+pub(crate) async fn stored_resources(api: &Api) -> anyhow::Result<Vec<Resource>> {
     let services = api.get("/apis/apiregistration.k8s.io/v1/apiservices").await.map(|it| it.body).unwrap_or_default();
     let services = services["items"].as_array().into_iter().flatten();
     let aggregated = Vec::from_iter(services.map(|it| &it["spec"]).filter(|spec| spec["service"].is_object()));
@@ -39,7 +39,7 @@ pub(super) async fn stored_resources(api: &Api) -> anyhow::Result<Vec<Resource>>
 }
 
 /// Lists each resource in a namespace, or in all if that is empty.
-pub(super) async fn list_all<'a>(
+pub(crate) async fn list_all<'a>(
     api: &Api,
     resources: &'a [Resource],
     namespace: &str,
@@ -49,7 +49,7 @@ pub(super) async fn list_all<'a>(
 }
 
 /// The objects, each with its `apiVersion` and `kind`.
-pub(super) async fn list(api: &Api, resource: &Resource, namespace: &str) -> Result<Vec<Value>, Outcome> {
+pub(crate) async fn list(api: &Api, resource: &Resource, namespace: &str) -> Result<Vec<Value>, Outcome> {
     let path = resource.path(namespace, "");
     let mut objects = Vec::new();
     let mut token = String::new();
@@ -68,13 +68,13 @@ pub(super) async fn list(api: &Api, resource: &Resource, namespace: &str) -> Res
     }
 }
 
-pub(super) async fn post(api: &Api, path: &str, object: &Value) -> Result<Value, Outcome> {
+pub(crate) async fn post(api: &Api, path: &str, object: &Value) -> Result<Value, Outcome> {
     let body = RequestBody::new("application/json", object);
     api.call(Method::POST, path, "application/json", Some(body)).await.map(|response| response.body)
 }
 
 /// Creates an object of the API for tests.
-pub(super) async fn create(api: &Api, resource: &str, mut object: Value, dry_run: bool) -> anyhow::Result<Value> {
+pub(crate) async fn create(api: &Api, resource: &str, mut object: Value, dry_run: bool) -> anyhow::Result<Value> {
     let (kind, flag) = match resource {
         RESETS => ("Reset", "checkpoints"),
         FAULTS => ("Fault", "faults"),
@@ -96,7 +96,7 @@ pub(super) async fn create(api: &Api, resource: &str, mut object: Value, dry_run
 }
 
 /// Deletes an object unless it is gone.
-pub(super) async fn delete(api: &Api, path: &str) -> anyhow::Result<()> {
+pub(crate) async fn delete(api: &Api, path: &str) -> anyhow::Result<()> {
     match api.call(Method::DELETE, path, "application/json", None).await {
         Err(Outcome::Refused(status)) if status.is_not_found() => Ok(()),
         result => result.map(drop).map_err(error),

@@ -5,13 +5,13 @@ use trireme_diagnosis::{Component, Diagnosis, Report, Scan, SuspectedChange};
 use trireme_machinery::time;
 
 /// The maximum length of one piece of evidence.
-const MAX_EVIDENCE_CHARS: usize = 1200;
+pub(crate) const MAX_EVIDENCE_CHARS: usize = 1200;
 /// How many of the objects that a finding affects are named.
 const MAX_AFFECTED: usize = 5;
 const MAX_SCAN_WARNINGS: usize = 10;
 
 /// The component and reason, the evidence and the remedy; then the other findings in short.
-pub(super) fn report(report: &Report, now: Timestamp) -> String {
+pub(crate) fn report(report: &Report, now: Timestamp, evidence_chars: usize) -> String {
     let diagnosis = &report.diagnosis;
     let mut lines = match report.warnings.len() {
         1.. if diagnosis.component == Component::None => {
@@ -21,7 +21,7 @@ pub(super) fn report(report: &Report, now: Timestamp) -> String {
     };
     lines.push(format!("  {}", diagnosis.sentence));
     for evidence in &diagnosis.evidence {
-        let excerpt: String = evidence.text.chars().take(MAX_EVIDENCE_CHARS).collect();
+        let excerpt: String = evidence.text.chars().take(evidence_chars).collect();
         lines.push(format!("\n  {:?} {}\n    {}", evidence.kind, evidence.reference, excerpt.replace('\n', "\n    ")));
     }
     section(&mut lines, "next", &diagnosis.next);
@@ -69,7 +69,7 @@ fn headline(diagnosis: &Diagnosis, now: Timestamp) -> String {
 }
 
 /// A finding without its evidence.
-fn short(diagnosis: &Diagnosis, now: Timestamp) -> String {
+pub(crate) fn short(diagnosis: &Diagnosis, now: Timestamp) -> String {
     let remedy = diagnosis.next.first().map(|step| format!("\n  next: {step}")).unwrap_or_default();
     format!("{}\n  {}{remedy}", headline(diagnosis, now), diagnosis.sentence)
 }
@@ -79,7 +79,7 @@ fn change(change: &SuspectedChange, now: Timestamp) -> String {
     format!("{object}, by {user} {}: {summary}", age(now.duration_since(change.time).as_secs()))
 }
 
-fn count(number: usize, noun: &str) -> String {
+pub(crate) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
@@ -88,7 +88,7 @@ fn section(lines: &mut Vec<String>, heading: &str, entries: &[String]) {
 }
 
 /// `5s ago`, `3m ago`, as kubectl shows ages.
-fn age(seconds: i64) -> String {
+pub(crate) fn age(seconds: i64) -> String {
     match seconds.max(0) {
         s @ 0..120 => format!("{s}s ago"),
         s @ 120..7200 => format!("{}m ago", s / 60),

@@ -2,12 +2,13 @@
 
 pub(crate) mod audit;
 pub(crate) mod console;
-mod diagnosis_text;
+pub(crate) mod diagnosis_text;
 pub(crate) mod dump;
 pub(crate) mod history;
-mod history_text;
-mod object;
+pub(crate) mod history_text;
+pub(crate) mod object;
 pub(crate) mod plugins;
+pub(crate) mod redact;
 mod time;
 pub(crate) mod trace;
 pub(crate) mod why;

@@ -1,9 +1,42 @@
-//! Finds the object that a command line names, and diagnoses it.
+//! Finds the object or the namespace that a user names, and diagnoses it.
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use trireme_diagnosis::{Object, Report};
-use trireme_inspect::access::{Api, Resource, Resources, check_path_segment};
+use jiff::Timestamp;
+use trireme_diagnosis::{Call, Diagnosis, Facts, Object, Outcome, Purpose, Report, Scan, Subject, diagnose};
+use trireme_inspect::access::{Api, ConnectionFlags, Resource, Resources, check_path_segment, escape};
 use trireme_inspect::gather;
+
+/// The error is the diagnosis of why that failed.
+pub(crate) async fn connect(access: &ConnectionFlags) -> Result<(Api, Resources), Diagnosis> {
+    let api = match Api::open(access).await {
+        Ok(api) => api,
+        Err(outcome) => return Err(diagnose_unreachable(outcome, "kubeconfig", None).await),
+    };
+    match Resources::read(&api).await {
+        Ok(resources) => Ok((api, resources)),
+        Err(outcome) => Err(diagnose_unreachable(outcome, "GET /apis", Some(&api)).await),
+    }
+}
+
+/// The diagnosis for an API server that cannot be reached.
+async fn diagnose_unreachable(outcome: Outcome, request: &str, api: Option<&Api>) -> Diagnosis {
+    let mut facts = Facts::new(Timestamp::now(), Subject { kind: "the request".to_owned(), ..Subject::default() });
+    if let Some(api) = api {
+        facts.expired = api.expired_credential.clone();
+        facts.failing = gather::failing_checks(api).await;
+    }
+    facts.calls.push(Call { request: request.to_owned(), purpose: Purpose::Subject, outcome });
+    diagnose(&facts)
+}
+
+/// Diagnoses a namespace, or the cluster if that is empty.
+pub(crate) async fn scan(api: &Api, resources: &Resources, namespace: &str) -> anyhow::Result<Scan> {
+    check_path_segment("namespace", namespace)?;
+    let response = api.get(&format!("/api/v1/namespaces/{}?limit=1", escape(namespace))).await;
+    let is_missing = matches!(response, Err(Outcome::Refused(status)) if status.code == 404);
+    ensure!(!is_missing, "the namespace {namespace} does not exist");
+    Ok(gather::scan(api, resources, namespace).await)
+}
 
 /// Diagnoses what blocks this object, or connections to it `from` another.
 pub(crate) async fn explain_object(
@@ -32,7 +65,7 @@ pub(crate) async fn explain_object(
 }
 
 /// The resource, namespace and name of an object. The name may have a namespace, as in `why`'s own output.
-fn locate<'a>(
+pub(crate) fn locate<'a>(
     api: &'a Api,
     resources: &'a Resources,
     kind: &str,

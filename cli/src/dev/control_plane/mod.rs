@@ -2,7 +2,7 @@
 //! that starts them all.
 
 pub(crate) mod companion;
-pub(super) mod server;
+pub(crate) mod server;
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,7 +15,7 @@ use tokio::net::TcpSocket;
 /// What runs beside the API server, and what it offers to tests.
 #[derive(Clone, Default, clap::Args, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Components {
+pub(crate) struct Components {
     /// Run all controllers, or those in a list such as `garbagecollector,namespace`.
     #[arg(long, value_name = "LIST", num_args = 0..=1, require_equals = true, default_missing_value = "*")]
     #[arg(value_parser = |list: &str| trireme_controllers::check_controllers(list).map(|()| list.to_owned()))]
@@ -47,6 +47,11 @@ pub(super) struct Endpoint<'a> {
 }
 
 impl Components {
+    /// All controllers and the scheduler, on a fork's own Nodes and with a clock that can be advanced.
+    pub(crate) fn of_live_fork() -> Self {
+        Self { clock: true, adopts_nodes: true, ..Self::default() }
+    }
+
     pub(super) fn has_kubelet(&self) -> bool {
         self.nodes > 0 || self.adopts_nodes
     }

@@ -43,7 +43,7 @@ pub(in crate::dev) struct Session {
 }
 
 /// Its processes stop and its files go when it is dropped.
-pub(in crate::dev) struct Server {
+pub(crate) struct Server {
     processes: Vec<(String, Child)>,
     dir: TempDir,
 }
@@ -237,14 +237,14 @@ async fn is_ready(api: &Api, nodes: u8, has_accounts: bool) -> bool {
 }
 
 /// The signals that end a command, which then cleans up.
-pub(in crate::dev) struct Signals([tokio::signal::unix::Signal; 3]);
+pub(crate) struct Signals([tokio::signal::unix::Signal; 3]);
 
 impl Signals {
-    pub(in crate::dev) fn new() -> std::io::Result<Self> {
+    pub(crate) fn new() -> std::io::Result<Self> {
         Ok(Self([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?]))
     }
 
-    async fn next(&mut self) -> Signal {
+    pub(crate) async fn next(&mut self) -> Signal {
         let [interrupt, terminate, hangup] = &mut self.0;
         tokio::select! {
             _ = interrupt.recv() => Signal::SIGINT,

@@ -13,7 +13,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use trireme_machinery::codec::yaml;
 
-use super::redact::Redactor;
+use crate::inspect::redact::Redactor;
 use crate::ui::sudo;
 
 /// How much of the end of each log is kept.
@@ -106,7 +106,7 @@ fn file_name(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::inspect::dump::redact::Secrets;
+    use crate::inspect::redact::Secrets;
 
     #[test]
     fn names_and_sizes_are_bounded() {

@@ -8,10 +8,8 @@ use std::{
 
 use trireme_machine::state::StateDir;
 
-use super::{
-    archive::{Archive, MAX_LOG_BYTES},
-    redact::Secrets,
-};
+use super::archive::{Archive, MAX_LOG_BYTES};
+use crate::inspect::redact::Secrets;
 
 /// Remembers the cluster's keys, tokens and passwords.
 pub(super) fn add_secrets(state: &StateDir, secrets: &mut Secrets) {

@@ -2,8 +2,6 @@
 //!
 //! | module | concern |
 //! |---|---|
-//! | `redact` | removes secrets from objects and text |
-//! | `fragments`, `log_lines` | find a secret that was cut, or split across the lines of a log |
 //! | `archive` | writes redacted files, up to a size limit |
 //! | `objects`, `recorded`, `local` | read the API, the recorder and the state directory |
 //!
@@ -12,12 +10,9 @@
 //! shortens or transforms it, and again when it is written.
 
 mod archive;
-mod fragments;
 mod local;
-mod log_lines;
 mod objects;
 mod recorded;
-mod redact;
 
 use std::{cell::RefCell, env, future::Future, path::PathBuf, rc::Rc, time::Duration};
 
@@ -29,8 +24,8 @@ use trireme_inspect::{
 };
 use trireme_machine::state::{STATE_DIR, StateDir};
 
-use self::{archive::Archive, objects::Objects, redact::Secrets};
-use super::diagnosis_text;
+use self::{archive::Archive, objects::Objects};
+use super::{diagnosis_text, redact::Secrets};
 use crate::{cluster::report, ui::terminal};
 
 /// The limit of requests in flight, for each source.

@@ -11,8 +11,8 @@ use trireme_machinery::{gvk, tree::items};
 use super::{
     CONCURRENCY, Connection,
     archive::{Archive, MAX_LOG_BYTES},
-    redact::Secrets,
 };
+use crate::inspect::redact::Secrets;
 
 const PAGE_SIZE: usize = 500;
 const MAX_OBJECTS: usize = 10_000;

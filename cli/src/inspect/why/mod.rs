@@ -9,19 +9,18 @@ mod dry_run;
 
 use std::{path::PathBuf, process::ExitCode};
 
-use anyhow::ensure;
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use trireme_diagnosis::{Call, Component, Diagnosis, Facts, Outcome, Purpose, Report, Scan, Subject, diagnose};
+use trireme_diagnosis::{Component, Diagnosis, Report};
 use trireme_inspect::notices;
 use trireme_inspect::{
-    access::{Api, ConnectionFlags, Resources, check_path_segment},
-    gather, manifests,
+    access::{Api, ConnectionFlags, Resources},
+    manifests,
 };
 
 use super::{
-    diagnosis_text,
-    object::{explain_object, parse_object_ref},
+    diagnosis_text::{self, MAX_EVIDENCE_CHARS},
+    object::{connect, explain_object, parse_object_ref, scan},
 };
 use crate::ui::{output::Output, terminal};
 
@@ -75,7 +74,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
     };
     let has_fault = if options.object.is_empty() && options.filename.is_empty() {
         let scan = match connection {
-            Ok((api, resources)) => runtime.block_on(scan(options, &api, &resources))?,
+            Ok((api, resources)) => {
+                let namespace = if options.all_namespaces { "" } else { &api.namespace };
+                runtime.block_on(scan(&api, &resources, namespace))?
+            }
             Err(diagnosis) => diagnosis.into(),
         };
         print(diagnosis_text::scan(&scan, Timestamp::now()), json!(scan))?;
@@ -85,31 +87,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
             Ok((api, resources)) => runtime.block_on(explain(options, &api, &resources))?,
             Err(diagnosis) => diagnosis.into(),
         };
-        print(diagnosis_text::report(&report, Timestamp::now()), json!(report))?;
+        print(diagnosis_text::report(&report, Timestamp::now(), MAX_EVIDENCE_CHARS), json!(report))?;
         is_problem(&report.diagnosis)
     };
     Ok(if has_fault && options.exit_code { ExitCode::FAILURE } else { ExitCode::SUCCESS })
-}
-
-/// The error is the diagnosis of why that failed.
-async fn connect(access: &ConnectionFlags) -> Result<(Api, Resources), Diagnosis> {
-    let api = match Api::open(access).await {
-        Ok(api) => api,
-        Err(outcome) => return Err(diagnose_unreachable(outcome, "kubeconfig", None).await),
-    };
-    match Resources::read(&api).await {
-        Ok(resources) => Ok((api, resources)),
-        Err(outcome) => Err(diagnose_unreachable(outcome, "GET /apis", Some(&api)).await),
-    }
-}
-
-async fn scan(options: &Options, api: &Api, resources: &Resources) -> anyhow::Result<Scan> {
-    let namespace = if options.all_namespaces { "" } else { &api.namespace };
-    check_path_segment("namespace", namespace)?;
-    let response = api.get(&format!("/api/v1/namespaces/{}?limit=1", trireme_inspect::access::escape(namespace))).await;
-    let is_missing = matches!(response, Err(Outcome::Refused(status)) if status.code == 404);
-    ensure!(!is_missing, "the namespace {namespace} does not exist");
-    Ok(gather::scan(api, resources, namespace).await)
 }
 
 async fn explain(options: &Options, api: &Api, resources: &Resources) -> anyhow::Result<Report> {
@@ -133,17 +114,6 @@ fn manifest_files(options: &Options) -> anyhow::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// The diagnosis for an API server that cannot be reached.
-async fn diagnose_unreachable(outcome: Outcome, request: &str, api: Option<&Api>) -> Diagnosis {
-    let mut facts = Facts::new(Timestamp::now(), Subject { kind: "the request".to_owned(), ..Subject::default() });
-    if let Some(api) = api {
-        facts.expired = api.expired_credential.clone();
-        facts.failing = gather::failing_checks(api).await;
-    }
-    facts.calls.push(Call { request: request.to_owned(), purpose: Purpose::Subject, outcome });
-    diagnose(&facts)
-}
-
 /// Whether the diagnosis reports a problem.
 fn is_problem(diagnosis: &Diagnosis) -> bool {
     diagnosis.component != Component::None
@@ -151,6 +121,8 @@ fn is_problem(diagnosis: &Diagnosis) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use trireme_inspect::access::check_path_segment;
+
     use super::*;
 
     /// The client accepts neither a server without a scheme nor a two-line token.

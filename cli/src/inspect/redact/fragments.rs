@@ -1,4 +1,4 @@
-//! Finds the start or end of a secret in a text that was cut before the dump read it. No I/O.
+//! Finds the start or end of a secret in a text that was cut before it was read. No I/O.
 //!
 //! The kubelet keeps only the end of a termination message and the start of a probe's output, the recorder shortens
 //! Events and spans, and a log's tail may begin within a value.
@@ -7,7 +7,7 @@ use std::{collections::HashMap, ops::Range};
 
 use regex::Regex;
 
-use super::redact::{MIN_VALUE_BYTES, any_of};
+use super::{MIN_VALUE_BYTES, any_of};
 
 /// The shortest part that is removed anywhere. A shorter one is removed only where a long text starts or ends.
 const MIN_FRAGMENT_BYTES: usize = 12;
@@ -16,6 +16,7 @@ const MIN_CUT_TEXT_BYTES: usize = 64;
 /// What may remain or be added where a text was cut.
 const CUT_MARKS: [char; 3] = ['\n', '…', char::REPLACEMENT_CHARACTER];
 
+#[derive(Default)]
 pub(super) struct Fragments {
     values: Vec<String>,
     /// The indexes of the values that start with a short text, and of those that end with it.

@@ -1,23 +1,15 @@
 //! `trireme fork`: a throwaway control plane with the objects of another cluster.
-//!
-//! `sources` reads them, `prepare` makes them safe to serve, and the API server loads them from its `--fork-dir`.
 
-mod prepare;
-mod sources;
+use std::{path::PathBuf, process::ExitCode};
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::ExitCode,
-};
+use trireme_inspect::access::ConnectionFlags;
 
-use anyhow::Context as _;
-use trireme_inspect::access::{Api, ConnectionFlags};
-use trireme_testing::{FORK_FILE, Fork};
-
-use super::control_plane::{
-    Components,
-    server::{Server, Session, Signals},
+use super::{
+    control_plane::{
+        Components,
+        server::{Server, Session, Signals},
+    },
+    forking::{self, sources},
 };
 use crate::{backup::PassphraseOptions, ui::terminal};
 
@@ -62,46 +54,28 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
 }
 
 async fn start(options: &Options) -> anyhow::Result<Server> {
-    let mut fork = match options {
+    let mut gaps = Vec::new();
+    let fork = match options {
         Options { checkpoint: Some(name), .. } => sources::checkpoint(&options.access, name).await?,
-        Options { backup: Some(file), .. } => sources::backup(file, &options.passphrase).await?,
+        Options { backup: Some(file), .. } => sources::backup(file, &options.passphrase, &mut gaps).await?,
         Options { dump: Some(dir), .. } => sources::dump(dir)?,
-        _ => sources::cluster(&options.access).await?,
+        _ => {
+            sources::cluster(&options.access, options.access.namespace.as_deref().unwrap_or_default(), &mut gaps)
+                .await?
+        }
     };
-    prepare::complete(&mut fork.objects);
-    if !options.secret_values {
-        fork.objects.iter_mut().for_each(prepare::drop_secret_values);
+    for gap in gaps {
+        eprintln!("warning: {}", terminal::sanitize(&gap));
     }
-    if options.live {
-        fork.frozen_at = None;
-        prepare::simulate(&mut fork.objects);
-    }
-    let mut server = Server::new()?;
     let components = Components {
         faults: options.faults,
         clock: options.clock,
         adopts_nodes: options.live,
         ..Components::default()
     };
-    let mut flags =
-        Vec::from_iter(prepare::service_ranges(&fork.objects).map(|it| format!("--service-cluster-ip-range={it}")));
-    flags.push(write(&server, &fork, options.dump.as_deref())?);
-    drop(fork);
-    let api: Api = server.start(&components, &flags).await?;
+    let (server, api) = forking::start(fork, &components, options.secret_values, options.dump.as_deref()).await?;
     for notice in trireme_inspect::notices::read(&api).await {
         eprintln!("{}", terminal::sanitize(&notice));
     }
     Ok(server)
-}
-
-/// Writes what the API server loads, and returns the flag that names it.
-fn write(server: &Server, fork: &Fork, dump: Option<&Path>) -> anyhow::Result<String> {
-    let dir = server.path("fork");
-    fs::create_dir(&dir)?;
-    fs::write(dir.join(FORK_FILE), serde_json::to_vec(fork)?).context("cannot write the fork's objects")?;
-    // The dump's own link could lead to any of this user's files.
-    if let Some(logs) = dump.map(|dump| dump.join("pods")).filter(|logs| logs.is_dir() && !logs.is_symlink()) {
-        std::os::unix::fs::symlink(std::path::absolute(logs)?, dir.join("pods"))?;
-    }
-    Ok(format!("--fork-dir={}", dir.display()))
 }

@@ -1,7 +1,11 @@
 //! Removes secrets from objects and text. No I/O.
 //!
 //! [`Secrets::strip`] removes the fields of an object that can hold any value, and remembers the values. A [`Redactor`]
-//! then replaces the remembered values, and anything that looks like a credential, in every text of the dump.
+//! then replaces the remembered values, and anything that looks like a credential, in any text. `fragments` and
+//! `log_lines` find a secret that was cut, or split across the lines of a log.
+
+mod fragments;
+mod log_lines;
 
 use std::{collections::BTreeSet, fmt::Write as _, ops::Range, sync::LazyLock};
 
@@ -11,11 +15,11 @@ use serde_json::Value;
 use trireme_inspect::access::escape;
 use trireme_machinery::{quantity::Quantity, tree};
 
-use super::{fragments::Fragments, log_lines::LogLines};
+use self::{fragments::Fragments, log_lines::LogLines};
 
-pub(super) const REDACTED: &str = "(redacted)";
+pub(crate) const REDACTED: &str = "(redacted)";
 /// Shorter values, such as `true` and `5432`, occur in every log.
-pub(super) const MIN_VALUE_BYTES: usize = 6;
+const MIN_VALUE_BYTES: usize = 6;
 const MAX_WORD_BYTES: usize = 12;
 /// A line of a longer value is searched for by itself from this length.
 const MIN_LINE_BYTES: usize = 16;
@@ -52,6 +56,20 @@ fn compile(pattern: &str) -> Regex {
     Regex::new(pattern).expect("invalid pattern")
 }
 
+/// Whether a field or variable of this name holds a credential. One named `secret` usually names a Secret.
+pub(crate) fn is_sensitive(name: &str) -> bool {
+    name != "secret" && SENSITIVE_NAME.is_match(name)
+}
+
+/// Redacts what looks like a credential, and keeps the other values that [`Secrets::strip`] removes.
+pub(crate) fn credentials(object: &mut Value) -> anyhow::Result<()> {
+    let mut secrets = Secrets::default();
+    secrets.strip(&mut object.clone());
+    secrets.withheld.clear();
+    secrets.redactor()?.value(object);
+    Ok(())
+}
+
 fn credential<'a>(captures: &Captures<'a>) -> Option<regex::Match<'a>> {
     captures.iter().flatten().last()
 }
@@ -81,9 +99,9 @@ fn escaped_forms(text: &str) -> [String; 6] {
     [go, python, in_json(&json), json, text.replace('\'', "''"), escape(text)]
 }
 
-/// The values that must not appear in a dump.
+/// The values that must not be shown.
 #[derive(Default)]
-pub(super) struct Secrets {
+pub(crate) struct Secrets {
     confidential: BTreeSet<String>,
     /// The other values that were removed from objects. Most are harmless, but Events and logs quote them.
     withheld: BTreeSet<String>,
@@ -92,7 +110,7 @@ pub(super) struct Secrets {
 
 impl Secrets {
     /// Remembers a secret in the forms in which it is usually logged.
-    pub(super) fn add(&mut self, value: &[u8]) {
+    pub(crate) fn add(&mut self, value: &[u8]) {
         let text = String::from_utf8_lossy(value);
         let trimmed = text.trim();
         if (MIN_VALUE_BYTES..=MAX_VALUE_BYTES).contains(&trimmed.len()) {
@@ -106,7 +124,7 @@ impl Secrets {
     }
 
     /// Remembers the credentials in a text, such as a configuration file.
-    pub(super) fn add_found_in(&mut self, text: &str) {
+    pub(crate) fn add_found_in(&mut self, text: &str) {
         for found in CREDENTIAL.captures_iter(text).filter_map(|captures| credential(&captures)) {
             let found = found.as_str().trim_end_matches([',', ';']);
             let decoded = percent_encoding::percent_decode_str(found).decode_utf8_lossy();
@@ -117,9 +135,8 @@ impl Secrets {
     }
 
     /// Remembers a variable's value if its name or content suggests a credential.
-    pub(super) fn add_variable(&mut self, name: &str, value: &str) {
-        // A field named `secret` usually names a Secret.
-        if name != "secret" && SENSITIVE_NAME.is_match(name) {
+    pub(crate) fn add_variable(&mut self, name: &str, value: &str) {
+        if is_sensitive(name) {
             self.add(value.as_bytes());
         } else {
             self.add_found_in(value);
@@ -143,7 +160,7 @@ impl Secrets {
     }
 
     /// Removes the confidential and free-form values of an object, and of any objects that it embeds.
-    pub(super) fn strip(&mut self, object: &mut Value) {
+    pub(crate) fn strip(&mut self, object: &mut Value) {
         tree::remove(object, &["metadata", "managedFields"]);
         match object["kind"].as_str() {
             Some("Secret") => self.strip_secret(object),
@@ -225,11 +242,11 @@ impl Secrets {
     }
 
     /// Notes an object's name, which a variable or argument may repeat.
-    pub(super) fn add_public(&mut self, name: &str) {
+    pub(crate) fn add_public(&mut self, name: &str) {
         self.public.insert(name.to_owned());
     }
 
-    pub(super) fn redactor(&self) -> anyhow::Result<Redactor> {
+    pub(crate) fn redactor(&self) -> anyhow::Result<Redactor> {
         // Logs would be unreadable without words such as `server`.
         let is_word =
             |value: &str| value.len() <= MAX_WORD_BYTES && value.bytes().all(|byte| byte.is_ascii_lowercase());
@@ -245,7 +262,7 @@ impl Secrets {
 }
 
 /// Matches the longest of these texts; `None` if there are none.
-pub(super) fn any_of<'a>(values: impl Iterator<Item = &'a String>) -> anyhow::Result<Option<Regex>> {
+fn any_of<'a>(values: impl Iterator<Item = &'a String>) -> anyhow::Result<Option<Regex>> {
     let mut values = Vec::from_iter(values);
     // The first alternative that matches wins.
     values.sort_by_key(|value| std::cmp::Reverse(value.len()));
@@ -268,7 +285,8 @@ fn replace(text: &str, mut ranges: Vec<Range<usize>>) -> String {
 }
 
 /// Replaces secrets in text.
-pub(super) struct Redactor {
+#[derive(Default)]
+pub(crate) struct Redactor {
     confidential: Option<Regex>,
     withheld: Option<Regex>,
     fragments: Fragments,
@@ -287,19 +305,25 @@ impl Redactor {
         withheld.map(|found| found.range()).chain(self.find_confidential(text)).collect()
     }
 
-    pub(super) fn text(&self, text: &str) -> String {
+    pub(crate) fn text(&self, text: &str) -> String {
         replace(text, self.find(text))
     }
 
+    /// Replaces only the remembered secrets, in a text whose parts have been redacted already.
+    pub(crate) fn known(&self, text: &str) -> String {
+        let known = self.confidential.iter().flat_map(|known| known.find_iter(text));
+        replace(text, known.map(|found| found.range()).collect())
+    }
+
     /// Also finds a secret that spans several lines with timestamps.
-    pub(super) fn log(&self, log: &str) -> String {
+    pub(crate) fn log(&self, log: &str) -> String {
         let lines = LogLines::new(log);
         replace(log, self.find(&lines.output).into_iter().flat_map(|range| lines.locate(range)).collect())
     }
 
     /// Redacts a response before the rules of `why` or a chart shorten, split or escape its texts. Names, states and a
     /// container's harmless arguments stay, because the rules compare them; they are redacted in the result.
-    pub(super) fn response(&self, response: &mut Value) {
+    pub(crate) fn response(&self, response: &mut Value) {
         match response {
             Value::String(log) => *log = self.log(log),
             response => self.field("message", response),
@@ -326,7 +350,7 @@ impl Redactor {
     }
 
     /// Redacts each string, since YAML would fold and escape them.
-    pub(super) fn value(&self, value: &mut Value) {
+    pub(crate) fn value(&self, value: &mut Value) {
         match value {
             // A variable or a ConfigMap may hold today's date or a size, and a fork could not read the object without them.
             Value::String(text) if text.parse::<jiff::Timestamp>().is_ok() || Quantity::parse(text).is_ok() => {

@@ -19,22 +19,22 @@ use crate::{
         control_plane::{Components, server::Server},
         objects,
     },
-    ui::terminal,
 };
 
 const MAX_OBJECTS: usize = 500_000;
 
-/// What the caller may list: in the namespace of `-n`, else everywhere, else in the context's namespace.
-pub(super) async fn cluster(access: &ConnectionFlags) -> anyhow::Result<Fork> {
+/// What the caller may list in a namespace, or in all if that is empty. Where the caller may not list all, it falls back
+/// to the client's namespace. Adds a sentence to `gaps` for what it could not read.
+pub(crate) async fn cluster(access: &ConnectionFlags, namespace: &str, gaps: &mut Vec<String>) -> anyhow::Result<Fork> {
     let api = objects::connect(access).await?;
-    let objects = read_all(&api, access.namespace.as_deref().unwrap_or_default()).await?;
+    let objects = read_all(&api, namespace, gaps).await?;
     let host = api.server.authority().map(|it| it.as_str().rsplit('@').next().unwrap_or_default());
     let mut fork = fork(format!("the cluster at {}", host.unwrap_or_default()), objects)?;
     fork.frozen_at = Some(Timestamp::now());
     Ok(fork)
 }
 
-pub(super) async fn checkpoint(access: &ConnectionFlags, name: &str) -> anyhow::Result<Fork> {
+pub(in crate::dev) async fn checkpoint(access: &ConnectionFlags, name: &str) -> anyhow::Result<Fork> {
     check_path_segment("checkpoint", name)?;
     let api = objects::connect(access).await?;
     let response = api.get(&format!("{PATH}/{CHECKPOINTS}/{}/objects", escape(name))).await.map_err(objects::error);
@@ -43,7 +43,11 @@ pub(super) async fn checkpoint(access: &ConnectionFlags, name: &str) -> anyhow::
 }
 
 /// Only an API server can decrypt the backup's Secrets, so one runs on its data for a moment.
-pub(super) async fn backup(file: &Path, passphrase: &PassphraseOptions) -> anyhow::Result<Fork> {
+pub(in crate::dev) async fn backup(
+    file: &Path,
+    passphrase: &PassphraseOptions,
+    gaps: &mut Vec<String>,
+) -> anyhow::Result<Fork> {
     let mut server = Server::new()?;
     let keys = server.path("backup-pki");
     backup::read(file, passphrase, None)?.restore_directories(&keys, &[server.data_dir()])?;
@@ -51,10 +55,10 @@ pub(super) async fn backup(file: &Path, passphrase: &PassphraseOptions) -> anyho
     let encryption = keys.join("encryption.yaml");
     flags.extend(encryption.exists().then(|| format!("--encryption-provider-config={}", encryption.display())));
     let api = server.start(&Components::default(), &flags).await?;
-    fork(format!("the backup {}", file.display()), read_all(&api, "").await?)
+    fork(format!("the backup {}", file.display()), read_all(&api, "", gaps).await?)
 }
 
-pub(super) fn dump(dir: &Path) -> anyhow::Result<Fork> {
+pub(in crate::dev) fn dump(dir: &Path) -> anyhow::Result<Fork> {
     let lists = dir.join("objects");
     ensure!(lists.is_dir(), "{} is not a directory of `trireme dump`: it has no objects", dir.display());
     let mut objects = manifests::read(&lists)?;
@@ -78,7 +82,7 @@ fn fork(source: String, mut objects: Vec<Value>) -> anyhow::Result<Fork> {
     Ok(fork)
 }
 
-async fn read_all(api: &Api, namespace: &str) -> anyhow::Result<Vec<Value>> {
+async fn read_all(api: &Api, namespace: &str, gaps: &mut Vec<String>) -> anyhow::Result<Vec<Value>> {
     check_path_segment("namespace", namespace)?;
     let resources = objects::stored_resources(api).await?;
     let mut all = Vec::new();
@@ -97,7 +101,7 @@ async fn read_all(api: &Api, namespace: &str) -> anyhow::Result<Vec<Value>> {
             }
             Err(Outcome::Refused(status)) if status.is_forbidden() => missing.push(resource.name()),
             // One broken conversion webhook must not keep the rest from being forked.
-            Err(outcome @ Outcome::Refused(_)) => warn(&format!("the fork lacks {}: {outcome}", resource.name())),
+            Err(outcome @ Outcome::Refused(_)) => gaps.push(format!("the fork lacks {}: {outcome}", resource.name())),
             Err(outcome) => bail!("cannot list {}: {outcome}", resource.name()),
         }
     }
@@ -105,14 +109,10 @@ async fn read_all(api: &Api, namespace: &str) -> anyhow::Result<Vec<Value>> {
         all.extend(readable.into_iter().filter_map(super::prepare::definition));
     }
     if !partial.is_empty() {
-        warn(&format!("you may list these only in the namespace {}: {}", api.namespace, partial.join(", ")));
+        gaps.push(format!("you may list these only in the namespace {}: {}", api.namespace, partial.join(", ")));
     }
     if !missing.is_empty() {
-        warn(&format!("the fork lacks what you may not list: {}", missing.join(", ")));
+        gaps.push(format!("the fork lacks what you may not list: {}", missing.join(", ")));
     }
     Ok(all)
-}
-
-fn warn(text: &str) {
-    eprintln!("warning: {}", terminal::sanitize(text));
 }

@@ -1,0 +1,138 @@
+//! The caller's cluster for the length of one call. The kubeconfig is read again each time, as kubectl would read it.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use serde_json::Value;
+use trireme_diagnosis::{Diagnosis, Outcome};
+use trireme_inspect::{
+    access::{Api, ConnectionFlags, Resource, Resources, check_path_segment},
+    notices,
+};
+
+use super::answer::Answer;
+use crate::{
+    dev::objects,
+    inspect::{
+        object,
+        redact::{Redactor, Secrets},
+    },
+};
+
+const UNKNOWN_SECRETS: &str = "The Secrets could not be read, so only text that looks like a credential is redacted.";
+
+pub(super) struct Cluster {
+    pub(super) access: ConnectionFlags,
+    pub(super) api: Api,
+    pub(super) resources: Resources,
+    pub(super) redactor: Arc<Redactor>,
+    lacks_secrets: bool,
+}
+
+/// An object that a call names.
+pub(super) struct Target {
+    pub(super) resource: Resource,
+    /// Empty if it has none.
+    pub(super) namespace: String,
+    pub(super) name: String,
+}
+
+impl Cluster {
+    /// An empty `namespace` is the command line's, or else the context's. The error is the diagnosis of the failure.
+    pub(super) async fn connect(access: &ConnectionFlags, namespace: &str) -> Result<Self, Diagnosis> {
+        let mut access = access.clone();
+        if !namespace.is_empty() {
+            access.namespace = Some(namespace.to_owned());
+        }
+        let (api, resources) = object::connect(&access).await?;
+        Ok(Self { access, api, resources, redactor: Arc::default(), lacks_secrets: false })
+    }
+
+    /// The call's namespace, or the empty one that stands for all.
+    pub(super) fn scope(&self, all_namespaces: bool) -> anyhow::Result<String> {
+        check_path_segment("namespace", &self.api.namespace)?;
+        Ok(if all_namespaces { String::new() } else { self.api.namespace.clone() })
+    }
+
+    pub(super) fn locate(&self, reference: &str) -> anyhow::Result<Target> {
+        Target::find(&self.api, &self.resources, reference)
+    }
+
+    /// Reads the Secrets of these namespaces, where the empty one is all, and from now on redacts their values in logs
+    /// and messages. A tool calls this before it reads anything else.
+    pub(super) async fn hide_secrets(&mut self, namespaces: &[&str]) -> anyhow::Result<()> {
+        let mut secrets = Vec::new();
+        if let Some(resource) = self.resources.by_name("secrets") {
+            for namespace in namespaces {
+                let mut result = objects::list(&self.api, resource, namespace).await;
+                self.lacks_secrets |= result.is_err();
+                if namespace.is_empty() && result.is_err() {
+                    result = objects::list(&self.api, resource, &self.api.namespace).await;
+                }
+                secrets.extend(result.unwrap_or_default());
+            }
+        }
+        self.hide(secrets)
+    }
+
+    /// As [`Self::hide_secrets`], for Secrets that have been read.
+    pub(super) fn hide(&mut self, objects: impl IntoIterator<Item = Value>) -> anyhow::Result<()> {
+        let mut secrets = Secrets::default();
+        self.access.token.iter().for_each(|token| secrets.add(token.as_bytes()));
+        // Helm's releases are large, and hold compressed manifests that nothing would log.
+        let objects = objects.into_iter().filter(|secret| secret["type"] != "helm.sh/release.v1");
+        objects.for_each(|mut secret| secrets.strip(&mut secret));
+        self.redactor = Arc::new(secrets.redactor()?);
+        let redactor = self.redactor.clone();
+        self.api = self.api.filtered(move |response| redactor.response(response));
+        Ok(())
+    }
+
+    pub(super) async fn get(&self, path: &str) -> anyhow::Result<Value> {
+        Ok(self.api.get(path).await.map_err(error)?.body)
+    }
+
+    /// Names the cluster and whatever a test has done to it, and redacts the answer once more.
+    pub(super) async fn finish(&self, mut answer: Answer) -> Answer {
+        if self.resources.listable().any(|it| it.group == trireme_testing::GROUP) {
+            let notices = notices::read(&self.api).await;
+            answer.data = String::from_iter(notices.iter().map(|notice| format!("Note: {notice}\n"))) + &answer.data;
+        }
+        answer.data = self.redactor.known(&answer.data);
+        let answer = answer.note(format!("Cluster: {}.", self.api.cluster_name()));
+        if self.lacks_secrets { answer.note(UNKNOWN_SECRETS) } else { answer }
+    }
+}
+
+impl Target {
+    /// Parses `KIND/NAME` or `KIND/NAMESPACE/NAME`.
+    pub(super) fn find(api: &Api, resources: &Resources, reference: &str) -> anyhow::Result<Self> {
+        // `why` prints objects as `Deployment shop/web`.
+        let parts = reference.split_once(' ').or(reference.split_once('/'));
+        let (kind, name) = parts.context("name the object as KIND/NAME, such as deployment/web")?;
+        let (resource, namespace, name) = object::locate(api, resources, kind, name)?;
+        Ok(Self { resource: resource.clone(), namespace: namespace.to_owned(), name: name.to_owned() })
+    }
+
+    /// As the command line takes them, with the namespace before the name.
+    pub(super) fn kind_and_name(&self) -> (String, String) {
+        (self.resource.name(), format!("{}/{}", self.namespace, self.name).trim_start_matches('/').to_owned())
+    }
+
+    pub(super) fn reference(&self) -> String {
+        let (kind, name) = self.kind_and_name();
+        format!("{kind}/{name}")
+    }
+
+    pub(super) fn path(&self) -> String {
+        self.resource.path(&self.namespace, &self.name)
+    }
+}
+
+/// The API server's own message, if it has sent one.
+pub(super) fn error(outcome: Outcome) -> anyhow::Error {
+    match outcome {
+        Outcome::Refused(status) => anyhow::anyhow!("{} ({})", status.message, status.code),
+        outcome => objects::error(outcome),
+    }
+}
