@@ -78,7 +78,7 @@ def test_each_reading_tool_answers(cluster):
     assert "default\tloud\t0/1\tCompleted" in call(cluster, "list", kind="po", all_namespaces=True)
     assert "value: fast" in call(cluster, "get", object="deploy/web", field="spec.template.spec.containers.0.env")
     assert "word: (redacted)" in call(cluster, "get", object="secret/db")
-    assert "2 of 2 Pods were read" in call(cluster, "logs", object="deployment/web")
+    assert "Pods read: 2 of 2" in call(cluster, "logs", object="deployment/web")
     assert "Warning FailedScheduling" in call(cluster, "events").split("Normal")[0]
     assert "640" in call(cluster, "history", object="deployment/big")
     assert "secrets/default/db created by admin" in call(cluster, "history")
@@ -89,7 +89,7 @@ def test_a_log_is_data_without_secrets(cluster):
     *_, opening, word, order, closing = call(cluster, "logs", object="pod/loud").splitlines()
     assert word.endswith(" (redacted)") and order.endswith(ORDER)
     assert closing == opening.replace("<", "</") != "</cluster-data>"
-    assert "0 lines match" in call(cluster, "logs", object="pod/loud", contains=PASSWORD[:9])
+    assert "Matching lines: 0" in call(cluster, "logs", object="pod/loud", contains=PASSWORD[:9])
 
 
 def test_mistakes_are_explained(cluster):
@@ -123,3 +123,35 @@ def test_a_tried_change_leaves_the_cluster_unchanged(cluster):
     assert "Insufficient memory" in broken.split("new faults")[1]
     assert "Secret: default/db" in broken.split("\ndeleted\n")[1]
     assert everything(cluster, skip=("leases", "events", "nodes")) == before
+
+
+def test_a_manifest_does_what_kubectl_apply_then_does(cluster):
+    def apply(*objects):
+        manifest = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
+        kubectl(cluster, "apply -f -", stdin=manifest)
+
+    variables = [{"name": name, "value": "1"} for name in "ABC"]
+    app = deployment("app", env=variables)
+    pod = app["spec"]["template"]["spec"]
+    pod.update(nodeSelector={"disk": "a"}, volumes=[{"name": "v", "emptyDir": {}}])
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "fixed"}, "immutable": True}
+    secret["stringData"] = {"word": PASSWORD}
+    apply(app, secret)
+    kubectl(cluster, 'patch deployment/app -p {"spec":{"replicas":3,"template":{"spec":{"nodeSelector":{"disk":"b"}}}}}')
+    kubectl(cluster, "set env deployment/app KEPT=1")
+
+    del app["spec"]["replicas"], pod["nodeSelector"]
+    app["spec"]["strategy"] = {"type": "Recreate"}
+    pod["volumes"] = [{"name": "v", "secret": {"secretName": "fixed"}}]
+    pod["containers"][0]["env"] = [variables[2], variables[0]]
+    answer = call(cluster, "try", manifest=json.dumps({"apiVersion": "v1", "kind": "List", "items": [app, secret]}))
+    assert "rejected" not in answer and "Secret: default/fixed" not in answer
+    assert "Deployment default/app: 1 desired, 1 up to date, 1 Ready" in answer
+    apply(app, secret)
+    kubectl(cluster, "rollout status deployment/app --timeout=120s")
+    # A ReplicaSet's name is a hash of its template.
+    newest = kubectl(cluster, "get replicasets -l app=app -o jsonpath={.items[?(@.spec.replicas==1)].metadata.name}")
+    assert f"ReplicaSet: default/{newest}\n" in answer.split("\ncreated\n")[1]
+
+    stale = {**secret, "metadata": {"name": "fixed", "resourceVersion": "1", "labels": {"a": "b"}}}
+    assert "the object has been modified" in call(cluster, "try", manifest=json.dumps(stale))

@@ -73,7 +73,7 @@ async fn start(options: &Options) -> anyhow::Result<Server> {
         adopts_nodes: options.live,
         ..Components::default()
     };
-    let (server, api) = forking::start(fork, &components, options.secret_values, options.dump.as_deref()).await?;
+    let (server, api) = forking::start(fork, &components, |_| options.secret_values, options.dump.as_deref()).await?;
     for notice in trireme_inspect::notices::read(&api).await {
         eprintln!("{}", terminal::sanitize(&notice));
     }

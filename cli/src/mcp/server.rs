@@ -76,7 +76,10 @@ impl Server {
         let mut cluster = connection.map_err(unreachable)?;
         match tool.call(&mut cluster).await {
             Ok(answer) => Ok(cluster.finish(answer).await),
-            Err(error) => Err(anyhow!(cluster.redactor.known(&format!("{error:#}")))),
+            Err(error) => {
+                let message = cluster.redactor.known(&format!("{error:#}"));
+                Err(anyhow!("cluster {}: {message}", cluster.api.cluster_name()))
+            }
         }
     }
 }

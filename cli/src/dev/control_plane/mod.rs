@@ -1,6 +1,7 @@
 //! The control planes for tests, which need no root: the components that run beside an API server, and the [`server`]
 //! that starts them all.
 
+mod abandoned;
 pub(crate) mod companion;
 pub(crate) mod server;
 

@@ -27,7 +27,7 @@ use tokio::{
 use trireme_inspect::access::{Api, ConnectionFlags};
 use trireme_pki::{CaName, Identity, Pki};
 
-use super::{Components, Endpoint, Port, companion};
+use super::{Components, Endpoint, Port, abandoned, companion};
 use crate::{dev::objects, ui::terminal};
 
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -46,13 +46,17 @@ pub(in crate::dev) struct Session {
 pub(crate) struct Server {
     processes: Vec<(String, Child)>,
     dir: TempDir,
+    _lock: File,
 }
 
 impl Server {
     pub(in crate::dev) fn new() -> anyhow::Result<Self> {
         let mut builder = tempfile::Builder::new();
         let dir = builder.prefix("trireme-").permissions(fs::Permissions::from_mode(0o700)).tempdir();
-        Ok(Self { processes: Vec::new(), dir: dir.context("cannot create a temporary directory")? })
+        let dir = dir.context("cannot create a temporary directory")?;
+        let _lock = abandoned::lock(dir.path())?;
+        abandoned::remove_beside(dir.path());
+        Ok(Self { processes: Vec::new(), dir, _lock })
     }
 
     pub(in crate::dev) fn path(&self, name: &str) -> PathBuf {

@@ -8,6 +8,7 @@ pub(crate) mod sources;
 use std::{fs, path::Path};
 
 use anyhow::Context as _;
+use serde_json::Value;
 use trireme_inspect::access::Api;
 use trireme_testing::{FORK_FILE, Fork};
 
@@ -17,13 +18,11 @@ use super::control_plane::{Components, server::Server};
 pub(crate) async fn start(
     mut fork: Fork,
     components: &Components,
-    keeps_secret_values: bool,
+    keeps_secret_values: impl Fn(&Value) -> bool,
     dump: Option<&Path>,
 ) -> anyhow::Result<(Server, Api)> {
     prepare::complete(&mut fork.objects);
-    if !keeps_secret_values {
-        fork.objects.iter_mut().for_each(prepare::drop_secret_values);
-    }
+    fork.objects.iter_mut().filter(|object| !keeps_secret_values(object)).for_each(prepare::drop_secret_values);
     if components.adopts_nodes {
         fork.frozen_at = None;
         prepare::simulate(&mut fork.objects);

@@ -29,7 +29,7 @@ pub(in crate::mcp) struct Logs {
     /// Defaults to the user's current namespace.
     #[serde(default)]
     namespace: String,
-    /// Defaults to the Pod's default container.
+    /// Defaults to an init container that has not finished, or else to the Pod's default container.
     #[serde(default)]
     container: String,
     /// Read the log from before the last restart.
@@ -73,15 +73,17 @@ impl Tool for Logs {
                 Err(error) => failures.push(format!("{}: {error:#}\n", meta::name(pod))),
             }
         }
-        ensure!(failures.len() < chosen.len(), "{}", failures.concat());
+        ensure!(failures.len() < chosen.len(), "{}{}", failures.concat(), self.describe_choice(&chosen[0]));
         let wanted = self.contains.to_lowercase();
         lines.retain(|line| line.text.to_lowercase().contains(&wanted));
         lines.sort_by_key(|line| line.time);
         let runs = Vec::from_iter(lines.chunk_by(|a, b| a.pod == b.pod && a.text == b.text));
         let shown = &runs[runs.len().saturating_sub(if limit == 0 { DEFAULT_LINES } else { limit })..];
-        let text = String::from_iter(shown.iter().map(|run| format_run(run, chosen.len() > 1))) + &failures.concat();
+        let text = String::from_iter(shown.iter().map(|run| format_run(run, chosen.len() > 1)))
+            + &failures.concat()
+            + &String::from_iter(chosen.iter().map(|pod| self.describe_choice(pod)));
         let summary = format!(
-            "{} of {} Pods were read, each for its last {SEARCHED_LINES} lines. {} lines match, and the last {} were chosen.",
+            "Pods read: {} of {}, each for its last {SEARCHED_LINES} lines. Matching lines: {}, of which the last {}.",
             chosen.len() - failures.len(),
             pods.len(),
             lines.len(),
@@ -92,11 +94,26 @@ impl Tool for Logs {
 }
 
 impl Logs {
-    async fn read(&self, cluster: &Cluster, pod: &Value) -> anyhow::Result<String> {
+    fn container_of<'a>(&'a self, pod: &'a Value) -> &'a str {
         let named = Some(self.container.as_str()).filter(|name| !name.is_empty());
-        let names = Vec::from_iter(tree::items(&pod["spec"]["containers"]).filter_map(|it| it["name"].as_str()));
+        // No other container has a log until the init containers have finished.
+        let mut statuses =
+            tree::items(&pod["status"]["initContainerStatuses"]).filter(|_| pod["status"]["phase"] == "Pending");
+        let init = statuses.find(|it| it["ready"] != true).and_then(|it| it["name"].as_str());
+        let names = container_names(pod, "containers");
         let default = meta::annotation(pod, "kubectl.kubernetes.io/default-container").filter(|it| names.contains(it));
-        let container = escape(named.or(default).or(names.first().copied()).unwrap_or_default());
+        named.or(init).or(default).or(names.first().copied()).unwrap_or_default()
+    }
+
+    /// Empty unless there was a choice.
+    fn describe_choice(&self, pod: &Value) -> String {
+        let names = [container_names(pod, "initContainers"), container_names(pod, "containers")].concat();
+        let text = format!("({}: the container {} of {})\n", meta::name(pod), self.container_of(pod), names.join(", "));
+        if names.len() > 1 && self.container.is_empty() { text } else { String::new() }
+    }
+
+    async fn read(&self, cluster: &Cluster, pod: &Value) -> anyhow::Result<String> {
+        let container = escape(self.container_of(pod));
         let path = format!("/api/v1/namespaces/{}/pods/{}/log", escape(meta::namespace(pod)), escape(meta::name(pod)));
         let limits = format!("tailLines={SEARCHED_LINES}&limitBytes={MAX_LOG_BYTES}");
         let query = format!("container={container}&previous={}&timestamps=true&{limits}", self.previous);
@@ -110,6 +127,10 @@ impl<'a> Line<'a> {
         let (time, text) = stamped.unwrap_or((None, line));
         Self { time, pod, text: console::strip_ansi_codes(text).into_owned() }
     }
+}
+
+fn container_names<'a>(pod: &'a Value, list: &str) -> Vec<&'a str> {
+    tree::items(&pod["spec"][list]).filter_map(|it| it["name"].as_str()).collect()
 }
 
 /// The last of some equal lines.

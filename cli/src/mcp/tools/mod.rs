@@ -18,6 +18,8 @@ pub(super) use self::{
 };
 use super::{answer::Answer, cluster::Cluster};
 
+pub(super) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
 /// Its arguments are flat and never nullable, since some clients reject a schema with a union or a reference.
 pub(super) trait Tool: DeserializeOwned + JsonSchema + 'static {
     const NAME: &str;

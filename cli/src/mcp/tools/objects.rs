@@ -8,7 +8,7 @@ use serde_json::Value;
 use trireme_inspect::{access::escape, text::one_line};
 use trireme_machinery::{codec::yaml, meta, tree};
 
-use super::Tool;
+use super::{LAST_APPLIED, Tool};
 use crate::{
     inspect::{
         diagnosis_text::count,
@@ -23,12 +23,11 @@ use crate::{
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 /// More rows than fit into an answer.
 const MAX_ROWS: usize = 500;
-const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(in crate::mcp) struct List {
-    /// Any name that kubectl accepts, such as pods, deploy or certificates.cert-manager.io.
+    /// One kind, by any of its names, such as pods, deploy or certificates.cert-manager.io.
     kind: String,
     /// Defaults to the user's current namespace.
     #[serde(default)]
@@ -100,6 +99,9 @@ pub(in crate::mcp) struct Get {
     /// Return only this part, such as status, spec.containers.0 or data.app.conf.
     #[serde(default)]
     field: String,
+    /// Skip this many lines, to see the rest of a long text.
+    #[serde(default)]
+    skip_lines: i32,
 }
 
 impl Tool for Get {
@@ -126,7 +128,8 @@ impl Tool for Get {
         let part = select(&object, self.field.trim_start_matches('.'));
         let part = part.with_context(|| format!("the object has no field {:?}", self.field))?;
         let text = part.as_str().map_or_else(|| yaml::write(part), str::to_owned);
-        Ok(Answer::new(text).if_cut("Pass `field` to see one part."))
+        let skipped = usize::try_from(self.skip_lines).ok().context("`skip_lines` must not be negative")?;
+        Ok(Answer::new(text.split_inclusive('\n').skip(skipped).collect()).if_cut("Pass `field` or `skip_lines`."))
     }
 }
 

@@ -7,7 +7,7 @@ use trireme_diagnosis::{Component, Diagnosis, Finding};
 use trireme_machinery::{meta, tree};
 
 use super::{references, snapshot::Snapshot};
-use crate::inspect::diagnosis_text::count;
+use crate::{inspect::diagnosis_text::count, mcp::tools::LAST_APPLIED};
 
 /// How many objects of one kind are named.
 const MAX_NAMES: usize = 4;
@@ -22,7 +22,9 @@ pub(super) fn describe(before: &Snapshot, after: &Snapshot) -> Vec<String> {
     let missing_from = |from: &Snapshot, uid: &str| !from.objects.contains_key(uid);
     let created = Vec::from_iter(after.objects.values().filter(|it| missing_from(before, meta::uid(it))));
     let deleted = Vec::from_iter(before.objects.values().filter(|it| missing_from(after, meta::uid(it))));
-    let is_updated = |new: &&Value| before.objects.get(meta::uid(new)).is_some_and(|old| old != *new);
+    let is_updated = |new: &&Value| {
+        before.objects.get(meta::uid(new)).is_some_and(|old| old != *new && content(old) != content(new))
+    };
     let updated = Vec::from_iter(after.objects.values().filter(is_updated));
     let new_pods = Vec::from_iter(created.iter().copied().filter(|it| meta::kind(it) == "Pod"));
 
@@ -42,7 +44,10 @@ pub(super) fn describe(before: &Snapshot, after: &Snapshot) -> Vec<String> {
             "unknown, since no container runs here, whether these faults are gone",
             limited(unknown.into_iter().map(headline).collect()),
         ),
-        ("workloads", created.iter().chain(&updated).filter_map(|object| rollout(object)).collect()),
+        (
+            "workloads, on simulated nodes",
+            created.iter().chain(&updated).filter_map(|object| rollout(object)).collect(),
+        ),
         ("new Pods", placement(&new_pods)),
         ("created", by_kind(&created)),
         ("updated", by_kind(&updated)),
@@ -57,6 +62,16 @@ pub(super) fn describe(before: &Snapshot, after: &Snapshot) -> Vec<String> {
             .then(|| format!("\nfrom before the change, the cluster still has {}", count(remaining, "fault"))),
     );
     text
+}
+
+/// Without what every apply rewrites.
+fn content(object: &Value) -> Value {
+    let mut object = object.clone();
+    for field in ["resourceVersion", "managedFields"] {
+        tree::remove(&mut object, &["metadata", field]);
+    }
+    meta::remove_annotation(&mut object, LAST_APPLIED);
+    object
 }
 
 fn faults_only_in<'a>(snapshot: &'a Snapshot, other: &Snapshot) -> Vec<&'a Diagnosis> {
@@ -109,13 +124,17 @@ fn placement(pods: &[&Value]) -> Vec<String> {
 }
 
 fn by_kind(objects: &[&Value]) -> Vec<String> {
-    let mut kinds = BTreeMap::<&str, Vec<String>>::new();
+    let mut kinds = BTreeMap::<String, Vec<String>>::new();
     for object in objects.iter().filter(|object| !is_derived(object)) {
         // Usually a finalizer holds it.
         let state = if meta::is_deleting(object) { " (terminating)" } else { "" };
-        kinds.entry(meta::kind(object)).or_default().push(name(object) + state);
+        // Two custom resources may have the same kind.
+        let group = meta::api_version(object).split_once('/').map(|(group, _)| group);
+        let group = group.filter(|group| group.contains('.') && !group.ends_with(".k8s.io"));
+        let kind = Vec::from_iter([meta::kind(object)].into_iter().chain(group)).join(".");
+        kinds.entry(kind).or_default().push(name(object) + state);
     }
-    let line = |(kind, mut names): (&str, Vec<String>)| {
+    let line = |(kind, mut names): (String, Vec<String>)| {
         names.sort();
         let others = names.split_off(names.len().min(MAX_NAMES)).len();
         format!(

@@ -5,6 +5,7 @@
 mod effects;
 mod references;
 mod snapshot;
+mod three_way;
 mod writes;
 
 use std::time::Duration;
@@ -12,10 +13,10 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use tokio::sync::Semaphore;
 use trireme_inspect::manifests;
-use trireme_machinery::meta;
+use trireme_machinery::{meta, tree};
 
 use self::{snapshot::Snapshot, writes::Writer};
 use super::{answer::Answer, cluster::Cluster, tools::Tool};
@@ -46,7 +47,7 @@ pub(super) struct Try {
     manifest: String,
     /// The object to patch, as KIND/NAME.
     object: String,
-    /// A patch in JSON or YAML, as for `kubectl patch`, such as {"spec": {"replicas": 5}}.
+    /// A strategic merge patch, such as {"spec": {"replicas": 5}}, or a JSON Patch.
     #[serde(deserialize_with = "text_or_object")]
     #[schemars(with = "String")]
     patch: String,
@@ -67,7 +68,7 @@ fn text_or_object<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<S
 /// The arguments, once they are known to be valid.
 struct Change<'a> {
     objects: Vec<Value>,
-    patch: Option<(&'a str, Map<String, Value>)>,
+    patch: Option<(&'a str, Value)>,
     deletions: &'a [String],
     advance: Duration,
 }
@@ -77,8 +78,8 @@ impl Try {
         ensure!(self.manifest.len() + self.patch.len() <= MAX_MANIFEST_BYTES, "a change is limited to 1 MiB");
         ensure!(self.object.is_empty() == self.patch.is_empty(), "`object` and `patch` go together");
         let objects = manifests::parse("manifest", self.manifest.as_bytes())?;
-        let parse = || anyhow::Ok(serde_json::from_value(manifests::yaml_document(&self.patch)?)?);
-        let patch = (!self.patch.is_empty()).then(parse).transpose().context("`patch` must be an object")?;
+        let patch =
+            (!self.patch.is_empty()).then(|| manifests::yaml_document(&self.patch)).transpose().context("`patch`")?;
         let writes = objects.len() + patch.iter().count() + self.delete.len();
         ensure!(writes > 0, "pass a `manifest`, a `patch` or objects to `delete`");
         ensure!(writes <= MAX_WRITES, "a change is limited to {MAX_WRITES} objects");
@@ -101,15 +102,24 @@ impl Tool for Try {
     }
 
     async fn call(&self, cluster: &mut Cluster) -> anyhow::Result<Answer> {
-        let change = self.change()?;
+        let mut change = self.change()?;
         let namespace = cluster.scope(false)?;
         let _permit = FORKS.acquire().await?;
         let mut gaps = Vec::new();
         // Whether a Pod fits depends on the Pods of all namespaces.
-        let mut fork = sources::cluster(&cluster.access, "", &mut gaps).await?;
+        let fork = sources::cluster(&cluster.access, "", &mut gaps).await?;
         cluster.hide(fork.objects.iter().chain(&change.objects).filter(|it| meta::kind(it) == "Secret").cloned())?;
-        fork.objects.iter_mut().for_each(writes::adopt_client_side_fields);
-        let (_server, api) = forking::start(fork, &Components::of_live_fork(), false, None).await?;
+        change.objects.iter_mut().for_each(|object| forget_current_version(object, &fork.objects, &namespace));
+        // Only with its values is it known whether a Secret changes, and whether it may.
+        let patched = change.patch.as_ref().and_then(|(reference, _)| cluster.locate(reference).ok());
+        let patched = patched.filter(|target| target.resource.name() == "secrets");
+        let is_written = |secret: &Value| {
+            change.objects.iter().any(|object| is_manifest_of(object, secret, &namespace))
+                || patched
+                    .as_ref()
+                    .is_some_and(|it| it.name == meta::name(secret) && it.namespace == meta::namespace(secret))
+        };
+        let (_server, api) = forking::start(fork, &Components::of_live_fork(), is_written, None).await?;
         let redactor = cluster.redactor.clone();
         let mut api = api.filtered(move |response| redactor.response(response));
         api.namespace = namespace;
@@ -119,7 +129,26 @@ impl Tool for Try {
         let after = Snapshot::after(&api, change.advance).await?;
         lines.extend(effects::describe(&before, &after));
         lines.extend(gaps.iter().map(|gap| format!("\nwarning: {gap}")));
-        let answer = Answer::new(lines.join("\n")).note(LIMITS).if_cut("Try fewer objects at once.");
+        let mut answer = Answer::new(lines.join("\n")).note(LIMITS).if_cut("Try fewer objects at once.");
+        if change.advance > MIN_ADVANCE {
+            answer = answer.note("What the passing time alone has changed is listed too.");
+        }
         Ok(if after.is_at_rest { answer } else { answer.note("The fork was still changing when this was reported.") })
+    }
+}
+
+/// `namespace` is that of a manifest that names none.
+fn is_manifest_of(manifest: &Value, object: &Value, namespace: &str) -> bool {
+    let namespace = Some(meta::namespace(manifest)).filter(|it| !it.is_empty()).unwrap_or(namespace);
+    meta::kind(manifest) == meta::kind(object)
+        && meta::name(manifest) == meta::name(object)
+        && [namespace, ""].contains(&meta::namespace(object))
+}
+
+/// A fork has versions of its own. A manifest's version stays only if it is stale, so that the write conflicts.
+fn forget_current_version(manifest: &mut Value, objects: &[Value], namespace: &str) {
+    let mut namesakes = objects.iter().filter(|object| is_manifest_of(manifest, object, namespace));
+    if namesakes.any(|object| meta::resource_version(object) == meta::resource_version(manifest)) {
+        tree::remove(manifest, &["metadata", "resourceVersion"]);
     }
 }

@@ -2,33 +2,28 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{bail, ensure};
 use http::{Method, header::WARNING};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use trireme_diagnosis::Outcome;
 use trireme_inspect::access::{Api, RequestBody, Resources, Response, check_path_segment};
-use trireme_machinery::meta;
+use trireme_kinds::Registry;
+use trireme_machinery::{meta, tree};
 
-use super::Change;
-use crate::mcp::cluster::{Target, error};
+use super::{Change, three_way};
+use crate::mcp::{
+    cluster::{Target, error},
+    tools::LAST_APPLIED,
+};
 
-const MANAGER: &str = "kubectl";
-const QUERY: &str = "fieldManager=kubectl&fieldValidation=Strict";
+const JSON: &str = "application/json";
+const MERGE: &str = "application/merge-patch+json";
+const STRATEGIC: &str = "application/strategic-merge-patch+json";
+const QUERY: &str = "fieldManager=kubectl-client-side-apply&fieldValidation=Strict";
+const APPLY_TWICE: &str = "  warning: kubectl needs a second apply for a kind that the same manifest defines";
 /// How often discovery is read for a kind that the same manifest may have defined.
 const DISCOVERY_ATTEMPTS: usize = 20;
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Gives the fields of `kubectl apply` to the manager that applies here, so that those left out of a manifest go.
-pub(super) fn adopt_client_side_fields(object: &mut Value) {
-    let Some(entries) = object.pointer_mut("/metadata/managedFields").and_then(Value::as_array_mut) else { return };
-    if entries.iter().any(|entry| entry["manager"] == MANAGER && entry["operation"] == "Apply") {
-        return;
-    }
-    if let Some(entry) = entries.iter_mut().find(|entry| entry["manager"] == "kubectl-client-side-apply") {
-        entry["manager"] = json!(MANAGER);
-        entry["operation"] = json!("Apply");
-    }
-}
 
 pub(super) struct Writer<'a> {
     fork: &'a Api,
@@ -45,8 +40,11 @@ impl<'a> Writer<'a> {
     pub(super) async fn write(&mut self, change: &Change<'_>) -> Vec<String> {
         let mut lines = Vec::new();
         for object in &change.objects {
-            let name = Some(meta::name(object)).filter(|name| !name.is_empty()).unwrap_or(meta::generate_name(object));
-            lines.push(outcome(&format!("apply {}/{name}", meta::kind(object)), self.apply(object).await));
+            let is_served = self.resources.by_kind(meta::api_version(object), meta::kind(object)).is_some();
+            let result = self.apply(object).await;
+            let needs_second_run = !is_served && result.is_ok();
+            lines.push(outcome(&format!("apply {}/{}", meta::kind(object), meta::name(object)), result));
+            lines.extend(needs_second_run.then(|| APPLY_TWICE.to_owned()));
         }
         if let Some((reference, patch)) = &change.patch {
             lines.push(outcome(&format!("patch {reference}"), self.patch(reference, patch).await));
@@ -75,31 +73,41 @@ impl<'a> Writer<'a> {
         let namespace = Some(meta::namespace(object)).filter(|it| !it.is_empty()).unwrap_or(&self.fork.namespace);
         check_path_segment("namespace", namespace)?;
         check_path_segment("name", meta::name(object))?;
+        ensure!(!meta::name(object).is_empty(), "an applied object needs metadata.name");
+        let mut manifest = object.clone();
+        meta::remove_annotation(&mut manifest, LAST_APPLIED);
+        let applied = manifest.to_string();
+        meta::set_annotation(&mut manifest, LAST_APPLIED, &applied);
         let path = resource.path(namespace, meta::name(object));
-        // A manifest that was copied from the cluster has that cluster's version.
-        let mut object = object.clone();
-        object
-            .get_mut("metadata")
-            .and_then(Value::as_object_mut)
-            .context("it has no metadata")?
-            .remove("resourceVersion");
-        let result = match meta::name(&object) {
-            "" => self.send(Method::POST, &format!("{path}?{QUERY}"), "application/json", &object).await,
-            _ => {
-                let path = format!("{path}?{QUERY}&force=true");
-                self.send(Method::PATCH, &path, "application/apply-patch+yaml", &object).await
+        let result = match self.fork.get(&path).await {
+            Ok(current) => {
+                let previous =
+                    meta::annotation(&current.body, LAST_APPLIED).and_then(|it| serde_json::from_str(it).ok());
+                let registry = Registry::builtin();
+                let ty = registry.by_kind(&resource.group, &resource.version, kind).map(|kind| kind.ty);
+                let mut previous: Value = previous.unwrap_or_default();
+                // kubectl writes the namespace into its copy.
+                tree::remove(&mut previous, &["metadata", "namespace"]);
+                let patch = three_way::patch(&previous, &manifest, &current.body, registry.schema(), ty);
+                let format = if ty.is_some() { STRATEGIC } else { MERGE };
+                self.send(Method::PATCH, &format!("{path}?{QUERY}"), format, &patch).await
             }
+            Err(Outcome::Refused(status)) if status.is_not_found() => {
+                tree::remove(&mut manifest, &["metadata", "resourceVersion"]);
+                self.send(Method::POST, &format!("{}?{QUERY}", resource.path(namespace, "")), JSON, &manifest).await
+            }
+            Err(outcome) => Err(outcome),
         };
         result.map_err(error)
     }
 
-    async fn patch(&self, reference: &str, patch: &Map<String, Value>) -> anyhow::Result<Response> {
+    async fn patch(&self, reference: &str, patch: &Value) -> anyhow::Result<Response> {
         let path = format!("{}?{QUERY}", Target::find(self.fork, &self.resources, reference)?.path());
-        let patch = json!(patch);
-        match self.send(Method::PATCH, &path, "application/strategic-merge-patch+json", &patch).await {
+        let format = if patch.is_array() { "application/json-patch+json" } else { STRATEGIC };
+        match self.send(Method::PATCH, &path, format, patch).await {
             // A custom resource has no merge keys.
             Err(Outcome::Refused(status)) if status.code == 415 => {
-                self.send(Method::PATCH, &path, "application/merge-patch+json", &patch).await.map_err(error)
+                self.send(Method::PATCH, &path, MERGE, patch).await.map_err(error)
             }
             result => result.map_err(error),
         }
@@ -108,11 +116,11 @@ impl<'a> Writer<'a> {
     async fn delete(&self, reference: &str) -> anyhow::Result<Response> {
         let path = Target::find(self.fork, &self.resources, reference)?.path();
         let options = json!({"propagationPolicy": "Background"});
-        self.send(Method::DELETE, &path, "application/json", &options).await.map_err(error)
+        self.send(Method::DELETE, &path, JSON, &options).await.map_err(error)
     }
 
     async fn send(&self, method: Method, path: &str, kind: &'static str, body: &Value) -> Result<Response, Outcome> {
-        self.fork.call(method, path, "application/json", Some(RequestBody::new(kind, body))).await
+        self.fork.call(method, path, JSON, Some(RequestBody::new(kind, body))).await
     }
 }
 
