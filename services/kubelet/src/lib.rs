@@ -175,6 +175,7 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
         memory_capacity: machine.memory.unsigned_abs(),
         volume_period: config.volume_stats_period,
         cri: cri.clone(),
+        runtime_endpoint: config.runtime_endpoint.clone(),
         cgroups: cgroups.reader(),
         volumes: volume_manager.clone(),
     });

@@ -27,6 +27,7 @@ pub(crate) struct Sources {
     /// Measuring a volume walks all its files, so it is done in the background, this often.
     pub(crate) volume_period: Duration,
     pub(crate) cri: Cri,
+    pub(crate) runtime_endpoint: String,
     pub(crate) cgroups: Reader,
     pub(crate) volumes: VolumeManager,
 }
@@ -58,7 +59,12 @@ pub(super) async fn snapshot(sources: Arc<Sources>, detail: Detail, cached: Cont
     let task_sources = sources.clone();
     let mut snapshot = blocking::run(move || {
         let pods = pods.into_iter().map(|pod| measure_pod(&task_sources, pod, detail)).collect();
-        Ok(Snapshot { node: measure_node(&task_sources, detail), pods })
+        let mut node = measure_node(&task_sources, detail);
+        if detail == Detail::Everything {
+            node.kubelet_usage = procfs::process(std::process::id());
+            node.runtime_usage = procfs::listener_of(&task_sources.runtime_endpoint).and_then(procfs::process);
+        }
+        Ok(Snapshot { node, pods })
     })
     .await?;
     let lacks_cgroup = snapshot.pods.iter().flat_map(|pod| &pod.containers).any(|container| container.usage.is_none());

@@ -20,6 +20,9 @@ pub(crate) struct NodeStats {
     pub(crate) usage: Option<Usage>,
     /// The parent cgroup of all Pods.
     pub(crate) pods_usage: Option<Usage>,
+    /// The processes of the kubelet and of the container runtime.
+    pub(crate) kubelet_usage: Option<Usage>,
+    pub(crate) runtime_usage: Option<Usage>,
     pub(crate) network: Option<Network>,
     /// The filesystem of `--root-dir`.
     pub(crate) fs: Option<Filesystem>,
@@ -116,7 +119,8 @@ impl Snapshot {
             .pods
             .iter_mut()
             .flat_map(|pod| pod.containers.iter_mut().map(|container| &mut container.usage).chain([&mut pod.usage]));
-        pods.chain([&mut self.node.usage, &mut self.node.pods_usage]).flatten()
+        let NodeStats { usage, pods_usage, kubelet_usage, runtime_usage, .. } = &mut self.node;
+        pods.chain([usage, pods_usage, kubelet_usage, runtime_usage]).flatten()
     }
 }
 

@@ -175,16 +175,15 @@ impl From<Snapshot> for Summary {
 impl From<model::NodeStats> for Node {
     fn from(node: model::NodeStats) -> Self {
         let start_time = node.start_time.map(Time);
-        let all_pods = node.pods_usage.as_ref().map(|usage| Container {
-            name: "pods".into(),
-            start_time: start_time.clone(),
-            resources: Resources::new(Some(usage), None),
-            rootfs: None,
-            logs: None,
-        });
+        let parts = [("kubelet", node.kubelet_usage), ("runtime", node.runtime_usage), ("pods", node.pods_usage)];
+        let system_container = |(name, usage): (&str, Option<Usage>)| {
+            let resources = Resources::new(Some(&usage?), None);
+            let start_time = start_time.clone().filter(|_| name == "pods");
+            Some(Container { name: name.into(), start_time, resources, rootfs: None, logs: None })
+        };
         Self {
             node_name: node.name,
-            system_containers: all_pods.into_iter().collect(),
+            system_containers: parts.into_iter().filter_map(system_container).collect(),
             start_time,
             resources: Resources::new(node.usage.as_ref(), Some(node.memory_capacity)),
             network: node.network.map(Network::from),
