@@ -224,7 +224,8 @@ test("a finding is reverted or remedied, and the search finds its object", async
   kubectl("label -n fixes deployment/web later=kept");
   const open = await signIn(page);
   await page.keyboard.press("Control+k");
-  await page.getByRole("combobox", { name: "Name, kind or namespace" }).pressSequentially("deploy web fixes");
+  await page.keyboard.type("deploy web fixes");
+  await expect(page.getByRole("combobox", { name: "Name, kind or namespace" })).toHaveValue("deploy web fixes");
   await expect(page.getByRole("option", { name: "web Deployment in fixes", selected: true })).toBeVisible();
   await expectAccessible(page);
   await page.keyboard.press("Enter");
@@ -233,10 +234,14 @@ test("a finding is reverted or remedied, and the search finds its object", async
   await expect(region(page, "Diagnosis")).toContainText("No fault was found");
   expect(kubectl("get -n fixes deployment/web -o yaml")).toMatch(/later: kept/);
 
-  kubectl('patch -n fixes service/web -p {"spec":{"selector":{"app":"wbe"}}}');
-  await open("/resources/services/web?ns=fixes");
+  const service = { selector: { app: "web" }, ports: [{ port: 80, targetPort: 9999 }] };
+  kubectl(
+    "apply -n fixes -f -",
+    JSON.stringify({ apiVersion: "v1", kind: "Service", metadata: { name: "typo" }, spec: service }),
+  );
+  await open("/resources/services/typo?ns=fixes");
   await button(page, "Apply the remedy").click();
-  await expect(page.locator(".diff .added")).toHaveText(/app: web/);
+  await expect(page.locator(".diff .added")).toHaveText(/targetPort: 8080/);
   await button(page.getByRole("dialog"), "Apply").click();
   await expect(region(page, "Diagnosis")).toContainText("No fault was found");
 
@@ -304,7 +309,16 @@ test("a viewer sees only its namespace", async ({ page }) => {
   await link(page, "cart").click();
   await expect(region(page, "Facts")).toContainText("trireme.local/echo:1");
   await expect(page.getByRole("button", { name: /^(Scale|Restart|Delete)$/ })).toHaveCount(0);
+  kubectl("create role patch --verb=patch --resource=deployments -n shop");
+  kubectl("create rolebinding patch --role=patch --user=ann -n shop");
+  await link(page, "YAML").click();
+  await button(page, "Edit").click();
+  const edited = kubectl("get deployment cart -n shop -o yaml").replace(/^ {2}labels:\n.*\n/m, "  labels: {by: ann}\n");
+  await write(page, edited, "Save");
+  await expect(page.getByRole("dialog")).toBeHidden();
+  expect(kubectl("get deployment cart -n shop -o jsonpath={.metadata.labels}")).toBe('{"by":"ann"}');
   await link(page, "Applies").click();
+  await page.getByRole("link", { name: /Deployment cart Created/ }).click();
   await expect(region(page, "Critical path")).toContainText("cri.StartContainer");
   await open(`/applies/${foreign.changes[0].traceId}`);
   await expect(main).toContainText("Trace not found");

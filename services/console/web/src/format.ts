@@ -14,13 +14,6 @@ export function parseAge(text: string): number | undefined {
   return parts?.reduce((sum, [, number, unit = ""]) => sum + Number(number) * (UNIT_SECONDS[unit] ?? 0), 0);
 }
 
-/** One microsecond before a time in UTC. A Date has only milliseconds. */
-export function justBefore(time: string): string {
-  const [, seconds, fraction = ""] = /^([^.Z]+)\.?(\d*)Z$/.exec(time) ?? [];
-  const micros = Date.parse(`${seconds}Z`) * 1000 + Number(fraction.padEnd(6, "0").slice(0, 6)) - 1;
-  return `${new Date(Math.floor(micros / 1000)).toISOString().slice(0, 19)}.${String(micros % 1e6).padStart(6, "0")}Z`;
-}
-
 export const duration = (micros: number): string =>
   micros < 1e6 ? `${(micros / 1e3).toFixed(1)} ms` : `${(micros / 1e6).toFixed(2)} s`;
 

@@ -58,6 +58,13 @@ export function merge(base: unknown, mine: unknown, theirs: unknown, path = ""):
   return split.isList ? entries.map(([, value]) => value) : Object.fromEntries(entries);
 }
 
+/** The JSON merge patch that turns `before` into `after`. */
+export function mergePatch(before: unknown, after: unknown): unknown {
+  if (!isMap(before) || !isMap(after)) return after ?? null;
+  const changed = Object.keys({ ...before, ...after }).filter((key) => !isEqual(own(before, key), own(after, key)));
+  return Object.fromEntries(changed.map((key) => [key, mergePatch(own(before, key), own(after, key))]));
+}
+
 export function differences(before: unknown, after: unknown, path = ""): Difference[] {
   if (isEqual(before, after)) return [];
   const split = partsOf([before ?? {}, after ?? {}]) ?? partsOf([before, after]);

@@ -1,13 +1,12 @@
 // Plans the writes that the user reviews.
 
 import { ApiError, request, send, sleep } from "./api";
-import { justBefore } from "./format";
 import { fromJson } from "./json";
 import { desired, diff, parse, withoutLastApplied, withoutServerFields } from "./manifests";
-import { fieldAt, isEqual, merge } from "./merge";
+import { fieldAt, isEqual, merge, mergePatch } from "./merge";
 import { href } from "./router";
-import { apiPath, findResource, historyPath, qualified } from "./session";
-import type { KubeObject, Remedy, Resource, SuspectedChange } from "./types";
+import { apiPath, findResource } from "./session";
+import type { KubeObject, Remedy, Resource } from "./types";
 
 const RETRY_DELAY = 250;
 const MAX_ATTEMPTS = 20;
@@ -139,6 +138,7 @@ export async function planReplace(
   resource: Resource,
   base: KubeObject | undefined,
   object: KubeObject,
+  verb: string,
 ): Promise<Step[]> {
   const { name, namespace = "" } = (base ?? object).metadata;
   const write: Write = (current) => {
@@ -151,6 +151,15 @@ export async function planReplace(
     const body = (current ? merge(was, mine, desired(current)) : desired(object)) as KubeObject;
     if (!current) return { method: "POST", path: apiPath(resource, namespace), body };
     const metadata = { ...body.metadata, resourceVersion: current.metadata.resourceVersion };
+    if (verb === "patch") {
+      const patch = mergePatch(desired(current), { ...body, metadata });
+      return {
+        method: "PATCH",
+        path: apiPath(resource, namespace, name),
+        body: patch,
+        type: "application/merge-patch+json",
+      };
+    }
     return {
       method: "PUT",
       path: apiPath(resource, namespace, name),
@@ -158,21 +167,6 @@ export async function planReplace(
     };
   };
   return [await plan(resource, { ...object, metadata: { ...object.metadata, name, namespace } }, write)];
-}
-
-/** Undoes one recorded change, and keeps the later ones. */
-export async function planRevert(
-  served: Resource,
-  { namespace, name, time }: SuspectedChange,
-): Promise<Step[]> {
-  const path = historyPath(namespace, `histories/${qualified(served)}:${encodeURIComponent(name)}`);
-  const read = async (at: string): Promise<KubeObject | undefined> =>
-    (await request<{ object?: KubeObject }>(href(path, { at }))).object;
-  const [before, after] = await Promise.all([read(justBefore(time)), read(time)]);
-  if (!before) throw new Error("The version before this change is no longer recorded.");
-  if (diff(undefined, before).includes("(redacted"))
-    throw new Error("Its values were not recorded, so it cannot be restored.");
-  return planReplace({ ...served, version: before.apiVersion?.split("/").at(-1) ?? served.version }, after, before);
 }
 
 export async function planRemedy(resources: Resource[], remedy: Remedy[]): Promise<Step[]> {

@@ -1,6 +1,7 @@
 // Reads the sentences and commands of a diagnosis. Pure.
 
-const MARKS = /`([^`\n]+)`|\b(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z)/g;
+/** Code in backticks, a command that ends the sentence, or a time. */
+const MARKS = /`([^`\n]+)`|(?<=^|: )((?:kubectl|trireme) .*)|\b(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z)/g;
 
 export interface Piece {
   kind: "text" | "code" | "time";
@@ -8,8 +9,8 @@ export interface Piece {
 }
 
 export function pieces(sentence: string): Piece[] {
-  const kinds = ["text", "code", "time"] as const;
-  const all = sentence.split(MARKS).map((text, index): Piece => ({ kind: kinds[index % 3] ?? "text", text }));
+  const kinds = ["text", "code", "code", "time"] as const;
+  const all = sentence.split(MARKS).map((text, index): Piece => ({ kind: kinds[index % 4] ?? "text", text }));
   return all.filter(({ text }) => text);
 }
 

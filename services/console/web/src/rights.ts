@@ -30,3 +30,10 @@ export function useIsAllowed({ resource, namespace, name }: Subject, verb: strin
   }, [verb, group, plural, subresource, namespace, name]);
   return isAllowed;
 }
+
+/** The verb with which the user may change an object: `kubectl edit` needs only `patch`. */
+export function useEditVerb(subject: Subject): string | undefined {
+  const mayUpdate = useIsAllowed(subject, "update");
+  const mayPatch = useIsAllowed(subject, "patch");
+  return mayUpdate ? "update" : mayPatch ? "patch" : undefined;
+}

@@ -33,6 +33,7 @@ export type Node = KubeObject<
 
 export interface Container {
   name: string;
+  restartPolicy?: string;
   securityContext?: object;
   resources?: { requests?: Record<string, string>; limits?: Record<string, string> };
 }
@@ -48,6 +49,7 @@ export type Pod = KubeObject<
     containers: Container[];
     initContainers?: Container[];
     ephemeralContainers?: Container[];
+    resources?: Container["resources"];
     tolerations?: { key?: string; effect?: string; tolerationSeconds?: number }[];
   },
   { phase?: string; ephemeralContainerStatuses?: ContainerStatus[] }
@@ -94,16 +96,6 @@ export interface Resource {
   shortNames: string[];
 }
 
-/** The change that most likely led to a fault. A creation or a deletion has no fields. */
-export interface SuspectedChange {
-  kind: string;
-  namespace: string;
-  name: string;
-  time: string;
-  fields: string[];
-  summary: string;
-}
-
 /** A write that would remove a fault. */
 export interface Remedy {
   action: "patch" | "create" | "delete";
@@ -123,7 +115,8 @@ export interface Diagnosis {
   since: string | null;
   evidence: { kind: string; ref: string; text: string }[];
   next: string[];
-  change?: SuspectedChange | null;
+  /** The change that most likely led to the fault. */
+  change?: object | null;
   remedy?: Remedy[];
 }
 

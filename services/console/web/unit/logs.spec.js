@@ -52,3 +52,9 @@ test("colors become runs, and other escapes go", () => {
     { text: "c", color: "" },
   ]);
 });
+
+test("a carriage return separates the states of a progress bar", () => {
+  const buffer = new LogBuffer(1000, Infinity);
+  buffer.add(["2026-01-01T00:00:01Z 10%\r100%\r"], "");
+  expect(texts(buffer.all())).toEqual(["10%\n100%"]);
+});

@@ -1,6 +1,7 @@
 import { expect, test } from "@playwright/test";
 
-import { justBefore, parseAge, quantity, tone } from "../src/format";
+import { parseAge, quantity, tone } from "../src/format";
+import { boundOf } from "../src/pages/object/bounds";
 import { logCommand, pieces } from "../src/prose";
 import { search } from "../src/search";
 import { actionOf, changeOf } from "../src/timeline/entries";
@@ -16,8 +17,6 @@ test("ages, quantities and states are read as kubectl writes them", () => {
     129e6,
   ]);
   expect(["Healthy", "Degraded", "Pending"].map(tone)).toEqual(["good", "bad", "warn"]);
-  expect(justBefore("2026-01-01T00:00:00Z")).toBe("2025-12-31T23:59:59.999999Z");
-  expect(justBefore("2026-01-01T00:00:00.12Z")).toBe("2026-01-01T00:00:00.119999Z");
 });
 
 test("a diagnosis has code, times and commands", () => {
@@ -34,6 +33,7 @@ test("a diagnosis has code, times and commands", () => {
     namespace: "shop",
     isPrevious: true,
   });
+  expect(pieces("to undo: kubectl patch a")[1]).toEqual({ kind: "code", text: "kubectl patch a" });
   expect(logCommand("kubectl logs deployment/web")).toBeUndefined();
 });
 
@@ -61,4 +61,12 @@ test("a watch's versions become changes, except those of the status", () => {
   expect(change(object(1, 1), object(2, 0)).fields).toEqual([{ path: "spec.replicas", before: "1", after: "2" }]);
   expect(actionOf(change(object(1, 1), object(1, 1, { deletionTimestamp: "2026-01-01T00:00:00Z" })))).toBe("Deleting");
   expect(change(object(1, 1), object(1, 1, { uid: "other" })).action).toBe("Created");
+});
+
+test("a Pod's limit includes its sidecars, and needs a part from each container", () => {
+  const container = (cpu, more) => ({ resources: { limits: { cpu }, requests: { cpu: "1" } }, ...more });
+  const pod = (containers, initContainers) => [{ spec: { containers, initContainers }, status: { phase: "Running" } }];
+  const init = [container("2", { restartPolicy: "Always" }), container("8")];
+  expect(boundOf("cpu", undefined, pod([container("4")], init))).toEqual({ label: "Limit", value: 6 });
+  expect(boundOf("cpu", undefined, pod([container("4"), container()]))).toEqual({ label: "Request", value: 2 });
 });

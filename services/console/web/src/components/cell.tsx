@@ -53,6 +53,15 @@ export function Cell({ column, row, index }: { column: Column; row: Row; index: 
   const time = timeOf(column, row, index);
   if (isCreationTime(column) && row.metadata.creationTimestamp) return <Age time={row.metadata.creationTimestamp} />;
   if (time !== undefined && row.received - time < MAX_LIVE_AGE) return <RoughAge time={time} />;
+  const [, restarts, ago = ""] = (column.name === "Restarts" && /^(\d+) \((\w+) ago\)$/.exec(text)) || [];
+  const seconds = parseAge(ago);
+  if (seconds !== undefined && seconds * 1000 < MAX_LIVE_AGE) {
+    return (
+      <span>
+        {restarts} (<RoughAge time={row.received - seconds * 1000} /> ago)
+      </span>
+    );
+  }
   if (column.name === "Status" && text) return <span class={`badge ${tone(text)}`}>{text}</span>;
   return (
     <span class={text === "<none>" ? "muted" : ""} title={text}>

@@ -3,7 +3,6 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 
-import type { Step } from "../plans";
 import { logCommand } from "../prose";
 import { useIsAllowed } from "../rights";
 import { href } from "../router";
@@ -11,28 +10,21 @@ import { findResource, useSession } from "../session";
 import type { Diagnosis } from "../types";
 import { Review } from "./review";
 
+/** If a change caused the fault, the remedy undoes that change. */
 export function FindingActions({
   diagnosis: { next, change, remedy = [] },
 }: {
   diagnosis: Diagnosis;
 }): JSX.Element | null {
   const { resources } = useSession();
-  const [review, setReview] = useState<{ verb: string; plan: () => Promise<Step[]> }>();
-  const changed = change && findResource(resources, change.kind);
-  // Neither a creation nor a Secret's change can be undone: the recorder keeps no values of Secrets.
-  const isRevertible = changed?.kind !== "Secret" && (change?.fields.length || change?.summary.startsWith("deleted"));
-  const mayRevert = useIsAllowed(
-    { resource: isRevertible ? (changed ?? undefined) : undefined, ...change },
-    change?.fields.length ? "update" : "create",
-  );
+  const [isReviewing, setReviewing] = useState(false);
   const [first] = remedy;
-  const mayRemedy = useIsAllowed(
+  const isAllowed = useIsAllowed(
     { resource: first && findResource(resources, first.kind), ...first },
     first?.action ?? "",
   );
   const log = next.map(logCommand).find(Boolean);
-  if (!log && !mayRevert && !mayRemedy && !review) return null;
-  const plans = (): Promise<typeof import("../plans")> => import("../plans");
+  if (!log && !isAllowed) return null;
   const query = {
     ns: log?.namespace ?? "default",
     tab: "logs",
@@ -46,21 +38,17 @@ export function FindingActions({
           {log.isPrevious ? "Open the previous log" : "Open the log"}
         </a>
       )}
-      {mayRevert && change && changed && (
-        <button
-          onClick={() => setReview({ verb: "Revert", plan: async () => (await plans()).planRevert(changed, change) })}
-        >
-          Revert this change
-        </button>
+      {isAllowed && (
+        <button onClick={() => setReviewing(true)}>{change ? "Revert this change" : "Apply the remedy"}</button>
       )}
-      {mayRemedy && (
-        <button
-          onClick={() => setReview({ verb: "Apply", plan: async () => (await plans()).planRemedy(resources, remedy) })}
-        >
-          Apply the remedy
-        </button>
+      {isReviewing && (
+        <Review
+          verb={change ? "Revert" : "Apply"}
+          plan={async () => (await import("../plans")).planRemedy(resources, remedy)}
+          onDone={() => setReviewing(false)}
+          onClose={() => setReviewing(false)}
+        />
       )}
-      {review && <Review {...review} onDone={() => setReview(undefined)} onClose={() => setReview(undefined)} />}
     </p>
   );
 }

@@ -54,7 +54,9 @@ export function Finding({ diagnosis, isWarning, showEvidence, children }: Props)
       {next.length > 0 && (
         <ul class="next" aria-label="Next steps">
           {next.map((step) => (
-            <li>{/^(kubectl|trireme) /.test(step) ? <code>{step}</code> : <Prose text={step} />}</li>
+            <li>
+              <Prose text={step} />
+            </li>
           ))}
         </ul>
       )}

@@ -1,7 +1,7 @@
 // One search for the kinds and objects of the whole cluster. Ctrl+K or a slash opens it.
 
 import type { JSX } from "preact";
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
 
 import { request, toError } from "../api";
 import { count } from "../format";
@@ -31,7 +31,7 @@ const SKIPPED = [
 
 export function SearchBox(): JSX.Element {
   const [isOpen, setOpen] = useState(false);
-  useEffect(() => {
+  useLayoutEffect(() => {
     const open = (event: KeyboardEvent): void => {
       const within = (selector: string): boolean => event.target instanceof Element && !!event.target.closest(selector);
       const isShortcut = event.key === "k" && (event.ctrlKey || event.metaKey) && !within(".xterm");
@@ -102,6 +102,12 @@ function useIndex(): Index {
   return index;
 }
 
+/** A custom kind may have the name of another. */
+function describe({ resource: { kind, group }, namespace }: Hit): string {
+  const isCustom = group.includes(".") && !group.endsWith(".k8s.io");
+  return `${kind}${isCustom ? `.${group}` : ""}${namespace && ` in ${namespace}`}`;
+}
+
 function Results({ onClose }: { onClose: () => void }): JSX.Element {
   const ns = useNamespace();
   const { hits, gaps, remaining } = useIndex();
@@ -148,10 +154,7 @@ function Results({ onClose }: { onClose: () => void }): JSX.Element {
         <ul id="hits" role="listbox" aria-label="Results" hidden={shown.length === 0}>
           {shown.map((hit, index) => (
             <li id={`hit-${index}`} role="option" aria-selected={index === position} onClick={() => open(hit)}>
-              <span>{hit.name || `All ${hit.resource.plural}`}</span>{" "}
-              <small>
-                {[hit.resource.kind, hit.name ? hit.namespace : hit.resource.group].filter(Boolean).join(" in ")}
-              </small>
+              <span>{hit.name || `All ${hit.resource.plural}`}</span> <small>{describe(hit)}</small>
             </li>
           ))}
         </ul>

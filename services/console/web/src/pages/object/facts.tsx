@@ -45,7 +45,9 @@ const FIELDS: Record<string, Record<string, string>> = {
     Kubelet: "status.nodeInfo.kubeletVersion",
     Runtime: "status.nodeInfo.containerRuntimeVersion",
     System: "status.nodeInfo.osImage",
-    Allocatable: "status.allocatable",
+    "Allocatable CPU": "status.allocatable.cpu",
+    "Allocatable memory": "status.allocatable.memory",
+    "Maximum of Pods": "status.allocatable.pods",
     Cordoned: "spec.unschedulable",
   },
 };

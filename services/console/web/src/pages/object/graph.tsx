@@ -6,7 +6,7 @@ import { findResource, objectHref, useSession } from "../../session";
 import type { Relation, Vertex } from "../../types";
 import type { Target } from "./target";
 
-const [WIDTH, HEIGHT, MAX_NAME] = [172, 44, 20];
+const [WIDTH, HEIGHT, MAX_NAME] = [186, 44, 20];
 
 const id = ({ kind, namespace, name }: Vertex): string => `${kind} ${namespace}/${name}`;
 /** Generated names differ at their end. */

@@ -5,7 +5,7 @@ import { Entries, ObservedNote } from "../../components/entries";
 import { Review } from "../../components/review";
 import { Empty, Loading, Pending } from "../../components/states";
 import { useModule, useResult } from "../../hooks";
-import { useIsAllowed } from "../../rights";
+import { useEditVerb, useIsAllowed } from "../../rights";
 import { href, navigate, useParameter } from "../../router";
 import { historyPath, objectHref, qualified, useSession } from "../../session";
 import { useStore } from "../../store";
@@ -84,7 +84,8 @@ function Version({ target, at, current }: { target: Target; at: string; current?
   const editor = useModule(() => import("../../components/editor"));
   const manifests = useModule(() => import("../../manifests"));
   const [isReviewing, setReviewing] = useState(false);
-  const mayRevert = useIsAllowed(target, current ? "update" : "create");
+  const verb = useEditVerb(target);
+  const mayCreate = useIsAllowed(target, "create");
   if (!data) return <Pending error={error} />;
   if (!editor || !manifests) return <Loading />;
   const { object } = data;
@@ -94,7 +95,7 @@ function Version({ target, at, current }: { target: Target; at: string; current?
   return (
     <>
       <p class="toolbar">
-        {mayRevert && (
+        {(current ? verb : mayCreate) && (
           <button class="primary" disabled={isRedacted} onClick={() => setReviewing(true)}>
             Revert to this version
           </button>
@@ -113,6 +114,7 @@ function Version({ target, at, current }: { target: Target; at: string; current?
               { ...target.resource, version: object.apiVersion?.split("/").at(-1) ?? "" },
               current,
               object,
+              verb ?? "update",
             )
           }
           onDone={() => navigate(objectHref(target.resource, target.namespace, target.name))}

@@ -10,6 +10,9 @@ export interface Line {
   text: string;
 }
 
+/** A progress bar returns to the start of its line. */
+const withLineBreaks = (text: string): string => text.replace(/^\r+|\r+$/g, "").replace(/\r+/g, "\n");
+
 /** One container's log, across the streams that deliver it. */
 export class LogBuffer {
   lines: Line[] = [];
@@ -59,7 +62,7 @@ export class LogBuffer {
     const date = new Date(`${seconds}${zone}`);
     if (!stamp || isNaN(date.getTime())) return this.resumedAt ? [] : [{ time: this.latest, text: raw }];
     const time = `${date.toISOString().slice(0, 19)}.${fraction.padEnd(9, "0")}Z`;
-    return time > this.resumedAt ? [{ time, text: raw.slice(stamp.length) }] : [];
+    return time > this.resumedAt ? [{ time, text: withLineBreaks(raw.slice(stamp.length)) }] : [];
   }
 }
 

@@ -134,7 +134,10 @@ function View({ sources, container, isMerged, pickers }: Props): JSX.Element {
         />
         <Toggle label="Previous run" parameter="previous" />
         <Toggle label="Timestamps" parameter="timestamps" />
-        <button onClick={() => void save().catch((error: unknown) => setFailure(toError(error).message))}>
+        <button
+          disabled={!hasOpened}
+          onClick={() => void save().catch((error: unknown) => setFailure(toError(error).message))}
+        >
           Download
         </button>
         {logs.some((log) => log.isCut) && (

@@ -6,6 +6,7 @@ import { Empty, Pending } from "../../components/states";
 import { quantity } from "../../format";
 import { useResult } from "../../hooks";
 import type { KubeObject, Pod } from "../../types";
+import { type Bound, boundOf } from "./bounds";
 import { podQuery, podsPath, type Target } from "./target";
 
 const API = "apis/metrics.k8s.io/v1beta1";
@@ -44,22 +45,11 @@ export function Usage({
   }, [data]);
   if (!path) return null;
   const bound = (name: string, factor: number): Bound | undefined => {
-    const containers = pods
-      .filter((pod) => pod.status?.phase === "Running")
-      .flatMap((pod) => pod.spec?.containers ?? []);
-    const candidates = {
-      allocatable: isNode ? [(object.status?.allocatable as Record<string, string> | undefined)?.[name]] : [],
-      limit: containers.map((it) => it.resources?.limits?.[name]),
-      request: containers.map((it) => it.resources?.requests?.[name]),
-    };
-    const [label, parts] =
-      Object.entries(candidates).find(([, parts]) => parts.length > 0 && parts.every(Boolean)) ?? [];
-    return label && parts
-      ? { label, value: parts.reduce((sum, it) => sum + quantity(it ?? ""), 0) * factor }
-      : undefined;
+    const found = boundOf(name, isNode ? object : undefined, pods);
+    return found && { ...found, value: found.value * factor };
   };
   return (
-    <Card title="CPU and memory">
+    <Card title="CPU and memory" aside={<small>up to 10 minutes</small>}>
       {samples.length > 0 ? (
         <div class="usage">
           <Chart
@@ -86,12 +76,6 @@ export function Usage({
   );
 }
 
-/** What the usage is compared with. */
-interface Bound {
-  label: string;
-  value: number;
-}
-
 /** It fills from the right, as samples arrive. */
 function Chart(props: { label: string; unit: string; values: number[]; bound?: Bound }): JSX.Element {
   const { label, unit, values, bound } = props;
@@ -109,11 +93,13 @@ function Chart(props: { label: string; unit: string; values: number[]; bound?: B
         <span class="muted">{label}</span> <b>{round(latest)}</b> {unit}
       </figcaption>
       <svg viewBox="0 0 100 40" preserveAspectRatio="none" aria-hidden="true">
-        <line x2={100} y1={y(bound?.value ?? top / 1.1)} y2={y(bound?.value ?? top / 1.1)} />
+        {bound && <line x2={100} y1={y(bound.value)} y2={y(bound.value)} />}
         <polygon points={`${left},40 ${points} 100,40`} />
         <polyline points={points} />
       </svg>
-      <small>{bound ? `${bound.label} ${round(bound.value)}` : `scale ${round(top / 1.1)}`}, last 10 minutes</small>
+      <small>
+        {bound ? `${bound.label}: ${round(bound.value)}` : `Peak: ${round(Math.max(...values))}`} {unit}
+      </small>
     </figure>
   );
 }

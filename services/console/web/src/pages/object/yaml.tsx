@@ -7,7 +7,7 @@ import { useDraft } from "../../drafts";
 import { count } from "../../format";
 import { useModule } from "../../hooks";
 import type { Step } from "../../plans";
-import { useIsAllowed } from "../../rights";
+import { useEditVerb } from "../../rights";
 import { navigate } from "../../router";
 import { apiPath, objectHref } from "../../session";
 import type { KubeObject } from "../../types";
@@ -37,14 +37,14 @@ export function Yaml({ target, object }: { target: Target; object: KubeObject })
     apiPath(target.resource, target.namespace, target.name),
   );
   const [isReviewing, setReviewing] = useState(false);
-  const mayEdit = useIsAllowed(target, "update");
+  const verb = useEditVerb(target);
   if (!editor || !manifests) return <Loading />;
   const shown = manifests.withoutLastApplied(object);
   const isHidden = manifests.isSecret(object) && !isRevealed && !draft;
   const plan = async (base: KubeObject, text: string): Promise<Step[]> => {
     const [edited, other] = manifests.parse(text);
     if (!edited || other) throw new Error("The text must be one object.");
-    return (await import("../../plans")).planReplace(target.resource, base, edited);
+    return (await import("../../plans")).planReplace(target.resource, base, edited, verb ?? "update");
   };
   return (
     <>
@@ -52,7 +52,7 @@ export function Yaml({ target, object }: { target: Target; object: KubeObject })
         {isHidden ? (
           <button onClick={() => setRevealed(true)}>Reveal the values</button>
         ) : !draft ? (
-          mayEdit && (
+          verb && (
             <button onClick={() => setDraft({ base: object, text: manifests.toYaml(manifests.desired(shown)) })}>
               Edit
             </button>
