@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-const UNKNOWN_SECRETS: &str = "The Secrets could not be read, so only text that looks like a credential is redacted.";
+const UNKNOWN_SECRETS: &str = "Some Secrets could not be read, so a log may show their values.";
 
 pub(super) struct Cluster {
     pub(super) access: ConnectionFlags,
@@ -58,19 +58,17 @@ impl Cluster {
         Target::find(&self.api, &self.resources, reference)
     }
 
-    /// Reads the Secrets of these namespaces, where the empty one is all, and from now on redacts their values in logs
-    /// and messages. A tool calls this before it reads anything else.
-    pub(super) async fn hide_secrets(&mut self, namespaces: &[&str]) -> anyhow::Result<()> {
+    /// Reads the Secrets of a namespace, or of all if that is empty, and from now on redacts their values in logs and
+    /// messages. A tool calls this before it reads anything else.
+    pub(super) async fn hide_secrets(&mut self, namespace: &str) -> anyhow::Result<()> {
         let mut secrets = Vec::new();
         if let Some(resource) = self.resources.by_name("secrets") {
-            for namespace in namespaces {
-                let mut result = objects::list(&self.api, resource, namespace).await;
-                self.lacks_secrets |= result.is_err();
-                if namespace.is_empty() && result.is_err() {
-                    result = objects::list(&self.api, resource, &self.api.namespace).await;
-                }
-                secrets.extend(result.unwrap_or_default());
+            let mut result = objects::list(&self.api, resource, namespace).await;
+            self.lacks_secrets = result.is_err();
+            if namespace.is_empty() && result.is_err() {
+                result = objects::list(&self.api, resource, &self.api.namespace).await;
             }
+            secrets = result.unwrap_or_default();
         }
         self.hide(secrets)
     }

@@ -40,21 +40,19 @@ impl Tool for Why {
     }
 
     async fn call(&self, cluster: &mut Cluster) -> anyhow::Result<Answer> {
+        // A diagnosis quotes the logs of dependencies in other namespaces too.
+        cluster.hide_secrets("").await?;
         if self.object.is_empty() {
             anyhow::ensure!(self.from.is_empty(), "`from` needs an `object` to connect to");
             let namespace = cluster.scope(self.all_namespaces)?;
-            cluster.hide_secrets(&[&namespace]).await?;
             let scan = object::scan(&cluster.api, &cluster.resources, &namespace).await?;
             let text = diagnosis_text::scan(&scan, Timestamp::now());
             return Ok(Answer::new(text).if_cut("The widest faults come first; ask about one namespace or object."));
         }
         anyhow::ensure!(!self.all_namespaces, "pass either `object` or `all_namespaces`");
-        let target = cluster.locate(&self.object)?;
         let client = (!self.from.is_empty()).then(|| cluster.locate(&self.from)).transpose()?;
-        let namespaces = Vec::from_iter(client.iter().chain([&target]).map(|it| it.namespace.as_str()));
-        cluster.hide_secrets(&namespaces).await?;
-        let from = client.as_ref().map(|client| client.reference());
-        let (kind, name) = target.kind_and_name();
+        let from = client.map(|client| client.reference());
+        let (kind, name) = cluster.locate(&self.object)?.kind_and_name();
         let report = object::explain_object(&cluster.api, &cluster.resources, &kind, &name, from.as_deref()).await?;
         Ok(Answer::new(fit(&report)))
     }
