@@ -38,7 +38,7 @@ fn the_console_works_on_kubernetes() -> anyhow::Result<()> {
     });
     fs::write(&kubeconfig, config.to_string())?;
     fs::write(home.path().join("tokens"), "token,admin,1,system:masters\n")?;
-    let key = trireme_pki::Pki::open(&home.path().join("pki"))?.service_account_key();
+    let pki = trireme_pki::Pki::open(&home.path().join("pki"))?;
     let start = |package: &str, name: &str, flags: &str| {
         let mut command = Command::new(installed(&format!("tools/{package}/bin/{name}")));
         let command =
@@ -48,9 +48,10 @@ fn the_console_works_on_kubernetes() -> anyhow::Result<()> {
     let _etcd = start("etcd", "etcd", "")?;
     let flags = format!(
         "--etcd-servers=http://127.0.0.1:2379 --cert-dir=. --token-auth-file=tokens --authorization-mode=RBAC \
-         --service-account-issuer=https://kubernetes.default --service-account-key-file={0} \
-         --service-account-signing-key-file={0}",
-        key.display()
+         --service-account-issuer=https://kubernetes.default --service-account-key-file={} \
+         --service-account-signing-key-file={}",
+        pki.service_account_public_key().display(),
+        pki.service_account_key().display(),
     );
     let _server = start("kube-apiserver", "kube-apiserver", &flags)?;
     let client = installed("bin/kubectl");
