@@ -70,6 +70,10 @@ impl Suite<'_> {
         let mut ginkgo = command(self.kit.binary("ginkgo"));
         ginkgo.args(["--no-color", "--timeout=3h", "--json-report=report.json"]);
         ginkgo.arg(format!("--procs={processes}"));
+        // kubectl would not find a new short name in a cached discovery document. With a file in its place, it caches none.
+        let cache = directory.join("kubectl-cache");
+        fs::create_dir(&cache).and_then(|()| fs::write(cache.join("discovery"), ""))?;
+        ginkgo.env("KUBECACHEDIR", cache);
         // One argument for all tests would exceed the kernel's limit of 128 KiB.
         ginkgo.args(tests.iter().map(|test| format!("--focus={}$", regex_escape(&test.name))));
         ginkgo.arg("--output-dir").arg(&directory).arg(self.kit.binary("e2e.test")).arg("--");
