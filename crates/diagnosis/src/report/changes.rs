@@ -296,6 +296,12 @@ pub fn may_explain(facts: &Facts, diagnosis: &Diagnosis, change: &Change, fields
         (_, "OOMKilled") => &["resources", "image", "env", "envFrom", "args", "command", "data"],
         (Component::Scheduler, _) => SCHEDULING_FIELDS,
         (_, "Finalizer") => &["metadata"],
+        (_, "NotListening") if kind == "Service" && change.summary == "deleted" => return false,
+        // Neither a Pod's size nor its owner's labels choose its ports.
+        (_, "NotListening") => {
+            let is_owners_metadata = |field: &str| kind != "Pod" && field.starts_with("metadata.");
+            return fields.is_empty() || fields.iter().any(|it| !it.contains("].resources") && !is_owners_metadata(it));
+        }
         _ => return fields.is_empty() || fields.iter().any(|field| !field.starts_with("metadata.annotations")),
     };
     fields.is_empty() || fields.iter().any(|field| field.split(['.', '[']).any(|name| relevant.contains(&name)))
@@ -324,6 +330,20 @@ mod tests {
         let related = related_objects(&facts, &Diagnosis::new(Component::Image, "ErrImagePull", ""));
         assert_eq!(related, [subject("Pod", "shop", "p"), subject("Deployment", "shop", "web")]);
         assert_eq!(related_objects(&facts, &Diagnosis::new(Component::None, "Healthy", "")), []);
+    }
+
+    #[test]
+    fn neither_resources_nor_labels_explain_a_wrong_port() {
+        let facts = Facts::new(Timestamp::UNIX_EPOCH, subject("Service", "shop", "web"));
+        let fault = Diagnosis::new(Component::Client, "NotListening", "");
+        let object = subject("Deployment", "shop", "web");
+        let change = Change { object, revision: 1, time: facts.now, user: "ann".into(), summary: String::new() };
+        let explains = |field| may_explain(&facts, &fault, &change, &[field]);
+        assert!(!explains("spec.template.spec.containers[c].resources.requests.cpu"));
+        assert!(!explains("metadata.labels.team"));
+        assert!(explains("spec.template.spec.containers[c].env[PORT].value"));
+        let deletion = Change { object: subject("Service", "shop", "other"), summary: "deleted".into(), ..change };
+        assert!(!may_explain(&facts, &fault, &deletion, &[]));
     }
 
     #[test]

@@ -163,8 +163,12 @@ fn explain<'a>(engine: &Engine<'a>, findings: &mut Findings<'a>) -> Option<Expla
         "ErrorsAfterChange".clone_into(&mut diagnosis.reason);
     }
     // To undo the wrong change could do harm.
-    let (diagnosis, remedy) =
+    let (diagnosis, mut remedy) =
         if suspect.rival.is_none() { remedy::undo(facts, &suspect.edit, diagnosis) } else { (diagnosis, Vec::new()) };
+    // An object that was created wrong has no earlier version.
+    if suspect.rival.is_none() && suspect.edit.before.is_none() {
+        remedy = remedy::correct(facts, &diagnosis);
+    }
     Some(Explained { diagnosis: suspect.cite(diagnosis), change: Some(suspect.change), remedy })
 }
 

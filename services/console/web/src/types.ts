@@ -115,8 +115,6 @@ export interface Diagnosis {
   since: string | null;
   evidence: { kind: string; ref: string; text: string }[];
   next: string[];
-  /** The change that most likely led to the fault. */
-  change?: object | null;
   remedy?: Remedy[];
 }
 

@@ -10,12 +10,7 @@ import { findResource, useSession } from "../session";
 import type { Diagnosis } from "../types";
 import { Review } from "./review";
 
-/** If a change caused the fault, the remedy undoes that change. */
-export function FindingActions({
-  diagnosis: { next, change, remedy = [] },
-}: {
-  diagnosis: Diagnosis;
-}): JSX.Element | null {
+export function FindingActions({ diagnosis: { next, remedy = [] } }: { diagnosis: Diagnosis }): JSX.Element | null {
   const { resources } = useSession();
   const [isReviewing, setReviewing] = useState(false);
   const [first] = remedy;
@@ -23,6 +18,7 @@ export function FindingActions({
     { resource: first && findResource(resources, first.kind), ...first },
     first?.action ?? "",
   );
+  const isUndo = next.some((step) => step.startsWith("to undo the change"));
   const log = next.map(logCommand).find(Boolean);
   if (!log && !isAllowed) return null;
   const query = {
@@ -39,11 +35,11 @@ export function FindingActions({
         </a>
       )}
       {isAllowed && (
-        <button onClick={() => setReviewing(true)}>{change ? "Revert this change" : "Apply the remedy"}</button>
+        <button onClick={() => setReviewing(true)}>{isUndo ? "Revert this change" : "Apply the remedy"}</button>
       )}
       {isReviewing && (
         <Review
-          verb={change ? "Revert" : "Apply"}
+          verb={isUndo ? "Revert" : "Apply"}
           plan={async () => (await import("../plans")).planRemedy(resources, remedy)}
           onDone={() => setReviewing(false)}
           onClose={() => setReviewing(false)}
