@@ -1,5 +1,5 @@
 import json
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -26,7 +26,9 @@ def readiness(node):
 
 
 def test_a_day_gives_24_jobs_and_evicts_only_from_the_silent_node(cluster):
-    spec = {"schedule": "@hourly", "successfulJobsHistoryLimit": 30, "jobTemplate": {"spec": {"template": TEMPLATE}}}
+    # Real time passes too, and must not reach a 25th run.
+    schedule = {"schedule": f"{(datetime.now(UTC).minute + 30) % 60} * * * *", "timeZone": "Etc/UTC"}
+    spec = {**schedule, "successfulJobsHistoryLimit": 30, "jobTemplate": {"spec": {"template": TEMPLATE}}}
     create(cluster, f"{BATCH}/cronjobs", "hourly", spec=spec)
     silent, *healthy = items(cluster, NODES)
     for node in [silent, *healthy]:

@@ -4,6 +4,9 @@ import { execFileSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import { env } from "node:process";
 
+// Tests in other network namespaces use the same address, by which kubectl names its discovery cache.
+if (env.STATE) env.KUBECACHEDIR = `${env.STATE}-kubectl`;
+
 const executablePath = ["/usr/bin/google-chrome", "/usr/bin/chromium"].find(existsSync);
 
 export const launchOptions = { executablePath, args: ["--disable-gpu"] };
