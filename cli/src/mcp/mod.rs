@@ -8,7 +8,7 @@
 //! | `tools` | the tools that read |
 //! | `trial` | the tool that tries a change on a fork |
 //!
-//! The caller's cluster receives only GET requests.
+//! The caller's cluster receives only GET requests, and the reviews of the caller's permissions that a diagnosis needs.
 
 mod answer;
 mod cluster;

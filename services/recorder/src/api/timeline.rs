@@ -26,7 +26,7 @@ const MAX_WATCHES: usize = 1000;
 const WATCH_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// Sends a Timeline without entries at once, and again whenever `latest` changes. The client then gets the entries, so
-/// each read is authorized anew.
+/// each read is authorized separately.
 pub(super) fn watch(latest: &watch::Sender<i64>) -> Result<Response, Status> {
     if latest.receiver_count() >= MAX_WATCHES {
         return Err(Status::too_many_requests(format!("the timeline has {MAX_WATCHES} watches already"), 10));
