@@ -376,3 +376,35 @@ async fn an_election_yields_to_fenced_workers() {
     tasks.shutdown().await;
     timeout(TIMEOUT, elected.entered("")).await.unwrap();
 }
+
+/// The number of renewals of workers' Leases so far.
+fn renewals(fixture: &Fixture) -> usize {
+    let (events, _) = fixture.fake.events_since(0, "leases").unwrap();
+    events.iter().filter(|event| event.object["metadata"]["labels"]["trireme.dev/lease"] == "worker").count()
+}
+
+#[tokio::test]
+async fn a_steady_group_is_watched_and_listed_only_if_the_watch_stalls() {
+    let fixture = Fixture::new(Transport::Grpc).await;
+    let holder = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
+    let epoch = holder.entered("").await.epoch();
+    let standby = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
+    let mut quiet_since = (fixture.fake.lists(), renewals(&fixture));
+    poll::until_true("three renewals pass without a list", || {
+        let now = (fixture.fake.lists(), renewals(&fixture));
+        if now.0 != quiet_since.0 {
+            quiet_since = now;
+        }
+        now.1 >= quiet_since.1 + 3
+    })
+    .await
+    .unwrap();
+
+    fixture.fake.pause_events("leases");
+    let paused_at = renewals(&fixture);
+    poll::until_true("the holder renews for longer than the lease duration", || renewals(&fixture) > paused_at + 7)
+        .await
+        .unwrap();
+    assert_eq!(holder.holdings().epoch(0), Some(epoch));
+    assert_eq!(standby.holdings().epoch(0), None);
+}

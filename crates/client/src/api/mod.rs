@@ -15,6 +15,7 @@ use crate::decode::decode;
 use crate::error::Error;
 use crate::object::{ApiResource, DynObject, MetaObject, Object, TypedResource};
 use crate::params::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
+use crate::transport::WatchStream;
 
 impl Client {
     /// The API of a kind, across the cluster.
@@ -116,6 +117,11 @@ impl<K: Object> Api<K> {
         }
         let continue_token = Some(list.continue_token).filter(|t| !t.is_empty());
         Ok(List { items, revision: list.revision, continue_token })
+    }
+
+    /// Watches the selected objects after a revision.
+    pub(crate) async fn watch(&self, params: &ListParams, revision: i64) -> Result<WatchStream, Error> {
+        self.raw.watch(params, revision).await
     }
 
     /// Creates an object. One without a name needs `generateName`.

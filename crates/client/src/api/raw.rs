@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::key::ObjectKey;
 use crate::object::{ApiResource, MetaObject, Object as _};
 use crate::params::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
-use crate::transport::{ListResponse, Request};
+use crate::transport::{ListResponse, Request, WatchStream};
 
 type Call<'a, T = Bytes> = BoxFuture<'a, Result<T, Error>>;
 
@@ -47,6 +47,12 @@ impl RawApi {
         Box::pin(async {
             self.client.list(&Request { options: options(params)?, ..self.request("list", "", "") }).await
         })
+    }
+
+    pub(super) async fn watch(&self, params: &ListParams, revision: i64) -> Result<WatchStream, Error> {
+        let mut options = options(params)?;
+        options["resourceVersion"] = revision.to_string().into();
+        self.client.watch(&Request { options, ..self.request("watch", "", "") }).await
     }
 
     pub(super) fn create(&self, params: &PostParams, object: Bytes) -> Call<'_> {

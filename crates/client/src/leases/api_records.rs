@@ -1,13 +1,16 @@
 //! Stores a group's records as Leases, on an API server that supports fences.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
+use parking_lot::Mutex;
 
 use super::encoding::{LeaseCodec, NAMESPACE, name, worker_lease_name};
 use super::id::LeaseId;
 use super::record::{GroupSnapshot, KeyCounts, RecordStore, RecordUpdate};
 use super::settings::Settings;
+use super::watched::WatchedLeases;
 use crate::api::Api;
 use crate::client::Client;
 use crate::clock::Clock;
@@ -21,14 +24,35 @@ pub(super) struct ApiRecords {
     api: Api<Lease>,
     encoding: LeaseCodec,
     clock: Clock,
+    /// `None` if the next read must list. That is so after every write but a successful renewal, since the outcome or
+    /// the revision of a write may be unknown.
+    watched: Mutex<Option<WatchedLeases>>,
+    /// A little more than the interval between two renewals.
+    max_silence: Duration,
 }
 
 impl ApiRecords {
     pub(super) fn new(client: &Client, settings: &Settings) -> Self {
-        Self { api: client.namespaced(NAMESPACE), encoding: LeaseCodec::new(settings), clock: settings.clock.clone() }
+        Self {
+            api: client.namespaced(NAMESPACE),
+            encoding: LeaseCodec::new(settings),
+            clock: settings.clock.clone(),
+            watched: Mutex::default(),
+            max_silence: settings.duration / 4,
+        }
+    }
+
+    /// Reads all records linearizably.
+    pub(super) async fn list_without_watch(&self) -> Result<GroupSnapshot, Error> {
+        Ok(self.encoding.decode(&self.api.list(&self.selection()).await?.items))
+    }
+
+    fn selection(&self) -> ListParams {
+        ListParams::default().labels(self.encoding.selector())
     }
 
     async fn write(&self, lease: &Lease) -> Result<i64, Error> {
+        self.watched.lock().take();
         let params = PostParams::default();
         let written = match lease.metadata.resource_version {
             Some(_) => self.api.update(&params, lease).await,
@@ -58,6 +82,7 @@ impl ApiRecords {
 
     /// Deletes a Lease if it has this revision, or unconditionally for 0.
     async fn delete_lease(&self, name: &str, revision: i64) -> Result<(), Error> {
+        self.watched.lock().take();
         let resource_version = (revision > 0).then(|| revision.to_string());
         let preconditions = Some(Preconditions { uid: None, resource_version });
         match self.api.delete(name, &DeleteParams { preconditions, ..DeleteParams::default() }).await {
@@ -69,8 +94,20 @@ impl ApiRecords {
 
 impl RecordStore for ApiRecords {
     async fn list(&self) -> Result<GroupSnapshot, Error> {
-        let leases = self.api.list(&ListParams::default().labels(self.encoding.selector())).await?;
-        Ok(self.encoding.decode(&leases.items))
+        let watched = self.watched.lock().take();
+        if let Some(mut watched) = watched
+            && let Some(leases) = watched.read(self.max_silence)
+        {
+            let snapshot = self.encoding.decode(leases);
+            *self.watched.lock() = Some(watched);
+            return Ok(snapshot);
+        }
+        let list = self.api.list(&self.selection()).await?;
+        let snapshot = self.encoding.decode(&list.items);
+        // Without a watch, every read lists.
+        let watch = self.api.watch(&self.selection(), list.revision).await.ok();
+        *self.watched.lock() = watch.map(|watch| WatchedLeases::new(list, watch));
+        Ok(snapshot)
     }
 
     async fn set_shard_count(&self, shards: u32) -> Result<(), Error> {
@@ -78,7 +115,13 @@ impl RecordStore for ApiRecords {
     }
 
     async fn renew(&self, worker: &Arc<str>, revision: i64, keys: &Arc<KeyCounts>) -> Result<i64, Error> {
-        self.write(&self.encoding.heartbeat(worker, revision, keys, self.clock.now())).await
+        let watched = self.watched.lock().take();
+        let written = self.write(&self.encoding.heartbeat(worker, revision, keys, self.clock.now())).await?;
+        if let Some(mut watched) = watched {
+            watched.record_write(written);
+            *self.watched.lock() = Some(watched);
+        }
+        Ok(written)
     }
 
     async fn delete_worker(&self, worker: &Arc<str>, revision: i64) -> Result<(), Error> {

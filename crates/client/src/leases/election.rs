@@ -137,7 +137,7 @@ impl Election {
 
     /// The workers of the same group that use fences.
     async fn fenced_workers(&self) -> Result<BTreeMap<Arc<str>, Heartbeat>, Error> {
-        match self.fenced_records.list().await {
+        match self.fenced_records.list_without_watch().await {
             // A worker that may not list Leases is on another API server, which has no such workers.
             Err(error) if error.code() == Some(403) => Ok(BTreeMap::new()),
             result => result.map(|snapshot| snapshot.workers),

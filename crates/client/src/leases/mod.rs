@@ -7,8 +7,8 @@
 //!
 //! Each worker renews a Lease of its own as a heartbeat, under an identity that is new at each start. Each shard has a
 //! record, also a Lease, which is written only when the shard moves. Its revision is the epoch that fences every write
-//! in the shard. Workers read the whole group with one linearizable list ([`api_records`]) and derive the same
-//! assignment from it ([`balance`]):
+//! in the shard. Workers list the whole group ([`api_records`]), follow it with a watch ([`watched`]), and derive the
+//! same assignment from it ([`balance`]):
 //!
 //! - A shard is free when its holder has no Lease. It is acquired in a transaction that compares the record and checks
 //!   that the Lease is still absent.
@@ -45,6 +45,7 @@ mod settings;
 #[cfg(test)]
 mod simulation;
 mod split;
+mod watched;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -163,7 +163,7 @@ pub(super) struct RecordUpdate {
 
 /// Stores the records. After an error the outcome of a write is unknown until the next read.
 pub(super) trait RecordStore: Send + Sync + 'static {
-    /// Reads all records linearizably.
+    /// Reads all records. The result includes this worker's writes, but may lack recent ones of other workers.
     fn list(&self) -> impl Future<Output = Result<GroupSnapshot, Error>> + Send;
     /// Fixes the group's shard count permanently.
     fn set_shard_count(&self, shards: u32) -> impl Future<Output = Result<(), Error>> + Send;

@@ -19,7 +19,8 @@ impl<R: RecordStore> LeaseManager<R> {
 
     async fn renew(&mut self) -> Result<(), Error> {
         let sent_at = Instant::now();
-        if self.heartbeat_revision > 0 && sent_at.duration_since(self.renewed_at) < self.renew_interval() {
+        // Rounds are timed by their reads, whose duration varies. Without a margin, a renewal would slip by a round.
+        if self.heartbeat_revision > 0 && sent_at.duration_since(self.renewed_at) < self.renew_interval() * 9 / 10 {
             return Ok(());
         }
         let keys = self.shared.keys.borrow().clone();
