@@ -222,7 +222,7 @@ impl NodeAuthorizer {
 /// Whether the object's raw text contains the name. This avoids parsing the many objects that are irrelevant to the
 /// node's request.
 fn body_contains(stored: &Stored, name: &str) -> bool {
-    std::str::from_utf8(&stored.body).is_ok_and(|body| body.contains(name))
+    std::str::from_utf8(&stored.body.read()).is_ok_and(|body| body.contains(name))
 }
 
 fn no_relationship(node: &str) -> String {

@@ -12,6 +12,7 @@
 //! - when a revision is published, its events are in every watcher's channel;
 //! - after the writer panics, watchers relist, and the cache is not synced until it has been refilled from the store.
 
+mod compression;
 mod definitions;
 mod history;
 mod objects;

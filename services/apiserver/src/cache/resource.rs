@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use trireme_telemetry::Cause;
 
+use super::compression::Compressor;
 use super::history::History;
 use super::objects::{NODE_NAME, NodeIndex};
 use super::slice_index::SliceIndex;
@@ -26,6 +27,7 @@ pub(super) struct Resource {
     last_revision: i64,
     snapshot_id: u64,
     history: History,
+    compressor: Compressor,
     watchers: Watchers,
     changed: bool,
     /// The index by Service, if the objects are EndpointSlices.
@@ -45,6 +47,7 @@ impl Resource {
             last_revision: 0,
             snapshot_id: 0,
             history: History::default(),
+            compressor: Compressor::default(),
             watchers: Watchers::default(),
             changed: false,
             slices: None,
@@ -66,6 +69,7 @@ impl Resource {
         }
         self.items = items.into_iter().collect();
         self.unreadable = Arc::new(unreadable);
+        self.compressor = Compressor::default();
         self.expire_history(revision);
     }
 
@@ -173,6 +177,15 @@ impl Resource {
     pub(super) fn sweep(&mut self) {
         self.history.sweep();
         self.watchers.sweep();
+    }
+
+    /// Compresses some of the objects whose events have left the history. Returns whether there are more.
+    pub(super) fn compress(&mut self) -> bool {
+        for copy in self.compressor.step(&self.items, self.history.oldest_revision()) {
+            self.insert(Arc::new(copy));
+            self.changed = true;
+        }
+        self.compressor.is_running()
     }
 
     /// Ends all watches after their queued events.

@@ -90,7 +90,7 @@ impl Selection {
             None if self.required_value(NODE_NAME).is_some_and(|node| object.field(NODE_NAME) != node) => false,
             None => {
                 let metadata = [("metadata.name", &*object.name), ("metadata.namespace", &*object.namespace)];
-                self.fields.matches(&metadata.into_iter().chain(object.fields.iter()).collect::<Vec<_>>())
+                self.fields.matches(&metadata.into_iter().chain(object.fields()).collect::<Vec<_>>())
             }
             Some(kind) => self.fields.matches(&kind.selectable_fields(&kind.hooks.downgrade(object.value()))),
         }

@@ -192,6 +192,15 @@ impl State {
         self.pending_writes.clear();
     }
 
+    /// Takes a step in compressing each large resource. Returns whether there are more.
+    pub(super) fn compress(&mut self) -> bool {
+        let unfinished = self.resources.values_mut().map(Resource::compress).filter(|has_more| *has_more).count();
+        if self.head.synced {
+            self.resources.values_mut().for_each(Resource::publish);
+        }
+        unfinished > 0
+    }
+
     /// Whether any value is waiting for its KMS plugin.
     pub(super) fn has_undecrypted(&self) -> bool {
         !self.undecrypted.is_empty()

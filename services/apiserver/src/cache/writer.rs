@@ -23,6 +23,9 @@ const MAX_BATCH: usize = 256;
 const MAILBOX_CAPACITY: usize = 256;
 /// The interval for removing closed watchers of idle resources, old events, and pending writes that never committed.
 const SWEEP_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
+/// The pause between two passes of compression, and between the steps of one.
+const COMPRESSION_INTERVAL: std::time::Duration = std::time::Duration::from_secs(10);
+const COMPRESSION_STEP_DELAY: std::time::Duration = std::time::Duration::from_millis(5);
 
 /// Yields the channel on which the writer expects the store's contents: once at startup, and again after each restart.
 /// The writer stops when its channel is dropped.
@@ -72,6 +75,11 @@ impl Writer {
         (actor::spawn("watch cache", create, Limits { mailbox: MAILBOX_CAPACITY, ..Limits::default() }), feeds_rx)
     }
 
+    fn compress(&mut self, context: &mut Context<Self>) {
+        let has_more = self.state.compress();
+        context.run_later(if has_more { COMPRESSION_STEP_DELAY } else { COMPRESSION_INTERVAL }, Self::compress);
+    }
+
     /// Retries undecryptable values each time that a KMS plugin responds, until none is left.
     fn retry_undecrypted(&mut self, context: &mut Context<Self>) {
         let Some(mut responses) = self.plugin_responses.take_if(|_| self.state.has_undecrypted()) else { return };
@@ -102,6 +110,7 @@ impl Actor for Writer {
     fn started(&mut self, context: &mut Context<Self>) {
         context.add_stream(batches(self.feeds.clone(), self.encryption.clone()));
         context.run_interval(SWEEP_INTERVAL, |writer, _| writer.state.sweep());
+        context.run_later(COMPRESSION_INTERVAL, Self::compress);
     }
 }
 

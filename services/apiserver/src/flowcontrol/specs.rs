@@ -100,7 +100,7 @@ impl<S: DeserializeOwned> Object<S> {
         struct WithSpec<S> {
             spec: S,
         }
-        match serde_json::from_slice::<WithSpec<S>>(&stored.body) {
+        match serde_json::from_slice::<WithSpec<S>>(&stored.body.read()) {
             Ok(WithSpec { spec }) => Some(Self { name: stored.name.to_string(), uid: stored.uid.to_string(), spec }),
             Err(error) => {
                 let kind = &stored.type_meta.kind;

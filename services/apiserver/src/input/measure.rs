@@ -42,7 +42,7 @@ pub(crate) fn weigh_write(kinds: &Registry, request: &Request, stored: Option<&S
     let copies = if syntax == Syntax::JsonPatch { count_copies(body) } else { 0 };
     let may_expand = copies > 0 || (syntax == Syntax::Yaml && body.contains(&b'&'));
     let old = match stored {
-        Some(stored) if may_expand || stored.body.len() > SMALL_BYTES => footprint::json(&stored.body),
+        Some(stored) if may_expand || stored.body.len() > SMALL_BYTES => footprint::json(&stored.body.read()),
         _ => Footprint::default(),
     };
     if body.len() <= SMALL_BYTES && !may_expand {
@@ -72,7 +72,7 @@ pub(crate) fn weigh_write(kinds: &Registry, request: &Request, stored: Option<&S
 
 /// The memory that a stored object takes when parsed.
 pub(crate) fn weigh_stored(stored: &Stored) -> usize {
-    if stored.body.len() <= SMALL_BYTES { 0 } else { footprint::json(&stored.body).bytes }
+    if stored.body.len() <= SMALL_BYTES { 0 } else { footprint::json(&stored.body.read()).bytes }
 }
 
 fn syntax(request: &Request) -> Syntax {

@@ -80,7 +80,7 @@ pub(super) fn write_partial_metadata(object: &ObjectBody, version: &str, out: &m
             out.extend_from_slice(br#"{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/"#);
             out.extend_from_slice(version.as_bytes());
             out.extend_from_slice(br#"","metadata":"#);
-            out.extend_from_slice(stored.metadata());
+            out.extend_from_slice(&stored.metadata());
             out.push(b'}');
         }
         _ => out.extend_from_slice(tables::partial_metadata(object.value(), version).to_string().as_bytes()),
@@ -197,7 +197,7 @@ pub(super) fn versioned_body(kind: &Kind, stored: &Arc<Stored>) -> ObjectBody {
 
 /// The metadata of a list's objects.
 fn metadata_list(response: &ListResponse, version: &str) -> Vec<u8> {
-    let size: usize = response.items.iter().map(|item| item.metadata().len() + 80).sum();
+    let size: usize = response.items.iter().map(|item| item.managed_fields.end + 80).sum();
     let mut out = Vec::with_capacity(size + 256);
     out.extend_from_slice(br#"{"kind":"PartialObjectMetadataList","apiVersion":"meta.k8s.io/"#);
     out.extend_from_slice(version.as_bytes());

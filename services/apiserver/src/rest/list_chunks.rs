@@ -3,7 +3,10 @@
 //! A list of all Pods is tens of megabytes. The cached bytes are shared, whereas a buffer would copy them for every
 //! client until it has read the response.
 
+use std::borrow::Cow;
+use std::iter::Enumerate;
 use std::sync::Arc;
+use std::vec;
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -18,14 +21,11 @@ const LIST_SUFFIX: &[u8] = b"]}\n";
 
 /// A list being streamed.
 pub(super) struct ListChunks {
-    list_prefix: String,
     /// The prefix of each object: a comma (except for the first) and the object's opening.
     item_prefix: String,
-    items: Vec<Item>,
-    /// The index of the next part: first the list's opening, then two parts per object, then the end.
-    part: usize,
-    /// How much of that part has been written.
-    written: usize,
+    items: Enumerate<vec::IntoIter<Item>>,
+    /// The bytes that did not fit into the last chunk. An object may be larger than a chunk.
+    overflow: Bytes,
     /// The number of bytes remaining.
     remaining: usize,
 }
@@ -61,25 +61,15 @@ impl ListChunks {
             }
         };
         let items: Vec<Item> = list.items.into_iter().map(item).collect();
-        let items_len: usize = items.iter().map(|item| item_prefix.len() + item.after_open_brace().len()).sum();
+        let items_len: usize = items.iter().map(|item| item_prefix.len() + item.len() - 1).sum();
         // The first has no comma.
         let remaining = list_prefix.len() + items_len.saturating_sub(1) + LIST_SUFFIX.len();
-        Self { list_prefix, item_prefix, items, part: 0, written: 0, remaining }
+        Self { item_prefix, items: items.into_iter().enumerate(), overflow: list_prefix.into(), remaining }
     }
 
     /// The number of bytes remaining.
     pub(super) fn remaining_len(&self) -> usize {
         self.remaining
-    }
-
-    /// The part that is written next.
-    fn next_part(&self) -> &[u8] {
-        let Some(at) = self.part.checked_sub(1) else { return self.list_prefix.as_bytes() };
-        match self.items.get(at / 2) {
-            Some(_) if at % 2 == 0 => &self.item_prefix.as_bytes()[usize::from(at == 0)..],
-            Some(item) => item.after_open_brace(),
-            None => LIST_SUFFIX,
-        }
     }
 }
 
@@ -89,15 +79,21 @@ impl Iterator for ListChunks {
     fn next(&mut self) -> Option<Bytes> {
         let len = self.remaining.min(CHUNK_SIZE);
         let mut chunk = Vec::with_capacity(len);
+        chunk.extend_from_slice(&self.overflow.split_to(len.min(self.overflow.len())));
         while chunk.len() < len {
-            let rest = &self.next_part()[self.written..];
-            let count = rest.len().min(len - chunk.len());
-            chunk.extend_from_slice(&rest[..count]);
-            if count == rest.len() {
-                (self.part, self.written) = (self.part + 1, 0);
-            } else {
-                self.written += count;
-            }
+            let next = self.items.next();
+            let object = next.as_ref().map(|(_, item)| item.read()).unwrap_or_default();
+            let parts = match &next {
+                // The prefix has the object's opening brace. An object is never empty, since it has metadata.
+                Some((index, _)) => [&self.item_prefix.as_bytes()[usize::from(*index == 0)..], &object[1..]],
+                None => [LIST_SUFFIX, &[]],
+            };
+            let rest = parts.map(|part| {
+                let (fitting, rest) = part.split_at(part.len().min(len - chunk.len()));
+                chunk.extend_from_slice(fitting);
+                rest
+            });
+            self.overflow = rest.concat().into();
         }
         self.remaining -= len;
         (len > 0).then(|| chunk.into())
@@ -107,13 +103,18 @@ impl Iterator for ListChunks {
 // === impl Item ===
 
 impl Item {
-    /// The object after its opening brace. It is never empty, since all objects have metadata.
-    fn after_open_brace(&self) -> &[u8] {
-        let object = match self {
-            Self::Cached(stored) => &stored.body[..],
-            Self::Converted(text) => text.as_bytes(),
-        };
-        object.get(1..).unwrap_or_default()
+    fn len(&self) -> usize {
+        match self {
+            Self::Cached(stored) => stored.body.len(),
+            Self::Converted(text) => text.len(),
+        }
+    }
+
+    fn read(&self) -> Cow<'_, [u8]> {
+        match self {
+            Self::Cached(stored) => stored.body.read(),
+            Self::Converted(text) => text.as_bytes().into(),
+        }
     }
 }
 

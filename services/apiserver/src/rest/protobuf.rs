@@ -22,7 +22,7 @@ pub(super) fn value(value: &Value) -> Vec<u8> {
 /// Encodes a cached object.
 pub(super) fn stored(stored: &Stored) -> Vec<u8> {
     let type_meta = &stored.type_meta;
-    object(&type_meta.api_version, &type_meta.kind, &mut deep::deserializer(&stored.body))
+    object(&type_meta.api_version, &type_meta.kind, &mut deep::deserializer(&stored.body.read()))
 }
 
 /// Encodes a PartialObjectMetadata from its JSON.
@@ -48,7 +48,7 @@ pub(super) fn list(response: &ListResponse) -> Vec<u8> {
         &response.items,
         |writer, ty, item| match versioned_body(kind, item) {
             ObjectBody::Stored(stored) => {
-                writer.message(schema, ty, &mut deep::deserializer(&stored.body));
+                writer.message(schema, ty, &mut deep::deserializer(&stored.body.read()));
             }
             ObjectBody::Value(object) => writer.message(schema, ty, &object),
         },

@@ -16,9 +16,9 @@ use trireme_machinery::schema::decode::Strictness;
 use trireme_telemetry::Cause;
 
 use super::raw_object::RawObject;
-use super::serialized::Serialized;
+use super::serialized::{self, Serialized};
 use crate::error::{Error, ValueError};
-use crate::types::{Pairs, Stored, TypeMeta};
+use crate::types::{Stored, Strings, TypeMeta};
 
 /// The prefix of every [`Stored`] body, which the revision follows.
 const BODY_PREFIX: &str = r#"{"metadata":{"resourceVersion":""#;
@@ -40,7 +40,8 @@ pub(crate) struct Codec {
 impl Codec {
     /// Creates the codec for a kind in its storage version.
     pub(crate) fn new(kind: Arc<Kind>) -> Self {
-        let type_meta = TypeMeta { api_version: kind.api_version(), kind: kind.kind.clone() };
+        let field_names = kind.hooks.selectable_field_names().into_iter().map(str::to_owned).collect();
+        let type_meta = TypeMeta { api_version: kind.api_version(), kind: kind.kind.clone(), field_names };
         Self { kind, versions: Arc::default(), type_meta: Arc::new(type_meta), older: Arc::default() }
     }
 
@@ -145,10 +146,8 @@ impl Codec {
     }
 
     /// Extracts the selectable fields.
-    fn fields(&self, object: &Value) -> Pairs {
-        let hooks = &self.kind.hooks;
-        let names = hooks.selectable_field_names().into_iter();
-        names.map(|name| (name, hooks.selectable_field(object, name))).collect()
+    fn fields(&self, object: &Value) -> Strings {
+        self.type_meta.field_names.iter().map(|name| self.kind.hooks.selectable_field(object, name)).collect()
     }
 
     fn assemble(
@@ -156,7 +155,7 @@ impl Codec {
         key: &str,
         metadata: &RawObject<'_>,
         parts: &RawObject<'_>,
-        fields: Pairs,
+        field_values: Strings,
         revision: i64,
         cause: Option<Arc<Cause>>,
     ) -> Stored {
@@ -171,8 +170,8 @@ impl Codec {
             revision,
             cause,
             labels: labels.into_iter().map(|(key, value)| (key, value.unwrap_or_default())).collect(),
-            fields,
-            body,
+            field_values,
+            body: body.into(),
             raw: None,
             has_stale_key: false,
             managed_fields,
@@ -191,8 +190,9 @@ fn may_lack_defaults(value: &[u8]) -> bool {
 /// Returns the same content at another revision, such as an object's last version at the revision of its deletion.
 pub(crate) fn at_revision(last: &Stored, revision: i64, cause: Option<Arc<Cause>>) -> Stored {
     let (old_revision, new_revision) = (last.revision.to_string(), revision.to_string());
-    let rest = last.body.get(BODY_PREFIX.len() + old_revision.len()..).unwrap_or_default();
-    let body = [BODY_PREFIX.as_bytes(), new_revision.as_bytes(), rest].concat().into();
+    let old_body = last.body.read();
+    let rest = old_body.get(BODY_PREFIX.len() + old_revision.len()..).unwrap_or_default();
+    let body = Bytes::from([BODY_PREFIX.as_bytes(), new_revision.as_bytes(), rest].concat()).into();
     let shift = |at: usize| at + new_revision.len() - old_revision.len();
     let managed_fields = shift(last.managed_fields.start)..shift(last.managed_fields.end);
     Stored { revision, cause, body, managed_fields, ..last.clone() }
@@ -224,7 +224,7 @@ pub(super) fn write_body(metadata: &RawObject<'_>, revision: i64, parts: &RawObj
 /// Appends a member to a non-empty object.
 pub(super) fn push_member(body: &mut Vec<u8>, name: &str, value: &str) {
     body.push(b',');
-    body.extend_from_slice(Value::from(name).to_string().as_bytes());
+    serialized::write_json(body, &name);
     body.push(b':');
     body.extend_from_slice(value.as_bytes());
 }
@@ -266,7 +266,7 @@ mod tests {
             expected["kind"] = json!("ConfigMap");
             expected["metadata"]["resourceVersion"] = json!(revision);
             assert_eq!(serde_json::from_slice::<Value>(&stored.encode()).unwrap(), expected);
-            assert_eq!(serde_json::from_slice::<Value>(stored.metadata()).unwrap(), expected["metadata"]);
+            assert_eq!(serde_json::from_slice::<Value>(&stored.metadata()).unwrap(), expected["metadata"]);
             expected["metadata"].as_object_mut().unwrap().remove("managedFields");
             assert_eq!(serde_json::from_slice::<Value>(&stored.encode_without_managed_fields()).unwrap(), expected);
             expected.as_object_mut().unwrap().retain(|part, _| !["data", "quo\"te"].contains(&part.as_str()));
@@ -301,7 +301,7 @@ mod tests {
         let (value, pending) = codec.write("/k", &object, Some(("data", r#"{"a": 1}"#)));
         let read = codec.read("/k", &value, 12, None).unwrap();
         assert_eq!(at_revision(&pending.unwrap(), 12, None).body, read.body);
-        assert!(String::from_utf8_lossy(&read.body).contains(r#""data":{"a": 1}"#), "{read:?}");
+        assert!(String::from_utf8_lossy(&read.body.read()).contains(r#""data":{"a": 1}"#), "{read:?}");
         assert_eq!(read.value()["data"], object["data"]);
     }
 
@@ -326,8 +326,7 @@ mod tests {
                 *field = sample.clone();
             }
             let stored = Codec::new(kind.clone()).read("/k", &value(&object), 1, None).unwrap();
-            let actual: Vec<(String, String)> =
-                stored.fields.iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
+            let actual: Vec<(String, String)> = stored.fields().map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
             let names = kind.hooks.selectable_field_names().into_iter();
             let expected: Vec<_> =
                 names.map(|name| (name.to_owned(), kind.hooks.selectable_field(&object, name))).collect();

@@ -10,13 +10,15 @@ use super::raw_object::RawObject;
 
 /// The metadata fields that are not stored. The store itself assigns the version.
 const OMITTED_METADATA: [&str; 2] = ["resourceVersion", "selfLink"];
+/// Room for a typical Pod.
+const INITIAL_CAPACITY: usize = 8 << 10;
 
 /// Member names, and the byte ranges of their values.
 type MemberRanges<'a> = Vec<(&'a str, Range<usize>)>;
 
 /// The value that is stored for an object.
 pub(super) struct Serialized<'a> {
-    value: Vec<u8>,
+    value: String,
     members: MemberRanges<'a>,
     metadata: MemberRanges<'a>,
 }
@@ -30,7 +32,7 @@ impl<'a> Serialized<'a> {
 
     /// Serializes an object, using the given text for one member.
     pub(super) fn with_raw_member(object: &'a Value, raw_member: Option<(&str, &str)>) -> Self {
-        let (mut value, mut metadata) = (Vec::new(), MemberRanges::new());
+        let (mut value, mut metadata) = (Vec::with_capacity(INITIAL_CAPACITY), MemberRanges::new());
         let members = object.as_object().into_iter().flatten();
         let members = write_object(&mut value, members, |out, name, member| match (member, raw_member) {
             (_, Some((raw_name, text))) if raw_name == name => out.extend_from_slice(text.as_bytes()),
@@ -41,12 +43,13 @@ impl<'a> Serialized<'a> {
             (member, _) => write_json(out, member),
         });
         value.push(b'\n');
-        Self { value, members, metadata }
+        // Every part that was written is UTF-8.
+        Self { value: String::from_utf8(value).unwrap_or_default(), members, metadata }
     }
 
     /// The text.
     pub(super) fn value(&self) -> &[u8] {
-        &self.value
+        self.value.as_bytes()
     }
 
     /// Returns the text as owned bytes.
@@ -65,8 +68,7 @@ impl<'a> Serialized<'a> {
     }
 
     fn raw_object<'s>(&'s self, ranges: &'s MemberRanges<'a>) -> RawObject<'s> {
-        let text = std::str::from_utf8(&self.value).unwrap_or_default();
-        ranges.iter().map(|(name, range)| (*name, text.get(range.clone()).unwrap_or_default())).collect()
+        ranges.iter().map(|(name, range)| (*name, self.value.get(range.clone()).unwrap_or_default())).collect()
     }
 }
 
@@ -92,7 +94,7 @@ fn write_object<'a>(
     ranges
 }
 
-fn write_json(out: &mut Vec<u8>, value: &impl Serialize) {
+pub(super) fn write_json(out: &mut Vec<u8>, value: &impl Serialize) {
     // Writing a JSON value to memory cannot fail.
     let _ = serde_json::to_writer(out, value);
 }

@@ -22,7 +22,7 @@ pub(crate) use credentials::{Authenticated, Credentials};
 pub(crate) use derived::Derived;
 pub use info::RequestInfo;
 pub(crate) use objects::{Documents, LinkedWrite, LinkedWrites, Objects, Reader};
-pub(crate) use pairs::Pairs;
+pub(crate) use pairs::{Pairs, Strings};
 pub use request::Request;
 pub(crate) use request::{Body, DocumentResponse, RawResponse};
 pub(crate) use stored::{Stored, TypeMeta};

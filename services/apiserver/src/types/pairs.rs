@@ -1,45 +1,67 @@
-//! A compact list of names and values, for the labels and selectable fields of cached objects.
+//! Compact lists for the labels and selectable fields of cached objects.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// Names and their values, in two allocations however many there are. Clones share them.
+/// Strings in two allocations, however many there are. Clones share them.
 #[derive(Debug, Clone)]
-pub(crate) struct Pairs {
-    /// Each name, followed by its value.
+pub(crate) struct Strings {
     text: Arc<str>,
-    /// The start of each name, of its value, and of the next name.
-    offsets: Arc<[[u32; 3]]>,
+    /// Where each string ends.
+    ends: Arc<[u32]>,
 }
+
+/// Names and their values.
+#[derive(Debug, Clone)]
+pub(crate) struct Pairs(Strings);
+
+// === impl Strings ===
+
+impl Strings {
+    pub(crate) fn get(&self, index: usize) -> &str {
+        let start = index.checked_sub(1).map_or(0, |previous| self.ends[previous]);
+        &self.text[start as usize..self.ends[index] as usize]
+    }
+}
+
+impl<S: AsRef<str>> FromIterator<S> for Strings {
+    fn from_iter<I: IntoIterator<Item = S>>(strings: I) -> Self {
+        let mut text = String::with_capacity(512);
+        let append = |string: S| {
+            text.push_str(string.as_ref());
+            // An object is at most a few megabytes.
+            u32::try_from(text.len()).unwrap_or(u32::MAX)
+        };
+        let ends = strings.into_iter().map(append).collect();
+        Self { text: text.into(), ends }
+    }
+}
+
+// === impl Pairs ===
 
 impl Pairs {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.offsets.iter().map(|offsets| self.pair(*offsets))
+        (0..self.0.ends.len()).step_by(2).map(|index| (self.0.get(index), self.0.get(index + 1)))
     }
 
     /// Looks up a name by binary search. The names must be sorted.
     pub(crate) fn search(&self, name: &str) -> Option<&str> {
-        let index = self.offsets.binary_search_by(|offsets| self.pair(*offsets).0.cmp(name)).ok()?;
-        Some(self.pair(self.offsets[index]).1)
-    }
-
-    fn pair(&self, offsets: [u32; 3]) -> (&str, &str) {
-        let [name, value, end] = offsets.map(|offset| offset as usize);
-        (&self.text[name..value], &self.text[value..end])
+        let mut candidates = 0..self.0.ends.len() / 2;
+        while !candidates.is_empty() {
+            let middle = candidates.start.midpoint(candidates.end);
+            match self.0.get(2 * middle).cmp(name) {
+                Ordering::Less => candidates.start = middle + 1,
+                Ordering::Equal => return Some(self.0.get(2 * middle + 1)),
+                Ordering::Greater => candidates.end = middle,
+            }
+        }
+        None
     }
 }
 
-impl<N: AsRef<str>, V: AsRef<str>> FromIterator<(N, V)> for Pairs {
-    fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
-        let mut text = String::with_capacity(512);
-        let mut append = |part: &str| {
-            text.push_str(part);
-            // An object is at most a few megabytes.
-            u32::try_from(text.len()).unwrap_or(u32::MAX)
-        };
-        let offsets =
-            pairs.into_iter().map(|(name, value)| [append(""), append(name.as_ref()), append(value.as_ref())]);
-        let offsets = offsets.collect();
-        Self { text: text.into(), offsets }
+impl<S: AsRef<str>> FromIterator<(S, S)> for Pairs {
+    fn from_iter<I: IntoIterator<Item = (S, S)>>(pairs: I) -> Self {
+        Self(pairs.into_iter().flat_map(<[S; 2]>::from).collect())
     }
 }
 

@@ -1,5 +1,6 @@
 //! An object in the watch cache: encoded once, served many times.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,19 +9,22 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
+use trireme_compression::Packed;
 use trireme_machinery::codec::deep;
 use trireme_machinery::labels;
 use trireme_telemetry::Cause;
 
-use super::Pairs;
+use super::{Pairs, Strings};
 
-/// The `apiVersion` and `kind` of the objects stored under one prefix.
+/// What the objects stored under one prefix have in common.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TypeMeta {
     /// For example `apps/v1`.
     pub(crate) api_version: String,
     /// For example `Deployment`.
     pub(crate) kind: String,
+    /// The selectable fields other than name and namespace.
+    pub(crate) field_names: Vec<String>,
 }
 
 /// The parts of an object's metadata that are needed for every client or worker request.
@@ -52,10 +56,10 @@ pub(crate) struct Stored {
     pub(crate) cause: Option<Arc<Cause>>,
     /// Its labels, sorted by key.
     pub(crate) labels: Pairs,
-    /// The selectable fields other than name and namespace.
-    pub(crate) fields: Pairs,
+    /// The values of [`TypeMeta::field_names`].
+    pub(crate) field_values: Strings,
     /// The object as JSON without `apiVersion` and `kind`. `metadata` comes first, and starts with the resourceVersion.
-    pub(crate) body: Bytes,
+    pub(crate) body: Packed,
     /// The stored value, if decoding with its CRD changed it. A later CRD may decode it differently again.
     pub(crate) raw: Option<Bytes>,
     /// Whether the value is encrypted with a key other than the current write key. A KMS plugin's key can change at any
@@ -71,7 +75,7 @@ pub(crate) struct Stored {
 impl Stored {
     /// Parses the object. Callers that need it again should keep the result.
     pub(crate) fn value(&self) -> Value {
-        let mut value: Value = deep::from_slice(&self.body).unwrap_or_default();
+        let mut value: Value = deep::from_slice(&self.body.read()).unwrap_or_default();
         if let Value::Object(map) = &mut value {
             map.insert("apiVersion".to_owned(), Value::String(self.type_meta.api_version.clone()));
             map.insert("kind".to_owned(), Value::String(self.type_meta.kind.clone()));
@@ -85,7 +89,7 @@ impl Stored {
         struct Object {
             metadata: Summary,
         }
-        serde_json::from_slice::<Object>(&self.body).unwrap_or_default().metadata
+        serde_json::from_slice::<Object>(&self.body.read()).unwrap_or_default().metadata
     }
 
     /// Whether its deletion was requested. Reads only the metadata.
@@ -95,12 +99,19 @@ impl Stored {
         struct Metadata {
             deletion_timestamp: Option<Timestamp>,
         }
-        serde_json::from_slice::<Metadata>(self.metadata()).is_ok_and(|metadata| metadata.deletion_timestamp.is_some())
+        serde_json::from_slice::<Metadata>(&self.metadata()).is_ok_and(|metadata| metadata.deletion_timestamp.is_some())
     }
 
     /// The value of one of its kind's selectable fields.
     pub(crate) fn field(&self, name: &str) -> &str {
-        self.fields.iter().find_map(|(field, value)| (field == name).then_some(value)).unwrap_or_default()
+        let index = self.type_meta.field_names.iter().position(|field| field == name);
+        index.map_or("", |index| self.field_values.get(index))
+    }
+
+    /// The selectable fields other than name and namespace, with their values.
+    pub(crate) fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        let names = self.type_meta.field_names.iter().enumerate();
+        names.map(|(index, name)| (name.as_str(), self.field_values.get(index)))
     }
 
     /// The whole object as JSON, with `kind` and `apiVersion` in front.
@@ -115,7 +126,9 @@ impl Stored {
         if self.managed_fields.is_empty() {
             return self.encode();
         }
-        let (before, after) = (&self.body[..self.managed_fields.start], &self.body[self.managed_fields.end..]);
+        let body = self.body.read();
+        let before = &body[..self.managed_fields.start];
+        let after = &body[self.managed_fields.end..];
         let mut out = Vec::with_capacity(before.len() + after.len() + 64);
         write_with_type_meta(&self.type_meta, before, &mut out);
         out.extend_from_slice(after);
@@ -125,20 +138,24 @@ impl Stored {
     /// The object as JSON with only its metadata, without `managedFields`.
     pub(crate) fn encode_metadata(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.managed_fields.start + 64);
-        write_with_type_meta(&self.type_meta, &self.body[..self.managed_fields.start], &mut out);
+        write_with_type_meta(&self.type_meta, &self.body.read()[..self.managed_fields.start], &mut out);
         out.extend_from_slice(b"}}");
         out.into()
     }
 
     /// Its metadata as JSON.
-    pub(crate) fn metadata(&self) -> &[u8] {
+    pub(crate) fn metadata(&self) -> Cow<'_, [u8]> {
         // The metadata comes first in the body, and ends after the managed fields.
-        self.body.get(r#"{"metadata":"#.len()..=self.managed_fields.end).unwrap_or(b"{}")
+        let range = r#"{"metadata":"#.len()..=self.managed_fields.end;
+        match self.body.read() {
+            Cow::Borrowed(body) => body.get(range).unwrap_or(b"{}").into(),
+            Cow::Owned(body) => body.get(range).unwrap_or(b"{}").to_vec().into(),
+        }
     }
 
     /// Appends the whole object as JSON.
     pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
-        write_with_type_meta(&self.type_meta, &self.body, out);
+        write_with_type_meta(&self.type_meta, &self.body.read(), out);
     }
 
     /// The value of a label.

@@ -13,7 +13,6 @@ mod history;
 mod read;
 mod snapshot;
 mod txn;
-mod value;
 mod write;
 
 #[cfg(test)]
@@ -23,13 +22,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet, Vector};
+use trireme_compression::Packed;
 use trireme_proto::mvccpb::{Event, KeyValue, event::EventType};
 
 use cause::PackedCause;
 pub(crate) use read::{Bounds, RangeQuery};
 pub(crate) use snapshot::{SnapshotReader, padded_meta, write_snapshot};
 pub(crate) use txn::{check_put, check_range, check_txn, has_put, is_read_only};
-use value::Value;
 
 /// The revision of an empty store.
 pub(crate) const FIRST_REVISION: i64 = 1;
@@ -50,8 +49,8 @@ pub(crate) struct Version {
     pub create_revision: i64,
     /// The number of writes since the key was created; 0 marks a deletion.
     pub version: i64,
-    /// The value.
-    pub value: Value,
+    /// The value. The log and the snapshots hold it uncompressed.
+    pub value: Packed,
     /// The attached lease, or 0.
     pub lease: i64,
     /// The cause of the write.

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use imbl::OrdSet;
 use prost::Message;
 use sha2::{Digest, Sha256};
+use trireme_compression::Packed;
 use trireme_proto::raft::v1::{SnapshotAlarm, SnapshotHead, SnapshotLease, SnapshotMeta, SnapshotVersion};
 
-use super::{Change, Key, Lease, PackedCause, State, Value, Version};
+use super::{Change, Key, Lease, PackedCause, State, Version};
 use crate::error::{Error, Result};
 
 const MAGIC: &[u8; 12] = b"trireme-snap";
@@ -141,7 +142,7 @@ impl<R: Read> SnapshotReader<R> {
         for _ in 0..self.head.versions {
             let v: SnapshotVersion = self.read_frame()?;
             let shared_key = versions.last().map(|last| &last.key).filter(|key| key[..] == v.key[..]).cloned();
-            let value = Value::new(v.value, || Some(&versions.last()?.value));
+            let value = Packed::new(v.value, || Some(&versions.last()?.value));
             versions.push(Arc::new(Version {
                 key: shared_key.unwrap_or_else(|| Key::from(&*v.key)),
                 main: v.main,

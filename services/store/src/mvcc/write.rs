@@ -2,9 +2,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use trireme_compression::Packed;
 use trireme_proto::store::v1::Cause;
 
-use super::{Bounds, Change, Key, PackedCause, State, Value, Version};
+use super::{Bounds, Change, Key, PackedCause, State, Version};
 
 /// A write transaction. Its changes are visible in the state immediately; [`WriteTxn::finish`] commits them as a
 /// revision.
@@ -38,7 +39,7 @@ impl<'a> WriteTxn<'a> {
     ) {
         let main = self.state.revision + 1;
         let (create_revision, version) = before.as_ref().map_or((main, 1), |v| (v.create_revision, v.version + 1));
-        let value = Value::new(value, || Some(&before.as_ref().or_else(|| self.state.closest(key))?.value));
+        let value = Packed::new(value, || Some(&before.as_ref().or_else(|| self.state.closest(key))?.value));
         let version = Arc::new(Version {
             key: before.as_ref().map_or_else(|| Key::from(key), |v| v.key.clone()),
             main,
@@ -79,7 +80,7 @@ impl<'a> WriteTxn<'a> {
             sub_revision: self.changes.len() as i64,
             create_revision: 0,
             version: 0,
-            value: Value::default(),
+            value: Packed::default(),
             lease: 0,
             cause: cause.map(PackedCause::new),
         });

@@ -1,8 +1,10 @@
-//! The value of a version, in the form in which it is held in memory.
+//! Holds values in memory in compressed form, for the store and the watch cache.
 //!
 //! Versions of one object differ little, and so do the Pods or Events of one owner, whose keys are adjacent. A value is
 //! therefore compressed with a similar one as LZ4's dictionary, if that pays. A dictionary has no dictionary of its own,
-//! so a read decompresses at most two blocks. The log and the snapshots hold values uncompressed.
+//! so a read decompresses at most two blocks.
+
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,8 +16,9 @@ const MIN_COMPRESSED_LEN: usize = 1024;
 const DICTIONARY_LENS: std::ops::Range<usize> = 384..64 << 10;
 
 /// A value, which may be compressed.
-#[derive(Debug, Default)]
-pub(crate) struct Value {
+#[derive(Debug, Default, Clone)]
+#[non_exhaustive]
+pub struct Packed {
     block: Block,
     /// The dictionary of `block`. It shares its data with another value, and may outlive it.
     dictionary: Option<Arc<Block>>,
@@ -28,9 +31,9 @@ struct Block {
     len: usize,
 }
 
-impl Value {
+impl Packed {
     /// Holds `bytes` without copying them, unless they are compressed. `similar` finds a value that may resemble them.
-    pub(super) fn new<'a>(bytes: Bytes, similar: impl FnOnce() -> Option<&'a Self>) -> Self {
+    pub fn new<'a>(bytes: Bytes, similar: impl FnOnce() -> Option<&'a Self>) -> Self {
         let len = bytes.len();
         let dictionary = DICTIONARY_LENS.contains(&len).then(similar).flatten().map(Self::as_dictionary);
         // A dictionary that outlives its own version must not take much more memory than this value would.
@@ -49,18 +52,47 @@ impl Value {
         self.dictionary.clone().unwrap_or_else(|| Arc::new(self.block.clone()))
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// The length without compression.
+    #[must_use]
+    pub fn len(&self) -> usize {
         self.block.len
     }
 
-    pub(crate) fn to_bytes(&self) -> Bytes {
+    /// Whether the value is empty.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Whether reading the value decompresses it.
+    #[must_use]
+    pub fn is_compressed(&self) -> bool {
+        self.block.is_compressed()
+    }
+
+    /// The value, which is borrowed unless it is compressed.
+    #[must_use]
+    pub fn read(&self) -> Cow<'_, [u8]> {
         self.block.read(&self.dictionary.as_ref().map(|dictionary| dictionary.read(&[])).unwrap_or_default())
+    }
+
+    /// The value, which is shared unless it is compressed.
+    #[must_use]
+    pub fn to_bytes(&self) -> Bytes {
+        if self.is_compressed() { self.read().into_owned().into() } else { self.block.data.clone() }
     }
 }
 
-impl PartialEq for Value {
+/// Holds the bytes without compressing them.
+impl From<Bytes> for Packed {
+    fn from(data: Bytes) -> Self {
+        Self { block: Block { len: data.len(), data }, dictionary: None }
+    }
+}
+
+impl PartialEq for Packed {
     fn eq(&self, other: &Self) -> bool {
-        self.to_bytes() == other.to_bytes()
+        self.read() == other.read()
     }
 }
 
@@ -71,9 +103,13 @@ impl Block {
         (compressed.len() <= limit).then(|| Self { data: Bytes::copy_from_slice(compressed), len })
     }
 
-    fn read(&self, dictionary: &[u8]) -> Bytes {
-        if self.data.len() == self.len {
-            return self.data.clone();
+    fn is_compressed(&self) -> bool {
+        self.data.len() != self.len
+    }
+
+    fn read(&self, dictionary: &[u8]) -> Cow<'_, [u8]> {
+        if !self.is_compressed() {
+            return Cow::Borrowed(&self.data);
         }
         // Continuing would serve a wrong value, and write it to the next snapshot.
         #[allow(clippy::expect_used, reason = "only corrupt memory can fail to decompress")]
@@ -96,7 +132,7 @@ mod tests {
 
     #[test]
     fn only_a_long_repetitive_value_is_compressed_on_its_own() {
-        let stored_len = |len: usize| Value::new(vec![b'x'; len].into(), || None).block.data.len();
+        let stored_len = |len: usize| Packed::new(vec![b'x'; len].into(), || None).block.data.len();
         assert_eq!([0, MIN_COMPRESSED_LEN - 1].map(stored_len), [0, MIN_COMPRESSED_LEN - 1]);
         assert!(stored_len(MIN_COMPRESSED_LEN) < 100);
     }
@@ -104,16 +140,16 @@ mod tests {
     #[test]
     fn similar_values_share_one_dictionary() {
         let variant = |seed| Bytes::from([noise(0, 2000), noise(seed, 50)].concat());
-        let first = Value::new(variant(1), || None);
-        let second = Value::new(variant(2), || Some(&first));
-        let third = Value::new(variant(3), || Some(&second));
+        let first = Packed::new(variant(1), || None);
+        let second = Packed::new(variant(2), || Some(&first));
+        let third = Packed::new(variant(3), || Some(&second));
         assert!(second.block.data.len() < 100 && third.block.data.len() < 100);
         assert!(Arc::ptr_eq(second.dictionary.as_ref().unwrap(), third.dictionary.as_ref().unwrap()));
         drop((first, second));
         assert_eq!(third.to_bytes(), variant(3));
 
-        assert!(Value::new(noise(4, 2050).into(), || Some(&third)).dictionary.is_none());
-        assert!(Value::new(noise(0, 500).into(), || Some(&third)).dictionary.is_none());
+        assert!(Packed::new(noise(4, 2050).into(), || Some(&third)).dictionary.is_none());
+        assert!(Packed::new(noise(0, 500).into(), || Some(&third)).dictionary.is_none());
     }
 
     proptest! {
@@ -122,7 +158,7 @@ mod tests {
             let mut previous = None;
             for (seed, noise_len, zeros) in shapes {
                 let bytes = Bytes::from([noise(seed, noise_len), vec![0; zeros]].concat());
-                let value = Value::new(bytes.clone(), || previous.as_ref());
+                let value = Packed::new(bytes.clone(), || previous.as_ref());
                 prop_assert!(value.block.data.len() <= bytes.len());
                 prop_assert_eq!((value.len(), value.to_bytes()), (bytes.len(), bytes));
                 previous = Some(value);
