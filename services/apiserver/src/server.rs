@@ -85,8 +85,11 @@ async fn serve(
     let (read_index, read_index_task) = ReadIndex::new(client.clone());
     tasks.spawn_until_shutdown("read index", OnPanic::Shutdown, read_index_task);
     let bus = follow_store(&config, tasks, &client, &root, &read_index, feeds).await?;
-    let compact = (client.clone(), config.etcd_compaction_interval);
-    tasks.supervise("compactor", move || compactor::run(compact.0.clone(), compact.1));
+    let compact = (client.clone(), config.etcd_compaction_interval, cache.clone());
+    tasks.supervise("compactor", move || {
+        let (client, interval, cache) = compact.clone();
+        compactor::run(client, interval, move || cache.head().revision)
+    });
 
     // Audit events are accepted until both listeners have closed.
     let audit_shutdown = CancellationToken::new();

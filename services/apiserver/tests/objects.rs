@@ -239,3 +239,30 @@ async fn oversized_object_is_stored_without_managed_fields() {
     let created = cluster.post(&maps, &map).await;
     assert_eq!((created.status, created.json()["metadata"].get("managedFields")), (201, None));
 }
+
+#[tokio::test]
+async fn the_pods_of_one_template_are_each_admitted_and_validated() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
+    let create = async |name: &str| {
+        let metadata = json!({"generateName": "p-", "name": name, "labels": {"app": "p"}});
+        let pod = json!({"metadata": metadata, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+        cluster.post("/api/v1/namespaces/a/pods?fieldManager=m", &pod).await
+    };
+    let first = create("p-0").await.json();
+    for name in (1..10).map(|number| format!("p-{number}")) {
+        let pod = create(&name).await.json();
+        assert_eq!(pod["metadata"]["name"], *name);
+        assert_eq!(pod["spec"]["dnsPolicy"], "ClusterFirst");
+        assert_eq!(pod["spec"]["volumes"].as_array().unwrap().len(), 1);
+        assert_ne!(pod["spec"]["volumes"][0]["name"], first["spec"]["volumes"][0]["name"]);
+        let managers = pod["metadata"]["managedFields"].as_array().unwrap();
+        assert_eq!(managers.len(), 1);
+        assert_eq!(managers[0]["manager"], "m");
+        assert_eq!(managers[0]["time"], pod["metadata"]["creationTimestamp"]);
+        assert_eq!(managers[0]["fieldsV1"], first["metadata"]["managedFields"][0]["fieldsV1"]);
+    }
+    assert_eq!(create("p_").await.reason(), "Invalid");
+    assert_eq!(create("p-1").await.reason(), "AlreadyExists");
+}

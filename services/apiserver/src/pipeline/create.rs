@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use trireme_machinery::status::{Reason, Status};
-use trireme_machinery::{meta, names};
+use trireme_machinery::{meta, names, tree};
 
 use super::engine::{Engine, Target};
 use super::mutation::{self, RunAdmission};
 use super::persist::{CommitOutcome, fill_system_fields};
+use super::templates::Template;
+use super::update::Decode;
 use super::versions::dry_run_result;
 use super::write_op::WriteOp;
 use super::{ObjectBody, definition_guard};
@@ -19,6 +21,15 @@ use crate::types::{Context, LinkedWrites};
 
 /// The maximum number of attempts when a generated name or a linked write's allocation conflicts.
 const MAX_ATTEMPTS: usize = 8;
+const MANAGED_FIELDS: [&str; 2] = ["metadata", "managedFields"];
+
+/// A decoded and defaulted object to create.
+pub(super) struct NewObject<'a> {
+    pub(super) object: Value,
+    /// Returns the object again for a retry.
+    pub(super) decode: Decode<'a>,
+    pub(super) template: Option<&'a Template>,
+}
 
 impl Engine {
     /// Creates a decoded and defaulted object.
@@ -27,6 +38,20 @@ impl Engine {
         context: &Context,
         target: &Target,
         object: Value,
+        options: &WriteOptions,
+        admit: RunAdmission,
+    ) -> Result<ObjectBody, Status> {
+        let copy = self.is_retryable(target, &object)?.then(|| object.clone());
+        let decode = || copy.clone().ok_or_else(|| Status::internal("the create cannot be retried"));
+        self.create_new(context, target, NewObject { object, decode: &decode, template: None }, options, admit).await
+    }
+
+    /// Like [`Self::create_object`], for an object that need not be copied.
+    pub(super) async fn create_new(
+        &self,
+        context: &Context,
+        target: &Target,
+        NewObject { object, decode, template }: NewObject<'_>,
         options: &WriteOptions,
         admit: RunAdmission,
     ) -> Result<ObjectBody, Status> {
@@ -43,18 +68,19 @@ impl Engine {
             may_drop_managed_fields: !options.is_apply,
             reached_store: Default::default(),
         };
-        let is_retryable = meta::name(&object).is_empty() || self.linked_writes_for(&target.kind)?.is_some();
-        if !is_retryable {
-            return self.try_create(&write, object, options).await?;
-        }
-        let mut last_error = None;
-        for _ in 0..MAX_ATTEMPTS {
-            match self.try_create(&write, object.clone(), options).await? {
-                Ok(created) => return Ok(created),
-                Err(error) => last_error = Some(error),
+        let mut retries = if self.is_retryable(target, &object)? { MAX_ATTEMPTS - 1 } else { 0 };
+        let mut object = object;
+        loop {
+            match self.try_create(&write, object, template, options).await? {
+                Err(_) if retries > 0 => retries -= 1,
+                outcome => return outcome,
             }
+            object = decode()?;
         }
-        Err(last_error.unwrap_or_else(|| Status::internal("the create was not attempted")))
+    }
+
+    fn is_retryable(&self, target: &Target, object: &Value) -> Result<bool, Status> {
+        Ok(meta::name(object).is_empty() || self.linked_writes_for(&target.kind)?.is_some())
     }
 
     /// Makes one attempt. The inner error is retryable.
@@ -62,13 +88,19 @@ impl Engine {
         &self,
         write: &WriteOp<'_>,
         mut object: Value,
+        template: Option<&Template>,
         options: &WriteOptions,
     ) -> Result<Result<ObjectBody, Status>, Status> {
         let (context, target) = (write.context, write.target);
         mutation::ensure_namespace_matches(&mut object, &target.namespace)?;
         wipe_system_fields(&mut object);
-        if write.admit == RunAdmission::Yes || context.internal {
+        if let Some(managed_fields) = template.and_then(|template| template.managed_fields.get()) {
+            tree::set(&mut object, &MANAGED_FIELDS, managed_fields.clone());
+        } else if write.admit == RunAdmission::Yes || context.internal {
             write.field_manager(options).track(None, &mut object).await;
+            if let Some((template, managed_fields)) = template.zip(tree::get(&object, &MANAGED_FIELDS)) {
+                template.managed_fields.get_or_init(|| managed_fields.clone());
+            }
         }
         write.mutate(&mut object, None).await?;
         mutation::ensure_namespace_matches(&mut object, &target.namespace)?;

@@ -12,6 +12,7 @@ use trireme_service::endpoints;
 use trireme_service::tasks;
 
 use super::apply::{self, ApplyConfiguration};
+use super::create::NewObject;
 use super::delete::{self, Deleted};
 use super::engine::{Engine, Target, method_not_allowed};
 use super::livez_grace;
@@ -19,6 +20,7 @@ use super::metrics_protobuf;
 use super::mutation::{self, RunAdmission};
 use super::patch::{self, Patch};
 use super::scale::{self, SCALE};
+use super::templates::Instance;
 use super::update::{Change, Put, check_identity};
 use super::{ApiResponse, ObjectBody, ObjectResponse};
 use super::{change_feed, component_status};
@@ -150,10 +152,16 @@ impl Engine {
         request: &Request,
     ) -> Result<ApiResponse, Status> {
         let options = WriteOptions::read(request, "CreateOptions")?;
-        let mut new = decode::decode_object(context, &target.kind, request, options.validation)?;
-        mutation::dedup_owners(context, &mut new, false);
-        let span = self.open_deferred_span(context, &new);
-        let result = self.create_object(context, target, new, &options, RunAdmission::Yes).instrument(span).await?;
+        let decode = || -> Result<Value, Status> {
+            let mut new = decode::decode_object(context, &target.kind, request, options.validation)?;
+            mutation::dedup_owners(context, &mut new, false);
+            Ok(new)
+        };
+        let instance = self.templates.find(context, &target.kind, request);
+        let object = instance.as_ref().map_or_else(decode, |instance| instance.object(context, decode))?;
+        let span = self.open_deferred_span(context, &object);
+        let new = NewObject { object, decode: &decode, template: instance.as_ref().and_then(Instance::shared) };
+        let result = self.create_new(context, target, new, &options, RunAdmission::Yes).instrument(span).await?;
         Ok(object_response(201, &target.kind, result))
     }
 

@@ -15,6 +15,7 @@ use super::audit::Audit;
 use super::limit::Limits;
 use super::memory::MemoryBudget;
 use super::startup::RolesReady;
+use super::templates::Templates;
 use super::testing::Testing;
 use crate::admission;
 use crate::auth::{Authenticator, Authorizer};
@@ -59,6 +60,8 @@ pub(crate) struct Inner {
     pub(crate) limits: Limits,
     /// The memory that large writes share.
     pub(crate) memory: MemoryBudget,
+    /// The work that the Pods of one template share.
+    pub(super) templates: Templates,
     /// The audit policy and backends.
     pub(crate) audit: Option<Audit>,
     /// The server's health checks.
@@ -171,6 +174,7 @@ impl Engine {
                 request_timeout: config.request_timeout,
                 limits: config.limits,
                 memory: MemoryBudget::default(),
+                templates: Templates::default(),
                 audit: config.audit,
                 health: config.health,
                 delete_workers: config.delete_workers.max(1),

@@ -89,6 +89,7 @@ impl Engine {
     async fn enter(&self, request: &Request) -> (Call, Result<Permit, Status>) {
         let (mut context, arrived_at) = Self::new_context(request);
         self.stamp_arrival(&mut context);
+        self.wait_for_heartbeat_batch(&request.info).await;
         let authenticated = async {
             context.deadline = self.deadline(request, arrived_at)?;
             self.authenticate(&mut context, request).await

@@ -51,7 +51,7 @@ pub(crate) trait Change: Send {
 }
 
 /// Decodes an object from a request.
-type Decode<'a> = &'a (dyn Fn() -> Result<Value, Status> + Sync);
+pub(super) type Decode<'a> = &'a (dyn Fn() -> Result<Value, Status> + Sync);
 
 /// A change that replaces the object.
 pub(crate) struct Put<'a> {

@@ -1,7 +1,8 @@
 //! Compacts old revisions by upstream's protocol, so that all API servers together compact once per interval.
 //!
 //! The version of `compact_rev_key` counts the rounds, and its value is the last compacted revision. The server that
-//! increments it compacts to the revision of one interval ago.
+//! increments it compacts to the revision of one interval ago. A round ends early after many writes, such as the
+//! heartbeats of tens of thousands of nodes, whose history would otherwise fill the store's quota.
 
 use std::time::Duration;
 
@@ -19,9 +20,12 @@ use crate::error::Error;
 /// Upstream's key.
 pub(crate) const KEY: &str = "compact_rev_key";
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of revisions after which a round ends. The store retains those of two rounds.
+const MAX_ROUND_REVISIONS: i64 = 500_000;
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Runs the compaction loop forever.
-pub(crate) async fn run(client: Client, interval: Duration) {
+/// Runs the compaction loop forever. `latest_revision` need not be exact.
+pub(crate) async fn run(client: Client, interval: Duration, latest_revision: impl Fn() -> i64) {
     if interval.is_zero() {
         return;
     }
@@ -29,10 +33,21 @@ pub(crate) async fn run(client: Client, interval: Duration) {
     loop {
         match compact_once(&client, version, revision).await {
             Ok((next_version, next_revision)) => (version, revision) = (next_version, next_revision),
-            Err(error) => tracing::warn!(%error, "compaction failed; retrying at the next interval"),
+            Err(error) => tracing::warn!(%error, "compaction failed; retrying in the next round"),
         }
-        sleep(interval).await;
+        wait_for_round(interval, revision, &latest_revision).await;
     }
+}
+
+/// Waits until the round that began at `revision` ends.
+async fn wait_for_round(interval: Duration, revision: i64, latest_revision: impl Fn() -> i64) {
+    let many_writes = async {
+        sleep(CHECK_INTERVAL).await;
+        while latest_revision() - revision < MAX_ROUND_REVISIONS {
+            sleep(CHECK_INTERVAL).await;
+        }
+    };
+    let _ = tokio::time::timeout(interval, many_writes).await;
 }
 
 /// Returns the last compacted revision, as recorded in the key.
@@ -81,4 +96,19 @@ async fn compact_once(client: &Client, version: i64, revision: i64) -> Result<(i
         tracing::info!(revision, "compacted");
     }
     Ok((version + 1, store_revision))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn many_writes_end_a_round_early() {
+        for (writes_per_second, expected_seconds) in [(1000, 300), (10_000, 50)] {
+            let started = Instant::now();
+            let latest_revision = || 7 + started.elapsed().as_secs().cast_signed() * writes_per_second;
+            wait_for_round(Duration::from_secs(300), 7, latest_revision).await;
+            assert_eq!(started.elapsed().as_secs(), expected_seconds);
+        }
+    }
 }
