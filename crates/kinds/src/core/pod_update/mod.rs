@@ -27,6 +27,13 @@ const UPDATABLE_FIELDS: &str = "`spec.containers[*].image`,`spec.initContainers[
 
 /// Validates an update of the Pod itself.
 pub(crate) fn validate_update(new: &Value, old: &Value) -> ErrorList {
+    // Most updates change only labels, annotations or finalizers, and the spec was validated when it was stored.
+    if new["spec"] == old["spec"] {
+        let mut errors = ErrorList::new();
+        pod_spec::validate_pod_annotations(new, &mut errors);
+        validate_annotation_updates(new, old, &mut errors);
+        return errors;
+    }
     let mut errors = pod_spec::validate_metadata_and_spec(new);
     validate_annotation_updates(new, old, &mut errors);
     let (spec, old_spec) = (JsonField::field(new, "spec"), JsonField::field(old, "spec"));
