@@ -8,6 +8,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 use trireme_client::{
     Action, Client, Clock, Controller, Error, EventRecorder, Object, ObjectKey, Patch, PatchParams, ReconcileError,
     Reconciler, Store,
@@ -24,6 +25,8 @@ use crate::test_clock;
 
 const NAME: &str = "node-lifecycle";
 const LEASE_NAMESPACE: &str = "kube-node-lease";
+/// The number of instants per period at which nodes are checked.
+const CHECKS_PER_PERIOD: u32 = 20;
 /// Deprecated labels that mirror their replacements.
 const LEGACY_LABELS: [(&str, &str); 2] =
     [("kubernetes.io/os", "beta.kubernetes.io/os"), ("kubernetes.io/arch", "beta.kubernetes.io/arch")];
@@ -34,6 +37,7 @@ struct Nodes {
     nodes: Store<Node>,
     leases: Store<Lease>,
     clock: Clock,
+    started: Instant,
     period: Duration,
     grace: Duration,
     startup_grace: Duration,
@@ -58,6 +62,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         nodes: nodes.store(),
         leases: leases.store(),
         clock: cluster.clock.clone(),
+        started: Instant::now(),
         period: config.node_monitor_period,
         grace: config.node_monitor_grace_period,
         startup_grace: config.node_startup_grace_period,
@@ -89,8 +94,15 @@ impl Reconciler for Nodes {
         };
         let retry_after = self.sync_labels_and_taints(&node).await?;
         retry_after.inspect(|delay| self.clock.stop_after(*delay));
-        Ok(Action::RequeueAfter(retry_after.map_or(self.period, |delay| delay.min(self.period))))
+        let next_check = until_next_check(self.period, self.started.elapsed());
+        Ok(Action::RequeueAfter(retry_after.map_or(next_check, |delay| delay.min(next_check))))
     }
+}
+
+/// One period, shortened so that the checks of many nodes fall on the same few instants and share their wake-ups.
+fn until_next_check(period: Duration, uptime: Duration) -> Duration {
+    let step = (period / CHECKS_PER_PERIOD).as_nanos().max(1);
+    period.saturating_sub(Duration::from_nanos((uptime.as_nanos() % step) as u64))
 }
 
 impl Nodes {
@@ -181,4 +193,16 @@ fn missing_labels(node: &Node) -> serde_json::Map<String, Value> {
         .filter(|(new, old)| label(new).is_some() && label(new) != label(old))
         .map(|(new, old)| ((*old).to_owned(), json!(label(new))))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checks_coincide_and_are_at_most_a_period_apart() {
+        let next_ms =
+            |now| now + until_next_check(Duration::from_secs(5), Duration::from_millis(now)).as_millis() as u64;
+        assert_eq!([1000, 1003, 1249, 1250].map(next_ms), [6000, 6000, 6000, 6250]);
+    }
 }
