@@ -100,6 +100,8 @@ enum Benchmark {
     Store(store::Options),
     /// The cost of creating and deleting Pods as the cluster grows, compared with Kubernetes.
     ControlPlane(control_plane::Options),
+    /// The rate at which Deployments become Pods without a scheduler, compared with Kubernetes.
+    Deployments(control_plane::deployments::Options),
     /// The start and stop of controller-runtime's envtest, compared with etcd and kube-apiserver.
     Envtest(envtest::Options),
     /// The start, the reset and the fork of a test server, compared with a new etcd and kube-apiserver.
@@ -128,6 +130,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Scheduler(options) => runtime.block_on(scheduler::measure(&options)),
         Benchmark::Store(options) => runtime.block_on(store::measure(&options)),
         Benchmark::ControlPlane(options) => runtime.block_on(control_plane::measure(&options)),
+        Benchmark::Deployments(options) => runtime.block_on(control_plane::deployments::measure(&options)),
         Benchmark::Envtest(options) => envtest::measure(&options),
         Benchmark::TestClusters(options) => runtime.block_on(test_clusters::measure(&options)),
         Benchmark::Failover(options) => failover::measure(&options, &runtime),

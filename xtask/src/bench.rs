@@ -48,7 +48,7 @@ fn baselines_for(benchmark: &str) -> &'static [GoBinary] {
         "api" | "envtest" | "test-clusters" => &[ETCD, KUBE_APISERVER],
         "scheduler" => &[KUBE_SCHEDULER],
         "store" => &[ETCD, ETCD_BENCHMARK],
-        "control-plane" => &[ETCD, KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER],
+        "control-plane" | "deployments" => &[ETCD, KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER],
         "idle" | "pods" => {
             &[ETCD, KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER, KUBELET, KUBE_PROXY, COREDNS]
         }
@@ -59,12 +59,12 @@ fn baselines_for(benchmark: &str) -> &'static [GoBinary] {
 
 /// Builds the load generator, and returns its path.
 fn load_generator(is_optimized: bool) -> anyhow::Result<PathBuf> {
-    let (profile, arguments) = match is_optimized {
-        true => (Profile::Release, ["--release", "--package", "trireme-load-tests"]),
-        // Use the workspace's feature set, so that the test build is reused.
-        false => (Profile::Dev, ["--workspace", "--bin", "figures"]),
+    // These selections have the features of the services' build and of the tests' build, which are then reused.
+    let (profile, selection) = match is_optimized {
+        true => (Profile::Release, &["--release", "--workspace", "--exclude=xtask"][..]),
+        false => (Profile::Dev, &["--workspace"][..]),
     };
-    execute(cargo().args(["build", "--locked"]).args(arguments))?;
+    execute(cargo().args(["build", "--locked", "--bin=figures"]).args(selection))?;
     Ok(profile.directory().join("figures"))
 }
 

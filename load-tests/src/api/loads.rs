@@ -33,11 +33,12 @@ const PODS: Resource = Resource { api: "/api/v1", plural: "pods", object: object
 const DATABASES: Resource = Resource { api: "/apis/example.com/v1", plural: "databases", object: objects::database };
 
 /// All loads.
-pub(super) const LOADS: [Load; 10] = [
+pub(super) const LOADS: [Load; 11] = [
     Load { name: "get Pod", clients: 8, resource: PODS, verb: Verb::Get },
     Load { name: "list 500 Pods", clients: 4, resource: PODS, verb: Verb::List("few") },
     Load { name: "list 5,000 Pods", clients: 2, resource: PODS, verb: Verb::List("many") },
     Load { name: "create Pod", clients: 8, resource: PODS, verb: Verb::Create },
+    Load { name: "create Pod with generateName", clients: 8, resource: PODS, verb: Verb::Generate },
     Load { name: "patch Pod", clients: 8, resource: PODS, verb: Verb::Patch },
     Load { name: "apply Pod", clients: 8, resource: PODS, verb: Verb::Apply },
     Load { name: "get custom resource", clients: 8, resource: DATABASES, verb: Verb::Get },
@@ -67,6 +68,8 @@ enum Verb {
     /// Lists this namespace.
     List(&'static str),
     Create,
+    /// Creates the same Pod again and again, as a ReplicaSet does.
+    Generate,
     /// Changes an annotation with a merge patch.
     Patch,
     /// Applies the whole object, with one annotation changed.
@@ -106,6 +109,7 @@ impl Load {
                 let object = (resource.object)(&format!("object-{client}-{number}"), 0);
                 connection.send(Method::POST, &resource.path(CREATED), object).await
             }
+            Verb::Generate => connection.send(Method::POST, &resource.path(CREATED), objects::replica()).await,
             Verb::Patch => connection.send(Method::PATCH, &existing(client), objects::merge_patch(number)).await,
             Verb::Apply => {
                 let name = format!("object-{client}");

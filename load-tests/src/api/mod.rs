@@ -52,9 +52,9 @@ pub(crate) struct Options {
     /// Number of rounds per server.
     #[arg(long, default_value_t = 7)]
     rounds: usize,
-    /// Run only the loads whose names contain this text, and skip memory and watches.
-    #[arg(long, value_name = "TEXT")]
-    only: Option<String>,
+    /// Run only the loads whose names contain one of these texts, and skip memory and watches.
+    #[arg(long, value_name = "TEXTS", value_delimiter = ',')]
+    only: Option<Vec<String>>,
     /// Number of watchers of one Pod.
     #[arg(long, default_value_t = 5000)]
     watchers: usize,
@@ -99,8 +99,11 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?;
     let only = options.only.as_deref().unwrap_or_default();
-    let loads: Vec<&Load> = LOADS.iter().filter(|load| load.name.contains(only)).collect();
-    ensure!(!loads.is_empty(), "--only: no load's name contains {only:?}");
+    for text in only {
+        ensure!(LOADS.iter().any(|load| load.name.contains(text)), "--only: no load's name contains {text:?}");
+    }
+    let is_selected = |load: &&Load| only.is_empty() || only.iter().any(|text| load.name.contains(text));
+    let loads: Vec<&Load> = LOADS.iter().filter(is_selected).collect();
     let machine = Machine::sample().await?;
     let dir = tempfile::tempdir()?;
     let pki = Pki::open(dir.path())?;

@@ -12,6 +12,17 @@ pub(super) fn pod(name: &str, change: usize) -> Bytes {
     fill_in(&SERIALIZED, name, change)
 }
 
+/// A Pod that leaves its name to the API server.
+pub(super) fn replica() -> Bytes {
+    static SERIALIZED: LazyLock<Bytes> = LazyLock::new(|| {
+        let mut pod = pod_template();
+        pod["metadata"]["name"] = json!("");
+        pod["metadata"]["generateName"] = json!("$NAME");
+        fill_in(&pod.to_string(), "replica-", 0)
+    });
+    SERIALIZED.clone()
+}
+
 /// A custom resource of [`definition`]. `change` is the value of one of its annotations.
 pub(super) fn database(name: &str, change: usize) -> Bytes {
     static SERIALIZED: LazyLock<String> = LazyLock::new(|| database_template().to_string());

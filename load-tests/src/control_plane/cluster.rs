@@ -30,9 +30,16 @@ pub(super) enum Side {
     Kubernetes,
 }
 
+/// The optional parts of a control plane.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Layout {
+    pub(super) has_scheduler: bool,
+    pub(super) allocates_pod_cidrs: bool,
+}
+
 /// A running control plane; killed when dropped.
 pub(super) struct Cluster {
-    scheduler: Process,
+    scheduler: Option<Process>,
     controllers: Process,
     server: Server,
     pki: Pki,
@@ -90,7 +97,7 @@ impl Distribution {
 
 impl Cluster {
     /// Starts all components. The controllers and the scheduler may not be ready yet.
-    pub(super) async fn start(side: Side, upstream: &UpstreamBinaries) -> anyhow::Result<Self> {
+    pub(super) async fn start(side: Side, upstream: &UpstreamBinaries, layout: Layout) -> anyhow::Result<Self> {
         let distribution = match side {
             Side::Trireme => Distribution::trireme()?,
             Side::Kubernetes => Distribution::kubernetes(upstream)?,
@@ -105,8 +112,9 @@ impl Cluster {
             flags.extend_from_slice(&distribution.client_flags);
             Process::start(binary, &flags, kubeconfig.with_extension("log"))
         };
-        let controllers = start(&distribution.controllers, Identity::controllers(), controller_flags(&pki))?;
-        let scheduler = start(&distribution.scheduler, Identity::scheduler(), Vec::new())?;
+        let controllers = start(&distribution.controllers, Identity::controllers(), controller_flags(&pki, layout))?;
+        let scheduler = layout.has_scheduler.then(|| start(&distribution.scheduler, Identity::scheduler(), Vec::new()));
+        let scheduler = scheduler.transpose()?;
         Ok(Self { scheduler, controllers, server, pki, _dir: dir })
     }
 
@@ -115,9 +123,10 @@ impl Cluster {
         self.server.connector.connect().await
     }
 
-    /// The process IDs of the [`COMPONENTS`].
-    pub(super) fn pids(&self) -> [i32; COMPONENTS.len()] {
-        [&self.server.store, &self.server.api, &self.controllers, &self.scheduler].map(Process::pid)
+    /// The process IDs of the [`COMPONENTS`] that it has.
+    pub(super) fn pids(&self) -> Vec<i32> {
+        let processes = [&self.server.store, &self.server.api, &self.controllers].into_iter().chain(&self.scheduler);
+        processes.map(Process::pid).collect()
     }
 
     /// Discards the store's history before `revision`, as the API server would within ten minutes.
@@ -133,10 +142,10 @@ impl Cluster {
     }
 }
 
-fn controller_flags(pki: &Pki) -> Vec<String> {
+fn controller_flags(pki: &Pki, layout: Layout) -> Vec<String> {
     vec![
         "--use-service-account-credentials=true".to_owned(),
-        "--allocate-node-cidrs=true".to_owned(),
+        format!("--allocate-node-cidrs={}", layout.allocates_pod_cidrs),
         // Room for 32,768 nodes.
         "--cluster-cidr=10.128.0.0/9".to_owned(),
         format!("--root-ca-file={}", pki.ca_file(CaName::Cluster).display()),

@@ -7,6 +7,7 @@
 //! Overload is a result: missed Lease renewals, failed probes and NotReady nodes are counted, and the run continues.
 
 mod cluster;
+pub(crate) mod deployments;
 mod latency;
 mod nodes;
 mod peak;
@@ -23,11 +24,12 @@ use crate::harness::{
     client::Client,
     machine::{CpuSnapshot, Machine},
 };
-use cluster::{Cluster, Side};
+use cluster::{Cluster, Layout, Side};
 use latency::Latencies;
 use nodes::Nodes;
 use peak::PeakSampler;
 use report::{Phase, Run, Usage};
+use workload::Until;
 
 /// The largest cluster that Kubernetes supports.
 const CAPACITY: Size = Size { pods: 150_000, nodes: 5000, services: 10_000 };
@@ -42,7 +44,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// Cluster sizes, as PODS/NODES or PODS/NODES/SERVICES. The number of Pods must be a multiple of 50. With Services,
-    /// the Pods are reported as ready, and each Service selects those of one Deployment or a part of them.
+    /// the Pods are reported as ready, and each Service selects those of one Deployment or a part of them. Above 32,768
+    /// nodes, the nodes get no Pod CIDRs.
     #[arg(long, value_delimiter = ',', default_value = "2000/100,20000/1000")]
     sizes: Vec<Size>,
     /// Control planes to measure.
@@ -110,12 +113,13 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     let (mut runs, mut unfinished) = (Vec::new(), 0);
     for &size in sizes {
         for &side in sides {
-            let cluster = Cluster::start(side, &options.peers).await?;
+            let layout = Layout { has_scheduler: true, allocates_pod_cidrs: size.has_pod_cidrs() };
+            let cluster = Cluster::start(side, &options.peers, layout).await?;
             let mut meter = Meter {
                 cluster: &cluster,
                 client: &cluster.connect().await?,
                 latencies: &Latencies::default(),
-                peak: PeakSampler::start(cluster.pids().into()),
+                peak: PeakSampler::start(cluster.pids()),
                 machine: &mut machine,
                 timeout: Duration::from_secs(options.timeout),
                 phases: Vec::new(),
@@ -152,10 +156,10 @@ async fn run(meter: &mut Meter<'_>, size: Size, idle_time: Duration, release_wai
             Ok(())
         };
         meter.phase(Phase::Register, nodes.register(client)).await?;
-        meter.phase(Phase::Untaint, nodes::wait_until_schedulable(client)).await?;
-        workload::warm_up(client).await?;
+        meter.phase(Phase::Untaint, nodes::wait_until_schedulable(client, size.has_pod_cidrs())).await?;
+        workload::warm_up(client, Until::Bound).await?;
         meter.phase(Phase::Empty, idle(idle_time)).await?;
-        meter.phase(Phase::Create, workload::deploy(client, workload::NAMESPACE, size.pods)).await?;
+        meter.phase(Phase::Create, workload::deploy(client, workload::NAMESPACE, size.pods, Until::Bound)).await?;
         if size.services > 0 {
             meter.phase(Phase::Expose, services::expose(client, size)).await?;
         }
@@ -176,14 +180,14 @@ impl Meter<'_> {
     async fn phase(&mut self, phase: Phase, work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
         let pids = self.cluster.pids();
         let (revision, snapshot) = (query(workload::revision(self.client)).await, CpuSnapshot::now(&pids)?);
-        let before = report::sample_components(pids)?;
+        let before = report::sample_components(&pids)?;
         self.latencies.clear();
         let started = Instant::now();
         let result = timeout(self.timeout, work).await.unwrap_or_else(|_| Err(anyhow!("timed out")));
         let seconds = started.elapsed().as_secs_f64();
         // Between phases too, the peak and the failures are counted, so that none is lost.
         let (highest_mib, failures) = (self.peak.take(), self.latencies.failures.take());
-        let after = report::sample_components(pids);
+        let after = report::sample_components(&pids);
         let usage = Usage {
             seconds,
             components: after.map(|after| report::delta(before, after)).unwrap_or_default(),
@@ -209,6 +213,13 @@ async fn query<T>(request: impl Future<Output = anyhow::Result<T>>) -> Option<T>
     timeout(QUERY_TIMEOUT, request).await.ok()?.ok()
 }
 
+impl Size {
+    /// Whether the cluster's range has a Pod CIDR for each node.
+    fn has_pod_cidrs(self) -> bool {
+        self.nodes <= nodes::POD_CIDRS
+    }
+}
+
 impl FromStr for Size {
     type Err = anyhow::Error;
 
@@ -218,7 +229,6 @@ impl FromStr for Size {
             [pods, nodes, services] => (pods, nodes, services),
             _ => bail!("expected PODS/NODES or PODS/NODES/SERVICES"),
         };
-        ensure!(nodes <= nodes::MAX_NODES, "there are Pod CIDRs for {} nodes", nodes::MAX_NODES);
         ensure!(services <= services::MAX_SERVICES, "there are addresses for {} Services", services::MAX_SERVICES);
         ensure!(services <= pods, "each Service needs a Pod");
         let replicas = workload::REPLICAS_PER_DEPLOYMENT;
@@ -246,7 +256,7 @@ mod tests {
     fn rejects_invalid_sizes() {
         assert_eq!("2000/100".parse().ok(), Some(Size { pods: 2000, nodes: 100, services: 0 }));
         assert_eq!("50/20000/7".parse().ok(), Some(Size { pods: 50, nodes: 20_000, services: 7 }));
-        for invalid in ["2000", "0/1", "75/10", "2000/10", "50/0", "50/40000", "50/1/51", "50/1/1/1"] {
+        for invalid in ["2000", "0/1", "75/10", "2000/10", "50/0", "50/1/51", "50/1/1/1"] {
             assert!(invalid.parse::<Size>().is_err(), "{invalid}");
         }
     }

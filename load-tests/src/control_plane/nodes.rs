@@ -19,7 +19,7 @@ use crate::harness::client::Client;
 /// The number of Pods that fit on a node.
 pub(super) const MAX_PODS: usize = 110;
 /// The number of Pod CIDRs in the cluster's range.
-pub(super) const MAX_NODES: usize = 1 << 15;
+pub(super) const POD_CIDRS: usize = 1 << 15;
 
 const NODES: &str = "/api/v1/nodes";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
@@ -90,10 +90,10 @@ impl Nodes {
 }
 
 /// Waits until the controllers have removed the taint of every new node that is ready, and have assigned its Pod CIDR.
-pub(super) async fn wait_until_schedulable(client: &Client) -> anyhow::Result<()> {
+pub(super) async fn wait_until_schedulable(client: &Client, has_pod_cidrs: bool) -> anyhow::Result<()> {
     let is_waiting = |node: &Value| {
         let has_taints = node["spec"]["taints"].get(0).is_some();
-        (is_ready(node) && (has_taints || node["spec"]["podCIDR"].is_null())).then_some(())
+        (is_ready(node) && (has_taints || (has_pod_cidrs && node["spec"]["podCIDR"].is_null()))).then_some(())
     };
     while !workload::list(client, NODES, is_waiting).await?.is_empty() {
         sleep(Duration::from_secs(1)).await;

@@ -62,12 +62,12 @@ pub(super) struct Component {
 }
 
 /// The usage of these processes so far.
-pub(super) fn sample_components(pids: [i32; COMPONENTS.len()]) -> anyhow::Result<Vec<Component>> {
+pub(super) fn sample_components(pids: &[i32]) -> anyhow::Result<Vec<Component>> {
     let sample = |pid| {
         let (cpu_seconds, resident_mib) = (cpu::process_seconds(&[pid])?, Memory::of(pid)?.resident);
         Ok(Component { cpu_seconds, resident_mib, peak_mib: Memory::peak(pid)? })
     };
-    pids.into_iter().map(sample).collect()
+    pids.iter().copied().map(sample).collect()
 }
 
 /// The CPU time between two samples, with the memory of the second.

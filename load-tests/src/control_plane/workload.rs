@@ -29,6 +29,13 @@ const PAGE_SIZE: usize = 500;
 /// How often a terminating namespace is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The state of its Pods at which a deployment is complete.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Until {
+    Created,
+    Bound,
+}
+
 /// Creates a namespace, and waits for its default ServiceAccount, without which Pods are rejected.
 pub(super) async fn create_namespace(client: &Client, name: &str) -> anyhow::Result<()> {
     client.send(Method::POST, NAMESPACES, json!({"metadata": {"name": name}}).to_string().into()).await?;
@@ -38,29 +45,34 @@ pub(super) async fn create_namespace(client: &Client, name: &str) -> anyhow::Res
 }
 
 /// Runs one Deployment in the default namespace, so that no measurement includes a component's startup.
-pub(super) async fn warm_up(client: &Client) -> anyhow::Result<()> {
-    tokio::time::timeout(poll::TIMEOUT, deploy(client, "default", REPLICAS_PER_DEPLOYMENT))
+pub(super) async fn warm_up(client: &Client, until: Until) -> anyhow::Result<()> {
+    tokio::time::timeout(poll::TIMEOUT, deploy(client, "default", REPLICAS_PER_DEPLOYMENT, until))
         .await
-        .context("no Pods were bound")?
+        .context("the first Deployment did not get its Pods")?
 }
 
-/// Creates Deployments with this many Pods in total, and waits until all are bound.
-pub(super) async fn deploy(client: &Client, namespace: &str, pods: usize) -> anyhow::Result<()> {
+/// Creates Deployments with this many Pods in total, and waits for all of them.
+pub(super) async fn deploy(client: &Client, namespace: &str, pods: usize, until: Until) -> anyhow::Result<()> {
     let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
     let create = |number| client.send(Method::POST, &path, deployment(number).to_string().into());
     let created =
         stream::iter(0..pods / REPLICAS_PER_DEPLOYMENT).map(create).buffer_unordered(CONCURRENCY).try_collect::<()>();
-    tokio::try_join!(created, wait_until_bound(client, namespace, pods)).map(drop)
+    tokio::try_join!(created, wait_for_pods(client, namespace, pods, until)).map(drop)
 }
 
-async fn wait_until_bound(client: &Client, namespace: &str, pods: usize) -> anyhow::Result<()> {
-    let path = format!("{NAMESPACES}/{namespace}/pods?watch=1&resourceVersion=0&fieldSelector=spec.nodeName!%3D");
-    // The server ends a watch that falls behind. The next one starts with the Pods that are already bound.
+async fn wait_for_pods(client: &Client, namespace: &str, pods: usize, until: Until) -> anyhow::Result<()> {
+    let selector = match until {
+        Until::Created => "",
+        Until::Bound => "spec.nodeName!%3D",
+    };
+    let path = format!("{NAMESPACES}/{namespace}/pods?watch=1&resourceVersion=0&fieldSelector={selector}");
+    // The server ends a watch that falls behind. The next one starts with the Pods that match already.
     loop {
-        let (mut events, mut bound) = (client.open(Method::GET, &path, Bytes::new()).await?, AddedCounter::default());
+        let mut events = client.open(Method::GET, &path, Bytes::new()).await?;
+        let mut added = AddedCounter::default();
         while let Some(frame) = events.frame().await {
-            bound.feed(&frame?.into_data().unwrap_or_default())?;
-            if bound.count >= pods {
+            added.feed(&frame?.into_data().unwrap_or_default())?;
+            if added.count >= pods {
                 return Ok(());
             }
         }
