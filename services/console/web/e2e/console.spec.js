@@ -210,7 +210,8 @@ test("a workload's logs are merged on one connection, and outlive a Pod", async 
   await button(page, "Run").click();
   await expect(page.locator(".xterm-rows")).toContainText("A debug container brings its own shell");
   await button(page, "Debug container").click();
-  await page.getByLabel("Image").fill("trireme.local/echo:1");
+  // A second echo server would exit at once, since the Pod's port is taken.
+  await page.getByLabel("Image").fill("trireme.local/pause:1");
   await button(page, "Add").click();
   await expect(page.getByRole("main")).toContainText(/Running in debugger-/);
   kubectl("delete deployment pair --wait=false");
