@@ -60,7 +60,8 @@ pub(crate) fn check_unchanged(context: &Context, kind: &Kind, new: &Value, store
     if context.internal || !preserves_raw_data(kind) {
         return None;
     }
-    let (old, data) = (extract(kind, &stored.body.read())?, new.get(DATA)?);
+    let old = extract(kind, &stored.body.read())?;
+    let data = new.get(DATA)?;
     // A patch applies to upstream's serialization, which has no whitespace.
     let sent = if context.info.verb == "patch" { data.to_string() } else { context.raw_data()? };
     let is_reformatted = old != sent && (has_whitespace(&old) || has_whitespace(&sent));

@@ -32,7 +32,8 @@ impl<'a> Serialized<'a> {
 
     /// Serializes an object, using the given text for one member.
     pub(super) fn with_raw_member(object: &'a Value, raw_member: Option<(&str, &str)>) -> Self {
-        let (mut value, mut metadata) = (Vec::with_capacity(INITIAL_CAPACITY), MemberRanges::new());
+        let mut value = Vec::with_capacity(INITIAL_CAPACITY);
+        let mut metadata = MemberRanges::new();
         let members = object.as_object().into_iter().flatten();
         let members = write_object(&mut value, members, |out, name, member| match (member, raw_member) {
             (_, Some((raw_name, text))) if raw_name == name => out.extend_from_slice(text.as_bytes()),
