@@ -43,6 +43,24 @@ fn a_full_store_accepts_deletions_and_then_recovers() -> anyhow::Result<()> {
 }
 
 #[test]
+fn history_that_fills_the_store_is_compacted_before_the_interval_ends() -> anyhow::Result<()> {
+    let cluster = Cluster::up(Options::new(
+        "--nodes 0 --only store,apiserver --set store.quota-backend-bytes=6000000 \
+         --set apiserver.etcd-compaction-interval=1h",
+    ))?;
+    let write = |version: usize| {
+        let data = json!({"a": version.to_string().repeat(900_000)});
+        let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "large"}, "data": data});
+        cluster.kubectl_with(&["apply", "--server-side", "-f", "-"], &object.to_string())?.ok()
+    };
+    // Seven versions exceed the quota.
+    for version in 0..9 {
+        poll::until("there is space", LONG_TIMEOUT, || write(version))?;
+    }
+    Ok(())
+}
+
+#[test]
 fn a_stalled_cache_queue_or_lease_is_reported() -> anyhow::Result<()> {
     let cluster =
         Cluster::up(Options::new(&format!("{CONTROL_PLANE} --set apiserver.runtime-config=policy/v1=false")))?;

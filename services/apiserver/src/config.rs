@@ -58,7 +58,7 @@ pub struct Config {
     /// Store the user of each write with its revision, and serve the change feed that the recorder reads.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) enable_change_feed: bool,
-    /// Interval between compactions of old revisions, unless 500,000 writes come first; 0 disables compaction.
+    /// Interval between compactions of old revisions, which come sooner if the store is filling up; 0 disables compaction.
     #[arg(long, default_value = "5m", value_parser = parse_duration)]
     pub(crate) etcd_compaction_interval: Duration,
     /// Timeout of the store's liveness check.

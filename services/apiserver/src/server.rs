@@ -85,11 +85,9 @@ async fn serve(
     let (read_index, read_index_task) = ReadIndex::new(client.clone());
     tasks.spawn_until_shutdown("read index", OnPanic::Shutdown, read_index_task);
     let bus = follow_store(&config, tasks, &client, &root, &read_index, feeds).await?;
-    let compact = (client.clone(), config.etcd_compaction_interval, cache.clone());
-    tasks.supervise("compactor", move || {
-        let (client, interval, cache) = compact.clone();
-        compactor::run(client, interval, move || cache.head().revision)
-    });
+    let compaction_client = client.clone();
+    let compaction_interval = config.etcd_compaction_interval;
+    tasks.supervise("compactor", move || compactor::run(compaction_client.clone(), compaction_interval));
 
     // Audit events are accepted until both listeners have closed.
     let audit_shutdown = CancellationToken::new();

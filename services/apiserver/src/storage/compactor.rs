@@ -1,8 +1,8 @@
 //! Compacts old revisions by upstream's protocol, so that all API servers together compact once per interval.
 //!
 //! The version of `compact_rev_key` counts the rounds, and its value is the last compacted revision. The server that
-//! increments it compacts to the revision of one interval ago. A round ends early after many writes, such as the
-//! heartbeats of tens of thousands of nodes, whose history would otherwise fill the store's quota.
+//! increments it compacts to the revision of one interval ago. A round ends early when the store grows so fast that
+//! its history would otherwise fill the quota.
 
 use std::time::Duration;
 
@@ -11,21 +11,32 @@ use tokio::time::{Instant, sleep};
 use trireme_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use trireme_proto::etcdserverpb::request_op::Request as Op;
 use trireme_proto::etcdserverpb::response_op::Response as OpResponse;
-use trireme_proto::etcdserverpb::{CompactionRequest, Compare, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use trireme_proto::etcdserverpb::{
+    CompactionRequest, Compare, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest,
+};
 use trireme_proto::store::v1::QUOTA_EXEMPT;
 
 use super::Client;
+use super::client::Member;
 use crate::error::Error;
 
 /// Upstream's key.
 pub(crate) const KEY: &str = "compact_rev_key";
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The number of revisions after which a round ends. The store retains those of two rounds.
-const MAX_ROUND_REVISIONS: i64 = 500_000;
+/// A round may fill one in this many parts of the free space. The store retains the history of two rounds.
+const FREE_SPACE_PARTS: i64 = 4;
+/// The time between two checks of the store's size, which is also the length of the shortest round.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Runs the compaction loop forever. `latest_revision` need not be exact.
-pub(crate) async fn run(client: Client, interval: Duration, latest_revision: impl Fn() -> i64) {
+/// The size of the store's data and its quota, in bytes.
+#[derive(Clone, Copy)]
+struct Usage {
+    size: i64,
+    quota: i64,
+}
+
+/// Runs the compaction loop forever.
+pub(crate) async fn run(client: Client, interval: Duration) {
     if interval.is_zero() {
         return;
     }
@@ -35,19 +46,30 @@ pub(crate) async fn run(client: Client, interval: Duration, latest_revision: imp
             Ok((next_version, next_revision)) => (version, revision) = (next_version, next_revision),
             Err(error) => tracing::warn!(%error, "compaction failed; retrying in the next round"),
         }
-        wait_for_round(interval, revision, &latest_revision).await;
+        let _ = tokio::time::timeout(interval, wait_for_growth(|| read_usage(&client))).await;
     }
 }
 
-/// Waits until the round that began at `revision` ends.
-async fn wait_for_round(interval: Duration, revision: i64, latest_revision: impl Fn() -> i64) {
-    let many_writes = async {
-        sleep(CHECK_INTERVAL).await;
-        while latest_revision() - revision < MAX_ROUND_REVISIONS {
-            sleep(CHECK_INTERVAL).await;
+/// Waits until this round has filled its part of the free space. A full store has none.
+async fn wait_for_growth<F: Future<Output = Option<Usage>>>(read_usage: impl Fn() -> F) {
+    // The store frees compacted versions gradually, so the size first falls.
+    let mut smallest = i64::MAX;
+    for check in 0_u64.. {
+        if let Some(Usage { size, quota }) = read_usage().await {
+            smallest = smallest.min(size);
+            if check > 0 && size - smallest >= (quota - smallest) / FREE_SPACE_PARTS {
+                return;
+            }
         }
-    };
-    let _ = tokio::time::timeout(interval, many_writes).await;
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// `None` if the store does not respond or reports no quota, as etcd before 3.6 does.
+async fn read_usage(client: &Client) -> Option<Usage> {
+    let status = |mut member: Member| async move { member.maintenance.status(StatusRequest {}).await };
+    let status = client.call(Instant::now() + TIMEOUT, status).await.ok()?.response;
+    (status.db_size_quota > 0).then_some(Usage { size: status.db_size_in_use, quota: status.db_size_quota })
 }
 
 /// Returns the last compacted revision, as recorded in the key.
@@ -102,13 +124,30 @@ async fn compact_once(client: &Client, version: i64, revision: i64) -> Result<(i
 mod tests {
     use super::*;
 
+    /// The length of a round in seconds, given the size at each second and a quota of 1,000.
+    async fn round_seconds(size_at: impl Fn(i64) -> Option<i64>) -> u64 {
+        let started = Instant::now();
+        let usage = || size_at(started.elapsed().as_secs().cast_signed()).map(|size| Usage { size, quota: 1000 });
+        let _ = tokio::time::timeout(Duration::from_secs(300), wait_for_growth(|| std::future::ready(usage()))).await;
+        started.elapsed().as_secs()
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn many_writes_end_a_round_early() {
-        for (writes_per_second, expected_seconds) in [(1000, 300), (10_000, 50)] {
-            let started = Instant::now();
-            let latest_revision = || 7 + started.elapsed().as_secs().cast_signed() * writes_per_second;
-            wait_for_round(Duration::from_secs(300), 7, latest_revision).await;
-            assert_eq!(started.elapsed().as_secs(), expected_seconds);
-        }
+    async fn a_round_ends_when_it_has_filled_a_quarter_of_the_free_space() {
+        assert_eq!(round_seconds(|second| Some(second * 5)).await, 50);
+        assert_eq!(round_seconds(|second| Some(600 + second * 5)).await, 20);
+        // The space that the last compaction frees counts as free.
+        assert_eq!(round_seconds(|second| Some(if second == 0 { 900 } else { 150 + second * 5 })).await, 50);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_store_has_the_shortest_rounds() {
+        assert_eq!(round_seconds(|_| Some(1001)).await, 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_that_hardly_grows_keeps_the_whole_interval() {
+        assert_eq!(round_seconds(|second| Some(900 + second / 20)).await, 300);
+        assert_eq!(round_seconds(|_| None).await, 300);
     }
 }
