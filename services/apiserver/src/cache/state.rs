@@ -352,7 +352,7 @@ impl State {
             };
             for object in objects {
                 // Decode it as if it were read from the store now.
-                let value = object.raw.clone().unwrap_or_else(|| codec::value(&object.value()));
+                let value = object.raw.as_deref().cloned().unwrap_or_else(|| codec::value(&object.value()));
                 let decoded = slot.codec.read(&object.key, &value, object.revision, object.cause.clone());
                 add(&object.key, decoded.map_err(|error| error.to_string()));
             }

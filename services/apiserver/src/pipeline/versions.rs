@@ -60,7 +60,7 @@ impl Engine {
         if stored.has_stale_key || stored.type_meta.api_version != storage.api_version() {
             return Ok(true);
         }
-        let Some(raw) = &stored.raw else { return Ok(false) };
+        let Some(raw) = stored.raw.as_deref() else { return Ok(false) };
         Ok(codec::value(&self.to_storage_version(kind, &storage, object.clone()).await?) != *raw)
     }
 

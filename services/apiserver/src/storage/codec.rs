@@ -73,7 +73,7 @@ impl Codec {
                 let codec = self.codec_for(&object);
                 let object = codec.apply_defaults(object)?;
                 let serialized = Serialized::new(&object);
-                let raw = (serialized.value() != value).then(|| Bytes::copy_from_slice(value));
+                let raw = (serialized.value() != value).then(|| Box::new(Bytes::copy_from_slice(value)));
                 Ok(Stored { raw, ..codec.build_from_parts(key, &object, &serialized, revision, cause) })
             })
         } else {

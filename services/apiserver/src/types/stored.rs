@@ -60,8 +60,9 @@ pub(crate) struct Stored {
     pub(crate) field_values: Strings,
     /// The object as JSON without `apiVersion` and `kind`. `metadata` comes first, and starts with the resourceVersion.
     pub(crate) body: Packed,
-    /// The stored value, if decoding with its CRD changed it. A later CRD may decode it differently again.
-    pub(crate) raw: Option<Bytes>,
+    /// The stored value, if decoding with its CRD changed it. A later CRD may decode it differently again. It is rare,
+    /// and boxed so that a `Stored` fits a smaller size class of the allocator.
+    pub(crate) raw: Option<Box<Bytes>>,
     /// Whether the value is encrypted with a key other than the current write key. A KMS plugin's key can change at any
     /// time, so only a store read sets this, never the cache.
     pub(crate) has_stale_key: bool,
