@@ -20,8 +20,9 @@ const MAX_CONNECTIONS: u32 = 4;
 /// How long a statement waits for a connection while the database is unavailable.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Incremental vacuum lets a service return deleted rows' space; it only takes effect before the first table is
-/// created. Write-ahead logging lets queries run concurrently with the writer.
-const SQLITE_SETUP: &str = "PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = WAL";
+/// created. Write-ahead logging lets queries run concurrently with the writer. An insert of many rows has a journal of
+/// its own, which would otherwise go to a temporary file.
+const SQLITE_SETUP: &str = "PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = WAL; PRAGMA temp_store = MEMORY";
 
 /// One step of a schema. Never edit a released migration: its checksum is stored.
 #[derive(Debug, Clone, Copy)]

@@ -91,15 +91,17 @@ impl Decoder<'_> {
         }
         let before = self.decode_json(&target, previous).await;
         let after = self.decode_json(&target, Some(version).filter(|_| action != Action::Deleted)).await;
+        let old = before.as_deref().and_then(Members::parse);
+        let new = after.as_deref().and_then(Members::parse);
+        let status_only = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| is_status_only(old, new));
         let update = before.as_deref().zip(after.as_deref());
-        let status_only = update.and_then(|(before, after)| is_status_only(before, after)).unwrap_or(false);
         if status_only && resource == "nodes" && update.is_some_and(|(before, after)| is_node_heartbeat(before, after))
         {
             return None;
         }
-        let latest = if action == Action::Deleted { &before } else { &after };
-        let (uid, object) = latest.as_ref().and_then(|json| strip_managed_fields(json, version.mod_revision)).unzip();
-        let mut object = object.filter(|_| action != Action::Deleted);
+        let latest = if action == Action::Deleted { &old } else { &new };
+        let uid = latest.as_ref().map(|latest| latest.metadata.parse_or_default("uid"));
+        let mut object = new.map(|new| strip_managed_fields(&new, version.mod_revision));
         if resource == "secrets" || version.value.starts_with(ENCRYPTED_PREFIX) {
             let before = before.as_deref().map(parse);
             object = object.map(|json| redact(&parse(&json), before.as_ref()).to_string().into());
@@ -114,7 +116,7 @@ impl Decoder<'_> {
             status_only,
             time_micros: super::written_at(version),
             author: None,
-            object: object.and_then(|json| serde_json::from_slice(&json).ok()),
+            object: object.and_then(|json| RawValue::from_string(String::from_utf8(json).ok()?).ok()),
         })
     }
 
@@ -145,35 +147,38 @@ impl Decoder<'_> {
     }
 }
 
-/// An object's uid, and its JSON with a `resourceVersion` and without `managedFields`.
-fn strip_managed_fields(json: &[u8], revision: i64) -> Option<(String, Bytes)> {
-    let parts: RawObject<'_> = serde_json::from_slice(json).ok()?;
-    let metadata: RawObject<'_> = serde_json::from_str(parts.get("metadata")?).ok()?;
-    let (body, managed_fields) = codec::write_body(&metadata, revision, &parts);
+/// The unparsed members of an object and of its metadata.
+struct Members<'a> {
+    object: RawObject<'a>,
+    metadata: RawObject<'a>,
+}
+
+impl<'a> Members<'a> {
+    fn parse(json: &'a [u8]) -> Option<Self> {
+        let object: RawObject<'_> = serde_json::from_slice(json).ok()?;
+        Some(Self { metadata: serde_json::from_str(object.get("metadata")?).ok()?, object })
+    }
+}
+
+/// An object's JSON with a `resourceVersion` and without `managedFields`.
+fn strip_managed_fields(members: &Members<'_>, revision: i64) -> Vec<u8> {
+    let (body, managed_fields) = codec::write_body(&members.metadata, revision, &members.object);
     let mut object = [&body[..managed_fields.start], &body[managed_fields.end..body.len() - 1]].concat();
-    for (name, value) in parts.iter().filter(|(name, _)| matches!(*name, "apiVersion" | "kind")) {
+    for (name, value) in members.object.iter().filter(|(name, _)| matches!(*name, "apiVersion" | "kind")) {
         codec::push_member(&mut object, name, value);
     }
     object.push(b'}');
-    Some((metadata.parse_or_default("uid"), object.into()))
+    object
 }
 
 /// Compares the stored text, which an API server prints the same way each time.
-fn is_status_only(before: &[u8], after: &[u8]) -> Option<bool> {
+fn is_status_only(before: &Members<'_>, after: &Members<'_>) -> bool {
     fn are_equal(a: &RawObject<'_>, b: &RawObject<'_>, ignored: &[&str]) -> bool {
         let is_compared = |(name, _): &(&str, &str)| !ignored.contains(name);
         a.iter().filter(is_compared).eq(b.iter().filter(is_compared))
     }
-    let [before, after]: [RawObject<'_>; 2] =
-        [serde_json::from_slice(before).ok()?, serde_json::from_slice(after).ok()?];
-    if !are_equal(&before, &after, &["metadata", "status"]) {
-        return Some(false);
-    }
-    Some(are_equal(
-        &before.parse_or_default("metadata"),
-        &after.parse_or_default("metadata"),
-        &["managedFields", "resourceVersion"],
-    ))
+    are_equal(&before.object, &after.object, &["metadata", "status"])
+        && are_equal(&before.metadata, &after.metadata, &["managedFields", "resourceVersion"])
 }
 
 /// Whether two statuses of a Node differ only in when the kubelet last reported its conditions.
@@ -205,20 +210,20 @@ mod tests {
             "apiVersion": "v1", "kind": "ConfigMap", "data": {"a": "1"},
             "metadata": {"name": "m", "uid": "u", "managedFields": [{"manager": "kubectl"}]},
         });
-        let (uid, json) = strip_managed_fields(object.to_string().as_bytes(), 7).unwrap();
+        let json = strip_managed_fields(&Members::parse(object.to_string().as_bytes()).unwrap(), 7);
         object["metadata"] = json!({"name": "m", "uid": "u", "resourceVersion": "7"});
-        assert_eq!((uid.as_str(), serde_json::from_slice::<Value>(&json).unwrap()), ("u", object));
+        assert_eq!(serde_json::from_slice::<Value>(&json).unwrap(), object);
     }
 
     #[test]
     fn label_and_spec_changes_are_not_status_only() {
-        let before = br#"{"metadata":{"name":"a"},"spec":1,"status":1}"#;
+        let before = Members::parse(br#"{"metadata":{"name":"a"},"spec":1,"status":1}"#).unwrap();
         for (after, expected) in [
             (r#"{"metadata":{"managedFields":[],"name":"a"},"spec":1,"status":2}"#, true),
             (r#"{"metadata":{"name":"a"},"spec":2,"status":1}"#, false),
             (r#"{"metadata":{"labels":{"a":"b"},"name":"a"},"spec":1,"status":1}"#, false),
         ] {
-            assert_eq!(is_status_only(before, after.as_bytes()), Some(expected), "{after}");
+            assert_eq!(is_status_only(&before, &Members::parse(after.as_bytes()).unwrap()), expected, "{after}");
         }
     }
 
