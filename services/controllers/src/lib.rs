@@ -176,7 +176,7 @@ fn build_controllers(
     if config.terminated_pod_gc_threshold > 0 {
         add("podgc", "pod-garbage-collector", 1, &nodes::pod_gc::terminated_controller);
     }
-    add("ttl", "ttl-controller", 1, &nodes::ttl::controller);
+    add("ttl", "ttl-controller", workers, &nodes::ttl::controller);
     let policies = "validatingadmissionpolicy-status";
     add(policies, "validatingadmissionpolicy-status-controller", 1, &admission_policies::controller);
     add("persistentvolumeclaim-protection", "pvc-protection-controller", workers, &protection::claims::controller);
@@ -211,7 +211,7 @@ fn build_controllers(
     if config.allocate_node_cidrs {
         let cidr = config.cluster_cidr.as_deref().context("--allocate-node-cidrs needs --cluster-cidr")?;
         let ranges = mask_sizes.divide(cidr, config.node_cidr_mask_size).map_err(anyhow::Error::msg)?;
-        add("nodeipam", "node-controller", 1, &move |cluster| nodes::ipam::controller(cluster, ranges.clone()));
+        add("nodeipam", "node-controller", workers, &move |cluster| nodes::ipam::controller(cluster, ranges.clone()));
     }
     let read =
         |path: &Path| std::fs::read_to_string(path).with_context(|| format!("--root-ca-file {}", path.display()));
