@@ -18,9 +18,10 @@ use trireme_telemetry::{Hop, Kind, Parent, SpanExt as _, TraceParent};
 
 use crate::config::Config;
 use crate::context::{self, Effect, Write};
+use crate::decode::decode_name;
 use crate::error::Error;
 use crate::key::ObjectKey;
-use crate::object::{ApiResource, MetaObject, Object};
+use crate::object::ApiResource;
 use crate::request_metrics::RequestMetrics;
 use crate::token::Bearer;
 use crate::transport::grpc::Grpc;
@@ -270,7 +271,7 @@ fn record_error(span: &tracing::Span, error: &Error) {
 fn record_write(request: &Request, response: &Response) {
     let name = match request.name.as_str() {
         // A created object's name is only in the response.
-        "" => deep::from_slice::<MetaObject>(&response.body).unwrap_or_default().meta().name.clone(),
+        "" => decode_name(&response.body),
         name => Some(name.to_owned()),
     };
     let name = name.unwrap_or_default();

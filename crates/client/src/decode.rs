@@ -21,6 +21,19 @@ pub fn decode<T: DeserializeOwned>(expected: &str, body: &[u8]) -> Result<T, Err
     parse(body).or_else(retry).map_err(|error| Error::decode(expected, error))
 }
 
+/// The name of the object in a response body. The rest is skipped.
+pub(crate) fn decode_name(body: &[u8]) -> Option<String> {
+    #[derive(serde::Deserialize)]
+    struct Object {
+        metadata: Metadata,
+    }
+    #[derive(serde::Deserialize)]
+    struct Metadata {
+        name: String,
+    }
+    Some(serde_json::from_slice::<Object>(body).ok()?.metadata.name)
+}
+
 /// The same document without its `null` members, which Go reads as zero values and k8s-openapi rejects in some places,
 /// such as the values of a map. Required timestamps become the zero time.
 fn without_nulls(body: &[u8]) -> Option<Vec<u8>> {

@@ -38,7 +38,7 @@ use crate::endpointslice::selector_index;
 use crate::informers::Informers;
 use crate::leases::Leases;
 use crate::nodes::ipam;
-use crate::slim::Pod;
+use crate::slim::{Pod, Volume};
 use crate::{Config, bootstrap, test_clock, token_secrets, volumes};
 
 /// Index of pods by the uid of their controller; pods without one are at [`orphan_index_key`] their namespace.
@@ -71,12 +71,15 @@ fn by_controller(object: &impl TypedResource) -> Vec<String> {
     }
 }
 
-/// A transform that lets the Pods of one controller share their containers and tolerations, which are a quarter of a
-/// cached Pod's size.
-fn share_spec_fields() -> impl Fn(&mut Pod) + Send + Sync {
-    let (containers, tolerations) = (Interner::default(), Interner::default());
+/// A transform that drops the volumes that have no claim, and lets the Pods of one controller share their containers and
+/// tolerations, which are a quarter of a cached Pod's size.
+fn shrink_spec() -> impl Fn(&mut Pod) + Send + Sync {
+    let containers = Interner::default();
+    let tolerations = Interner::default();
     move |pod: &mut Pod| {
-        let (Some(controller), Some(spec)) = (owner::controller_of(&pod.metadata), &mut pod.spec) else { return };
+        let Some(spec) = &mut pod.spec else { return };
+        spec.volumes = spec.volumes.take().map(|volumes| volumes.into_iter().filter(Volume::has_claim).collect());
+        let Some(controller) = owner::controller_of(&pod.metadata) else { return };
         spec.containers = containers.share(&controller.uid, spec.containers.clone());
         spec.tolerations = spec.tolerations.take().map(|own| tolerations.share(&controller.uid, own));
     }
@@ -275,7 +278,7 @@ impl Cluster {
         let claims = |pod: &Pod| pods::claims(pod).map(|claim| claim.key.to_string()).collect();
         let resource_claims = |pod: &Pod| devices::claim_keys(pod).iter().map(ToString::to_string).collect();
         let start = || {
-            let pods = self.sharded().transform(share_spec_fields()).compress_by_owner(controller_name);
+            let pods = self.sharded().transform(shrink_spec()).compress_by_owner(controller_name);
             let pods = pods.index(PODS_BY_CONTROLLER, by_controller).index(PODS_BY_NODE, node);
             let pods = pods.index(PODS_BY_RESOURCE_CLAIM, resource_claims);
             pods.index(PODS_BY_CLAIM, claims).index(label_index::NAME, label_index::values).start(&self.tasks)

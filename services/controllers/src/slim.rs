@@ -35,7 +35,7 @@ pub(crate) struct PodSpec {
     pub(crate) overhead: Option<BTreeMap<String, Quantity>>,
     pub(crate) priority_class_name: Option<String>,
     pub(crate) resource_claims: List<v1::PodResourceClaim>,
-    pub(crate) resources: Option<v1::ResourceRequirements>,
+    pub(crate) resources: Option<Box<v1::ResourceRequirements>>,
     pub(crate) subdomain: Option<String>,
     pub(crate) termination_grace_period_seconds: Option<i64>,
     pub(crate) tolerations: Option<Arc<[v1::Toleration]>>,
@@ -104,6 +104,12 @@ impl Pod {
         self.status
             .iter()
             .flat_map(|status| status.container_statuses.iter().chain(&status.init_container_statuses).flatten())
+    }
+}
+
+impl Volume {
+    pub(crate) fn has_claim(&self) -> bool {
+        self.persistent_volume_claim.is_some() || self.ephemeral.is_some()
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use self::raw::{RawApi, to_bytes};
 use crate::client::Client;
-use crate::decode::decode;
+use crate::decode::{decode, decode_name};
 use crate::error::Error;
 use crate::object::{ApiResource, DynObject, MetaObject, Object, TypedResource};
 use crate::params::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
@@ -140,6 +140,15 @@ impl<K: Object> Api<K> {
     /// The request was rejected, or the server failed and created nothing.
     pub async fn create_with_retry(&self, object: &K) -> Result<K, Error> {
         self.decode(self.raw.create_with_retry(name_of(object), to_bytes(object)?).await)
+    }
+
+    /// Like [`Self::create_with_retry`], but decodes only the name of the created object.
+    ///
+    /// # Errors
+    /// As for [`Self::create_with_retry`].
+    pub async fn create_with_retry_for_name(&self, object: &K) -> Result<String, Error> {
+        let created = self.raw.create_with_retry(name_of(object), to_bytes(object)?).await?;
+        Ok(decode_name(&created).unwrap_or_else(|| name_of(object).to_owned()))
     }
 
     /// Replaces an object. If it has a resourceVersion, the update is conditional on it.

@@ -30,8 +30,8 @@ impl Consumer {
     pub(super) fn strip(&mut self) {
         let ObjectMeta { name, namespace, uid, resource_version, .. } = std::mem::take(&mut self.metadata);
         self.metadata = ObjectMeta { name, namespace, uid, resource_version, ..ObjectMeta::default() };
-        let is_claim = |volume: &Volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
-        self.spec.volumes = self.spec.volumes.take().map(|volumes| volumes.into_iter().filter(is_claim).collect());
+        self.spec.volumes =
+            self.spec.volumes.take().map(|volumes| volumes.into_iter().filter(Volume::has_claim).collect());
     }
 
     pub(super) fn node(&self) -> &str {

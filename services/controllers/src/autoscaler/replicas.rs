@@ -200,10 +200,9 @@ impl Goal<'_> {
     fn request(self, pod: &Pod) -> Result<i64, String> {
         let (Self::Utilization { resource, container, .. }, Some(spec)) = (self, &pod.spec) else { return Ok(0) };
         let pod_name = pod.metadata.name.as_deref().unwrap_or_default();
-        let request_in = |resources: &Option<ResourceRequirements>| {
-            Some(milli_value(resources.as_ref()?.requests.as_ref()?.get(resource)?))
-        };
-        if let Some(request) = request_in(&spec.resources).filter(|_| container.is_none()) {
+        let request_in =
+            |resources: Option<&ResourceRequirements>| Some(milli_value(resources?.requests.as_ref()?.get(resource)?));
+        if let Some(request) = request_in(spec.resources.as_deref()).filter(|_| container.is_none()) {
             let overhead = spec.overhead.as_ref().and_then(|overhead| overhead.get(resource));
             return Ok(request.saturating_add(overhead.map_or(0, milli_value)));
         }
@@ -213,7 +212,7 @@ impl Goal<'_> {
         if let (Some(name), None) = (container, containers.peek()) {
             return Err(format!("container {name} not found in Pod {pod_name}"));
         }
-        containers.try_fold(0_i64, |sum, container| match request_in(&container.resources) {
+        containers.try_fold(0_i64, |sum, container| match request_in(container.resources.as_ref()) {
             Some(request) => Ok(sum.saturating_add(request)),
             None => Err(format!("missing request for {resource} in container {} of Pod {pod_name}", container.name)),
         })

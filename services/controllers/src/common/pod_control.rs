@@ -66,9 +66,8 @@ impl PodControl {
     /// Creates one Pod.
     async fn create_one<O: TypedResource>(&self, owner: &O, pod: &v1::Pod) -> Result<(), Error> {
         let namespace = owner.meta().namespace.clone().unwrap_or_default();
-        match self.client.namespaced(namespace).create_with_retry(pod).await {
-            Ok(created) => {
-                let name = created.metadata.name.unwrap_or_default();
+        match self.client.namespaced(namespace).create_with_retry_for_name(pod).await {
+            Ok(name) => {
                 self.events.event(owner, EventType::Normal, "SuccessfulCreate", format!("Created pod: {name}"));
                 Ok(())
             }

@@ -250,7 +250,7 @@ fn pod_usage_changed(old: &Pod, new: &Pod) -> bool {
 /// The Pod's own resources, and its containers' requested and allocated ones.
 fn resource_requirements(pod: &Pod) -> Vec<Option<&k8s_openapi::api::core::v1::ResourceRequirements>> {
     let (spec, status) = (pod.spec.iter(), pod.status.iter());
-    let pod_level = pod.spec.iter().map(|s| s.resources.as_ref());
+    let pod_level = pod.spec.iter().map(|s| s.resources.as_deref());
     let requests =
         spec.flat_map(|s| s.init_containers.iter().flatten().chain(s.containers.iter())).map(|c| c.resources.as_ref());
     let running = status.flat_map(|s| s.init_container_statuses.iter().chain(&s.container_statuses).flatten());
