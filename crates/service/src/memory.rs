@@ -1,8 +1,7 @@
 //! The global allocator of every service.
 //!
 //! mimalloc returns freed memory, whereas glibc keeps each thread's peak. Huge pages are disabled (`no_thp`), because
-//! with them an idle service used 10 MB for 2 MB of objects. Version 3 pads many of Rust's allocations to the next size
-//! class, which took 4 % more memory, so this is version 2.
+//! with them an idle service used 10 MB for 2 MB of objects.
 
 /// The global allocator.
 #[global_allocator]
