@@ -25,7 +25,9 @@ pub(crate) const KEY: &str = "compact_rev_key";
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// A round may fill one in this many parts of the free space. The store retains the history of two rounds.
 const FREE_SPACE_PARTS: i64 = 4;
-/// The time between two checks of the store's size, which is also the length of the shortest round.
+/// The length of the shortest round. An idle recorder needs the history of the last 11 s to continue without a gap.
+const MIN_ROUND: Duration = Duration::from_secs(20);
+/// The time between two checks of the store's size.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The size of the store's data and its quota, in bytes.
@@ -52,12 +54,13 @@ pub(crate) async fn run(client: Client, interval: Duration) {
 
 /// Waits until this round has filled its part of the free space. A full store has none.
 async fn wait_for_growth<F: Future<Output = Option<Usage>>>(read_usage: impl Fn() -> F) {
+    let started = Instant::now();
     // The store frees compacted versions gradually, so the size first falls.
     let mut smallest = i64::MAX;
-    for check in 0_u64.. {
+    loop {
         if let Some(Usage { size, quota }) = read_usage().await {
             smallest = smallest.min(size);
-            if check > 0 && size - smallest >= (quota - smallest) / FREE_SPACE_PARTS {
+            if started.elapsed() >= MIN_ROUND && size - smallest >= (quota - smallest) / FREE_SPACE_PARTS {
                 return;
             }
         }
@@ -135,14 +138,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_round_ends_when_it_has_filled_a_quarter_of_the_free_space() {
         assert_eq!(round_seconds(|second| Some(second * 5)).await, 50);
-        assert_eq!(round_seconds(|second| Some(600 + second * 5)).await, 20);
+        assert_eq!(round_seconds(|second| Some(400 + second * 5)).await, 30);
         // The space that the last compaction frees counts as free.
         assert_eq!(round_seconds(|second| Some(if second == 0 { 900 } else { 150 + second * 5 })).await, 50);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_full_store_has_the_shortest_rounds() {
-        assert_eq!(round_seconds(|_| Some(1001)).await, 10);
+        assert_eq!(round_seconds(|_| Some(1001)).await, 20);
+        assert_eq!(round_seconds(|second| Some(second * 100)).await, 20);
     }
 
     #[tokio::test(start_paused = true)]
