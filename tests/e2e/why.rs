@@ -240,9 +240,19 @@ fn check_network(checker: &mut Checker<'_>) -> anyhow::Result<()> {
     let file = fs::read_dir(&directory)?.next().context("no CNI configuration")??.path();
     let config = fs::read_to_string(&file)?;
     checker.cluster.signal("network-1", Signal::SIGSTOP)?;
-    fs::write(&file, config.replace("\"bridge\"", "\"gone\""))?;
-    create_pod(checker.cluster, "network")?;
-    checker.check_all(&[("pod/network", "network", "FailedCreatePodSandBox")]);
+    let create_without_plugin = || {
+        fs::write(&file, config.replace("\"bridge\"", "\"gone\""))?;
+        create_pod(checker.cluster, "network")
+    };
+    create_without_plugin()?;
+    // containerd reloads the configuration in the background, so a Pod may still start with the old one.
+    poll::until("the Pod's sandbox fails", LONG_TIMEOUT, || {
+        if checker.cluster.kubectl("get pod network -o jsonpath={.status.phase}")?.stdout == "Running" {
+            checker.cluster.kubectl("delete pod network --now")?.ok()?;
+            create_without_plugin()?;
+        }
+        check(checker.cluster, ("pod/network", "network", "FailedCreatePodSandBox"))
+    })?;
     fs::write(&file, config)?;
     checker.cluster.signal("network-1", Signal::SIGCONT)
 }
