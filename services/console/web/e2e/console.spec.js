@@ -195,6 +195,8 @@ test("a workload's logs are merged on one connection, and outlive a Pod", async 
   const open = await signIn(page);
   await expect(region(page, "Nodes")).toContainText("pair-");
   const pods = kubectl("get pods -l app=pair -o jsonpath={.items[*].metadata.name}").split(" ");
+  // The overview shows its lists before its own connection is reported, and that one must not be counted.
+  await page.goto("about:blank");
   const sockets = [];
   page.on("websocket", (socket) => sockets.push(socket));
   await open("/resources/deployments.apps/pair?ns=default&tab=logs");
