@@ -21,6 +21,7 @@
 //! | admission | when a member that started empty may vote | the other members' reports |
 //! | rollback | on the leader, starting a new term for a member that lost entries | the Raft client's reports |
 //! | snapshots | the decision to take a snapshot | the log's size |
+//! | trim | finishing a compaction when there are no writes | views |
 //!
 //! # Invariants
 //!
@@ -48,6 +49,7 @@ mod quota;
 mod raft;
 mod serve;
 mod trace;
+mod trim;
 
 pub use config::Config;
 pub use entry::main;

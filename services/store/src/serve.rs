@@ -19,7 +19,7 @@ use crate::data_dir::DataDir;
 use crate::error::{Error, Result};
 use crate::publish::Publisher;
 use crate::raft::{ForwardService, Node, PeerService, Settings};
-use crate::{api, bootstrap, metrics_task, quota};
+use crate::{api, bootstrap, metrics_task, quota, trim};
 
 /// Runs the store until the context is cancelled.
 pub async fn run(config: Config, context: Context) -> Result<()> {
@@ -80,6 +80,7 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
     let metrics = metrics_task::run(node.clone(), config.quota());
     context.tasks.spawn_until_shutdown("metrics", OnPanic::Log, metrics);
     context.tasks.spawn_until_shutdown("alarms", OnPanic::Log, quota::clear_stored_alarms(node.clone()));
+    context.tasks.spawn_until_shutdown("trim", OnPanic::Log, trim::run(node.clone()));
     let mut publisher = None;
     if let Some(options) = config.bus.options(format!("store {}", config.name)) {
         let bus = Bus::nats(&options).await.map_err(config_error)?;

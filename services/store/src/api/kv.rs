@@ -19,7 +19,7 @@ use trireme_proto::store::v1::QUOTA_METADATA;
 use super::{Api, ETCD_MAX_MESSAGE_BYTES, MAX_REQUEST_BYTES};
 use crate::error::{Error, Result};
 use crate::mvcc::{self, RangeQuery, State};
-use crate::quota;
+use crate::{quota, trim};
 
 /// Approximate size in bytes of one chunk of a streamed range.
 const STREAM_CHUNK_BYTES: usize = 1 << 20;
@@ -135,7 +135,11 @@ impl Kv for Api {
     }
 
     async fn compact(&self, request: Request<CompactionRequest>) -> Result<Response<CompactionResponse>, Status> {
-        let reply = self.node.propose(Op::Compact(request.into_inner())).await?;
+        let request = request.into_inner();
+        let reply = self.node.propose(Op::Compact(request)).await?;
+        if request.physical {
+            trim::finish(&self.node).await?;
+        }
         Ok(Response::new(CompactionResponse { header: self.header(reply.revision) }))
     }
 }

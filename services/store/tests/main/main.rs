@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout, reason = "shown for tests that fail")]
 
 mod cluster;
+mod compaction;
 mod export;
 mod history;
 mod membership;
