@@ -28,8 +28,8 @@ use k8s_openapi::api::storage::v1::{StorageClass, VolumeAttributesClass};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use trireme_client::informer::Builder;
 use trireme_client::{
-    Api, ApiResource, Cacheable, Client, Clock, Controller, DynObject, EventRecorder, Informer, Interner,
-    ServiceAccounts, ShardLease, Store, Tasks, TypedResource, storage,
+    Api, ApiResource, Cacheable, Client, Clock, Controller, DynObject, EventRecorder, Informer, ServiceAccounts,
+    ShardLease, Store, Tasks, TypedResource, storage,
 };
 
 use crate::common::{label_index, owner, pods};
@@ -38,8 +38,8 @@ use crate::endpointslice::selector_index;
 use crate::informers::Informers;
 use crate::leases::Leases;
 use crate::nodes::ipam;
-use crate::slim::{Pod, Volume};
-use crate::{Config, bootstrap, test_clock, token_secrets, volumes};
+use crate::slim::Pod;
+use crate::{Config, bootstrap, shrink, test_clock, token_secrets, volumes};
 
 /// Index of pods by the uid of their controller; pods without one are at [`orphan_index_key`] their namespace.
 pub(crate) const PODS_BY_CONTROLLER: &str = "controller";
@@ -68,20 +68,6 @@ fn by_controller(object: &impl TypedResource) -> Vec<String> {
     match owner::controller_of(object.meta()) {
         Some(reference) => vec![reference.uid.clone()],
         None => vec![orphan_index_key(object.identity().namespace)],
-    }
-}
-
-/// A transform that drops the volumes that have no claim, and lets the Pods of one controller share their containers and
-/// tolerations, which are a quarter of a cached Pod's size.
-fn shrink_spec() -> impl Fn(&mut Pod) + Send + Sync {
-    let containers = Interner::default();
-    let tolerations = Interner::default();
-    move |pod: &mut Pod| {
-        let Some(spec) = &mut pod.spec else { return };
-        spec.volumes = spec.volumes.take().map(|volumes| volumes.into_iter().filter(Volume::has_claim).collect());
-        let Some(controller) = owner::controller_of(&pod.metadata) else { return };
-        spec.containers = containers.share(&controller.uid, spec.containers.clone());
-        spec.tolerations = spec.tolerations.take().map(|own| tolerations.share(&controller.uid, own));
     }
 }
 
@@ -278,7 +264,7 @@ impl Cluster {
         let claims = |pod: &Pod| pods::claims(pod).map(|claim| claim.key.to_string()).collect();
         let resource_claims = |pod: &Pod| devices::claim_keys(pod).iter().map(ToString::to_string).collect();
         let start = || {
-            let pods = self.sharded().transform(shrink_spec()).compress_by_owner(controller_name);
+            let pods = self.sharded().transform(shrink::pods()).compress_by_owner(controller_name);
             let pods = pods.index(PODS_BY_CONTROLLER, by_controller).index(PODS_BY_NODE, node);
             let pods = pods.index(PODS_BY_RESOURCE_CLAIM, resource_claims);
             pods.index(PODS_BY_CLAIM, claims).index(label_index::NAME, label_index::values).start(&self.tasks)
@@ -296,15 +282,18 @@ impl Cluster {
             service_name(slice).map(|name| format!("{}/{name}", slice.identity().namespace)).into_iter().collect()
         };
         let start = || {
-            let slices = self.sharded::<EndpointSlice>().index(SLICES_BY_SERVICE, service);
+            let slices = self.sharded::<EndpointSlice>().transform(shrink::to_fit).index(SLICES_BY_SERVICE, service);
             slices.compress_by_owner(|slice| service_name(slice).unwrap_or_default()).start(&self.tasks)
         };
         self.informers.get_or_start(start)
     }
 
     pub(crate) fn endpoints(&self) -> Informer<Endpoints> {
-        let endpoints = || self.sharded::<Endpoints>().compress_by_owner(|endpoints| endpoints.identity().name);
-        self.informers.get_or_start(|| endpoints().start(&self.tasks))
+        let start = || {
+            let endpoints = self.sharded::<Endpoints>().transform(shrink::to_fit);
+            endpoints.compress_by_owner(|endpoints| endpoints.identity().name).start(&self.tasks)
+        };
+        self.informers.get_or_start(start)
     }
 
     pub(crate) fn namespaces(&self) -> Informer<Namespace> {
@@ -342,13 +331,11 @@ impl Cluster {
 
     /// Nodes without their images, which are most of their size. Never send one in an update.
     pub(crate) fn nodes(&self) -> Informer<Node> {
-        let strip = |node: &mut Node| {
-            if let Some(status) = &mut node.status {
-                status.images = None;
-            }
-        };
         let start = || {
-            Informer::builder(&self.reader).transform(strip).index(ipam::INDEX, ipam::index_values).start(&self.tasks)
+            Informer::builder(&self.reader)
+                .transform(shrink::node)
+                .index(ipam::INDEX, ipam::index_values)
+                .start(&self.tasks)
         };
         self.informers.get_or_start(start)
     }

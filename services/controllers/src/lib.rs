@@ -44,6 +44,7 @@ mod restart_tests;
 mod role_aggregation;
 mod root_ca;
 mod service_account;
+mod shrink;
 mod slim;
 mod statefulset;
 mod test_clock;
