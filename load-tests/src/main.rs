@@ -42,6 +42,7 @@ mod test_clusters;
 mod tracing;
 #[path = "../../tests/e2e/traffic.rs"]
 mod traffic;
+mod training;
 mod workers;
 
 use std::path::Path;
@@ -110,6 +111,9 @@ enum Benchmark {
     Failover(failover::Options),
     /// The cost of one endpoint change as the number of Services grows.
     Proxy(proxy::Options),
+    /// The training load of `cargo xtask pgo`.
+    #[command(hide = true)]
+    Train,
 }
 
 fn main() -> anyhow::Result<()> {
@@ -135,6 +139,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::TestClusters(options) => runtime.block_on(test_clusters::measure(&options)),
         Benchmark::Failover(options) => failover::measure(&options, &runtime),
         Benchmark::Proxy(options) => runtime.block_on(proxy::measure(&options)),
+        Benchmark::Train => runtime.block_on(training::run()),
     }
 }
 

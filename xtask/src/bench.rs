@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::symlink, path::PathBuf};
 use crate::{
     build::{self, Profile},
     netns, paths,
-    run::{cargo, command, run as execute},
+    run::{command, run as execute},
     tools::{
         COREDNS, ETCD, ETCD_BENCHMARK, GoBinary, KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_PROXY, KUBE_SCHEDULER,
         KUBELET,
@@ -16,22 +16,21 @@ use crate::{
 const ISOLATED: [&str; 3] = ["idle", "pods", "down"];
 
 /// Builds what is missing and prints the tables that `arguments` select (`node` by default).
-pub(crate) fn run(dist: bool, arguments: &[String]) -> anyhow::Result<()> {
-    let profile = if dist { Profile::Dist } else { Profile::Release };
+pub(crate) fn run(profile: Profile, arguments: &[String]) -> anyhow::Result<()> {
     let benchmark = arguments.first().map_or("node", String::as_str);
     if arguments.iter().any(|argument| matches!(argument.as_str(), "help" | "--help" | "-h")) {
-        return execute(command(load_generator(false)?).args(arguments));
+        return execute(command(load_generator(Profile::Dev)?).args(arguments));
     }
     if benchmark == "console" {
         crate::setup::web::browser()?;
     }
     build::services(profile)?;
-    if dist {
+    if profile.has_one_binary() {
         link_services()?;
     }
     let baselines = baselines_for(benchmark);
     // The load generator shares the CPUs with the servers, so it is built with optimization.
-    let mut bench = command(load_generator(true)?);
+    let mut bench = command(load_generator(profile)?);
     baselines.iter().try_for_each(GoBinary::ensure)?;
     bench.arg(benchmark).args(arguments.iter().skip(1)).env("TRIREME_BIN", profile.directory());
     bench.envs(baselines.iter().map(|peer| (peer.env_var(), peer.path())));
@@ -58,13 +57,11 @@ fn baselines_for(benchmark: &str) -> &'static [GoBinary] {
 }
 
 /// Builds the load generator, and returns its path.
-fn load_generator(is_optimized: bool) -> anyhow::Result<PathBuf> {
-    // These selections have the features of the services' build and of the tests' build, which are then reused.
-    let (profile, selection) = match is_optimized {
-        true => (Profile::Release, &["--release", "--workspace", "--exclude=xtask"][..]),
-        false => (Profile::Dev, &["--workspace"][..]),
-    };
-    execute(cargo().args(["build", "--locked", "--bin=figures"]).args(selection))?;
+pub(crate) fn load_generator(profile: Profile) -> anyhow::Result<PathBuf> {
+    let mut cargo = build::cargo_build(profile)?;
+    // These selections have the features of the tests' build and of the services' build, which are then reused.
+    cargo.args(["--bin=figures", "--workspace"]).args((profile != Profile::Dev).then_some("--exclude=xtask"));
+    execute(&mut cargo)?;
     Ok(profile.directory().join("figures"))
 }
 

@@ -2,7 +2,7 @@
 
 use std::{env, path::PathBuf, process::Command, sync::OnceLock, thread};
 
-use anyhow::anyhow;
+use anyhow::{Context as _, anyhow};
 
 use crate::{
     paths,
@@ -18,6 +18,8 @@ pub(crate) enum Profile {
     Release,
     /// The release profile with link-time optimization, for the archive.
     Dist,
+    /// The archive's profile, with profile-guided optimization from [`pgo_profile`].
+    Pgo,
 }
 
 impl Profile {
@@ -26,9 +28,19 @@ impl Profile {
         paths::target().join(match self {
             Self::Dev => "debug",
             Self::Release => "release",
-            Self::Dist => "dist",
+            Self::Dist | Self::Pgo => "dist",
         })
     }
+
+    /// Whether only `trireme` is built. Link-time optimization takes too long to repeat for every service.
+    pub(crate) fn has_one_binary(self) -> bool {
+        matches!(self, Self::Dist | Self::Pgo)
+    }
+}
+
+/// The file that `cargo xtask pgo` writes.
+pub(crate) fn pgo_profile() -> PathBuf {
+    paths::target().join("pgo/trireme.profdata")
 }
 
 /// Passes [`tested_binaries`] on to a re-executed xtask.
@@ -54,8 +66,7 @@ pub(crate) fn all_targets() -> anyhow::Result<()> {
 
 /// Builds every service and the `trireme` command (the workspace's default members).
 pub(crate) fn services(profile: Profile) -> anyhow::Result<()> {
-    // The archive's profile optimizes each binary as a whole, which takes too long to repeat for every service.
-    if profile == Profile::Dist { trireme(profile) } else { run(&mut cargo_build(profile)?) }
+    if profile.has_one_binary() { trireme(profile) } else { run(&mut cargo_build(profile)?) }
 }
 
 /// Builds only the `trireme` binary, which contains every service.
@@ -80,14 +91,19 @@ pub(crate) fn from_commit(commit: &str, package: &str, name: &str) -> anyhow::Re
     Ok(binary)
 }
 
-fn cargo_build(profile: Profile) -> anyhow::Result<Command> {
+/// `cargo build` with this profile, and with as many jobs as fit into memory.
+pub(crate) fn cargo_build(profile: Profile) -> anyhow::Result<Command> {
     let mut cargo = cargo();
     cargo.args(["build", "--locked"]);
     match profile {
         Profile::Dev => return Ok(cargo),
         Profile::Release => cargo.arg("--release"),
-        Profile::Dist => cargo.arg("--profile=dist").env("TRIREME_REQUIRE_CONSOLE", "1"),
+        Profile::Dist | Profile::Pgo => cargo.arg("--profile=dist").env("TRIREME_REQUIRE_CONSOLE", "1"),
     };
+    if profile == Profile::Pgo {
+        let recorded = pgo_profile().canonicalize().context("no profile is recorded; run `cargo xtask pgo` first")?;
+        set_rustc_flag(&mut cargo, &format!("-Cprofile-use={}", recorded.display()));
+    }
     let cpus = thread::available_parallelism().map_or(1, usize::from).to_string();
     let jobs = output(&mut jobs_script(&cpus))?;
     // Otherwise `build.jobs` in the user's configuration applies.
@@ -95,6 +111,13 @@ fn cargo_build(profile: Profile) -> anyhow::Result<Command> {
         cargo.env("CARGO_BUILD_JOBS", jobs.trim());
     }
     Ok(cargo)
+}
+
+/// Compiles every package with `RUSTFLAGS` and this flag, which may contain spaces.
+pub(crate) fn set_rustc_flag(cargo: &mut Command, flag: &str) {
+    let inherited = env::var("RUSTFLAGS").unwrap_or_default();
+    let flags = Vec::from_iter(inherited.split_whitespace().chain([flag]));
+    cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
 }
 
 /// Prints how many jobs fit into the available memory. It is a script because the Dockerfile runs it too.

@@ -28,6 +28,9 @@ pub(crate) struct Options {
     /// Package this `trireme` binary instead of building one.
     #[arg(long, value_name = "FILE")]
     pub(crate) binary: Option<PathBuf>,
+    /// Optimize the binary with the profile that `cargo xtask pgo` recorded.
+    #[arg(long, conflicts_with = "binary")]
+    pub(crate) pgo: bool,
     /// Where the files will be published. The install script downloads from there; by default it reads its own directory.
     #[arg(long)]
     pub(crate) url: Option<String>,
@@ -71,7 +74,7 @@ pub(crate) fn archive(directory: &Path) -> PathBuf {
 /// Builds the binary, or checks the one that was given. Returns its absolute path.
 fn binary(options: &Options) -> anyhow::Result<PathBuf> {
     let Some(file) = &options.binary else {
-        build::trireme(Profile::Dist)?;
+        build::trireme(if options.pgo { Profile::Pgo } else { Profile::Dist })?;
         return Ok(Profile::Dist.directory().join("trireme").canonicalize()?);
     };
     let binary = file.canonicalize().with_context(|| format!("--binary {}", file.display()))?;
@@ -116,7 +119,7 @@ mod tests {
     #[test]
     fn a_binary_of_another_release_is_not_packaged() {
         let directory = tempfile::tempdir().unwrap();
-        let options = Options { binary: Some(fake_binary(directory.path(), "0.1.0")), url: None };
+        let options = Options { binary: Some(fake_binary(directory.path(), "0.1.0")), ..Options::default() };
         assert!(binary(&options).unwrap_err().to_string().contains("\"trireme 0.1.0\""));
     }
 }

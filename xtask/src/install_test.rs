@@ -43,7 +43,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     setup::binaries(&[("curl", "curl"), ("debootstrap", "debootstrap"), ("git", "git"), ("python3", "python3")])?;
     let methods = if options.methods.is_empty() { Method::value_variants() } else { &options.methods };
     if methods.iter().any(|method| *method != Method::Cargo) {
-        dist::run(&dist::Options { binary: options.binary.clone(), url: None })?;
+        dist::run(&dist::Options { binary: options.binary.clone(), ..dist::Options::default() })?;
     }
     run::combine_errors(methods.iter().map(|method| test(*method, options.time_limit)))
 }

@@ -21,6 +21,7 @@ mod lint;
 mod netns;
 mod pass_list;
 mod paths;
+mod pgo;
 mod release;
 #[cfg(test)]
 mod repository;
@@ -119,6 +120,9 @@ enum Command {
         /// Measure the release archive's build, with link-time optimization. Precedes the benchmark's name.
         #[arg(long)]
         dist: bool,
+        /// Like --dist, and optimized with the profile that `cargo xtask pgo` recorded.
+        #[arg(long)]
+        pgo: bool,
         /// The benchmark and its options.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
@@ -133,6 +137,8 @@ enum Command {
     Facts,
     /// Record the Rust API, flags, protos, metrics, JSON keys and Compose names that later builds must keep (root).
     RecordRelease(release::Options),
+    /// Record the profile for `dist --pgo` from an instrumented control plane, and print its path.
+    Pgo,
     /// Build the release archive, the Debian package and the install script, and print the archive's path.
     Dist(dist::Options),
     /// Install Trireme in each documented way, and run the example with each (root).
@@ -178,12 +184,15 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Golden(options) => golden::run(&options),
         Command::Conformance(options) => conformance::run(&options),
         Command::Verify(options) => verify::run(&options),
-        Command::Bench { dist, arguments } => bench::run(dist, &arguments),
+        Command::Bench { pgo: true, arguments, .. } => bench::run(build::Profile::Pgo, &arguments),
+        Command::Bench { dist: true, arguments, .. } => bench::run(build::Profile::Dist, &arguments),
+        Command::Bench { arguments, .. } => bench::run(build::Profile::Release, &arguments),
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Book(options) => book::build(&options).map(|page| println!("{}", page.display())),
         Command::Reference => test::update_reference(),
         Command::Facts => facts::run(),
         Command::RecordRelease(options) => release::record(&options),
+        Command::Pgo => pgo::record().map(|profile| println!("{}", profile.display())),
         Command::Dist(options) => dist::run(&options).map(|archive| println!("{}", archive.display())),
         Command::InstallTest(options) => install_test::run(&options),
         Command::Dockerfile(options) => docker::compile::run(&options),

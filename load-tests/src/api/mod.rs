@@ -18,6 +18,8 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
+use bytes::Bytes;
+use futures::future::try_join_all;
 use http::Method;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use trireme_pki::Pki;
@@ -25,7 +27,7 @@ use trireme_pki::Pki;
 use crate::{
     cpu,
     harness::{
-        client::Client,
+        client::{Client, Connector},
         machine::{CpuSnapshot, Machine},
         server::{Binaries, Server},
         table::{Table, median},
@@ -131,6 +133,27 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
         }
     }
     println!("{}\n\n{}", comparison.machine.description()?, comparison.table);
+    Ok(())
+}
+
+/// Sends every load once, and then watches, reads and updates a Pod as client-go does. See [`crate::training`].
+pub(crate) async fn train(connector: &Connector) -> anyhow::Result<()> {
+    const WATCHERS: usize = 20;
+    const UPDATES: usize = 500;
+    let clients = try_join_all((0..CLIENTS).map(|_| connector.connect())).await?;
+    let client = &clients[0];
+    loads::seed(&clients).await?;
+    for load in &LOADS {
+        load.run(&clients, 0).await?;
+        load.clear(client).await?;
+    }
+    let _watchers = Watchers::start_all(connector, WATCHED_LIST, WATCHERS).await?;
+    for update in 1..=UPDATES {
+        client.send(Method::PATCH, WATCHED_POD, objects::merge_patch(update)).await?;
+        client.send_protobuf(Method::GET, WATCHED_LIST, Bytes::new()).await?;
+        let pod = client.send_protobuf(Method::GET, WATCHED_POD, Bytes::new()).await?;
+        client.send_protobuf(Method::PUT, WATCHED_POD, pod).await?;
+    }
     Ok(())
 }
 

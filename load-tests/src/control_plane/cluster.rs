@@ -11,7 +11,7 @@ use trireme_testkit::ports;
 
 use super::UpstreamBinaries;
 use crate::harness::{
-    client::Client,
+    client::{Client, Connector},
     server::{Binaries, Process, Server},
 };
 
@@ -116,6 +116,10 @@ impl Cluster {
         let scheduler = layout.has_scheduler.then(|| start(&distribution.scheduler, Identity::scheduler(), Vec::new()));
         let scheduler = scheduler.transpose()?;
         Ok(Self { scheduler, controllers, server, pki, _dir: dir })
+    }
+
+    pub(super) fn connector(&self) -> &Connector {
+        &self.server.connector
     }
 
     /// Connects to the API server as an administrator.

@@ -21,7 +21,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::{
-    client::Client,
+    client::{Client, Connector},
     machine::{CpuSnapshot, Machine},
 };
 use cluster::{Cluster, Layout, Side};
@@ -149,7 +149,8 @@ async fn run(meter: &mut Meter<'_>, size: Size, idle_time: Duration, release_wai
     let Meter { cluster, client, latencies, .. } = *meter;
     workload::create_namespace(client, latency::NAMESPACE).await?;
     workload::create_namespace(client, workload::NAMESPACE).await?;
-    let (nodes, probes) = (Nodes::connect(cluster, size.nodes).await?, cluster.connect().await?);
+    let nodes = Nodes::connect(cluster.connector(), size.nodes).await?;
+    let probes = cluster.connect().await?;
     let phases = async {
         let idle = |duration| async move {
             sleep(duration).await;
@@ -172,6 +173,27 @@ async fn run(meter: &mut Meter<'_>, size: Size, idle_time: Duration, release_wai
         finished = phases => finished,
         never = nodes.renew_leases(latencies) => match never {},
         never = latency::probe(&probes, latencies) => match never {},
+    }
+}
+
+/// Takes a small cluster through the phases without measuring them. See [`crate::training`].
+pub(crate) async fn train(connector: &Connector) -> anyhow::Result<()> {
+    const SIZE: Size = Size { pods: 1500, nodes: 200, services: 100 };
+    const TIMEOUT: Duration = Duration::from_secs(1200);
+    let client = &connector.connect().await?;
+    let nodes = Nodes::connect(connector, SIZE.nodes).await?;
+    let latencies = Latencies::default();
+    let phases = async {
+        workload::create_namespace(client, workload::NAMESPACE).await?;
+        nodes.register(client).await?;
+        nodes::wait_until_schedulable(client, false).await?;
+        workload::deploy(client, workload::NAMESPACE, SIZE.pods, Until::Bound).await?;
+        services::expose(client, SIZE).await?;
+        workload::delete_namespace(client, workload::NAMESPACE).await
+    };
+    tokio::select! {
+        finished = timeout(TIMEOUT, phases) => finished.context("the training load did not finish")?,
+        never = nodes.renew_leases(&latencies) => match never {},
     }
 }
 

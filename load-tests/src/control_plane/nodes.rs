@@ -10,11 +10,10 @@ use tokio::time::sleep;
 use trireme_simulator::node as simulated;
 
 use super::{
-    cluster::Cluster,
     latency::{self, Latencies},
     workload,
 };
-use crate::harness::client::Client;
+use crate::harness::client::{Client, Connector};
 
 /// The number of Pods that fit on a node.
 pub(super) const MAX_PODS: usize = 110;
@@ -45,8 +44,8 @@ enum State {
 }
 
 impl Nodes {
-    pub(super) async fn connect(cluster: &Cluster, count: usize) -> anyhow::Result<Self> {
-        let connections = try_join_all((0..count.div_ceil(NODES_PER_CONNECTION)).map(|_| cluster.connect())).await?;
+    pub(super) async fn connect(connector: &Connector, count: usize) -> anyhow::Result<Self> {
+        let connections = try_join_all((0..count.div_ceil(NODES_PER_CONNECTION)).map(|_| connector.connect())).await?;
         Ok(Self { states: vec![Cell::new(State::Unregistered); count], connections })
     }
 

@@ -21,6 +21,7 @@ use trireme_pki::{CaName, Identity, Pair, Pki};
 
 /// The HTTP/2 flow control window, the same as client-go's.
 const WINDOW_BYTES: u32 = 4 << 20;
+const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
 /// The connection settings of an API server.
 pub(crate) struct Connector {
@@ -80,6 +81,7 @@ impl Client {
             .uri(format!("https://localhost:{}{path}", self.port))
             .header(header::USER_AGENT, "bench")
             .header(header::CONTENT_TYPE, content_type)
+            .header(header::ACCEPT, if content_type == PROTOBUF { PROTOBUF } else { "application/json" })
             .body(Full::new(body))?;
         let (head, body) = self.sender.clone().send_request(request).await?.into_parts();
         if !head.status.is_success() {
@@ -98,6 +100,11 @@ impl Client {
     /// Sends a request, and reads and discards the whole response.
     pub(crate) async fn send(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<()> {
         discard(self.open(method, path, body).await?).await
+    }
+
+    /// Sends a request in protobuf, and returns the response's body in protobuf.
+    pub(crate) async fn send_protobuf(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Bytes> {
+        Ok(self.open_as(method, path, PROTOBUF, body).await?.collect().await?.to_bytes())
     }
 
     /// Applies an object on the server, as `kubectl apply --server-side` does, and discards the response.

@@ -3,7 +3,10 @@
 mod queries;
 mod writes;
 
+use std::time::{Duration, Instant};
+
 use anyhow::Context as _;
+use futures::future::try_join_all;
 use http::Request;
 use kube::Client;
 use serde_json::Value;
@@ -32,6 +35,14 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     writes::measure(options, [Cluster::up(ClusterOptions::new("--only store,apiserver"))?, with_recorder()?]).await?;
     println!();
     queries::measure(options.rows, &with_recorder()?).await
+}
+
+/// Writes ConfigMaps, and reads the history of one. See [`crate::training`].
+pub(crate) async fn train(client: &Client) -> anyhow::Result<()> {
+    const CLIENTS: usize = 8;
+    let end = Instant::now() + Duration::from_secs(8);
+    try_join_all((0..CLIENTS).map(|index| writes::write(client, index, end))).await?;
+    history(client, "load-0").await.map(drop)
 }
 
 /// The history of a ConfigMap in the default namespace.

@@ -67,7 +67,7 @@ async fn run_trial(options: &Options, cluster: &Cluster, client: &Client) -> any
 }
 
 /// Creates, updates and deletes a ConfigMap until `end`. Returns the number of writes.
-async fn write(client: &Client, index: usize, end: Instant) -> anyhow::Result<u32> {
+pub(super) async fn write(client: &Client, index: usize, end: Instant) -> anyhow::Result<u32> {
     let name = format!("load-{index}");
     let object_path = format!("{CONFIG_MAPS}/{name}");
     let object =
