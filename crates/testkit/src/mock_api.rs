@@ -1,7 +1,7 @@
 //! An in-memory API server on loopback, for testing a service's loop without a cluster.
 //!
-//! It lists, watches and creates objects of any resource, and binds Pods. It has no defaults, validation, selectors or
-//! namespaced lists, and responds to every other request with 404.
+//! It lists, watches and creates objects of any resource, and gets Pods, binds them and patches their status. It has no
+//! defaults, validation, selectors or namespaced lists, and responds to every other request with 404.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -141,6 +141,14 @@ impl MockApi {
                     _ => not_found(),
                 })
             }
+            (&Method::GET, ["namespaces", namespace, "pods", name]) => {
+                Ok(self.pod(namespace, name).map_or_else(not_found, |pod| respond_with(StatusCode::OK, &pod)))
+            }
+            (&Method::PATCH, ["namespaces", namespace, "pods", name, "status"]) => {
+                let patch = serde_json::from_slice(&body.collect().await?.to_bytes())?;
+                self.paused.subscribe().wait_for(|paused| !paused).await?;
+                Ok(self.pod(namespace, name).map_or_else(not_found, |pod| self.patch_status(pod, &patch)))
+            }
             _ => Ok(not_found()),
         }
     }
@@ -154,6 +162,21 @@ impl MockApi {
             (!lines.is_empty()).then(|| Ok(Frame::data(Bytes::from(lines))))
         });
         Response::new(BoxBody::new(StreamBody::new(chunks)))
+    }
+
+    fn pod(&self, namespace: &str, name: &str) -> Option<Value> {
+        let wanted = json!({"metadata": {"namespace": namespace, "name": name}});
+        self.list("pods").into_iter().find(|pod| same_name(pod, &wanted))
+    }
+
+    /// Replaces the whole status, unless the patch is for another version.
+    fn patch_status(&self, mut pod: Value, patch: &Value) -> Response<Body> {
+        let version = &patch["metadata"]["resourceVersion"];
+        if !version.is_null() && *version != pod["metadata"]["resourceVersion"] {
+            return failure(StatusCode::CONFLICT, "Conflict");
+        }
+        pod["status"] = patch["status"].clone();
+        respond_with(StatusCode::OK, &self.put("pods", pod))
     }
 
     fn bind(&self, binding: &Value) -> Response<Body> {
@@ -201,6 +224,11 @@ fn respond_with(status: StatusCode, body: &Value) -> Response<Body> {
 }
 
 fn not_found() -> Response<Body> {
-    let status = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "NotFound", "code": 404});
-    respond_with(StatusCode::NOT_FOUND, &status)
+    failure(StatusCode::NOT_FOUND, "NotFound")
+}
+
+fn failure(code: StatusCode, reason: &str) -> Response<Body> {
+    let status =
+        json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": reason, "code": code.as_u16()});
+    respond_with(code, &status)
 }

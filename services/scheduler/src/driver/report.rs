@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use serde_json::{Value, json};
 use tracing::Instrument as _;
 use trireme_client::events::reference;
-use trireme_client::{DeleteParams, Error, EventType, Patch, PatchParams, context};
+use trireme_client::{Client, DeleteParams, Error, EventType, Patch, PatchParams, context};
 use trireme_machinery::time;
 
 use super::inputs::TaskResult;
@@ -14,6 +14,8 @@ use crate::preemption::Victims;
 
 /// The maximum length of an Event's note.
 const MAX_NOTE_LENGTH: usize = 1024;
+/// How often a status patch is repeated for a Pod that keeps changing.
+const MAX_CONFLICTS: usize = 10;
 
 /// Why a pod has no node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,9 +57,8 @@ impl Scheduler {
         let now = self.deps.clock.now();
         let writes = async move {
             if let Some(patch) = patch {
-                let pods = client.namespaced::<Pod>(pod.namespace());
-                let patched = pods.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(patch)).await;
-                warn_on_error(&pod, "failed to update the PodScheduled condition", patched.map(|_| ()));
+                let patched = patch_unless_bound(&client, &pod, patch).await;
+                warn_on_error(&pod, "failed to update the PodScheduled condition", patched);
             }
             for victim in victims.into_iter().flat_map(|victims| victims.pods) {
                 if victim.is_terminating() {
@@ -82,6 +83,26 @@ impl Scheduler {
         };
         let span = tracing::Span::current();
         self.write_in_slot(context::fenced(fence, writes).instrument(span));
+    }
+}
+
+/// Patches the status only of a version that has no node. The binding of a later attempt can overtake this write, which
+/// would then report a bound Pod as unschedulable.
+async fn patch_unless_bound(client: &Client, pod: &SharedPod, mut patch: Value) -> Result<(), Error> {
+    let pods = client.namespaced::<Pod>(pod.namespace());
+    let mut conflicts = 0;
+    patch["metadata"]["resourceVersion"] = pod.revision().to_string().into();
+    loop {
+        match pods.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(patch.clone())).await {
+            Err(error) if error.is_conflict() && !error.is_lease_lost() && conflicts < MAX_CONFLICTS => conflicts += 1,
+            result => return result.map(drop),
+        }
+        let current = pods.get(pod.name()).await?;
+        let is_bound = current.spec.and_then(|spec| spec.node_name).is_some_and(|node| !node.is_empty());
+        if is_bound || current.metadata.uid.as_deref() != Some(pod.uid()) {
+            return Ok(());
+        }
+        patch["metadata"]["resourceVersion"] = current.metadata.resource_version.into();
     }
 }
 
@@ -165,8 +186,32 @@ pub(crate) fn truncate_note(message: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use trireme_client::Config;
+    use trireme_testkit::MockApi;
+
     use super::*;
+    use crate::model::PodInfo;
     use crate::testing::pod;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_late_report_changes_only_a_pod_that_is_still_pending() {
+        let api = MockApi::start().await.unwrap();
+        let client = Client::new(Config::from_kubeconfig(api.kubeconfig(), None).unwrap()).unwrap();
+        for (part, field, is_reported) in
+            [("spec", "nodeName", false), ("metadata", "uid", false), ("spec", "hostname", true)]
+        {
+            let pending = json!({"metadata": {"name": "p", "namespace": "default"}, "spec": {"containers": []}});
+            let mut stored = api.put("pods", pending);
+            let attempted = Arc::new(PodInfo::new(Arc::new(serde_json::from_value(stored.clone()).unwrap())));
+            stored[part][field] = "changed".into();
+            api.put("pods", stored);
+            let patch = status_patch(&attempted, Reason::Unschedulable, "why", None, Timestamp::UNIX_EPOCH).unwrap();
+            patch_unless_bound(&client, &attempted, patch).await.unwrap();
+            assert_eq!(api.list("pods")[0]["status"]["conditions"][0]["status"] == "False", is_reported, "{field}");
+        }
+    }
 
     #[test]
     fn a_condition_is_written_once() {
