@@ -58,7 +58,10 @@ impl Scheduler {
         let writes = async move {
             if let Some(patch) = patch {
                 let patched = patch_unless_bound(&client, &pod, patch).await;
-                warn_on_error(&pod, "failed to update the PodScheduled condition", patched);
+                if matches!(patched, Ok(false)) {
+                    return TaskResult::Reported;
+                }
+                warn_on_error(&pod, "failed to update the PodScheduled condition", patched.map(drop));
             }
             for victim in victims.into_iter().flat_map(|victims| victims.pods) {
                 if victim.is_terminating() {
@@ -87,20 +90,21 @@ impl Scheduler {
 }
 
 /// Patches the status only of a version that has no node. The binding of a later attempt can overtake this write, which
-/// would then report a bound Pod as unschedulable.
-async fn patch_unless_bound(client: &Client, pod: &SharedPod, mut patch: Value) -> Result<(), Error> {
+/// would then report a bound Pod as unschedulable. Returns whether the Pod still needs a node.
+async fn patch_unless_bound(client: &Client, pod: &SharedPod, mut patch: Value) -> Result<bool, Error> {
     let pods = client.namespaced::<Pod>(pod.namespace());
     let mut conflicts = 0;
     patch["metadata"]["resourceVersion"] = pod.revision().to_string().into();
     loop {
         match pods.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(patch.clone())).await {
             Err(error) if error.is_conflict() && !error.is_lease_lost() && conflicts < MAX_CONFLICTS => conflicts += 1,
-            result => return result.map(drop),
+            Err(error) if error.is_not_found() => return Ok(false),
+            result => return result.map(|_| true),
         }
-        let current = pods.get(pod.name()).await?;
+        let Some(current) = pods.get_opt(pod.name()).await? else { return Ok(false) };
         let is_bound = current.spec.and_then(|spec| spec.node_name).is_some_and(|node| !node.is_empty());
         if is_bound || current.metadata.uid.as_deref() != Some(pod.uid()) {
-            return Ok(());
+            return Ok(false);
         }
         patch["metadata"]["resourceVersion"] = current.metadata.resource_version.into();
     }
@@ -208,9 +212,12 @@ mod tests {
             stored[part][field] = "changed".into();
             api.put("pods", stored);
             let patch = status_patch(&attempted, Reason::Unschedulable, "why", None, Timestamp::UNIX_EPOCH).unwrap();
-            patch_unless_bound(&client, &attempted, patch).await.unwrap();
+            assert_eq!(patch_unless_bound(&client, &attempted, patch).await.unwrap(), is_reported, "{field}");
             assert_eq!(api.list("pods")[0]["status"]["conditions"][0]["status"] == "False", is_reported, "{field}");
         }
+        let deleted = json!({"metadata": {"name": "deleted", "namespace": "default"}, "spec": {"containers": []}});
+        let deleted = Arc::new(PodInfo::new(Arc::new(serde_json::from_value(deleted).unwrap())));
+        assert!(!patch_unless_bound(&client, &deleted, json!({})).await.unwrap(), "a deleted Pod needs no node");
     }
 
     #[test]
