@@ -4,7 +4,7 @@
 # Builds stand-ins for the conformance tests' images from Go modules and Debian packages into DIR/img/oci, so that no registry
 # is needed. Finished steps are not repeated. Needs root on x86-64 Debian, with go, gcc, make, bzip2 and debootstrap.
 # `sample` leaves out three Go binaries that take long to compile, and that the tests of sample.txt do not use.
-# `dra` is `sample` with the drivers that the tests of dra.txt deploy.
+# `dra` is `sample` with the drivers that the tests of dra.txt deploy, which `all` has too.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 dir=$(mkdir -p "${1:?usage: build-images.sh DIR}" && cd "$1" && pwd)
@@ -40,7 +40,7 @@ if [ "$set" = all ]; then
     build_go_tool etcd go.etcd.io/etcd/server/v3 v3.7.3
     build_go_tool etcdctl go.etcd.io/etcd/etcdctl/v3 v3.7.3
 fi
-if [ "$set" = dra ]; then
+if [ "$set" != sample ]; then
     cd "$dir/src/kubernetes"
     go build -ldflags "-s -w" -o "$dir/bin/socket-proxy" "$here/socket-proxy.go"
     go build -ldflags "-s -w" -o "$dir/bin/sample-device-plugin" k8s.io/kubernetes/test/images/sample-device-plugin
