@@ -160,6 +160,8 @@ impl World for Real {
 
     fn run(&mut self, machine: usize, command: &Command) -> anyhow::Result<Printed> {
         self.report(machine, command);
+        // The simulated hosts share this file, although each has a network of its own.
+        let _absent = fs::remove_file(trireme_machine::host::network_owner::OWNER_FILE);
         let backup = self.file("backup");
         match command {
             Command::Up => {
@@ -189,11 +191,7 @@ impl World for Real {
                 }
                 Ok(printed)
             }
-            Command::Restore => {
-                // The simulated hosts share this file, and each has a network of its own.
-                let _absent = fs::remove_file(trireme_machine::host::network_owner::OWNER_FILE);
-                self.trireme(machine, &[&format!("restore {}", backup.display()), "up"])
-            }
+            Command::Restore => self.trireme(machine, &[&format!("restore {}", backup.display()), "up"]),
             Command::RotateKeys => {
                 let printed = self.trireme(machine, &["rotate-keys", "rotate-keys --finish --force"])?;
                 let has_begun = |text: &String| text.contains("Adding the new keys");
