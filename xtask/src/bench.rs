@@ -59,7 +59,7 @@ fn baselines_for(benchmark: &str) -> &'static [GoBinary] {
 /// Builds the load generator, and returns its path.
 pub(crate) fn load_generator(profile: Profile) -> anyhow::Result<PathBuf> {
     let mut cargo = build::cargo_build(profile)?;
-    // These selections have the features of the tests' build and of the services' build, which are then reused.
+    // These selections come closest to the features of the tests' build and of the services' build, to reuse most of them.
     cargo.args(["--bin=figures", "--workspace"]).args((profile != Profile::Dev).then_some("--exclude=xtask"));
     execute(&mut cargo)?;
     Ok(profile.directory().join("figures"))
