@@ -2,6 +2,7 @@
 
 mod cgroup;
 mod nextest;
+pub(crate) mod slow;
 mod slowest;
 mod suite;
 mod summary;
@@ -136,12 +137,11 @@ pub(crate) fn build_tests() -> anyhow::Result<()> {
     images::run().map(drop)
 }
 
-/// Prepares, builds and runs the `slow` suite against [`build::tested_binaries`].
-pub(crate) fn slow() -> anyhow::Result<()> {
+/// Installs and builds what [`slow::run_part`] needs.
+pub(crate) fn prepare_slow() -> anyhow::Result<()> {
     Suite::Slow.prepare()?;
     build_tests()?;
-    nextest::list_binaries()?;
-    Suite::Slow.run()
+    nextest::list_binaries()
 }
 
 /// `cargo xtask e2e`.

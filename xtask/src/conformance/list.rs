@@ -42,6 +42,11 @@ impl Test {
         self.name.strip_prefix('[').and_then(|rest| rest.split_once(']')).map_or("", |(group, _)| group)
     }
 
+    /// Whether its name contains one of these texts, if there are any.
+    pub(crate) fn matches(&self, filters: &[String]) -> bool {
+        filters.is_empty() || filters.iter().any(|text| self.name.contains(text))
+    }
+
     pub(crate) fn needs(&self, requirement: &str) -> bool {
         self.needs.iter().any(|need| need == requirement)
     }

@@ -12,9 +12,9 @@ mod stock_network;
 mod suite;
 mod testbed;
 
-use std::{collections::BTreeSet, env, path::PathBuf};
+use std::{collections::BTreeSet, env, fs, path::PathBuf};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 
 use self::kit::{Images, Kit};
 pub(crate) use self::{list::Test, suite::Outcome, testbed::Testbed};
@@ -83,7 +83,7 @@ impl Options {
     fn includes(&self, test: &Test) -> bool {
         (self.groups.is_empty() || self.groups.iter().any(|group| group == test.group()))
             && (!self.quick || test.is_quick())
-            && (self.filter.is_empty() || self.filter.iter().any(|text| test.name.contains(text)))
+            && test.matches(&self.filter)
     }
 
     fn coverage(&self) -> Coverage {
@@ -181,7 +181,12 @@ fn execute(name: &str, tests: &[&Test], options: &Options) -> anyhow::Result<()>
             Testbed::start(tests, options.proxy_mode.as_deref(), family)?
         }
     };
-    let results = testbed.run(&paths::target().join("conformance").join(name), tests, options.processes)?;
+    let directory = paths::target().join("conformance").join(name);
+    // The previous run's report must not be mistaken for this one's.
+    if directory.exists() {
+        fs::remove_dir_all(&directory).with_context(|| directory.display().to_string())?;
+    }
+    let results = testbed.run(&directory, tests, options.processes)?;
     let passed = results.into_iter().filter_map(|(name, outcome)| (outcome == Outcome::Passed).then_some(name));
     let passed = BTreeSet::from_iter(passed);
     print!("{}", list::table(tests, &passed));

@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::{BufReader, ErrorKind},
+    io::BufReader,
     path::{Path, PathBuf},
 };
 
@@ -47,7 +47,7 @@ pub(crate) struct Suite<'a> {
 
 impl Suite<'_> {
     /// Runs the tests in `processes` parallel processes, and then the serial ones. Returns the outcome of each
-    /// that ran to its end. The log and the report replace the contents of `directory`.
+    /// that ran to its end. The log and the report go into `directory`, which must be empty or missing.
     ///
     /// # Errors
     /// The binaries exit without a report.
@@ -57,11 +57,6 @@ impl Suite<'_> {
         tests: &[&Test],
         processes: u8,
     ) -> anyhow::Result<Vec<(String, Outcome)>> {
-        // The previous run's report must not be mistaken for this one's.
-        match fs::remove_dir_all(directory) {
-            Err(error) if error.kind() != ErrorKind::NotFound => bail!("{}: {error}", directory.display()),
-            _ => {}
-        }
         fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
         let directory = directory.canonicalize().with_context(|| directory.display().to_string())?;
         let log = fs::File::create(directory.join("log")).with_context(|| directory.display().to_string())?;

@@ -20,38 +20,8 @@ pub(super) const SYSTEM: &str = "(kind(test) and package(/^trireme-(kubelet|prox
 pub(super) const UPSTREAM: &str = "package(trireme-kinds) or package(trireme-apiserver)";
 /// The module whose ignored tests need a cgroup v2 mount.
 pub(super) const CGROUP_V2: &str = "package(trireme-cli) and test(/^up::container::/)";
-/// The module whose ignored tests need an earlier release's binary in `$TRIREME_PREVIOUS`.
-pub(super) const UPGRADE: &str = "package(trireme-tests) and test(/^upgrade::/)";
 /// The module whose ignored test needs an S3 server.
 pub(super) const S3: &str = "package(trireme-tests) and test(/^backup_schedule::/)";
-/// Tests that take minutes each. They are left out of their own suites, to keep CI short.
-pub(super) const SLOW: &str = "(test(=bad_input::long_lists_are_validated_quickly) \
-    or test(=addons::ingress::traefik_serves_an_ingress_and_an_http_route) \
-    or test(=addons::ingress::the_compose_profiles_script_installs_the_same) \
-    or test(=addons::tilt::tilt_builds_deploys_and_updates_an_application) \
-    or test(=console::the_console_works_on_kubernetes) \
-    or test(=dual_stack::an_ipv6_cluster_serves_only_that_family) \
-    or test(=replacements::nodes_without_the_built_in_network_use_the_standard_directories) \
-    or test(=test_clusters::exploring_finds_each_planted_bug_and_no_other) \
-    or test(=tutorial::every_section_works_as_written) \
-    or test(=trace::a_hop_that_drops_the_cause_is_detected) \
-    or test(=trace_waits::each_delay_is_measured_within_a_tenth_or_a_second) \
-    or test(=helm_chart::a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback) \
-    or test(=helm_chart::machines_join_a_hosted_cluster) \
-    or test(=careless::known_sequences_leave_one_real_cluster) \
-    or test(=careless::no_sequence_breaks_real_machines) \
-    or test(=high_availability::each_of_three_machines_can_be_lost_and_a_dead_one_removed) \
-    or test(=high_availability::five_machines_survive_a_zone_and_recover_from_losing_two) \
-    or test(=key_rotation::three_machines_keep_serving_and_resume_an_interrupted_rotation) \
-    or test(=join::joined_machines_survive_certificate_rotation) \
-    or test(=one_container::a_privileged_container_runs_pods_and_survives_restarts) \
-    or test(=faults::acknowledged_writes_survive_killing_any_container) \
-    or test(=load_balancer::scaling_down_deletes_the_node_and_moves_its_pods) \
-    or test(=restart::down_and_up_keeps_everything) \
-    or test(=scale::workers_and_nodes_scale) \
-    or test(=metrics::prometheus::prometheus_scrapes_every_component) \
-    or test(=overload::starting_200_pods_at_once_loses_no_lease_and_fails_no_request) \
-    or test(=slow_store::rollouts_continue_with_a_slow_store_and_frozen_workers))";
 
 /// The nextest profiles in `.config/nextest.toml`.
 #[derive(Clone, Copy)]
@@ -130,25 +100,4 @@ fn configure(mut nextest: Command, profile: Profile, filter: &str) -> Command {
     // Tests run in their package's directory, so the path must be absolute.
     nextest.envs(paths::upstream_files().map(|directory| ("TRIREME_GOLDEN", directory)));
     nextest
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A filter that names no test is not an error, so a renamed slow test would silently run in CI.
-    #[test]
-    fn every_slow_test_exists() {
-        for filter in SLOW.split("test(=").skip(1) {
-            let (module, name) = filter.split(')').next().and_then(|path| path.rsplit_once("::")).unwrap();
-            let module = module.replace("::", "/");
-            let exists = ["tests/e2e", "tests/compose", "services/apiserver/tests"].iter().any(|directory| {
-                let read =
-                    |suffix| std::fs::read_to_string(paths::root().join(format!("{directory}/{module}{suffix}")));
-                let source = read(".rs").or_else(|_| read("/mod.rs"));
-                source.is_ok_and(|source| source.contains(&format!("fn {name}(")))
-            });
-            assert!(exists, "there is no test {module}::{name}");
-        }
-    }
 }

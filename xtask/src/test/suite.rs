@@ -1,15 +1,15 @@
 //! The test suites: their prerequisites and commands.
 
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{path::Path, process::Command};
 
 use clap::ValueEnum;
 
-use super::nextest::{self, Profile, SLOW};
+use super::{
+    nextest::{self, Profile},
+    slow,
+};
 use crate::{
-    book, build, conformance, faults, golden, host, lint, netns, paths,
+    book, conformance, faults, golden, host, lint, netns, paths,
     run::{self, command, run},
     setup::{self, require, requirements},
     tools::{self, Tool},
@@ -179,7 +179,6 @@ impl Suite {
             Self::ConformancePods => conformance::prepare_sample(),
             Self::Slow => {
                 [Self::Unit, Self::Compose, Self::E2e].into_iter().try_for_each(Self::prepare)?;
-                previous_release()?;
                 setup::addons::slow()
             }
         }
@@ -187,6 +186,7 @@ impl Suite {
 
     pub(super) fn run(self) -> anyhow::Result<()> {
         let isolated = |mut tests: Command| netns::isolated(|| run(&mut tests));
+        let slow = slow::filter();
         match self {
             Self::Lint => lint::rust(),
             Self::Python => lint::python(),
@@ -195,7 +195,7 @@ impl Suite {
             Self::Docs => book::build(&book::Options::default()).map(drop),
             Self::Unit => isolated(nextest::select(
                 Profile::Unit,
-                &format!("not ({} or {} or {SLOW})", nextest::E2E, nextest::SYSTEM),
+                &format!("not ({} or {} or {slow})", nextest::E2E, nextest::SYSTEM),
             )),
             Self::System => isolated(nextest::select(Profile::System, nextest::SYSTEM)),
             Self::CgroupV2 => isolated(nextest::select_ignored(nextest::CGROUP_V2)),
@@ -203,29 +203,16 @@ impl Suite {
                 run::combine_errors([isolated(nextest::select_ignored(nextest::UPSTREAM)), golden::replay_upstream()])
             }
             Self::Faults => faults::run_short(),
-            Self::Compose => nextest::compose(&format!("not {SLOW}"), &[]),
-            Self::E2e => isolated(nextest::select(Profile::E2e, &format!("{} and not {SLOW}", nextest::E2E))),
+            Self::Compose => nextest::compose(&format!("not {slow}"), &[]),
+            Self::E2e => isolated(nextest::select(Profile::E2e, &format!("{} and not {slow}", nextest::E2E))),
             Self::S3 => isolated(nextest::select_ignored(nextest::S3)),
             Self::Golden => golden::replay_recorded(),
             Self::Situations => golden::replay_situations(),
             Self::Conformance => conformance::run_quick(),
             Self::ConformancePods => conformance::run_sample(),
-            Self::Slow => {
-                let mut upgrades = nextest::select_ignored(nextest::UPGRADE);
-                upgrades.env("TRIREME_PREVIOUS", previous_release()?);
-                run::combine_errors([
-                    isolated(nextest::select(Profile::Default, SLOW)),
-                    isolated(upgrades),
-                    nextest::compose(SLOW, &[]),
-                ])
-            }
+            Self::Slow => slow::run_all(),
         }
     }
-}
-
-/// The `trireme` binary of the latest release, from which the slow tests upgrade.
-fn previous_release() -> anyhow::Result<PathBuf> {
-    build::from_commit("b28896e", "trireme-cli", "trireme")
 }
 
 /// Builds the image with PostgreSQL and nginx on which the example chart is tested, unless it is cached.

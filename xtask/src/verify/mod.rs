@@ -1,5 +1,6 @@
 //! `cargo xtask verify`: runs the tests that are too long for CI on one release build, and can be resumed.
 
+mod claim;
 mod plan;
 mod progress;
 mod report;
@@ -11,10 +12,10 @@ use std::{path::PathBuf, time::Instant};
 use anyhow::ensure;
 use clap::ValueEnum as _;
 
-use self::{progress::Progress, step::Step, storage::Storage};
+use self::{claim::Claim, progress::Progress, step::Step, storage::Storage};
 use crate::{
     build::{self, Profile},
-    conformance::{self, Outcome, Testbed, container},
+    conformance::{self, Outcome, Test, Testbed, container},
     faults, host, netns, paths,
     setup::{self, Unavailable},
     test,
@@ -26,8 +27,11 @@ pub(crate) struct Options {
     /// Run and require only these steps (comma-separated).
     #[arg(long, value_name = "STEPS", value_delimiter = ',')]
     only: Vec<Step>,
+    /// Run only the tests whose names contain this text. The others are still required. Repeatable.
+    #[arg(long, value_name = "TEXT")]
+    filter: Vec<String>,
     /// Print the saved results, and do not build or run anything.
-    #[arg(long, conflicts_with_all = ["no_build", "binary"])]
+    #[arg(long, conflicts_with_all = ["no_build", "binary", "filter"])]
     report: bool,
     /// Resume with the previous run's binary, even if the sources have changed.
     #[arg(long, conflicts_with = "binary")]
@@ -41,6 +45,11 @@ impl Options {
     fn steps(&self) -> Vec<Step> {
         Step::value_variants().iter().copied().filter(|step| self.only.is_empty() || self.only.contains(step)).collect()
     }
+
+    /// The tests of a step that this run may attempt.
+    fn select<'a>(&self, progress: &'a Progress) -> Vec<&'a Test> {
+        progress.remaining().into_iter().filter(|test| test.matches(&self.filter)).collect()
+    }
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
@@ -48,7 +57,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     setup::require(options.report || host::is_root(), "verify needs root")?;
     let directory = std::path::absolute(paths::target())?.join("verify");
     if container::is_inside() {
-        return run_batches(Step::Extended, &Storage::open(&directory)?);
+        return run_batches(Step::Extended, options, &Storage::open(&directory)?);
     }
     let storage = match &options.binary {
         Some(binary) => Storage::import(&directory, binary)?,
@@ -61,7 +70,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     };
     let steps = options.steps();
     if !options.report {
-        run_steps(&steps, &storage)?;
+        run_steps(options, &storage)?;
     }
     let all = Step::value_variants().iter().map(|step| Progress::load(*step, &storage));
     let all = all.collect::<anyhow::Result<Vec<_>>>()?;
@@ -72,14 +81,14 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 }
 
 /// Runs each step, whether or not earlier ones failed. They have deadlines, so they do not share the machine.
-fn run_steps(steps: &[Step], storage: &Storage) -> anyhow::Result<()> {
+fn run_steps(options: &Options, storage: &Storage) -> anyhow::Result<()> {
     build::select_tested_binaries(storage.binaries())?;
     storage.copy_xtask()?;
     let start = if storage.has_results() { "resuming" } else { "no results are saved for it, so starting afresh" };
     println!("verify: testing the binary with SHA-256 {}; {start}", storage.digest());
-    for step in steps {
+    for step in options.steps() {
         let started = Instant::now();
-        match run_step(*step, storage) {
+        match run_step(step, options, storage) {
             Ok(()) => println!("verify: {step}: ended after {} min", started.elapsed().as_secs().div_ceil(60)),
             Err(error) => eprintln!("verify: {step}: {error:#}"),
         }
@@ -87,46 +96,74 @@ fn run_steps(steps: &[Step], storage: &Storage) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn run_step(step: Step, storage: &Storage) -> anyhow::Result<()> {
-    let _lock = storage.lock(step)?;
+fn run_step(step: Step, options: &Options, storage: &Storage) -> anyhow::Result<()> {
     let progress = Progress::load(step, storage)?;
-    let remaining = progress.remaining();
+    let remaining = options.select(&progress);
     println!("verify: {step}: {} of {} left to run", remaining.len(), progress.tests.len());
     if remaining.is_empty() {
         return Ok(());
     }
-    let result = match step {
+    match step {
         Step::Conformance | Step::Iptables | Step::Ipv6 | Step::DualStack | Step::Dra | Step::Netpol => {
-            conformance::prepare(&remaining)?;
-            return run_batches(step, storage);
+            storage.exclusively(|| conformance::prepare(&remaining))?;
+            run_batches(step, options, storage)
         }
         Step::Extended => {
-            conformance::prepare(&remaining)?;
-            return container::exec(&storage.xtask(), ["verify", "--only=extended"]);
+            storage.exclusively(|| conformance::prepare(&remaining))?;
+            let filters = options.filter.iter().map(|text| format!("--filter={text}"));
+            container::exec(
+                &storage.xtask(),
+                ["verify", "--only=extended"].map(String::from).into_iter().chain(filters),
+            )
         }
         Step::Faults => {
             faults::prepare()?;
-            faults::run_long(&storage.new_log_directory(step)?)
+            run_each(&remaining, &progress, storage, |_| faults::run_long(&storage.new_log_directory(step)?))
         }
-        Step::Slow => test::slow(),
-    };
-    if !result.as_ref().is_err_and(anyhow::Error::is::<Unavailable>) {
-        let outcome = if result.is_ok() { Outcome::Passed } else { Outcome::Failed };
-        storage.save(step, &[(step.to_string(), outcome)])?;
+        Step::Slow => {
+            storage.exclusively(test::prepare_slow)?;
+            run_each(&remaining, &progress, storage, test::slow::run_part)
+        }
     }
-    result
+}
+
+/// Runs Trireme's own tests one at a time, and saves each result.
+fn run_each(
+    tests: &[&Test],
+    progress: &Progress,
+    storage: &Storage,
+    run: impl Fn(&str) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    for test in tests {
+        let claim = Claim::take(&[test], progress, storage)?;
+        if claim.tests.is_empty() {
+            continue;
+        }
+        println!("verify: {}: running {}", progress.step, test.name);
+        let outcome = match run(&test.name).inspect_err(|error| eprintln!("verify: {}: {error:#}", test.name)) {
+            Ok(()) => Outcome::Passed,
+            Err(error) if error.is::<Unavailable>() => Outcome::Skipped,
+            Err(_) => Outcome::Failed,
+        };
+        storage.save(progress.step, &[(test.name.clone(), outcome)])?;
+    }
+    Ok(())
 }
 
 /// Runs a step's remaining upstream tests on one cluster, and saves the results of each batch.
-fn run_batches(step: Step, storage: &Storage) -> anyhow::Result<()> {
+fn run_batches(step: Step, options: &Options, storage: &Storage) -> anyhow::Result<()> {
     let progress = Progress::load(step, storage)?;
-    let remaining = progress.remaining();
+    let remaining = options.select(&progress);
     let batches = plan::batches(&remaining, &progress.pass_list, step.processes());
     netns::isolated(|| {
         let testbed = Testbed::start(&remaining, step.proxy_mode(), step.ip_family())?;
         for (index, batch) in batches.iter().enumerate() {
+            let claim = Claim::take(&batch.tests, &progress, storage)?;
+            if claim.tests.is_empty() {
+                continue;
+            }
             println!("verify: {step}: batch {} of {}", index + 1, batches.len());
-            let results = testbed.run(&storage.new_log_directory(step)?, &batch.tests, batch.processes)?;
+            let results = testbed.run(&storage.new_log_directory(step)?, &claim.tests, batch.processes)?;
             ensure!(!results.is_empty(), "no test of the batch ran; see its log");
             storage.save(step, &results)?;
         }

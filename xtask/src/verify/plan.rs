@@ -26,6 +26,8 @@ enum Kind {
     Parallel,
     Long,
     Serial,
+    /// Each takes minutes, and its Pods request up to 2.5 CPUs, so it has a batch of its own.
+    Autoscaling,
     /// Not on the pass list. Many fail only at a timeout, so they wait for it together.
     Unlisted,
 }
@@ -34,7 +36,9 @@ enum Kind {
 pub(super) fn batches<'a>(tests: &[&'a Test], pass_list: &BTreeSet<String>, processes: u8) -> Vec<Batch<'a>> {
     let mut kinds: BTreeMap<Kind, Vec<&Test>> = BTreeMap::new();
     for test in tests {
-        let kind = if test.is_serial() {
+        let kind = if test.group() == "sig-autoscaling" {
+            Kind::Autoscaling
+        } else if test.is_serial() {
             Kind::Serial
         } else if !pass_list.contains(&test.name) {
             Kind::Unlisted
@@ -52,6 +56,7 @@ pub(super) fn batches<'a>(tests: &[&'a Test], pass_list: &BTreeSet<String>, proc
         while !rest.is_empty() {
             let (size, processes) = match kind {
                 Kind::Long => (rest.len().min(MAX_LONG_TESTS.into()), MAX_LONG_TESTS),
+                Kind::Autoscaling => (1, 1),
                 Kind::Serial => (batch_size(rest, 1), 1),
                 Kind::Parallel | Kind::Unlisted => (batch_size(rest, processes), processes),
             };
@@ -109,6 +114,7 @@ mod tests {
             ("c", 95.0),
             ("[Serial]", 310.0),
             ("unlisted", 1.0),
+            ("[sig-autoscaling]", 0.0),
         ];
         let tests = durations.map(|(name, seconds)| {
             let mut test = Test::named(name);
@@ -122,7 +128,7 @@ mod tests {
         };
         assert_eq!(
             Vec::from_iter(batches(&Vec::from_iter(&tests), &pass_list, 1).iter().map(describe)),
-            ["1: a b", "1: c short", "2: longer long", "1: [Serial]", "1: unlisted"]
+            ["1: a b", "1: c short", "2: longer long", "1: [Serial]", "1: [sig-autoscaling]", "1: unlisted"]
         );
     }
 }

@@ -34,9 +34,9 @@ fn step_table(steps: &[Progress]) -> String {
     let rows = steps.iter().map(|progress| {
         let counts = progress.count(|_| true);
         let result = match progress.step {
-            Step::Faults | Step::Slow if counts.repeated > 0 => "passed only on a repeat".to_owned(),
-            Step::Faults | Step::Slow if counts.passed > 0 => "passed".to_owned(),
-            Step::Faults | Step::Slow if counts.failed > 0 => "failed".to_owned(),
+            Step::Faults if counts.repeated > 0 => "passed only on a repeat".to_owned(),
+            Step::Faults if counts.passed > 0 => "passed".to_owned(),
+            Step::Faults if counts.failed > 0 => "failed".to_owned(),
             _ => ratio(counts, true),
         };
         format!("| {} | {result} |\n", progress.step)

@@ -8,6 +8,7 @@ use clap::ValueEnum;
 use crate::{
     conformance::{self, Test, list},
     pass_list,
+    test::slow,
 };
 
 /// The SIG whose conformance tests run in both proxy modes.
@@ -45,7 +46,8 @@ impl Step {
             Self::DualStack | Self::Dra | Self::Netpol | Self::Extended => {
                 (list::from_file(&name)?, Some(name.as_str()))
             }
-            Self::Faults | Self::Slow => return Ok((vec![Test::named(&name)], [name].into())),
+            Self::Faults => return Ok((vec![Test::named(&name)], [name].into())),
+            Self::Slow => return Ok(slow::parts().map(|part| (Test::named(part), part.to_owned())).unzip()),
         };
         let path = conformance::pass_list_path(list_name);
         let mut listed = pass_list::read(&path)?;

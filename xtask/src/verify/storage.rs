@@ -3,6 +3,7 @@
 //! ```text
 //! bin/trireme             the binary under test, with a link for each service
 //! xtask                   a copy of xtask, for the container of the extended tests
+//! locks/                  the locks with which concurrent runs share the work
 //! SHA256/STEP.tsv         one line for each attempt at a test: its outcome and its name
 //! SHA256/logs/STEP-N/     the logs of one batch
 //! ```
@@ -14,7 +15,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use clap::ValueEnum as _;
 
 use super::step::Step;
@@ -39,6 +40,7 @@ impl Storage {
         ensure!(binary.is_file(), "there is no previous run in {}: run `cargo xtask verify`", directory.display());
         let lock = File::open(directory.join("lock")).with_context(|| format!("{}/lock", directory.display()))?;
         lock.lock_shared()?;
+        fs::create_dir_all(directory.join("locks")).with_context(|| format!("{}/locks", directory.display()))?;
         Ok(Self { directory: directory.to_owned(), digest: sha256(&binary)?, _lock: lock })
     }
 
@@ -49,8 +51,8 @@ impl Storage {
         let previous = copy.exists().then(|| sha256(&copy)).transpose()?;
         if previous.as_ref() != Some(&digest) {
             fs::create_dir_all(&bin).with_context(|| bin.display().to_string())?;
-            let _lock =
-                try_lock(&directory.join("lock"), "another `cargo xtask verify` is testing a different binary")?;
+            let _lock = try_lock(&directory.join("lock"))?
+                .context("another `cargo xtask verify` is testing a different binary")?;
             for service in fs::read_dir(paths::root().join("services"))? {
                 let link = bin.join(format!("trireme-{}", service?.file_name().display()));
                 if !link.is_symlink() {
@@ -83,9 +85,16 @@ impl Storage {
         self.directory.join("xtask")
     }
 
-    /// Keeps other runs from running this step until the file is closed.
-    pub(super) fn lock(&self, step: Step) -> anyhow::Result<File> {
-        try_lock(&self.directory.join(format!("{step}.lock")), "another `cargo xtask verify` is running this step")
+    /// Locks the test at this index of a step's list until the file is closed, unless another run has locked it.
+    pub(super) fn try_lock_test(&self, step: Step, index: usize) -> anyhow::Result<Option<File>> {
+        try_lock(&self.directory.join(format!("locks/{step}-{index}")))
+    }
+
+    /// Waits until no other run is changing the files that all runs share, and then does `work`.
+    pub(super) fn exclusively<T>(&self, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let lock = create(&self.directory.join("locks/files"))?;
+        lock.lock()?;
+        work()
     }
 
     pub(super) fn has_results(&self) -> bool {
@@ -109,9 +118,9 @@ impl Storage {
 
     /// Adds results atomically.
     pub(super) fn save(&self, step: Step, results: &[(String, Outcome)]) -> anyhow::Result<()> {
-        let (saved, file) = (self.load(step)?, self.results_file(step));
-        let lines = saved.iter().chain(results).map(|(name, outcome)| format!("{}\t{name}\n", outcome.name()));
-        let write = || {
+        let file = self.results_file(step);
+        let write = |saved: &[(String, Outcome)]| {
+            let lines = saved.iter().chain(results).map(|(name, outcome)| format!("{}\t{name}\n", outcome.name()));
             fs::create_dir_all(self.directory.join(&self.digest))?;
             let temporary = file.with_extension("new");
             let mut new = File::create(&temporary)?;
@@ -119,16 +128,18 @@ impl Storage {
             new.sync_all()?;
             fs::rename(temporary, &file)
         };
-        write().with_context(|| file.display().to_string())
+        self.exclusively(|| write(&self.load(step)?).with_context(|| file.display().to_string()))
     }
 
     /// Creates a directory for logs. Earlier ones are kept, since they explain the failures.
     pub(super) fn new_log_directory(&self, step: Step) -> anyhow::Result<PathBuf> {
         let logs = self.directory.join(&self.digest).join("logs");
         let mut candidates = (1..u32::MAX).map(|n| logs.join(format!("{step}-{n:02}")));
-        let directory = candidates.find(|directory| !directory.exists()).context("too many log directories")?;
-        fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
-        Ok(directory)
+        self.exclusively(|| {
+            let directory = candidates.find(|directory| !directory.exists()).context("too many log directories")?;
+            fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
+            Ok(directory)
+        })
     }
 
     fn results_file(&self, step: Step) -> PathBuf {
@@ -153,11 +164,11 @@ fn create(path: &Path) -> anyhow::Result<File> {
     File::create(path).with_context(|| path.display().to_string())
 }
 
-fn try_lock(path: &Path, conflict: &str) -> anyhow::Result<File> {
+fn try_lock(path: &Path) -> anyhow::Result<Option<File>> {
     let file = create(path)?;
     match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => bail!("{conflict}"),
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Ok(None),
         Err(TryLockError::Error(error)) => Err(error).with_context(|| path.display().to_string()),
     }
 }
