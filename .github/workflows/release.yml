@@ -25,13 +25,15 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # Debian 12, so that the binaries work with its glibc.
     container: rust:1.95.0-bookworm
-    timeout-minutes: 90
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: rustup toolchain install
-      - run: cargo xtask dist --url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME"
+      - run: rustup component add llvm-tools
+      - run: cargo xtask pgo
+      - run: cargo xtask dist --pgo --url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME"
         env:
           # Git refuses a checkout that belongs to another user than the container's.
           TRIREME_COMMIT: ${{ github.sha }}
