@@ -46,6 +46,16 @@ impl Options {
         Step::value_variants().iter().copied().filter(|step| self.only.is_empty() || self.only.contains(step)).collect()
     }
 
+    /// Rejects a filter that matches nothing, which would look as if nothing were left to run.
+    fn check_filters(&self) -> anyhow::Result<()> {
+        let lists = self.steps().into_iter().map(Step::tests).collect::<anyhow::Result<Vec<_>>>()?;
+        for text in &self.filter {
+            let mut tests = lists.iter().flat_map(|(tests, _)| tests);
+            ensure!(tests.any(|test| test.name.contains(text)), "--filter {text:?} matches no test of these steps");
+        }
+        Ok(())
+    }
+
     /// The tests of a step that this run may attempt.
     fn select<'a>(&self, progress: &'a Progress) -> Vec<&'a Test> {
         progress.remaining().into_iter().filter(|test| test.matches(&self.filter)).collect()
@@ -59,6 +69,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     if container::is_inside() {
         return run_batches(Step::Extended, options, &Storage::open(&directory)?);
     }
+    options.check_filters()?;
     let storage = match &options.binary {
         Some(binary) => Storage::import(&directory, binary)?,
         None if options.report || options.no_build => Storage::open(&directory)?,
@@ -169,4 +180,20 @@ fn run_batches(step: Step, options: &Options, storage: &Storage) -> anyhow::Resu
         }
         Ok(())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_must_match_a_test_of_the_selected_steps() {
+        let check = |only| {
+            let filter = vec!["sig-apps".to_owned()];
+            Options { only, filter, report: false, no_build: false, binary: None }.check_filters()
+        };
+        check(vec![Step::Conformance, Step::Slow]).unwrap();
+        let error = check(vec![Step::Slow]).unwrap_err();
+        assert_eq!(error.to_string(), r#"--filter "sig-apps" matches no test of these steps"#);
+    }
 }
