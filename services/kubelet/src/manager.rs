@@ -16,6 +16,7 @@ use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Mes
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::collections::{HashMap, HashSet};
+use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -108,7 +109,7 @@ struct Entry {
     /// The Pod, if its source added it again while it is being stopped.
     readded: Option<Arc<Pod>>,
     /// The Pod's latest version from the API, while its resize is not granted.
-    resized: Option<Arc<Pod>>,
+    resized: Option<resize::Request>,
 }
 
 /// The Pod manager actor.
@@ -407,13 +408,16 @@ impl Manager {
                 entry.readded = Some(pod);
                 return;
             }
-            self.allocate(pod, Some(cause));
+            let request = resize::Request::new(pod, entry.resized.take().as_ref());
+            let rank = request.rank(&entry.desired.borrow().pod);
+            self.retry_resizes(..rank);
+            self.allocate(request, Some(cause));
             return;
         }
         let mirror = view::is_static(&pod).then(|| self.mirrors.get(&key(&pod)).cloned()).flatten();
         // A resize from before this kubelet started is decided once all Pods are known.
         let (pod, resized) = match resize::with_status_resources(&pod) {
-            Some(reported) => (Arc::new(reported), Some(pod)),
+            Some(reported) => (Arc::new(reported), Some(resize::Request::new(pod, None))),
             None => (pod, None),
         };
         let others = self.admitted_except(&uid);
@@ -452,7 +456,8 @@ impl Manager {
 
     /// Publishes a Pod's new version to its worker: with its new resources if they fit, otherwise with the old ones. A
     /// retry has no `cause`.
-    fn allocate(&mut self, updated: Arc<Pod>, cause: Option<Cause>) {
+    fn allocate(&mut self, request: resize::Request, cause: Option<Cause>) {
+        let updated = request.pod.clone();
         let others = self.admitted_except(view::uid(&updated));
         let Some(entry) = self.entries.get_mut(view::uid(&updated)) else { return };
         let before = entry.desired.borrow().clone();
@@ -464,7 +469,7 @@ impl Manager {
             let reason = if pending.reason == "Deferred" { "ResizeDeferred" } else { "ResizeInfeasible" };
             self.host.api.events.pod(&updated, None, true, reason, pending.message.clone());
         }
-        entry.resized = pending.is_some().then(|| updated.clone());
+        entry.resized = pending.is_some().then_some(request);
         entry.desired.send_modify(|desired| {
             desired.pod =
                 if pending.is_some() { Arc::new(resize::with_resources_of(&updated, &before.pod)) } else { updated };
@@ -474,9 +479,18 @@ impl Manager {
         entry.trigger_sync();
     }
 
-    fn retry_resizes(&mut self) {
-        let pending: Vec<Arc<Pod>> = self.entries.values().filter_map(|entry| entry.resized.clone()).collect();
-        pending.into_iter().for_each(|pod| self.allocate(pod, None));
+    /// Offers the free resources to the pending resizes with these ranks, in their order.
+    fn retry_resizes(&mut self, ranks: impl RangeBounds<resize::Rank>) {
+        if !(self.api_ready && self.files_ready) {
+            return;
+        }
+        let ranked = self.entries.values().filter_map(|entry| {
+            let request = entry.resized.clone()?;
+            Some((request.rank(&entry.desired.borrow().pod), request))
+        });
+        let mut pending = Vec::from_iter(ranked.filter(|(rank, _)| ranks.contains(rank)));
+        pending.sort_by_key(|(rank, _)| *rank);
+        pending.into_iter().for_each(|(_, request)| self.allocate(request, None));
     }
 
     fn start_worker(&mut self, desired: Desired) {
@@ -573,7 +587,7 @@ impl Manager {
         if !(self.api_ready && self.files_ready) || self.listing_orphans {
             return;
         }
-        self.retry_resizes();
+        self.retry_resizes(..);
         self.sync_mirrors(ctx);
         if self.last_orphan_search.is_some_and(|at| at.elapsed() < ORPHAN_SEARCH_INTERVAL) {
             return;

@@ -4,10 +4,13 @@
 //! pending. The status is the record of the allocation, so it survives a restart of the kubelet.
 
 use crate::capacity::Allocatable;
+use crate::model::qos::{self, Class};
 use crate::model::resources::pod_request;
 use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
+use k8s_openapi::jiff::Timestamp;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use trireme_machinery::quantity::Quantity;
@@ -19,6 +22,42 @@ pub struct PendingResize {
     pub reason: &'static str,
     /// Names the insufficient resource.
     pub message: String,
+}
+
+/// A version of a Pod whose resources are not granted yet.
+#[derive(Clone)]
+pub(crate) struct Request {
+    pub(crate) pod: Arc<Pod>,
+    pending_since: Timestamp,
+}
+
+/// The order in which resizes get free resources, lowest first. The fields are upstream's criteria, by precedence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    grows: bool,
+    priority: Reverse<i32>,
+    is_guaranteed: Reverse<bool>,
+    pending_since: Timestamp,
+}
+
+impl Request {
+    /// Keeps the waiting time of the request that it replaces or, after a restart, the one in the Pod's status.
+    pub(crate) fn new(pod: Arc<Pod>, replaced: Option<&Self>) -> Self {
+        let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let condition = conditions.find(|condition| condition.type_ == "PodResizePending");
+        let reported = condition.and_then(|condition| condition.last_transition_time.as_ref()).map(|time| time.0);
+        let pending_since = replaced.map(|request| request.pending_since).or(reported).unwrap_or_else(Timestamp::now);
+        Self { pod, pending_since }
+    }
+
+    pub(crate) fn rank(&self, allocated: &Pod) -> Rank {
+        Rank {
+            grows: [false, true].into_iter().any(|cpu| pod_request(&self.pod, cpu) > pod_request(allocated, cpu)),
+            priority: Reverse(spec(&self.pod).priority.unwrap_or_default()),
+            is_guaranteed: Reverse(qos::class(&self.pod) == Class::Guaranteed),
+            pending_since: self.pending_since,
+        }
+    }
 }
 
 /// Decides whether the requests of `desired` fit alongside the other Pods. A request that does not grow always fits.
@@ -124,6 +163,31 @@ mod tests {
         assert_eq!(reason("100m", "1001m"), Some("Deferred"));
         assert_eq!(reason("100m", "3"), Some("Infeasible"));
         assert_eq!(reason("1900m", "1500m"), None, "shrinking helps an overcommitted node");
+    }
+
+    #[test]
+    fn resizes_rank_by_growth_priority_class_and_waiting_time() {
+        let request = |cpu: &str, priority: i32, limit: &str, second: u8| {
+            let resources =
+                json!({"requests": {"cpu": cpu, "memory": "1Mi"}, "limits": {"cpu": limit, "memory": "1Mi"}});
+            let since = format!("2020-01-01T00:00:{second:02}Z");
+            let pod = json!({
+                "spec": {"priority": priority, "containers": [{"name": "c", "resources": resources}]},
+                "status": {"conditions": [{"type": "PodResizePending", "status": "True", "lastTransitionTime": since}]},
+            });
+            Request::new(Arc::new(serde_json::from_value(pod).unwrap()), None)
+        };
+        let allocated = request("2", 0, "4", 0).pod;
+        let expected = [
+            request("1", -1, "4", 50),
+            request("3", 1, "4", 40),
+            request("3", 0, "3", 30),
+            Request::new(pod("3").into(), Some(&request("3", 0, "4", 10))),
+            request("3", 0, "4", 20),
+            Request::new(pod("3").into(), None),
+        ];
+        let ranks = expected.map(|request| request.rank(&allocated));
+        assert!(ranks.is_sorted_by(|first, second| first < second), "{ranks:#?}");
     }
 
     #[test]
