@@ -14,6 +14,7 @@
 //! - The proxy changes only its own table or chains, the jumps to those chains, and its Services' stale UDP entries.
 
 pub mod actor;
+mod affinity;
 mod catalog;
 mod compat;
 mod config;

@@ -8,7 +8,7 @@ use trireme_telemetry::{Kind, SpanExt as _, span};
 use crate::family::Family;
 use crate::plan::iptables::{Tables, chain_prefix};
 use crate::plan::{self, Plan, RuleOptions};
-use crate::{Error, iptables, nft, ruleset};
+use crate::{Error, affinity, iptables, nft, ruleset};
 
 /// The kernel interface that implements Services.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -59,10 +59,9 @@ impl Mode {
                 return Ok((ruleset::update_script(table, &before, &after), AppliedRules::Nftables));
             }
             (Self::Nftables, None) => {
-                return Ok((
-                    ruleset::rewrite_script(table, &plan::base_commands(options), &plan.ruleset()),
-                    AppliedRules::Nftables,
-                ));
+                let desired = plan.ruleset();
+                let script = ruleset::rewrite_script(table, &plan::base_commands(options), &desired);
+                return Ok((script + &affinity::restore_script(&desired, options).await, AppliedRules::Nftables));
             }
             (Self::Iptables, Some(AppliedRules::Iptables(current))) => current,
             (Self::Iptables, _) => read_chains(options).await?,

@@ -32,6 +32,11 @@ pub(crate) async fn list_table(family: Family, table: &str) -> Result<String, Er
     Ok(without_dynamic_elements(&text))
 }
 
+/// Lists a table with the elements of its dynamic sets, and the time that each has left.
+pub(crate) async fn list_table_with_state(family: Family, table: &str) -> Result<String, Error> {
+    run(&["list", "table", family.nft_keyword(), table], "").await
+}
+
 /// Whether a table exists. `table` includes the family.
 pub(crate) async fn has_table(table: &str) -> Result<bool, Error> {
     Ok(run(&["list", "tables"], "").await?.lines().any(|line| line.strip_prefix("table ") == Some(table)))

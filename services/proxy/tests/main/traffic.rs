@@ -287,6 +287,11 @@ fn session_affinity_pins_a_client(mode: Mode, family: Family) {
     // An unrelated change preserves the affinity.
     proxy.sync(&state(family, ", sessionAffinity: ClientIP, externalIPs: [203.0.113.5, 2001:db8::5]", "TCP", &[0, 1]));
     assert_eq!(responders(client, service, 80, 20), chosen);
+    // So does a restart, which rewrites all rules. A forgotten client would get the same endpoint every other time.
+    for _ in 0..10 {
+        proxy.restart(&state(family, spec, "TCP", &[0, 1]));
+        assert_eq!(responders(client, service, 80, 1), chosen);
+    }
     // When its endpoint is removed, the client gets another.
     let (remaining, name) = if chosen == ["first"] { (1, "second") } else { (0, "first") };
     proxy.sync(&state(family, spec, "TCP", &[remaining]));
