@@ -119,9 +119,15 @@ impl ControlPlane {
         }
         if !has_quorum && voters.len() > 1 {
             let silent = Vec::from_iter(silent.iter().map(|machine| format!("{} ({})", machine.name, machine.address)));
+            // This machine's own member is silent too, so the silence of the others proves nothing.
+            let doubt = if responding.is_empty() {
+                "no member of the store responds in time, so check whether this machine is overloaded. If it is not, "
+            } else {
+                ""
+            };
             problems.push(format!(
-                "the store has lost its quorum, which takes {needed} of its {} members; start {}, or restore the network \
-                 in between. Only if they are lost for good, see `trireme recover --help`",
+                "{doubt}the store has lost its quorum, which takes {needed} of its {} members; start {}, or restore the \
+                 network in between. Only if they are lost for good, see `trireme recover --help`",
                 voters.len(),
                 silent.join(" or ")
             ));
@@ -191,6 +197,13 @@ mod tests {
         let text = problems(&[(Follower, true, false), (Unreachable, false, false)]);
         assert!(text.contains("takes 2 of its 2 members; start b (address-b)"), "{text}");
         assert!(text.contains("`trireme agent` there") && !text.contains("trireme remove"), "{text}");
+    }
+
+    #[test]
+    fn a_machine_that_hears_no_member_does_not_claim_that_the_quorum_is_lost() {
+        let silent = (Unreachable, true, false);
+        assert!(problems(&[silent; 3]).starts_with("no member of the store responds"));
+        assert!(problems(&[(Follower, true, false), silent, silent]).starts_with("the store has lost its quorum"));
     }
 
     #[test]
