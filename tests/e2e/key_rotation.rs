@@ -114,14 +114,22 @@ fn three_machines_keep_serving_and_resume_an_interrupted_rotation() -> anyhow::R
             Ok(())
         })
     };
-    let kubelet = || site.servers[0].pids()?.remove("kubelet-1").context("no kubelet");
+    let kubelet = |site: &Site| site.servers[0].pids()?.remove("kubelet-1").context("no kubelet");
     wait_for_switch(1)?;
-    let old_kubelet = kubelet()?;
+    let old_kubelet = kubelet(&site)?;
+    // The third machine must not wait for the leader, which is about to wait for it.
+    poll::until("a second rotation to be refused", LONG_TIMEOUT, || {
+        let refusal = site.servers[2].trireme("rotate-keys")?.stderr;
+        ensure!(refusal.contains("second has begun a rotation"), "{refusal}");
+        Ok(())
+    })?;
     wait_for_switch(0)?;
     interrupted.kill().and_then(|()| interrupted.wait())?;
+    // The agent would continue without the command.
+    site.servers[1].restart()?;
     // A machine writes its keys before it restarts its services, and is healthy in between.
     poll::until("the kubelet to restart", LONG_TIMEOUT, || {
-        ensure!(kubelet()? != old_kubelet);
+        ensure!(kubelet(&site)? != old_kubelet);
         Ok(())
     })?;
     site.servers.iter().try_for_each(|server| server.wait_until_healthy(3).map(drop))?;

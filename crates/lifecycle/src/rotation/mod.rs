@@ -16,7 +16,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
-use tokio::runtime::Runtime;
+use tokio::{runtime::Runtime, time::timeout};
 use trireme_machine::state::{StateDir, keys, lock};
 use trireme_pki::rotation::{self, Files, Stage};
 use trireme_service::connect::full_body;
@@ -32,6 +32,8 @@ use crate::{
 
 /// How long a machine may be unreachable while it restarts its kubelet.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
+/// Shorter than [`RESTART_TIMEOUT`], so that a leader that waits for this machine outlasts it.
+const PING_TIMEOUT: Duration = Duration::from_secs(60);
 /// Kubernetes' clients read their token's file again every minute.
 const TOKEN_RELOAD_SECONDS: i64 = 120;
 /// The API server's flags that name rotated files, apart from the encryption configuration.
@@ -78,10 +80,11 @@ fn rotate(
     keys::finish_replacing(&state.pki_dir())?;
     let machines = Machines::find(state, own_name, progress)?;
     let files = keys::read(&state.pki_dir())?;
-    let recorded = machines.runtime.block_on(record::read(&AdminClient::open(state)?))?;
-    if let Some(other) = recorded.as_ref().filter(|record| machines.has_server(&record.machine)) {
-        bail!("{} has begun a rotation; continue it there", other.machine);
-    }
+    // Another leader answers no ping until it is done, and it needs this lock. It may also begin during the pings.
+    machines.read_own_record()?;
+    let responses = machines.runtime.block_on(machines.ping());
+    let recorded = machines.read_own_record()?;
+    responses?;
     step(&machines, files, recorded)
 }
 
@@ -158,7 +161,6 @@ struct Machines<'a> {
 }
 
 impl<'a> Machines<'a> {
-    /// Fails unless all respond.
     fn find(state: &'a StateDir, own_name: String, progress: &'a Progress) -> anyhow::Result<Self> {
         let runtime = trireme_machine::runtime()?;
         let (servers, nodes) = runtime.block_on(async {
@@ -169,13 +171,28 @@ impl<'a> Machines<'a> {
             for name in registered.keys().filter(|name| **name != own_name) {
                 ensure!(remotes.iter().any(|remote| remote.name == *name), unavailable(name, "it has no Node"));
             }
-            for remote in &remotes {
-                let response = remote.send(state, "ping", full_body(Bytes::new())).await;
-                response.map_err(|failure| anyhow!(unavailable(&remote.name, failure)))?;
-            }
             anyhow::Ok(remotes.into_iter().partition(|remote| registered.contains_key(&remote.name)))
         })?;
         Ok(Self { state, own_name, progress, runtime, servers, nodes })
+    }
+
+    /// Fails unless all respond.
+    async fn ping(&self) -> anyhow::Result<()> {
+        for remote in self.servers.iter().chain(&self.nodes) {
+            let ping = timeout(PING_TIMEOUT, remote.send(self.state, "ping", full_body(Bytes::new())));
+            let response = ping.await.map_err(|_| anyhow!("{}: its agent is busy; try again later", remote.name))?;
+            response.map_err(|failure| anyhow!(unavailable(&remote.name, failure)))?;
+        }
+        Ok(())
+    }
+
+    /// The record of the rotation in progress. Fails if another machine leads it.
+    fn read_own_record(&self) -> anyhow::Result<Option<Record>> {
+        let recorded = self.runtime.block_on(record::read(&AdminClient::open(self.state)?))?;
+        if let Some(other) = recorded.as_ref().filter(|record| self.has_server(&record.machine)) {
+            bail!("{} has begun a rotation; continue it there", other.machine);
+        }
+        Ok(recorded)
     }
 
     fn has_server(&self, name: &str) -> bool {
