@@ -6,12 +6,13 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
+use trireme_machine::state::StateDir;
 use trireme_machinery::tree;
 use trireme_testkit::netns::Namespace;
 use trireme_testkit::poll::{self, TIMEOUT};
 use trireme_testkit::{Cluster, Options, kubectl, trireme_binary};
 
-use crate::host::{isolate, sh};
+use crate::host::{hide_directory, isolate, sh, status};
 use crate::machines::Router;
 use crate::support::{LONG_TIMEOUT, http_get};
 
@@ -24,6 +25,8 @@ const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/backup-1e9fc
 /// See `fixtures/state-b28896e.md`.
 const STATE_WITH_SPANS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/state-b28896e.tar.gz");
 const BACKUP_WITH_FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/backup-b28896e.backup");
+/// See `fixtures/state-cb269ec7.md`.
+const STATE_WITH_CHECKPOINT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/state-cb269ec7.tar.gz");
 /// The query that `objects.json` of [`FULL_STATE`] records.
 const LIST: &str = "get configmaps,secrets,services,persistentvolumeclaims -n released --show-managed-fields -o json";
 
@@ -186,4 +189,59 @@ fn released_spans_and_a_backup_with_files_open_whole() -> anyhow::Result<()> {
     restore.env("TRIREME_BACKUP_PASSPHRASE", "throwaway");
     kubectl::run(restore, "")?.ok()?;
     check(&restored)
+}
+
+#[test]
+fn a_released_checkpoint_generation_specification_and_backup_series_continue() -> anyhow::Result<()> {
+    // A series of backups belongs to its path, and a machine of a control plane to its address.
+    let recorded = Path::new("/tmp/release-4");
+    isolate()?;
+    hide_directory(recorded.to_str().unwrap())?;
+    sh("ip link add eth0 up type veth peer name unplugged; ip link set unplugged up
+        ip address add 198.51.100.2/24 dev eth0; ip route add default via 198.51.100.1")?;
+    extract(STATE_WITH_CHECKPOINT, recorded)?;
+    let cluster = Cluster::new(Options::new("--no-metrics-server --no-console --set recorder.retention=876000h"))?;
+    std::os::unix::fs::symlink(recorded.join("state"), cluster.state())?;
+    let trireme = |arguments: &str| {
+        let mut command = Command::new(trireme_binary()?);
+        command.args(arguments.split(' ')).current_dir(recorded).env("KUBECONFIG", cluster.kubeconfig());
+        kubectl::run(command, "")
+    };
+    let generation = read_json(&recorded.join("state/generation.json"))?;
+    cluster.start()?;
+
+    let history = StateDir::existing(&cluster.state()).unwrap().history()?;
+    assert!(history.generation.supersedes(&Default::default()));
+    assert_eq!(serde_json::to_value(history)?, generation);
+    let specification = trireme("config view --state-dir state -o json")?.json()?;
+    assert_eq!(specification, read_json(&recorded.join("specification.json"))?);
+
+    let last_backup = || anyhow::Ok(status(&cluster.state())?.1["backup"]["last"].take());
+    let first = read_json(&recorded.join("status.json"))?["backup"]["last"].take();
+    assert_eq!(last_backup()?, first);
+    let file = first["location"].as_str().unwrap();
+    trireme(&format!("restore --verify-only {file}"))?.ok()?;
+    // Retention deletes only the files of its own series.
+    trireme("config set --state-dir state backup.keep=1 backup.volumes=true")?.ok()?;
+    poll::until("the next backup replaces the released one", LONG_TIMEOUT, || {
+        ensure!(last_backup()? != first && !Path::new(file).exists());
+        Ok(())
+    })?;
+    let template = r#"go-template={{index .data "rollout.json" | base64decode}}"#;
+    let rollout =
+        cluster.kubectl_with(&["get", "secret/trireme-specification", "-nkube-system", "-o", template], "")?;
+    let rollout = rollout.json()?;
+    let released = read_json(&recorded.join("rollout.json"))?;
+    assert!(rollout["revision"].as_u64() > released["revision"].as_u64(), "{rollout}");
+    assert_eq!(rollout["changes"]["set.kubelet.max-pods"], released["changes"]["set.kubelet.max-pods"]);
+
+    cluster.kubectl("get configmap/later -n released")?.ok()?;
+    trireme("test reset installed")?.ok()?;
+    let contents = |list: Value| {
+        json!(Vec::from_iter(tree::items(&list["items"]).map(|it| [&it["metadata"]["uid"], &it["data"]])))
+    };
+    let restored = cluster.kubectl("get configmap/settings secret/db -n released -o json")?.json()?;
+    assert_eq!(contents(restored), contents(read_json(&recorded.join("checkpoint.json"))?));
+    assert!(cluster.kubectl("get configmap/later -n released")?.stderr.contains("NotFound"));
+    Ok(())
 }

@@ -5,70 +5,12 @@ const _: () = { use trireme_agent::pid::{is_running, send}; };
 const _: () = { use trireme_agent::probe::{CHECK_TIMEOUT, check, connect_cri, connect_tls, send}; };
 const _: () = { use trireme_agent::systemd::{notify}; };
 
-use bytes::{Bytes};
-use http::{Request, Response};
-use nix::sys::signal::{Signal};
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug};
-use std::marker::{Unpin};
-use std::net::{SocketAddr};
 use std::ops::{FnOnce};
-use std::path::{Path, PathBuf};
-use std::time::{Duration};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream};
-use tokio_rustls::client::{TlsStream};
-use tonic::transport::{Channel};
-use trireme_agent::{Exit, ProcessStatus, Processes, Status};
-use trireme_cluster::{AgentSettings, Plan, Process, ReadinessCheck};
-use trireme_cluster::failover::{Server};
-use trireme_proto::runtime::v1::runtime_service_client::{RuntimeServiceClient};
+use trireme_agent::{Exit};
+use trireme_machine::process::{Processes};
 
 fn Exit_shape(it: &Exit) { match it { Exit::Terminated => {} Exit::Restart => {} Exit::Dismissed => {} _ => {} } }
 implements!(Exit: Clone + Copy + Debug + Eq + PartialEq + Send + Sync);
-const _: &str = trireme_agent::NAME;
-const _: Duration = trireme_agent::POLL_INTERVAL;
-fn ProcessStatus_shape(it: &ProcessStatus) { fields!(it, ProcessStatus { is_running: bool, restarts: u32, failure: Option<String> } ..); }
-implements!(ProcessStatus: Clone + Debug + Default + Eq + PartialEq + Send + Serialize + Sync + for<'de> Deserialize<'de>);
-implements!(Processes: Clone + Debug + Send + Sync);
-fn Processes_submit(a: &Processes, b: Plan) -> anyhow::Result<u32> { <Processes>::submit(a, b) }
-fn Processes_plan(a: &Processes) -> Option<Plan> { <Processes>::plan(a) }
-fn Processes_expected(a: &Processes) -> anyhow::Result<Vec<String>> { <Processes>::expected(a) }
-fn Processes_status(a: &Processes) -> Option<Status> { <Processes>::status(a) }
-fn Processes_dismiss_agent(a: &Processes) -> anyhow::Result<()> { <Processes>::dismiss_agent(a) }
-fn Processes_hold(a: &Processes, b: &str) -> anyhow::Result<()> { <Processes>::hold(a, b) }
-fn Processes_release(a: &Processes, b: &str) -> anyhow::Result<()> { <Processes>::release(a, b) }
-fn Processes_is_held(a: &Processes, b: &str) -> bool { <Processes>::is_held(a, b) }
-fn Processes_wake_agent(a: &Processes) -> anyhow::Result<()> { <Processes>::wake_agent(a) }
-fn Processes_known_servers(a: &Processes) -> BTreeMap<String, Server> { <Processes>::known_servers(a) }
-fn Processes_new(a: &Path) -> Processes { <Processes>::new(a) }
-fn Processes_directory(a: &Processes) -> PathBuf { <Processes>::directory(a) }
-fn Processes_log_dir(a: &Processes) -> PathBuf { <Processes>::log_dir(a) }
-fn Processes_log_file(a: &Processes, b: &str) -> PathBuf { <Processes>::log_file(a, b) }
-fn Processes_log_tail(a: &Processes, b: &str) -> String { <Processes>::log_tail(a, b) }
-fn Processes_start(a: &Processes, b: &Process) -> anyhow::Result<()> { <Processes>::start(a, b) }
-fn Processes_pid(a: &Processes, b: &str) -> Option<i32> { <Processes>::pid(a, b) }
-fn Processes_readiness(a: &Processes, b: &str) -> Option<ReadinessCheck> { <Processes>::readiness(a, b) }
-fn Processes_drift(a: &Processes, b: &Process) -> Option<&'static str> { <Processes>::drift(a, b) }
-fn Processes_names(a: &Processes) -> anyhow::Result<Vec<String>> { <Processes>::names(a) }
-fn Processes_running(a: &Processes) -> anyhow::Result<Vec<String>> { <Processes>::running(a) }
-fn Processes_former_roots(a: &Processes) -> anyhow::Result<BTreeSet<PathBuf>> { <Processes>::former_roots(a) }
-fn Processes_any_started_here(a: &Processes) -> anyhow::Result<bool> { <Processes>::any_started_here(a) }
-fn Processes_stop(a: &Processes, b: &[String]) -> anyhow::Result<()> { <Processes>::stop(a, b) }
-fn Processes_stop_orphans(a: &Processes) -> anyhow::Result<usize> { <Processes>::stop_orphans(a) }
-fn Status_shape(it: &Status) { fields!(it, Status { revision: u32, is_replacing: bool, processes: BTreeMap<String, ProcessStatus> } ..); }
-implements!(Status: Clone + Debug + Default + Eq + PartialEq + Send + Serialize + Sync + for<'de> Deserialize<'de>);
-fn check_addresses(a: &AgentSettings) -> anyhow::Result<Vec<String>> { trireme_agent::check_addresses(a) }
-fn capture() -> Vec<(String, String)> { trireme_agent::environment::capture() }
-fn is_running(a: i32) -> bool { trireme_agent::pid::is_running(a) }
-fn send(a: i32, b: Signal) -> anyhow::Result<()> { trireme_agent::pid::send(a, b) }
-const _: Duration = trireme_agent::probe::CHECK_TIMEOUT;
-async fn check(a: &ReadinessCheck) -> anyhow::Result<()> { trireme_agent::probe::check(a).await }
-fn connect_cri(a: &Path) -> RuntimeServiceClient<Channel> { trireme_agent::probe::connect_cri(a) }
-async fn connect_tls(a: SocketAddr, b: &Path) -> anyhow::Result<TlsStream<TcpStream>> { trireme_agent::probe::connect_tls(a, b).await }
-async fn send_(a: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, b: Request<Bytes>) -> anyhow::Result<Response<Bytes>> { trireme_agent::probe::send(a, b).await }
-fn release_addresses(a: &AgentSettings) -> anyhow::Result<()> { trireme_agent::release_addresses(a) }
-fn release_previous_addresses(a: &AgentSettings, b: &AgentSettings) -> anyhow::Result<()> { trireme_agent::release_previous_addresses(a, b) }
 fn run(a: &Processes, b: impl FnOnce() + Send) -> anyhow::Result<Exit> { trireme_agent::run(a, b) }
 fn notify(a: &str) { trireme_agent::systemd::notify(a) }

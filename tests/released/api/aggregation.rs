@@ -11,6 +11,7 @@ use serde_json::{Value};
 use std::fmt::{Debug};
 use std::future::{Future};
 use std::net::{SocketAddr};
+use tokio::sync::mpsc::{Receiver};
 use trireme_aggregation::{Access, AggregationArgs, ApiGroup, FrontProxy, Handler, Listener, Path, Registrar, Request, ResourceAccess, Response};
 use trireme_client::{Client};
 use trireme_machinery::status::{Status};
@@ -48,6 +49,8 @@ async fn Request_body<'i>(a: Request<'i>, b: usize) -> Result<Bytes, Status> { <
 fn ResourceAccess_shape<'a>(it: &ResourceAccess<'a>) { fields!(it, ResourceAccess { verb: &'a str, group: &'a str, version: &'a str, resource: &'a str, namespace: &'a str, name: &'a str }); }
 implements!(Response: From<EndpointResponse> + From<Status> + Send + Sync);
 fn Response_json(a: &impl Serialize) -> Result<Response, Status> { <Response>::json(a) }
+fn Response_stream(a: Receiver<Bytes>) -> Response { <Response>::stream(a) }
+fn Response_bytes(a: &'static str, b: Vec<u8>) -> Response { <Response>::bytes(a, b) }
 async fn authorize(a: &Client, b: &Caller, c: &Access<'_>) -> Result<(), Status> { trireme_aggregation::authorize(a, b, c).await }
 fn method_not_allowed() -> Status { trireme_aggregation::method_not_allowed() }
 fn query_param(a: &Parts, b: &str) -> Option<String> { trireme_aggregation::query_param(a, b) }

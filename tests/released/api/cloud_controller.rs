@@ -2,15 +2,6 @@
 const _: () = { use trireme_cloud_controller::{inventory, main}; };
 const _: () = { use trireme_cloud_controller::inventory::{Entry, deregister, register}; };
 
-use serde::{Deserialize, Serialize};
-use std::fmt::{Debug};
-use std::net::{Ipv4Addr};
-use std::path::{Path};
 use std::process::{ExitCode};
-use trireme_cloud_controller::inventory::{Entry};
 
-fn Entry_shape(it: &Entry) { fields!(it, Entry { address: Ipv4Addr, proxy_health_port: u16 }); }
-implements!(Entry: Clone + Copy + Debug + Eq + PartialEq + Send + Serialize + Sync + for<'de> Deserialize<'de>);
-fn deregister(a: &Path, b: &str) -> anyhow::Result<()> { trireme_cloud_controller::inventory::deregister(a, b) }
-fn register(a: &Path, b: &str, c: Entry) -> anyhow::Result<()> { trireme_cloud_controller::inventory::register(a, b, c) }
 fn main() -> ExitCode { trireme_cloud_controller::main() }

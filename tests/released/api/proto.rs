@@ -79,7 +79,13 @@ const _: () = { use trireme_proto::store::{v1}; };
 const _: () = { use trireme_proto::store::v1::{BusMessage, Cause, Fence, QUOTA_EXEMPT, QUOTA_METADATA, QUOTA_RESERVE, ReadIndexRequest, ReadIndexResponse, store_client, store_server}; };
 const _: () = { use trireme_proto::store::v1::store_client::{StoreClient}; };
 const _: () = { use trireme_proto::store::v1::store_server::{SERVICE_NAME, Store, StoreServer}; };
-const _: () = { use trireme_proto::trireme::{forward, multiplex, raft, spans, store}; };
+const _: () = { use trireme_proto::trireme::{agent, forward, multiplex, raft, spans, store}; };
+const _: () = { use trireme_proto::trireme::agent::{v1}; };
+const _: () = { use trireme_proto::trireme::agent::v1::{ArchivePart, ConfigureRequest, CreateNodeRequest, DeleteNodeRequest, Empty, Generation, InstallCaRequest, InstallKeysRequest, ListNodesResponse, LoadImageResponse, MachineState, OpenControlPlaneRequest, Progress, RemoveMachineRequest, RotateKeysRequest, agent_client, agent_server, machine_client, machine_server}; };
+const _: () = { use trireme_proto::trireme::agent::v1::agent_client::{AgentClient}; };
+const _: () = { use trireme_proto::trireme::agent::v1::agent_server::{Agent, AgentServer, SERVICE_NAME}; };
+const _: () = { use trireme_proto::trireme::agent::v1::machine_client::{MachineClient}; };
+const _: () = { use trireme_proto::trireme::agent::v1::machine_server::{Machine, MachineServer, SERVICE_NAME}; };
 const _: () = { use trireme_proto::trireme::forward::{v1}; };
 const _: () = { use trireme_proto::trireme::forward::v1::{Outcome, ProposeAllRequest, ProposeAllResponse, forward_client, forward_server}; };
 const _: () = { use trireme_proto::trireme::forward::v1::forward_client::{ForwardClient}; };
@@ -179,6 +185,11 @@ use trireme_proto::runtime::v1::security_profile::{ProfileType};
 use trireme_proto::store::v1::{BusMessage, Cause};
 use trireme_proto::store::v1::store_client::{StoreClient};
 use trireme_proto::store::v1::store_server::{Store, StoreServer};
+use trireme_proto::trireme::agent::v1::{ArchivePart, ConfigureRequest, CreateNodeRequest, DeleteNodeRequest, Generation, InstallCaRequest, InstallKeysRequest, ListNodesResponse, LoadImageResponse, MachineState, OpenControlPlaneRequest, RemoveMachineRequest, RotateKeysRequest};
+use trireme_proto::trireme::agent::v1::agent_client::{AgentClient};
+use trireme_proto::trireme::agent::v1::agent_server::{Agent, AgentServer};
+use trireme_proto::trireme::agent::v1::machine_client::{MachineClient};
+use trireme_proto::trireme::agent::v1::machine_server::{Machine, MachineServer};
 use trireme_proto::trireme::multiplex::v1::{Call};
 use trireme_proto::trireme::multiplex::v1::multiplex_client::{MultiplexClient};
 use trireme_proto::trireme::multiplex::v1::multiplex_server::{Multiplex, MultiplexServer};
@@ -756,6 +767,45 @@ struct StoreImpl<This>(This);
 #[async_trait::async_trait] impl<This> Store for StoreImpl<This> where Self: Send + Sync + 'static {
     async fn read_index(self: &Self, _: Request<trireme_proto::store::v1::ReadIndexRequest>) -> Result<Response<trireme_proto::store::v1::ReadIndexResponse>, Status> { loop {} }
 }
+fn ArchivePart_shape(it: &ArchivePart) { fields!(it, ArchivePart { data: Bytes } ..); }
+fn ConfigureRequest_shape(it: &ConfigureRequest) { fields!(it, ConfigureRequest { set: HashMap<String, String>, unset: Vec<String>, directory: String } ..); }
+fn CreateNodeRequest_shape(it: &CreateNodeRequest) { fields!(it, CreateNodeRequest { name: String, resources: HashMap<String, String> } ..); }
+fn DeleteNodeRequest_shape(it: &DeleteNodeRequest) { fields!(it, DeleteNodeRequest { name: String } ..); }
+fn Generation_shape(it: &Generation) { fields!(it, Generation { lineage: String, number: u64, id: u64, origin: String } ..); }
+fn InstallCaRequest_shape(it: &InstallCaRequest) { fields!(it, InstallCaRequest { bundle: String } ..); }
+fn InstallKeysRequest_shape(it: &InstallKeysRequest) { fields!(it, InstallKeysRequest { encrypted: Bytes } ..); }
+fn ListNodesResponse_shape(it: &ListNodesResponse) { fields!(it, ListNodesResponse { nodes: HashMap<String, bool> } ..); }
+fn LoadImageResponse_shape(it: &LoadImageResponse) { fields!(it, LoadImageResponse { nodes: Vec<String> } ..); }
+fn MachineState_shape(it: &MachineState) { fields!(it, MachineState { generation: Option<Generation>, api_address: String, load_balancer_pool: String, registry_version: u64 } ..); }
+fn OpenControlPlaneRequest_shape(it: &OpenControlPlaneRequest) { fields!(it, OpenControlPlaneRequest { address: String } ..); }
+fn Progress_shape_(it: &trireme_proto::trireme::agent::v1::Progress) { fields!(it, trireme_proto::trireme::agent::v1::Progress { text: String, is_result: bool } ..); }
+fn RemoveMachineRequest_shape(it: &RemoveMachineRequest) { fields!(it, RemoveMachineRequest { name: String, force: bool } ..); }
+fn RotateKeysRequest_shape(it: &RotateKeysRequest) { fields!(it, RotateKeysRequest { finish: bool, force: bool } ..); }
+const _: Option<&dyn Agent> = None;
+struct AgentImpl<This>(This);
+#[async_trait::async_trait] impl<This> Agent for AgentImpl<This> where Self: Send + Sync + 'static {
+    async fn exchange(self: &Self, _: Request<MachineState>) -> Result<Response<MachineState>, Status> { loop {} }
+}
+const _: &str = trireme_proto::trireme::agent::v1::agent_server::SERVICE_NAME;
+struct MachineImpl<This, TheConfigureStream, TheOpenControlPlaneStream, TheRemoveMachineStream, TheRotateKeysStream>(This, TheConfigureStream, TheOpenControlPlaneStream, TheRemoveMachineStream, TheRotateKeysStream);
+#[async_trait::async_trait] impl<This, TheConfigureStream, TheOpenControlPlaneStream, TheRemoveMachineStream, TheRotateKeysStream> Machine for MachineImpl<This, TheConfigureStream, TheOpenControlPlaneStream, TheRemoveMachineStream, TheRotateKeysStream> where TheConfigureStream: Stream<Item = Result<trireme_proto::trireme::agent::v1::Progress, Status>> + Send + 'static, TheOpenControlPlaneStream: Stream<Item = Result<trireme_proto::trireme::agent::v1::Progress, Status>> + Send + 'static, TheRemoveMachineStream: Stream<Item = Result<trireme_proto::trireme::agent::v1::Progress, Status>> + Send + 'static, TheRotateKeysStream: Stream<Item = Result<trireme_proto::trireme::agent::v1::Progress, Status>> + Send + 'static, Self: Send + Sync + 'static {
+    async fn ping(self: &Self, _: Request<trireme_proto::trireme::agent::v1::Empty>) -> Result<Response<trireme_proto::trireme::agent::v1::Empty>, Status> { loop {} }
+    type ConfigureStream = TheConfigureStream;
+    async fn configure(self: &Self, _: Request<ConfigureRequest>) -> Result<Response<Self::ConfigureStream>, Status> { loop {} }
+    type OpenControlPlaneStream = TheOpenControlPlaneStream;
+    async fn open_control_plane(self: &Self, _: Request<OpenControlPlaneRequest>) -> Result<Response<Self::OpenControlPlaneStream>, Status> { loop {} }
+    type RemoveMachineStream = TheRemoveMachineStream;
+    async fn remove_machine(self: &Self, _: Request<RemoveMachineRequest>) -> Result<Response<Self::RemoveMachineStream>, Status> { loop {} }
+    type RotateKeysStream = TheRotateKeysStream;
+    async fn rotate_keys(self: &Self, _: Request<RotateKeysRequest>) -> Result<Response<Self::RotateKeysStream>, Status> { loop {} }
+    async fn install_keys(self: &Self, _: Request<InstallKeysRequest>) -> Result<Response<trireme_proto::trireme::agent::v1::Empty>, Status> { loop {} }
+    async fn install_ca(self: &Self, _: Request<InstallCaRequest>) -> Result<Response<trireme_proto::trireme::agent::v1::Empty>, Status> { loop {} }
+    async fn load_image(self: &Self, _: Request<Streaming<ArchivePart>>) -> Result<Response<LoadImageResponse>, Status> { loop {} }
+    async fn list_nodes(self: &Self, _: Request<trireme_proto::trireme::agent::v1::Empty>) -> Result<Response<ListNodesResponse>, Status> { loop {} }
+    async fn create_node(self: &Self, _: Request<CreateNodeRequest>) -> Result<Response<trireme_proto::trireme::agent::v1::Empty>, Status> { loop {} }
+    async fn delete_node(self: &Self, _: Request<DeleteNodeRequest>) -> Result<Response<trireme_proto::trireme::agent::v1::Empty>, Status> { loop {} }
+}
+const _: &str = trireme_proto::trireme::agent::v1::machine_server::SERVICE_NAME;
 fn Call_shape(it: &Call) { fields!(it, Call { id: u64, timeout_micros: u64, traceparent: String, quota: String, request: Option<trireme_proto::trireme::multiplex::v1::call::Request> } ..); }
 const _: usize = trireme_proto::trireme::multiplex::v1::MAX_CALLS_IN_FLIGHT;
 fn Outcome_shape__(it: &trireme_proto::trireme::multiplex::v1::Outcome) { fields!(it, trireme_proto::trireme::multiplex::v1::Outcome { id: u64, code: i32, message: String, response: Option<trireme_proto::trireme::multiplex::v1::outcome::Response> } ..); }

@@ -36,6 +36,8 @@ pub(super) fn document(source: &Path) -> anyhow::Result<Vec<Value>> {
         rustdoc.env("CARGO_PKG_NAME", text(&package["name"]));
         rustdoc.envs(relocate(&package["manifest_path"])?.parent().map(|path| ("CARGO_MANIFEST_DIR", path)));
         let scripts = messages.iter().filter(|message| message["package_id"] == package["id"]);
+        let variables = scripts.clone().flat_map(|message| list(&message["env"]));
+        rustdoc.envs(variables.map(|pair| (text(&pair[0]), text(&pair[1]))));
         rustdoc.envs(scripts.filter_map(|message| Some(("OUT_DIR", message["out_dir"].as_str()?))));
         let nodes = list(&metadata["resolve"]["nodes"]).filter(|node| node["id"] == package["id"]);
         for dependency in nodes.flat_map(|node| list(&node["deps"])) {
