@@ -4,10 +4,10 @@ use std::{fs, io, os::unix::fs::PermissionsExt as _, path::Path};
 
 use anyhow::{Context as _, bail, ensure};
 
-use crate::state::{self, LocalCluster};
+use crate::state::{self, LocalCluster, gitignore};
 
 /// The files of a state directory.
-const STATE_FILES: [&str; 12] = [
+pub(super) const STATE_FILES: [&str; 12] = [
     "generation.json",
     "successor.json",
     "kubeconfig",
@@ -33,7 +33,9 @@ pub(crate) const WORLD_WRITABLE: u32 = 0o002;
 pub(crate) fn check_state_dir(root: &Path) -> anyhow::Result<bool> {
     let names = entries(root)?;
     let mode = fs::metadata(root).with_context(|| root.display().to_string())?.permissions().mode();
-    let is_reserved = |name: &str| name == "lock" || STATE_FILES.contains(&name) || STATE_DIRECTORIES.contains(&name);
+    let is_reserved = |name: &str| {
+        ["lock", gitignore::NAME].contains(&name) || STATE_FILES.contains(&name) || STATE_DIRECTORIES.contains(&name)
+    };
     let has_other_files = !names.iter().all(|name| is_reserved(name));
     let conflict = names.iter().find(|name| is_conflict(root, name));
     if !is_state_dir(root) {

@@ -25,6 +25,7 @@
 pub mod ca_hash;
 pub mod foreign;
 pub mod generation;
+mod gitignore;
 pub mod joined;
 pub mod keys;
 pub mod lock;
@@ -215,8 +216,13 @@ impl StateDir {
         Ok(Self { root: root.canonicalize().with_context(|| root.display().to_string())? })
     }
 
-    /// Keeps other users from reading the data, volumes, logs and images in a directory that is not private itself.
+    /// Keeps other users from reading the data, volumes, logs and images in a directory that is not private itself,
+    /// and Git from staging them.
     pub fn protect_contents(&self) -> anyhow::Result<()> {
+        // A cluster must also start on a full disk.
+        if let Err(error) = gitignore::update(&self.root) {
+            eprintln!("warning: failed to update {}: {error}", self.root.join(gitignore::NAME).display());
+        }
         let mode = fs::metadata(&self.root).with_context(|| self.root.display().to_string())?.permissions().mode();
         if mode & foreign::WORLD_WRITABLE != 0 {
             eprintln!("warning: other users can write to {}; restrict it with chmod 700", self.root.display());

@@ -116,6 +116,7 @@ impl<S: Seed> Backup<S> {
                 archive.rewind()?;
                 files::extract(archive, &state)?;
             }
+            state.protect_contents()?;
             settings::write(&state, self, store_members, is_copy)
         })
     }
