@@ -1,4 +1,4 @@
-//! Finds the commit that `trireme --version` reports.
+//! Finds the commit and the level of optimization that `trireme --version` reports.
 
 #[path = "build/commit.rs"]
 mod commit;
@@ -16,5 +16,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     let number = env::var("CARGO_PKG_VERSION")?;
     println!("cargo:rustc-env=TRIREME_BUILT_COMMIT={}", commit.unwrap_or_default());
     println!("cargo:rustc-env=TRIREME_VERSION_TEXT={number} ({})", commit.unwrap_or("unknown commit"));
+    println!("cargo:rustc-env=TRIREME_OPT_LEVEL={}", env::var("OPT_LEVEL")?);
     Ok(())
 }

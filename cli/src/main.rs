@@ -133,13 +133,14 @@ fn main() -> ExitCode {
     }
     trireme_service::list_flags_if_requested(<Cli as clap::CommandFactory>::command);
     let arguments = inspect::plugins::rewrite_arguments(std::env::args_os());
-    let matches = ui::arguments::expand_arguments(Cli::command()).get_matches_from(arguments);
+    let matches = ui::arguments::expand_arguments(Cli::command()).try_get_matches_from(arguments);
+    let matches = matches.unwrap_or_else(|error| version::exit(&error));
     let result = match Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command {
         Command::Up(options) => cluster::up::run(&options),
         Command::Status(options) => return terminal::own_exit_code(cluster::status::run(&options)),
         Command::Completions(options) => dev::completions::run(&options, &Cli::command()),
         Command::Relay(options) => cluster::relay::run(&options),
-        Command::Down(options) => cluster::down::run(&options, &matches),
+        Command::Down(options) => cluster::down::run(&options),
         Command::Config(command) => cluster::config::run(&command),
         Command::Kubeconfig(options) => cluster::kubeconfig::run(&options),
         Command::Token(command) => machines::tokens::run(&command),

@@ -8,6 +8,22 @@ use serde::Serialize;
 /// Such as `0.1.3 (0123456789ab)`. The build script composes it.
 pub(crate) const TEXT: &str = env!("TRIREME_VERSION_TEXT");
 
+/// Warns of a build that is quick to compile and slow to run.
+pub(crate) fn optimization_note() -> Option<&'static str> {
+    (env!("TRIREME_OPT_LEVEL") == "0").then_some(
+        "note: this build is not optimized, so it is several times slower; for the fast one, run `cargo xtask up` without \
+         --dev, or `docker compose up --build` without TRIREME_PROFILE",
+    )
+}
+
+/// Prints the help, the version or a usage error, and exits. Scripts parse the version, so the note goes to standard error.
+pub(crate) fn exit(error: &clap::Error) -> ! {
+    if let Some(note) = optimization_note().filter(|_| error.kind() == clap::error::ErrorKind::DisplayVersion) {
+        eprintln!("{note}");
+    }
+    error.exit()
+}
+
 /// The version, as `status` reports it.
 #[derive(Serialize)]
 pub(crate) struct Version {

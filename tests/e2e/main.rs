@@ -30,6 +30,7 @@ mod docs;
 mod drop_in;
 mod dual_stack;
 mod faults;
+mod first_run;
 mod helm_chart;
 mod high_availability;
 mod history;

@@ -1,4 +1,4 @@
-//! `down` and `console` in another directory than the one in which the cluster of `$KUBECONFIG` was started.
+//! Commands in another directory than the one in which the cluster of `$KUBECONFIG` was started.
 
 use std::{fs, path::Path, process::Command};
 
@@ -29,7 +29,17 @@ fn down_names_the_running_cluster_and_console_uses_it() -> anyhow::Result<()> {
         assert!(down.stderr.contains(&format!("trireme down --state-dir {state}")), "{down:?}");
         let link = trireme(kubeconfig, "console")?.ok()?;
         assert!(link.starts_with(&format!("http://127.0.0.1:{}/", cluster.port("console")?)), "{link}");
+        assert!(trireme(kubeconfig, "status")?.ok()?.contains(&state));
+        assert!(trireme(kubeconfig, "kubeconfig")?.ok()?.contains(&format!(":{}", cluster.port("apiserver")?)));
+        assert!(trireme(kubeconfig, "config view")?.ok()?.contains("nodes: 0"));
+        assert_eq!(trireme(kubeconfig, "status --state-dir .trireme")?.code, 3);
+        for irreversible in ["rotate-keys", "remove node-2", "recover --yes"] {
+            let refusal = trireme(kubeconfig, irreversible)?;
+            assert!(refusal.code == 1 && refusal.stderr.contains(&format!("--state-dir {state}")), "{refusal:?}");
+        }
     }
+
+    assert!(trireme(&merged, "backup file")?.ok()?.starts_with("backed up "));
 
     // The user has named another directory, or kubectl uses another cluster.
     let named = trireme(&merged, "down --state-dir .trireme")?;

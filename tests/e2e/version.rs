@@ -30,6 +30,11 @@ fn the_version_and_the_consoles_address_are_reported() -> anyhow::Result<()> {
         assert_eq!(stdout(Command::new(&binary).arg0(name).arg("--version"))?, format!("{name} {version}"));
     }
 
+    let note = String::from_utf8(Command::new(&binary).arg("--version").output()?.stderr)?;
+    let is_unoptimized = binary.ends_with("debug/trireme") && std::env::var_os("CARGO_PROFILE_DEV_OPT_LEVEL").is_none();
+    assert_eq!(note.contains("not optimized"), is_unoptimized, "{note}");
+    assert_eq!(cluster.start_only("store")?.contains("not optimized"), is_unoptimized);
+
     let console = report["processes"].as_array().unwrap().iter().find(|process| process["name"] == "console");
     let url = console.unwrap()["url"].as_str().unwrap();
     assert!(stdout(Command::new("curl").args(["-fsS", "--noproxy", "*", "-m", "30", url]))?.contains("<html"));

@@ -18,7 +18,7 @@ use trireme_lifecycle::backup::{
 use trireme_machine::state::STATE_DIR;
 
 use super::PassphraseOptions;
-use crate::ui::terminal;
+use crate::ui::{state_dir::StateDirArg, terminal};
 
 const PROGRESS_TEMPLATE: &str = "{bar:30} {bytes} of {total_bytes}, {eta} left";
 /// The longest delay before a failed scheduled backup is retried.
@@ -31,8 +31,8 @@ pub(crate) struct Options {
     #[arg(value_name = "TARGET", default_value = ".")]
     target: PathBuf,
     /// State directory of the cluster.
-    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
-    state_dir: PathBuf,
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR, value_hint = clap::ValueHint::DirPath)]
+    state_dir: StateDirArg,
     /// Client URLs of the store, for a cluster without a state directory.
     #[arg(long, value_name = "URLS", value_delimiter = ',', requires = "pki_dir", conflicts_with = "state_dir")]
     endpoints: Vec<String>,
@@ -62,12 +62,14 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
 
 /// Takes one backup, or runs the schedule until the process is stopped.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let backup = Backup { options, passphrase: options.passphrase.read()? };
+    let state_dir =
+        if options.pki_dir.is_some() { options.state_dir.path().to_owned() } else { options.state_dir.find()? };
+    let backup = Backup { options, state_dir, passphrase: options.passphrase.read()? };
     backup.passphrase.as_ref().map(Passphrase::for_encryption).transpose()?;
     let target = &options.target;
     let needs_directory = options.every.is_some() || options.keep.is_some();
     // Report a wrong path at once, rather than in a schedule's log.
-    locate(options)?;
+    backup.locate()?;
     eprintln!("{}", options.files.omissions());
     if target == Path::new("-") {
         ensure!(!needs_directory, "--every and --keep need a directory as the target");
@@ -93,19 +95,20 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
 }
 
-fn locate(options: &Options) -> anyhow::Result<Cluster> {
-    match &options.pki_dir {
-        Some(pki) => Ok(Cluster::at(options.endpoints.clone(), pki.clone())),
-        None => Cluster::locate(&options.state_dir),
-    }
-}
-
 struct Backup<'a> {
     options: &'a Options,
+    state_dir: PathBuf,
     passphrase: Option<Passphrase>,
 }
 
 impl Backup<'_> {
+    fn locate(&self) -> anyhow::Result<Cluster> {
+        match &self.options.pki_dir {
+            Some(pki) => Ok(Cluster::at(self.options.endpoints.clone(), pki.clone())),
+            None => Cluster::locate(&self.state_dir),
+        }
+    }
+
     fn save_to_stdout(&self) -> anyhow::Result<()> {
         ensure!(!io::stdout().is_terminal(), "standard output is a terminal; redirect it to a file");
         let revision = self.take(|request| request.write(&mut io::stdout().lock()))?;
@@ -130,10 +133,10 @@ impl Backup<'_> {
         let style = ProgressStyle::with_template(PROGRESS_TEMPLATE)?;
         let progress = ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear);
         write(Request {
-            cluster: locate(self.options)?,
+            cluster: self.locate()?,
             passphrase: self.passphrase.as_ref(),
             files: self.options.files,
-            scratch: &self.options.state_dir,
+            scratch: &self.state_dir,
             allow_stale: self.options.allow_stale,
             on_part: &|part, rest| {
                 progress.inc(part);

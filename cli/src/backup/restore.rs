@@ -11,7 +11,7 @@ use trireme_lifecycle::backup::restore;
 use trireme_machine::{shell, state::STATE_DIR};
 
 use super::{PassphraseOptions, read};
-use crate::ui::terminal;
+use crate::ui::{state_dir::StateDirArg, sudo, terminal};
 
 /// The command line.
 #[derive(clap::Args)]
@@ -19,8 +19,8 @@ pub(crate) struct Options {
     /// The backup, or `-` for standard input.
     file: PathBuf,
     /// State directory to create. It must be empty or absent.
-    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
-    state_dir: PathBuf,
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR, value_hint = clap::ValueHint::DirPath)]
+    state_dir: StateDirArg,
     /// Number of store members: 1, 3 or 5.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = spec::parse_store_members)]
     store_members: u8,
@@ -56,16 +56,18 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 }
 
 fn restore_state_directory(options: &Options) -> anyhow::Result<()> {
-    let dir = options.state_dir.as_path();
+    let dir = options.state_dir.path();
     restore::check_state_dir(dir)?;
     let backup = read(&options.file, &options.passphrase, Some(dir))?;
+    options.state_dir.prepare()?;
     for warning in backup.restore_state_dir(dir, options.store_members, options.copy)? {
         eprintln!("warning: {}", terminal::sanitize(&warning));
     }
     eprintln!("{}", backup.files().omissions());
     let nodes = backup.nodes().filter(|nodes| *nodes != 1).map(|nodes| format!(" --nodes {nodes}"));
     let flags = format!("--state-dir {}{}", shell::quoted(dir), nodes.unwrap_or_default());
-    terminal::line(format_args!("restored {backup}\nstart it with: trireme up {flags}"))
+    let sudo = sudo::prefix();
+    terminal::line(format_args!("restored {backup}\nstart it with: {sudo}trireme up {flags}"))
 }
 
 fn restore_directories(options: &Options, pki: &Path) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
 //! `trireme config`: prints the specification, or changes single fields of it.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
 use trireme_cluster::Setting;
@@ -8,7 +8,7 @@ use trireme_lifecycle::specification;
 use trireme_machine::state::{STATE_DIR, StateDir};
 use trireme_proto::trireme::agent::v1::ConfigureRequest;
 
-use crate::ui::{operation, output::Output, screen::Screen};
+use crate::ui::{operation, output::Output, screen::Screen, state_dir::StateDirArg};
 
 /// The subcommands.
 #[derive(clap::Subcommand)]
@@ -54,8 +54,8 @@ pub(crate) enum Format {
 #[derive(clap::Args)]
 pub(crate) struct Target {
     /// State directory of a machine of the control plane.
-    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
-    state_dir: PathBuf,
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR, value_hint = clap::ValueHint::DirPath)]
+    state_dir: StateDirArg,
 }
 
 pub(crate) fn run(command: &Command) -> anyhow::Result<()> {
@@ -80,8 +80,9 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<()> {
 
 impl Target {
     fn open(&self) -> anyhow::Result<StateDir> {
-        let no_cluster = || format!("there is no control plane in {}; use --state-dir", self.state_dir.display());
-        let state = StateDir::existing(&self.state_dir).with_context(no_cluster)?;
+        let directory = self.state_dir.find()?;
+        let no_cluster = || format!("there is no control plane in {}; use --state-dir", directory.display());
+        let state = StateDir::existing(&directory).with_context(no_cluster)?;
         state.cluster()?.with_context(no_cluster)?;
         ensure!(state.spec()?.is_some(), "this cluster was started by an earlier release; run `trireme up` first");
         Ok(state)

@@ -1,9 +1,6 @@
 //! `trireme down`: stops a cluster, one of its nodes, or some of its processes.
 
-use std::path::PathBuf;
-
 use anyhow::{Context as _, ensure};
-use clap::{ArgMatches, parser::ValueSource};
 use trireme_cluster::service_name;
 use trireme_lifecycle::nodes;
 use trireme_machine::{
@@ -14,14 +11,18 @@ use trireme_machine::{
     teardown,
 };
 
-use crate::ui::{kubeconfig, terminal};
+use crate::ui::{
+    kubeconfig,
+    state_dir::{self, StateDirArg},
+    terminal,
+};
 
 /// The command line.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// State directory of the cluster.
-    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
-    state_dir: PathBuf,
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR, value_hint = clap::ValueHint::DirPath)]
+    state_dir: StateDirArg,
     /// Remove only this node from the cluster, such as node-3. Its Node is deleted and its Pods move; its files are
     /// kept.
     #[arg(long, value_name = "NAME")]
@@ -34,10 +35,12 @@ pub(crate) struct Options {
     unless_restarting: bool,
 }
 
-/// Stops the cluster. Its data stays for the next `up`. `matches` is the whole command line.
-pub(crate) fn run(options: &Options, matches: &ArgMatches) -> anyhow::Result<()> {
-    let existing = StateDir::existing(&options.state_dir);
-    let no_cluster = || format!("there is no cluster in {}", options.state_dir.display());
+/// Stops the cluster. Its data stays for the next `up`.
+pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    let directory = options.state_dir.path();
+    state_dir::check_access(directory)?;
+    let existing = StateDir::existing(directory);
+    let no_cluster = || format!("there is no cluster in {}", directory.display());
     let _lock = match &existing {
         _ if options.unless_restarting && (existing.is_none() || systemd::will_restart()) => return Ok(()),
         // Unless another agent or command is in charge, or the agent has stopped everything.
@@ -59,9 +62,9 @@ pub(crate) fn run(options: &Options, matches: &ArgMatches) -> anyhow::Result<()>
     if !options.only.is_empty() {
         return stop_only(&existing.with_context(no_cluster)?, &options.only);
     }
-    let note = if existing.is_some() { "" } else { " (no such directory)" };
     // The processes of a deleted directory may still be running.
-    let state = existing.map_or_else(|| StateDir::deleted(&options.state_dir), Ok)?;
+    let state = existing.map_or_else(|| options.state_dir.deleted(), Ok)?;
+    let note = if state.root().is_dir() { "" } else { " (no such directory)" };
     let root = terminal::sanitize(&state.root().display().to_string());
     let stopped = teardown::stop(&state)?;
     terminal::line(match stopped {
@@ -72,8 +75,7 @@ pub(crate) fn run(options: &Options, matches: &ArgMatches) -> anyhow::Result<()>
     if stopped > 0 {
         return Ok(());
     }
-    let source = matches.subcommand().and_then(|(_, matches)| matches.value_source("state_dir"));
-    let is_intended = source == Some(ValueSource::CommandLine) || state.is_joined_node() || state.cluster()?.is_some();
+    let is_intended = !options.state_dir.is_default() || state.is_joined_node() || state.cluster()?.is_some();
     report_current_cluster(is_intended)
 }
 

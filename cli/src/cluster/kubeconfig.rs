@@ -12,6 +12,7 @@ use trireme_machinery::codec::yaml;
 
 use crate::ui::{
     kubeconfig::{entries::Entries, file, kubectl_files},
+    state_dir::{self, StateDirArg},
     terminal,
 };
 
@@ -19,8 +20,8 @@ use crate::ui::{
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// State directory of the cluster.
-    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
-    state_dir: PathBuf,
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR, value_hint = clap::ValueHint::DirPath)]
+    state_dir: StateDirArg,
     /// Add the cluster to $KUBECONFIG or ~/.kube/config, and make it the current context.
     #[arg(long)]
     merge: bool,
@@ -38,10 +39,12 @@ fn parse_server(text: &str) -> Result<String, &'static str> {
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let Options { state_dir, name, .. } = options;
-    let absent = || format!("no cluster in {}; create one with `trireme up`, or pass --state-dir", state_dir.display());
-    let state = StateDir::existing(state_dir).with_context(absent)?;
-    let source = file::read(&state.kubeconfig())?.with_context(absent)?;
+    let name = &options.name;
+    let directory = options.state_dir.or_current();
+    let absent = || format!("no cluster in {}; create one with `trireme up`, or pass --state-dir", directory.display());
+    let state = StateDir::existing(&directory).with_context(absent)?;
+    let source = file::read(&state.kubeconfig()).or_else(|error| state_dir::check_access(&directory).and(Err(error)));
+    let source = source?.with_context(absent)?;
     let entries = Entries::new(&source, name, options.server.as_deref(), state.root())?;
     if !options.merge {
         return terminal::line(yaml::write(&entries.document()).trim_end());

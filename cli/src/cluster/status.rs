@@ -1,19 +1,19 @@
 //! `trireme status`: prints whether a cluster is healthy.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::process::ExitCode;
 
 use trireme_machine::state::{STATE_DIR, StateDir};
 
 use super::report::{ClusterStatus, inspect, render};
-use crate::ui::terminal;
+use crate::ui::{state_dir::StateDirArg, terminal};
 
 /// The command line.
 #[derive(clap::Args)]
 #[command(after_help = "Exit status: 0 if the cluster is healthy, 1 if it is degraded, 3 if it is stopped or absent.")]
 pub(crate) struct Options {
     /// State directory of the cluster.
-    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
-    state_dir: PathBuf,
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR, value_hint = clap::ValueHint::DirPath)]
+    state_dir: StateDirArg,
     /// Output format.
     #[arg(short, long, value_enum, default_value = "text")]
     output: Format,
@@ -27,7 +27,7 @@ enum Format {
 
 /// Prints the report. Takes no lock, so it also works while `up` is running.
 pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let state = StateDir::existing(&options.state_dir).map_or_else(|| StateDir::deleted(&options.state_dir), Ok)?;
+    let state = StateDir::existing(&options.state_dir.find()?).map_or_else(|| options.state_dir.deleted(), Ok)?;
     let report = trireme_machine::runtime()?.block_on(inspect(&state))?;
     terminal::line(match options.output {
         Format::Text => terminal::sanitize(&render(&report)),

@@ -22,10 +22,16 @@ use trireme_machine::{
     tilde,
 };
 
-use crate::up::{
-    self, Launch,
-    addons::Addons,
-    examples::{self, Examples},
+use crate::{
+    ui::{
+        state_dir::{self, StateDirArg},
+        sudo,
+    },
+    up::{
+        self, Launch,
+        addons::Addons,
+        examples::{self, Examples},
+    },
 };
 
 /// The options that are fields of the specification.
@@ -61,8 +67,8 @@ const SPEC_OPTIONS: &[&str] = &[
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Directory for the cluster's data, certificates and logs.
-    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
-    state_dir: PathBuf,
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR, value_hint = clap::ValueHint::DirPath)]
+    state_dir: StateDirArg,
     /// Read the cluster's specification from this YAML or JSON file, instead of the options that it covers.
     #[arg(long, value_name = "FILE", conflicts_with_all = SPEC_OPTIONS)]
     config: Option<PathBuf>,
@@ -158,11 +164,12 @@ fn component_names() -> PossibleValuesParser {
 
 /// Brings a cluster up.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    state_dir::check_access(options.state_dir.path())?;
     let result = match options.foreground {
-        true => up::serve(&options.state_dir, prepare(options)),
+        true => up::serve(options.state_dir.path(), prepare(options)),
         false => prepare(options).and_then(|launch| launch.run()),
     };
-    result.map_err(|error| match still_running_hint(&options.state_dir) {
+    result.map_err(|error| match still_running_hint(options.state_dir.path()) {
         Some(hint) => anyhow!("{error:#}\n{hint}"),
         None => error,
     })
@@ -171,7 +178,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 /// Everything before the processes start. Invalid options leave no state directory behind.
 fn prepare(options: &Options) -> anyhow::Result<Launch> {
     let started = Instant::now();
-    let existing = StateDir::existing(&options.state_dir);
+    let existing = StateDir::existing(options.state_dir.path());
     existing.as_ref().map_or(Ok(()), converge::check_directory)?;
     let database = options.database_url.as_deref().map(Backend::parse).transpose()?;
     let stored = existing.as_ref().map(StateDir::cluster).transpose()?.flatten();
@@ -186,7 +193,8 @@ fn prepare(options: &Options) -> anyhow::Result<Launch> {
     let examples = options.load_examples(&target, stored.as_ref())?;
     let addons = Addons::load(&target, stored.as_ref())?;
 
-    let state = StateDir::open(&options.state_dir)?;
+    options.state_dir.prepare()?;
+    let state = StateDir::open(options.state_dir.path())?;
     let lock = early_lock.map_or_else(|| lock::acquire(state.root()), Ok)?;
     let screen = up::announce(&state);
     let progress = screen.progress();
@@ -195,6 +203,7 @@ fn prepare(options: &Options) -> anyhow::Result<Launch> {
     }
     let previous = state.spec()?.unwrap_or_default();
     let mut startup = target.prepare(&state, &progress, |cluster| addons.check(&state, cluster))?;
+    state_dir::hand_over(&state)?;
     if is_complete {
         kept.save(&state)?;
     }
@@ -211,7 +220,11 @@ fn still_running_hint(directory: &Path) -> Option<String> {
     let state = StateDir::existing(directory).filter(|state| !state.is_joined_node())?;
     let count = state.processes().running().ok().map(|running| running.len()).filter(|count| *count > 0)?;
     let (subject, pronoun) = if count == 1 { ("process is", "it") } else { ("processes are", "them") };
-    Some(format!("{count} {subject} still running; stop {pronoun} with `trireme down{}`", state_dir_flag(&state)))
+    Some(format!(
+        "{count} {subject} still running; stop {pronoun} with `{}trireme down{}`",
+        sudo::prefix(),
+        state_dir_flag(&state)
+    ))
 }
 
 impl Options {

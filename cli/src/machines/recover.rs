@@ -1,6 +1,6 @@
 //! `trireme recover`: makes this machine the whole control plane, after most of the others were lost.
 
-use std::{net::Ipv4Addr, path::PathBuf};
+use std::net::Ipv4Addr;
 
 use anyhow::Context as _;
 use serde_json::json;
@@ -12,15 +12,15 @@ use trireme_machine::state::{STATE_DIR, StateDir};
 use trireme_network::overlay::GATEWAY_LABEL;
 use trireme_store::backup::Seed;
 
-use crate::ui::{screen::Screen, terminal};
+use crate::ui::{screen::Screen, state_dir::StateDirArg, terminal};
 
 /// The command line.
 #[derive(clap::Args)]
 #[command(after_help = CONSEQUENCES)]
 pub(crate) struct Options {
     /// State directory of this machine of the control plane.
-    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
-    state_dir: PathBuf,
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR, value_hint = clap::ValueHint::DirPath)]
+    state_dir: StateDirArg,
     /// This machine's address [default: the previous one if it still has that, else that of its default route].
     #[arg(long, value_name = "IP")]
     address: Option<Ipv4Addr>,
@@ -30,8 +30,9 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let no_member = || format!("{} is not part of a control plane with several machines", options.state_dir.display());
-    let state = StateDir::existing(&options.state_dir).with_context(no_member)?;
+    let directory = options.state_dir.exact()?;
+    let no_member = || format!("{} is not part of a control plane with several machines", directory.display());
+    let state = StateDir::existing(directory).with_context(no_member)?;
     let write_seed: WriteSeed = |snapshot, bump, directory| Ok(Seed::read(snapshot, bump)?.write(directory)?);
     let cluster = recover::run(&state, options.address, options.yes, write_seed, &Screen::spinner().progress())?;
     let name = cluster.node_name(1);

@@ -1,12 +1,10 @@
 //! `trireme remove`: takes another machine out of the cluster.
 
-use std::path::PathBuf;
-
 use anyhow::Context as _;
 use trireme_machine::state::{STATE_DIR, StateDir};
 use trireme_proto::trireme::agent::v1::RemoveMachineRequest;
 
-use crate::ui::operation;
+use crate::ui::{operation, state_dir::StateDirArg};
 
 /// The command line.
 #[derive(clap::Args)]
@@ -17,13 +15,14 @@ pub(crate) struct Options {
     #[arg(long)]
     force: bool,
     /// State directory of this machine of the control plane.
-    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
-    state_dir: PathBuf,
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR, value_hint = clap::ValueHint::DirPath)]
+    state_dir: StateDirArg,
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let no_cluster = || format!("there is no control plane in {}; use --state-dir", options.state_dir.display());
-    let state = StateDir::existing(&options.state_dir).with_context(no_cluster)?;
+    let directory = options.state_dir.exact()?;
+    let no_cluster = || format!("there is no control plane in {}; use --state-dir", directory.display());
+    let state = StateDir::existing(directory).with_context(no_cluster)?;
     state.cluster()?.with_context(no_cluster)?;
     let mut request = RemoveMachineRequest::default();
     request.name.clone_from(&options.name);

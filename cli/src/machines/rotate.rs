@@ -1,12 +1,10 @@
 //! `trireme rotate-keys`: replaces the cluster's keys while it runs.
 
-use std::path::PathBuf;
-
 use anyhow::Context as _;
 use trireme_machine::state::{STATE_DIR, StateDir};
 use trireme_proto::trireme::agent::v1::RotateKeysRequest;
 
-use crate::ui::operation;
+use crate::ui::{operation, state_dir::StateDirArg};
 
 /// The command line.
 #[derive(clap::Args)]
@@ -16,8 +14,8 @@ use crate::ui::operation;
 )]
 pub(crate) struct Options {
     /// State directory of this machine of the control plane.
-    #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
-    state_dir: PathBuf,
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR, value_hint = clap::ValueHint::DirPath)]
+    state_dir: StateDirArg,
     /// Stop accepting the old keys.
     #[arg(long)]
     finish: bool,
@@ -27,8 +25,9 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let no_cluster = || format!("there is no control plane in {}; use --state-dir", options.state_dir.display());
-    let state = StateDir::existing(&options.state_dir).with_context(no_cluster)?;
+    let directory = options.state_dir.exact()?;
+    let no_cluster = || format!("there is no control plane in {}; use --state-dir", directory.display());
+    let state = StateDir::existing(directory).with_context(no_cluster)?;
     state.cluster()?.with_context(no_cluster)?;
     let mut request = RotateKeysRequest::default();
     request.finish = options.finish;

@@ -30,6 +30,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
+    use crate::ui::state_dir::StateDirArg;
 
     #[test]
     fn durations_may_have_days_and_weeks() {
@@ -57,7 +58,11 @@ mod tests {
             while let Some((_, subcommand)) = matches.subcommand() {
                 matches = subcommand;
             }
-            assert_eq!(matches.get_one::<PathBuf>(id), Some(&home.join("x")), "{line}");
+            let path = match id {
+                "state_dir" => matches.get_one::<StateDirArg>(id).map(StateDirArg::path),
+                _ => matches.get_one::<PathBuf>(id).map(PathBuf::as_path),
+            };
+            assert_eq!(path, Some(&*home.join("x")), "{line}");
         }
     }
 }

@@ -5,5 +5,6 @@ pub(crate) mod kubeconfig;
 pub(crate) mod operation;
 pub(crate) mod output;
 pub(crate) mod screen;
+pub(crate) mod state_dir;
 pub(crate) mod sudo;
 pub(crate) mod terminal;

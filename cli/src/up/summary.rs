@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use anyhow::Context as _;
 use trireme_cluster::ReadinessCheck;
 use trireme_lifecycle::converge::Startup;
 use trireme_machine::{
-    binaries,
     host::network_owner,
     shell::{self, state_dir_flag},
     state::StateDir,
 };
 
-use crate::ui::terminal;
+use crate::{
+    ui::{sudo, terminal},
+    version,
+};
 
 /// Prints the processes and the commands to try next.
 pub(super) fn print(startup: &Startup, elapsed: Duration) -> anyhow::Result<()> {
@@ -36,24 +37,37 @@ pub(super) fn print(startup: &Startup, elapsed: Duration) -> anyhow::Result<()> 
         lines.push(format!("The API server is at {server}."));
     }
     lines.extend((!network_summary.is_empty()).then_some(network_summary));
-    let binary = std::env::current_exe().context("failed to locate the trireme binary")?;
-    let on_path = binaries::find("trireme").and_then(|found| found.canonicalize().ok()).as_ref() == Some(&binary);
-    let trireme = if on_path { "trireme".to_owned() } else { shell::quoted(&binary) };
+    lines.extend(next_steps(state)?);
+    if let Some(ReadinessCheck::Socket(path)) = processes.iter().find(|p| p.name == "containerd-1").map(|p| &p.ready) {
+        let socket = shell::quoted(path);
+        lines.push("\nTo inspect node-1's containers:".to_owned());
+        lines.push(format!("  {}ctr --address {socket} -n k8s.io tasks ls", sudo::prefix()));
+    }
+    terminal::line(terminal::sanitize(&lines.join("\n")))?;
+    if let Some(note) = version::optimization_note() {
+        eprintln!("\n{note}");
+    }
+    Ok(())
+}
+
+/// Commands that work for the person who typed this one, also if that was with sudo.
+fn next_steps(state: &StateDir) -> anyhow::Result<[String; 7]> {
+    let trireme = sudo::binary_name()?;
     let flag = state_dir_flag(state);
-    lines.extend([
+    let sudo = sudo::prefix();
+    let is_readable = sudo::invoking_user().is_none() || sudo::is_owner(&state.kubeconfig());
+    Ok([
         "\nNext steps:".to_owned(),
-        format!("  export KUBECONFIG={}", shell::quoted(&state.kubeconfig())),
+        match is_readable {
+            true => format!("  export KUBECONFIG={}", shell::quoted(&state.kubeconfig())),
+            false => format!("  sudo --preserve-env=KUBECONFIG {trireme} kubeconfig --merge{flag}"),
+        },
         "  kubectl get nodes,pods -A".to_owned(),
         format!("  {trireme} console{flag}"),
-        format!("  {trireme} why KIND/NAME"),
-        format!("  {trireme} status{flag}"),
-        format!("  {trireme} down{flag}"),
-    ]);
-    if let Some(ReadinessCheck::Socket(path)) = processes.iter().find(|p| p.name == "containerd-1").map(|p| &p.ready) {
-        lines.push("\nTo inspect node-1's containers:".to_owned());
-        lines.push(format!("  export CONTAINERD_ADDRESS={}\n  ctr -n k8s.io tasks ls", shell::quoted(path)));
-    }
-    terminal::line(terminal::sanitize(&lines.join("\n")))
+        format!("  {trireme} why"),
+        format!("  {sudo}{trireme} status{flag}"),
+        format!("  {sudo}{trireme} down{flag}"),
+    ])
 }
 
 /// The address of a process that serves a browser. Tables show it instead of the health endpoint.

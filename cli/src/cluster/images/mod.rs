@@ -15,14 +15,15 @@ use trireme_machine::{
     tilde,
 };
 
-use crate::ui::terminal;
+use crate::ui::{kubeconfig, state_dir, terminal};
 
 /// The subcommands of `trireme image`.
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
     /// Loads local images onto every node.
     ///
-    /// The target is the cluster running in ./.trireme, or else the Docker Compose cluster.
+    /// The target is the cluster running in ./.trireme, or else the Docker Compose cluster, or else that of kubectl's
+    /// current context.
     Load(Load),
     /// Writes the built-in pause and echo images to a directory as OCI archives.
     Export {
@@ -99,15 +100,20 @@ impl Target {
             (.., Some(directory)) => Ok(Self::Pool(directory.clone())),
             _ => Self::local(Path::new(".trireme")).or_else(|local_error| {
                 let project = std::env::var("COMPOSE_PROJECT_NAME").unwrap_or_else(|_| "trireme".to_owned());
-                let container = docker::node_container(&project);
-                container
-                    .map(Self::Compose)
-                    .map_err(|compose_error| anyhow::anyhow!("no cluster found: {local_error:#}; {compose_error:#}"))
+                match (docker::node_container(&project), kubeconfig::running_cluster()) {
+                    (Ok(container), _) => Ok(Self::Compose(container)),
+                    (Err(_), Some(current)) => {
+                        state_dir::check_current_access(current.root())?;
+                        Self::local(current.root())
+                    }
+                    (Err(compose_error), None) => anyhow::bail!("no cluster found: {local_error:#}; {compose_error:#}"),
+                }
             }),
         }
     }
 
     fn local(directory: &Path) -> anyhow::Result<Self> {
+        state_dir::check_access(directory)?;
         let state = StateDir::existing(directory);
         let state = state.with_context(|| format!("no node is running in {}", directory.display()))?;
         local::running_nodes(&state).map(|_| Self::Local(state))

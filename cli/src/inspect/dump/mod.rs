@@ -26,7 +26,10 @@ use trireme_machine::state::{STATE_DIR, StateDir};
 
 use self::{archive::Archive, objects::Objects};
 use super::{diagnosis_text, redact::Secrets};
-use crate::{cluster::report, ui::terminal};
+use crate::{
+    cluster::report,
+    ui::{kubeconfig, terminal},
+};
 
 /// The limit of requests in flight, for each source.
 const CONCURRENCY: usize = 8;
@@ -72,6 +75,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     if let Some(state) = state.as_ref().filter(|_| !is_elsewhere) {
         access.kubeconfig = Some(state.kubeconfig());
     }
+    // The context's own user and namespace still apply.
+    let state = state.or_else(|| kubeconfig::current_cluster().filter(|_| !is_elsewhere));
     archive::create(&options.directory)?;
     console::set_colors_enabled(false);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

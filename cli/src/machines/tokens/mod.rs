@@ -27,7 +27,7 @@ use trireme_proto::trireme::agent::v1::OpenControlPlaneRequest;
 
 use self::prepare::Overrides;
 use super::token::{self, Token};
-use crate::ui::{operation, terminal};
+use crate::ui::{kubeconfig, operation, state_dir, terminal};
 
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
@@ -121,6 +121,8 @@ impl Target {
                 kubeconfig.clone().or_else(|| std::env::split_paths(&std::env::var_os("KUBECONFIG")?).next())?;
             cluster_state(first.canonicalize().ok()?.parent()?).filter(|state| matches!(state.cluster(), Ok(Some(_))))
         });
+        let is_current = self.kubeconfig.is_none() && self.context.is_none();
+        let local = local.or_else(|| cluster_state(kubeconfig::current_cluster()?.root()).filter(|_| is_current));
         let mut access = ConnectionFlags::default();
         (access.kubeconfig, access.context) = (kubeconfig, self.context.clone());
         Ok((Api::open(&access).await.map_err(|outcome| anyhow!("{outcome}"))?, local))
@@ -129,6 +131,7 @@ impl Target {
 
 async fn create(options: &Create) -> anyhow::Result<()> {
     let (api, local) = options.target.open().await?;
+    local.as_ref().map_or(Ok(()), |state| state_dir::check_access(state.root()))?;
     // Nodes that have joined follow the gateway's address, so it changes only on request.
     let previous = local.as_ref().and_then(|state| std::fs::read_to_string(state.join_address_file()).ok());
     let member = local.as_ref().map(StateDir::cluster).transpose()?.flatten().and_then(|cluster| cluster.member);

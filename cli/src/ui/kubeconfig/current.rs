@@ -8,12 +8,12 @@ use trireme_machinery::tree::items;
 
 use super::{entries, file, kubectl_files};
 
-/// The state directory of the current context's cluster, if that cluster is running on this machine. Files that cannot
-/// be read are skipped, since the callers also work without a kubeconfig.
-pub(crate) fn running_cluster() -> Option<StateDir> {
+/// The state directory of the current context's cluster, if that cluster is on this machine. Files that cannot be
+/// read are skipped, since the callers also work without a kubeconfig.
+pub(crate) fn current_cluster() -> Option<StateDir> {
     let files = kubectl_files().ok()?;
     let documents = Vec::from_iter(files.iter().filter_map(|path| Some((path.as_path(), file::read(path).ok()??))));
-    let (path, cluster) = current_cluster(&documents)?;
+    let (path, cluster) = current_entry(&documents)?;
     let state = match entries::state_dir(cluster) {
         Some(directory) => StateDir::existing(directory)?,
         None => {
@@ -21,11 +21,17 @@ pub(crate) fn running_cluster() -> Option<StateDir> {
             StateDir::existing(path.parent()?).filter(|state| state.kubeconfig() == path)?
         }
     };
-    state.processes().running().is_ok_and(|running| !running.is_empty()).then_some(state)
+    // Any directory may have a file named `kubeconfig`. One that cannot be read is most likely root's cluster.
+    (!matches!(state.cluster(), Ok(None))).then_some(state)
+}
+
+/// Like [`current_cluster`], unless that cluster is known to be stopped.
+pub(crate) fn running_cluster() -> Option<StateDir> {
+    current_cluster().filter(|state| !state.processes().running().is_ok_and(|running| running.is_empty()))
 }
 
 /// The current context's cluster, and the file that defines it. As in kubectl, the first file with a value wins.
-fn current_cluster<'a>(documents: &'a [(&'a Path, Value)]) -> Option<(&'a Path, &'a Value)> {
+fn current_entry<'a>(documents: &'a [(&'a Path, Value)]) -> Option<(&'a Path, &'a Value)> {
     let find = |kind: &str, name: &Value| {
         documents.iter().find_map(|(path, document)| {
             let entry = items(&document[format!("{kind}s")]).find(|entry| entry["name"] == *name)?;

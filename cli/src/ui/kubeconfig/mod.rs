@@ -9,7 +9,7 @@ use std::{env, path::PathBuf};
 
 use anyhow::{Context as _, ensure};
 
-pub(crate) use self::current::running_cluster;
+pub(crate) use self::current::{current_cluster, running_cluster};
 use super::sudo;
 
 /// The files that the invoking user's kubectl reads. There is at least one.

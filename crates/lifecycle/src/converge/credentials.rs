@@ -1,8 +1,13 @@
 //! The administrator's kubeconfig, and the files with which an API server sends its audit events to the recorder.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt as _, lchown},
+    path::Path,
+};
 
 use anyhow::Context as _;
+use nix::unistd::Uid;
 use trireme_pki::{CaName, Credentials, Identity, Kubeconfig, Pair, Pki};
 
 const AUDIT_POLICY: &str = include_str!("audit-policy.yaml");
@@ -35,4 +40,12 @@ pub fn admin_kubeconfig(pki: &Pki, server: &str) -> anyhow::Result<Kubeconfig> {
         user: "admin".to_owned(),
         credentials: Credentials::Token(pki.admin_token()?),
     })
+}
+
+/// Replaces the administrator's kubeconfig. It keeps its owner, who may be the user who started the cluster with sudo.
+pub(super) fn write_admin_kubeconfig(pki: &Pki, server: &str, path: &Path) -> anyhow::Result<()> {
+    let previous = path.symlink_metadata().ok().filter(|_| Uid::effective().is_root());
+    admin_kubeconfig(pki, server)?.write(path)?;
+    let Some(previous) = previous else { return Ok(()) };
+    lchown(path, Some(previous.uid()), Some(previous.gid())).with_context(|| path.display().to_string())
 }

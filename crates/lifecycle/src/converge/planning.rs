@@ -63,7 +63,7 @@ impl Planned {
         plan.issued().try_for_each(|identity| pki.issue(identity).map(drop))?;
         planning::write_files(&plan)?;
         let server = format!("https://127.0.0.1:{}", ports.get("apiserver")?);
-        credentials::admin_kubeconfig(&pki, &server)?.write(&state.kubeconfig())?;
+        credentials::write_admin_kubeconfig(&pki, &server, &state.kubeconfig())?;
         if plan.has("apiserver") && machine.runs("recorder") {
             credentials::configure_audit(&pki, &state.pki_dir(), "127.0.0.1", ports.get("recorder")?)?;
         }
