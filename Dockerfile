@@ -33,13 +33,20 @@ ARG CARGO_BUILD_JOBS=default
 ARG NPM_CONFIG_REGISTRY
 # The commit that `trireme --version` reports. The build context has no .git.
 ARG TRIREME_COMMIT
+# `release`, or `dev` for a build that compiles faster and runs slower.
+ARG TRIREME_PROFILE=release
 # Cargo detects changes by modification time, and a changed file from another clone can be older than the cache.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    find . -path ./target -prune -o -type f -exec touch {} + \
+    case "$TRIREME_PROFILE" in \
+        release) output=release ;; \
+        dev) output=debug ;; \
+        *) echo "TRIREME_PROFILE must be release or dev" >&2; exit 1 ;; \
+    esac \
+    && find . -path ./target -prune -o -type f -exec touch {} + \
     && jobs=$(sh xtask/src/build-jobs.sh "$(nproc)") \
-    && TRIREME_REQUIRE_CONSOLE=1 cargo build --release --locked --jobs "$jobs" --package trireme-cli --bin trireme \
-    && install -D target/release/trireme /programs/bin/trireme
+    && TRIREME_REQUIRE_CONSOLE=1 cargo build --profile "$TRIREME_PROFILE" --locked --jobs "$jobs" --package trireme-cli --bin trireme \
+    && install -D "target/$output/trireme" /programs/bin/trireme
 
 FROM scratch AS prebuilt
 COPY . /programs/

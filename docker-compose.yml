@@ -22,6 +22,7 @@ x-build-args: &build-args
   CARGO_BUILD_JOBS: ${CARGO_BUILD_JOBS:-default}
   NPM_CONFIG_REGISTRY: ${NPM_CONFIG_REGISTRY:-}
   TRIREME_COMMIT: ${TRIREME_COMMIT:-}
+  TRIREME_PROFILE: ${TRIREME_PROFILE:-release}
 
 x-health: &health
   interval: 5s

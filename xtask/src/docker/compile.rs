@@ -24,6 +24,9 @@ pub(crate) struct Options {
     /// Report this many CPUs to the build.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     cpus: Option<u16>,
+    /// Build without optimization.
+    #[arg(long)]
+    dev: bool,
 }
 
 impl Options {
@@ -43,6 +46,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     build_toolchain_image(&engine, options, "rust", &output(command("rustc").arg("--print=sysroot"))?)?;
     let mut build = images::build_command(&docker, "Dockerfile", "node", IMAGE);
     build.args(["--progress=plain", &format!("--build-arg=TRIREME_COMMIT={COMMIT}")]);
+    build.args(options.dev.then_some("--build-arg=TRIREME_PROFILE=dev"));
     execute(build.arg(paths::root()))?;
 
     let script =
