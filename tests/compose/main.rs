@@ -16,6 +16,7 @@ mod faults;
 mod images;
 mod jaeger;
 mod load_balancer;
+mod main_use;
 mod migrations;
 mod one_container;
 mod postgres;

@@ -39,7 +39,7 @@ fn workers_and_nodes_scale() -> anyhow::Result<()> {
 }
 
 /// Waits until `count` workers hold all shards between them, each at least half of an even share.
-fn wait_for_balance(stack: &Stack, count: usize) -> anyhow::Result<()> {
+pub(crate) fn wait_for_balance(stack: &Stack, count: usize) -> anyhow::Result<()> {
     let containers = stack.containers(&["controllers"])?;
     let worker = containers.first().context("no worker")?;
     poll::until(&format!("{count} workers share the shards"), TIMEOUT, || {

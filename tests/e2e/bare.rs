@@ -1,14 +1,14 @@
 //! The README's two commands on a bare machine: a fresh Debian root in its own mount, PID, host name and network
-//! namespaces, with only the clone, Rust and kubectl added.
+//! namespaces, where an ordinary user has sudo, and Rust and the clone in their home.
 //!
-//! It downloads packages, builds everything for release, and takes about half an hour on two cores, so CI skips it. Run
-//! it with `cargo xtask e2e --run-ignored only bare`. `$TRIREME_BARE_TARGET` names a host directory to use as the
-//! clone's target directory, so that the next run compiles less.
+//! It downloads packages and builds everything, which takes over half an hour on two cores, so CI skips it. Run it with
+//! `cargo xtask e2e --run-ignored only bare --no-capture`, which also prints the time of each command.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a test that runs for half an hour reports its progress")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -17,9 +17,11 @@ use trireme_testkit::{installed, poll};
 
 use crate::support::is_ready;
 
-/// What Debian's `rustc` and `cargo` packages would install: a linker, and CA certificates for the crate registry. The
-/// test itself runs `ps`.
-const BASE_PACKAGES: &str = "gcc,libc6-dev,ca-certificates,procps";
+/// What the README requires, and CA certificates for the registries.
+const BASE_PACKAGES: &str = "gcc,libc6-dev,ca-certificates,git,python3-venv,sudo";
+const README: &str = include_str!("../../README.md");
+const UP: &str = "cargo xtask up --dev";
+const TEST: &str = "cargo xtask test --core";
 /// The host's name servers and trusted CAs, which any machine on this network has.
 const HOST_FILES: [&str; 2] = ["/etc/resolv.conf", "/etc/ssl/certs/ca-certificates.crt"];
 /// The host's address, the machine's address, and their subnet.
@@ -28,24 +30,26 @@ const NAMESPACE: &str = "trireme-bare";
 const LINK: &str = "tri-bare";
 
 #[test]
-#[ignore = "builds a release in a fresh Debian root; takes half an hour and needs network access"]
+#[ignore = "builds everything in a fresh Debian root; takes half an hour and needs network access"]
 fn two_commands_on_a_bare_machine() -> anyhow::Result<()> {
     let mut machine = Machine::new()?;
     let outcome = check(&mut machine);
     if outcome.is_err() {
-        eprintln!("{}", machine.run("tail -n 20 trireme/.trireme/logs/*.log")?);
+        eprintln!("{}", machine.run("tail -n 20 .trireme/logs/*.log || true")?);
     }
     outcome
 }
 
 fn check(machine: &mut Machine) -> anyhow::Result<()> {
-    let output = machine.run("cd ~/trireme && cargo xtask up")?;
-    println!("{output}");
-    // The commands that it prints for the user to run.
-    let export = |name: &str| output.lines().map(str::trim).find(|l| l.starts_with(&format!("export {name}=")));
-    let exports = [export("KUBECONFIG"), export("CONTAINERD_ADDRESS")];
-    let exports: Vec<&str> = exports.into_iter().map(|e| e.context("no such line")).collect::<Result<_, _>>()?;
-    machine.shell_prelude = exports.join("; ");
+    assert!(README.contains(UP) && README.contains(TEST));
+    let output = machine.time(UP, "target/debug/deps/trireme-*.d")?;
+    assert_eq!(machine.run("find ~ -user root ! -path '*/.rust*'")?, "", "the build must run as the user");
+    let printed =
+        |text: &str| output.lines().find(|line| line.starts_with("  ") && line.contains(text)).context(text.to_owned());
+    printed("export KUBECONFIG=")?.clone_into(&mut machine.shell_prelude);
+    for step in ["kubectl get", "trireme console", "trireme why", "trireme status"] {
+        machine.run(printed(step)?)?;
+    }
 
     let nodes = machine.json("kubectl get nodes -o json")?;
     assert!(nodes.len() == 1 && nodes.iter().all(is_ready), "{nodes:?}");
@@ -58,7 +62,7 @@ fn check(machine: &mut Machine) -> anyhow::Result<()> {
     })?;
     println!("{}", machine.run("kubectl get nodes,pods -A")?);
 
-    let tasks = machine.run("ctr -n k8s.io tasks ls")?;
+    let tasks = machine.run(printed("ctr --address")?)?;
     for pod in &pods {
         let id = pod["status"]["containerStatuses"][0]["containerID"].as_str().context("containerID")?;
         let id = id.strip_prefix("containerd://").context("containerd://")?;
@@ -74,19 +78,24 @@ fn check(machine: &mut Machine) -> anyhow::Result<()> {
         missing.map_or(Ok(()), |name| bail!("{name} did not respond: {responses}"))
     })?;
 
-    println!("{}", machine.run("cd ~/trireme && cargo xtask up")?);
-    println!("{}", machine.run("cd ~/trireme && target/release/trireme down")?);
+    machine.run(UP)?;
+    machine.run(printed("trireme down")?)?;
     // Match by process name, because command lines contain the same words, including this shell's.
-    let leftover =
-        machine.run("ps -eo stat=,comm= | grep -E '^[^Z]\\S* +(trireme-|containerd|nats-server)' || true")?;
+    let leftover = machine.run(r"grep -shE '\((trireme-|containerd|nats-server).*\) [^Z]' /proc/*/stat || true")?;
     assert_eq!(leftover, "", "`down` must stop every process");
-    println!("{}", machine.run("cd ~/trireme && cargo xtask up --no-build")?);
+    machine.run(&format!("{UP} --no-build"))?;
     assert_eq!(
         machine.json("kubectl get pods -A -o json")?.iter().map(uid).collect::<Vec<_>>(),
         pods.iter().map(uid).collect::<Vec<_>>(),
         "the next `up` must preserve the Pods"
     );
-    machine.run("cd ~/trireme && target/release/trireme down").map(drop)
+    machine.run(printed("trireme down")?)?;
+
+    machine.run("sudo rm /usr/local/bin/kubectl /etc/sudoers.d/developer")?;
+    let output = machine.time(TEST, "~/.cache/trireme/venv/requirements.txt")?;
+    assert!(!output.contains("Compiling tokio v"), "the tests must reuse the first build");
+    assert!(!output.contains(" skipped  "), "every suite must run");
+    Ok(())
 }
 
 fn uid(object: &Value) -> Option<&str> {
@@ -111,8 +120,8 @@ impl Machine {
             Command::new("debootstrap").args(["--variant=minbase", "--include", BASE_PACKAGES, "bookworm"]).arg(path),
         )?;
         let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let clone = path.join("root/trireme");
-        run_on_host(Command::new("git").args(["clone", "--quiet"]).arg(&repository).arg(&clone))?;
+        let clone = path.join("home/developer/trireme");
+        run_on_host(Command::new("git").args(["clone", "--quiet", "--no-hardlinks"]).arg(&repository).arg(&clone))?;
         let _ = fs::remove_file(path.join("etc/resolv.conf"));
         for file in HOST_FILES {
             if Path::new(file).exists() {
@@ -121,24 +130,21 @@ impl Machine {
         }
         fs::copy(installed("bin/kubectl"), path.join("usr/local/bin/kubectl")).context("kubectl")?;
         let sysroot = PathBuf::from(run_on_host(Command::new("rustc").args(["--print", "sysroot"]))?.trim());
-        fs::create_dir_all(path.join("opt/rust"))?;
+        fs::create_dir_all(path.join("home/developer/.rust"))?;
 
-        let target = std::env::var("TRIREME_BARE_TARGET").ok().map(|directory| {
-            format!(
-                "mkdir -p {directory} $root/root/trireme/target; mount --bind {directory} $root/root/trireme/target;"
-            )
-        });
+        let add_user = "useradd developer; chown -R developer: /home/developer; chmod 755 /; echo 127.0.0.1 localhost bare >/etc/hosts
+            echo 'developer ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/developer";
+        run_on_host(Command::new("chroot").arg(path).args(["sh", "-ec", add_user]))?;
 
         set_up_network()?;
         let script = format!(
-            "set -e; root={root}; mount --bind $root $root; mount --bind {rust} $root/opt/rust; \
-             mount -o remount,bind,ro $root/opt/rust; mount -t sysfs sysfs $root/sys; \
+            "set -e; root={root}; mount --bind $root $root; mount --bind {rust} $root/home/developer/.rust; \
+             mount -o remount,bind,ro $root/home/developer/.rust; mount -t sysfs sysfs $root/sys; \
              mount --rbind /sys/fs/cgroup $root/sys/fs/cgroup; mount --rbind /dev $root/dev; \
              mount -t proc proc $root/proc; mount -t tmpfs tmpfs $root/run; mount -t tmpfs tmpfs $root/tmp; \
-             {target} cd $root; pivot_root . .; umount -l .; hostname bare; touch /run/made; exec bash -c 'while :; do sleep 60; done'",
+             cd $root; pivot_root . .; umount -l .; hostname bare; touch /run/made; exec bash -c 'while :; do sleep 60; done'",
             root = path.display(),
             rust = sysroot.display(),
-            target = target.unwrap_or_default(),
         );
         let init = Command::new("nsenter")
             .arg(format!("--net=/run/netns/{NAMESPACE}"))
@@ -159,15 +165,36 @@ impl Machine {
         children.split_whitespace().next().with_context(|| format!("{file} is empty"))?.parse().map_err(Into::into)
     }
 
-    /// Runs a command line as the machine's root user and returns its output.
+    /// Runs a command line in the clone as the user, and returns its output.
     fn run(&self, line: &str) -> anyhow::Result<String> {
         let pid = self.pid.to_string();
-        let path = "/opt/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+        let path = "/home/developer/.rust/bin:/usr/local/bin:/usr/bin:/bin";
         let mut command = Command::new("nsenter");
         command.args(["--target", &pid, "--mount", "--pid", "--uts", "--net", "--root"]);
-        command.args(["bash", "-c", &format!("cd /root; {}; {line}", self.shell_prelude)]).env_clear().current_dir("/");
-        command.envs([("PATH", path), ("HOME", "/root")]);
+        command.args(["setpriv", "--reuid=developer", "--regid=developer", "--init-groups"]);
+        command
+            .args(["bash", "-c", &format!("cd ~/trireme; {}; {line}", self.shell_prelude)])
+            .env_clear()
+            .current_dir("/");
+        command.envs([("PATH", path), ("HOME", "/home/developer")]);
         run_on_host(&mut command)
+    }
+
+    /// Like [`Self::run`], and prints the output and the time taken. The machine has a route out only until the file
+    /// `downloaded` shows that the command needs it no more, which is before any cluster starts.
+    fn time(&self, line: &str, downloaded: &str) -> anyhow::Result<String> {
+        let forwarding = format!("/proc/sys/net/ipv4/conf/{LINK}/forwarding");
+        fs::write(&forwarding, "1")?;
+        let output = thread::scope(|scope| {
+            let command = scope.spawn(|| self.run(&format!("{{ time {line}; }} 2>&1")));
+            while !command.is_finished() && self.run(&format!("test -e {downloaded}")).is_err() {
+                thread::sleep(Duration::from_secs(1));
+            }
+            fs::write(&forwarding, "0")?;
+            command.join().unwrap()
+        })?;
+        println!("$ {line}\n{output}");
+        Ok(output)
     }
 
     /// The items that a command line prints as a JSON list.

@@ -59,8 +59,12 @@ fn baselines_for(benchmark: &str) -> &'static [GoBinary] {
 /// Builds the load generator, and returns its path.
 pub(crate) fn load_generator(profile: Profile) -> anyhow::Result<PathBuf> {
     let mut cargo = build::cargo_build(profile)?;
-    // These selections come closest to the features of the tests' build and of the services' build, to reuse most of them.
-    cargo.args(["--bin=figures", "--workspace"]).args((profile != Profile::Dev).then_some("--exclude=xtask"));
+    // These selections have the features of the tests' build, or come closest to those of the services' build.
+    cargo.args([
+        "--bin=figures",
+        "--workspace",
+        if profile == Profile::Dev { "--examples" } else { "--exclude=xtask" },
+    ]);
     execute(&mut cargo)?;
     Ok(profile.directory().join("figures"))
 }

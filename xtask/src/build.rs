@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow};
 
 use crate::{
     paths,
-    run::{cargo, command, output, run},
+    run::{OPT_LEVEL_VAR, cargo, command, output, run},
 };
 
 /// The build profile.
@@ -61,22 +61,40 @@ pub(crate) fn select_tested_binaries(directory: PathBuf) -> anyhow::Result<()> {
 
 /// Builds all targets that the tests run, including the tests themselves.
 pub(crate) fn all_targets() -> anyhow::Result<()> {
-    run(cargo().args(["build", "--locked", "--workspace", "--all-targets"]))
+    tests(true).map(drop)
 }
 
-/// Builds every service and the `trireme` command (the workspace's default members).
+/// Builds the binaries and the tests, with or without the end-to-end and Compose tests. Returns cargo's JSON messages.
+pub(crate) fn tests(with_clusters: bool) -> anyhow::Result<String> {
+    let mut cargo = workspace_build(Profile::Dev)?;
+    cargo.args(["--bins", "--tests", "--message-format=json-render-diagnostics"]);
+    output(cargo.args((!with_clusters).then_some("--no-default-features")))
+}
+
+/// Builds every service and the `trireme` command.
 pub(crate) fn services(profile: Profile) -> anyhow::Result<()> {
-    if profile.has_one_binary() { trireme(profile) } else { run(&mut cargo_build(profile)?) }
+    if profile.has_one_binary() { trireme(profile) } else { run(workspace_build(profile)?.arg("--bins")) }
 }
 
 /// Builds only the `trireme` binary, which contains every service.
 pub(crate) fn trireme(profile: Profile) -> anyhow::Result<()> {
-    run(cargo_build(profile)?.arg("--bin=trireme"))
+    run(workspace_build(profile)?.arg("--bin=trireme"))
+}
+
+/// Gives every unoptimized build the features that the tests need, so that no package is compiled twice. Cargo unifies
+/// the features of the selected packages, and adds those of their dev-dependencies if an example is selected.
+fn workspace_build(profile: Profile) -> anyhow::Result<Command> {
+    let mut cargo = cargo_build(profile)?;
+    if profile == Profile::Dev {
+        cargo.args(["--workspace", "--examples"]);
+    }
+    Ok(cargo)
 }
 
 /// Builds a binary of an earlier commit into the cache, unless it is already cached.
 pub(crate) fn from_commit(commit: &str, package: &str, name: &str) -> anyhow::Result<PathBuf> {
-    let id = output(command("git").args(["rev-parse", "--verify", &format!("{commit}^{{commit}}")]))?;
+    let id = output(command("git").args(["rev-parse", "--verify", &format!("{commit}^{{commit}}")]));
+    let id = id.with_context(|| format!("this clone lacks {commit}; if it is shallow, run `git fetch --unshallow`"))?;
     let binary = paths::cache().join("tools").join(format!("{name}-{}", id.trim()));
     if !binary.exists() {
         let checkout = tempfile::tempdir()?;
@@ -84,6 +102,7 @@ pub(crate) fn from_commit(commit: &str, package: &str, name: &str) -> anyhow::Re
         run(command("git").args(["archive", id.trim(), "--output"]).arg(&archive))?;
         run(command("tar").arg("-xf").arg(&archive).current_dir(&checkout))?;
         let mut build = cargo();
+        build.env_remove(OPT_LEVEL_VAR);
         build.args(["build", "--quiet", "--locked", "--package", package, "--target-dir=target"]);
         run(build.arg(r#"--config=profile.dev.package."*".opt-level=0"#).current_dir(&checkout))?;
         run(command("install").arg("-D").arg(checkout.path().join("target/debug").join(name)).arg(&binary))?;
@@ -96,7 +115,7 @@ pub(crate) fn cargo_build(profile: Profile) -> anyhow::Result<Command> {
     let mut cargo = cargo();
     cargo.args(["build", "--locked"]);
     match profile {
-        Profile::Dev => return Ok(cargo),
+        Profile::Dev => &mut cargo,
         Profile::Release => cargo.arg("--release"),
         Profile::Dist | Profile::Pgo => cargo.arg("--profile=dist").env("TRIREME_REQUIRE_CONSOLE", "1"),
     };

@@ -8,8 +8,10 @@ use crate::{
     run::{self, cargo, command, run},
 };
 
+/// Draws the chart of docs/reference/performance.md.
+const CHART: &str = "load-tests/chart.py";
 /// The Python code that ruff and mypy check.
-const PYTHON_SOURCES: [&str; 4] = ["cli/python", "tests/golden", "tests/conformance", "tests/diagnosis"];
+const PYTHON_SOURCES: [&str; 5] = ["cli/python", CHART, "tests/golden", "tests/conformance", "tests/diagnosis"];
 /// The Python tests, which only ruff checks.
 const PYTHON_TESTS: &str = "tests/test_clusters";
 
@@ -26,7 +28,7 @@ pub(crate) fn rust() -> anyhow::Result<()> {
     ])
 }
 
-/// ruff and mypy.
+/// ruff and mypy, and whether the chart is current.
 pub(crate) fn python() -> anyhow::Result<()> {
     let ruff = |arguments: &[&str]| {
         let mut ruff = run::python("ruff");
@@ -35,7 +37,8 @@ pub(crate) fn python() -> anyhow::Result<()> {
     };
     let mut mypy = run::python("mypy");
     mypy.args(["--strict", "--cache-dir"]).arg(paths::target().join("mypy")).args(PYTHON_SOURCES);
-    run::combine_errors([ruff(&["format", "--check"]), ruff(&["check"]), run(&mut mypy)])
+    let chart = run(command(paths::venv().join("bin/python")).args([CHART, "--check"]));
+    run::combine_errors([ruff(&["format", "--check"]), ruff(&["check"]), run(&mut mypy), chart])
 }
 
 /// actionlint, ShellCheck, gofmt and go vet.

@@ -27,6 +27,7 @@ mod release;
 mod repository;
 mod run;
 mod setup;
+mod sudo;
 mod test;
 mod tools;
 mod up;
@@ -59,7 +60,7 @@ enum Command {
     /// Install missing packages, build, and run `trireme up`; see `up --help`.
     #[command(disable_help_flag = true)]
     Up {
-        /// Arguments for `trireme up`; `--no-build` skips setup and build.
+        /// Arguments for `trireme up`; `--dev` builds without optimization, and `--no-build` skips setup and build.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
@@ -75,8 +76,14 @@ enum Command {
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<String>,
     },
-    /// Run the test suites that CI runs; `--quick` needs no root, Go or Docker.
+    /// Run the test suites; `--core` needs only Rust and Python.
     Test(test::Options),
+    /// Run a share of the `slow` suite, so that several machines can divide it (root, Go).
+    Slow {
+        /// Which of how many shares, such as 1/4.
+        #[arg(long, value_name = "K/N", default_value = "1/1")]
+        partition: test::slow::Partition,
+    },
     /// Run the linters for Rust, Python, TypeScript, shell, Go and the workflows, and the license and link checks.
     Lint,
     /// Run the end-to-end tests with kubectl and containerd (root).
@@ -174,6 +181,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         }
         Command::Engine { command } => docker::run_with_engine(&command),
         Command::Test(options) => test::run_suites(&options),
+        Command::Slow { partition } => test::prepare_slow().and_then(|()| partition.run()),
         Command::Lint => test::lint(),
         Command::E2e { arguments } => test::e2e(&arguments),
         Command::DropIn { arguments } => test::drop_in(&arguments),

@@ -17,10 +17,11 @@ pub(crate) fn prepare() -> anyhow::Result<()> {
 /// Runs `work`, and every process that it starts, in a new network namespace with no route out, and with private
 /// mounts. Download everything first.
 ///
-/// Without the privilege to create a namespace no node can start either, and `work` uses the host's loopback interface.
+/// Without `ip` or the privilege to create a namespace no node can start either, and `work` uses the host's loopback
+/// interface.
 pub(crate) fn isolated<T: Send>(work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
     // The container is isolated already, and its tests must find the cluster in the namespaces of PID 1.
-    if container::is_inside() {
+    if container::is_inside() || host::find("ip").is_none() {
         return work();
     }
     let inside = || {

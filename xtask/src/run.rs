@@ -4,12 +4,23 @@ use std::{
     ffi::OsStr,
     path::PathBuf,
     process::{Command, Stdio},
+    sync::atomic::{AtomicBool, Ordering},
     thread::ScopedJoinHandle,
 };
 
 use anyhow::{Context as _, bail};
 
 use crate::{host, paths};
+
+/// Overrides the level of optimization of cargo's `dev` profile.
+pub(crate) const OPT_LEVEL_VAR: &str = "CARGO_PROFILE_DEV_OPT_LEVEL";
+
+static IS_OPTIMIZING: AtomicBool = AtomicBool::new(false);
+
+/// Makes all later commands build the tests and their binaries with optimization, for tests that put a cluster under load.
+pub(crate) fn optimize_tests() {
+    IS_OPTIMIZING.store(std::env::var_os(OPT_LEVEL_VAR).is_none(), Ordering::Relaxed);
+}
 
 /// A command in the root of the checkout, with the project's tools first in its PATH.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
@@ -21,6 +32,7 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
             command.env_remove(name);
         }
     }
+    command.envs(IS_OPTIMIZING.load(Ordering::Relaxed).then_some((OPT_LEVEL_VAR, "1")));
     command.current_dir(paths::root()).envs(std::env::join_paths(search_path()).map(|path| ("PATH", path)));
     command
 }

@@ -53,7 +53,8 @@ pub(crate) fn install_e2e_prerequisites() -> anyhow::Result<()> {
 /// images.
 pub(crate) fn docker() -> anyhow::Result<()> {
     binaries(requirements::DOCKER_BINARIES)?;
-    [tools::COMPOSE, tools::CRICTL, tools::JAEGER].iter().chain(&tools::CONTAINERD).try_for_each(GoBinary::ensure)
+    Tool::COMPOSE.ensure()?;
+    [tools::CRICTL, tools::JAEGER].iter().chain(&tools::CONTAINERD).try_for_each(GoBinary::ensure)
 }
 
 /// Installs the package of each `(binary, Debian package)` whose binary is missing. An absolute path names any file.
@@ -66,7 +67,21 @@ pub(crate) fn binaries(binaries: &[(&str, &str)]) -> anyhow::Result<()> {
 /// # Errors
 /// [`Unavailable`] without root or apt; otherwise apt's failure.
 pub(crate) fn install(requirements: &[Requirement<'_>]) -> anyhow::Result<()> {
-    match plan::plan(requirements, Requirement::is_met, installer()) {
+    provide(requirements, installer(host::is_root()))
+}
+
+/// Like [`install`], also for a user who may use sudo.
+pub(crate) fn install_with_sudo(requirements: &[Requirement<'_>]) -> anyhow::Result<()> {
+    provide(requirements, installer(true))
+}
+
+/// Fails with [`Unavailable`] unless the host meets the requirements. It installs nothing.
+pub(crate) fn check(requirements: &[Requirement<'_>]) -> anyhow::Result<()> {
+    provide(requirements, installer(false))
+}
+
+fn provide(requirements: &[Requirement<'_>], installer: Installer) -> anyhow::Result<()> {
+    match plan::plan(requirements, Requirement::is_met, installer) {
         Plan::Nothing => Ok(()),
         Plan::Install { packages, missing } => {
             println!("setup: missing {missing}; installing with apt-get: {}", packages.join(" "));
@@ -81,12 +96,12 @@ pub(crate) fn require_linux() -> anyhow::Result<()> {
     require(cfg!(target_os = "linux"), plan::NOT_LINUX)
 }
 
-fn installer() -> Installer {
+fn installer(may_install: bool) -> Installer {
     if !cfg!(target_os = "linux") {
         Installer::NotLinux
     } else if host::find("apt-get").is_none() || !std::path::Path::new("/etc/debian_version").exists() {
         Installer::OtherDistribution
-    } else if host::is_root() {
+    } else if may_install {
         Installer::Apt
     } else {
         Installer::AptWithoutRoot

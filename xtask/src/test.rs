@@ -2,88 +2,116 @@
 
 mod cgroup;
 mod nextest;
+mod record;
+mod selection;
 pub(crate) mod slow;
 mod slowest;
 mod suite;
 mod summary;
+mod unit;
 
 use std::{
+    collections::BTreeMap,
     iter,
     sync::atomic::{AtomicUsize, Ordering},
     thread,
     time::SystemTime,
 };
 
+use anyhow::anyhow;
 use clap::ValueEnum as _;
 
+pub(crate) use self::selection::Options;
 use self::{
-    suite::{Stage, Suite},
+    record::{Pass, Record},
+    suite::Suite,
     summary::{Outcome, Row},
 };
 use crate::{
-    build, images, netns,
+    build, images, netns, paths,
     run::{join, run},
-    setup, tools,
+    setup::{self, requirements},
+    tools,
 };
-
-/// Which suites to run.
-#[derive(clap::Args, Default)]
-pub(crate) struct Options {
-    /// Run only the suites that need no root, Go or Docker: lint, python, unit and golden.
-    #[arg(long, conflicts_with = "only")]
-    quick: bool,
-    /// Run only these suites (comma-separated).
-    #[arg(long, value_name = "SUITES", value_delimiter = ',')]
-    only: Vec<Suite>,
-    /// Exclude these suites (comma-separated).
-    #[arg(long, value_name = "SUITES", value_delimiter = ',', hide_possible_values = true)]
-    exclude: Vec<Suite>,
-    /// Fail if a selected suite is skipped because a prerequisite is missing.
-    #[arg(long)]
-    no_skips: bool,
-    /// Run one suite at a time.
-    #[arg(long)]
-    serial: bool,
-}
-
-impl Options {
-    fn suites(&self) -> Vec<Suite> {
-        let only = if self.quick { &Suite::QUICK[..] } else { &self.only };
-        let included = |suite: &Suite| if only.is_empty() { *suite != Suite::Slow } else { only.contains(suite) };
-        let selected = |suite: &Suite| included(suite) && !self.exclude.contains(suite);
-        Suite::value_variants().iter().copied().filter(selected).collect()
-    }
-}
 
 /// Runs every selected suite, whether or not earlier ones failed.
 pub(crate) fn run_suites(options: &Options) -> anyhow::Result<()> {
+    if options.record {
+        return record::commit();
+    }
     setup::require_linux()?;
     let started = SystemTime::now();
-    let suites = options.suites();
-    let needs_build = suites.iter().any(|suite| !Suite::LINTS.contains(suite));
-    // With a cold cache, Go builds tools for many minutes; overlap that with cargo.
-    let (mut build, (mut ready, unprepared)) = thread::scope(|scope| {
-        let preparation = scope.spawn(|| prepare(&suites));
-        (needs_build.then(|| Row::measure("build", build_tests)), join(preparation))
+    let committed = Record::read(&record::committed_file())?;
+    let local = Record::read(&record::local_file())?;
+    let inputs = input_digests()?;
+    let selection = options.select(|suite| {
+        let name = suite.name();
+        let passes = [committed.get(&name).inputs, local.get(&name).inputs];
+        inputs.get(&name).is_some_and(|current| passes.contains(&Some(*current)))
     });
-    let is_passed = |build: &Option<Row>| build.as_ref().is_none_or(|row| row.outcome == Outcome::Passed);
-    if is_passed(&build) && ready.iter().any(|suite| suite.uses_nextest()) {
-        let listing = Some(Row::measure("build", nextest::list_binaries));
-        build = if is_passed(&listing) { build } else { listing };
+    if options.core && !options.ci {
+        // Before the build, which takes minutes.
+        setup::check(&[requirements::STATIC_LIBC, requirements::PYTHON])?;
+        setup::python()?;
+    } else if selection.run.iter().any(|suite| Suite::CORE.contains(suite)) {
+        netns::prepare()?;
     }
-    let unbuilt: Vec<_> = ready.extract_if(.., |suite| !is_passed(&build) && !Suite::LINTS.contains(suite)).collect();
+    let rows = build_and_run(&selection.run, options.serial);
+    let elapsed = started.elapsed().unwrap_or_default();
+    print!(
+        "{}\n{}{}",
+        slowest::table(started),
+        summary::table(&rows, &committed, elapsed),
+        summary::not_run(&selection)
+    );
+
+    let passes = rows.iter().filter(|row| row.outcome == Outcome::Passed).map(|row| {
+        // What these cost depends on the cache, so their budget is the most that they have cost.
+        let earlier = local.get(&row.name).cpu.filter(|_| ["build", "lint"].contains(&row.name.as_str()));
+        (
+            row.name.clone(),
+            Pass { cpu: (!row.is_shared).then_some(row.cpu).max(earlier), inputs: inputs.get(&row.name).copied() },
+        )
+    });
+    Record::update(&record::local_file(), passes)?;
+    if selection.run.is_empty() && !selection.unchanged.is_empty() {
+        return Ok(());
+    }
+    summary::check(&rows, options.no_skips)
+}
+
+/// The digest of each expensive suite's inputs, by its name.
+fn input_digests() -> anyhow::Result<BTreeMap<String, u64>> {
+    let files = paths::source_files()?;
+    let expensive = Suite::value_variants().iter().filter(|suite| !suite.inputs().is_empty());
+    expensive.map(|suite| Ok((suite.name(), record::digest(&paths::root(), &files, suite.inputs())?))).collect()
+}
+
+fn build_and_run(suites: &[Suite], is_serial: bool) -> Vec<Row> {
+    // Before the build, so that a missing prerequisite is reported at once.
+    let (mut ready, unprepared) = prepare(suites);
+    let needs_build = |suite: &Suite| !Suite::LINTS.contains(suite);
+    let uses_nextest = ready.iter().any(|suite| suite.uses_nextest());
+    let build = ready.iter().any(needs_build).then(|| {
+        Row::measure("build", || {
+            unit::remember_binaries(&build::tests(uses_nextest)?);
+            if uses_nextest { images::run().and_then(|_| nextest::list_binaries()) } else { Ok(()) }
+        })
+    });
+    let has_failed = build.as_ref().is_some_and(|row| row.outcome != Outcome::Passed);
+    let unbuilt = Vec::from_iter(ready.extract_if(.., |suite| has_failed && needs_build(suite)));
+    // With fewer than two cores each, the clusters of two suites miss their deadlines.
+    let has_room = thread::available_parallelism().is_ok_and(|cores| cores.get() >= 4);
     let mut rows = Vec::from_iter(build);
-    let cores = thread::available_parallelism().map_or(1, usize::from);
-    rows.extend(run_concurrently(&ready, |stage| if options.serial { 1 } else { stage.concurrent_suites(cores) }));
+    rows.extend(run_concurrently(&ready, if has_room && !is_serial { 2 } else { 1 }));
     rows.extend(unbuilt.iter().map(|suite| Row::skipped(&suite.name(), "the build failed")));
     rows.extend(unprepared);
-    print!("{}\n{}", slowest::table(started), summary::table(&rows, started.elapsed().unwrap_or_default()));
-    summary::check(&rows, options.no_skips)
+    rows
 }
 
 /// `cargo xtask lint`.
 pub(crate) fn lint() -> anyhow::Result<()> {
-    run_suites(&Options { only: Suite::LINTS.to_vec(), ..Options::default() })
+    run_suites(&Options::only(&Suite::LINTS))
 }
 
 /// Installs prerequisites. Returns the suites that can run, and a row for each one that cannot.
@@ -94,6 +122,7 @@ fn prepare(suites: &[Suite]) -> (Vec<Suite>, Vec<Row>) {
         if row.outcome == Outcome::Passed {
             ready.push(*suite);
         } else {
+            print!("test: {row}");
             rows.push(row);
         }
     }
@@ -102,32 +131,34 @@ fn prepare(suites: &[Suite]) -> (Vec<Suite>, Vec<Row>) {
 
 /// Runs one stage after another, and at most `limit` of its suites at once, the longest first. The rows are in the order
 /// of `suites`.
-fn run_concurrently(suites: &[Suite], limit: impl Fn(Stage) -> usize) -> Vec<Row> {
+fn run_concurrently(suites: &[Suite], limit: usize) -> Vec<Row> {
     let mut ordered = suites.to_vec();
     let rank = |suite: &Suite| Suite::LONGEST_FIRST.iter().position(|long| long == suite).unwrap_or(usize::MAX);
     ordered.sort_by_key(|suite| (suite.stage(), rank(suite)));
-    let run = |suite: Suite| {
-        println!("test: running {}", suite.name());
-        let row = Row::measure(&suite.name(), || suite.run());
-        print!("test: {row}");
-        (suite, row)
-    };
     let mut rows = Vec::new();
     for queue in ordered.chunk_by(|a, b| a.stage() == b.stage()) {
-        let next = AtomicUsize::new(0);
-        let take = || queue.get(next.fetch_add(1, Ordering::Relaxed)).copied();
-        let worker = |index| {
-            cgroup::enter(index);
-            iter::from_fn(take).map(run).collect::<Vec<_>>()
-        };
-        thread::scope(|scope| {
-            let workers: Vec<_> =
-                (0..limit(queue[0].stage())).map(|index| scope.spawn(move || worker(index))).collect();
-            rows.extend(workers.into_iter().flat_map(join));
-        });
+        rows.extend(in_parallel(queue, limit, |worker, suite| {
+            cgroup::enter(worker);
+            println!("test: running {}", suite.name());
+            let mut row = Row::measure(&suite.name(), || suite.run());
+            row.is_shared = limit > 1 && queue.len() > 1;
+            print!("test: {row}");
+            (*suite, row)
+        }));
     }
     rows.sort_by_key(|(suite, _)| suites.iter().position(|selected| selected == suite));
     rows.into_iter().map(|(_, row)| row).collect()
+}
+
+/// Does the work for each item on this many threads, which take the items in order. `work` also gets its thread's number.
+fn in_parallel<T: Sync, R: Send>(items: &[T], threads: usize, work: impl Fn(usize, &T) -> R + Sync) -> Vec<R> {
+    let next = AtomicUsize::new(0);
+    let take = || items.get(next.fetch_add(1, Ordering::Relaxed));
+    let worker = |index| Vec::from_iter(iter::from_fn(take).map(|item| work(index, item)));
+    thread::scope(|scope| {
+        let workers = Vec::from_iter((0..threads).map(|index| scope.spawn(move || worker(index))));
+        workers.into_iter().flat_map(join).collect()
+    })
 }
 
 /// One profile and one feature set for all suites, so that everything is compiled once.
@@ -142,6 +173,16 @@ pub(crate) fn prepare_slow() -> anyhow::Result<()> {
     Suite::Slow.prepare()?;
     build_tests()?;
     nextest::list_binaries()
+}
+
+/// The suites that CI runs only after a change, and that no other step of `verify` includes.
+pub(crate) const VERIFIED_SUITES: [&str; 3] = ["compose", "e2e", "s3"];
+
+/// Runs one of the [`VERIFIED_SUITES`], after [`prepare_slow`].
+pub(crate) fn run_suite(name: &str) -> anyhow::Result<()> {
+    let suite = Suite::from_str(name, false).map_err(|error| anyhow!(error))?;
+    suite.prepare()?;
+    suite.run()
 }
 
 /// `cargo xtask e2e`.
@@ -187,11 +228,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn suites_are_selected_in_a_fixed_order() {
-        assert_eq!([Options::default().suites(), vec![Suite::Slow]].concat(), Suite::value_variants());
-        let only = Options { only: vec![Suite::E2e, Suite::Lint, Suite::E2e], ..Options::default() };
-        assert_eq!(only.suites(), [Suite::Lint, Suite::E2e]);
-        let quick = Options { quick: true, exclude: vec![Suite::Lint], ..Options::default() };
-        assert_eq!(quick.suites(), [Suite::Python, Suite::Unit, Suite::Golden]);
+    fn every_input_exists_and_the_committed_record_is_valid() {
+        let record = Record::read(&record::committed_file()).unwrap();
+        assert!(record.get("build").cpu.is_some());
+        assert!(VERIFIED_SUITES.iter().all(|name| input_digests().unwrap().contains_key(*name)));
     }
 }

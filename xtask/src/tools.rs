@@ -25,7 +25,7 @@ pub(crate) struct GoBinary {
 }
 
 /// The Compose plugin of the docker command.
-pub(crate) const COMPOSE: GoBinary = GoBinary {
+const COMPOSE: GoBinary = GoBinary {
     exclude: Some("github.com/davecgh/go-spew v1.1.2-0.20180830191138-d8f796af33cc"),
     ..GoBinary::new("docker-compose", "v2.40.3", "github.com/docker/compose/v2/cmd")
 };
@@ -120,6 +120,8 @@ impl GoBinary {
             let mut go = command("nice");
             go.args(["-n", "10", "go"]).current_dir(module.path());
             go.env("GOFLAGS", "-mod=mod -buildvcs=false").env("CGO_ENABLED", "0");
+            // The compiler collects garbage less often, which saves CPU time.
+            go.env("GOGC", "400");
             go
         };
         execute(go().args(["get", "-tool", &format!("{}@{}", self.package, self.version)]))?;

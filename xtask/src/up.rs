@@ -5,13 +5,14 @@ use std::{
     process::{Command, ExitCode},
 };
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, ensure};
 
 use crate::{
     build::{self, Profile},
     host,
     run::command,
     setup::{self, requirements},
+    sudo,
 };
 
 /// Sets up a bare machine, and then runs `trireme up`, passing on its output and exit code unchanged.
@@ -20,40 +21,62 @@ use crate::{
 /// A step before `trireme up` fails.
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
     setup::require_linux()?;
-    let trireme = Profile::Release.directory().join("trireme");
-    if arguments.iter().any(|a| a == "--help" || a == "-h") {
+    let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
+    let profile = if has("--dev") { Profile::Dev } else { Profile::Release };
+    let trireme = profile.directory().join("trireme");
+    if has("--help") || has("-h") {
         return help(&trireme);
     }
     let selection = Selection::parse(arguments);
     if selection.has_nodes() && !host::is_root() {
         eprintln!(
-            "trireme: a node needs root (containers, network): run this as root, or start the control plane alone with --nodes 0"
+            "xtask: sudo installs missing packages and starts the node; it may ask for your password again after the build"
         );
-        return Ok(ExitCode::FAILURE);
+        ensure!(
+            sudo::is_permitted(),
+            "a node needs root, but sudo is missing or has refused; start the control plane alone with --nodes 0"
+        );
     }
-    let (no_build, arguments): (Vec<_>, Vec<_>) = arguments.iter().partition(|a| *a == "--no-build");
-    if no_build.is_empty() {
-        // The control plane alone needs no system packages, and therefore no root.
-        if selection.has_nodes() {
-            setup::install(&requirements::for_components(&selection.only))?;
-        }
-        if trireme.is_file() {
-            eprintln!("xtask: rebuilding Trireme if its sources have changed");
-        } else {
-            eprintln!("xtask: building Trireme; a first build takes many minutes (see docs/start/install.md)");
-        }
-        build::trireme(Profile::Release)?;
-    } else if !trireme.is_file() {
-        bail!("nothing is built yet: run without --no-build");
+    report_missing_kubectl();
+    if has("--no-build") {
+        ensure!(trireme.is_file(), "nothing is built yet: run without --no-build");
+    } else {
+        install(&selection)?;
+        eprintln!(
+            "xtask: {}",
+            match profile {
+                _ if trireme.is_file() => "rebuilding Trireme if its sources have changed",
+                Profile::Dev => "building Trireme without optimization; a first build takes several minutes",
+                _ => "building Trireme; a first build takes many minutes, and about a third of that with --dev",
+            }
+        );
+        build::trireme(profile)?;
     }
-    let exit_code = exit_code(command(&trireme).arg("up").args(arguments))?;
-    if exit_code == ExitCode::SUCCESS && host::find("kubectl").is_none() {
-        println!("kubectl is not in PATH; to install it, see https://kubernetes.io/docs/tasks/tools/");
+    let mut up = if selection.has_nodes() { sudo::as_root(&trireme) } else { command(&trireme) };
+    let is_own = |argument: &&String| ["--dev", "--no-build"].contains(&argument.as_str());
+    let exit_code = exit_code(up.arg("up").args(arguments.iter().filter(|argument| !is_own(argument))))?;
+    // The build has scrolled the first report away.
+    if exit_code == ExitCode::SUCCESS && !has("--no-build") {
+        report_missing_kubectl();
     }
     Ok(exit_code)
 }
 
-/// Prints the options of `trireme up` if it is built, and the one that xtask adds.
+/// Installs what the build and the cluster need. The control plane alone needs no root, so it never uses sudo.
+fn install(selection: &Selection<'_>) -> anyhow::Result<()> {
+    if !selection.has_nodes() {
+        return setup::check(&[requirements::STATIC_LIBC]);
+    }
+    setup::install_with_sudo(&[vec![requirements::STATIC_LIBC], requirements::for_components(&selection.only)].concat())
+}
+
+fn report_missing_kubectl() {
+    if host::find("kubectl").is_none() {
+        println!("kubectl is not in PATH; to install it, see https://kubernetes.io/docs/tasks/tools/");
+    }
+}
+
+/// Prints the options of `trireme up` if it is built, and those that xtask adds.
 fn help(trireme: &Path) -> anyhow::Result<ExitCode> {
     let exit_code = if trireme.is_file() {
         exit_code(command(trireme).args(["up", "--help"]))?
@@ -65,7 +88,9 @@ fn help(trireme: &Path) -> anyhow::Result<ExitCode> {
         );
         ExitCode::SUCCESS
     };
-    println!("\nOptions of `cargo xtask up`:\n      --no-build\n          Skip setup and build");
+    println!("\nOptions of `cargo xtask up`:");
+    println!("      --dev\n          Build without optimization, which compiles faster and runs slower");
+    println!("      --no-build\n          Skip setup and build");
     Ok(exit_code)
 }
 

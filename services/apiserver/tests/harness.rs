@@ -174,7 +174,7 @@ impl Cluster {
     /// Signals the API server to shut down.
     pub(crate) fn terminate_api(&self) {
         let id = self.api.as_ref().unwrap().id().to_string();
-        assert!(Command::new("kill").arg(id).status().unwrap().success());
+        assert!(Command::new("sh").args(["-c", &format!("kill {id}")]).status().unwrap().success());
     }
 
     /// Kills the store, as a crash would.

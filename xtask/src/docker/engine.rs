@@ -14,7 +14,6 @@ use anyhow::{Context as _, bail};
 use crate::{
     paths,
     run::{command, output, run as execute},
-    tools,
 };
 
 /// The timeout for startup and for shutdown, which stops its containers first.
@@ -58,7 +57,7 @@ impl Engine {
         let path = |name: &str| directory.path().join(name);
         let plugins = path("config/cli-plugins");
         fs::create_dir_all(&plugins)?;
-        symlink(tools::COMPOSE.path(), plugins.join("docker-compose"))?;
+        symlink(paths::tool("docker-compose"), plugins.join("docker-compose"))?;
         let log = fs::File::create(path("log"))?;
         let mut command = command("unshare");
         command.args(["--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]);

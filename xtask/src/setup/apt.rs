@@ -4,10 +4,7 @@ use std::{path::Path, process::Command};
 
 use anyhow::Context as _;
 
-use crate::{
-    host,
-    run::{command, run},
-};
+use crate::{host, run::run, sudo::as_root};
 
 /// Units that Debian enables on installation. Trireme starts its own instances of these daemons.
 const UNITS: [&str; 4] = ["docker.socket", "docker.service", "containerd.service", "nats-server.service"];
@@ -16,7 +13,7 @@ const UNIT_DIRECTORIES: [&str; 4] =
 
 pub(super) fn install(packages: &[&str]) -> anyhow::Result<()> {
     let before = installed_units();
-    run(command("apt-get").args(["update", "-qq"]))?;
+    run(as_root("apt-get").args(["update", "-qq"]))?;
     let installed = run(&mut install_command(packages))
         .with_context(|| format!("failed to install {}; no package was removed", packages.join(" ")));
     // A failed installation may have configured some of the packages.
@@ -25,10 +22,10 @@ pub(super) fn install(packages: &[&str]) -> anyhow::Result<()> {
 }
 
 fn install_command(packages: &[&str]) -> Command {
-    let mut apt = command("apt-get");
-    apt.args(["install", "-y", "-qq", "--no-remove", "--no-upgrade", "--no-install-recommends"]).args(packages);
+    let mut apt = as_root("env");
     // Ubuntu's needrestart hook would otherwise restart the user's services.
-    apt.env("DEBIAN_FRONTEND", "noninteractive").env("NEEDRESTART_SUSPEND", "1");
+    apt.args(["DEBIAN_FRONTEND=noninteractive", "NEEDRESTART_SUSPEND=1", "apt-get"]);
+    apt.args(["install", "-y", "-qq", "--no-remove", "--no-upgrade", "--no-install-recommends"]).args(packages);
     apt
 }
 
@@ -47,7 +44,7 @@ fn disable(units: &[&str]) -> anyhow::Result<()> {
     }
     println!("setup: disabling the newly installed {}, which Trireme does not use", units.join(", "));
     let systemd_is_running = Path::new("/run/systemd/system").exists();
-    run(command("systemctl").args(["disable", "--quiet"]).args(systemd_is_running.then_some("--now")).args(units))
+    run(as_root("systemctl").args(["disable", "--quiet"]).args(systemd_is_running.then_some("--now")).args(units))
 }
 
 #[cfg(test)]

@@ -35,8 +35,12 @@ const CA_BUNDLES: &[&str] =
     &["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
 
 /// Debian ships Python's `venv` support in a separate package.
-pub(super) const PYTHON: Requirement<'static> =
+pub(crate) const PYTHON: Requirement<'static> =
     Requirement::new("python3 with venv", "python3-venv", Probe::PythonModule("ensurepip"));
+
+/// The built-in images are linked statically.
+pub(crate) const STATIC_LIBC: Requirement<'static> =
+    Requirement::new("a static C library (glibc-static on Fedora)", "libc6-dev", Probe::Library("libc.a"));
 
 /// Something that must be on the host.
 #[derive(Clone, Copy)]
@@ -53,6 +57,7 @@ pub(crate) struct Requirement<'a> {
 enum Probe {
     Binary,
     AnyFile(&'static [&'static str]),
+    Library(&'static str),
     PythonModule(&'static str),
 }
 
@@ -73,6 +78,11 @@ impl<'a> Requirement<'a> {
         match self.probe {
             Probe::Binary => host::find(self.name).is_some(),
             Probe::AnyFile(paths) => paths.iter().any(|path| Path::new(path).exists()),
+            // The compiler echoes a name that it cannot find. Without `cc`, another linker is configured.
+            Probe::Library(name) => {
+                let found = command("cc").arg(format!("-print-file-name={name}")).output();
+                !found.is_ok_and(|output| output.stdout.trim_ascii() == name.as_bytes())
+            }
             Probe::PythonModule(module) => {
                 let import = command("python3").args(["-c", &format!("import {module}")]).output();
                 import.is_ok_and(|output| output.status.success())

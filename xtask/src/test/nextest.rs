@@ -8,14 +8,30 @@ use crate::{
     tools::Tool,
 };
 
-pub(super) const E2E: &str = "package(trireme-tests)";
+pub(super) const E2E: &str = "package(trireme-tests) and kind(test)";
 pub(super) const DROP_IN: &str = "package(trireme-tests) and test(/^drop_in::/)";
 const COMPOSE: &str = "package(trireme-tests) and binary(compose)";
-/// Crate tests that need root or a system package.
-pub(super) const SYSTEM: &str = "(kind(test) and package(/^trireme-(kubelet|proxy|network|bus)$/)) \
-    or (package(trireme-kubelet) and test(/^(volumes|loopback)::/)) \
-    or package(trireme-netlink) \
-    or (package(trireme-machine) and test(/^(host|images::repair)::/))";
+/// The Compose test that CI always runs.
+pub(super) const COMPOSE_MAIN: &str = "test(/^main_use::/)";
+/// The modules of the end-to-end tests that CI always runs. They need no tools but kubectl and Helm.
+const E2E_MAIN: [&str; 16] = [
+    "advisories",
+    "apply",
+    "clients::helm",
+    "clients::kube_rs",
+    "custom_resources",
+    "dns",
+    "docs",
+    "first_run",
+    "helm_chart::values",
+    "history",
+    "other_directory",
+    "released_data",
+    "streams",
+    "trace",
+    "tutorial",
+    "version",
+];
 /// The packages whose ignored tests read `$TRIREME_GOLDEN`.
 pub(super) const UPSTREAM: &str = "package(trireme-kinds) or package(trireme-apiserver)";
 /// The module whose ignored tests need a cgroup v2 mount.
@@ -23,11 +39,14 @@ pub(super) const CGROUP_V2: &str = "package(trireme-cli) and test(/^up::containe
 /// The module whose ignored test needs an S3 server.
 pub(super) const S3: &str = "package(trireme-tests) and test(/^backup_schedule::/)";
 
+pub(super) fn e2e_main() -> String {
+    format!("{E2E} and test(/^({})::/)", E2E_MAIN.join("|"))
+}
+
 /// The nextest profiles in `.config/nextest.toml`.
 #[derive(Clone, Copy)]
 pub(super) enum Profile {
     Default,
-    Unit,
     System,
     E2e,
     Compose,
@@ -40,7 +59,6 @@ impl Profile {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         match self {
             Self::Default => ("default", 2),
-            Self::Unit => ("unit", cores + 2),
             Self::System => ("system", 3),
             // Each cluster takes about 1 GiB.
             Self::E2e => ("e2e", (cores + 1).min(6)),
@@ -100,4 +118,17 @@ fn configure(mut nextest: Command, profile: Profile, filter: &str) -> Command {
     // Tests run in their package's directory, so the path must be absolute.
     nextest.envs(paths::upstream_files().map(|directory| ("TRIREME_GOLDEN", directory)));
     nextest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A renamed module would silently leave CI.
+    #[test]
+    fn every_main_module_exists() {
+        for module in E2E_MAIN {
+            assert!(paths::root().join(format!("tests/e2e/{}.rs", module.replace("::", "/"))).exists(), "{module}");
+        }
+    }
 }

@@ -1,5 +1,7 @@
 //! The tests that take minutes each. They are left out of their own suites, to keep CI short.
 
+use std::str::FromStr;
+
 use super::nextest::{self, Profile};
 use crate::{
     build, netns,
@@ -7,7 +9,7 @@ use crate::{
 };
 
 /// The slow unit and end-to-end tests.
-const TESTS: &[&str] = &[
+pub(super) const TESTS: &[&str] = &[
     "addons::ingress::the_compose_profiles_script_installs_the_same",
     "addons::ingress::traefik_serves_an_ingress_and_an_http_route",
     "addons::tilt::tilt_builds_deploys_and_updates_an_application",
@@ -43,7 +45,7 @@ const COMPOSE_TESTS: &[&str] = &[
 ];
 
 /// The latest release, from which the tests upgrade.
-const PREVIOUS_RELEASE: &str = "b28896e";
+const PREVIOUS_RELEASE: &str = "cb269ec7";
 
 /// A nextest filter for the tests that the other suites leave out.
 pub(super) fn filter() -> String {
@@ -65,6 +67,35 @@ pub(crate) fn run_part(name: &str) -> anyhow::Result<()> {
         "upgrades" => run_upgrades(),
         "compose-tests" => run_compose_tests(),
         test => run_tests(&[test]),
+    }
+}
+
+/// One of several shares of the [`parts`].
+#[derive(Clone, Copy)]
+pub(crate) struct Partition {
+    number: usize,
+    count: usize,
+}
+
+impl FromStr for Partition {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let most = parts().count();
+        let parsed =
+            text.split_once('/').and_then(|(k, n)| Some(Self { number: k.parse().ok()?, count: n.parse().ok()? }));
+        let valid = parsed.filter(|it| (1..=it.count).contains(&it.number) && it.count <= most);
+        valid.ok_or_else(|| format!("expected K/N, with K from 1 to N and N at most {most}"))
+    }
+}
+
+impl Partition {
+    fn parts(self) -> impl Iterator<Item = &'static str> {
+        parts().skip(self.number - 1).step_by(self.count)
+    }
+
+    pub(crate) fn run(self) -> anyhow::Result<()> {
+        combine_errors(self.parts().map(run_part))
     }
 }
 
@@ -97,6 +128,14 @@ mod tests {
         let module = module.replace("::", "/");
         let read = |suffix| std::fs::read_to_string(paths::root().join(format!("{directory}/{module}{suffix}")));
         read(".rs").or_else(|_| read("/mod.rs")).is_ok_and(|source| source.contains(&format!("fn {name}(")))
+    }
+
+    #[test]
+    fn each_part_is_in_one_partition() {
+        let shares =
+            ["1/3", "2/3", "3/3"].map(|text| Vec::from_iter(Partition::from_str(text).unwrap().parts())).concat();
+        assert!(shares.len() == parts().count() && parts().all(|part| shares.contains(&part)));
+        assert!(["0/3", "4/3", "1/0", "1", "1/999"].iter().all(|text| Partition::from_str(text).is_err()));
     }
 
     /// A filter that names no test is not an error, so a renamed slow test would silently run in CI.

@@ -6,10 +6,10 @@ use clap::ValueEnum;
 
 use super::{
     nextest::{self, Profile},
-    slow,
+    slow, unit,
 };
 use crate::{
-    book, conformance, faults, golden, host, lint, netns, paths,
+    book, build, conformance, faults, golden, host, lint, netns, paths,
     run::{self, command, run},
     setup::{self, require, requirements},
     tools::{self, Tool},
@@ -39,8 +39,12 @@ pub(super) enum Suite {
     Faults,
     /// Tests of docker-compose.yml (root, Go).
     Compose,
+    /// The part of compose that starts the stack, finds a trace in Jaeger and scales the workers (root, Go).
+    ComposeMain,
     /// End-to-end tests (root, Go, Node.js).
     E2e,
+    /// The main end-to-end tests, among them the tutorial and the data of earlier releases (root, kubectl, Helm).
+    E2eMain,
     /// Scheduled backups to an S3 server (root, MinIO or micromamba).
     S3,
     /// Replay of recorded kube-apiserver and etcd responses.
@@ -66,22 +70,18 @@ pub(super) enum Stage {
     Slow,
 }
 
-impl Stage {
-    /// How many of its suites run at once. With fewer than two cores each, their clusters miss deadlines.
-    pub(super) fn concurrent_suites(self, cores: usize) -> usize {
-        if self == Self::Computing || cores >= 4 { 2 } else { 1 }
-    }
-}
-
 impl Suite {
     /// The suites that need no build.
     pub(super) const LINTS: [Self; 5] = [Self::Lint, Self::Python, Self::Web, Self::Workflows, Self::Docs];
+    pub(super) const CORE: [Self; 3] = [Self::Unit, Self::Golden, Self::Situations];
     pub(super) const QUICK: [Self; 4] = [Self::Lint, Self::Python, Self::Unit, Self::Golden];
 
     /// The order in which suites start: the longest first, so that the short ones fill the gaps.
-    pub(super) const LONGEST_FIRST: [Self; 10] = [
+    pub(super) const LONGEST_FIRST: [Self; 12] = [
         Self::Compose,
         Self::E2e,
+        Self::E2eMain,
+        Self::ComposeMain,
         Self::Unit,
         Self::Lint,
         Self::System,
@@ -100,18 +100,40 @@ impl Suite {
         }
     }
 
-    /// Whether it runs Rust tests.
+    /// The suite that includes all tests of this one.
+    pub(super) fn whole(self) -> Option<Self> {
+        match self {
+            Self::ComposeMain => Some(Self::Compose),
+            Self::E2eMain => Some(Self::E2e),
+            _ => None,
+        }
+    }
+
+    /// For an expensive suite, its tests and the files that only it exercises. CI runs it when one of them changes.
+    pub(super) fn inputs(self) -> &'static [&'static str] {
+        match self {
+            Self::Faults => &["tests/faults", "xtask/src/faults.rs", "services/store/src"],
+            Self::Compose => &["tests/compose", "xtask/src/docker", "docker-compose.yml", "Dockerfile", "images"],
+            Self::E2e => &[
+                "tests/e2e",
+                "tests/clients",
+                "tests/test_clusters",
+                "crates/testkit/src",
+                "cli/python",
+                "examples",
+                "helm",
+                "services/console/web",
+            ],
+            Self::S3 => &["tests/e2e/backup_schedule.rs", "crates/lifecycle/src/backup"],
+            Self::Conformance | Self::ConformancePods => &["tests/conformance", "xtask/src/conformance"],
+            _ => &[],
+        }
+    }
+
     pub(super) fn uses_nextest(self) -> bool {
         matches!(
-            self,
-            Self::Unit
-                | Self::System
-                | Self::CgroupV2
-                | Self::Upstream
-                | Self::Compose
-                | Self::E2e
-                | Self::S3
-                | Self::Slow
+            self.whole().unwrap_or(self),
+            Self::System | Self::CgroupV2 | Self::Upstream | Self::Compose | Self::E2e | Self::S3 | Self::Slow
         )
     }
 
@@ -121,7 +143,8 @@ impl Suite {
 
     /// Installs the prerequisites, or fails with [`setup::Unavailable`].
     pub(super) fn prepare(self) -> anyhow::Result<()> {
-        if matches!(self, Self::System | Self::CgroupV2 | Self::Compose | Self::E2e | Self::S3) {
+        if matches!(self.whole().unwrap_or(self), Self::System | Self::CgroupV2 | Self::Compose | Self::E2e | Self::S3)
+        {
             require(host::is_root(), "needs root")?;
         }
         match self {
@@ -130,10 +153,7 @@ impl Suite {
             Self::Web => setup::web::packages(),
             Self::Workflows => Tool::ACTIONLINT.ensure(),
             Self::Docs => Tool::MDBOOK.ensure(),
-            Self::Unit => {
-                setup::binaries(&[("kill", "procps")])?;
-                nextest::prepare()
-            }
+            Self::Unit => Ok(()),
             Self::System => {
                 setup::run()?;
                 setup::binaries(requirements::TEST_BINARIES)?;
@@ -151,13 +171,14 @@ impl Suite {
                 nextest::prepare()
             }
             Self::Faults => faults::prepare(),
-            Self::Compose => {
+            Self::Compose => Self::ComposeMain.prepare().and_then(|()| Tool::TRAEFIK.ensure()),
+            Self::ComposeMain => {
                 tools::require_go("the stand-in images")?;
                 Self::System.prepare()?;
                 Tool::KUBECTL.ensure()?;
-                Tool::TRAEFIK.ensure()?;
                 setup::docker()
             }
+            Self::E2eMain => setup::install_e2e_prerequisites().and_then(|()| nextest::prepare()),
             Self::E2e => {
                 cache_go_clients()?;
                 setup::install_e2e_prerequisites()?;
@@ -174,11 +195,12 @@ impl Suite {
                 Self::System.prepare()?;
                 Tool::KUBECTL.ensure()
             }
-            Self::Golden | Self::Situations => golden::prepare(),
+            Self::Golden | Self::Situations => setup::python(),
             Self::Conformance => conformance::prepare_quick(),
             Self::ConformancePods => conformance::prepare_sample(),
             Self::Slow => {
-                [Self::Unit, Self::Compose, Self::E2e].into_iter().try_for_each(Self::prepare)?;
+                run::optimize_tests();
+                [Self::Compose, Self::E2e].into_iter().try_for_each(Self::prepare)?;
                 setup::addons::slow()
             }
         }
@@ -193,18 +215,24 @@ impl Suite {
             Self::Web => run(setup::web::npm().args(["run", "--silent", "check"])),
             Self::Workflows => lint::workflows(),
             Self::Docs => book::build(&book::Options::default()).map(drop),
-            Self::Unit => isolated(nextest::select(
-                Profile::Unit,
-                &format!("not ({} or {} or {slow})", nextest::E2E, nextest::SYSTEM),
-            )),
-            Self::System => isolated(nextest::select(Profile::System, nextest::SYSTEM)),
+            Self::Unit => unit::run(),
+            Self::System => isolated(nextest::select(Profile::System, &unit::system_filter())),
             Self::CgroupV2 => isolated(nextest::select_ignored(nextest::CGROUP_V2)),
             Self::Upstream => {
                 run::combine_errors([isolated(nextest::select_ignored(nextest::UPSTREAM)), golden::replay_upstream()])
             }
             Self::Faults => faults::run_short(),
             Self::Compose => nextest::compose(&format!("not {slow}"), &[]),
-            Self::E2e => isolated(nextest::select(Profile::E2e, &format!("{} and not {slow}", nextest::E2E))),
+            Self::ComposeMain => nextest::compose(nextest::COMPOSE_MAIN, &[]),
+            Self::E2e => {
+                // Only a debug build lists its flags, with which this test compares the docs.
+                let is_debug = build::tested_binaries() == build::Profile::Dev.directory();
+                let unfit = if is_debug { "none()" } else { "test(/^docs::reference::/)" };
+                isolated(nextest::select(Profile::E2e, &format!("{} and not ({slow} or {unfit})", nextest::E2E)))
+            }
+            Self::E2eMain => {
+                isolated(nextest::select(Profile::E2e, &format!("{} and not {slow}", nextest::e2e_main())))
+            }
             Self::S3 => isolated(nextest::select_ignored(nextest::S3)),
             Self::Golden => golden::replay_recorded(),
             Self::Situations => golden::replay_situations(),

@@ -7,7 +7,11 @@ use std::{
 
 use anyhow::ensure;
 
+use super::{record::Record, selection::Selection};
 use crate::setup::Unavailable;
+
+/// Growth of less than this, or of less than a tenth of the budget, is noise.
+const MIN_GROWTH: Duration = Duration::from_secs(15);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
@@ -17,11 +21,13 @@ pub(super) enum Outcome {
 }
 
 pub(super) struct Row {
-    name: String,
+    pub(super) name: String,
     pub(super) outcome: Outcome,
     duration: Duration,
-    /// The whole machine's, because clusters are daemons. It includes the suites that ran at the same time.
-    cpu: Duration,
+    /// The whole machine's, because clusters are daemons.
+    pub(super) cpu: Duration,
+    /// Whether another suite ran at the same time, so that `cpu` is not this one's alone.
+    pub(super) is_shared: bool,
 }
 
 impl Row {
@@ -37,12 +43,13 @@ impl Row {
                 Outcome::Failed
             }
         };
-        Self { name: name.to_owned(), outcome, duration: started.elapsed(), cpu: cpu_time().saturating_sub(cpu_before) }
+        let cpu = cpu_time().saturating_sub(cpu_before);
+        Self { name: name.to_owned(), outcome, duration: started.elapsed(), cpu, is_shared: false }
     }
 
     pub(super) fn skipped(name: &str, reason: &str) -> Self {
         let outcome = Outcome::Skipped(reason.to_owned());
-        Self { name: name.to_owned(), outcome, duration: Duration::ZERO, cpu: Duration::ZERO }
+        Self { name: name.to_owned(), outcome, duration: Duration::ZERO, cpu: Duration::ZERO, is_shared: false }
     }
 }
 
@@ -68,8 +75,38 @@ fn busy_time(stat: &str) -> Duration {
     Duration::from_millis(10 * ticks.filter_map(|(_, ticks)| ticks.parse::<u64>().ok()).sum::<u64>())
 }
 
-pub(super) fn table(rows: &[Row], elapsed: Duration) -> String {
-    rows.iter().map(Row::to_string).chain([line("elapsed", "", &format!("{:>7}", minutes(elapsed)))]).collect()
+pub(super) fn table(rows: &[Row], budgets: &Record, elapsed: Duration) -> String {
+    let lines = rows.iter().map(|row| match budgets.get(&row.name).cpu {
+        Some(budget) if !matches!(row.outcome, Outcome::Skipped(_)) => {
+            format!("{}{}\n", row.to_string().trim_end(), compare(row, budget))
+        }
+        _ => row.to_string(),
+    });
+    lines.chain([line("elapsed", "", &format!("{:>7}", minutes(elapsed)))]).collect()
+}
+
+fn compare(row: &Row, budget: Duration) -> String {
+    let growth = row.cpu.saturating_sub(budget);
+    let remark = if row.is_shared {
+        "; includes other suites, so compare with --serial".to_owned()
+    } else if growth > MIN_GROWTH.max(budget / 10) {
+        format!("; warning: {} over", minutes(growth))
+    } else {
+        String::new()
+    };
+    format!(", budget {:>6}{remark}", minutes(budget))
+}
+
+/// Lists the suites that were left out.
+pub(super) fn not_run(selection: &Selection) -> String {
+    let groups = [
+        ("their inputs have not changed since they passed", &selection.unchanged),
+        ("not selected", &selection.unselected),
+    ];
+    let lines = groups.into_iter().filter(|(_, suites)| !suites.is_empty()).map(|(reason, suites)| {
+        format!("Not run ({reason}): {}\n", Vec::from_iter(suites.iter().map(|suite| suite.name())).join(", "))
+    });
+    lines.collect()
 }
 
 fn line(name: &str, result: &str, detail: &str) -> String {
@@ -101,13 +138,23 @@ mod tests {
     #[test]
     fn a_missing_prerequisite_is_a_skip_that_fails_only_on_request() {
         let rows = [Row::measure("unit", || Ok(())), Row::measure("e2e", || require(false, "needs root"))];
-        let table = table(&rows, Duration::from_secs(65));
+        let table = table(&rows, &Record::default(), Duration::from_secs(65));
         assert!(
             table.ends_with("e2e               skipped  needs root\nelapsed                      1m05s\n"),
             "{table}"
         );
         assert!(check(&rows, false).is_ok());
         assert_eq!(check(&rows, true).unwrap_err().to_string(), "skipped despite --no-skips: e2e");
+    }
+
+    #[test]
+    fn growth_is_reported_and_fails_nothing() {
+        let budget = Duration::from_secs(200);
+        let row = |seconds| Row { cpu: Duration::from_secs(seconds), ..Row::measure("unit", || Ok(())) };
+        assert_eq!(compare(&row(220), budget), ", budget  3m20s");
+        assert_eq!(compare(&row(300), budget), ", budget  3m20s; warning: 1m40s over");
+        assert!(!compare(&Row { is_shared: true, ..row(300) }, budget).contains("warning"));
+        assert!(check(&[row(300)], true).is_ok());
     }
 
     #[test]

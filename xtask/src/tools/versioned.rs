@@ -1,4 +1,5 @@
-//! Tools that are taken from PATH if their version is compatible, and otherwise built from their maintainers' sources.
+//! Tools that are taken from PATH if their version is compatible, and otherwise from conda-forge. Without micromamba,
+//! they are built from their maintainers' sources.
 
 use std::{
     fs,
@@ -23,18 +24,14 @@ pub(crate) struct Tool {
     name: &'static str,
     version_arguments: &'static [&'static str],
     accepted: Range<Version>,
-    source: Source,
+    /// A conda-forge package with an accepted version.
+    package: Option<&'static str>,
+    source: Option<Source>,
 }
 
 enum Source {
     Go(GoBinary),
-    Crate {
-        version: &'static str,
-    },
-    /// A conda-forge package, for a tool that `go install` cannot build.
-    Conda {
-        package: &'static str,
-    },
+    Crate { version: &'static str },
 }
 
 impl Tool {
@@ -43,56 +40,73 @@ impl Tool {
         name: "kubectl",
         version_arguments: &["version", "--client"],
         accepted: [1, 37, 0]..[1, 38, 0],
-        source: Source::Go(GoBinary::kubernetes("kubectl", "k8s.io/kubernetes/cmd/kubectl")),
+        package: None,
+        source: Some(Source::Go(GoBinary::kubernetes("kubectl", "k8s.io/kubernetes/cmd/kubectl"))),
     };
     pub(crate) const HELM: Self = Self {
         name: "helm",
         version_arguments: &["version", "--short"],
         accepted: [4, 2, 0]..[5, 0, 0],
-        source: Source::Go(GoBinary::new("helm", "v4.3.1", "helm.sh/helm/v4/cmd/helm")),
+        package: Some("kubernetes-helm=4"),
+        source: Some(Source::Go(GoBinary::new("helm", "v4.3.1", "helm.sh/helm/v4/cmd/helm"))),
     };
     pub(crate) const ACTIONLINT: Self = Self {
         name: "actionlint",
         version_arguments: &["-version"],
         accepted: [1, 7, 7]..[2, 0, 0],
-        source: Source::Go(GoBinary::new("actionlint", "v1.7.12", "github.com/rhysd/actionlint/cmd/actionlint")),
+        package: Some("actionlint>=1.7.7,<2"),
+        source: Some(Source::Go(GoBinary::new("actionlint", "v1.7.12", "github.com/rhysd/actionlint/cmd/actionlint"))),
+    };
+    /// The Compose plugin of the docker command.
+    pub(crate) const COMPOSE: Self = Self {
+        name: "docker-compose",
+        version_arguments: &["version"],
+        accepted: [2, 40, 0]..[3, 0, 0],
+        package: Some("docker-compose=2.40"),
+        source: Some(Source::Go(super::COMPOSE)),
     };
     pub(crate) const TRAEFIK: Self = Self {
         name: "traefik",
         version_arguments: &["version"],
         accepted: [3, 5, 0]..[4, 0, 0],
-        source: Source::Conda { package: "traefik=3.7" },
+        package: Some("traefik=3.7"),
+        source: None,
     };
     pub(crate) const TILT: Self = Self {
         name: "tilt",
         version_arguments: &["version"],
         accepted: [0, 33, 0]..[1, 0, 0],
-        source: Source::Conda { package: "tilt=0.36" },
+        package: Some("tilt=0.36"),
+        source: None,
     };
     /// The S3 server that scheduled backups are tested with. Its version is the date of its release.
     pub(crate) const MINIO: Self = Self {
         name: "minio",
         version_arguments: &["--version"],
         accepted: [2024, 0, 0]..[2100, 0, 0],
-        source: Source::Conda { package: "minio-server=2025" },
+        package: Some("minio-server=2025"),
+        source: None,
     };
     pub(crate) const NEXTEST: Self = Self {
         name: "cargo-nextest",
         version_arguments: &["--version"],
         accepted: [0, 9, 100]..[0, 10, 0],
-        source: Source::Crate { version: "0.9.132" },
+        package: Some("cargo-nextest>=0.9.100,<0.10"),
+        source: Some(Source::Crate { version: "0.9.132" }),
     };
     pub(crate) const DENY: Self = Self {
         name: "cargo-deny",
         version_arguments: &["--version"],
         accepted: [0, 19, 0]..[1, 0, 0],
-        source: Source::Crate { version: "0.19.0" },
+        package: Some("cargo-deny>=0.19,<1"),
+        source: Some(Source::Crate { version: "0.19.0" }),
     };
     pub(crate) const MDBOOK: Self = Self {
         name: "mdbook",
         version_arguments: &["--version"],
         accepted: [0, 5, 2]..[0, 6, 0],
-        source: Source::Crate { version: "0.5.2" },
+        package: Some("mdbook=0.5"),
+        source: Some(Source::Crate { version: "0.5.2" }),
     };
 
     /// Finds or builds the tool and links it at [`paths::tool`], where xtask and the tests look for it.
@@ -101,7 +115,7 @@ impl Tool {
         let binary = match host::find_all(self.name).find(|binary| self.is_compatible(binary)) {
             Some(binary) => binary,
             None if self.is_compatible(&link) => return Ok(()),
-            None => self.build()?,
+            None => self.install()?,
         };
         // The binary in PATH may itself be a link to the one that xtask installed.
         if link.canonicalize().ok() == Some(binary.canonicalize()?) {
@@ -123,11 +137,12 @@ impl Tool {
         first_version(version_output).is_some_and(|version| self.accepted.contains(&version))
     }
 
-    fn build(&self) -> anyhow::Result<PathBuf> {
+    fn install(&self) -> anyhow::Result<PathBuf> {
+        let prebuilt = self.package.context("there is no package").and_then(|it| conda_install(self.name, it));
         match &self.source {
-            Source::Go(binary) => binary.ensure().map(|()| binary.path()),
-            Source::Crate { version } => cargo_install(self.name, version),
-            Source::Conda { package } => conda_install(self.name, package),
+            Some(Source::Go(binary)) => prebuilt.or_else(|_| binary.ensure().map(|()| binary.path())),
+            Some(Source::Crate { version }) => prebuilt.or_else(|_| cargo_install(self.name, version)),
+            None => prebuilt,
         }
     }
 }

@@ -131,6 +131,10 @@ fn run_step(step: Step, options: &Options, storage: &Storage) -> anyhow::Result<
             faults::prepare()?;
             run_each(&remaining, &progress, storage, |_| faults::run_long(&storage.new_log_directory(step)?))
         }
+        Step::Suites => {
+            storage.exclusively(test::prepare_slow)?;
+            run_each(&remaining, &progress, storage, test::run_suite)
+        }
         Step::Slow => {
             storage.exclusively(test::prepare_slow)?;
             run_each(&remaining, &progress, storage, test::slow::run_part)

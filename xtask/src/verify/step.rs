@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use crate::{
     conformance::{self, Test, list},
     pass_list,
-    test::slow,
+    test::{VERIFIED_SUITES, slow},
 };
 
 /// The SIG whose conformance tests run in both proxy modes.
@@ -33,6 +33,8 @@ pub(super) enum Step {
     Extended,
     /// 500 faults of the store.
     Faults,
+    /// The suites `compose`, `e2e` and `s3` of `cargo xtask test`.
+    Suites,
     /// The `slow` suite of `cargo xtask test`.
     Slow,
 }
@@ -47,6 +49,7 @@ impl Step {
                 (list::from_file(&name)?, Some(name.as_str()))
             }
             Self::Faults => return Ok((vec![Test::named(&name)], [name].into())),
+            Self::Suites => return Ok(VERIFIED_SUITES.into_iter().map(|it| (Test::named(it), it.to_owned())).unzip()),
             Self::Slow => return Ok(slow::parts().map(|part| (Test::named(part), part.to_owned())).unzip()),
         };
         let path = conformance::pass_list_path(list_name);

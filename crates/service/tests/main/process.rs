@@ -31,7 +31,7 @@ impl Service {
     }
 
     fn signal(&self, name: &str) {
-        assert!(Command::new("kill").args([name, &self.0.id().to_string()]).status().unwrap().success());
+        assert!(Command::new("sh").args(["-c", &format!("kill {name} {}", self.0.id())]).status().unwrap().success());
     }
 
     /// Waits for the child to exit, and checks that its assertions held.
