@@ -1,4 +1,4 @@
-# The ways to install and start Trireme. Each needs a release build, which is too slow for every change.
+# The tests that take too long for every change. No release waits for them.
 name: Weekly
 
 on:
@@ -13,7 +13,7 @@ jobs:
   xtask:
     name: ${{ matrix.name }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 300
     strategy:
       fail-fast: false
       matrix:
@@ -21,39 +21,36 @@ jobs:
           - { name: up on a bare machine, arguments: e2e --run-ignored only bare }
           - { name: Dockerfile in 4 GB, arguments: dockerfile --memory 4096 --cpus 8 }
           - { name: installation, arguments: install-test }
+          - { name: e2e, arguments: test --no-skips --only e2e }
+          - { name: compose, arguments: test --no-skips --only compose }
+          - { name: storage and conformance, arguments: "test --no-skips --only faults,s3,conformance,conformance-pods" }
+          - { name: slow 1, arguments: slow --partition 1/4 }
+          - { name: slow 2, arguments: slow --partition 2/4 }
+          - { name: slow 3, arguments: slow --partition 3/4 }
+          - { name: slow 4, arguments: slow --partition 4/4 }
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-          # The tests clone the checkout, and cargo cannot fetch from a shallow one.
+          # The upgrade tests build an earlier commit, and cargo cannot fetch from a shallow clone.
           fetch-depth: 0
-      - uses: actions/setup-go@v6
-        with:
-          go-version: "1.26"
-          check-latest: true
-          cache: false
-      - uses: actions/setup-node@v5
-        with:
-          node-version: "22"
-      # Each test creates a Debian root. Ubuntu's keyring lacks Debian's keys, and Docker's firewall drops the bare machine's packets.
-      - name: Prepare the runner
-        run: |
-          sudo apt-get update -qq
-          sudo apt-get install -y -qq --no-install-recommends debootstrap
-          docker run --rm debian:bookworm cat /usr/share/keyrings/debian-archive-keyring.gpg |
-            sudo tee /usr/share/keyrings/debian-archive-keyring.gpg >/dev/null
+      - uses: ./.github/actions/prepare
+      # Docker's firewall drops the bare machine's packets, and Git refuses to clone another user's checkout.
+      - run: |
           sudo iptables --policy FORWARD ACCEPT
           sudo chown -R root .
-      - run: rustup toolchain install
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask ${{ matrix.arguments }}
 
   # The README's commands, with the official base images. The other tests use stand-ins for them.
   compose:
-    name: docker compose up on ${{ matrix.runner }}
+    name: docker compose up on ${{ matrix.runner }} (${{ matrix.profile }})
     strategy:
       fail-fast: false
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        profile: [release, dev]
+    env:
+      TRIREME_PROFILE: ${{ matrix.profile }}
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     steps:

@@ -114,7 +114,23 @@ fn the_github_workflow_runs_every_suite() {
     let workflow = read(".github/workflows/ci.yml");
     let lists = workflow.lines().filter_map(|line| line.split_once(", suites: ")?.1.split(' ').next());
     let names = lists.flat_map(|list| list.split([',', '"'])).filter(|name| !name.is_empty());
-    assert_eq!(BTreeSet::from_iter(names), suites);
+    assert_eq!(BTreeSet::from_iter(names.chain(["slow"])), suites);
+    let weekly = read(".github/workflows/weekly.yml");
+    let count = weekly.matches("slow --partition ").count();
+    assert!(count > 0 && (1..=count).all(|n| weekly.contains(&format!("slow --partition {n}/{count} "))));
+    assert!(weekly.contains("fetch-depth: 0"), "the slow suite builds the previous release");
+}
+
+#[test]
+fn a_rehearsal_of_a_release_publishes_nothing() {
+    const PUBLISHING: [&str; 5] = ["login-action", "--push", "imagetools create", "helm push", "gh release"];
+    let workflow = read(".github/workflows/release.yml");
+    let steps =
+        Vec::from_iter(workflow.split("\n      - ").filter(|step| PUBLISHING.iter().any(|it| step.contains(it))));
+    assert!(!steps.is_empty());
+    for step in steps {
+        assert!(step.contains("if: env.PUBLISH == 'true'") || step.contains(r#"--push="$PUBLISH""#), "{step}");
+    }
 }
 
 #[test]
