@@ -1,16 +1,19 @@
-//! Runs the unit tests with Rust's own harness. That needs no other tool, and the tests of a binary share what it
-//! computes once, such as the schemas of the built-in kinds.
+//! Runs each unit test in a process of its own, as nextest would, so that a newcomer needs no further tool.
 
 use std::{
     cmp::Reverse,
     fs,
     path::{Path, PathBuf},
-    sync::OnceLock,
+    process::Stdio,
+    sync::{
+        OnceLock,
+        atomic::{AtomicUsize, Ordering},
+    },
     thread,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::{bail, ensure};
 use serde_json::Value;
 
 use super::{in_parallel, slow};
@@ -29,8 +32,10 @@ const SYSTEM_MODULES: [(&str, &str); 5] = [
     ("trireme-machine", "host::"),
     ("trireme-machine", "images::repair::"),
 ];
-/// The limit for all tests of one binary.
-const TIMEOUT: &str = "30m";
+/// The limit for one test.
+const TIMEOUT: &str = "20m";
+/// A test that takes longer is listed.
+const SLOW: Duration = Duration::from_secs(30);
 
 static BINARIES: OnceLock<Vec<Binary>> = OnceLock::new();
 
@@ -45,19 +50,39 @@ pub(super) fn system_filter() -> String {
 pub(super) fn remember_binaries(messages: &str) {
     let messages = messages.lines().filter_map(|line| serde_json::from_str(line).ok());
     let mut binaries = Vec::from_iter(messages.filter_map(|message| Binary::parse(&message)));
+    // The longest tests tend to be in these, and should start first.
     binaries.sort_by_key(|binary| Reverse((binary.is_integration, binary.path.metadata().map_or(0, |it| it.len()))));
     BINARIES.get_or_init(|| binaries);
 }
 
-/// Runs two binaries at a time, so that the last test of one leaves no core idle.
 pub(super) fn run() -> anyhow::Result<()> {
-    let binaries = BINARIES.get().filter(|binaries| !binaries.is_empty()).context("no test binary was built")?;
-    combine_errors(in_parallel(binaries, 2, |_, binary| netns::isolated(|| binary.run())))
+    let mut tests = Vec::new();
+    let mut skipped = 0;
+    for binary in BINARIES.get().into_iter().flatten() {
+        let ignored = binary.list(&["--ignored"])?;
+        tests.extend(binary.list(&[])?.into_iter().filter(|name| !ignored.contains(name)).map(|name| (binary, name)));
+        skipped += ignored.len();
+    }
+    ensure!(!tests.is_empty(), "no test was built");
+    // Many of them wait for other processes.
+    let threads = thread::available_parallelism().map_or(1, usize::from) + 2;
+    let finished = AtomicUsize::new(0);
+    let run = |_, (binary, name): &(&Binary, String)| {
+        let result = if binary.is_integration { netns::isolated(|| binary.run(name)) } else { binary.run(name) };
+        let count = finished.fetch_add(1, Ordering::Relaxed) + 1;
+        if count.is_multiple_of(100) {
+            println!("unit: {count} of {}", tests.len());
+        }
+        result
+    };
+    let results = netns::isolated(|| Ok(in_parallel(&tests, threads, run)))?;
+    let failed = results.iter().filter(|result| result.is_err()).count();
+    println!("unit: {} passed, {failed} failed, {skipped} skipped", tests.len() - failed);
+    combine_errors(results)
 }
 
 struct Binary {
     package: String,
-    target: String,
     is_integration: bool,
     path: PathBuf,
     directory: PathBuf,
@@ -71,7 +96,6 @@ impl Binary {
         let package = fragment.split_once('@').map(|(name, _)| name).or(url.rsplit('/').next())?;
         let binary = Self {
             package: package.to_owned(),
-            target: message["target"]["name"].as_str()?.to_owned(),
             is_integration: message["target"]["kind"][0] == "test",
             path: message["executable"].as_str()?.into(),
             directory: directory.to_owned(),
@@ -86,33 +110,29 @@ impl Binary {
         !is_system && !slow::TESTS.contains(&test)
     }
 
-    fn run(&self) -> anyhow::Result<()> {
-        let list = output(command(&self.path).args(["--list", "--format=terse"]))?;
+    fn list(&self, flags: &[&str]) -> anyhow::Result<Vec<String>> {
+        let list = output(command(&self.path).args(["--list", "--format=terse"]).args(flags))?;
         let tests = list.lines().filter_map(|line| line.strip_suffix(": test"));
-        let tests = Vec::from_iter(tests.filter(|test| self.includes(test)));
-        if tests.is_empty() {
-            return Ok(());
-        }
-        let threads = thread::available_parallelism().map_or(1, usize::from) / 2 + 1;
+        Ok(tests.filter(|test| self.includes(test)).map(str::to_owned).collect())
+    }
+
+    fn run(&self, test: &str) -> anyhow::Result<()> {
         // A file, because a server that a failed test has left behind would hold a pipe open.
         let log = tempfile::NamedTempFile::new()?;
         let mut harness = command("timeout");
-        harness.args(["--foreground", "--verbose", TIMEOUT]).arg(&self.path);
-        harness.arg(format!("--test-threads={threads}")).arg("--exact").args(tests);
+        harness.args(["--foreground", "--verbose", TIMEOUT]).arg(&self.path).args(["--exact", "--nocapture", test]);
         harness.current_dir(&self.directory).env("CARGO_MANIFEST_DIR", &self.directory);
-        harness.env("TRIREME_BIN", build::tested_binaries());
+        harness.env("TRIREME_BIN", build::tested_binaries()).stdin(Stdio::null());
         let started = Instant::now();
         let status = harness.stdout(log.as_file().try_clone()?).stderr(log.as_file().try_clone()?).status()?;
-
-        let name =
-            if self.is_integration { format!("{} --test {}", self.package, self.target) } else { self.package.clone() };
-        let log = String::from_utf8_lossy(&fs::read(log)?).into_owned();
-        let is_shown = |line: &&str| match status.success() {
-            true => line.starts_with("test result: ") || line.contains(" has been running for "),
-            false => !line.ends_with(" ... ok"),
-        };
-        println!("unit: {name}\n{}", Vec::from_iter(log.lines().filter(is_shown)).join("\n"));
-        ensure!(status.success(), "{name}: {status} after {} s", started.elapsed().as_secs());
+        let name = format!("{} {test}", self.package);
+        if started.elapsed() > SLOW {
+            println!("unit: {name} took {} s", started.elapsed().as_secs());
+        }
+        if !status.success() {
+            println!("unit: {name} FAILED\n{}", String::from_utf8_lossy(&fs::read(log)?));
+            bail!("{name}: {status}");
+        }
         Ok(())
     }
 }
