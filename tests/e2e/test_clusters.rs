@@ -27,6 +27,11 @@ fn the_wheel_and_the_simulated_nodes_work() -> anyhow::Result<()> {
 }
 
 #[test]
+fn a_pytest_run_leaves_the_developers_cluster_alone() -> anyhow::Result<()> {
+    pytest("test_plugin.py", None)
+}
+
+#[test]
 fn a_reset_undoes_random_changes() -> anyhow::Result<()> {
     pytest("test_reset.py", None)
 }

@@ -14,6 +14,9 @@ from .cluster import Cluster
 # The server stops when this command ends, which it does once this process closes its input or dies.
 SESSION = ["sh", "-c", 'echo "$KUBECONFIG"; exec cat']
 
+# The user's own KUBECONFIG, by the value with which the pytest plugin has replaced it. A fork only reads its source.
+fork_sources: dict[str, str] = {}
+
 
 class StartError(Exception):
     """The server did not start."""
@@ -41,11 +44,17 @@ def _binary() -> str:
 @contextlib.contextmanager
 def _run(*arguments: str) -> Iterator[Cluster]:
     command = [_binary(), *arguments, "--", *SESSION]
+    environment = dict(os.environ)
+    current = environment.pop("KUBECONFIG", "")
+    if source := fork_sources.get(current, current):
+        environment["KUBECONFIG"] = source
     pipe = subprocess.PIPE
     # In its own session, it outlives a Ctrl-C, so that the fixtures can still clean up.
     with (
         tempfile.TemporaryFile("w+") as log,
-        subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=log, text=True, start_new_session=True) as process,
+        subprocess.Popen(
+            command, env=environment, stdin=pipe, stdout=pipe, stderr=log, text=True, start_new_session=True
+        ) as process,
     ):
         kubeconfig = process.stdout.readline().rstrip("\n") if process.stdout else ""
         if not kubeconfig:
