@@ -10,6 +10,7 @@ from support import (
     BINARY,
     CONFIG_MAPS,
     DEFAULT,
+    HERE,
     POD,
     Informer,
     create,
@@ -114,3 +115,16 @@ def test_the_number_of_checkpoints_is_limited_and_a_webhook_cannot_block_a_reset
             create(cluster, CONFIG_MAPS, "blocked")
         cluster.reset("n0")
         create(cluster, CONFIG_MAPS, "blocked")
+
+
+def test_a_reset_refuses_to_delete_a_node_pool():
+    with package.server() as cluster:
+        cluster.checkpoint("without-definition")
+        kubectl(cluster, "apply -f -", stdin=(HERE / "../../crates/node-pools/crd.yaml").read_text())
+        cluster.checkpoint("without-pool")
+        until(lambda: kubectl(cluster, "apply -f -", stdin=(HERE / "../../examples/node-pool/pool.yaml").read_text()))
+        for checkpoint in ["without-pool", "without-definition"]:
+            with pytest.raises(package.ApiError, match='NodePool "batch" is not in the checkpoint'):
+                cluster.reset(checkpoint)
+        kubectl(cluster, "delete nodepool batch")
+        cluster.reset("without-definition")

@@ -64,7 +64,7 @@ impl Engine {
         // This also shows that every value can be decrypted, before anything is changed.
         let plan = self.plan(&saved).await?;
         let is_lost_pool = |step: &&Step| {
-            step.resource.to_string() == "nodepools.trireme.dev"
+            step.resource == GroupResource::new("nodes.trireme.dev", "nodepools")
                 && matches!(step.action, Action::Delete | Action::Replace)
         };
         if let Some(pool) = plan.steps.iter().find(is_lost_pool) {
