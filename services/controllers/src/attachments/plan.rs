@@ -12,11 +12,11 @@ use trireme_client::{Object, Store, csi, storage};
 
 use super::consumer::Consumer;
 use crate::common::effects::PlannedEvent;
+use crate::common::nodes::{is_out_of_service, is_ready};
 
 /// How long an unhealthy node may keep a volume that no Pod there needs.
 const FORCE_DETACH_AFTER: Duration = Duration::from_secs(6 * 60);
 const MANAGED_ANNOTATION: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
-const OUT_OF_SERVICE_TAINT: &str = "node.kubernetes.io/out-of-service";
 
 /// A PersistentVolume of an external CSI driver.
 pub(super) struct Volume<'a> {
@@ -208,13 +208,4 @@ fn multi_attach_error(volume: &Volume<'_>, users: &[Arc<Consumer>]) -> String {
 
 fn is_managed(node: &Node) -> bool {
     storage::annotation(&node.metadata, MANAGED_ANNOTATION).is_some()
-}
-
-fn is_ready(node: &Node) -> bool {
-    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
-}
-
-fn is_out_of_service(node: &Node) -> bool {
-    node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE_TAINT)
 }

@@ -10,6 +10,7 @@ pub(crate) mod hash;
 pub(crate) mod history;
 pub(crate) mod label_index;
 pub(crate) mod names;
+pub(crate) mod nodes;
 pub(crate) mod owner;
 pub(crate) mod placement;
 pub(crate) mod pod_control;

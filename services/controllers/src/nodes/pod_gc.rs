@@ -1,4 +1,4 @@
-//! Deletes the Pods of deleted nodes, terminating Pods that were never scheduled, and terminated Pods beyond a limit.
+//! Deletes the Pods of deleted nodes, terminating Pods that no kubelet will stop, and terminated Pods beyond a limit.
 //!
 //! The first two run in the Pod's shard. The limit is cluster-wide, so the leader enforces it.
 
@@ -17,6 +17,7 @@ use trireme_client::{
 };
 
 use crate::cluster::{Cluster, PODS_BY_NODE};
+use crate::common::nodes::{is_out_of_service, is_ready};
 use crate::common::pods;
 use crate::slim::Pod;
 
@@ -31,6 +32,7 @@ const QUARANTINE: Duration = Duration::from_secs(40);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reason {
     NodeDeleted,
+    NodeShutDown,
     Unscheduled,
 }
 
@@ -42,8 +44,15 @@ fn node_of(pod: &Pod) -> &str {
 fn gc_reason(pod: &Pod, nodes: &Store<Node>) -> Option<Reason> {
     match node_of(pod) {
         "" => pod.is_deleting().then_some(Reason::Unscheduled),
-        node => nodes.find("", node).is_none().then_some(Reason::NodeDeleted),
+        node => match nodes.find("", node) {
+            None => Some(Reason::NodeDeleted),
+            Some(node) => (pod.is_deleting() && is_shut_down(&node)).then_some(Reason::NodeShutDown),
+        },
     }
+}
+
+fn is_shut_down(node: &Node) -> bool {
+    is_out_of_service(node) && !is_ready(node)
 }
 
 // --- orphaned Pods
@@ -84,10 +93,10 @@ pub(crate) fn orphan_controller(cluster: &Cluster) -> (Controller, Arc<dyn Recon
         .controller(NAME)
         .watch(&pods, move |pod| if gc_reason(pod, &node_store).is_some() { vec![pod.key()] } else { Vec::new() })
         .depends_on(&nodes, move |change| match change {
-            Change::Added(node) | Change::Deleted(node) => {
+            Change::Updated { old, new } if is_shut_down(old) || !is_shut_down(new) => Vec::new(),
+            Change::Added(node) | Change::Deleted(node) | Change::Updated { new: node, .. } => {
                 pod_store.by_index(PODS_BY_NODE, &node.key().name).iter().map(|pod| pod.key()).collect()
             }
-            Change::Updated { .. } => Vec::new(),
         });
     let reconciler = Orphans {
         client: cluster.client.clone(),
@@ -109,6 +118,7 @@ impl Reconciler for Orphans {
         };
         let remaining = match reason {
             Reason::NodeDeleted => self.missing.lock().quarantine(node_of(&pod), Instant::now()),
+            Reason::NodeShutDown => Duration::ZERO,
             // A scheduler may be binding it right now.
             Reason::Unscheduled => {
                 let deleted = pod.metadata.deletion_timestamp.as_ref().map(|time| time.0).unwrap_or_default();
@@ -236,6 +246,17 @@ mod tests {
         assert_eq!(gc_reason(&pod("n9", false), &nodes), Some(Reason::NodeDeleted));
         assert_eq!(gc_reason(&pod("", true), &nodes), Some(Reason::Unscheduled));
         assert_eq!(gc_reason(&pod("", false), &nodes), None);
+
+        for (ready, expected) in [("True", None), ("Unknown", Some(Reason::NodeShutDown))] {
+            let tainted = json!({
+                "metadata": {"name": "n1"},
+                "spec": {"taints": [{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}]},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]},
+            });
+            let nodes = Store::of(Vec::new(), [serde_json::from_value::<Node>(tainted).unwrap()]);
+            assert_eq!(gc_reason(&pod("n1", true), &nodes), expected);
+            assert_eq!(gc_reason(&pod("n1", false), &nodes), None);
+        }
     }
 
     #[test]
