@@ -6,7 +6,8 @@ use std::path::Path;
 use crate::{host, run::command};
 
 /// Binaries that tests run, with their Debian packages.
-pub(crate) const TEST_BINARIES: &[(&str, &str)] = &[("curl", "curl"), ("iptables", "iptables"), ("kill", "procps")];
+pub(crate) const TEST_BINARIES: &[(&str, &str)] =
+    &[("curl", "curl"), ("debugfs", "e2fsprogs"), ("iptables", "iptables"), ("kill", "procps")];
 
 /// Binaries that the Compose tests run, with their Debian packages.
 pub(crate) const DOCKER_BINARIES: &[(&str, &str)] =

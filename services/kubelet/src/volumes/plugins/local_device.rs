@@ -28,6 +28,8 @@ const RECORD_FILE: &str = "volume.json";
 const FILE_SYSTEMS: [&str; 4] = ["ext4", "ext3", "ext2", "xfs"];
 /// The exit code with which `blkid` reports that it has found no signature.
 const NO_SIGNATURE: i32 = 2;
+/// The bit of its exit code with which `fsck` reports errors that it has left.
+const ERRORS_UNCORRECTED: i32 = 4;
 
 /// Without a connection to the API server, volumes are not expanded.
 pub(super) struct LocalDevice(pub(super) Option<Csi>);
@@ -159,6 +161,8 @@ impl DeviceMounter {
         let device = self.record.resolve_device()?;
         if is_empty(&device)? {
             self.format(&device)?;
+        } else if !self.options.iter().flat_map(|options| options.split(',')).any(|option| option == "ro") {
+            repair(&device)?;
         }
         create_private_dir(target)?;
         let mut mount = Command::new("mount");
@@ -192,6 +196,24 @@ fn is_empty(device: &Path) -> Result<bool> {
     Ok(probed.status.code() == Some(NO_SIGNATURE) && probed.stderr.is_empty())
 }
 
+/// Repairs what a power failure has left, and fails if that needs an operator. As upstream, no other failure of `fsck`
+/// prevents the mount. One of those is that another Pod has mounted the device already.
+fn repair(device: &Path) -> Result<()> {
+    match Command::new("fsck").arg("-a").arg(device).output() {
+        Ok(output) if output.status.code().is_some_and(|code| code & ERRORS_UNCORRECTED != 0) => {
+            let report = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+            let device = device.display();
+            return Err(Error::Pod(format!(
+                "'fsck' found errors on device {device} but could not correct them: {report}"
+            )));
+        }
+        Ok(output) if output.status.success() => {}
+        Ok(output) => tracing::info!(?device, status = %output.status, "fsck has repaired or skipped the file system"),
+        Err(error) => tracing::warn!(?device, %error, "failed to run fsck; mounting without a check"),
+    }
+    Ok(())
+}
+
 fn run(command: &mut Command, exit_codes: &[i32]) -> Result<Output> {
     let program = PathBuf::from(command.get_program());
     let output = command.output().map_err(|error| Error::io("run", &program, error))?;
@@ -204,6 +226,29 @@ fn run(command: &mut Command, exit_codes: &[i32]) -> Result<Output> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_damaged_file_system_is_repaired_or_not_mounted() {
+        let mount = |damage: &str| {
+            let directory = tempfile::tempdir().unwrap();
+            let sh = |script: &str| {
+                let output = run(Command::new("sh").args(["-ec", script]).current_dir(&directory), &[0]).unwrap();
+                String::from_utf8(output.stdout).unwrap()
+            };
+            let device = sh(&format!(
+                "mkfs.ext2 -q disk 4M >&2; printf '{damage}\\nssv state 0\\n' | debugfs -w disk >&2; losetup --find --show disk"
+            ));
+            let claimed = ClaimRef { namespace: "a".into(), claim: "b".into(), volume: "c".into(), gid: None };
+            let record = Record { device: device.trim().into(), is_raw: false, claimed, read_only: false };
+            let mounter = DeviceMounter { record, fs_type: None, options: Vec::new(), fs_group: None, expansion: None };
+            let mounted = ["first", "second"].iter().try_for_each(|pod| mounter.mount(&directory.path().join(pod)));
+            sh(&format!("umount first second || true; losetup --detach {device}"));
+            mounted.map(|()| sh("fsck.ext2 -nf disk"))
+        };
+        mount("freeb 1 50").unwrap();
+        let error = mount("clri <2>").unwrap_err().to_string();
+        assert!(error.contains("could not correct them"), "{error}");
+    }
 
     #[test]
     fn only_a_device_without_any_signature_counts_as_empty() {
