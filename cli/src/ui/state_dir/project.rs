@@ -35,7 +35,7 @@ pub(super) fn link(link: &Path) -> anyhow::Result<()> {
             while let Some(earlier) = targets.next_if(|target| target.exists()) {
                 eprintln!(
                     "note: an earlier cluster of this directory is still in {0}; to delete it and its volumes, run \
-                     `sudo {1} down --state-dir {0} && sudo rm -r {0}`",
+                     `sudo {1} down --state-dir {0} && sudo rm -r --one-file-system {0}`",
                     earlier.display(),
                     sudo::binary_name()?
                 );

@@ -50,7 +50,8 @@ fn stop(state: &StateDir, cluster: &LocalCluster, n: u8) -> anyhow::Result<()> {
     teardown::stop_pods(&processes, &runtime, |_| Some(state.socket(n)), &mut errors);
     errors.record(processes.stop(&runtime));
     let stopped = errors.record(cgroup::kill_node(&cluster.id, n, cri::MAX_GRACE_PERIOD)).unwrap_or_default();
-    errors.record(teardown::unmount_below(&[state.node_dir(n), state.socket(n).with_extension("")]));
+    errors.record(teardown::unmount_below(&teardown::own_mounts(&state.node_dir(n))));
+    errors.record(teardown::unmount_below(&[state.socket(n).with_extension("")]));
     host::remove_pod_netns(&stopped.namespaces, &mut errors);
     errors.record(host::disconnect_node(cluster, n));
     // Its Pods must not start elsewhere while they may still run here.

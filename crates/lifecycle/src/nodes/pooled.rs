@@ -110,6 +110,8 @@ pub fn delete(state: &StateDir, name: &str) -> anyhow::Result<()> {
     super::stop(state, &cluster, n)?;
     host::remove_node(&cluster, n)?;
     let (directory, volumes) = (state.node_dir(n), state.node_dir(n).join("local-path"));
+    // The directory is about to be deleted, which must not reach into a disk that is mounted there.
+    trireme_machine::teardown::unmount_below(std::slice::from_ref(&directory))?;
     // Such as that of a PersistentVolume that was deleted with the reclaim policy Retain.
     if fs::read_dir(&volumes).is_ok_and(|mut entries| entries.next().is_some()) {
         let retained = state.root().join("nodes").join(format!("{name}-volumes"));

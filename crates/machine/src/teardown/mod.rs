@@ -166,7 +166,9 @@ fn clean_up_nodes(state: &StateDir, location: &StateDir, cluster: Option<&LocalC
     if uses_host_network || state.is_joined_node() || host::has_link(&format!("trireme-{id}")) {
         clean_up_agents(state, &id, errors);
     }
-    errors.record(unmount_below(&[state.root().join("nodes"), location.root().join("nodes"), location.run_dir()]));
+    // By number, because the state directory may have been deleted.
+    let nodes = [state, location].into_iter().flat_map(|state| (0..=u8::MAX).map(move |n| state.node_dir(n)));
+    errors.record(unmount_below(&Vec::from_iter(nodes.flat_map(|node| own_mounts(&node)).chain([location.run_dir()]))));
     host::remove(&id, errors);
     host::remove_pod_netns(&stopped.namespaces, errors);
     cgroup::remove_tree(&id);
@@ -183,6 +185,14 @@ fn clean_up_agents(state: &StateDir, id: &str, errors: &mut Errors) {
     for (service, arguments) in trireme_cluster::cleanup_commands(&directory, [&configuration, &plugins], id) {
         errors.record(multicall::run(service, &arguments));
     }
+}
+
+/// The directories of a node below which its services mount. Any other mount there is the operator's, such as a disk for
+/// the volumes or the images.
+pub fn own_mounts(node_dir: &Path) -> Vec<PathBuf> {
+    Vec::from(
+        ["kubelet", "containerd/root/tmpmounts", "containerd/overlay-probe"].map(|directory| node_dir.join(directory)),
+    )
 }
 
 /// Unmounts everything below these directories, the deepest first.
