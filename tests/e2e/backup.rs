@@ -3,11 +3,14 @@
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path, process::Command};
 
 use anyhow::{Context as _, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 use trireme_testkit::{Cluster, Options, kubectl, poll};
 use trireme_tests::history::History;
 
-use crate::support::{KillOnDrop, LONG_TIMEOUT, WEB, wait_for_ready_pods};
+use crate::{
+    host::{isolate, sh},
+    support::{KillOnDrop, LONG_TIMEOUT, WEB, wait_for_ready_pods, without_add_ons},
+};
 
 /// See `fixtures/backup-format-1.md`.
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/backup-format-1.backup");
@@ -123,6 +126,38 @@ fn volumes_and_history_are_restored_on_request() -> anyhow::Result<()> {
     assert_eq!(fs::read_link(volume(&restored).join("link"))?, Path::new("/etc"));
     restored.start()?;
     assert_eq!(history(&restored)?, changes);
+    Ok(())
+}
+
+#[test]
+fn volumes_on_an_operators_disk_are_saved_and_stay_mounted_and_a_missing_one_fails_the_backup() -> anyhow::Result<()> {
+    isolate()?;
+    let cluster = Cluster::up(without_add_ons(""))?;
+    let directory = cluster.state().with_file_name("");
+    let on_node = |script: &str| sh(&format!("cd {}/nodes/1; {script}", cluster.state().display()));
+    on_node("mkdir -p local-path disk; mount -t tmpfs disk disk; mv local-path disk; ln -s disk/local-path")?;
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
+    let metadata = json!({"name": "db", "annotations": {"volume.kubernetes.io/selected-node": "node-1"}});
+    cluster.apply(
+        &json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": claim}).to_string(),
+    )?;
+    cluster.kubectl("wait pvc/db --for=jsonpath={.status.phase}=Bound --timeout=120s")?.ok()?;
+    let volume = cluster.kubectl("get pvc/db -o jsonpath={.spec.volumeName}")?.ok()?;
+
+    let file = directory.join("backup");
+    on_node(&format!("echo precious >local-path/{volume}/row; mv local-path/{volume} disk/moved"))?;
+    let error = run("backup", &file, &cluster, &["--volumes"]).unwrap_err().to_string();
+    assert!(error.contains(&format!("cannot save the PersistentVolume {volume}")) && !file.exists(), "{error}");
+    on_node(&format!("ln -s $PWD/disk/moved local-path/{volume}"))?;
+    run("backup", &file, &cluster, &["--volumes"])?;
+    cluster.stop()?;
+    assert_eq!(on_node("cat disk/moved/row; umount disk")?, "precious\n");
+
+    let restored = Cluster::new(Options::default())?;
+    run("restore", &file, &restored, &[])?;
+    let volume = restored.state().join("nodes/1/local-path").join(volume);
+    assert_eq!(fs::read_to_string(volume.join("row"))?, "precious\n");
+    assert_eq!(fs::metadata(volume)?.mode() & 0o777, 0o777);
     Ok(())
 }
 

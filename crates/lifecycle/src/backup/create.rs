@@ -16,6 +16,7 @@ use super::{
     Included, Passphrase, directory,
     format::{self, Manifest},
     source::{self, Source},
+    volumes,
 };
 use crate::converge;
 
@@ -121,6 +122,13 @@ impl Request<'_> {
             (Err(_), Some(data)) if self.allow_stale => Err(data),
             (source, _) => Ok(source?),
         };
+        if let (true, Some(state), Some(local)) = (self.files.volumes, &cluster.state, &cluster.local) {
+            match volumes::list(state) {
+                Ok(list) => volumes::check(state, local, &list)?,
+                // A cluster whose API server is down needs its backup the most.
+                Err(error) => eprintln!("warning: cannot check that every volume is saved: {error:#}"),
+            }
+        }
         let manifest = Manifest {
             created: Timestamp::now(),
             trireme: env!("CARGO_PKG_VERSION").to_owned(),

@@ -52,9 +52,7 @@ impl Included {
             tempfile::tempdir_in(std::path::absolute(scratch)?).context("failed to create a temporary directory")?;
         let mut tar = tar(&["--create", "--sparse", "--files-from=/dev/null"], state.root());
         if self.volumes {
-            let nodes = fs::read_dir(state.root().join("nodes")).into_iter().flatten().flatten();
-            let volumes = nodes.map(|node| Path::new("nodes").join(node.file_name()).join("local-path"));
-            tar.args(volumes.filter(|path| state.root().join(path).is_dir()));
+            tar.args(super::volumes::tar_arguments(state)?);
         }
         if self.history {
             copy_history(state, &staging.path().join(HISTORY))?;

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`create`], [`restore`] | write and read a whole backup |
 //! | `format`, `passphrase` | the file, and its encryption |
-//! | [`source`], `snapshot`, `files` | its parts: the store's snapshot, and the volumes and history |
+//! | [`source`], `snapshot`, `files`, `volumes` | its parts: the store's snapshot, and the volumes and history |
 //! | [`directory`] | the names and the retention of `trireme backup DIR` |
 //! | [`schedule`], `s3` | the backups that the specification schedules, and their upload |
 
@@ -18,5 +18,6 @@ mod s3;
 pub mod schedule;
 mod snapshot;
 pub mod source;
+mod volumes;
 
 pub use self::{files::Included, passphrase::Passphrase};

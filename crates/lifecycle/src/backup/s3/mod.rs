@@ -48,6 +48,8 @@ impl Bucket {
             .with_credentials(Arc::new(StaticCredentialProvider::new(credential)))
             .with_crypto_provider(Arc::new(crypto::Ring))
             .with_http_connector(transport::Transport::new(settings.ca_file.as_deref()).context("backup.s3.caFile")?)
+            // Amazon S3 requires a checksum if the bucket has a default retention.
+            .with_checksum_algorithm(object_store::aws::Checksum::SHA256)
             // Not every server implements it.
             .with_disable_bulk_delete(true)
             .with_retry(RetryConfig { max_retries: MAX_RETRIES, ..RetryConfig::default() })

@@ -8,11 +8,15 @@ use std::{fs, path::PathBuf};
 use anyhow::Context as _;
 use jiff::Timestamp;
 use serde::Serialize;
+use sha2::{Digest as _, Sha256};
 use trireme_cluster::backup::Backup;
 use trireme_machine::state::{self, StateDir};
 
 pub use self::plan::Completed;
-use self::{plan::Record, storage::Storage};
+use self::{
+    plan::{Machine, Record},
+    storage::Storage,
+};
 use super::{
     Included, Passphrase,
     create::{self, Cluster, Request, Saved},
@@ -20,6 +24,9 @@ use super::{
 
 /// The most characters of the host's name that go into a file's name.
 const MAX_HOST_LENGTH: usize = 40;
+
+/// The files that a destination had before a backup.
+type Listing = anyhow::Result<Vec<String>>;
 
 /// The scheduled backups of one machine.
 #[derive(Clone)]
@@ -72,10 +79,10 @@ impl Scheduler {
     /// Takes one backup. Only if that succeeds, it deletes the old ones.
     pub fn take(&mut self, settings: &Backup, now: Timestamp) -> anyhow::Result<()> {
         self.update(|record| record.begin(settings, now));
-        let name = self.record.file_name(now);
-        let saved = self.save(settings, &name, now).with_context(|| format!("the scheduled backup of {now:.0} failed"));
-        let result = saved.and_then(|storage| {
-            self.prune(&storage, &name, settings.retained()).context("the old scheduled backups were not deleted")
+        let saved = self.save(settings, now).with_context(|| format!("the scheduled backup of {now:.0} failed"));
+        let result = saved.and_then(|(storage, names)| {
+            self.prune(&storage, names, &self.record.file_name(now), settings.retained())
+                .context("the old scheduled backups were not deleted")
         });
         result.inspect_err(|error| self.update(|record| record.fail(format!("{error:#}"))))
     }
@@ -84,11 +91,15 @@ impl Scheduler {
         Ok(self.state.spec()?.map(|spec| spec.backup).filter(|settings| settings.schedule.is_some()))
     }
 
-    fn save(&mut self, settings: &Backup, name: &str, time: Timestamp) -> anyhow::Result<Storage> {
+    fn save(&mut self, settings: &Backup, time: Timestamp) -> anyhow::Result<(Storage, Listing)> {
         let passphrase = settings.passphrase_file.as_deref().map(Passphrase::read);
         let passphrase = passphrase.transpose().context("backup.passphraseFile")?;
         let cluster = Cluster::locate(self.state.root())?;
-        let storage = Storage::open(&self.state, settings, self.last())?;
+        let storage = Storage::open(&self.state, settings, &self.record)?;
+        // A destination that cannot be listed still gets its backup.
+        let names = storage.list().inspect(|names| self.record.reconcile(names, this_machine(), new_series()));
+        self.update(|record| record.add_file(time, settings.retained()));
+        let name = &self.record.file_name(time);
         // An interrupted backup may have left files there.
         let scratch = record_file(&self.state).with_file_name("scratch");
         let _absent = fs::remove_dir_all(&scratch);
@@ -104,14 +115,15 @@ impl Scheduler {
         let Saved { revision, bytes } = storage.save(name, &request)?;
         let location = storage.location(name);
         self.update(|record| {
+            record.mount_point = storage.mount_point();
             record.succeed(Completed { time, location, revision, bytes, encrypted: passphrase.is_some() })
         });
-        Ok(storage)
+        Ok((storage, names))
     }
 
     /// A file that cannot be deleted does not keep the others from being deleted.
-    fn prune(&self, storage: &Storage, latest: &str, keep: usize) -> anyhow::Result<()> {
-        let expired = self.record.expired(storage.list()?, latest, keep);
+    fn prune(&self, storage: &Storage, names: Listing, latest: &str, keep: usize) -> anyhow::Result<()> {
+        let expired = self.record.expired(names?, latest, keep);
         Vec::from_iter(expired.iter().map(|name| storage.delete(name))).into_iter().collect()
     }
 
@@ -131,13 +143,21 @@ fn record_file(state: &StateDir) -> PathBuf {
     state.data_dir("agent").join("backups.json")
 }
 
+fn this_machine() -> Machine {
+    // A hypervisor changes the second in a clone, even if the operator forgets the first. Both are confidential.
+    let ids = ["/etc/machine-id", "/sys/class/dmi/id/product_uuid"].map(|file| fs::read(file).unwrap_or_default());
+    Machine { id: format!("{:x}", Sha256::digest(ids.concat())), hostname: hostname() }
+}
+
 /// The host's name for the operator, and a random part, since several machines may have that name.
 fn new_series() -> String {
+    format!("{}-{:08x}", hostname(), rand::random::<u32>())
+}
+
+fn hostname() -> String {
     let host = nix::unistd::gethostname().unwrap_or_default();
     let host = host.to_string_lossy();
-    let host =
-        String::from_iter(host.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '-').take(MAX_HOST_LENGTH));
-    format!("{host}-{:08x}", rand::random::<u32>())
+    String::from_iter(host.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '-').take(MAX_HOST_LENGTH))
 }
 
 #[cfg(test)]
@@ -169,15 +189,22 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_has_disappeared_is_not_created_again() {
+    fn a_directory_whose_disk_is_gone_is_not_used() {
         let directory = tempfile::tempdir().unwrap();
         let state = StateDir::open(&directory.path().join("state")).unwrap();
         let destination = directory.path().join("disk/backups");
         let settings = spec(&format!("backup: {{schedule: '@daily', destination: {}}}", destination.display())).backup;
-        let location = Storage::open(&state, &settings, None).unwrap().location("first");
+        let location = Storage::open(&state, &settings, &Record::default()).unwrap().location("first");
         let last = Completed { time: Timestamp::now(), location, revision: 1, bytes: 1, encrypted: false };
+        let mut record = Record::default();
+        record.succeed(last);
+        record.mount_point = Storage::open(&state, &settings, &record).unwrap().mount_point();
+        assert!(Storage::open(&state, &settings, &record).is_ok());
+        record.mount_point = destination.canonicalize().ok();
+        let error = Storage::open(&state, &settings, &record).err().unwrap();
+        assert!(error.to_string().contains("is not mounted"), "{error}");
         fs::remove_dir(&destination).unwrap();
-        let error = Storage::open(&state, &settings, Some(&last)).err().unwrap();
+        let error = Storage::open(&state, &settings, &record).err().unwrap();
         assert!(error.to_string().contains("has disappeared") && !destination.exists(), "{error}");
     }
 

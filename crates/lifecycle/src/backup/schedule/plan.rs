@@ -1,5 +1,7 @@
 //! Decides when a scheduled backup is due, and which old ones to delete. No I/O.
 
+use std::{collections::BTreeSet, path::PathBuf};
+
 use jiff::{SignedDuration, Timestamp, civil::DateTime};
 use serde::{Deserialize, Serialize};
 use trireme_cluster::backup::Backup;
@@ -8,6 +10,8 @@ use crate::backup::directory::PARTIAL_SUFFIX;
 
 /// The start of a file's name. Names sort by time.
 const TIME_PATTERN: &str = "trireme-%Y%m%dT%H%M%SZ";
+/// How many files a machine remembers besides those that it retains.
+const MAX_UNPRUNED: usize = 10_000;
 const FIRST_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(5);
 const MAX_RETRY_DELAY: SignedDuration = SignedDuration::from_mins(5);
 /// How long after its time a backup counts as overdue.
@@ -23,6 +27,12 @@ pub(super) struct Record {
     pub(super) instance: String,
     /// The part of the files' names that no other machine has, and no cluster that is restored from them.
     pub(super) series: String,
+    /// The machine that has made the last attempt. Release 0.1.3 recorded none, and no `written` either.
+    machine: Option<Machine>,
+    /// The files that this machine has begun to write. Retention deletes no others.
+    written: BTreeSet<String>,
+    /// Where the disk with the `last` backup was mounted.
+    pub(super) mount_point: Option<PathBuf>,
     /// The settings of the last attempt, without the schedule and the retention.
     settings: Option<Backup>,
     pub(super) last: Option<Completed>,
@@ -30,6 +40,13 @@ pub(super) struct Record {
     unfinished: Option<Attempts>,
     /// Why the last attempt failed, or why the retention after it did.
     error: Option<String>,
+}
+
+/// Distinguishes a machine from its clone, which has the same record at the same path.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Machine {
+    pub(super) id: String,
+    pub(super) hostname: String,
 }
 
 /// A scheduled backup that was stored.
@@ -122,22 +139,54 @@ impl Record {
         format!("{}-{}.backup", time.strftime(TIME_PATTERN), self.series)
     }
 
-    /// The files to delete once `latest` is stored: the oldest of this series, and the remains of its interrupted backups.
+    fn is_in_series(&self, name: &str) -> bool {
+        let time = name.strip_suffix(&format!("-{}.backup", self.series));
+        time.is_some_and(|time| DateTime::strptime(TIME_PATTERN, time).is_ok())
+    }
+
+    /// Decides which of the destination's files are still this machine's, before it writes another. It continues under
+    /// the name `new_series` if a clone might use the current one.
+    pub(super) fn reconcile(&mut self, names: &[String], machine: Machine, new_series: String) {
+        let present = BTreeSet::from_iter(names.iter().map(|name| final_name(name)));
+        let series =
+            Vec::from_iter(present.iter().filter(|name| self.is_in_series(name)).map(|name| (*name).to_owned()));
+        if let (None, Some(last)) = (&self.machine, &self.last) {
+            let last = self.file_name(last.time);
+            self.written.extend(series.iter().filter(|name| **name <= last).cloned());
+        }
+        let previous = self.machine.take().unwrap_or_else(|| machine.clone());
+        // Neither machine can tell which is the original, so both leave the earlier files alone.
+        let has_clone = previous.id != machine.id || series.iter().any(|name| !self.written.contains(name));
+        self.written.retain(|name| !has_clone && present.contains(name.as_str()));
+        if has_clone || previous.hostname != machine.hostname {
+            self.series = new_series;
+        }
+        self.machine = Some(machine);
+    }
+
+    /// Records a file before it is written, so that it is known after a crash.
+    pub(super) fn add_file(&mut self, time: Timestamp, keep: usize) {
+        self.written.insert(self.file_name(time));
+        // A destination that cannot be listed never shortens the list.
+        if self.written.len() > keep.saturating_add(MAX_UNPRUNED) {
+            self.written.pop_first();
+        }
+    }
+
+    /// The files to delete once `latest` is stored: this machine's oldest, and the remains of its interrupted backups.
     /// No file that is newer than `latest` is deleted or counted, so `latest` survives even if the clock was set back.
     pub(super) fn expired(&self, mut names: Vec<String>, latest: &str, keep: usize) -> Vec<String> {
-        let suffix = format!("-{}.backup", self.series);
-        let is_own =
-            |name: &str| name.strip_suffix(&suffix).is_some_and(|time| DateTime::strptime(TIME_PATTERN, time).is_ok());
-        let is_own_partial = |name: &str| {
-            name.strip_suffix(PARTIAL_SUFFIX)
-                .and_then(|name| name.rsplit_once('.'))
-                .is_some_and(|(name, _)| is_own(name))
-        };
+        names.retain(|name| self.written.contains(final_name(name)));
         names.sort_unstable();
-        let older = names.iter().rev().filter(|name| is_own(name) && name.as_str() < latest);
-        let partial = names.iter().filter(|name| is_own_partial(name));
-        older.skip(keep.saturating_sub(1)).chain(partial).cloned().collect()
+        let (partial, complete): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| name.ends_with(PARTIAL_SUFFIX));
+        let older = complete.into_iter().rev().filter(|name| name.as_str() < latest);
+        older.skip(keep.saturating_sub(1)).chain(partial).collect()
     }
+}
+
+/// The name that a file has, or would have had once it was complete.
+fn final_name(name: &str) -> &str {
+    name.strip_suffix(PARTIAL_SUFFIX).and_then(|name| name.rsplit_once('.')).map_or(name, |(name, _)| name)
 }
 
 #[cfg(test)]
@@ -213,6 +262,43 @@ mod tests {
         }
     }
 
+    fn machine(id: &str, hostname: &str) -> Machine {
+        Machine { id: id.to_owned(), hostname: hostname.to_owned() }
+    }
+
+    /// Takes a backup on each of these days of a month, and retains two.
+    fn back_up(record: &mut Record, machine: &Machine, files: &mut Vec<String>, days: std::ops::Range<u8>) {
+        for day in days {
+            let time = at(&format!("{day:02}T00:00:00"));
+            record.reconcile(files, machine.clone(), format!("{}-{day}", machine.hostname));
+            record.add_file(time, 2);
+            files.push(record.file_name(time));
+            let expired = record.expired(files.clone(), &record.file_name(time), 2);
+            files.retain(|name| !expired.contains(name));
+        }
+    }
+
+    #[test]
+    fn a_clone_deletes_nothing_of_the_original_but_a_renamed_host_prunes() {
+        for (later, days_of_original, surviving) in [
+            (machine("2", "a"), 5..5, 2),
+            (machine("1", "a"), 5..6, 2),
+            (machine("1", "b"), 5..9, 2),
+            (machine("1", "b"), 5..5, 0),
+        ] {
+            let mut files = Vec::new();
+            let mut original = Record::new(String::new(), "a-0".to_owned());
+            back_up(&mut original, &machine("1", "a"), &mut files, 1..5);
+            let mut copy = original.clone();
+            back_up(&mut original, &machine("1", "a"), &mut files, days_of_original);
+            let originals = files.clone();
+            back_up(&mut copy, &later, &mut files, 10..15);
+            assert_eq!(originals.iter().filter(|name| files.contains(name)).count(), surviving, "{later:?}: {files:?}");
+            assert_eq!(files.len(), surviving + 2, "{later:?}: {files:?}");
+            assert_ne!(copy.series, original.series);
+        }
+    }
+
     #[test]
     fn retention_deletes_only_the_oldest_files_of_its_own_series() {
         let name = |series: &str, day: u8| {
@@ -232,7 +318,10 @@ mod tests {
             "notes.txt".to_owned(),
         ];
         let names = [&[own(3), own(1), own(29), own(5), own(2), partial.clone()], &foreign[..]].concat();
-        let expired = |keep| Record::new(String::new(), "a-01".to_owned()).expired(names.clone(), &own(5), keep);
+        // As release 0.1.3 has left it, without a list of files.
+        let mut record = after_backup(&settings(""), at("29T00:00:00"));
+        record.reconcile(&names, machine("1", "a"), "new".to_owned());
+        let expired = |keep| record.expired(names.clone(), &own(5), keep);
         assert_eq!(expired(1), [own(3), own(2), own(1), partial.clone()]);
         assert_eq!(expired(3), [own(1), partial.clone()]);
         assert_eq!(expired(4), [partial]);

@@ -3,6 +3,7 @@
 use std::{
     fs,
     io::Seek as _,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
 
@@ -10,7 +11,7 @@ use anyhow::{Context as _, bail};
 use trireme_cluster::backup::{Backup, Destination};
 use trireme_machine::state::StateDir;
 
-use super::Completed;
+use super::plan::Record;
 use crate::backup::{
     create::{self, Request, Saved},
     s3::Bucket,
@@ -22,20 +23,36 @@ pub(super) enum Storage {
 }
 
 impl Storage {
-    /// Creates a directory, unless it had the `last` backup: its disk may not be mounted.
-    pub(super) fn open(state: &StateDir, settings: &Backup, last: Option<&Completed>) -> anyhow::Result<Self> {
-        let had_last = |path: &Path| last.is_some_and(|last| Path::new(&last.location).parent() == Some(path));
+    /// Creates a directory, unless it had the last backup: its disk may not be mounted.
+    pub(super) fn open(state: &StateDir, settings: &Backup, record: &Record) -> anyhow::Result<Self> {
+        let last = record.last.as_ref().map(|last| Path::new(&last.location));
+        let had_last = |path: &Path| last.is_some_and(|last| last.parent() == Some(path));
+        let has_lost_disk = |path: &Path| {
+            let points = record.mount_point.as_ref().zip(mount_point(path));
+            points.is_some_and(|(earlier, now)| !now.starts_with(earlier)) && !last.is_some_and(Path::exists)
+        };
         let directory = |path: &Path| create::ensure_directory(path).map(|()| Self::Directory(path.to_owned()));
         match &settings.destination {
             None => directory(&state.data_dir("backups")),
             Some(Destination::Directory(path)) if had_last(path) && !path.exists() => {
                 bail!("{} has disappeared; mount its disk, or create the directory again", path.display())
             }
+            Some(Destination::Directory(path)) if had_last(path) && has_lost_disk(path) => bail!(
+                "the disk that had the last backup in {} is not mounted; mount it, or set another backup.destination",
+                path.display()
+            ),
             Some(Destination::Directory(path)) => directory(path),
             Some(Destination::Bucket { name, prefix }) => {
                 Ok(Self::Bucket(Bucket::open(name, prefix, &settings.s3)?.into()))
             }
             Some(other) => bail!("the destination {other} is not implemented"),
+        }
+    }
+
+    pub(super) fn mount_point(&self) -> Option<PathBuf> {
+        match self {
+            Self::Directory(path) => mount_point(path),
+            Self::Bucket(_) => None,
         }
     }
 
@@ -82,4 +99,11 @@ impl Storage {
         };
         deleted.with_context(|| format!("failed to delete {}", self.location(name)))
     }
+}
+
+/// The highest directory above `path` on the same device. Unlike the device's number, it is the same after a reboot.
+fn mount_point(path: &Path) -> Option<PathBuf> {
+    let path = path.canonicalize().ok()?;
+    let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
+    path.ancestors().take_while(|ancestor| device(ancestor) == device(&path)).last().map(Path::to_owned)
 }
