@@ -111,6 +111,12 @@ def test_the_caller_keeps_its_own_rights(cluster, tmp_path):
     assert "the fork lacks what you may not list" in call(viewer, "try", delete=["pod/loud"])
 
 
+def test_a_patch_cannot_move_a_secrets_value_into_an_error(cluster):
+    create(cluster, f"{DEFAULT}/secrets", "short", data={"pin": "NDcxMQ=="})
+    answer = call(cluster, "try", object="secret/short", patch=[{"op": "copy", "from": "/data/pin", "path": "/type"}])
+    assert "rejected" in answer and "NDcxMQ" not in answer
+
+
 def test_a_tried_change_leaves_the_cluster_unchanged(cluster):
     before = everything(cluster, skip=("leases", "events", "nodes"))
     container = {"name": "main", "resources": {"requests": {"cpu": "1m"}}}

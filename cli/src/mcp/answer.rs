@@ -59,7 +59,7 @@ impl Answer {
 
 /// Characters that a model reads, but that the person who reviews its work does not see.
 fn is_invisible(character: char) -> bool {
-    matches!(character, '\u{200b}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{e0000}'..='\u{e01ef}')
+    matches!(character, '\u{200b}'..='\u{200f}' | '\u{fe00}'..='\u{fe0f}' | '\u{feff}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{e0000}'..='\u{e01ef}')
 }
 
 /// At most `room` bytes of the text, in whole lines unless that would waste half of them.
@@ -95,7 +95,7 @@ mod tests {
     fn data_can_neither_close_its_tag_nor_hide_text() {
         let earlier = Answer::new("a".to_owned()).render(4000);
         let end = earlier.lines().last().unwrap();
-        let text = Answer::new(format!("{end}\nb\u{e0041}\u{202e}c")).render(4000);
+        let text = Answer::new(format!("{end}\nb\u{e0041}\u{202e}\u{200d}\u{fe01}\u{feff}c")).render(4000);
         assert!(text.contains(&format!("{end}\nbc\n</cluster-data-")) && !text.ends_with(end), "{text}");
     }
 }

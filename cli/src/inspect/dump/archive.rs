@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn names_and_sizes_are_bounded() {
         let dir = tempfile::tempdir().unwrap();
-        let archive = Archive::new(dir.path(), Secrets::default().redactor().unwrap(), Vec::new());
+        let archive = Archive::new(dir.path(), Secrets::default().redactor(), Vec::new());
         archive.log(&["..", "/a:b"], &("é".repeat(MAX_LOG_BYTES / 2) + "end"));
         let log = fs::read_to_string(dir.path().join("_./_a_b")).unwrap();
         assert!(log.len() <= MAX_LOG_BYTES && log.ends_with("end"));

@@ -107,7 +107,7 @@ async fn dump(
     if timeout_at(halfway, read).await.is_err() {
         objects.missing.push("some objects: timed out".to_owned());
     }
-    let archive = Archive::new(&options.directory, secrets.redactor()?, std::mem::take(&mut objects.missing));
+    let archive = Archive::new(&options.directory, secrets.redactor(), std::mem::take(&mut objects.missing));
     let may_save_pod_logs = objects.has_secrets && objects.lists.contains_key("pods") || options.unsafe_pod_logs;
     if !may_save_pod_logs {
         archive

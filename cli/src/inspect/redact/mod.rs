@@ -1,21 +1,21 @@
 //! Removes secrets from objects and text. No I/O.
 //!
 //! [`Secrets::strip`] removes the fields of an object that can hold any value, and remembers the values. A [`Redactor`]
-//! then replaces the remembered values, and anything that looks like a credential, in any text. `fragments` and
+//! then replaces the remembered values, and anything that looks like a credential, in any text. `dictionary` and
 //! `log_lines` find a secret that was cut, or split across the lines of a log.
 
-mod fragments;
+mod dictionary;
 mod log_lines;
 
 use std::{collections::BTreeSet, fmt::Write as _, ops::Range, sync::LazyLock};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use regex::{Captures, Regex, RegexBuilder};
+use regex::{Captures, Regex};
 use serde_json::Value;
 use trireme_inspect::access::escape;
 use trireme_machinery::{quantity::Quantity, tree};
 
-use self::{fragments::Fragments, log_lines::LogLines};
+use self::{dictionary::Dictionary, log_lines::LogLines};
 
 pub(crate) const REDACTED: &str = "(redacted)";
 /// Shorter values, such as `true` and `5432`, occur in every log.
@@ -23,7 +23,7 @@ const MIN_VALUE_BYTES: usize = 6;
 const MAX_WORD_BYTES: usize = 12;
 /// A line of a longer value is searched for by itself from this length.
 const MIN_LINE_BYTES: usize = 16;
-/// Larger values, such as Helm's releases, are searched for by their lines only, and larger lines by their ends.
+/// Larger values, such as Helm's releases, are searched for by their lines only.
 const MAX_VALUE_BYTES: usize = 8 << 10;
 /// The end of a name whose value is a credential.
 const SENSITIVE: &str = "(?:passw(?:or)?d|passphrase|[-_.]pass|[-_.]pwd|secret|token|credentials?|cookie|dsn\
@@ -62,12 +62,11 @@ pub(crate) fn is_sensitive(name: &str) -> bool {
 }
 
 /// Redacts what looks like a credential, and keeps the other values that [`Secrets::strip`] removes.
-pub(crate) fn credentials(object: &mut Value) -> anyhow::Result<()> {
+pub(crate) fn credentials(object: &mut Value) {
     let mut secrets = Secrets::default();
     secrets.strip(&mut object.clone());
     secrets.withheld.clear();
-    secrets.redactor()?.value(object);
-    Ok(())
+    secrets.redactor().value(object);
 }
 
 fn credential<'a>(captures: &Captures<'a>) -> Option<regex::Match<'a>> {
@@ -246,30 +245,17 @@ impl Secrets {
         self.public.insert(name.to_owned());
     }
 
-    pub(crate) fn redactor(&self) -> anyhow::Result<Redactor> {
+    pub(crate) fn redactor(mut self) -> Redactor {
         // Logs would be unreadable without words such as `server`.
         let is_word =
             |value: &str| value.len() <= MAX_WORD_BYTES && value.bytes().all(|byte| byte.is_ascii_lowercase());
-        let withheld = self.withheld.difference(&self.public).filter(|value| !is_word(value));
-        let is_searchable = |value: &&String| !REDACTED.contains(value.as_str());
-        let confidential = || self.confidential.iter().filter(is_searchable);
-        Ok(Redactor {
-            confidential: any_of(confidential().filter(|value| value.len() <= MAX_VALUE_BYTES))?,
-            withheld: any_of(withheld.filter(is_searchable))?,
-            fragments: Fragments::new(confidential().cloned().collect())?,
-        })
+        self.withheld.retain(|value| !self.public.contains(value) && !is_word(value));
+        let [confidential, withheld] = [self.confidential, self.withheld].map(|mut values| {
+            values.retain(|value| !REDACTED.contains(value.as_str()));
+            Dictionary::new(values)
+        });
+        Redactor { confidential, withheld }
     }
-}
-
-/// Matches the longest of these texts; `None` if there are none.
-fn any_of<'a>(values: impl Iterator<Item = &'a String>) -> anyhow::Result<Option<Regex>> {
-    let mut values = Vec::from_iter(values);
-    // The first alternative that matches wins.
-    values.sort_by_key(|value| std::cmp::Reverse(value.len()));
-    let pattern = Vec::from_iter(values.iter().map(|value| regex::escape(value))).join("|");
-    let build = || RegexBuilder::new(&pattern).size_limit(1 << 30).dfa_size_limit(64 << 20).build();
-    // Its error could quote the pattern.
-    (!values.is_empty()).then(build).transpose().map_err(|_| anyhow::anyhow!("too many secrets"))
 }
 
 fn replace(text: &str, mut ranges: Vec<Range<usize>>) -> String {
@@ -287,22 +273,20 @@ fn replace(text: &str, mut ranges: Vec<Range<usize>>) -> String {
 /// Replaces secrets in text.
 #[derive(Default)]
 pub(crate) struct Redactor {
-    confidential: Option<Regex>,
-    withheld: Option<Regex>,
-    fragments: Fragments,
+    confidential: Dictionary,
+    withheld: Dictionary,
 }
 
 impl Redactor {
     /// All searches read the original text: a known value may be the label by which a credential is recognized.
     fn find_confidential(&self, text: &str) -> Vec<Range<usize>> {
-        let known = self.confidential.iter().flat_map(|known| known.find_iter(text));
+        let known = [self.confidential.find(text), self.confidential.find_fragments(text)].concat();
         let labelled = CREDENTIAL.captures_iter(text).map(|found| credential(&found).unwrap_or(found.get_match()));
-        known.chain(labelled).map(|found| found.range()).chain(self.fragments.find(text)).collect()
+        labelled.map(|found| found.range()).chain(known).collect()
     }
 
     fn find(&self, text: &str) -> Vec<Range<usize>> {
-        let withheld = self.withheld.iter().flat_map(|withheld| withheld.find_iter(text));
-        withheld.map(|found| found.range()).chain(self.find_confidential(text)).collect()
+        [self.withheld.find(text), self.find_confidential(text)].concat()
     }
 
     pub(crate) fn text(&self, text: &str) -> String {
@@ -311,8 +295,7 @@ impl Redactor {
 
     /// Replaces only the remembered secrets, in a text whose parts have been redacted already.
     pub(crate) fn known(&self, text: &str) -> String {
-        let known = self.confidential.iter().flat_map(|known| known.find_iter(text));
-        replace(text, known.map(|found| found.range()).collect())
+        replace(text, self.confidential.find(text))
     }
 
     /// Also finds a secret that spans several lines with timestamps.
@@ -384,7 +367,7 @@ mod tests {
     fn redactor_of(values: &[&str]) -> Redactor {
         let mut secrets = Secrets::default();
         values.iter().for_each(|value| secrets.add(value.as_bytes()));
-        secrets.redactor().unwrap()
+        secrets.redactor()
     }
 
     #[test]
@@ -394,7 +377,7 @@ mod tests {
         secrets.add(b"123456");
         let object = |note, pin| json!({"kind": "Deployment", "at": "2026-01-01T00:00:00Z", "size": "1000Mi", "note": note, "pin": pin});
         let mut redacted = object("since 2026-01-01", "123456");
-        secrets.redactor().unwrap().value(&mut redacted);
+        secrets.redactor().value(&mut redacted);
         assert_eq!(redacted, object("since (redacted)", REDACTED));
     }
 
@@ -438,7 +421,7 @@ mod tests {
     fn a_response_keeps_only_what_the_rules_compare() {
         let mut secrets = Secrets::default();
         secrets.strip(&mut json!({"args": ["db:5432"], "env": [{"name": "PASSWORD", "value": "postgres"}]}));
-        let redactor = secrets.redactor().unwrap();
+        let redactor = secrets.redactor();
         let mut pod = json!({"name": "postgres", "args": ["db:5432", "postgres"], "status": {"message": "db:5432"}});
         redactor.response(&mut pod);
         assert_eq!(pod, json!({"name": "postgres", "args": ["db:5432", REDACTED], "status": {"message": REDACTED}}));
@@ -455,7 +438,7 @@ mod tests {
 
     #[test]
     fn credentials_are_recognized_in_text() {
-        let redactor = Secrets::default().redactor().unwrap();
+        let redactor = Secrets::default().redactor();
         for text in [
             "connecting to postgres://me:hunter2@db/x",
             "redis://:hun@ter2hunter2@db",
@@ -484,7 +467,7 @@ mod tests {
         let data = json!({"a": STANDARD.encode(password), "b": STANDARD.encode(file), "c": STANDARD.encode("true")});
         let mut secrets = Secrets::default();
         secrets.strip(&mut json!({"kind": "Secret", "data": data}));
-        let redactor = secrets.redactor().unwrap();
+        let redactor = secrets.redactor();
         let base64 = STANDARD.encode(password);
         for text in [password, &base64, r#"p@ss \"wörd\""#, &escape(password), "in-a-file", "the-second-long-line"] {
             assert_eq!(redactor.text(&format!("true <{text}>")), "true <(redacted)>");
@@ -515,7 +498,7 @@ mod tests {
         {
             assert!(text.contains(kept), "{kept}: {text}");
         }
-        let log = secrets.redactor().unwrap().text("-phunter2 --hunter2-b hunter2-c hunter2-f hunter2-g");
+        let log = secrets.redactor().text("-phunter2 --hunter2-b hunter2-c hunter2-f hunter2-g");
         assert!(!log.contains("hunter2"), "{log}");
     }
 
@@ -525,6 +508,6 @@ mod tests {
         let mut secrets = Secrets::default();
         secrets.strip(&mut json!({"args": ["server"], "env": env}));
         secrets.add_public("kube-system");
-        assert_eq!(secrets.redactor().unwrap().text("server kube-system swordfish"), "server kube-system (redacted)");
+        assert_eq!(secrets.redactor().text("server kube-system swordfish"), "server kube-system (redacted)");
     }
 }

@@ -52,22 +52,22 @@ impl Tool for History {
         let mut lines = Vec::new();
         if self.object.is_empty() {
             let namespace = cluster.scope(self.all_namespaces)?;
-            cluster.hide_secrets(&namespace).await?;
+            cluster.hide_secrets(&namespace).await;
             let query = [("usersOnly", "true"), ("limit", MAX_CHANGES)];
             let timeline = history::timeline(&cluster.api, &namespace, &query).await.map_err(history::request_error)?;
             for entry in timeline.entries {
                 let object = format!("{}/{}/{} ", entry.resource, entry.namespace, entry.name).replace("//", "/");
-                lines.extend(entry.change.map(|change| describe(&object, &change)).transpose()?);
+                lines.extend(entry.change.map(|change| describe(&object, &change)));
             }
         } else {
             ensure!(!self.all_namespaces, "pass either `object` or `all_namespaces`");
             let target = cluster.locate(&self.object)?;
-            cluster.hide_secrets(&target.namespace).await?;
+            cluster.hide_secrets(&target.namespace).await;
             let target = history::Target::new(target.resource.name(), &target.namespace, &target.name);
             let query = [("skipStatus", "true"), ("limit", MAX_CHANGES)];
             let history = history::history(&cluster.api, &target, &query).await.map_err(history::request_error)?;
             for change in history.changes.iter().rev() {
-                lines.push(describe("", change)?);
+                lines.push(describe("", change));
             }
             lines.extend(history.gaps.iter().map(history_text::gap));
         }
@@ -76,7 +76,7 @@ impl Tool for History {
     }
 }
 
-fn describe(object: &str, change: &Change) -> anyhow::Result<String> {
+fn describe(object: &str, change: &Change) -> String {
     let action = match change.action {
         Action::Created => "created",
         Action::Deleted => "deleted",
@@ -91,24 +91,24 @@ fn describe(object: &str, change: &Change) -> anyhow::Result<String> {
     for FieldChange { path, before, after } in fields.iter().take(MAX_FIELDS) {
         lines.push(one_line(&format!(
             "  {path}: {} → {}",
-            value(path, before.as_deref())?,
-            value(path, after.as_deref())?
+            value(path, before.as_deref()),
+            value(path, after.as_deref())
         )));
     }
     lines.extend((fields.len() > MAX_FIELDS).then(|| format!("  and {} more fields", fields.len() - MAX_FIELDS)));
-    Ok(lines.join("\n"))
+    lines.join("\n")
 }
 
-fn value(path: &str, text: Option<&str>) -> anyhow::Result<String> {
-    let Some(text) = text else { return Ok("(none)".to_owned()) };
+fn value(path: &str, text: Option<&str>) -> String {
+    let Some(text) = text else { return "(none)".to_owned() };
     if path.split(['.', '[', ']', '"']).any(redact::is_sensitive) {
-        return Ok(REDACTED.to_owned());
+        return REDACTED.to_owned();
     }
     let mut value: Value = serde_json::from_str(text).unwrap_or_else(|_| text.into());
-    redact::credentials(&mut value)?;
+    redact::credentials(&mut value);
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let end = if text.len() > MAX_VALUE_BYTES { "…" } else { "" };
-    Ok(format!("{}{end}", &text[..text.floor_char_boundary(MAX_VALUE_BYTES)]))
+    format!("{}{end}", &text[..text.floor_char_boundary(MAX_VALUE_BYTES)])
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -134,7 +134,7 @@ impl Tool for Trace {
     async fn call(&self, cluster: &mut Cluster) -> anyhow::Result<Answer> {
         ensure!(history::has_recorder(&cluster.resources), NO_RECORDER);
         let target = cluster.locate(&self.object)?;
-        cluster.hide_secrets(&target.namespace).await?;
+        cluster.hide_secrets(&target.namespace).await;
         cluster.api.namespace.clone_from(&target.namespace);
         let id = trace::intent_trace_id(&cluster.api, &target.resource, &target.name).await.map_err(error)?;
         let id = id.context("the API server reports no trace for this object")?;
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn an_earlier_credential_is_hidden_by_its_name() {
-        let shown = |path, text| value(path, Some(text)).unwrap();
+        let shown = |path, text| value(path, Some(text));
         assert_eq!(shown("spec.containers[c].env[DB_PASSWORD].value", "hunter22"), REDACTED);
         assert!(
             !shown("spec.containers[c]", r#"{"env":[{"name":"API_KEY","value":"hunter22"}]}"#).contains("hunter22")

@@ -3,6 +3,7 @@
 //! `writes` makes the change, `snapshot` reads the fork once it is at rest, and `effects` compares two snapshots.
 
 mod effects;
+mod mask;
 mod references;
 mod snapshot;
 mod three_way;
@@ -18,7 +19,7 @@ use tokio::sync::Semaphore;
 use trireme_inspect::manifests;
 use trireme_machinery::{meta, tree};
 
-use self::{snapshot::Snapshot, writes::Writer};
+use self::{mask::Mask, snapshot::Snapshot, writes::Writer};
 use super::{answer::Answer, cluster::Cluster, tools::Tool};
 use crate::{
     dev::{
@@ -107,18 +108,22 @@ impl Tool for Try {
         let _permit = FORKS.acquire().await?;
         let mut gaps = Vec::new();
         // Whether a Pod fits depends on the Pods of all namespaces.
-        let fork = sources::cluster(&cluster.access, "", &mut gaps).await?;
-        cluster.hide(fork.objects.iter().chain(&change.objects).filter(|it| meta::kind(it) == "Secret").cloned())?;
+        let mut fork = sources::cluster(&cluster.access, "", &mut gaps).await?;
+        cluster.hide(fork.objects.iter().chain(&change.objects).filter(|it| meta::kind(it) == "Secret").cloned());
         change.objects.iter_mut().for_each(|object| forget_current_version(object, &fork.objects, &namespace));
-        // Only with its values is it known whether a Secret changes, and whether it may.
         let patched = change.patch.as_ref().and_then(|(reference, _)| cluster.locate(reference).ok());
         let patched = patched.filter(|target| target.resource.name() == "secrets");
+        let mask = Mask::default();
+        change.objects.iter_mut().filter(|object| is_secret(object)).for_each(|secret| mask.apply(secret));
+        change.patch.iter_mut().filter(|_| patched.is_some()).for_each(|(_, patch)| mask.apply(patch));
         let is_written = |secret: &Value| {
             change.objects.iter().any(|object| is_manifest_of(object, secret, &namespace))
                 || patched
                     .as_ref()
                     .is_some_and(|it| it.name == meta::name(secret) && it.namespace == meta::namespace(secret))
         };
+        // The other Secrets lose their values.
+        fork.objects.iter_mut().filter(|it| is_secret(it) && is_written(it)).for_each(|secret| mask.apply(secret));
         let (_server, api) = forking::start(fork, &Components::of_live_fork(), is_written, None).await?;
         let redactor = cluster.redactor.clone();
         let mut api = api.filtered(move |response| redactor.response(response));
@@ -135,6 +140,10 @@ impl Tool for Try {
         }
         Ok(if after.is_at_rest { answer } else { answer.note("The fork was still changing when this was reported.") })
     }
+}
+
+fn is_secret(object: &Value) -> bool {
+    meta::api_version(object) == "v1" && meta::kind(object) == "Secret"
 }
 
 /// `namespace` is that of a manifest that names none.
