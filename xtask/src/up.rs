@@ -47,7 +47,7 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
             match profile {
                 _ if trireme.is_file() => "rebuilding Trireme if its sources have changed",
                 Profile::Dev => "building Trireme without optimization; a first build takes several minutes",
-                _ => "building Trireme; a first build takes many minutes, and about a third of that with --dev",
+                _ => "building Trireme; a first build takes many minutes, and far fewer with --dev",
             }
         );
         build::trireme(profile)?;
