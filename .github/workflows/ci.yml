@@ -20,7 +20,7 @@ jobs:
       matrix:
         include:
           - { name: lint, suites: "lint,python,web,workflows,docs" }
-          - { name: core, suites: "unit,golden,situations" }
+          - { name: core, suites: "unit,simulations,golden,situations" }
           - { name: nodes, suites: "system,cgroup-v2,e2e-main", root: true }
           - { name: main use, suites: compose-main, root: true }
           # These end before the build unless their inputs have changed. The weekly workflow always runs them.

@@ -12,7 +12,7 @@ pub(crate) fn root() -> PathBuf {
 
 /// The project's files and links, relative to [`root`] and sorted. It works without Git, as in a source archive.
 pub(crate) fn source_files() -> io::Result<Vec<PathBuf>> {
-    const GENERATED: [&str; 5] = ["target", "node_modules", "__pycache__", "backups", "trireme-dump"];
+    const GENERATED: [&str; 6] = [".trireme", "target", "node_modules", "__pycache__", "backups", "trireme-dump"];
     const HIDDEN_SOURCES: [&str; 4] = [".cargo", ".ci", ".config", ".github"];
     let mut files = Vec::new();
     let mut directories = vec![PathBuf::new()];

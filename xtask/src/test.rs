@@ -1,6 +1,7 @@
 //! `cargo xtask test`: schedules the suites and prints a summary.
 
 mod cgroup;
+mod modules;
 mod nextest;
 mod record;
 mod selection;
@@ -44,11 +45,19 @@ pub(crate) fn run_suites(options: &Options) -> anyhow::Result<()> {
     let committed = Record::read(&record::committed_file())?;
     let local = Record::read(&record::local_file())?;
     let inputs = input_digests()?;
-    let selection = options.select(|suite| {
-        let name = suite.name();
-        let passes = [committed.get(&name).inputs, local.get(&name).inputs];
-        inputs.get(&name).is_some_and(|current| passes.contains(&Some(*current)))
-    });
+    let has_passed = |name: &str| {
+        let passes = [committed.get(name).inputs, local.get(name).inputs];
+        inputs.get(name).is_some_and(|current| passes.contains(&Some(*current)))
+    };
+    let changed = inputs.keys().filter(|name| !has_passed(name)).filter_map(|name| name.strip_prefix(modules::PREFIX));
+    let changed = Vec::from_iter(changed.map(str::to_owned));
+    let selection =
+        options.select(|suite| if suite == Suite::E2e { changed.is_empty() } else { has_passed(&suite.name()) });
+    let is_partial = options.skips_unchanged() && selection.run.contains(&Suite::E2e);
+    if is_partial {
+        println!("test: e2e runs only its main modules and those that have changed: {}", changed.join(", "));
+        modules::CHANGED.get_or_init(|| changed);
+    }
     if options.core && !options.ci {
         // Before the build, which takes minutes.
         setup::check(&[requirements::STATIC_LIBC, requirements::PYTHON])?;
@@ -68,23 +77,28 @@ pub(crate) fn run_suites(options: &Options) -> anyhow::Result<()> {
     let passes = rows.iter().filter(|row| row.outcome == Outcome::Passed).map(|row| {
         // What these cost depends on the cache, so their budget is the most that they have cost.
         let earlier = local.get(&row.name).cpu.filter(|_| ["build", "lint"].contains(&row.name.as_str()));
-        (
-            row.name.clone(),
-            Pass { cpu: (!row.is_shared).then_some(row.cpu).max(earlier), inputs: inputs.get(&row.name).copied() },
-        )
+        let is_comparable = !(row.is_shared || is_partial && row.name == Suite::E2e.name());
+        let cpu = is_comparable.then_some(row.cpu).max(earlier);
+        (row.name.clone(), Pass { cpu, inputs: inputs.get(&row.name).copied() })
     });
-    Record::update(&record::local_file(), passes)?;
+    let has_e2e = rows.iter().any(|row| row.outcome == Outcome::Passed && row.name == Suite::E2e.name());
+    let modules = inputs.iter().filter(|(name, _)| has_e2e && name.starts_with(modules::PREFIX));
+    let modules = modules.map(|(name, digest)| (name.clone(), Pass { cpu: None, inputs: Some(*digest) }));
+    Record::update(&record::local_file(), passes.chain(modules))?;
     if selection.run.is_empty() && !selection.unchanged.is_empty() {
         return Ok(());
     }
     summary::check(&rows, options.no_skips)
 }
 
-/// The digest of each expensive suite's inputs, by its name.
+/// The digest of the inputs of each expensive suite and each end-to-end module, by its name.
 fn input_digests() -> anyhow::Result<BTreeMap<String, u64>> {
     let files = paths::source_files()?;
-    let expensive = Suite::value_variants().iter().filter(|suite| !suite.inputs().is_empty());
-    expensive.map(|suite| Ok((suite.name(), record::digest(&paths::root(), &files, suite.inputs())?))).collect()
+    let mut digests = modules::digests(&paths::root(), &files)?;
+    for suite in Suite::value_variants().iter().filter(|suite| !suite.inputs().is_empty()) {
+        digests.insert(suite.name(), record::digest(&paths::root(), &files, suite.inputs())?);
+    }
+    Ok(digests)
 }
 
 fn build_and_run(suites: &[Suite], is_serial: bool) -> Vec<Row> {
@@ -231,6 +245,7 @@ mod tests {
     fn every_input_exists_and_the_committed_record_is_valid() {
         let record = Record::read(&record::committed_file()).unwrap();
         assert!(record.get("build").cpu.is_some());
-        assert!(VERIFIED_SUITES.iter().all(|name| input_digests().unwrap().contains_key(*name)));
+        let digests = input_digests().unwrap();
+        assert!(["compose", "s3", "e2e::backup", "e2e::clients"].iter().all(|name| digests.contains_key(*name)));
     }
 }

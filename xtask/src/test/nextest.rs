@@ -39,8 +39,10 @@ pub(super) const CGROUP_V2: &str = "package(trireme-cli) and test(/^up::containe
 /// The module whose ignored test needs an S3 server.
 pub(super) const S3: &str = "package(trireme-tests) and test(/^backup_schedule::/)";
 
-pub(super) fn e2e_main() -> String {
-    format!("{E2E} and test(/^({})::/)", E2E_MAIN.join("|"))
+/// The main modules, and these others.
+pub(super) fn e2e_main(others: &[String]) -> String {
+    let modules = Vec::from_iter(others.iter().map(String::as_str).chain(E2E_MAIN));
+    format!("{E2E} and test(/^({})::/)", modules.join("|"))
 }
 
 /// The nextest profiles in `.config/nextest.toml`.

@@ -49,6 +49,10 @@ impl Options {
         Self { only: suites.to_vec(), ..Self::default() }
     }
 
+    pub(super) fn skips_unchanged(&self) -> bool {
+        self.ci || self.changed
+    }
+
     fn includes(&self, suite: Suite) -> bool {
         let is_listed = match self {
             Self { ci: true, .. } => suite != Suite::Slow,
@@ -62,7 +66,7 @@ impl Options {
 
     /// `has_passed` is whether an expensive suite has passed with its current inputs.
     pub(super) fn select(&self, has_passed: impl Fn(Suite) -> bool) -> Selection {
-        let runs = |suite| self.includes(suite) && !((self.ci || self.changed) && has_passed(suite));
+        let runs = |suite| self.includes(suite) && !(self.skips_unchanged() && has_passed(suite));
         let mut selection = Selection::default();
         for suite in Suite::value_variants().iter().copied().filter(|suite| !suite.whole().is_some_and(runs)) {
             if runs(suite) {
@@ -86,7 +90,7 @@ mod tests {
         let only = Options::only(&[Suite::E2e, Suite::Lint, Suite::E2e]);
         assert_eq!(only.select(|_| true).run, [Suite::Lint, Suite::E2e]);
         let quick = Options { quick: true, exclude: vec![Suite::Lint], ..Options::default() };
-        assert_eq!(quick.select(|_| true).run, [Suite::Python, Suite::Unit, Suite::Golden]);
+        assert_eq!(quick.select(|_| true).run, [Suite::Python, Suite::Unit, Suite::Simulations, Suite::Golden]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::{path::Path, process::Command};
 use clap::ValueEnum;
 
 use super::{
+    modules,
     nextest::{self, Profile},
     slow, unit,
 };
@@ -29,7 +30,9 @@ pub(super) enum Suite {
     Docs,
     /// Unit and integration tests that need no privileges.
     Unit,
-    /// Tests against containerd, nftables, mounts and NATS (root).
+    /// Seeded simulations of shard leases and node pools, and the recorded faults of `why`.
+    Simulations,
+    /// Tests against containerd, nftables, mounts, NATS and kubectl (root).
     System,
     /// Tests that need a cgroup v2 mount (root).
     CgroupV2,
@@ -74,7 +77,7 @@ impl Suite {
     /// The suites that need no build.
     pub(super) const LINTS: [Self; 5] = [Self::Lint, Self::Python, Self::Web, Self::Workflows, Self::Docs];
     pub(super) const CORE: [Self; 3] = [Self::Unit, Self::Golden, Self::Situations];
-    pub(super) const QUICK: [Self; 4] = [Self::Lint, Self::Python, Self::Unit, Self::Golden];
+    pub(super) const QUICK: [Self; 5] = [Self::Lint, Self::Python, Self::Unit, Self::Simulations, Self::Golden];
 
     /// The order in which suites start: the longest first, so that the short ones fill the gaps.
     pub(super) const LONGEST_FIRST: [Self; 12] = [
@@ -94,7 +97,9 @@ impl Suite {
 
     pub(super) fn stage(self) -> Stage {
         match self {
-            Self::Lint | Self::Python | Self::Web | Self::Workflows | Self::Docs | Self::Unit => Stage::Computing,
+            Self::Lint | Self::Python | Self::Web | Self::Workflows | Self::Docs | Self::Unit | Self::Simulations => {
+                Stage::Computing
+            }
             Self::Slow => Stage::Slow,
             _ => Stage::Waiting,
         }
@@ -110,20 +115,14 @@ impl Suite {
     }
 
     /// For an expensive suite, its tests and the files that only it exercises. CI runs it when one of them changes.
+    /// [`modules`] has those of the end-to-end tests.
     pub(super) fn inputs(self) -> &'static [&'static str] {
         match self {
+            Self::Simulations => {
+                &["crates/client/src/leases", "services/scheduler/src", "crates/diagnosis", "tests/diagnosis"]
+            }
             Self::Faults => &["tests/faults", "xtask/src/faults.rs", "services/store/src"],
             Self::Compose => &["tests/compose", "xtask/src/docker", "docker-compose.yml", "Dockerfile", "images"],
-            Self::E2e => &[
-                "tests/e2e",
-                "tests/clients",
-                "tests/test_clusters",
-                "crates/testkit/src",
-                "cli/python",
-                "examples",
-                "helm",
-                "services/console/web",
-            ],
             Self::S3 => &["tests/e2e/backup_schedule.rs", "crates/lifecycle/src/backup"],
             Self::Conformance | Self::ConformancePods => &["tests/conformance", "xtask/src/conformance"],
             _ => &[],
@@ -153,10 +152,11 @@ impl Suite {
             Self::Web => setup::web::packages(),
             Self::Workflows => Tool::ACTIONLINT.ensure(),
             Self::Docs => Tool::MDBOOK.ensure(),
-            Self::Unit => Ok(()),
+            Self::Unit | Self::Simulations => Ok(()),
             Self::System => {
                 setup::run()?;
                 setup::binaries(requirements::TEST_BINARIES)?;
+                Tool::KUBECTL.ensure()?;
                 nextest::prepare()
             }
             Self::CgroupV2 => {
@@ -175,7 +175,6 @@ impl Suite {
             Self::ComposeMain => {
                 tools::require_go("the stand-in images")?;
                 Self::System.prepare()?;
-                Tool::KUBECTL.ensure()?;
                 setup::docker()
             }
             Self::E2eMain => setup::install_e2e_prerequisites().and_then(|()| nextest::prepare()),
@@ -192,8 +191,7 @@ impl Suite {
             }
             Self::S3 => {
                 Tool::MINIO.ensure()?;
-                Self::System.prepare()?;
-                Tool::KUBECTL.ensure()
+                Self::System.prepare()
             }
             Self::Golden | Self::Situations => setup::python(),
             Self::Conformance => conformance::prepare_quick(),
@@ -216,6 +214,7 @@ impl Suite {
             Self::Workflows => lint::workflows(),
             Self::Docs => book::build(&book::Options::default()).map(drop),
             Self::Unit => unit::run(),
+            Self::Simulations => unit::run_simulations(),
             Self::System => isolated(nextest::select(Profile::System, &unit::system_filter())),
             Self::CgroupV2 => isolated(nextest::select_ignored(nextest::CGROUP_V2)),
             Self::Upstream => {
@@ -228,10 +227,12 @@ impl Suite {
                 // Only a debug build lists its flags, with which this test compares the docs.
                 let is_debug = build::tested_binaries() == build::Profile::Dev.directory();
                 let unfit = if is_debug { "none()" } else { "test(/^docs::reference::/)" };
-                isolated(nextest::select(Profile::E2e, &format!("{} and not ({slow} or {unfit})", nextest::E2E)))
+                let tests =
+                    modules::CHANGED.get().map_or(nextest::E2E.to_owned(), |changed| nextest::e2e_main(changed));
+                isolated(nextest::select(Profile::E2e, &format!("{tests} and not ({slow} or {unfit})")))
             }
             Self::E2eMain => {
-                isolated(nextest::select(Profile::E2e, &format!("{} and not {slow}", nextest::e2e_main())))
+                isolated(nextest::select(Profile::E2e, &format!("{} and not {slow}", nextest::e2e_main(&[]))))
             }
             Self::S3 => isolated(nextest::select_ignored(nextest::S3)),
             Self::Golden => golden::replay_recorded(),

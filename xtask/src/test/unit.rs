@@ -25,12 +25,20 @@ use crate::{
 /// The packages whose integration tests need root or a system package.
 const SYSTEM_PACKAGES: [&str; 4] = ["trireme-kubelet", "trireme-proxy", "trireme-network", "trireme-bus"];
 /// The other tests that do: a package, and the start of their names.
-const SYSTEM_MODULES: [(&str, &str); 5] = [
+const SYSTEM_MODULES: [(&str, &str); 6] = [
+    ("trireme-apiserver", "openapi::kubectl_"),
     ("trireme-kubelet", "volumes::"),
     ("trireme-kubelet", "loopback::"),
     ("trireme-netlink", ""),
     ("trireme-machine", "host::"),
     ("trireme-machine", "images::repair::"),
+];
+/// Seeded tests that compute for minutes.
+const SIMULATIONS: [&str; 4] = [
+    "autoscaler::simulation::pools_settle_when_their_predictions_are_wrong",
+    "autoscaler::simulation::random_workloads_settle",
+    "leases::simulation::invariants_hold_for_every_seed",
+    "reference::generated_faults_are_diagnosed",
 ];
 /// The limit for one test.
 const TIMEOUT: &str = "20m";
@@ -56,12 +64,25 @@ pub(super) fn remember_binaries(messages: &str) {
 }
 
 pub(super) fn run() -> anyhow::Result<()> {
+    run_matching(|test| !SIMULATIONS.contains(&test))
+}
+
+pub(super) fn run_simulations() -> anyhow::Result<()> {
+    run_matching(|test| SIMULATIONS.contains(&test))
+}
+
+fn run_matching(matches: impl Fn(&str) -> bool) -> anyhow::Result<()> {
     let mut tests = Vec::new();
     let mut skipped = 0;
     for binary in BINARIES.get().into_iter().flatten() {
         let ignored = binary.list(&["--ignored"])?;
-        tests.extend(binary.list(&[])?.into_iter().filter(|name| !ignored.contains(name)).map(|name| (binary, name)));
-        skipped += ignored.len();
+        for name in binary.list(&[])?.into_iter().filter(|name| matches(name)) {
+            if ignored.contains(&name) {
+                skipped += 1;
+            } else {
+                tests.push((binary, name));
+            }
+        }
     }
     ensure!(!tests.is_empty(), "no test was built");
     // Many of them wait for other processes.
