@@ -6,7 +6,8 @@
 //! command's standard input is closed instead, and the connection stays open until it exits or a timeout passes.
 
 use super::error_channel::Version;
-use super::runtime::{self, EXIT_TIMEOUT};
+use super::read_ahead;
+use super::runtime::{self, EXIT_TIMEOUT, SpdyConnection};
 use super::spdy::{self, Frame, FrameReader, FrameWriter};
 use super::websocket::{Codec, Input};
 use actix_ws::{AggregatedMessage, AggregatedMessageStream, CloseCode, CloseReason, Session};
@@ -16,7 +17,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 const STDIN: u8 = 0;
 const STDOUT: u8 = 1;
@@ -46,6 +47,15 @@ impl Channels {
     pub(super) fn any(self) -> bool {
         self.stdin || self.stdout || self.stderr
     }
+
+    /// Applies [`read_ahead`] if there is input. On a terminal, that would delay the effect of Ctrl+C.
+    pub(super) fn protect_output(self, runtime: SpdyConnection) -> (SpdyConnection, Option<DropGuard>) {
+        if !self.stdin || self.tty {
+            return (runtime, None);
+        }
+        let (protected, guard) = read_ahead::protect(runtime);
+        (protected, Some(guard))
+    }
 }
 
 /// The client's end.
@@ -67,8 +77,8 @@ pub(super) async fn run(mut client: Client, url: String, channels: Channels) {
         ERROR
     };
     client.codec.send(&mut client.session, first_channel, &[]).await;
-    let message = match connect(&url, channels).await {
-        Ok((frames, streams, stream_ids)) => relay(&mut client, frames, streams, stream_ids).await,
+    let message = match connect_and_relay(&mut client, &url, channels).await {
+        Ok(message) => message,
         Err(error) => client.version.failure_message(&error.to_string()),
     };
     if !message.is_empty() {
@@ -82,12 +92,13 @@ async fn close(session: Session) {
     let _ = session.close(Some(CloseReason { code: CloseCode::Normal, description: None })).await;
 }
 
-async fn connect(url: &str, channels: Channels) -> crate::error::Result<(FrameReader, FrameWriter, HashMap<u8, u32>)> {
-    let (frames, mut streams) = spdy::session(runtime::connect(url, &RUNTIME_PROTOCOLS).await?);
+async fn connect_and_relay(client: &mut Client, url: &str, channels: Channels) -> crate::error::Result<String> {
+    let (connection, _guard) = channels.protect_output(runtime::connect(url, &RUNTIME_PROTOCOLS).await?);
+    let (frames, mut streams) = spdy::session(connection);
     let stream_ids = open(&mut streams, channels).await;
     let stream_ids =
         stream_ids.map_err(|error| crate::error::Error::Pod(format!("the runtime's streaming server: {error}")))?;
-    Ok((frames, streams, stream_ids))
+    Ok(relay(client, frames, streams, stream_ids).await)
 }
 
 /// Opens a stream for each channel, in the order that runtimes expect.

@@ -8,7 +8,7 @@
 //! The runtime also discards unread input when its connection closes. So the streams of a client that has left are
 //! ended first, and the runtime gets some time to close the connection itself.
 
-use super::runtime::SpdyConnection;
+use super::bridge::Channels;
 use super::spdy;
 use actix_web::body::BodyStream;
 use actix_web::{HttpResponse, web};
@@ -38,8 +38,9 @@ pub(super) async fn splice(
     mut response: http::Response<Incoming>,
     input: web::Payload,
     exit_timeout: Duration,
+    channels: Channels,
 ) -> hyper::Result<HttpResponse> {
-    let conn: SpdyConnection = TokioIo::new(hyper::upgrade::on(&mut response).await?);
+    let (conn, guard) = channels.protect_output(Box::new(TokioIo::new(hyper::upgrade::on(&mut response).await?)));
     let (from_runtime, mut to_runtime) = tokio::io::split(conn);
     let (waiting, is_waiting) = watch::channel(false);
     let (client, chunks) = mpsc::channel(1);
@@ -51,6 +52,7 @@ pub(super) async fn splice(
         let _ = to_runtime.shutdown().await;
     };
     tasks::detach_local(async move {
+        let _guard = guard;
         let mut input = pin!(maybe_done(input));
         let mut output = pin!(forward_output(from_runtime, client, waiting, exit_timeout));
         let has_ended = tokio::select! {

@@ -5,7 +5,7 @@
 use super::bridge::{self, Channels, Client};
 use super::error_channel::Version;
 use super::websocket::Codec;
-use super::{forward, relay, runtime};
+use super::{forward, relay, runtime, shell};
 use crate::cri::Cri;
 use actix_web::http::header::SEC_WEBSOCKET_PROTOCOL;
 use actix_web::{HttpRequest, HttpResponse, web};
@@ -71,10 +71,11 @@ pub(super) async fn proxy_spdy(
     body: web::Payload,
     url: &str,
     exit_timeout: Duration,
+    channels: Channels,
 ) -> HttpResponse {
     let response = match runtime::request_upgrade(url, Upgrade::Spdy.headers_of(request)).await {
         Ok(response) if response.status() == http::StatusCode::SWITCHING_PROTOCOLS => {
-            relay::splice(response, body, exit_timeout).await.map_err(trireme_https::Error::Lost)
+            relay::splice(response, body, exit_timeout, channels).await.map_err(trireme_https::Error::Lost)
         }
         Ok(rejection) => relay(rejection, body, BandwidthLimit::default()).await,
         Err(error) => return error_response(500, error.to_string()),
@@ -162,7 +163,10 @@ fn accept(
 
 /// Runs a command in a container.
 pub(super) async fn exec(cri: &Cri, request: &HttpRequest, body: web::Payload, id: String) -> HttpResponse {
-    let StreamOptions { command, channels } = StreamOptions::from_query(request.query_string());
+    let StreamOptions { mut command, channels } = StreamOptions::from_query(request.query_string());
+    if channels.stdin && !channels.tty {
+        shell::keep_output_open(&mut command);
+    }
     let cri_request = pb::ExecRequest {
         container_id: id,
         cmd: command,
@@ -205,7 +209,7 @@ pub(super) async fn attach(
 async fn stream(request: &HttpRequest, body: web::Payload, url: String, channels: Channels) -> HttpResponse {
     match Upgrade::requested(request) {
         Some(Upgrade::WebSocket) => {}
-        Some(Upgrade::Spdy) => return proxy_spdy(request, body, &url, runtime::EXIT_TIMEOUT).await,
+        Some(Upgrade::Spdy) => return proxy_spdy(request, body, &url, runtime::EXIT_TIMEOUT, channels).await,
         None => return upgrade_required(),
     }
     let protocol = match negotiate(request, &EXEC_PROTOCOLS) {
@@ -247,7 +251,7 @@ pub(super) async fn port_forward(
         Err(error) => return error_response(500, error.to_string()),
     };
     if upgrade == Upgrade::Spdy {
-        return proxy_spdy(request, body, &url, Duration::ZERO).await;
+        return proxy_spdy(request, body, &url, Duration::ZERO, Channels::default()).await;
     }
     let conn = match runtime::connect(&url, &RUNTIME_FORWARD_PROTOCOLS).await {
         Ok(conn) => conn,

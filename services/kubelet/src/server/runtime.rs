@@ -4,18 +4,21 @@ use crate::error::{Error, Result};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use nix::sys::socket::{setsockopt, sockopt::RcvBuf};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use trireme_https::{PROTOCOL_VERSION, Upgrade};
-use trireme_service::connect::{Body, send};
+use trireme_service::connect::{Body, Stream, send};
 
 /// How long a command has to read its input and exit after its client has left.
 pub(super) const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A connection on which the runtime speaks SPDY.
-pub(super) type SpdyConnection = TokioIo<Upgraded>;
+pub(super) type SpdyConnection = Stream;
+
+/// Small, so that [`super::read_ahead`] can empty it quickly. The runtime is on this machine.
+const RECEIVE_BUFFER_BYTES: usize = 256 << 10;
 
 /// Requests an upgrade to SPDY at a streaming URL of the runtime. The response may be a rejection.
 pub(super) async fn request_upgrade(url: &str, headers: HeaderMap) -> Result<Response<Incoming>> {
@@ -33,6 +36,7 @@ pub(super) async fn request_upgrade(url: &str, headers: HeaderMap) -> Result<Res
     request.headers_mut().insert(http::header::HOST, authority.parse().map_err(streaming_error)?);
     let stream = TcpStream::connect((host, port)).await.map_err(streaming_error)?;
     stream.set_nodelay(true).map_err(streaming_error)?;
+    setsockopt(&stream, RcvBuf, &RECEIVE_BUFFER_BYTES).map_err(streaming_error)?;
     send(Box::new(stream), request).await.map_err(streaming_error)
 }
 
@@ -53,7 +57,7 @@ pub(super) async fn connect(url: &str, protocols: &[&'static str]) -> Result<Spd
     if let Some(negotiated) = negotiated.filter(|negotiated| !protocols.contains(negotiated)) {
         return Err(streaming_error(format!("negotiated protocol {negotiated}, expected {}", protocols.join(" or "))));
     }
-    hyper::upgrade::on(&mut response).await.map(TokioIo::new).map_err(streaming_error)
+    Ok(Box::new(TokioIo::new(hyper::upgrade::on(&mut response).await.map_err(streaming_error)?)))
 }
 
 fn streaming_error(reason: impl std::fmt::Display) -> Error {
@@ -122,7 +126,7 @@ pub(super) mod tests {
             // SPDY upgrades are not detected without TLS, so the client requests a WebSocket. The relayed bytes are the
             // same.
             let handler = async |url: web::Data<String>, http: HttpRequest, body: web::Payload| {
-                super::super::remote::proxy_spdy(&http, body, &url, Duration::from_millis(100)).await
+                super::super::remote::proxy_spdy(&http, body, &url, Duration::from_millis(100), Default::default()).await
             };
             let url = web::Data::new(url);
             let server = HttpServer::new(move || App::new().app_data(url.clone()).default_service(web::to(handler)))
