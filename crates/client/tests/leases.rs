@@ -25,7 +25,7 @@ over_both_transports!(
     a_cancelled_handover_starts_a_new_epoch,
     edited_leases_are_rewritten,
     an_edited_single_lease_is_reacquired,
-    a_dead_worker_expires_despite_an_edited_holder,
+    a_dead_worker_expires_despite_an_edited_lease,
 );
 
 const LEASE_NAME: &str = "trireme-test-0";
@@ -292,6 +292,7 @@ fn is_consistent(fixture: &Fixture, shard_lease: &ShardLease, shards: u32) -> bo
         && find(&worker_lease(shard_lease), "worker").filter(has_holder).is_some()
         && held_shards(shard_lease) == (0..shards).collect::<Vec<_>>()
         && (0..shards).all(is_held)
+        && find(&format!("trireme-test-{shards}"), "claim").is_none()
 }
 
 async fn edited_leases_are_rewritten(fixture: Fixture) {
@@ -341,7 +342,7 @@ async fn an_edited_single_lease_is_reacquired(fixture: Fixture) {
     }
 }
 
-async fn a_dead_worker_expires_despite_an_edited_holder(fixture: Fixture) {
+async fn a_dead_worker_expires_despite_an_edited_lease(fixture: Fixture) {
     if fixture.transport == Transport::Rest {
         // Workers have no Leases of their own over REST.
         return;
@@ -357,6 +358,7 @@ async fn a_dead_worker_expires_despite_an_edited_holder(fixture: Fixture) {
         .unwrap();
     runtime.shutdown_background();
     patch_lease(&fixture, &worker_lease(&dead), &holder_patch("x"));
+    patch_lease(&fixture, &worker_lease(&dead), &group_patch("x"));
     let next = ShardLease::start(&fixture.client, sharded_settings(), &fixture.tasks);
     poll::until_true("the next worker holds all shards", || is_consistent(&fixture, &next, SHARDS)).await.unwrap();
 }

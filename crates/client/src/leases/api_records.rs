@@ -80,6 +80,16 @@ impl ApiRecords {
         self.api.update(&PostParams::default(), &lease).await
     }
 
+    /// Restores the labels of a worker's Lease. If they were edited and the worker is dead, no other worker sees that
+    /// Lease expire, and it would protect its shards forever.
+    async fn relabel_worker(&self, worker: &str) -> Result<(), Error> {
+        let found = self.api.get_opt(&worker_lease_name(worker)).await?;
+        let is_unseen = |lease: &Lease| self.encoding.decode(std::slice::from_ref(lease)).workers.is_empty();
+        let Some(mut lease) = found.filter(is_unseen) else { return Ok(()) };
+        lease.metadata.labels = self.encoding.heartbeat(worker, 0, &KeyCounts::new(), self.clock.now()).metadata.labels;
+        self.write(&lease).await.map(drop)
+    }
+
     /// Deletes a Lease if it has this revision, or unconditionally for 0.
     async fn delete_lease(&self, name: &str, revision: i64) -> Result<(), Error> {
         self.watched.lock().take();
@@ -144,7 +154,11 @@ impl RecordStore for ApiRecords {
                     epoch: 0,
                     claim: worker_lease_name(&previous.holder),
                 };
-                context::fenced(fence, context::untraced(self.write(&lease))).await
+                let written = context::fenced(fence, context::untraced(self.write(&lease))).await;
+                if written.is_err() {
+                    self.relabel_worker(&previous.holder).await?;
+                }
+                written
             }
         }
     }

@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::leases::holdings::Term;
 use crate::leases::id::LeaseId;
 use crate::leases::overview::Observation;
-use crate::leases::record::{GroupSnapshot, Layout, RecordStore};
+use crate::leases::record::{GroupSnapshot, Layout, Record, RecordStore};
 
 impl<R: RecordStore> LeaseManager<R> {
     /// Reads all records and adopts them as the current state.
@@ -26,7 +26,7 @@ impl<R: RecordStore> LeaseManager<R> {
         // 0 means that another worker has expired this one.
         self.heartbeat_revision = revision;
         self.adopt_shard_count(if self.is_single_shard { 1 } else { snapshot.shards.unwrap_or(self.shards) });
-        snapshot.records.retain(|id, _| id.shard < self.shards);
+        let surplus = Vec::from_iter(snapshot.records.extract_if(.., |id, _| id.shard >= self.shards));
         snapshot.clear_obsolete_parts();
         self.end_lost_terms(&snapshot);
         self.begin_new_terms(&snapshot);
@@ -38,7 +38,24 @@ impl<R: RecordStore> LeaseManager<R> {
             self.abort(handover.id);
         }
         self.publish_overview(snapshot);
+        if !surplus.is_empty() && self.snapshot.shards.is_some() {
+            self.delete_records(&surplus).await;
+        }
         Ok(())
+    }
+
+    /// Deletes the records of a larger shard count. Their holders could otherwise still write under them.
+    async fn delete_records(&mut self, surplus: &[(LeaseId, Record)]) {
+        let records = &self.records;
+        let deletions = async {
+            for (id, record) in surplus {
+                records.delete(*id, record.epoch).await?;
+            }
+            Ok(())
+        };
+        if let Err(error) = with_timeout(self.renew_interval() / 2, deletions).await {
+            tracing::debug!(group = self.group, %error, "failed to delete the leases of former shards; retrying");
+        }
     }
 
     /// Lists the records, after fixing the shard count if the group has none.
