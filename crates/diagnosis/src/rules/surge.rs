@@ -38,17 +38,20 @@ fn is_in_the_way(facts: &Facts, fault: &Diagnosis, new: &Object, old: &Object) -
         }),
         "NodePorts" => neighbors::share_host_port(new, old),
         "PodTopologySpread" => !fault.sentence.contains("No node has the label"),
-        "ReadWriteOncePod" => true,
+        "ReadWriteOncePodConflict" => shares_volume(new, old),
         _ => {
-            let shares_claim = |volume: &serde_json::Value| {
-                let is_shared = volume["persistentVolumeClaim"].is_object() || volume["hostPath"].is_object();
-                is_shared && old.list("/spec/volumes").contains(volume)
-            };
             let shares_node = new.pod_spec()["hostNetwork"] == true;
-            (shares_node || new.list("/spec/template/spec/volumes").iter().any(shares_claim))
+            (shares_node || shares_volume(new, old))
                 && mentions(&fault.sentence, &["Multi-Attach", " lock", "already in use"])
         }
     }
+}
+
+fn shares_volume(new: &Object, old: &Object) -> bool {
+    new.list("/spec/template/spec/volumes").iter().any(|volume| {
+        let is_shared = volume["persistentVolumeClaim"].is_object() || volume["hostPath"].is_object();
+        is_shared && old.list("/spec/volumes").contains(volume)
+    })
 }
 
 fn fits_node_without(facts: &Facts, new: &Object, old: &Object) -> bool {

@@ -31,6 +31,17 @@ cases:
   answer: scheduler InsufficientCPU
   says: ["maxSurge: 0", "no Pod serves until the new one is ready"]
   objects: [*web, *old-set, *old-pod, {kind: ReplicaSet, metadata: *new-set, spec: {replicas: 1, template: {spec: *fits}}}, {kind: Pod, metadata: *new-pod, spec: *fits, status: *lacks-cpu}]
+- about: the old Pod holds a claim that only one Pod may use
+  why: Deployment/default/web
+  answer: scheduler ReadWriteOncePodConflict
+  says: ["maxSurge: 0"]
+  objects:
+  - *web
+  - *old-set
+  - {kind: PersistentVolumeClaim, metadata: {name: rows, namespace: default, uid: c}, spec: {accessModes: [ReadWriteOncePod]}, status: {phase: Bound}}
+  - {kind: ReplicaSet, metadata: *new-set, spec: {replicas: 1, template: {spec: &with-claim {containers: [{name: c}], volumes: &rows [{name: v, persistentVolumeClaim: {claimName: rows}}]}}}}
+  - {kind: Pod, metadata: {name: old-1, namespace: default, uid: o1, ownerReferences: [{kind: ReplicaSet, name: old, uid: old, controller: true}]}, spec: {nodeName: n1, containers: [{name: c}], volumes: *rows}, status: *running}
+  - {kind: Pod, metadata: *new-pod, spec: *with-claim, status: {phase: Pending, conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/1 nodes are available: 1 node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode."}]}}
 - about: the new Pod fits on no node, so stopping the old one would only end the service
   why: Deployment/default/web
   answer: scheduler InsufficientCPU
