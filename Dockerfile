@@ -68,6 +68,9 @@ COPY --from=programs /programs/bin/trireme /usr/local/bin/
 USER 65532:65532
 
 FROM service AS store
+USER root
+RUN install -d -o 65532 -g 65532 /marker
+USER 65532:65532
 ENTRYPOINT ["trireme-store"]
 
 FROM service AS apiserver

@@ -51,6 +51,7 @@ x-store: &store
       --data-dir=/var/lib/trireme/store
       --initial-cluster=store-1=https://store-1:2380,store-2=https://store-2:2380,store-3=https://store-3:2380
       --initial-cluster-token=trireme
+      --started-marker=/marker/store-started
       --quota-backend-bytes=${TRIREME_STORE_QUOTA:-1073741824}
       --listen-client-urls=https://0.0.0.0:2379
       --advertise-client-urls=https://$$HOSTNAME:2379
@@ -123,15 +124,15 @@ services:
       target: store
       args: *build-args
     hostname: store-1
-    volumes: ["store-1:/var/lib/trireme", "pki-store-1:/pki:ro"]
+    volumes: ["store-1:/var/lib/trireme", "pki-store-1:/pki:ro", "marker:/marker"]
   store-2:
     <<: *store
     hostname: store-2
-    volumes: ["store-2:/var/lib/trireme", "pki-store-2:/pki:ro"]
+    volumes: ["store-2:/var/lib/trireme", "pki-store-2:/pki:ro", "marker:/marker"]
   store-3:
     <<: *store
     hostname: store-3
-    volumes: ["store-3:/var/lib/trireme", "pki-store-3:/pki:ro"]
+    volumes: ["store-3:/var/lib/trireme", "pki-store-3:/pki:ro", "marker:/marker"]
 
   # The watch event bus. Store members publish, API servers subscribe, and no other client is authorized.
   nats:
@@ -648,6 +649,8 @@ volumes:
   store-1:
   store-2:
   store-3:
+  # Records that the store has had data, so that no empty one starts after the loss of those three.
+  marker:
   nodes:
   instances:
   traces:

@@ -27,6 +27,7 @@ fn a_backup_is_restored_into_new_volumes() -> anyhow::Result<()> {
     let verified = compose_run("restore").arg("--verify-only").stdin(File::open(&file)?).status()?;
     ensure!(verified.success(), "the backup is not intact");
 
+    stack.compose(&["exec", "store-1", "test", "-e", "/marker/store-started"])?;
     stack.compose(&["down", "--volumes", "--timeout=0"])?;
     ensure!(compose_run("restore").stdin(File::open(&file)?).status()?.success(), "the restore failed");
     stack.scale_workers(1)?;

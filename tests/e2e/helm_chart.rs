@@ -39,6 +39,7 @@ fn a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback() -> anyhow::R
         release.hosted_kubectl(&format!("create deployment web --namespace={namespace} --image=web"))?.ok()?;
     }
     let first_pods = wait_for_pods(&release, 1)?;
+    release.host_kubectl("wait secret/demo-trireme-pki-store --for=jsonpath={.data.store-started} --timeout=120s")?;
     let keys = release.secret("pki")?;
 
     let acknowledged = while_writing(&release, || {

@@ -25,14 +25,14 @@ admin,cli,monitoring,store,apiserver,scheduler,controllers
 {{- concat $names .Values.apiserver.extraSANs | uniq | join "," }}
 {{- end }}
 
-{{/* The spec of a Job that runs `trireme pki`. Takes ($, "NAME"), where FULLNAME-NAME is its service account. */}}
+{{/* The spec of a Job that runs `trireme pki`. Takes ($, "NAME", FLAG...), where FULLNAME-NAME is its service account. */}}
 {{- define "trireme.pkiJob" -}}
 {{- $root := first . }}
 {{- $fullname := include "trireme.fullname" $root -}}
 backoffLimit: 4
 template:
   {{- include "trireme.pod" (list $root "pki") | nindent 2 }}
-    serviceAccountName: {{ $fullname }}-{{ last . }}
+    serviceAccountName: {{ $fullname }}-{{ index . 1 }}
     restartPolicy: Never
     containers:
       - {{- include "trireme.container" (list $root "pki") | nindent 8 }}
@@ -51,6 +51,9 @@ template:
           - --recorder-addresses={{ $fullname }}-recorder,localhost
           - --database-addresses={{ $fullname }}-postgres
           - --monitoring
+          {{- range rest (rest .) }}
+          - {{ . }}
+          {{- end }}
         volumeMounts:
           - { name: scratch, mountPath: /trireme }
     volumes:

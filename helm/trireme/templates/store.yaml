@@ -21,6 +21,7 @@ spec:
             - --data-dir=/var/lib/trireme/store
             - --initial-cluster={{ include "trireme.storeMembers" (list . "NAME=https://HOST:2380") }}
             - --initial-cluster-token={{ include "trireme.fullname" . }}
+            - --started-marker=/trireme/pki/store-started
             - --quota-backend-bytes={{ int64 .Values.store.quotaBytes }}
             - --listen-client-urls=https://0.0.0.0:2379
             - --advertise-client-urls=https://$(POD_NAME).{{ include "trireme.storeDomain" . }}:2379

@@ -16,11 +16,15 @@ struct Flags {
     /// Write the data of a stopped member to this file as a snapshot, and exit. The data directory is not changed.
     #[arg(long, value_name = "FILE")]
     export_snapshot: Option<PathBuf>,
+    /// A file apart from the data, which is created once the cluster has started, unless its filesystem is read-only. While
+    /// it exists, a member without data waits for one that has some, and never starts an empty cluster.
+    #[arg(long, value_name = "FILE")]
+    started_marker: Option<PathBuf>,
 }
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let Flags { config, export_snapshot } = match trireme_service::parse() {
+    let Flags { config, export_snapshot, started_marker } = match trireme_service::parse() {
         Ok(flags) => flags,
         Err(error) => return report_startup_error("store", &error.into()),
     };
@@ -31,5 +35,5 @@ pub fn main() -> ExitCode {
         };
     }
     let launcher = Launcher::new("store", config.common.clone()).instance(config.name.clone());
-    launcher.run(|context| async move { Ok(crate::run(config, context).await?) })
+    launcher.run(|context| async move { Ok(crate::serve::run_guarded(config, started_marker, context).await?) })
 }

@@ -1,4 +1,5 @@
 //! Starts the listeners and background tasks.
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde_json::json;
@@ -23,6 +24,10 @@ use crate::{api, bootstrap, metrics_task, quota, trim};
 
 /// Runs the store until the context is cancelled.
 pub async fn run(config: Config, context: Context) -> Result<()> {
+    run_guarded(config, None, context).await
+}
+
+pub(crate) async fn run_guarded(config: Config, started_marker: Option<PathBuf>, context: Context) -> Result<()> {
     let cluster = config.cluster()?;
     if cluster.members.len() % 2 == 0 && !config.joins_existing() {
         tracing::warn!(
@@ -54,6 +59,7 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
         local_member,
         members,
         is_initial_member: !config.joins_existing(),
+        started_marker,
         heartbeat_interval: std::time::Duration::from_millis(config.heartbeat_interval),
         election_timeout: std::time::Duration::from_millis(config.election_timeout),
         snapshot_entries: config.snapshot_entries(),

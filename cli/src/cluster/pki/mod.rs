@@ -1,5 +1,6 @@
 //! `trireme pki`: the keys and certificates of a cluster, for deployments that start the services themselves.
 
+mod marker;
 mod secrets;
 mod shares;
 
@@ -61,6 +62,9 @@ pub(crate) struct Options {
     /// Copy each service's files into its own directory below this one. Only the controllers get a CA's key.
     #[arg(long)]
     shares: Option<PathBuf>,
+    /// Wait for the API server's Service at this address, and then add the store's --started-marker to the Secrets.
+    #[arg(long, value_name = "HOST:PORT", requires = "secret")]
+    mark_store_started: Option<String>,
     #[command(flatten)]
     secrets: SecretOptions,
 }
@@ -93,6 +97,9 @@ async fn generate_in_secrets(options: &Options, name: &str) -> anyhow::Result<()
     let shares = shares.collect::<Result<_, _>>()?;
     let secrets = Secrets::restore(name, &options.secrets, shares, &options.dir).await?;
     generate(options)?;
+    if let Some(service) = &options.mark_store_started {
+        marker::write_once_serving(service, &options.dir).await?;
+    }
     secrets.save().await
 }
 

@@ -71,7 +71,7 @@ impl Share {
             let names: Vec<&str> = entries().map(|(service, _)| *service).collect();
             bail!("--secret-shares: unknown service {name:?}; expected store, {}", names.join(", "));
         }
-        Ok(Self::store(name, &["store-ca.crt", "ca.crt"], members))
+        Ok(Self::store(name, &["store-ca.crt", "ca.crt", super::marker::FILE], members))
     }
 
     pub(super) fn contains(&self, file: &str) -> bool {

@@ -3,7 +3,8 @@
 //! Raft assumes that a member never forgets a vote or an acknowledged entry. An empty member may be new, or its disk
 //! may have been wiped, and only the others can tell: the membership records which members have started.
 //!
-//! - It is new if a quorum responds and none of them has such a record. It takes part at once.
+//! - It is new if a quorum responds and none of them has such a record. It takes part at once, unless
+//!   `--started-marker` shows that they have all been wiped.
 //! - Otherwise it stays out until a leader is confirmed by a quorum without it. That leader is at least as recent as
 //!   any that it voted for, so it accepts entries from that one or a later one, and votes again once it has caught up.
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use crate::data_dir::{self, JOINING_FILE};
 use crate::error::Result;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The extent to which a member takes part in Raft.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -74,14 +76,24 @@ impl Node {
     async fn wait_until_safe(&self) {
         let initial = &self.0.settings.members;
         let mut wiped = false;
+        let mut next_report = Instant::now() + PROBE_TIMEOUT;
         loop {
             let reports = self.collect_reports(initial).await;
             if !wiped && reports.iter().any(|report| has_started(report, self.id())) {
                 tracing::warn!("this member has lost its data; it does not vote until it has caught up");
                 wiped = true;
             }
+            let marker = self.0.settings.started_marker.as_ref().filter(|marker| marker.exists());
+            if let Some(marker) = marker.filter(|_| Instant::now() >= next_report) {
+                tracing::error!(
+                    marker = %marker.display(),
+                    "the cluster has had data, but no quorum has any; refusing to start an empty store. Put the data back \
+                     or restore a backup. To start afresh, delete the marker"
+                );
+                next_report = Instant::now() + REPORT_INTERVAL;
+            }
             let peers_listing_self = reports.iter().filter(|report| !omits_member(report, self.id())).count();
-            if !wiped && peers_listing_self + 1 > initial.len() / 2 {
+            if !wiped && marker.is_none() && peers_listing_self + 1 > initial.len() / 2 {
                 return;
             }
             let mut members = initial.clone();

@@ -38,6 +38,7 @@ async fn start(dir: &Path, peer: Option<&str>) -> Node {
         local_member: Member::default(),
         members: [(1, Member::default()), (2, peer)].into(),
         is_initial_member: true,
+        started_marker: None,
         heartbeat_interval: ELECTION_TIMEOUT / 5,
         election_timeout: ELECTION_TIMEOUT,
         snapshot_entries: 1000,

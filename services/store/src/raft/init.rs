@@ -47,12 +47,21 @@ impl Node {
         }
     }
 
+    fn create_started_marker(&self) {
+        if let Some(marker) = self.0.settings.started_marker.as_ref().filter(|marker| !marker.exists())
+            && let Err(error) = std::fs::write(marker, "")
+            && error.kind() != std::io::ErrorKind::ReadOnlyFilesystem
+        {
+            tracing::warn!(marker = %marker.display(), %error, "failed to record that the cluster has started");
+        }
+    }
+
     /// Proposes the incarnation of a new cluster.
     pub(super) async fn propose_incarnation(self) {
         let mut views = self.0.feed.views.clone();
         loop {
             if !views.borrow_and_update().state.incarnation.is_empty() {
-                return;
+                return self.create_started_marker();
             }
             if self.cluster_status().is_leader {
                 let incarnation = uuid::Uuid::new_v4().to_string();

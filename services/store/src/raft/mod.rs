@@ -88,6 +88,8 @@ pub(crate) struct Settings {
     pub members: BTreeMap<u64, Member>,
     /// Whether `members` are the cluster's initial members, rather than those of a cluster that this one joined later.
     pub is_initial_member: bool,
+    /// A file whose existence shows that the cluster has had data.
+    pub started_marker: Option<PathBuf>,
     /// The leader's heartbeat interval.
     pub heartbeat_interval: Duration,
     /// The approximate election timeout.

@@ -24,6 +24,7 @@ pub(crate) async fn single_member(dir: &std::path::Path) -> Node {
         local_member: Member::default(),
         members: [(5, Member::default())].into(),
         is_initial_member: true,
+        started_marker: None,
         heartbeat_interval: Duration::from_millis(100),
         election_timeout: Duration::from_secs(1),
         snapshot_entries: 50_000,

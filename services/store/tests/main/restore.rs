@@ -44,3 +44,19 @@ async fn a_restored_cluster_has_the_keys_and_leases_but_no_history() {
     };
     poll::until_some("the lease's key is deleted", TIMEOUT, revoke).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_that_have_all_lost_their_data_start_no_empty_cluster_until_the_marker_is_deleted() {
+    let directory = tempfile::tempdir().unwrap();
+    let marker = directory.path().join("started");
+    let mut cluster = Cluster::start(3, &[&format!("--started-marker={}", marker.display())]).await;
+    poll::until_true("the marker exists", || marker.exists()).await.unwrap();
+    (0..3).for_each(|member| cluster.kill(member));
+    (0..3).for_each(|member| cluster.wipe(member));
+    let earlier = cluster.log(0).matches("refusing").count();
+    (0..3).for_each(|member| cluster.spawn(member));
+    poll::until_true("the refusal", || cluster.log(0).matches("refusing").count() > earlier).await.unwrap();
+    assert!((0..3).all(|member| cluster.data_dir(member).join("joining").exists()));
+    std::fs::remove_file(&marker).unwrap();
+    cluster.wait_ready(0).await;
+}
