@@ -36,6 +36,9 @@ resets:
         required: [checkpoint]
         properties:
           checkpoint: { type: string, pattern: "^[a-z0-9][-a-z0-9.]*$", description: The name of the Checkpoint. }
+          discard:
+            type: boolean
+            description: Save no Checkpoint that would undo the reset, and let the newer volumes be deleted with their files.
       status:
         type: object
         properties:
@@ -43,6 +46,20 @@ resets:
           message: { type: string, description: Why the reset failed. }
           user: { type: string, description: The user who requested it. }
           checkpointUID: { type: string, description: The UID of the Checkpoint. }
+          undoCheckpoint: { type: string, description: The Checkpoint that has the state from before the reset. }
+          volumes:
+            type: array
+            description: The PersistentVolumes whose files are affected, up to the limit of the changes.
+            items:
+              type: object
+              properties:
+                name: { type: string }
+                claim: { type: string, description: The namespace and the name of its claim. }
+                files:
+                  type: string
+                  description: >-
+                    Retained for as long as the reset can be undone, Deleted because of the reset, or Lost because the
+                    volume was deleted after the checkpoint.
           created: { type: integer, description: The number of objects that were created. }
           updated: { type: integer, description: The number of objects that were updated. }
           deleted: { type: integer, description: The number of objects that were deleted. }

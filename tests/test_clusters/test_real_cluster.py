@@ -110,6 +110,57 @@ def test_a_deleted_pod_runs_again(cluster):
     assert kubectl(cluster, f"exec {pod} -- /echo cat /served/text") == "one"
 
 
+def start_database(cluster, name):
+    """Starts a Pod with a volume, and returns a file in that volume."""
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}
+    uid = create(cluster, f"{DEFAULT}/persistentvolumeclaims", name, spec=claim)["metadata"]["uid"]
+    container = {"name": "main", "image": "trireme.local/echo:1", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}
+    volume = {"name": "v", "persistentVolumeClaim": {"claimName": name}}
+    create(cluster, PODS, name, spec={"containers": [container], "volumes": [volume]})
+    kubectl(cluster, f"wait pod/{name} --for=condition=Ready --timeout=120s")
+    file = STATE / f"nodes/1/local-path/pvc-{uid}/rows"
+    file.write_text("precious")
+    return file
+
+
+def test_a_reset_can_be_undone_with_the_files_of_its_volumes(cluster):
+    cluster.checkpoint("empty")
+    file = start_database(cluster, "newer")
+    assert file.parent.name in run(cluster, BINARY, "test", "reset", "empty", "--dry-run").stderr
+    notes = run(cluster, BINARY, "test", "reset", "empty").stderr
+    assert "at 127.0.0.1:" in notes
+    assert "newer" not in names(cluster, PODS)
+    cluster.reset("empty")
+    # The provisioner has seen the volume without its claim.
+    until(lambda: "external-provisioner" not in kubectl(cluster, "get pv -o jsonpath={..metadata.finalizers}"))
+    run(cluster, BINARY, *notes.split("To go back, run: trireme ")[1].split())
+    assert until(lambda: kubectl(cluster, "exec newer -- /echo cat /v/rows"), 120) == "precious"
+
+    kubectl(cluster, f"delete checkpoint {cluster.reset('empty')['status']['undoCheckpoint']}")
+    until(lambda: not file.exists())
+    file = start_database(cluster, "discarded")
+    assert "is deleted with its files" in run(cluster, BINARY, "test", "reset", "empty", "--discard").stderr
+    until(lambda: not file.exists())
+
+
+def test_a_deleted_volume_comes_back_empty(cluster):
+    file = start_database(cluster, "older")
+    cluster.checkpoint("with-volume")
+    kubectl(cluster, "delete pod,pvc older")
+    until(lambda: not file.exists())
+    assert [volume["files"] for volume in cluster.reset("with-volume")["status"]["volumes"]] == ["Lost"]
+    kubectl(cluster, "wait pod/older --for=condition=Ready --timeout=120s")
+    assert not list(file.parent.iterdir())
+    kubectl(cluster, "delete pod,pvc older")
+
+
+def test_the_permissions_of_joining_machines_stay(cluster):
+    cluster.checkpoint("alone")
+    run(cluster, BINARY, "token", "create", "--state-dir", STATE)
+    changes = cluster.reset("alone")["status"]["changes"]
+    assert not [it for it in changes if it["resource"] == "nodes" or "trireme" in it["name"]]
+
+
 def test_no_secret_is_stored_in_the_clear(cluster):
     cluster.checkpoint("secret")
     files = [file for file in STATE.glob("data/store-*/**/*") if file.is_file()]

@@ -128,3 +128,18 @@ def test_a_reset_refuses_to_delete_a_node_pool():
                 cluster.reset(checkpoint)
         kubectl(cluster, "delete nodepool batch")
         cluster.reset("without-definition")
+
+
+def test_the_first_of_many_resets_can_be_undone_whatever_the_number_of_checkpoints():
+    with package.server("--apiserver-flag=disposable=false") as cluster:
+        for number in range(15):
+            cluster.checkpoint(f"n{number}")
+        change(cluster, "undo", 30, "Precious")
+        saved = everything(cluster)
+        undo = [cluster.reset("n0")["status"]["undoCheckpoint"] for _ in range(8)]
+        cluster.checkpoint("n15")
+        until(lambda: set(undo) & set(names(cluster, f"{API}/checkpoints")) == {undo[0], *undo[-3:]})
+        cluster.reset(undo[0])
+        assert everything(cluster) == saved
+        with pytest.raises(package.ApiError, match="405.*kubectl create"):
+            cluster.request("PATCH", f"{API}/resets/last", {"spec": {"checkpoint": "n1"}})

@@ -29,6 +29,8 @@ pub const RESETS: &str = "resets";
 pub const FAULTS: &str = "faults";
 /// The resource of ClockAdvances.
 pub const CLOCK_ADVANCES: &str = "clockadvances";
+/// Marks a PersistentVolume that a reset has brought back. Its provisioner may give it empty storage again.
+pub const REVIVED_ANNOTATION: &str = "testing.trireme.dev/revived";
 /// The name of the [`Fork`] in the API server's `--fork-dir`.
 pub const FORK_FILE: &str = "fork.json";
 

@@ -14,11 +14,13 @@ pub(crate) struct Directories {
     root: PathBuf,
 }
 
-/// An operation on the directory of the volume with the given handle. Both are idempotent.
+/// An operation on the directory of the volume with the given handle. All are idempotent.
 #[derive(Message)]
 #[rtype(result = "io::Result<()>")]
 pub(crate) enum Operation {
     Create(String),
+    /// Unlike `Create`, it leaves the mode of an existing directory alone.
+    CreateIfMissing(String),
     Remove(String),
 }
 
@@ -51,13 +53,14 @@ impl Operation {
     }
 
     fn apply(&self, root: &Path) -> io::Result<()> {
-        let (Self::Create(handle) | Self::Remove(handle)) = self;
+        let (Self::Create(handle) | Self::CreateIfMissing(handle) | Self::Remove(handle)) = self;
         if !is_valid(handle) {
             return Err(io::Error::new(ErrorKind::InvalidInput, format!("invalid volume handle {handle:?}")));
         }
         let path = root.join(handle);
         let result = match self {
-            Self::Create(_) => create(&path),
+            Self::CreateIfMissing(_) if fs::symlink_metadata(&path).is_ok() => Ok(()),
+            Self::Create(_) | Self::CreateIfMissing(_) => create(&path),
             Self::Remove(_) => remove(&path),
         };
         // The change must be durable before the API server records it.

@@ -6,9 +6,10 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use serde_json::json;
 use trireme_client::{
     Action, Api, Controller, DeleteParams, Error, EventRecorder, EventType, Informer, Object as _, ObjectKey, Patch,
-    PatchParams, ReconcileError, Reconciler,
+    PatchParams, Preconditions, ReconcileError, Reconciler,
 };
 use trireme_service::actor::Address;
+use trireme_testing::REVIVED_ANNOTATION;
 
 use crate::directories::{Directories, Operation};
 use crate::plan::FINALIZER;
@@ -41,12 +42,23 @@ impl Reclaimer {
             self.report_failure(volume, &format!("failed to remove the volume's directory: {error}"));
             return Err(ReconcileError::other(error));
         }
-        let deleted = self.api.delete(&name, &DeleteParams::uid(volume.uid())).await?;
+        // A reset may have bound it again meanwhile.
+        let resource_version = volume.metadata.resource_version.clone();
+        let preconditions = Some(Preconditions { uid: None, resource_version });
+        let unchanged = DeleteParams { preconditions, ..DeleteParams::default() };
+        let deleted = self.api.delete(&name, &unchanged).await?;
         if let Some(deleted) = deleted.filter(PersistentVolume::is_deleting) {
             self.set_finalizer(&deleted, false).await?;
         }
         tracing::info!(volume = name, "deleted volume");
         metrics::counter!("controller_persistentvolume_delete_total", "class" => class_name(volume)).increment(1);
+        Ok(())
+    }
+
+    async fn revive(&self, name: &str) -> Result<(), ReconcileError> {
+        Operation::CreateIfMissing(name.to_owned()).run(&self.directories).await.map_err(ReconcileError::other)?;
+        let patch = Patch::Merge(json!({"metadata": {"annotations": {REVIVED_ANNOTATION: null}}}));
+        self.api.patch(name, &PatchParams::default(), &patch).await?;
         Ok(())
     }
 
@@ -78,6 +90,7 @@ impl Reconciler for Reclaimer {
             Plan::Ignore => {}
             Plan::AddFinalizer => self.set_finalizer(&volume, true).await?,
             Plan::RemoveFinalizer => self.set_finalizer(&volume, false).await?,
+            Plan::Revive => self.revive(&key.name).await?,
             Plan::Delete => self.delete(&volume).await?,
             Plan::ForeignHandle => {
                 self.report_failure(&volume, "refusing to remove data: spec.csi.volumeHandle is not the volume's name");

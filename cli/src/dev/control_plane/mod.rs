@@ -66,10 +66,11 @@ impl Components {
     }
 
     /// The API server's flags. Test packages run in parallel, and nothing waits for a request once a test has ended.
-    pub(super) fn server_flags(&self) -> [String; 4] {
+    pub(super) fn server_flags(&self) -> [String; 5] {
         [
             "--shutdown-timeout=0s".to_owned(),
             "--enable-checkpoints".to_owned(),
+            "--disposable".to_owned(),
             format!("--enable-faults={}", self.faults),
             format!("--enable-test-clock={}", self.clock),
         ]

@@ -60,6 +60,10 @@ fn install(dir: &Path, links: &[(&str, PathBuf)], components: &str) -> anyhow::R
     for (name, target) in links.iter().filter(|(name, target)| *target != dir.join(name)) {
         let is_file = fs::symlink_metadata(dir.join(name)).is_ok_and(|existing| !existing.is_symlink());
         anyhow::ensure!(!is_file, "{name} exists and is not a symlink; refusing to replace it");
+        let is_foreign = dir.join(name).exists()
+            && !dir.join(COMPONENTS_FILE).exists()
+            && dir.join(name).canonicalize().ok() != target.canonicalize().ok();
+        anyhow::ensure!(!is_foreign, "{name} is a link that this command did not create; refusing to replace it");
         symlink(target, staging.path().join(name))?;
         names.push(name);
     }

@@ -116,3 +116,15 @@ async fn read_all(api: &Api, namespace: &str, gaps: &mut Vec<String>) -> anyhow:
     }
     Ok(all)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_objects_is_limited() {
+        let objects = vec![serde_json::json!({"metadata": {}}); MAX_OBJECTS + 1];
+        let error = fork("the source".to_owned(), objects).map(drop).unwrap_err();
+        assert!(error.to_string().contains("has more than 500000 objects"), "{error}");
+    }
+}

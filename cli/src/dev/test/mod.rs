@@ -1,13 +1,14 @@
 //! `trireme test`: a server for tests, and the commands of its API.
 
 mod explore;
+mod reset;
 
 use std::{process::ExitCode, time::Duration};
 
-use serde_json::{Value, json};
-use trireme_inspect::access::ConnectionFlags;
-use trireme_machinery::{duration, tree};
-use trireme_testing::{CHECKPOINTS, CLOCK_ADVANCES, ClockStatus, RESETS};
+use serde_json::json;
+use trireme_inspect::access::{Api, ConnectionFlags};
+use trireme_machinery::duration;
+use trireme_testing::{CHECKPOINTS, CLOCK_ADVANCES, ClockStatus};
 
 use super::{
     control_plane::{
@@ -16,7 +17,7 @@ use super::{
     },
     objects,
 };
-use crate::ui::{arguments::parse_duration, output::Output, terminal};
+use crate::ui::{arguments::parse_duration, terminal};
 
 /// The subcommands.
 #[derive(clap::Subcommand)]
@@ -31,18 +32,7 @@ pub(crate) enum Command {
         access: ConnectionFlags,
     },
     /// Returns the whole cluster's objects to a checkpoint.
-    Reset {
-        /// The name of the Checkpoint.
-        checkpoint: String,
-        /// List the differences, and change nothing.
-        #[arg(long)]
-        dry_run: bool,
-        /// Output format.
-        #[arg(short, long, value_enum, default_value_t = Output::Text)]
-        output: Output,
-        #[command(flatten)]
-        access: ConnectionFlags,
-    },
+    Reset(reset::Options),
     /// Moves the cluster's clock ahead, and waits until its controllers have caught up.
     Advance {
         /// How far, such as `90m` or `24h`.
@@ -71,30 +61,19 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
 }
 
 async fn execute(command: &Command) -> anyhow::Result<ExitCode> {
-    let create = async |access: &ConnectionFlags, resource, object, dry_run| {
-        anyhow::ensure!(
-            access.namespace.is_none(),
-            "--namespace does not apply: this command affects the whole cluster"
-        );
-        objects::create(&objects::connect(access).await?, resource, object, dry_run).await
-    };
+    let create =
+        async |access, resource, object| objects::create(&connect(access).await?, resource, object, false).await;
     let text = match command {
         Command::Server(options) => return serve(options).await,
         Command::Explore(options) => return explore::run(options).await,
         Command::Checkpoint { name, access } => {
-            let created = create(access, CHECKPOINTS, json!({"metadata": {"name": name}}), false).await?;
+            let created = create(access, CHECKPOINTS, json!({"metadata": {"name": name}})).await?;
             format!("Saved {} objects as the checkpoint {name}.", created["status"]["objects"])
         }
-        Command::Reset { checkpoint, dry_run, output, access } => {
-            let reset = create(access, RESETS, json!({"spec": {"checkpoint": checkpoint}}), *dry_run).await?;
-            if *output != Output::Text {
-                return output.print(&reset).map(|()| ExitCode::SUCCESS);
-            }
-            describe_reset(&reset["status"], *dry_run)
-        }
+        Command::Reset(options) => return reset::run(options).await.map(|()| ExitCode::SUCCESS),
         Command::Advance { duration, access } => {
             let spec = json!({"duration": format!("{}ms", duration.as_millis())});
-            let offset = ClockStatus::of(&create(access, CLOCK_ADVANCES, json!({"spec": spec}), false).await?).offset();
+            let offset = ClockStatus::of(&create(access, CLOCK_ADVANCES, json!({"spec": spec})).await?).offset();
             format!("The clock is {} ahead.", duration::format(offset.as_nanos().try_into()?))
         }
     };
@@ -109,19 +88,7 @@ async fn serve(options: &ServerOptions) -> anyhow::Result<ExitCode> {
     server.serve(&options.session, &mut signals).await
 }
 
-fn describe_reset(status: &Value, dry_run: bool) -> String {
-    let Value::Array(changes) = &status["changes"] else { return String::new() };
-    let line = |change: &Value| {
-        let [action, resource, namespace, name] =
-            ["action", "resource", "namespace", "name"].map(|key| tree::text(change, &[key]));
-        let fields = Vec::from_iter(tree::items(&change["fields"]).filter_map(Value::as_str)).join(", ");
-        let separator = if namespace.is_empty() { "" } else { "/" };
-        format!("{action:<8} {resource} {namespace}{separator}{name}  {fields}").trim_end().to_owned() + "\n"
-    };
-    let [created, updated, deleted] = ["created", "updated", "deleted"].map(|key| &status[key]);
-    if dry_run {
-        let lines = String::from_iter(changes.iter().map(line));
-        return format!("{lines}A reset would create {created}, update {updated} and delete {deleted} objects.");
-    }
-    format!("The reset created {created}, updated {updated} and deleted {deleted} objects.")
+async fn connect(access: &ConnectionFlags) -> anyhow::Result<Api> {
+    anyhow::ensure!(access.namespace.is_none(), "--namespace does not apply: this command affects the whole cluster");
+    objects::connect(access).await
 }

@@ -10,6 +10,9 @@ pub(crate) struct TestingArgs {
     /// Serve Checkpoints and Resets, with which an administrator returns the cluster to an earlier state.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) enable_checkpoints: bool,
+    /// Treat the cluster as a throwaway one: a Reset saves no checkpoint that would undo it.
+    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) disposable: bool,
     /// Serve Faults, with which an administrator makes one user's requests fail. For test clusters only.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) enable_faults: bool,

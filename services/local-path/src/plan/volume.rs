@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use trireme_client::Object as _;
+use trireme_testing::REVIVED_ANNOTATION;
 
 use super::{FINALIZER, NODE_ANNOTATION, PROVISIONED_BY, annotation};
 use crate::PROVISIONER;
@@ -12,6 +13,8 @@ pub(crate) enum Plan {
     Ignore,
     AddFinalizer,
     RemoveFinalizer,
+    /// A reset has brought the volume back, so it may need its directory again.
+    Revive,
     /// Remove the directory, then the volume.
     Delete,
     /// The volume is due for deletion, but its handle may name another volume's directory.
@@ -29,6 +32,9 @@ pub(crate) fn plan(volume: &PersistentVolume, node: &str) -> Plan {
     // An administrator who removes the finalizer from a deleted volume opts out of the cleanup.
     if volume.is_deleting() && !has_finalizer {
         return Plan::Ignore;
+    }
+    if annotation(&volume.metadata, REVIVED_ANNOTATION).is_some() {
+        return Plan::Revive;
     }
     let is_retained = spec.persistent_volume_reclaim_policy.as_deref() != Some("Delete");
     // A volume without a claim is never released, so the finalizer would hold it forever.

@@ -18,12 +18,13 @@ use trireme_proto::mvccpb::KeyValue;
 use trireme_testing::{CHECKPOINTS, GROUP};
 
 use super::archive::{self, Archive, Contents};
+use super::undo;
 use crate::pipeline::{ApiResponse, Engine};
 use crate::storage::{codec, keys};
 use crate::types::{Body, Context, Objects, RawResponse, Stored, testing};
 
 const MAX_CHECKPOINTS: usize = 16;
-const MAX_TOTAL_BYTES: u64 = 256 << 20;
+pub(super) const MAX_TOTAL_BYTES: u64 = 256 << 20;
 /// After this time, a Checkpoint without a status was left behind by a crash.
 const MAX_INCOMPLETE_AGE: SignedDuration = SignedDuration::from_mins(2);
 
@@ -37,11 +38,12 @@ impl Engine {
     ) -> Result<Arc<Stored>, Status> {
         let name = meta::name(checkpoint);
         let over_limit = |detail: String| Status::forbidden(&resource(), name, format!("{detail}; delete one first"));
-        let all = Objects::list(self, kind, "").await?;
+        let mut all = Objects::list(self, kind, "").await?;
+        all.retain(|other| !undo::is_automatic(&other.value()));
         if all.len() > MAX_CHECKPOINTS {
             return Err(over_limit(format!("a cluster may have {MAX_CHECKPOINTS} checkpoints")));
         }
-        let (current, revision) = self.scan_objects().await?;
+        let (current, revision) = self.scan_objects(0).await?;
         // A copy from the middle of a reset would be neither state.
         self.check_no_reset_since(context).await?;
         let contents = Contents::from_iter(current.into_iter().map(|(key, kv)| (key, kv.value)));
@@ -65,15 +67,15 @@ impl Engine {
         Objects::update(self, &Context::internal("apiserver"), kind, "", name, "status", &mut complete).await
     }
 
-    /// Reads every stored object at one revision, except those of the API for tests.
-    pub(super) async fn scan_objects(&self) -> Result<(BTreeMap<String, KeyValue>, i64), Status> {
+    /// Reads every stored object at a revision, except those of the API for tests. 0 is the latest revision.
+    pub(super) async fn scan_objects(&self, revision: i64) -> Result<(BTreeMap<String, KeyValue>, i64), Status> {
         let own = format!("{}/{GROUP}/", self.root);
         let mut objects = BTreeMap::new();
         let add = |page: Vec<KeyValue>| {
             let entries = page.into_iter().map(|kv| (String::from_utf8_lossy(&kv.key).into_owned(), kv));
             objects.extend(entries.filter(|(key, _)| !key.starts_with(&own)));
         };
-        let revision = self.client.scan(&format!("{}/", self.root), 0, archive::TIMEOUT, add).await?;
+        let revision = self.client.scan(&format!("{}/", self.root), revision, archive::TIMEOUT, add).await?;
         Ok((objects, revision))
     }
 
@@ -132,23 +134,32 @@ impl Engine {
         Ok(object)
     }
 
-    /// Removes incomplete Checkpoints, and the copies of deleted ones.
+    /// Removes incomplete and expired Checkpoints, and the copies and volumes of deleted ones.
     pub(super) async fn collect_checkpoints(&self, kind: &Arc<Kind>) -> Result<(), Status> {
         // Read first, because a Checkpoint is created before its copy.
         let mut unused = self.archive().uids().await?;
-        for checkpoint in Objects::list(self, kind, "").await? {
-            unused.remove(&*checkpoint.uid);
-            let checkpoint = checkpoint.value();
-            let age = meta::creation_timestamp(&checkpoint).map(|at| testing::now(&self.reader).duration_since(at));
+        // A reset does it in the opposite order.
+        if self.read_last_reset().await?.is_some_and(|reset| super::reset_fence::is_running(&reset)) {
+            return Ok(());
+        }
+        let now = testing::now(&self.reader);
+        let checkpoints = Vec::from_iter(Objects::list(self, kind, "").await?.iter().map(|it| it.value()));
+        for checkpoint in &checkpoints {
+            unused.remove(meta::uid(checkpoint));
+            let age = meta::creation_timestamp(checkpoint).map(|at| now.duration_since(at));
             if checkpoint["status"].is_null() && age > Some(MAX_INCOMPLETE_AGE) {
-                self.delete_own(kind, &checkpoint).await;
+                self.delete_own(kind, checkpoint).await;
             }
+        }
+        for checkpoint in undo::expired(&checkpoints, now) {
+            self.delete_own(kind, checkpoint).await;
         }
         // A running reset may need its copy again.
         if self.running_reset().is_none() {
             for uid in unused {
                 self.archive().delete(&uid).await?;
             }
+            self.release_retained_volumes().await?;
         }
         Ok(())
     }
@@ -158,6 +169,6 @@ impl Engine {
     }
 }
 
-fn resource() -> GroupResource {
+pub(super) fn resource() -> GroupResource {
     GroupResource::new(GROUP, CHECKPOINTS)
 }

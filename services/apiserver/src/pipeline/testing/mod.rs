@@ -7,8 +7,9 @@
 //! |---|---|
 //! | `archive` | the copies that checkpoints keep in the store |
 //! | `checkpoint` | takes, serves and removes them |
-//! | `reset_plan` | what a reset does with each object, without I/O |
-//! | `reset` | carries a reset out, and fences the writes that it overtakes |
+//! | `reset_plan`, `reset_volumes` | what a reset does with each object, without I/O |
+//! | `reset`, `reset_fence` | carry a reset out, and fence the writes that it overtakes |
+//! | `undo` | takes the checkpoints that undo resets, and lets them expire |
 //! | `faults`, `watch_faults` | inject Faults into requests and into open watches |
 //! | `clock` | starts an advance, which the controllers carry out |
 //! | `notices` | the warnings with which `trireme status` and `why` report all this |
@@ -19,7 +20,10 @@ mod clock;
 mod faults;
 mod notices;
 mod reset;
+mod reset_fence;
 mod reset_plan;
+mod reset_volumes;
+mod undo;
 mod watch_faults;
 
 use std::sync::Arc;
@@ -32,7 +36,7 @@ use trireme_machinery::status::Status;
 use trireme_testing::{CHECKPOINTS, CLOCK_ADVANCES, FAULTS, GROUP, LAST, PATH, RESETS};
 use uuid::Uuid;
 
-pub(super) use self::reset::overtaken;
+pub(super) use self::reset_fence::overtaken;
 pub(super) use self::watch_faults::WatchFaults;
 use super::engine::{Engine, Target};
 use super::{ApiResponse, ObjectBody, ObjectResponse, mutation};
@@ -49,6 +53,7 @@ use crate::types::{Context, Request, Stored, testing};
 pub(crate) struct Testing {
     checkpoints: Option<Arc<Kind>>,
     resets: Option<Arc<Kind>>,
+    is_disposable: bool,
     faults: Option<Arc<Kind>>,
     advances: Option<Arc<Kind>>,
     pub(crate) fork: Option<Forked>,
@@ -68,6 +73,7 @@ impl Testing {
         Self {
             checkpoints: kind(args.enable_checkpoints, CHECKPOINTS),
             resets: kind(args.enable_checkpoints, RESETS),
+            is_disposable: args.disposable,
             faults: kind(args.enable_faults, FAULTS),
             advances: kind(args.enable_test_clock, CLOCK_ADVANCES),
             fork,
@@ -130,8 +136,15 @@ impl Engine {
         if reads_objects {
             return self.checkpoint_objects(&info.name).await;
         }
-        let target = self.target(info)?;
-        if info.verb == "create" && info.name.is_empty() && [RESETS, CLOCK_ADVANCES].contains(&&*info.resource) {
+        let is_action = [RESETS, CLOCK_ADVANCES].contains(&&*info.resource);
+        let advise = |mut error: Status| {
+            if is_action && error.code == 405 {
+                error.message += "; to repeat this action, create it again, as with `kubectl create -f`";
+            }
+            error
+        };
+        let target = self.target(info).map_err(advise)?;
+        if info.verb == "create" && info.name.is_empty() && is_action {
             let options = WriteOptions::read(request, "CreateOptions")?;
             let action = read_action(context, &target, request, &options)?;
             let object = match info.resource.as_str() {
@@ -141,7 +154,7 @@ impl Engine {
             let object = ObjectBody::Value(object);
             return Ok(ApiResponse::Object(ObjectResponse { code: 201, kind: Some(target.kind), object }));
         }
-        let mut response = self.dispatch_within_limits(context, request).await?;
+        let mut response = self.dispatch_within_limits(context, request).await.map_err(advise)?;
         if let ApiResponse::Object(ObjectResponse { code: 201, object, .. }) = &mut response
             && context.written_revision() > 0
         {
@@ -186,7 +199,7 @@ impl Engine {
         let name = meta::name(object);
         let context = Context::internal("apiserver");
         if let Err(error) = crate::types::Objects::delete(self, &context, kind, "", name, &options).await {
-            tracing::warn!(kind = kind.kind, name, %error, "failed to delete an incomplete object");
+            tracing::warn!(kind = kind.kind, name, %error, "failed to delete an incomplete or expired object");
         }
     }
 }

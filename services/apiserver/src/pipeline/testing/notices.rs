@@ -41,8 +41,10 @@ impl Engine {
         if let Some(at) = started.filter(|at| testing::now(&self.reader).duration_since(*at) < RESET_NOTICE_AGE) {
             let [checkpoint, user, phase] =
                 [["spec", "checkpoint"], ["status", "user"], ["status", "phase"]].map(|path| tree::text(&reset, &path));
+            let undo = super::undo::name(&reset).filter(|_| phase == "Complete");
+            let undo = undo.map(|name| format!(" The checkpoint {name} undoes that.")).unwrap_or_default();
             notices.push(format!(
-                "{user} reset the cluster to the checkpoint {checkpoint} at {} ({phase}).",
+                "{user} reset the cluster to the checkpoint {checkpoint} at {} ({phase}).{undo}",
                 time::format(at)
             ));
         }

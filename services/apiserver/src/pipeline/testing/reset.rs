@@ -11,28 +11,27 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep};
 use tracing::Instrument as _;
 use trireme_kinds::Kind;
 use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::Status;
-use trireme_machinery::{meta, shard};
+use trireme_machinery::{meta, shard, tree};
 use trireme_proto::mvccpb::KeyValue;
 use trireme_service::tasks;
+use trireme_testing::LAST;
 use trireme_testing::simulation::NODE_LABEL;
-use trireme_testing::{GROUP, LAST, RESETS};
 
 use super::archive::{self, Contents};
-use super::reset_plan::{self, Action};
-use crate::error::timed_out;
+use super::reset_fence::{RUNNING, conflict, is_running};
+use super::reset_plan::{self, Action, Cluster, Decision};
+use super::reset_volumes::Files;
+use super::undo;
 use crate::pipeline::Engine;
-use crate::pipeline::persist::Write;
 use crate::storage::txn::{self, Change, Guard};
 use crate::storage::{Outcome, Transaction, codec};
-use crate::types::{Context, Objects, Stored};
+use crate::types::Context;
 
-/// The label of a running Reset. Every request checks it, and labels are parsed already.
-const RUNNING: &str = "testing.trireme.dev/running";
 const MAX_STORED_CHANGES: usize = 100;
 const MAX_DRY_RUN_CHANGES: usize = 2000;
 /// How long a reset may run before other API servers help with it.
@@ -47,12 +46,15 @@ struct Step {
     /// The current revision of the key, or 0.
     revision: i64,
     value: Option<Bytes>,
+    files: Option<Files>,
     /// Its entry in the Reset's status.
     summary: Value,
 }
 
 struct Plan {
     steps: Vec<Step>,
+    /// The entries of the Reset's `status.volumes`.
+    volumes: Vec<Value>,
     shard_leases: Vec<Change>,
 }
 
@@ -61,8 +63,13 @@ impl Engine {
     pub(super) async fn reset(&self, context: &Arc<Context>, mut reset: Value, dry_run: bool) -> Result<Value, Status> {
         let kind = self.testing.resets.clone().ok_or_else(Status::unknown_resource)?;
         let (uid, saved) = self.read_checkpoint(reset["spec"]["checkpoint"].as_str().unwrap_or_default()).await?;
+        let previous = self.read_last_reset().await?;
+        reset["status"] = json!({"user": context.user.name, "checkpointUID": uid});
+        if !self.testing.is_disposable && reset["spec"]["discard"] != true {
+            undo::announce(&mut reset, previous.as_ref().map(|previous| previous.value()).as_ref(), context.now);
+        }
         // This also shows that every value can be decrypted, before anything is changed.
-        let plan = self.plan(&saved).await?;
+        let plan = self.plan(&saved, undo::name(&reset)).await?;
         let is_lost_pool = |step: &&Step| {
             step.resource == GroupResource::new("nodes.trireme.dev", "nodepools")
                 && matches!(step.action, Action::Delete | Action::Replace)
@@ -73,16 +80,15 @@ impl Engine {
                 "the NodePool {name} is not in the checkpoint; delete it first, so that its nodes stop"
             )));
         }
-        reset["status"] = json!({"user": context.user.name, "checkpointUID": uid});
         if dry_run {
-            report(&mut reset, "DryRun", &plan.steps, MAX_DRY_RUN_CHANGES);
+            tree::remove(&mut reset, &["status", "undoCheckpoint"]);
+            report(&mut reset, "DryRun", &plan, MAX_DRY_RUN_CHANGES);
             return Ok(reset);
         }
-        let previous = self.read_key(&kind, &self.key(&kind, "", LAST), context.deadline).await?;
-        if previous.as_ref().is_some_and(is_running) {
+        if previous.as_deref().is_some_and(is_running) {
             return Err(conflict("another reset is running"));
         }
-        report(&mut reset, "Running", &plan.steps, MAX_STORED_CHANGES);
+        report(&mut reset, "Running", &plan, MAX_STORED_CHANGES);
         let start = self.replace_last(context, &kind, &reset, previous.map_or(0, |previous| previous.revision))?;
         // The client may disconnect.
         let engine = self.clone();
@@ -142,11 +148,11 @@ impl Engine {
                 archive::decode(bytes).ok_or_else(|| Status::internal("the checkpoint's copy is gone"))?
             }
         };
+        self.save_for_undo(context, reset, guard).await?;
         // Events expire and Leases are renewed meanwhile, so a plan may be out of date.
         'plan: loop {
-            let Plan { steps, shard_leases } = self.plan(&saved).await?;
-            let [deletions, writes] = self.changes(context, steps).await?;
-            for batch in [deletions, writes, shard_leases].into_iter().flat_map(txn::batches) {
+            let Plan { steps, shard_leases, .. } = self.plan(&saved, undo::name(reset)).await?;
+            for batch in self.changes(context, steps).await?.into_iter().chain([shard_leases]).flat_map(txn::batches) {
                 match self.commit_reset(context, batch, Some(guard)).await? {
                     Outcome::Written(_) => {}
                     // Another server has finished it.
@@ -158,10 +164,13 @@ impl Engine {
         }
     }
 
-    async fn plan(&self, saved: &Contents) -> Result<Plan, Status> {
-        let (current, _) = self.scan_objects().await?;
+    async fn plan(&self, saved: &Contents, undo: Option<&str>) -> Result<Plan, Status> {
+        let (current, _) = self.scan_objects(0).await?;
         let machines = self.machines(saved, &current).await?;
+        let claims = if machines.is_empty() { BTreeSet::new() } else { self.claim_uids(saved).await? };
+        let cluster = Cluster { machines, claims, undo };
         let mut steps = Vec::new();
+        let mut volumes = Vec::new();
         for key in BTreeSet::from_iter(saved.keys().chain(current.keys())) {
             let saved_value = saved.get(key);
             let current_value = current.get(key).map(|kv| &kv.value);
@@ -171,16 +180,19 @@ impl Engine {
             let old = self.parse_optional(key, saved_value).await?;
             let new = self.parse_optional(key, current_value).await?;
             let resource = self.resource_of(key);
-            let Some((action, restored)) = reset_plan::decide(&resource, old.as_ref(), new.as_ref(), &machines) else {
-                continue;
-            };
+            let object = new.as_ref().or(old.as_ref()).unwrap_or(&Value::Null);
+            let Decision { change, files } = reset_plan::decide(&resource, old.as_ref(), new.as_ref(), &cluster);
+            if files.is_some() {
+                let claim = ["namespace", "name"].map(|field| tree::text(object, &["spec", "claimRef", field]));
+                volumes.push(json!({"name": meta::name(object), "claim": claim.join("/"), "files": files}));
+            }
+            let Some((action, restored)) = change else { continue };
             let value = match &restored {
                 // Some objects have fields whose exact bytes matter.
                 _ if restored == old => saved_value.map(|it| self.with_current_key(&resource, key, it)).transpose()?,
                 Some(object) => Some(self.encryption.encrypt(&resource, key, codec::value(object))?),
                 None => None,
             };
-            let object = new.as_ref().or(old.as_ref()).unwrap_or(&Value::Null);
             let mut summary = json!({"action": action, "resource": resource.to_string(), "name": meta::name(object)});
             if !meta::namespace(object).is_empty() {
                 summary["namespace"] = json!(meta::namespace(object));
@@ -189,10 +201,10 @@ impl Engine {
                 summary["fields"] = json!(reset_plan::differing_fields(restored, new));
             }
             let revision = current.get(key).map_or(0, |kv| kv.mod_revision);
-            steps.push(Step { action, resource, key: key.clone(), revision, value, summary });
+            steps.push(Step { action, resource, key: key.clone(), revision, value, files, summary });
         }
         steps.sort_by_key(|step| reset_plan::rank(&step.resource));
-        Ok(Plan { steps, shard_leases: self.rewrite_shard_leases(&current).await? })
+        Ok(Plan { steps, volumes, shard_leases: self.rewrite_shard_leases(&current).await? })
     }
 
     /// A rotation may be about to retire the key that encrypted a saved value.
@@ -227,6 +239,15 @@ impl Engine {
         Ok(machines)
     }
 
+    async fn claim_uids(&self, saved: &Contents) -> Result<BTreeSet<String>, Status> {
+        let prefix = format!("{}/persistentvolumeclaims/", self.root);
+        let mut uids = BTreeSet::new();
+        for (key, value) in saved.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix)) {
+            uids.insert(meta::uid(&self.parse_stored(key, value).await?).to_owned());
+        }
+        Ok(uids)
+    }
+
     /// A shard lease's revision is its epoch, so writing the same value again fences its holder.
     async fn rewrite_shard_leases(&self, current: &BTreeMap<String, KeyValue>) -> Result<Vec<Change>, Status> {
         let prefix = format!("{}/leases/kube-system/", self.root);
@@ -246,11 +267,13 @@ impl Engine {
         Ok(changes)
     }
 
-    /// The deletions, and the writes that follow them.
-    async fn changes(&self, context: &Context, steps: Vec<Step>) -> Result<[Vec<Change>; 2], Status> {
+    /// The changes in their order. Volumes are retained before their claims go, in case the reset fails midway.
+    async fn changes(&self, context: &Context, steps: Vec<Step>) -> Result<[Vec<Change>; 3], Status> {
         let cause = self.cause(context, None, None);
-        let [mut deletions, mut writes] = [Vec::new(), Vec::new()];
-        for Step { action, resource, key, mut revision, value, .. } in steps {
+        let mut retentions = Vec::new();
+        let mut deletions = Vec::new();
+        let mut writes = Vec::new();
+        for Step { action, resource, key, mut revision, value, files, .. } in steps {
             if matches!(action, Action::Delete | Action::Replace) {
                 let expected_revision = Some(std::mem::take(&mut revision));
                 deletions.push(Change { key: key.clone(), expected_revision, value: None, lease: 0, cause });
@@ -260,14 +283,15 @@ impl Engine {
                     true => self.event_leases.acquire(&self.client, Instant::now() + archive::TIMEOUT).await?,
                     false => 0,
                 };
-                writes.push(Change { key, expected_revision: Some(revision), value, lease, cause });
+                let changes = if files == Some(Files::Retained) { &mut retentions } else { &mut writes };
+                changes.push(Change { key, expected_revision: Some(revision), value, lease, cause });
             }
         }
         deletions.reverse();
-        Ok([deletions, writes])
+        Ok([retentions, deletions, writes])
     }
 
-    async fn commit_reset(
+    pub(super) async fn commit_reset(
         &self,
         context: &Context,
         changes: Vec<Change>,
@@ -315,78 +339,10 @@ impl Engine {
             }
         }
     }
-
-    // --- the effect on other requests
-
-    pub(super) fn running_reset(&self) -> Option<Arc<Stored>> {
-        self.last(self.testing.resets.as_ref()).filter(|reset| is_running(reset))
-    }
-
-    /// The revision of the last Reset, or 0. `None` if that is not known or does not matter.
-    pub(super) fn reset_revision(&self) -> Option<i64> {
-        let resets = self.testing.resets.as_ref().filter(|_| self.cache.head().synced)?;
-        Some(self.last(Some(resets)).map_or(0, |reset| reset.revision))
-    }
-
-    /// The condition under which no reset has overtaken a write. Heartbeats go on during a reset.
-    pub(in crate::pipeline) fn reset_guard(
-        &self,
-        context: &Context,
-        write: &Write<'_>,
-    ) -> Result<Option<Guard>, Status> {
-        let is_exempt = self.is_lease(write.key) || write.kind.group == GROUP;
-        let Some(resets) = self.testing.resets.as_ref().filter(|_| !is_exempt) else { return Ok(None) };
-        let key = self.key(resets, "", LAST);
-        let last = self.cache.get(&resets.storage, &key);
-        let revision = last.as_ref().map_or(0, |reset| reset.revision);
-        if last.is_some_and(|reset| is_running(&reset)) || context.reset_revision.is_some_and(|seen| seen != revision) {
-            return Err(overtaken(&write.kind.group_resource(), crate::pipeline::fence::object_name(write)));
-        }
-        Ok(Some(Guard { key, revision }))
-    }
-
-    pub(super) async fn check_no_reset_since(&self, context: &Context) -> Result<(), Status> {
-        let Some(resets) = &self.testing.resets else { return Ok(()) };
-        match Objects::get(self, resets, "", LAST).await {
-            Ok(last) if is_running(&last) || context.reset_revision.is_some_and(|seen| seen != last.revision) => {
-                Err(overtaken(&context.info.group_resource(), &context.info.name))
-            }
-            Err(error) if !error.is_not_found() => Err(error),
-            _ => Ok(()),
-        }
-    }
-
-    /// Holds a read back while a reset is running, so that it cannot see half of one.
-    pub(super) async fn wait_for_reset(&self, context: &Context) -> Result<(), Status> {
-        let info = &context.info;
-        let Some(resets) = self.testing.resets.as_ref().filter(|_| !info.is_mutating() && info.resource != "leases")
-        else {
-            return Ok(());
-        };
-        while self.running_reset().is_some() {
-            let changed = self.cache.wait_for_change(&resets.storage, self.cache.snapshot_id(&resets.storage));
-            // The change may have come between the two reads.
-            let recheck = timeout(Duration::from_millis(20), changed);
-            drop(timeout_at(context.deadline, recheck).await.map_err(|_| timed_out())?);
-        }
-        Ok(())
-    }
 }
 
-/// 409: a reset began after the request had arrived.
-pub(in crate::pipeline) fn overtaken(resource: &GroupResource, name: &str) -> Status {
-    Status::conflict(resource, name, "the cluster was reset to a checkpoint during this request")
-}
-
-fn conflict(detail: &str) -> Status {
-    Status::conflict(&GroupResource::new(GROUP, RESETS), LAST, detail)
-}
-
-fn is_running(reset: &Stored) -> bool {
-    reset.label(RUNNING) == Some("true")
-}
-
-fn report(reset: &mut Value, phase: &str, steps: &[Step], max_changes: usize) {
+fn report(reset: &mut Value, phase: &str, plan: &Plan, max_changes: usize) {
+    let Plan { steps, volumes, .. } = plan;
     let count = |actions: &[Action]| json!(steps.iter().filter(|step| actions.contains(&step.action)).count());
     meta::set_label(reset, RUNNING, &(phase == "Running").to_string());
     let status = &mut reset["status"];
@@ -395,4 +351,7 @@ fn report(reset: &mut Value, phase: &str, steps: &[Step], max_changes: usize) {
     status["updated"] = count(&[Action::Update]);
     status["deleted"] = count(&[Action::Delete, Action::Replace]);
     status["changes"] = steps.iter().take(max_changes).map(|step| step.summary.clone()).collect();
+    if !volumes.is_empty() {
+        status["volumes"] = volumes.iter().take(max_changes).cloned().collect();
+    }
 }

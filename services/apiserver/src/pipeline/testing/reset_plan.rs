@@ -9,10 +9,16 @@ use serde_json::{Value, json};
 use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::{meta, tree};
 
+use super::reset_volumes::{self, Files};
+
 /// The most fields that are listed for one object.
 const MAX_FIELDS: usize = 10;
-/// The prefix of the taints that follow from a node's conditions.
-const CONDITION_TAINT: &str = "node.kubernetes.io/";
+/// The prefixes of the taints that follow from a node's state.
+const STATE_TAINTS: [&str; 3] = ["node.kubernetes.io/", "node.cloudprovider.kubernetes.io/", "trireme.dev/"];
+/// The prefixes of the labels and annotations that Trireme's components put on a Node.
+const OWN_KEYS: [&str; 2] = ["trireme.dev/", "trireme.node-restriction.kubernetes.io/"];
+/// The field manager of `trireme token create` in every release.
+const OWN_MANAGER: &str = "trireme";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 pub(super) enum Action {
@@ -23,9 +29,38 @@ pub(super) enum Action {
     Delete,
 }
 
-/// The action for one object, and the object to write unless it is deleted. `None` leaves it alone.
-/// `machines` are the names of the nodes with a real kubelet.
+/// What a decision depends on besides the object.
+pub(super) struct Cluster<'a> {
+    /// The names of the nodes with a real kubelet.
+    pub(super) machines: BTreeSet<String>,
+    /// The UIDs of the checkpoint's PersistentVolumeClaims.
+    pub(super) claims: BTreeSet<String>,
+    /// The name of the Checkpoint that undoes this reset.
+    pub(super) undo: Option<&'a str>,
+}
+
+pub(super) struct Decision {
+    /// The action, and the object to write unless it is deleted. `None` leaves the object alone.
+    pub(super) change: Option<(Action, Option<Value>)>,
+    pub(super) files: Option<Files>,
+}
+
 pub(super) fn decide(
+    resource: &GroupResource,
+    saved: Option<&Value>,
+    current: Option<&Value>,
+    cluster: &Cluster<'_>,
+) -> Decision {
+    // Without machines, a volume holds no files.
+    if *resource != GroupResource::new("", "persistentvolumes") || cluster.machines.is_empty() {
+        return Decision { change: change(resource, saved, current, &cluster.machines), files: None };
+    }
+    let has_claim = current.is_some_and(|it| cluster.claims.contains(tree::text(it, &["spec", "claimRef", "uid"])));
+    let (restored, files) = reset_volumes::restore(saved, current, has_claim, cluster.undo);
+    Decision { change: change(resource, restored.as_ref(), current, &cluster.machines), files }
+}
+
+fn change(
     resource: &GroupResource,
     saved: Option<&Value>,
     current: Option<&Value>,
@@ -47,8 +82,13 @@ pub(super) fn decide(
         ("storage.k8s.io", "volumeattachments") | ("resource.k8s.io", "resourceslices") if is_on_machine(object) => {
             return None;
         }
-        // Its claim goes, so its provisioner deletes it together with its data.
-        ("", "persistentvolumes") if saved.is_none() && is_deleted_by_provisioner(object, machines) => return None,
+        // Another client's edit is undone.
+        ("rbac.authorization.k8s.io" | "admissionregistration.k8s.io", _)
+            if current.is_some_and(admits_machines)
+                && (saved.is_none() || managers(object).all(|entry| entry["manager"] == OWN_MANAGER)) =>
+        {
+            return None;
+        }
         ("", "nodes") if is_machine(meta::name(object)) => restored = Some(restore_node(saved?, current?)),
         ("", "pods") => {
             if let Some(pod) = restored.as_mut().filter(|pod| is_on_machine(pod) && !has_finished(pod)) {
@@ -92,11 +132,16 @@ fn has_finished(pod: &Value) -> bool {
     matches!(tree::text(pod, &["status", "phase"]), "Succeeded" | "Failed")
 }
 
-/// Without machines, a volume holds no data.
-fn is_deleted_by_provisioner(volume: &Value, machines: &BTreeSet<String>) -> bool {
-    !machines.is_empty()
-        && meta::annotation(volume, "pv.kubernetes.io/provisioned-by").is_some()
-        && volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete"
+/// Whether this is one of the roles and policies that `trireme token create` installs for joined machines.
+fn admits_machines(object: &Value) -> bool {
+    let name = meta::name(object);
+    // Add-ons have the same manager, and other names.
+    (name.starts_with("trireme:") || name.ends_with(".trireme.io"))
+        && managers(object).any(|entry| entry["manager"] == OWN_MANAGER)
+}
+
+fn managers(object: &Value) -> impl Iterator<Item = &Value> {
+    tree::items(&object["metadata"]["managedFields"])
 }
 
 /// Gives a Pod the status of one that has just been scheduled, so that its kubelet starts it again.
@@ -113,12 +158,12 @@ fn forget_containers(pod: &mut Value) {
 /// The current Node, with the labels, annotations, taints and cordon of the saved one.
 fn restore_node(saved: &Value, current: &Value) -> Value {
     let mut node = current.clone();
-    let is_condition = |taint: &&Value| tree::text(taint, &["key"]).starts_with(CONDITION_TAINT);
+    let is_condition = |taint: &&Value| STATE_TAINTS.iter().any(|it| tree::text(taint, &["key"]).starts_with(it));
     let chosen = tree::items(&saved["spec"]["taints"]).filter(|taint| !is_condition(taint));
     let taints = Vec::from_iter(chosen.chain(tree::items(&current["spec"]["taints"]).filter(is_condition)));
     for (section, field, value) in [
-        ("metadata", "labels", saved["metadata"]["labels"].clone()),
-        ("metadata", "annotations", saved["metadata"]["annotations"].clone()),
+        ("metadata", "labels", restore_node_map(saved, current, "labels")),
+        ("metadata", "annotations", restore_node_map(saved, current, "annotations")),
         ("spec", "unschedulable", saved["spec"]["unschedulable"].clone()),
         ("spec", "taints", if taints.is_empty() { Value::Null } else { json!(taints) }),
     ] {
@@ -130,11 +175,32 @@ fn restore_node(saved: &Value, current: &Value) -> Value {
     node
 }
 
+/// The saved labels or annotations, except for those that the machine has reported. Kubelets and network plugins
+/// write theirs through the status subresource.
+fn restore_node_map(saved: &Value, current: &Value, field: &str) -> Value {
+    let is_reporter = |entry: &&Value| {
+        let manager = tree::text(entry, &["manager"]);
+        entry["subresource"] == "status" || ["kubelet", "trireme-kubelet", "trireme-network"].contains(&manager)
+    };
+    let is_reported = |key: &str| {
+        let owns =
+            |entry: &Value| entry["fieldsV1"]["f:metadata"][format!("f:{field}")][format!("f:{key}")].is_object();
+        OWN_KEYS.iter().any(|prefix| key.starts_with(prefix)) || managers(current).filter(is_reporter).any(owns)
+    };
+    let entries = |node: &Value| node["metadata"][field].as_object().cloned().unwrap_or_default();
+    let mut map = entries(saved);
+    map.retain(|key, _| !is_reported(key));
+    map.extend(entries(current).into_iter().filter(|(key, _)| is_reported(key)));
+    if map.is_empty() { Value::Null } else { Value::Object(map) }
+}
+
 /// The order of the creations. Deletions go in the opposite one.
 pub(super) fn rank(resource: &GroupResource) -> u8 {
     match resource.resource.as_str() {
         "namespaces" | "customresourcedefinitions" => 0,
-        "pods" => 2,
+        // A bound volume without its claim would be released.
+        "persistentvolumes" => 2,
+        "pods" => 3,
         _ => 1,
     }
 }
@@ -169,7 +235,7 @@ mod tests {
     fn plan(resource: &str, saved: &Value, current: &Value) -> Option<(Action, Option<Value>)> {
         let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
         let present = |object| Some(object).filter(|object: &&Value| !object.is_null());
-        decide(&GroupResource::new(group, plural), present(saved), present(current), &["real".to_owned()].into())
+        change(&GroupResource::new(group, plural), present(saved), present(current), &["real".to_owned()].into())
     }
 
     fn pod(node: &str, status: &Value) -> Value {
@@ -209,6 +275,32 @@ mod tests {
         assert_eq!(plan("nodes", &current, &Value::Null), None);
         let members = json!({"metadata": {"namespace": "kube-system", "name": "trireme-control-plane"}});
         assert_eq!(plan("configmaps", &Value::Null, &members), None);
+    }
+
+    #[test]
+    fn what_joined_machines_rely_on_stays() {
+        let gateway = "trireme.node-restriction.kubernetes.io/gateway";
+        let fields = json!({"f:metadata": {"f:annotations": {"f:flannel.alpha.coreos.com/public-ip": {}}}});
+        let mut node = json!({"metadata": {
+            "name": "real",
+            "labels": {gateway: "192.0.2.1", "test": "1"},
+            "annotations": {"flannel.alpha.coreos.com/public-ip": "192.0.2.1"},
+            "managedFields": [{"manager": "flanneld", "subresource": "status", "fieldsV1": fields}],
+        }});
+        let saved = json!({"metadata": {"name": "real", "labels": {"trireme.dev/starting": "true"}}});
+        let restored = plan("nodes", &saved, &node).unwrap().1;
+        tree::remove(&mut node, &["metadata", "labels", "test"]);
+        assert_eq!(restored, Some(node));
+
+        let role = |managers: &[&str]| {
+            let managers = Vec::from_iter(managers.iter().map(|manager| json!({"manager": manager})));
+            json!({"metadata": {"name": "trireme:node-certificates", "managedFields": managers}})
+        };
+        let action = |saved, current| plan("clusterroles.rbac.authorization.k8s.io", &saved, &current).map(|it| it.0);
+        assert_eq!(action(Value::Null, role(&["trireme"])), None);
+        assert_eq!(action(Value::Null, role(&["kubectl"])), Some(Action::Delete));
+        assert_eq!(action(role(&["trireme"]), Value::Null), Some(Action::Create));
+        assert_eq!(action(role(&["trireme"]), role(&["trireme", "kubectl"])), Some(Action::Update));
     }
 
     #[test]

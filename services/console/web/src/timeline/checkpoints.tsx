@@ -22,17 +22,19 @@ interface ResetStatus {
   created?: number;
   updated?: number;
   deleted?: number;
+  volumes?: { name: string; claim: string; files: string }[];
   changes?: { action: string; resource: string; namespace?: string; name: string; fields?: string[] }[];
 }
 
 async function planReset(checkpoint: string): Promise<Step[]> {
   const options = { method: "POST", body: { apiVersion: API_VERSION, kind: "Reset", spec: { checkpoint } } };
   const { status } = await request<{ status: ResetStatus }>(`${RESETS}?dryRun=All`, options);
-  const { created = 0, updated = 0, deleted = 0, changes = [] } = status;
+  const { created = 0, updated = 0, deleted = 0, changes = [], volumes = [] } = status;
   const lines = changes.map(({ action, resource, namespace, name, fields }) => {
     const object = `${resource} ${namespace ? `${namespace}/` : ""}${name}`;
     return `${SIGNS[action] ?? " "}${action} ${object}${fields?.length ? `: ${fields.join(", ")}` : ""}`;
   });
+  lines.unshift(...volumes.map(({ name, claim, files }) => ` ${files}: the files of ${claim}, in the volume ${name}`));
   const title = `In the whole cluster, ${created} created, ${updated} updated and ${deleted} deleted`;
   const commit = (): Promise<undefined> => send(RESETS, options).then(() => undefined);
   return [{ title, diff: lines.join("\n"), isUnchecked: false, isNew: false, commit }];
