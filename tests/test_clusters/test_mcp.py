@@ -96,6 +96,21 @@ def test_a_log_is_data_without_secrets(cluster):
     assert "Matching lines: 0" in call(cluster, "logs", object="pod/loud", contains=PASSWORD[:9])
 
 
+def test_why_hides_a_logged_secret_and_every_tool_keeps_a_name_that_a_secret_repeats(cluster):
+    create(cluster, f"{DEFAULT}/secrets", "login", stringData={"USER": "postgres", "WORD": PASSWORD})
+    container = {**POD["containers"][0], "command": ["/$(WORD)"], "envFrom": [{"secretRef": {"name": "login"}}]}
+    create(cluster, f"{DEFAULT}/pods", "postgres", spec={"restartPolicy": "Never", "containers": [container]})
+    kubectl(cluster, "wait pod/postgres --for=jsonpath={.status.phase}=Failed --timeout=120s")
+    for output in ["text", "json"]:
+        answer = run(cluster, BINARY, "why", "pod/postgres", "-o", output).stdout
+        assert "default/postgres" in answer and "(redacted)" in answer and PASSWORD not in answer
+    assert "\npostgres\t" in call(cluster, "list", kind="pods")
+    for tool in ["get", "why", "events"]:
+        assert "postgres" in call(cluster, tool, object="pod/postgres")
+    assert "Pod: default/postgres" in call(cluster, "try", delete=["pod/postgres"])
+    kubectl(cluster, "delete pod/postgres")
+
+
 def test_mistakes_are_explained(cluster):
     assert "unknown field `name`" in call(cluster, "get", fails=True, name="web")
     assert "KIND/NAME" in call(cluster, "get", fails=True, object="web")

@@ -43,13 +43,22 @@ pub(crate) fn rewrite_arguments(args: impl IntoIterator<Item = OsString>) -> Vec
     args
 }
 
-/// Creates the links, replacing existing ones, and the directory if needed.
+fn is_trireme(target: &std::path::Path, binary: &std::path::Path) -> bool {
+    target == binary || target.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"trireme"))
+}
+
+/// Creates the links, replacing those of another installation, and the directory if needed.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let binary = std::env::current_exe().context("cannot locate the trireme binary")?;
     std::fs::create_dir_all(&options.dir).with_context(|| options.dir.display().to_string())?;
     for command in COMMANDS {
         let link = options.dir.join(format!("kubectl-{command}"));
         match std::fs::read_link(&link) {
+            // Such as krew's link to the plugin of the same name.
+            Ok(target) if link.exists() && !is_trireme(&target, &binary) => {
+                eprintln!("warning: {} leads to another plugin, and stays; delete it to replace it", link.display());
+                continue;
+            }
             Ok(_) => std::fs::remove_file(&link)?,
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(_) => bail!("{} exists and is not a symlink; refusing to replace it", link.display()),

@@ -60,29 +60,20 @@ impl Cluster {
 
     /// Reads the Secrets of a namespace, or of all if that is empty, and from now on redacts their values in logs and
     /// messages. A tool calls this before it reads anything else.
-    pub(super) async fn hide_secrets(&mut self, namespace: &str) {
-        let mut secrets = Vec::new();
-        if let Some(resource) = self.resources.by_name("secrets") {
-            let mut result = objects::list(&self.api, resource, namespace).await;
-            self.lacks_secrets = result.is_err();
-            if namespace.is_empty() && result.is_err() {
-                result = objects::list(&self.api, resource, &self.api.namespace).await;
-            }
-            secrets = result.unwrap_or_default();
-        }
-        self.hide(secrets);
+    pub(super) async fn hide_secrets(&mut self, namespace: &str) -> anyhow::Result<()> {
+        let mut secrets = Secrets::default();
+        self.lacks_secrets = !secrets.read(&self.api, &self.resources, namespace).await;
+        self.hide(secrets).await
     }
 
     /// As [`Self::hide_secrets`], for Secrets that have been read.
-    pub(super) fn hide(&mut self, objects: impl IntoIterator<Item = Value>) {
-        let mut secrets = Secrets::default();
+    pub(super) async fn hide(&mut self, mut secrets: Secrets) -> anyhow::Result<()> {
         self.access.token.iter().for_each(|token| secrets.add(token.as_bytes()));
-        // Helm's releases are large, and hold compressed manifests that nothing would log.
-        let objects = objects.into_iter().filter(|secret| secret["type"] != "helm.sh/release.v1");
-        objects.for_each(|mut secret| secrets.strip(&mut secret));
-        self.redactor = Arc::new(secrets.redactor());
+        secrets.name_reader()(&mut serde_json::json!({"metadata": {"namespace": self.api.namespace}}));
+        self.redactor = Arc::new(secrets.into_redactor().await?);
         let redactor = self.redactor.clone();
         self.api = self.api.filtered(move |response| redactor.response(response));
+        Ok(())
     }
 
     pub(super) async fn get(&self, path: &str) -> anyhow::Result<Value> {

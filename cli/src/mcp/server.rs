@@ -130,3 +130,17 @@ impl ServerHandler for Server {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_seventeenth_call_is_refused() {
+        let server = Server::new(ConnectionFlags::default());
+        let _running = server.calls.try_acquire_many(16).unwrap();
+        // With invalid arguments, a call that is admitted reaches no cluster either.
+        let result = format!("{:?}", server.call::<Get>(Value::Null).await);
+        assert!(result.contains("at most 16 calls run at once"), "{result}");
+    }
+}

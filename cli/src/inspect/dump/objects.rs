@@ -65,6 +65,7 @@ impl Objects {
         let api_version = gvk::path(&resource.group, &resource.version);
         let api_version = api_version.trim_start_matches("/apis/").trim_start_matches("/api/");
         objects.retain(Value::is_object);
+        let read_names = secrets.name_reader();
         for object in &mut objects {
             (object["apiVersion"], object["kind"]) = (json!(api_version), json!(resource.kind));
             // A schema is large, and its property names would be taken for fields.
@@ -73,7 +74,7 @@ impl Objects {
             for version in versions.and_then(Value::as_array_mut).into_iter().flatten() {
                 trireme_machinery::tree::remove(version, &["schema"]);
             }
-            secrets.add_public(object["metadata"]["name"].as_str().unwrap_or_default());
+            read_names(object);
             secrets.strip(object);
         }
         self.lists.insert(name, objects);

@@ -1,4 +1,4 @@
-//! Removes secrets from objects and text. No I/O.
+//! Removes secrets from objects and text, for `why`, `dump` and MCP. Only `source` performs I/O.
 //!
 //! [`Secrets::strip`] removes the fields of an object that can hold any value, and remembers the values. A [`Redactor`]
 //! then replaces the remembered values, and anything that looks like a credential, in any text. `dictionary` and
@@ -6,16 +6,25 @@
 
 mod dictionary;
 mod log_lines;
+mod names;
+mod redactor;
+mod source;
 
-use std::{collections::BTreeSet, fmt::Write as _, ops::Range, sync::LazyLock};
+use std::{
+    collections::BTreeSet,
+    fmt::Write as _,
+    sync::{Arc, LazyLock},
+};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use parking_lot::RwLock;
 use regex::{Captures, Regex};
 use serde_json::Value;
 use trireme_inspect::access::escape;
-use trireme_machinery::{quantity::Quantity, tree};
+use trireme_machinery::tree;
 
-use self::{dictionary::Dictionary, log_lines::LogLines};
+pub(crate) use self::redactor::Redactor;
+use self::{dictionary::Dictionary, names::Names};
 
 pub(crate) const REDACTED: &str = "(redacted)";
 /// Shorter values, such as `true` and `5432`, occur in every log.
@@ -73,6 +82,11 @@ fn credential<'a>(captures: &Captures<'a>) -> Option<regex::Match<'a>> {
     captures.iter().flatten().last()
 }
 
+fn is_pem(text: &str) -> bool {
+    let is_boundary = |line: &str| line.starts_with("-----") && line.ends_with("-----") && line.len() < 64;
+    text.starts_with("-----BEGIN ") && text.lines().all(|line| is_boundary(line) || !line.contains(' '))
+}
+
 /// The forms of a text in JSON as Rust, Go and Python write it, in JSON within JSON, in single-quoted YAML, and in a URL.
 fn escaped_forms(text: &str) -> [String; 6] {
     let in_json = |text: &str| {
@@ -104,7 +118,7 @@ pub(crate) struct Secrets {
     confidential: BTreeSet<String>,
     /// The other values that were removed from objects. Most are harmless, but Events and logs quote them.
     withheld: BTreeSet<String>,
-    public: BTreeSet<String>,
+    names: Arc<RwLock<Names>>,
 }
 
 impl Secrets {
@@ -112,6 +126,13 @@ impl Secrets {
     pub(crate) fn add(&mut self, value: &[u8]) {
         let text = String::from_utf8_lossy(value);
         let trimmed = text.trim();
+        if is_pem(trimmed) {
+            // Most of a cluster's secret bytes are these. JSON and YAML leave their lines unchanged.
+            self.confidential.extend(trimmed.lines().filter(|line| !line.starts_with("-----")).map(str::to_owned));
+            self.confidential.insert(STANDARD.encode(value));
+            self.confidential.extend(trimmed.contains("PRIVATE KEY").then(|| escape(trimmed)));
+            return;
+        }
         if (MIN_VALUE_BYTES..=MAX_VALUE_BYTES).contains(&trimmed.len()) {
             self.confidential.extend([trimmed.to_owned(), STANDARD.encode(value), STANDARD.encode(trimmed)]);
             self.confidential.extend(escaped_forms(trimmed));
@@ -240,119 +261,22 @@ impl Secrets {
         }
     }
 
-    /// Notes an object's name, which a variable or argument may repeat.
-    pub(crate) fn add_public(&mut self, name: &str) {
-        self.public.insert(name.to_owned());
+    /// Returns a function that notes the names in an object or a response, which the redactor then leaves alone.
+    pub(crate) fn name_reader(&self) -> impl Fn(&mut Value) + Send + Sync + use<> {
+        let names = self.names.clone();
+        move |value| names.write().learn("", value)
     }
 
     pub(crate) fn redactor(mut self) -> Redactor {
         // Logs would be unreadable without words such as `server`.
         let is_word =
             |value: &str| value.len() <= MAX_WORD_BYTES && value.bytes().all(|byte| byte.is_ascii_lowercase());
-        self.withheld.retain(|value| !self.public.contains(value) && !is_word(value));
+        self.withheld.retain(|value| !is_word(value));
         let [confidential, withheld] = [self.confidential, self.withheld].map(|mut values| {
             values.retain(|value| !REDACTED.contains(value.as_str()));
             Dictionary::new(values)
         });
-        Redactor { confidential, withheld }
-    }
-}
-
-fn replace(text: &str, mut ranges: Vec<Range<usize>>) -> String {
-    ranges.sort_by_key(|range| range.start);
-    let (mut redacted, mut end) = (String::new(), 0);
-    for range in ranges {
-        if range.start >= end {
-            redacted.extend([&text[end..range.start], REDACTED]);
-        }
-        end = end.max(range.end);
-    }
-    redacted + &text[end..]
-}
-
-/// Replaces secrets in text.
-#[derive(Default)]
-pub(crate) struct Redactor {
-    confidential: Dictionary,
-    withheld: Dictionary,
-}
-
-impl Redactor {
-    /// All searches read the original text: a known value may be the label by which a credential is recognized.
-    fn find_confidential(&self, text: &str) -> Vec<Range<usize>> {
-        let known = [self.confidential.find(text), self.confidential.find_fragments(text)].concat();
-        let labelled = CREDENTIAL.captures_iter(text).map(|found| credential(&found).unwrap_or(found.get_match()));
-        labelled.map(|found| found.range()).chain(known).collect()
-    }
-
-    fn find(&self, text: &str) -> Vec<Range<usize>> {
-        [self.withheld.find(text), self.find_confidential(text)].concat()
-    }
-
-    pub(crate) fn text(&self, text: &str) -> String {
-        replace(text, self.find(text))
-    }
-
-    /// Replaces only the remembered secrets, in a text whose parts have been redacted already.
-    pub(crate) fn known(&self, text: &str) -> String {
-        replace(text, self.confidential.find(text))
-    }
-
-    /// Also finds a secret that spans several lines with timestamps.
-    pub(crate) fn log(&self, log: &str) -> String {
-        let lines = LogLines::new(log);
-        replace(log, self.find(&lines.output).into_iter().flat_map(|range| lines.locate(range)).collect())
-    }
-
-    /// Redacts a response before the rules of `why` or a chart shorten, split or escape its texts. Names, states and a
-    /// container's harmless arguments stay, because the rules compare them; they are redacted in the result.
-    pub(crate) fn response(&self, response: &mut Value) {
-        match response {
-            Value::String(log) => *log = self.log(log),
-            response => self.field("message", response),
-        }
-    }
-
-    fn field(&self, key: &str, value: &mut Value) {
-        match value {
-            Value::String(text) => match key {
-                "message" | "note" | "error" => *text = self.text(text),
-                "command" | "args" | "value" | "before" | "after" => {
-                    *text = replace(text, self.find_confidential(text))
-                }
-                _ => {}
-            },
-            Value::Array(items) => items.iter_mut().for_each(|item| self.field(key, item)),
-            // The entries of a ConfigMap, whatever their keys.
-            Value::Object(entries) if key == "data" => {
-                entries.values_mut().for_each(|entry| self.field("value", entry))
-            }
-            Value::Object(fields) => fields.iter_mut().for_each(|(key, value)| self.field(key, value)),
-            _ => {}
-        }
-    }
-
-    /// Redacts each string, since YAML would fold and escape them.
-    pub(crate) fn value(&self, value: &mut Value) {
-        match value {
-            // A variable or a ConfigMap may hold today's date or a size, and a fork could not read the object without them.
-            Value::String(text) if text.parse::<jiff::Timestamp>().is_ok() || Quantity::parse(text).is_ok() => {
-                *text = replace(text, self.find_confidential(text));
-            }
-            Value::String(text) => *text = self.text(text),
-            Value::Array(items) => items.iter_mut().for_each(|item| self.value(item)),
-            Value::Object(fields) => {
-                for (key, value) in fields {
-                    match value {
-                        Value::String(text) if matches!(key.as_str(), "apiVersion" | "kind") => {
-                            *text = replace(text, self.find_confidential(text));
-                        }
-                        value => self.value(value),
-                    }
-                }
-            }
-            _ => {}
-        }
+        Redactor { confidential, withheld, names: self.names }
     }
 }
 
@@ -428,6 +352,38 @@ mod tests {
         let mut log = json!("as postgres");
         redactor.response(&mut log);
         assert_eq!(log, "as (redacted)");
+    }
+
+    #[test]
+    fn a_name_stays_although_a_secret_repeats_it() {
+        let redactor = redactor_of(&["postgres", "postgres-hunter2"]);
+        let pod = |secret: &str| {
+            json!({
+                "metadata": {"name": "shop-postgres-0", "namespace": "postgres", "labels": {"app": "postgres"}},
+                "spec": {"containers": [{"name": "postgres", "image": "postgres:17", "env": [{"value": secret}]}]},
+                "data": {"kind": "user", "name": secret},
+                "status": {"message": format!("pod postgres-1 in \"postgres\": password={secret}")},
+            })
+        };
+        for secret in ["postgres", "postgres-hunter2"] {
+            let mut redacted = pod(secret);
+            redactor.value(&mut redacted);
+            assert_eq!(redacted, pod(REDACTED));
+        }
+        assert_eq!(redactor.known("Pod postgres/shop-postgres-0."), "Pod postgres/shop-postgres-0.");
+        assert_eq!(redactor.log("shop-postgres-0 uses postgres."), "shop-postgres-0 uses (redacted).");
+    }
+
+    #[test]
+    fn a_key_is_found_in_each_encoding() {
+        let key = "-----BEGIN PRIVATE KEY-----\nhunter2+aaaa/bbbb\nhunter2=\n-----END PRIVATE KEY-----\n";
+        for key in [key.to_owned(), key.replace('\n', "\r\n"), key.replace('\n', " ")] {
+            let redactor = redactor_of(&[&key]);
+            assert_eq!(redactor.known(&STANDARD.encode(&key)), REDACTED);
+            for text in escaped_forms(&key) {
+                assert!(!redactor.known(&text).contains("hunter2"), "{text}");
+            }
+        }
     }
 
     #[test]
@@ -507,7 +463,7 @@ mod tests {
         let env = json!([{"name": "A", "value": "kube-system"}, {"name": "PASSWORD", "value": "swordfish"}]);
         let mut secrets = Secrets::default();
         secrets.strip(&mut json!({"args": ["server"], "env": env}));
-        secrets.add_public("kube-system");
+        secrets.name_reader()(&mut json!({"metadata": {"name": "kube-system"}}));
         assert_eq!(secrets.redactor().text("server kube-system swordfish"), "server kube-system (redacted)");
     }
 }

@@ -7,7 +7,7 @@ mod client_side;
 mod dependencies;
 mod dry_run;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{collections::BTreeSet, path::PathBuf, process::ExitCode};
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -21,6 +21,7 @@ use trireme_inspect::{
 use super::{
     diagnosis_text::{self, MAX_EVIDENCE_CHARS},
     object::{connect, explain_object, parse_object_ref, scan},
+    redact::Secrets,
 };
 use crate::ui::{output::Output, terminal};
 
@@ -55,7 +56,9 @@ pub(crate) struct Options {
 /// Diagnoses the object or the namespace, and prints the result.
 pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let secrets = Secrets::default();
     let connection = runtime.block_on(connect(&options.access));
+    let connection = connection.map(|(api, resources)| (api.filtered(secrets.name_reader()), resources));
     let notices = match &connection {
         Ok((api, resources)) if resources.listable().any(|it| it.group == trireme_testing::GROUP) => {
             runtime.block_on(notices::read(api))
@@ -76,7 +79,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
         let scan = match connection {
             Ok((api, resources)) => {
                 let namespace = if options.all_namespaces { "" } else { &api.namespace };
-                runtime.block_on(scan(&api, &resources, namespace))?
+                let mut scan = runtime.block_on(scan(&api, &resources, namespace))?;
+                let diagnoses = scan.findings.iter_mut().chain(&mut scan.warnings).map(|it| &mut it.diagnosis);
+                runtime.block_on(redact(diagnoses.collect(), secrets, &api, &resources));
+                scan
             }
             Err(diagnosis) => diagnosis.into(),
         };
@@ -84,7 +90,12 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
         !scan.findings.is_empty()
     } else {
         let report = match connection {
-            Ok((api, resources)) => runtime.block_on(explain(options, &api, &resources))?,
+            Ok((api, resources)) => {
+                let mut report = runtime.block_on(explain(options, &api, &resources))?;
+                let others = report.other_faults.iter_mut().chain(&mut report.warnings);
+                runtime.block_on(redact(others.chain([&mut report.diagnosis]).collect(), secrets, &api, &resources));
+                report
+            }
             Err(diagnosis) => diagnosis.into(),
         };
         print(diagnosis_text::report(&report, Timestamp::now(), MAX_EVIDENCE_CHARS), json!(report))?;
@@ -100,6 +111,22 @@ async fn explain(options: &Options, api: &Api, resources: &Resources) -> anyhow:
     }
     let namespace = options.access.namespace.as_deref().filter(|namespace| !namespace.is_empty());
     dry_run::explain(api, resources, &manifest_files(options)?, namespace).await.map(Report::from)
+}
+
+/// Removes the values of Secrets from what the diagnoses quote. It reads those of the namespaces that have evidence.
+async fn redact(diagnoses: Vec<&mut Diagnosis>, mut secrets: Secrets, api: &Api, resources: &Resources) {
+    let evidence = diagnoses.iter().flat_map(|diagnosis| &diagnosis.evidence);
+    // A reference starts as in `Pod shop/web`.
+    let namespaces = evidence.filter_map(|it| Some(it.reference.split_once('/')?.0.rsplit_once(' ')?.1.to_owned()));
+    for namespace in BTreeSet::from_iter(namespaces).iter().filter(|namespace| !namespace.is_empty()) {
+        secrets.read(api, resources, namespace).await;
+    }
+    let redactor = secrets.redactor();
+    for Diagnosis { sentence, evidence, .. } in diagnoses {
+        for text in evidence.iter_mut().map(|it| &mut it.text).chain([sentence]) {
+            *text = redactor.known(text);
+        }
+    }
 }
 
 /// Expands the `-f` arguments. Each is an existing path or a comma-separated list.

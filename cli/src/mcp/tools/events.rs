@@ -47,7 +47,7 @@ impl Tool for Events {
                 escape(&format!("involvedObject.kind={},involvedObject.name={}", target.resource.kind, target.name));
             namespace = target.namespace;
         }
-        cluster.hide_secrets(&namespace).await;
+        cluster.hide_secrets(&namespace).await?;
         let scope = if namespace.is_empty() { String::new() } else { format!("namespaces/{}/", escape(&namespace)) };
         let list = cluster.get(&format!("/api/v1/{scope}events?limit={MAX_EVENTS}&fieldSelector={selector}")).await?;
         let events = Vec::from_iter(tree::items(&list["items"]));

@@ -62,7 +62,7 @@ impl Tool for Logs {
     async fn call(&self, cluster: &mut Cluster) -> anyhow::Result<Answer> {
         let limit = usize::try_from(self.lines).ok().context("`lines` must not be negative")?;
         let target = cluster.locate(&self.object)?;
-        cluster.hide_secrets(&target.namespace).await;
+        cluster.hide_secrets(&target.namespace).await?;
         let pods = pods(cluster, &target).await?;
         let chosen = &pods[..pods.len().min(MAX_PODS)];
         let mut lines = Vec::new();

@@ -56,7 +56,7 @@ impl Tool for List {
         let resource = cluster.resources.by_name(&self.kind).cloned();
         let resource = resource.with_context(|| format!("the API server has no resource named {:?}", self.kind))?;
         let namespace = cluster.scope(self.all_namespaces || !resource.namespaced)?;
-        cluster.hide_secrets(&namespace).await;
+        cluster.hide_secrets(&namespace).await?;
         let selectors =
             format!("labelSelector={}&fieldSelector={}", escape(&self.selector), escape(&self.field_selector));
         let path = format!("{}?limit={MAX_ROWS}&{selectors}", resource.path(&namespace, ""));
@@ -115,7 +115,7 @@ impl Tool for Get {
 
     async fn call(&self, cluster: &mut Cluster) -> anyhow::Result<Answer> {
         let target = cluster.locate(&self.object)?;
-        cluster.hide_secrets(&target.namespace).await;
+        cluster.hide_secrets(&target.namespace).await?;
         let mut object = cluster.get(&target.path()).await?;
         ensure!(object.is_object(), "the response is not an object");
         tree::remove(&mut object, &["metadata", "managedFields"]);

@@ -52,7 +52,7 @@ impl Tool for History {
         let mut lines = Vec::new();
         if self.object.is_empty() {
             let namespace = cluster.scope(self.all_namespaces)?;
-            cluster.hide_secrets(&namespace).await;
+            cluster.hide_secrets(&namespace).await?;
             let query = [("usersOnly", "true"), ("limit", MAX_CHANGES)];
             let timeline = history::timeline(&cluster.api, &namespace, &query).await.map_err(history::request_error)?;
             for entry in timeline.entries {
@@ -62,7 +62,7 @@ impl Tool for History {
         } else {
             ensure!(!self.all_namespaces, "pass either `object` or `all_namespaces`");
             let target = cluster.locate(&self.object)?;
-            cluster.hide_secrets(&target.namespace).await;
+            cluster.hide_secrets(&target.namespace).await?;
             let target = history::Target::new(target.resource.name(), &target.namespace, &target.name);
             let query = [("skipStatus", "true"), ("limit", MAX_CHANGES)];
             let history = history::history(&cluster.api, &target, &query).await.map_err(history::request_error)?;
@@ -134,7 +134,7 @@ impl Tool for Trace {
     async fn call(&self, cluster: &mut Cluster) -> anyhow::Result<Answer> {
         ensure!(history::has_recorder(&cluster.resources), NO_RECORDER);
         let target = cluster.locate(&self.object)?;
-        cluster.hide_secrets(&target.namespace).await;
+        cluster.hide_secrets(&target.namespace).await?;
         cluster.api.namespace.clone_from(&target.namespace);
         let id = trace::intent_trace_id(&cluster.api, &target.resource, &target.name).await.map_err(error)?;
         let id = id.context("the API server reports no trace for this object")?;

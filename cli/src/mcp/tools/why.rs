@@ -41,7 +41,7 @@ impl Tool for Why {
 
     async fn call(&self, cluster: &mut Cluster) -> anyhow::Result<Answer> {
         // A diagnosis quotes the logs of dependencies in other namespaces too.
-        cluster.hide_secrets("").await;
+        cluster.hide_secrets("").await?;
         if self.object.is_empty() {
             anyhow::ensure!(self.from.is_empty(), "`from` needs an `object` to connect to");
             let namespace = cluster.scope(self.all_namespaces)?;

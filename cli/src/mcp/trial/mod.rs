@@ -26,6 +26,7 @@ use crate::{
         control_plane::Components,
         forking::{self, sources},
     },
+    inspect::redact::Secrets,
     ui::arguments::parse_duration,
 };
 
@@ -109,7 +110,10 @@ impl Tool for Try {
         let mut gaps = Vec::new();
         // Whether a Pod fits depends on the Pods of all namespaces.
         let mut fork = sources::cluster(&cluster.access, "", &mut gaps).await?;
-        cluster.hide(fork.objects.iter().chain(&change.objects).filter(|it| meta::kind(it) == "Secret").cloned());
+        let mut secrets = Secrets::default();
+        secrets.add_all(fork.objects.iter().chain(&change.objects).filter(|it| meta::kind(it) == "Secret")).await;
+        change.objects.iter_mut().for_each(secrets.name_reader());
+        cluster.hide(secrets).await?;
         change.objects.iter_mut().for_each(|object| forget_current_version(object, &fork.objects, &namespace));
         let patched = change.patch.as_ref().and_then(|(reference, _)| cluster.locate(reference).ok());
         let patched = patched.filter(|target| target.resource.name() == "secrets");
