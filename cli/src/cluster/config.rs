@@ -1,6 +1,7 @@
 //! `trireme config`: prints the specification, or changes single fields of it.
 
 use std::collections::BTreeMap;
+use std::{io::IsTerminal as _, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use trireme_cluster::Setting;
@@ -94,12 +95,30 @@ fn configure(state: &StateDir, set: BTreeMap<String, String>, unset: Vec<String>
     if state.processes().running()?.is_empty() {
         return specification::configure(state, &set, &unset, &directory, &Screen::plain().progress());
     }
+    if state.processes().pid(trireme_agent::NAME).is_some_and(runs_replaced_binary) {
+        announce_upgrade();
+    }
     let mut request = ConfigureRequest::default();
     request.set = set.into_iter().collect();
     request.unset = unset;
     request.directory = directory.display().to_string();
     let request = &request;
     operation::run(state, |mut agent| async move { agent.configure(request.clone()).await })
+}
+
+const UPGRADE_DELAY: Duration = Duration::from_secs(5);
+
+fn runs_replaced_binary(pid: i32) -> bool {
+    std::fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|binary| !binary.exists())
+}
+
+/// A question would stall a script that runs on a terminal.
+fn announce_upgrade() {
+    eprintln!("warning: the trireme binary was replaced, so this restarts the store and every service on the new one");
+    if std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
+        eprintln!("Press Ctrl+C within {} s to change nothing.", UPGRADE_DELAY.as_secs());
+        std::thread::sleep(UPGRADE_DELAY);
+    }
 }
 
 /// A URL may have a password before its host.

@@ -234,6 +234,8 @@ mod tests {
             ("schedule: 'CRON_TZ=Mars/Olympus 0 0 * * *'", "backup.schedule: expected"),
             ("keep: 0", "backup.keep: expected an integer from 1"),
             ("passphraseFile: s3cret", "backup.passphraseFile: expected an absolute path"),
+            ("s3: {credentialsFile: key}", "backup.s3.credentialsFile: expected an absolute path"),
+            ("s3: {caFile: ca.crt}", "backup.s3.caFile: expected an absolute path"),
             ("destination: backups", "backup.destination: expected an absolute path"),
             ("destination: 'gs://bucket'", "backup.destination: expected"),
             ("destination: 's3://'", "backup.destination: expected"),

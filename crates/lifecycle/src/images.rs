@@ -21,7 +21,10 @@ pub fn load(state: &StateDir, archive: &mut dyn Read) -> anyhow::Result<(BTreeSe
     let listed = runtime.block_on(async { tokio::time::timeout(CHECK_TIMEOUT * 2, Remote::list(state)).await? });
     let remotes = listed.unwrap_or_else(|error| {
         if state.join_address_file().exists() || state.cluster().is_ok_and(|c| c.is_some_and(|c| c.member.is_some())) {
-            eprintln!("warning: not loaded on joined nodes: {}", sanitize(&format!("{error:#}")));
+            trireme_machine::notices::warn(format_args!(
+                "not loaded on joined nodes: {}",
+                sanitize(&format!("{error:#}"))
+            ));
         }
         Vec::new()
     });
@@ -33,7 +36,12 @@ pub fn load(state: &StateDir, archive: &mut dyn Read) -> anyhow::Result<(BTreeSe
     let send = async |(remote, file): (&Remote, File)| {
         let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK_SIZE).map_ok(Frame::data);
         let response = remote.send(state, "images", StreamBody::new(chunks).boxed_unsync()).await;
-        let warn = |failure| eprintln!("warning: {}", sanitize(&format!("not loaded on {}: {failure}", remote.name)));
+        let warn = |failure| {
+            trireme_machine::notices::warn(format_args!(
+                "{}",
+                sanitize(&format!("not loaded on {}: {failure}", remote.name))
+            ))
+        };
         response.map(|names| sanitize(names.trim())).map_err(warn).ok()
     };
     let responses = stream::iter(remotes.iter().zip(files)).map(send).buffered(CONCURRENCY);

@@ -15,7 +15,6 @@
 //! | [`backup`] | saves and restores a cluster, also on a schedule |
 //! | [`images`] | loads an image archive onto every machine |
 //! | [`supervision`], [`ready`], [`admin`] | hand plans to the agent, wait for processes, and call the API server |
-#![allow(clippy::print_stderr, reason = "warnings go to the user's terminal, or to the agent's log")]
 
 pub mod admin;
 pub mod backup;

@@ -13,8 +13,13 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Where the lines go. They contain no control characters.
 pub trait Output: Send + Sync {
-    /// Writes a line of progress, or a warning.
+    /// Writes a line of progress.
     fn line(&self, text: &str);
+
+    /// Writes a warning.
+    fn warning(&self, text: &str) {
+        self.line(&format!("warning: {text}"));
+    }
 
     /// Writes a result.
     fn result(&self, text: &str) -> anyhow::Result<()> {
@@ -35,10 +40,9 @@ pub struct Progress(Arc<dyn Output>);
 struct Warnings;
 
 impl Output for Warnings {
+    /// Earlier releases had no other way to pass a warning.
     fn line(&self, text: &str) {
-        if text.starts_with("warning") {
-            eprintln!("{text}");
-        }
+        text.strip_prefix("warning: ").into_iter().for_each(trireme_machine::notices::warn);
     }
 }
 
@@ -48,6 +52,10 @@ struct Nested(Arc<dyn Output>);
 impl Output for Nested {
     fn line(&self, text: &str) {
         self.0.line(text);
+    }
+
+    fn warning(&self, text: &str) {
+        self.0.warning(text);
     }
 
     fn show(&self, name: &str) -> bool {
@@ -71,7 +79,12 @@ impl Progress {
         Self(Arc::new(Nested(self.0.clone())))
     }
 
-    /// Reports progress, or a warning.
+    /// Reports a warning.
+    pub fn warn(&self, text: impl std::fmt::Display) {
+        self.0.warning(&sanitize(&text.to_string()));
+    }
+
+    /// Reports progress.
     pub fn line(&self, text: &str) {
         self.0.line(&sanitize(text));
     }

@@ -55,7 +55,9 @@ fn start_agent(state: &StateDir) -> anyhow::Result<()> {
             std::thread::sleep(POLL_INTERVAL);
         }
         if let Err(error) = result {
-            eprintln!("warning: failed to register with systemd; run `trireme down` before rebooting: {error:#}");
+            trireme_machine::notices::warn(format_args!(
+                "failed to register with systemd; run `trireme down` before rebooting: {error:#}"
+            ));
         }
     }
     let arguments = ["--state-dir", &state.root().to_string_lossy()];
@@ -110,7 +112,9 @@ where
         }
         match result.and_then(|()| prepare()) {
             // The node may have Pods.
-            Err(error) if was_running => eprintln!("warning: {}", sanitize(&format!("{error:#}"))),
+            Err(error) if was_running => {
+                trireme_machine::notices::warn(format_args!("{}", sanitize(&format!("{error:#}"))))
+            }
             result => result?,
         }
         services.iter().try_for_each(|service| processes.release(&service.name))

@@ -10,8 +10,9 @@
 //! | [`planning`] | gathers the facts for `trireme-cluster`'s planner, and writes a plan's files |
 //! | [`api`] | the client of the agent's socket |
 //! | [`inventory`] | the files that list the nodes for the cloud-controller |
+//! | [`notices`] | warnings for the user of a command |
+//! | [`upkeep`] | restores the rules and images that a running machine has lost |
 //! | [`teardown`] | stops everything, and reverts the changes to the host |
-#![allow(clippy::print_stderr, reason = "warnings go to the user's terminal, or to the agent's log")]
 
 pub mod api;
 pub mod binaries;
@@ -20,19 +21,16 @@ pub mod host;
 pub mod images;
 pub mod inventory;
 pub mod multicall;
+pub mod notices;
 pub mod planning;
 pub mod process;
 pub mod shell;
 pub mod state;
 pub mod teardown;
 pub mod tilde;
+pub mod upkeep;
 
 /// A runtime for the requests of a command or an operation, on the calling thread.
 pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
-}
-
-/// Prints a warning, which may quote a file or a server, without control characters.
-fn warn(message: impl std::fmt::Display) {
-    eprintln!("warning: {}", message.to_string().replace(char::is_control, " "));
 }

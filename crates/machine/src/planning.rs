@@ -45,7 +45,10 @@ pub fn prepare_runtime(node: &mut Node) -> anyhow::Result<()> {
     }
     node.has_overlay = features::supports_overlay(&containerd).context("failed to probe for overlayfs")?;
     if !node.has_overlay {
-        eprintln!("warning: overlayfs is unavailable in {}; using the slower native snapshotter", containerd.display());
+        crate::notices::warn(format_args!(
+            "overlayfs is unavailable in {}; using the slower native snapshotter",
+            containerd.display()
+        ));
     }
     Ok(())
 }

@@ -8,6 +8,7 @@
 //! | `backups` | the actor that takes scheduled backups |
 //! | `watch` | notices a new plan, and changes to the specification |
 //! | `logs`, `certificates` | rotation and renewal |
+//! | `upkeep` | restores firewall rules and images |
 //! | `failover` | the balancer of a joined node, and the virtual addresses of the control plane |
 //! | `peers` | compares generations with the other machines of the control plane, over gRPC |
 //! | [`systemd`] | notifications to the service manager |
@@ -28,6 +29,7 @@ mod peers;
 mod run;
 mod supervisor;
 pub mod systemd;
+mod upkeep;
 mod watch;
 
 pub use run::{Exit, run};

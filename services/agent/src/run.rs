@@ -30,7 +30,7 @@ use crate::{
     operations::Operations,
     peers::{self, Meetings},
     supervisor::{Outcome, Reconcile, Supervisor},
-    systemd,
+    systemd, upkeep,
     watch::{PLAN_FILES, Watch},
 };
 
@@ -101,6 +101,8 @@ async fn serve(mut plan: PlanReader<'_>, context: &Context, on_start: impl FnOnc
     }
     let supervisor = Supervisor::start(processes.clone());
     backups::start(state.clone(), &context.tasks);
+    let for_upkeep = state.clone();
+    context.tasks.supervise("upkeep", move || upkeep::run(for_upkeep.clone()));
     let operations = Operations::start(state, &settings, &context.tasks);
     on_start();
 

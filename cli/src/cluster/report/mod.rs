@@ -26,6 +26,7 @@ use trireme_machine::{
     host::virtual_addresses,
     process::{Processes, probe},
     state::StateDir,
+    upkeep::Upkeep,
 };
 
 use crate::{
@@ -173,6 +174,10 @@ pub(super) async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
             Ok(list) => add_nodes(&mut report, &list),
             Err(error) => report.problems.push(format!("failed to list nodes: {error:#}")),
         }
+    }
+    // A runtime that is down cannot list its images.
+    if report.processes.iter().all(|it| service_name(&it.name) != "containerd" || it.status == Health::Ready) {
+        report.problems.extend(Upkeep::default().check(state).iter().map(ToString::to_string));
     }
     // The other problems follow from it, and their advice would mislead.
     if let Some(exclusion) = exclusion {

@@ -212,7 +212,11 @@ fn node_settings(options: &Options, state: &StateDir, cluster: &Cluster) -> anyh
             previous.name
         );
     }
-    if let Some(directory) = options.kubelet_dir.as_ref().filter(|_| previous.is_none()) {
+    let is_own = |directory: &std::path::Path| {
+        let own = previous.as_ref().map(|previous| &previous.kubelet_dir);
+        own.is_some_and(|own| own.canonicalize().ok() == directory.canonicalize().ok())
+    };
+    if let Some(directory) = options.kubelet_dir.as_ref().filter(|directory| !is_own(directory)) {
         trireme_machine::state::foreign::check_kubelet_dir(directory)?;
     }
     let (previous_name, previous_dir) = previous.map(|previous| (previous.name, previous.kubelet_dir)).unzip();

@@ -114,8 +114,8 @@ impl Request<'_> {
     pub fn write(&self, output: &mut dyn Write) -> anyhow::Result<i64> {
         let cluster = &self.cluster;
         if cluster.has_external_keys {
-            eprintln!(
-                "warning: the backup lacks the file of --encryption-provider-config, which Secrets need; save it too"
+            trireme_machine::notices::warn(
+                "the backup lacks the file of --encryption-provider-config, which Secrets need; save it too",
             );
         }
         let source = match (Source::connect(&cluster.endpoints, &cluster.pki, self.allow_stale), &cluster.data) {
@@ -124,9 +124,14 @@ impl Request<'_> {
         };
         if let (true, Some(state), Some(local)) = (self.files.volumes, &cluster.state, &cluster.local) {
             match volumes::list(state) {
-                Ok(list) => volumes::check(state, local, &list)?,
+                Ok(list) => {
+                    let count = volumes::check(state, local, &list)?;
+                    trireme_machine::notices::report(format_args!("Bound volumes in the backup: {count}"));
+                }
                 // A cluster whose API server is down needs its backup the most.
-                Err(error) => eprintln!("warning: cannot check that every volume is saved: {error:#}"),
+                Err(error) => {
+                    trireme_machine::notices::warn(format_args!("cannot check that every volume is saved: {error:#}"))
+                }
             }
         }
         let manifest = Manifest {

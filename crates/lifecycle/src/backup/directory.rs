@@ -100,11 +100,11 @@ impl<'a> Retention<'a> {
             }
         }
         if foreign > 0 {
-            eprintln!(
-                "warning: --keep ignores {foreign} of the backups in {}: they are from another cluster or store, have \
+            trireme_machine::notices::warn(format_args!(
+                "--keep ignores {foreign} of the backups in {}: they are from another cluster or store, have \
                  another passphrase, or are damaged",
                 sanitize(&dir.display().to_string())
-            );
+            ));
         }
         Ok(())
     }
@@ -166,5 +166,14 @@ mod tests {
             (day(6), b"unreadable".to_vec()),
         ];
         assert_eq!(deleted(&files, 2), [day(2)]);
+    }
+
+    #[test]
+    fn nothing_is_deleted_without_a_new_backup() {
+        let dir = tempfile::tempdir().unwrap();
+        let old = dir.path().join(day(1));
+        fs::write(&old, backup("ca", "store", None)).unwrap();
+        let error = Retention::new(1, None).prune(dir.path(), &day(2)).unwrap_err();
+        assert!(error.to_string().contains("failed to read the new backup") && old.exists(), "{error}");
     }
 }

@@ -131,3 +131,18 @@ pub(super) fn extract(archive: File, state: &StateDir) -> anyhow::Result<()> {
     ensure!(status.success(), "tar failed to write the volumes and the history ({status})");
     nix::unistd::syncfs(File::open(state.root())?).context("failed to write the volumes and the history")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_history_in_postgresql_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
+        fs::create_dir_all(state.root().join("postgres")).unwrap();
+        fs::write(state.root().join("postgres/url"), "").unwrap();
+        let error = copy_history(&state, &directory.path().join("copy")).unwrap_err();
+        assert!(error.to_string().contains("save it with pg_dump"), "{error}");
+    }
+}

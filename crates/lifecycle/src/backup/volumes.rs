@@ -52,8 +52,10 @@ pub(super) fn list(state: &StateDir) -> anyhow::Result<Value> {
     listed.context("failed to list the PersistentVolumes")
 }
 
-/// Fails unless every bound volume of this machine has its directory among those that are archived.
-pub(super) fn check(state: &StateDir, cluster: &LocalCluster, list: &Value) -> anyhow::Result<()> {
+/// Fails unless every bound volume of this machine has its directory among those that are archived. Returns how many
+/// there are.
+pub(super) fn check(state: &StateDir, cluster: &LocalCluster, list: &Value) -> anyhow::Result<usize> {
+    let mut count = 0;
     let is_in_use =
         |volume: &&Value| volume["spec"]["csi"]["driver"] == LOCAL_PATH_DRIVER && volume["status"]["phase"] == "Bound";
     for volume in tree::items(&list["items"]).filter(is_in_use) {
@@ -68,6 +70,7 @@ pub(super) fn check(state: &StateDir, cluster: &LocalCluster, list: &Value) -> a
             meta::name(volume),
             directory.display()
         );
+        count += 1;
     }
-    Ok(())
+    Ok(count)
 }

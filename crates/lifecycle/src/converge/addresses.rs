@@ -10,7 +10,7 @@ use trireme_machine::host;
 
 /// `stored` is the machine's specification, if it has one.
 pub(super) fn check(spec: &Spec, stored: Option<&Spec>) -> anyhow::Result<()> {
-    check_against(spec, stored, &host::lan_networks())?.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    check_against(spec, stored, &host::lan_networks())?.iter().for_each(trireme_machine::notices::warn);
     Ok(())
 }
 

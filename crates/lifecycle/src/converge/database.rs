@@ -39,7 +39,14 @@ impl Backend {
         let files = Files::new(state);
         let directory = &files.directory;
         match self {
-            Self::Sqlite => state::if_exists(directory, fs::remove_dir_all).map(drop),
+            Self::Sqlite => {
+                for file in [&files.url, &files.password] {
+                    state::if_exists(file, fs::remove_file)?;
+                }
+                // The user may have put the server's CA there.
+                let _not_empty = fs::remove_dir(directory);
+                Ok(())
+            }
             Self::Postgres(location) => {
                 fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
                 fs::set_permissions(directory, fs::Permissions::from_mode(0o700))?;

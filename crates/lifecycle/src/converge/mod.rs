@@ -126,7 +126,7 @@ impl Target {
         let store_data = StoreData::check(state, &spec, &selection)?;
         state.protect_contents()?;
         if let Some(warning) = store_data.warning() {
-            progress.line(&format!("warning: {warning}"));
+            progress.warn(warning);
         }
         let previous_network = state.cluster()?.map(|stored| stored.network);
         relocate::adopt(state, database.as_ref(), progress)?;
@@ -134,14 +134,14 @@ impl Target {
         let host_lock = has_node_components.then(|| lock::acquire(Path::new(RUN_DIR))).transpose()?;
         let cluster = instance::update(state, &spec, has_node_components, Path::new(network_owner::OWNER_FILE))?;
         if let Some([a, b, c]) = previous_network.filter(|network| *network != cluster.network) {
-            progress.line(&format!(
-                "warning: the cluster's network {a}.{b}.{c}.0/24 is in use on this host; load balancers get new addresses, \
+            progress.warn(format_args!(
+                "the cluster's network {a}.{b}.{c}.0/24 is in use on this host; load balancers get new addresses, \
                  and each loadBalancerIP must be changed"
             ));
         }
         if let Some(address) = cluster.member.as_ref().map(|member| member.address).filter(|it| !host::has_address(*it))
         {
-            progress.line(&format!("warning: this machine does not have its address {address}; see `trireme status`"));
+            progress.warn(format_args!("this machine does not have its address {address}; see `trireme status`"));
         }
         check(&cluster)?;
         let ports = Ports::choose(state, &cluster, &spec, selection.has("store"))?;
@@ -150,7 +150,7 @@ impl Target {
         }
         let mut planned = Planned::new(state, &spec, &selection, &cluster, &ports)?;
         for warning in virtual_addresses::check_addresses(&planned.plan.agent)? {
-            progress.line(&format!("warning: {warning}"));
+            progress.warn(warning);
         }
         store_data.restrict(&mut planned.plan.processes, &ports)?;
         if cluster.member.is_some() {
@@ -220,7 +220,7 @@ fn prepare_host(
     let bridges =
         [on_host.first().map(|_| format!("trireme-{}", cluster.id)), isolated.first().map(|_| cluster.bridge())];
     for warning in host::prerequisites::warnings(&Vec::from_iter(bridges.into_iter().flatten())) {
-        progress.line(&format!("warning: {warning}"));
+        progress.warn(warning);
     }
     Ok(())
 }

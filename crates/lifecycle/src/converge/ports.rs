@@ -255,4 +255,17 @@ mod tests {
             assert_eq!(choose(), [true, true, true, false]);
         }
     }
+
+    #[test]
+    fn the_ports_that_machines_share_cannot_change() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
+        let port = choose(&state, 1, &[]).unwrap().get("store").unwrap();
+        let mut cluster = LocalCluster::new(String::new(), [0; 3], 1, Default::default());
+        cluster.member = Some(trireme_cluster::Member::first([192, 0, 2, 1].into()));
+        let refusal = |spec: &Spec| Ports::choose(&state, &cluster, spec, true).unwrap_err().to_string();
+        assert!(refusal(&crate::converge::spec("api: {port: 7443}")).contains("cannot change"));
+        let _listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        assert!(refusal(&Spec::default()).contains("every machine of this control plane needs it"));
+    }
 }

@@ -149,7 +149,7 @@ impl Startup {
             for process in optional {
                 match self.wait_for_processes(&[process], &[&process.name]).await {
                     Ok(()) => available.push(&process.name),
-                    Err(error) => self.progress.line(&format!("warning: continuing without it: {error:#}")),
+                    Err(error) => self.progress.warn(format_args!("continuing without it: {error:#}")),
                 }
             }
             for server in [METRICS_SERVER, RECORDER].iter().filter(|_| selection.has("apiserver")) {

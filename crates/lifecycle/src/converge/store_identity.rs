@@ -40,7 +40,7 @@ impl StoreIdentity {
         if let Some((url, id)) = peer_urls.iter().zip(1..).find_map(|(url, n)| Some((url, member(n)?)))
             && member_id(url, &token) != id
         {
-            eprintln!("recovering the store's cluster token from its data");
+            trireme_machine::notices::report("recovering the store's cluster token from its data");
             // If none matches, the token was specified with --set, which also overrides this one.
             token = recover_token(url, id).unwrap_or(token);
         }

@@ -64,3 +64,25 @@ pub fn run(state: &StateDir, address: Ipv4Addr, progress: &Progress) -> anyhow::
 pub fn is_done(state: &StateDir) -> bool {
     state.processes().plan().and_then(|plan| plan.agent.failover).is_some_and(|failover| failover.own_address.is_some())
 }
+
+#[cfg(test)]
+mod tests {
+    use trireme_machine::state::LocalCluster;
+
+    use super::*;
+
+    #[test]
+    fn a_host_needs_a_single_store_member_and_a_node_on_its_own_network() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
+        state.write_spec(&converge::spec("nodes: 1")).unwrap();
+        for (members, is_on_host_network, expected) in
+            [(3, true, "this host has 3 store members"), (1, false, "whose node-1 uses the host's network")]
+        {
+            let cluster = LocalCluster::new(state.id(), [10, 200, 0], members, [(1, is_on_host_network)].into());
+            state.write_cluster(&cluster).unwrap();
+            let error = run(&state, Ipv4Addr::new(192, 0, 2, 1), &Progress::silent()).unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+    }
+}

@@ -213,4 +213,22 @@ mod tests {
             assert!(text.contains("`trireme remove c`") && !text.contains("recover"), "{text}");
         }
     }
+
+    #[test]
+    fn a_disk_from_before_a_rotation_has_to_join_again() {
+        let report = |machines: [(StoreRole, bool); 3]| {
+            let machine = |(store, has_other_keys): (StoreRole, bool)| Machine {
+                store,
+                has_other_keys,
+                ready: matches!(store, Leader),
+                registered: true,
+                ..Machine::default()
+            };
+            ControlPlane::new(machines.into_iter().map(machine).collect()).problems().join("\n")
+        };
+        let on_others = report([(Leader, false), (Follower, false), (Unreachable, true)]);
+        assert!(on_others.contains("as on a disk from before their rotation"), "{on_others}");
+        let on_old_disk = report([(Unreachable, true), (Unreachable, true), (Follower, false)]);
+        assert!(on_old_disk.contains(REJOIN), "{on_old_disk}");
+    }
 }

@@ -46,7 +46,7 @@ pub fn run(
     let no_member = || format!("{} is not part of a control plane with several machines", state.root().display());
     let confirm = || {
         ensure!(is_confirmed, "{CONSEQUENCES}\nIf they are lost for good, add --yes");
-        progress.line(&format!("warning: {CONSEQUENCES}"));
+        progress.warn(CONSEQUENCES);
         Ok(())
     };
     let lock = lock::acquire(state.root())?;
@@ -178,4 +178,21 @@ fn start_generation(state: &StateDir, name: &str, peers: &[Ipv4Addr]) -> anyhow:
     let api_port = state.port("apiserver")?;
     let left_behind = known.chain(peers.iter().copied()).map(|address| SocketAddrV4::new(address, api_port));
     state.enter_generation(latest.next(&format!("`trireme recover` on {name}"), Timestamp::now()), left_behind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quorum_here_or_elsewhere_prevents_a_recovery() {
+        let address = Ipv4Addr::new(192, 0, 2, 1);
+        let own = Own::new("a", address, true, Some(1));
+        let quorum = Quorum::new(Ipv4Addr::new(192, 0, 2, 2), [(address, 1)].into());
+        let here = check(&own, address, Some(3), None, None).unwrap_err();
+        assert!(here.to_string().contains("the store has a quorum"), "{here}");
+        let elsewhere = check(&own, address, None, Some(&quorum), None).unwrap_err();
+        assert!(elsewhere.to_string().contains("would create a second cluster"), "{elsewhere}");
+        check(&own, address, None, None, None).unwrap();
+    }
 }

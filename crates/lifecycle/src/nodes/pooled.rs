@@ -1,6 +1,6 @@
 //! Starts and deletes the nodes of NodePools, for the cloud-controller. Each request can be repeated after a crash.
 
-use std::{collections::BTreeMap, fs, ops::RangeInclusive};
+use std::{collections::BTreeMap, fs, ops::RangeInclusive, path::Path};
 
 use anyhow::{Context as _, ensure};
 use trireme_cluster::{Component, Scope};
@@ -10,6 +10,7 @@ use trireme_machine::{
         LocalCluster, PooledNode, StateDir, if_exists,
         lock::{self, Lock},
     },
+    teardown,
 };
 use trireme_machinery::{names, quantity::Quantity};
 use trireme_pki::Identity;
@@ -109,16 +110,7 @@ pub fn delete(state: &StateDir, name: &str) -> anyhow::Result<()> {
     let Some(n) = cluster.pooled_number(name) else { return Ok(()) };
     super::stop(state, &cluster, n)?;
     host::remove_node(&cluster, n)?;
-    let (directory, volumes) = (state.node_dir(n), state.node_dir(n).join("local-path"));
-    // The directory is about to be deleted, which must not reach into a disk that is mounted there.
-    trireme_machine::teardown::unmount_below(std::slice::from_ref(&directory))?;
-    // Such as that of a PersistentVolume that was deleted with the reclaim policy Retain.
-    if fs::read_dir(&volumes).is_ok_and(|mut entries| entries.next().is_some()) {
-        let retained = state.root().join("nodes").join(format!("{name}-volumes"));
-        fs::rename(&volumes, &retained).with_context(|| retained.display().to_string())?;
-        eprintln!("moved the remaining volumes of {name} to {}", retained.display());
-    }
-    if_exists(&directory, fs::remove_dir_all)?;
+    remove_files(&state.node_dir(n), name)?;
     if_exists(&state.socket(n).with_extension(""), fs::remove_dir_all)?;
     cluster.nodes.remove(&n);
     cluster.pooled.remove(&n);
@@ -133,6 +125,29 @@ pub fn delete(state: &StateDir, name: &str) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Deletes a stopped node's directory. What may hold the user's data is moved beside it instead.
+fn remove_files(directory: &Path, name: &str) -> anyhow::Result<()> {
+    let retain = |source: &Path, content: &str| {
+        let target = directory.with_file_name(format!("{name}-{content}"));
+        fs::rename(source, &target).with_context(|| format!("failed to move {}", source.display()))?;
+        trireme_machine::notices::report(format_args!(
+            "moved the remaining {content} of {name} to {}",
+            target.display()
+        ));
+        anyhow::Ok(())
+    };
+    teardown::unmount_below(&teardown::own_mounts(directory))?;
+    if teardown::has_mounts(directory)? {
+        return retain(directory, "disks");
+    }
+    // Such as that of a PersistentVolume that was deleted with the reclaim policy Retain.
+    let volumes = directory.join("local-path");
+    if fs::read_dir(&volumes).is_ok_and(|mut entries| entries.next().is_some()) {
+        retain(&volumes, "volumes")?;
+    }
+    if_exists(directory, fs::remove_dir_all).map(drop)
 }
 
 /// The names of a node's own files in the directory of keys, without their extensions.

@@ -54,7 +54,7 @@ pub fn switch(state: &StateDir, progress: &Progress) -> anyhow::Result<()> {
     rotate(state, progress, |machines, files, recorded| {
         let spec = state.spec()?.unwrap_or_default();
         if !rotation::covers_encryption(&files) || spec.setting("apiserver", "encryption-provider-config").is_some() {
-            progress.line("warning: the encryption configuration is your own, so its keys are not replaced");
+            progress.warn("the encryption configuration is your own, so its keys are not replaced");
         }
         begin(machines, files, recorded)
     })
@@ -131,9 +131,8 @@ fn finish(machines: &Machines<'_>, mut files: Files, recorded: Option<Record>, f
     }
     runtime.block_on(record::delete(&api()?))?;
     for name in servers.iter().filter(|name| **name != machines.own_name && !machines.has_server(name)) {
-        let warning =
-            format!("warning: {name} was removed during the rotation and may have the new keys; rotate them again");
-        machines.progress.line(&warning);
+        let warning = format!("{name} was removed during the rotation and may have the new keys; rotate them again");
+        machines.progress.warn(warning);
     }
     machines.progress.notice("The old keys are no longer accepted. Take a new backup: earlier ones have the old keys.")
 }

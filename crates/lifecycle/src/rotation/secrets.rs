@@ -36,7 +36,10 @@ pub(super) async fn reissue_tokens(api: &AdminClient) -> anyhow::Result<Vec<Stri
             return Ok(());
         }
         if secret["immutable"] == true {
-            eprintln!("warning: the token in the immutable Secret {} no longer works", name_of(secret));
+            trireme_machine::notices::warn(format_args!(
+                "the token in the immutable Secret {} no longer works",
+                name_of(secret)
+            ));
             return Ok(());
         }
         reissued.push(name_of(secret));

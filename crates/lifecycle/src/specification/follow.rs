@@ -142,7 +142,7 @@ pub fn follow(state: &StateDir, progress: &Progress) -> anyhow::Result<Round> {
     progress.line(&format!("applying the change to {}", fields::names(&apply)));
     let spec = fields::apply(&previous, &apply).and_then(|spec| super::file::complete(spec, "/".as_ref(), Some(state)));
     if let Err(error) = spec.and_then(|spec| super::change(state, &previous, &spec, &lock, progress)) {
-        progress.line(&format!("warning: {error:#}"));
+        progress.warn(format_args!("{error:#}"));
         // The rest is a service's log, which belongs on this machine.
         let failure = format!("{error:#}").lines().next().map(|reason| (next.revision(), reason.to_owned()));
         Changes::update(state, |changes| changes.position.iter_mut().for_each(|it| it.failure.clone_from(&failure)))?;

@@ -111,6 +111,6 @@ pub fn revert_interrupted(state: &StateDir, progress: &Progress) -> anyhow::Resu
     if !is_on_trial()? {
         return Ok(());
     }
-    progress.line("warning: a change to the specification was interrupted; reverting it");
+    progress.warn("a change to the specification was interrupted; reverting it");
     revert(state, &lock, progress)
 }

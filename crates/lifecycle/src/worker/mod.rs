@@ -138,3 +138,18 @@ pub fn plan_start(state: &StateDir) -> anyhow::Result<(Plan, impl FnOnce() -> an
     };
     Ok((plan, prepare))
 }
+
+#[cfg(test)]
+mod tests {
+    use trireme_machine::state::joined::ClusterSettings;
+
+    use super::*;
+
+    #[test]
+    fn a_machine_that_joins_evicts_pods_when_its_disk_is_full() {
+        let cluster = ClusterSettings::new("10.244.0.0/16".to_owned(), "10.96.0.10".parse().unwrap());
+        let address = [192, 0, 2, 1].into();
+        let node = NodeSettings::new("a".to_owned(), address, String::new(), String::new(), cluster, PathBuf::new());
+        assert!(spec(&node).unwrap().setting("kubelet", "shared-disk").is_none());
+    }
+}

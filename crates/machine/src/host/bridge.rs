@@ -15,7 +15,10 @@ use trireme_cluster::spec::{Network, bridge_ipv6};
 use trireme_netlink::{Link, Netlink, Route};
 
 use super::{firewall, has_netns, run, spawn_error, veth_name};
-use crate::{binaries, state::LocalCluster};
+use crate::{
+    binaries,
+    state::{LocalCluster, StateDir},
+};
 
 const ETHERNET_MTU: u32 = 1500;
 
@@ -42,6 +45,29 @@ pub fn ensure(cluster: &LocalCluster, network: &Network) -> anyhow::Result<()> {
     }
     let mut isolated = cluster.nodes.iter().filter(|(_, host_network)| !**host_network);
     isolated.try_for_each(|(n, _)| ensure_node(&mut netlink, &bridge, cluster, *n, network))
+}
+
+/// Whether the bridge exists without the rules that [`ensure`] has added for it.
+pub(crate) fn lacks_rules(state: &StateDir) -> anyhow::Result<bool> {
+    let Some((cluster, ranges)) = forwarded_ranges(state)? else { return Ok(false) };
+    Ok(ranges.iter().any(|range| {
+        let [family, iptables] = if range.addr().is_ipv4() { ["ip", "iptables"] } else { ["ip6", "ip6tables"] };
+        let table = run("nft", &["list", "table", family, &format!("trn-{}", cluster.id)]).unwrap_or_default();
+        !table.contains("masquerade") || firewall::blocks_forwarding(iptables, &cluster.bridge())
+    }))
+}
+
+pub(crate) fn restore_rules(state: &StateDir) -> anyhow::Result<()> {
+    let Some((cluster, ranges)) = forwarded_ranges(state)? else { return Ok(()) };
+    ranges.into_iter().try_for_each(|range| forward(&cluster, range))
+}
+
+/// The ranges of the bridge, if there is one. A copy of a state directory has none, whatever it records.
+fn forwarded_ranges(state: &StateDir) -> anyhow::Result<Option<(LocalCluster, Vec<IpNet>)>> {
+    let cluster = state.cluster()?.filter(|cluster| cluster.id == state.id() && super::has_link(&cluster.bridge()));
+    let Some((cluster, spec)) = cluster.zip(state.spec()?) else { return Ok(None) };
+    let ranges = addresses(cluster.host_address(), &spec.network).map(|address| address.trunc()).collect();
+    Ok(Some((cluster, ranges)))
 }
 
 /// An address on the bridge, and its IPv6 counterpart if the cluster has that family.

@@ -28,6 +28,13 @@ pub(super) fn allow_forwarding(binary: &str, bridge: &str) -> anyhow::Result<()>
     Ok(())
 }
 
+/// Whether the FORWARD chain rejects traffic by default, and lacks the rules of [`allow_forwarding`].
+pub(super) fn blocks_forwarding(binary: &str, bridge: &str) -> bool {
+    let chain = iptables(binary, "-S", &["FORWARD"]).unwrap_or_default();
+    ["-P FORWARD DROP", "-A FORWARD -j DROP", "-A FORWARD -j REJECT"].iter().any(|rule| chain.contains(rule))
+        && forward_rules(bridge).iter().any(|rule| !chain.contains(&rule.join(" ")))
+}
+
 /// Reverts [`allow_forwarding`].
 pub(super) fn revoke_forwarding(bridge: &str) -> anyhow::Result<()> {
     for (binary, rule) in

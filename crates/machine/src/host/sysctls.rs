@@ -64,7 +64,9 @@ pub(crate) fn restore(id: &str) -> anyhow::Result<()> {
     let mut changes = switches_to_restore(&record.values, &current);
     // Docker and libvirt enable forwarding when they create their bridge, and would not notice that it was turned off.
     if let Some(bridge) = bridges()?.difference(&record.bridges).next().filter(|_| !changes.is_empty()) {
-        eprintln!("warning: IP forwarding stays on, because the bridge {bridge} was created meanwhile and may need it");
+        crate::notices::warn(format_args!(
+            "IP forwarding stays on, because the bridge {bridge} was created meanwhile and may need it"
+        ));
         changes.clear();
     }
     let close_wait = record.values.get(CLOSE_WAIT).map_or(DEFAULT_CLOSE_WAIT, String::as_str);

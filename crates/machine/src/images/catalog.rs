@@ -13,7 +13,7 @@ use anyhow::Context as _;
 use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 
-use super::{LoadedImages, archive::Contents, builtin, containerd, loaded, repair};
+use super::{LoadedImages, archive::Contents, builtin, containerd, loaded, repair, supplied::Record};
 use crate::{
     process::pid,
     state::{self, lock},
@@ -67,10 +67,17 @@ impl Catalog {
     /// that fails is left for [`LoadedImages::sync`] to retry and report.
     pub fn import(&self, node_dir: &Path, socket: &Path) -> anyhow::Result<()> {
         if let Err(error) = repair::once_per_boot(node_dir, socket, &pid::boot_id()) {
-            crate::warn(format_args!("failed to check the node's images; the next start tries again: {error:#}"));
+            crate::notices::warn(format_args!(
+                "failed to check the node's images; the next start tries again: {error:#}"
+            ));
         }
         let plan = self.plan(|path| loaded::is_imported(node_dir, path));
-        for (Entry { source, .. }, is_needed) in self.0.iter().zip(plan) {
+        let mut record = Record::default();
+        for (Entry { source, references }, is_needed) in self.0.iter().zip(plan) {
+            record.images.extend(references.iter().cloned());
+            if let Source::Directory(path) = source {
+                record.archives.push(std::path::absolute(path)?);
+            }
             match source {
                 Source::Builtin(image) if is_needed => {
                     containerd::import(socket, image.archive()?.as_slice()).with_context(|| image.reference())?;
@@ -84,6 +91,7 @@ impl Catalog {
                 Source::Builtin(_) | Source::Directory(_) => {}
             }
         }
+        record.write(node_dir, socket);
         Ok(())
     }
 

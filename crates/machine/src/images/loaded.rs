@@ -14,6 +14,7 @@ use sha2::{Digest as _, Sha256};
 use super::{
     archive::{self, Contents},
     containerd,
+    supplied::Record,
 };
 use crate::state;
 
@@ -65,6 +66,9 @@ impl LoadedImages {
         for path in self.archives()?.iter().filter(|path| !is_imported(node_dir, path)) {
             containerd::import_file(socket, path).with_context(|| format!("failed to import {}", path.display()))?;
             set_imported(node_dir, path, true)?;
+            let mut record = Record::read(node_dir);
+            record.images.extend(Contents::of_file(path).iter().flat_map(Contents::references));
+            record.write(node_dir, socket);
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ pub mod local;
 pub mod pool;
 mod repair;
 mod snapshots;
+pub(crate) mod supplied;
 
 use std::{
     fs,
@@ -61,7 +62,7 @@ fn default_archives(binary: &Path) -> Vec<PathBuf> {
 
 fn inspect_or_warn(path: &Path) -> Option<Contents> {
     let contents = Contents::of_file(path).and_then(|contents| contents.check_platform().map(|()| contents));
-    let warn = |error| crate::warn(format_args!("skipping {}: {error:#}", path.display()));
+    let warn = |error| crate::notices::warn(format_args!("skipping {}: {error:#}", path.display()));
     contents.map_err(warn).ok()
 }
 

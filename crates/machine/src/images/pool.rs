@@ -25,7 +25,7 @@ pub fn serve(loaded: LoadedImages, node_dir: &Path, containerd_socket: &Path) ->
     let listener = UnixListener::bind(&path).with_context(|| path.display().to_string())?;
     let (node_dir, containerd_socket) = (node_dir.to_owned(), containerd_socket.to_owned());
     if let Err(error) = loaded.sync(&node_dir, &containerd_socket) {
-        eprintln!("warning: {error:#}");
+        crate::notices::warn(format_args!("{error:#}"));
     }
     std::thread::spawn(move || {
         for mut client in listener.incoming().flatten() {

@@ -85,7 +85,7 @@ fn forget_lost_blobs(node_dir: &Path, socket: &Path) -> anyhow::Result<()> {
             continue;
         }
         state::remove_file(&file)?;
-        crate::warn(format_args!("the image blob {digest} was lost, as in a power cut"));
+        crate::notices::warn(format_args!("the image blob {digest} was lost, as in a power cut"));
         loaded::forget_imports(node_dir)?;
         containerd::run(socket, &["content", "rm", digest])?;
     }
@@ -95,7 +95,7 @@ fn forget_lost_blobs(node_dir: &Path, socket: &Path) -> anyhow::Result<()> {
 /// Returns the keys of all snapshots that were removed. Containers that have exited keep their status and their logs.
 fn remove_layers(snapshotter: &Snapshotter<'_>, damaged: &BTreeSet<&str>) -> anyhow::Result<Vec<String>> {
     for key in damaged {
-        crate::warn(format_args!(
+        crate::notices::warn(format_args!(
             "the image layer {key} is incomplete, as after a power cut; it will be unpacked again"
         ));
     }
@@ -129,7 +129,7 @@ fn remove_unusable_images(node_dir: &Path, snapshotter: &Snapshotter<'_>) -> any
     let output = check.args(["images", "check", "--snapshotter", snapshotter.name]).output()?;
     for row in containerd::rows(&String::from_utf8_lossy(&output.stdout)) {
         if let [name, _, _, "incomplete" | "unavailable", .., "false"] = row[..] {
-            crate::warn(format_args!("the image {name} is incomplete; it will be imported or pulled again"));
+            crate::notices::warn(format_args!("the image {name} is incomplete; it will be imported or pulled again"));
             loaded::forget_imports(node_dir)?;
             containerd::run(snapshotter.socket, &["images", "rm", name])?;
         }

@@ -21,7 +21,10 @@ pub fn acquire(directory: &Path) -> anyhow::Result<Lock> {
     loop {
         let (file, acquired) = open(directory)?;
         if !acquired {
-            eprintln!("waiting for another trireme command to release {}", directory.display());
+            crate::notices::report(format_args!(
+                "waiting for another trireme command to release {}",
+                directory.display()
+            ));
             file.lock().with_context(|| directory.display().to_string())?;
         }
         if is_linked(&file) {

@@ -221,11 +221,17 @@ impl StateDir {
     pub fn protect_contents(&self) -> anyhow::Result<()> {
         // A cluster must also start on a full disk.
         if let Err(error) = gitignore::update(&self.root) {
-            eprintln!("warning: failed to update {}: {error}", self.root.join(gitignore::NAME).display());
+            crate::notices::warn(format_args!(
+                "failed to update {}: {error}",
+                self.root.join(gitignore::NAME).display()
+            ));
         }
         let mode = fs::metadata(&self.root).with_context(|| self.root.display().to_string())?.permissions().mode();
         if mode & foreign::WORLD_WRITABLE != 0 {
-            eprintln!("warning: other users can write to {}; restrict it with chmod 700", self.root.display());
+            crate::notices::warn(format_args!(
+                "other users can write to {}; restrict it with chmod 700",
+                self.root.display()
+            ));
         }
         for name in foreign::STATE_DIRECTORIES.into_iter().filter(|_| mode & 0o077 != 0) {
             let directory = self.root.join(name);

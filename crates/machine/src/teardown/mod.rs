@@ -197,13 +197,10 @@ pub fn own_mounts(node_dir: &Path) -> Vec<PathBuf> {
 
 /// Unmounts everything below these directories, the deepest first.
 pub fn unmount_below(directories: &[PathBuf]) -> anyhow::Result<()> {
-    let mounts = fs::read_to_string("/proc/self/mounts").context("/proc/self/mounts")?;
-    let mut mount_points: Vec<String> = mounts
-        .lines()
-        .filter_map(|line| line.split(' ').nth(1))
-        .map(unescape)
-        .filter(|path| Path::new(path).parent().is_some_and(|parent| directories.iter().any(|d| parent.starts_with(d))))
-        .collect();
+    let mut mount_points = mount_points()?;
+    mount_points.retain(|path| {
+        Path::new(path).parent().is_some_and(|parent| directories.iter().any(|d| parent.starts_with(d)))
+    });
     mount_points.sort_by_key(|path| std::cmp::Reverse(path.len()));
     for path in mount_points {
         match umount2(path.as_str(), MntFlags::MNT_DETACH) {
@@ -213,6 +210,16 @@ pub fn unmount_below(directories: &[PathBuf]) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Whether anything is mounted at or below this directory.
+pub fn has_mounts(directory: &Path) -> anyhow::Result<bool> {
+    Ok(mount_points()?.iter().any(|path| Path::new(path).starts_with(directory)))
+}
+
+fn mount_points() -> anyhow::Result<Vec<String>> {
+    let mounts = fs::read_to_string("/proc/self/mounts").context("/proc/self/mounts")?;
+    Ok(mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(unescape).collect())
 }
 
 /// Unescapes a path from the kernel, which writes spaces, tabs, newlines and backslashes in octal.

@@ -34,7 +34,7 @@ pub(crate) fn send(processes: &Processes, plan: &Plan, kubelets: &[&Process]) {
         anyhow::Ok(())
     };
     if let Err(error) = crate::runtime().map_err(Into::into).and_then(|runtime| runtime.block_on(notify)) {
-        crate::warn(format_args!("failed to take the Pods out of their Services: {error:#}"));
+        crate::notices::warn(format_args!("failed to take the Pods out of their Services: {error:#}"));
     }
 }
 

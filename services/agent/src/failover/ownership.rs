@@ -155,4 +155,12 @@ mod tests {
             assert!(!should_hold(claim, false, Holder::Stranger), "{claim:?}");
         }
     }
+
+    #[test]
+    fn a_machine_whose_specification_lacks_an_address_does_not_get_it() {
+        let machine = Ipv4Addr::new(192, 0, 2, 1);
+        let peers = [Peer { machine: Some(("1".to_owned(), machine)), endpoints: [None, None], health: Ready }];
+        let owner_if = |can_hold: bool| owner([192, 0, 2, 100].into(), &BTreeSet::new(), &peers, |_| can_hold);
+        assert_eq!([owner_if(true), owner_if(false)], [Some(machine), None]);
+    }
 }

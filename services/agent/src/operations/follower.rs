@@ -22,10 +22,11 @@ struct Log;
 
 impl Output for Log {
     fn line(&self, text: &str) {
-        match text.strip_prefix("warning: ") {
-            Some(warning) => tracing::warn!("{warning}"),
-            None => tracing::info!("{}", text.trim()),
-        }
+        tracing::info!("{}", text.trim());
+    }
+
+    fn warning(&self, text: &str) {
+        tracing::warn!("{text}");
     }
 }
 

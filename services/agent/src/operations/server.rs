@@ -115,7 +115,11 @@ impl Operations {
     ) -> tonic::Result<Response<Lines>> {
         let (sender, lines) = mpsc::unbounded_channel();
         let progress = Progress::new(Arc::new(Caller(sender.clone())));
-        let result = self.begin(method, request, move |state, message| work(state, message, &progress))?;
+        let result = self.begin(method, request, move |state, message| {
+            let caller = progress.clone();
+            trireme_machine::notices::redirect(move |line| caller.line(line));
+            work(state, message, &progress)
+        })?;
         tasks::detach(async move {
             if let Err(status) = result.await {
                 let _disconnected = sender.send(Err(status));

@@ -32,6 +32,12 @@ fn every_changed_missing_or_added_byte_is_detected() {
 }
 
 #[test]
+fn a_later_format_is_named() {
+    let file = Header { version: 99, salt: None }.encode();
+    assert!(snapshot_of(&file, None).unwrap_err().contains("it has format 99"));
+}
+
+#[test]
 fn a_backup_that_powershell_has_re_encoded_is_recognized() {
     let text = String::from_utf8_lossy(&backup(None, b"snapshot")).into_owned();
     let file: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();

@@ -157,7 +157,7 @@ fn populate<T>(dirs: &[&Path], write: impl FnOnce() -> anyhow::Result<T>) -> any
     write().inspect_err(|_| {
         for path in dirs.iter().flat_map(|dir| contents(dir).unwrap_or_default()) {
             if let Err(error) = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) } {
-                eprintln!("warning: failed to remove {}: {error}", path.display());
+                trireme_machine::notices::warn(format_args!("failed to remove {}: {error}", path.display()));
             }
         }
     })

@@ -134,4 +134,23 @@ mod tests {
         assert_eq!(spec, Spec::parse(expected).unwrap());
         assert!(notes[0].starts_with("images is not") && notes[1].starts_with("api.port is not"), "{notes:?}");
     }
+
+    #[test]
+    fn a_copy_has_no_virtual_address_and_no_schedule_and_stops_no_machine() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
+        let original = serde_json::json!({
+            "version": 1,
+            "api": {"address": "192.0.2.100"},
+            "network": {"loadBalancerPool": "192.0.2.200/29"},
+            "backup": {"schedule": "@daily", "destination": "/backups"},
+        });
+        let manifest = Manifest { spec: Some(original), ..Manifest::default() };
+        let network = Some([10, 200, 0]);
+        let backup = Backup { manifest, seed: (), revision: 2, network, registry: Default::default(), archive: None };
+        write(&state, &backup, 1, true).unwrap();
+        let expected = Spec::parse("{version: 1, backup: {destination: /backups}}").unwrap();
+        assert_eq!(state.spec().unwrap(), Some(expected));
+        assert!(!state.history().unwrap().generation.supersedes(&backup.registry.generation));
+    }
 }

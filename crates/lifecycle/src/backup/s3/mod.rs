@@ -117,6 +117,12 @@ fn summarize(error: &str, secrets: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::{
+        io::{self, BufRead as _, BufReader, Write as _},
+        net::TcpListener,
+        sync::mpsc,
+    };
+
     use super::*;
 
     #[test]
@@ -130,5 +136,46 @@ mod tests {
                         <CanonicalRequest>x-amz-security-token:t0ken</CanonicalRequest></Error>";
         assert_eq!(summarize(response), "SignatureDoesNotMatch: Check your key.");
         assert_eq!(summarize("502 Bad Gateway:\nyou sent t0ken"), "502 Bad Gateway: you sent REDACTED");
+    }
+
+    /// Uploads a file to a server that fails each request with `status`. Returns the head of each request.
+    fn requests_of_upload(contents: &[u8], status: &str) -> Vec<String> {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let headers = format!("location: {endpoint}/moved\r\ncontent-length: 0\r\nconnection: close");
+        let response = format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n");
+        let (sender, heads) = mpsc::channel::<String>();
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().map(Result::unwrap) {
+                let head = BufReader::new(&stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty());
+                sender.send(head.map(|line| line + "\n").collect()).unwrap();
+                stream.write_all(response.as_bytes()).unwrap();
+                // Closing with an unread body would reset the connection.
+                let _closed = io::copy(&mut stream, &mut io::sink());
+            }
+        });
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "aws_access_key_id=id\naws_secret_access_key=throwaway").unwrap();
+        let mut settings = S3::default();
+        settings.endpoint = Some(endpoint);
+        settings.credentials_file = Some(file.path().to_owned());
+        Bucket::open("bucket", "site", &settings).unwrap().upload("file", contents, contents.len() as u64).unwrap_err();
+        heads.try_iter().collect()
+    }
+
+    #[test]
+    fn an_upload_has_a_checksum_and_is_split_above_8_mib() {
+        let small = requests_of_upload(b"abc", "403 Forbidden").remove(0);
+        assert!(small.starts_with("PUT /bucket/site/file "), "{small}");
+        assert!(small.contains("x-amz-checksum-sha256: ungWv48Bz+pBQUDeXa4iI7ADYaOWF3qctBD/YfIAFa0=\n"), "{small}");
+        let large = requests_of_upload(&vec![0; (8 << 20) + 1], "403 Forbidden").remove(0);
+        assert!(large.starts_with("POST /bucket/site/file?uploads"), "{large}");
+        assert!(large.contains("x-amz-checksum-algorithm: SHA256\n"), "{large}");
+    }
+
+    #[test]
+    fn a_redirect_is_not_followed() {
+        let heads = requests_of_upload(b"abc", "307 Temporary Redirect");
+        assert!(!heads.is_empty() && !heads.concat().contains("/moved"), "{heads:?}");
     }
 }

@@ -134,7 +134,7 @@ impl Scheduler {
         let directory = file.parent().filter(|_| self.state.root().exists());
         let created = directory.map_or(Ok(()), create::ensure_directory);
         if let Err(error) = created.and_then(|()| state::write_json(&file, &self.record)) {
-            eprintln!("warning: failed to record the scheduled backup: {error:#}");
+            trireme_machine::notices::warn(format_args!("failed to record the scheduled backup: {error:#}"));
         }
     }
 }
