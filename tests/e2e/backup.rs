@@ -63,6 +63,7 @@ fn a_backup_under_load_is_restored_elsewhere() -> anyhow::Result<()> {
     let output = run("backup", &file, &original, &[])?;
     load.wait_for_writes()?;
     drop(load);
+    assert_eq!(fs::metadata(&file)?.mode() & 0o777, 0o600);
     let revision: i64 = output.split_whitespace().nth(3).context("no revision")?.parse()?;
     let expected = objects(&original, &format!("?resourceVersion={revision}&resourceVersionMatch=Exact"))?;
     assert!(run("backup", &file, &original, &[]).unwrap_err().to_string().contains("already exists"));
@@ -215,6 +216,10 @@ fn lost_store_data_is_recovered_or_reported_but_never_replaced() -> anyhow::Resu
     let (dir, restored) = (tempfile::tempdir()?, Cluster::new(Options::new("--only store,apiserver"))?);
     let file = dir.path().join("survivor.backup");
     poll::until("a backup of the survivor", LONG_TIMEOUT, || run("backup", &file, &cluster, &["--allow-stale"]))?;
+    let error = run("backup", dir.path(), &cluster, &[]).unwrap_err().to_string();
+    assert!(error.contains("no store member is available with a quorum"), "{error}");
+    let output = kubectl::run(trireme("backup", dir.path(), &cluster, &["--allow-stale", "--volumes"])?, "")?;
+    assert!(output.code == 0 && output.stderr.contains("cannot check that every volume is saved"), "{output:?}");
     run("restore", &file, &restored, &[])?;
     restored.start()?;
     restored.kubectl("get configmap precious")?.ok()?;

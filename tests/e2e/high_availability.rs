@@ -25,6 +25,10 @@ fn three_machines_survive_a_power_failure_and_a_partition() -> anyhow::Result<()
     assert_eq!(report["controlPlane"]["tolerates"]["machines"], 0, "{report}");
     site.eventually("top node worker")?;
     site.eventually("get --raw /apis/history.trireme.dev/v1/namespaces/default/histories/deployments.apps:web")?;
+    for (index, command) in [(1, "remove third"), (2, "leave")] {
+        let refusal = site.servers[index].trireme(command)?.stderr;
+        assert!(refusal.contains("the other machines would have no quorum"), "{command}: {refusal}");
+    }
     site.recover_from_power_off(&[0])?;
     wait_for_max_pods(&site, "node-1")?;
 

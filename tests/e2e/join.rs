@@ -31,6 +31,8 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
         ensure!(tokens.contains("expired") && !tokens.contains(secret), "{tokens}");
         Ok(())
     })?;
+    let kubeadm = tempfile::tempdir()?;
+    fs::write(kubeadm.path().join("kubeadm-flags.env"), "")?;
     for (line, name, expected) in [
         (&wrong_hash, "east", "does not match --ca-hash"),
         (&expiring, "east", "is invalid or has expired"),
@@ -38,6 +40,7 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
         (&join_command, "node-1", "already has a node named node-1"),
         (&join_command, "under_score", "invalid node name"),
         (&format!("{join_command} --set=kubelet.max-pod=1"), "east", "--max-pod"),
+        (&format!("{join_command} --kubelet-dir={}", kubeadm.path().display()), "east", "run `kubeadm reset`"),
     ] {
         let error = machine.fail_to_join(line, name)?;
         ensure!(error.contains(expected) && !error.contains(secret), "{expected}: {error}");
@@ -62,7 +65,22 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
     );
     let output = load_image()?;
     ensure!(output.code == 0 && output.stderr.contains("not loaded on east: failed to reach"), "{output:?}");
+    check_start_needs_a_certificate(&mut machine)?;
     check_removal(&cluster, &mut machine, &join_command)
+}
+
+/// A missing certificate is treated like an expired one.
+fn check_start_needs_a_certificate(machine: &mut Machine) -> anyhow::Result<()> {
+    let certificate = machine.state_dir().join("nodes/1/kubelet/pki/kubelet-client-current.pem");
+    let aside = certificate.with_extension("aside");
+    fs::rename(&certificate, &aside)?;
+    machine.start("trireme agent")?;
+    poll::until("the agent to refuse", LONG_TIMEOUT, || {
+        ensure!(machine.log().contains("join again with a new token"));
+        Ok(())
+    })?;
+    machine.stop(Signal::SIGTERM)?;
+    Ok(fs::rename(aside, certificate)?)
 }
 
 /// Loads the built-in echo image under another name, and runs it on the joined node.
@@ -111,6 +129,7 @@ fn check_removal(cluster: &Cluster, machine: &mut Machine, join_command: &str) -
     };
     remove()?;
     assert_eq!(accepted()?, 0);
+    assert!(remove().unwrap_err().to_string().contains("add --force"));
     machine.join(join_command)?;
     let kubectl = |line: &str| cluster.kubectl(line);
     kubectl("delete pod/on-east service/on-east --ignore-not-found --force")?.ok()?;

@@ -44,6 +44,9 @@ fn a_host_and_its_node_get_new_keys_and_reject_the_old_ones() -> anyhow::Result<
     ["node-1", "worker"].iter().try_for_each(|node| deploy_echo_on(&kubectl, node))?;
     kubectl("create secret generic password --from-literal=a=b")?.ok()?;
     kubectl_with(&current, &host, "apply -f -", TOKEN_SECRET)?.ok()?;
+    kubectl_with(&current, &host, "apply -f -", &TOKEN_SECRET.replacen("robot", "fixed", 1))?.ok()?;
+    kubectl("wait secret/fixed --for=jsonpath={.data.token}")?.ok()?;
+    kubectl(r#"patch secret/fixed -p {"immutable":true}"#)?.ok()?;
     let read_tokens = || {
         let in_pod =
             kubectl("exec on-worker -- /echo cat /var/run/secrets/kubernetes.io/serviceaccount/token")?.ok()?;
@@ -82,7 +85,11 @@ fn a_host_and_its_node_get_new_keys_and_reject_the_old_ones() -> anyhow::Result<
     assert_eq!(old_credentials.iter().map(is_accepted).collect::<anyhow::Result<Vec<_>>>()?, [true; 4]);
 
     assert!(host.trireme("rotate-keys --finish")?.stderr.contains("add --force"));
-    host.trireme("rotate-keys --finish --force")?.ok()?;
+    let finished = host.trireme("rotate-keys --finish --force")?;
+    assert!(finished.stderr.contains("warning: the token in the immutable Secret default/fixed"), "{finished:?}");
+    finished.ok()?;
+    let error = create("kind: Reset\nmetadata: {name: last}\nspec: {checkpoint: before}").unwrap_err();
+    assert!(error.to_string().contains("after the encryption keys have been rotated"), "{error}");
     assert_eq!(old_credentials.iter().map(is_accepted).collect::<anyhow::Result<Vec<_>>>()?, [false; 4]);
     for token in poll::until("the new tokens", LONG_TIMEOUT, read_tokens)? {
         assert!(is_accepted(&format!("--token={token}"))?);

@@ -47,6 +47,11 @@ fn an_agent_reads_the_cluster_and_tries_changes_on_forks() -> anyhow::Result<()>
 }
 
 #[test]
+fn the_documented_refusals_hold() -> anyhow::Result<()> {
+    pytest("test_refusals.py", None)
+}
+
+#[test]
 fn forks_are_complete_and_isolated() -> anyhow::Result<()> {
     pytest("test_fork.py", None)
 }
