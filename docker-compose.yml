@@ -12,6 +12,7 @@ x-service: &service
   security_opt: ["no-new-privileges:true"]
   environment: &environment
     TRIREME_OTLP_ENDPOINT: http://jaeger:4317
+    TRIREME_TRACE_DETAIL: ${TRIREME_TRACE_DETAIL:-compact}
   # The images are built here, unless TRIREME_IMAGES names a repository to pull them from.
   extends: &pull-policy
     file: images/pull-policy.yml
@@ -527,8 +528,11 @@ services:
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
-    command: [--config=/etc/jaeger.yaml]
-    volumes: ["traces:/tmp", "./images/jaeger/config.yaml:/etc/jaeger.yaml:ro,z"]
+    command: [--config=/etc/jaeger.yaml, --set=extensions.jaeger_query.ui.config_file=/etc/jaeger-ui.json]
+    volumes:
+      - traces:/tmp
+      - ./images/jaeger/config.yaml:/etc/jaeger.yaml:ro,z
+      - ./images/jaeger/ui.json:/etc/jaeger-ui.json:ro,z
     ports:
       - "127.0.0.1:${TRIREME_JAEGER_PORT:-16686}:16686"
     healthcheck:

@@ -17,7 +17,7 @@ const EXPECTED_SPANS: [(&str, &str, usize); 6] = [
     ("kubelet", "cri.StartContainer", 2),
     ("scheduler", "schedule ", 2),
     ("proxy", "nft", 1),
-    ("store", "mvcc.apply", 8),
+    ("store", "mvcc.apply", 2),
 ];
 
 /// Selects the spans of the trace that created the Deployment.
@@ -29,11 +29,11 @@ pub fn find_apply_trace(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
         .iter()
         .find(|s| {
             s.service == "apiserver"
-                && s.parent.is_empty()
+                && (s.parent.is_empty() || s.attributes.contains_key("trireme.part_of"))
                 && s.name.starts_with("POST")
                 && s.name.contains("deployments")
         })
-        .context("no root span of the Deployment's creation")?;
+        .context("no span of the Deployment's creation")?;
     Ok(spans.iter().filter(|s| s.trace == root.trace).cloned().collect())
 }
 
@@ -57,6 +57,10 @@ pub fn require_complete_trace(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
         bail!("the kubelet's status updates are not in the trace");
     }
     check_no_orphans(&trace)?;
+    let roots = Vec::from_iter(trace.iter().filter(|s| s.parent.is_empty()).map(|s| s.name.as_str()));
+    if roots != ["kubectl apply"] {
+        bail!("the roots are {roots:?}");
+    }
     if let Some(inferred) = trace.iter().find(|s| s.attributes.get("cause").is_some_and(|c| c == "inferred")) {
         bail!("inferred: {inferred:?}");
     }

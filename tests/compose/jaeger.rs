@@ -23,6 +23,26 @@ pub(crate) fn trace(id: &str) -> anyhow::Result<Vec<Span>> {
     spans(&get(&format!("/api/traces/{id}"))?["data"][0])
 }
 
+/// Jaeger's warnings about the spans of a trace.
+pub(crate) fn warnings(id: &str) -> anyhow::Result<Vec<Value>> {
+    let response = get(&format!("/api/traces/{id}"))?;
+    let spans = response["data"][0]["spans"].as_array().context("spans")?;
+    Ok(spans.iter().filter_map(|span| span["warnings"].as_array()).flatten().cloned().collect())
+}
+
+/// The roots that the search of the menu's "Your changes" finds.
+pub(crate) fn changes() -> anyhow::Result<Vec<Span>> {
+    let config: Value = serde_json::from_str(include_str!("../../images/jaeger/ui.json"))?;
+    let response = get(&config["menu"][0]["url"].as_str().context("url")?.replace("/search", "/api/traces"))?;
+    let traces = response["data"].as_array().context("no traces")?.iter().map(spans);
+    Ok(traces
+        .collect::<anyhow::Result<Vec<_>>>()?
+        .into_iter()
+        .flatten()
+        .filter(|span| span.parent.is_empty())
+        .collect())
+}
+
 fn spans(trace: &Value) -> anyhow::Result<Vec<Span>> {
     let services = trace["processes"].as_object().context("processes")?;
     trace["spans"].as_array().context("spans")?.iter().map(|span| decode_span(span, services)).collect()

@@ -2,23 +2,63 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
 use trireme_testkit::poll;
 use trireme_tests::trace::require_complete_trace;
 
-use crate::{jaeger, scale::wait_for_balance, stack::Stack};
+use crate::{
+    jaeger,
+    scale::wait_for_balance,
+    stack::{Stack, docker},
+};
 
 #[test]
 fn one_apply_is_one_trace_in_jaeger_and_added_workers_share_the_work() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     stack.apply_web("traced")?;
     let trace = poll::until("a complete trace", Duration::from_secs(60), || {
-        require_complete_trace(&jaeger::latest_deployment_trace()?)
+        let trace = require_complete_trace(&jaeger::latest_deployment_trace()?)?;
+        let warnings = jaeger::warnings(&trace[0].trace)?;
+        ensure!(warnings.is_empty(), "{warnings:?}");
+        Ok(trace)
     })?;
-    assert!(trace.len() > 50, "only {} spans", trace.len());
+    // How many writes are slow, and so keep their details, depends on the machine.
+    let routine = trace.iter().filter(|span| !span.id.starts_with("de7b")).count();
+    assert!((50..=200).contains(&routine), "{routine} of {} spans", trace.len());
+    let details = trace.iter().filter(|span| span.name == "store.txn" && span.id.starts_with("de7b"));
+    for write in details.filter_map(|detail| trace.iter().find(|span| span.id == detail.parent)) {
+        assert!(write.end - write.start > 100_000_000 || write.attributes.contains_key("error"), "{write:?}");
+    }
+    a_command_on_two_api_servers_has_one_root(&stack)?;
 
     stack.scale_workers(3)?;
     wait_for_balance(&stack, 3)?;
+    let status = stack.compose(&["run", "--rm", "-T", "cli", "trireme", "status", "-o", "json"])?;
+    let status: Value = serde_json::from_str(&status)?;
+    let services = status["services"].as_array().context("services")?;
+    assert!(services.contains(&json!({"name": "controllers", "status": "Ready", "replicas": 3})), "{status}");
+    assert!(services.iter().any(|service| service["name"] == "scheduler"), "{status}");
+    assert!(status["storeMembers"][2]["reachable"] == true && status["workers"][2]["rate"].is_u64(), "{status}");
     stack.kubectl("scale deployment/web --namespace traced --replicas=3")?.ok()?;
     stack.wait_for_rollout("traced")?;
     stack.kubectl("delete namespace traced --wait=false")?.ok().map(drop)
+}
+
+fn a_command_on_two_api_servers_has_one_root(stack: &Stack) -> anyhow::Result<()> {
+    let servers = stack.containers(&["apiserver"])?;
+    let script = r#"for server; do n=$((n + 1))
+        wget --no-proxy -qO /dev/null --no-check-certificate --header "Authorization: Bearer $(cut -d, -f1 /pki/tokens.csv)" \
+            --header 'Kubectl-Session: one' --header 'Kubectl-Command: kubectl split' --header 'Content-Type: application/json' \
+            --post-data '{"metadata": {"name": "part-'$n'"}}' https://$server:6443/api/v1/namespaces/traced/configmaps &
+        done; wait"#;
+    docker(&["exec", &servers[0].id, "sh", "-c", script, "-", "localhost", &servers[1].id[..12]])?;
+    poll::until("one root", Duration::from_secs(60), || {
+        let roots = jaeger::changes()?;
+        ensure!(roots.iter().all(|root| root.attributes.contains_key("command")), "{roots:?}");
+        let own = roots.iter().filter(|root| root.name == "kubectl split");
+        let objects = Vec::from_iter(own.map(|root| root.attributes["command.objects"].as_str()));
+        ensure!(objects == ["configmaps/part-1, configmaps/part-2"], "{objects:?}");
+        Ok(())
+    })
 }

@@ -23,7 +23,8 @@ fn a_helm_install_is_one_trace_that_outlives_a_restart() -> anyhow::Result<()> {
                 "no {step}"
             );
         }
-        for step in ["authenticate", "authorize", "admit.mutate", "validate", "admit.validate", "audit"] {
+        for step in ["helm install", "authenticate", "authorize", "admit.mutate", "validate", "admit.validate", "audit"]
+        {
             ensure!(spans(&trace).any(|span| span["name"] == step), "no {step}");
         }
         let has_child = |parent: &Value| spans(&trace).any(|span| span["parent"] == parent["id"]);
@@ -46,7 +47,32 @@ fn a_helm_install_is_one_trace_that_outlives_a_restart() -> anyhow::Result<()> {
         ensure!(spans(&stored).count() >= spans(&trace).count(), "{}", stored["gap"]);
         Ok(())
     })?;
-    access_follows_rbac(&cluster, id)
+    access_follows_rbac(&cluster, id)?;
+    a_change_during_a_rollout_names_the_earlier_trace(&cluster)?;
+    a_deletion_lasts_until_its_finalizer_is_removed(&cluster)
+}
+
+fn wait_for_text(cluster: &Cluster, object: &str, expected: &str) -> anyhow::Result<String> {
+    poll::until(expected, LONG_TIMEOUT, || {
+        let text = trireme(cluster, &format!("trace {object}"))?.ok()?;
+        ensure!(text.contains(expected), "{text}");
+        Ok(text)
+    })
+}
+
+fn a_change_during_a_rollout_names_the_earlier_trace(cluster: &Cluster) -> anyhow::Result<()> {
+    cluster.kubectl("set resources deployment/web --requests=cpu=640")?.ok()?;
+    let first = wait_for_text(cluster, "deployment/web", "still waiting")?;
+    cluster.kubectl("scale deployment/web --replicas=1")?.ok()?;
+    wait_for_text(cluster, "deployment/web", &format!("earlier, in the {}", first.lines().next().unwrap())).map(drop)
+}
+
+fn a_deletion_lasts_until_its_finalizer_is_removed(cluster: &Cluster) -> anyhow::Result<()> {
+    cluster.apply("{apiVersion: v1, kind: ConfigMap, metadata: {name: held, finalizers: [example.test/drain]}}")?;
+    cluster.kubectl("delete configmap/held --wait=false")?.ok()?;
+    wait_for_text(cluster, "configmap/held", "still waiting: configmaps/held had example.test/drain")?;
+    cluster.kubectl(r#"patch configmap/held -p {"metadata":{"finalizers":null}}"#)?.ok()?;
+    wait_for_text(cluster, "configmap/held", "  configmaps/held had example.test/drain").map(drop)
 }
 
 fn access_follows_rbac(cluster: &Cluster, id: &str) -> anyhow::Result<()> {

@@ -1,8 +1,8 @@
 //! A single `kubectl apply` produces a single trace.
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use trireme_testkit::{Cluster, Collector, poll};
-use trireme_tests::trace::require_complete_trace;
+use trireme_tests::trace::{check_no_orphans, check_spans, find_apply_trace, require_complete_trace};
 
 use crate::support::{LONG_TIMEOUT, WEB, http_get, wait_for_ready_pods, without_add_ons};
 
@@ -18,9 +18,33 @@ const HOPS: [(&str, &str); 6] = [
 
 #[test]
 fn an_apply_is_one_trace() -> anyhow::Result<()> {
-    let trace = require_complete_trace(&trace_apply(&[])?.spans())?;
+    let trace = require_complete_trace(&trace_apply(&[("TRIREME_TRACE_DETAIL", "full")])?.spans())?;
     assert!(trace.len() > 50, "only {} spans", trace.len());
-    Ok(())
+    check_spans(&trace, &[("store", "mvcc.apply", 8), ("controllers", "POST pods", 2)])
+}
+
+#[test]
+fn a_slow_write_of_a_controller_keeps_its_spans_on_every_member() -> anyhow::Result<()> {
+    let collector = Collector::start()?;
+    let flags = format!("--otlp {} --nodes 0 --store-members 3 --set apiserver.enable-faults=true", collector.url());
+    let cluster = Cluster::up(without_add_ons(&flags))?;
+    cluster.apply(
+        "{apiVersion: testing.trireme.dev/v1, kind: Fault, metadata: {name: slow}, spec: {action: Delay, delay: 1s,
+          user: 'system:serviceaccount:kube-system:deployment-controller', resources: [replicasets.apps]}}",
+    )?;
+    cluster.apply(WEB)?;
+    poll::until("the details of the slow write", LONG_TIMEOUT, || {
+        let trace = find_apply_trace(&collector.spans())?;
+        let mut level = Vec::from_iter(trace.iter().filter(|span| span.name.ends_with("/replicasets")));
+        for (name, count) in
+            [("store.txn", 1), ("kv.Txn", 1), ("raft.propose", 1), ("mvcc.apply", 3), ("bus.publish", 1)]
+        {
+            let children = trace.iter().filter(|span| level.iter().any(|parent| parent.id == span.parent));
+            level = children.filter(|span| span.name == name).collect();
+            ensure!(level.len() >= count, "{} spans {name}", level.len());
+        }
+        check_no_orphans(&trace)
+    })
 }
 
 /// With one hop's propagation disabled the same check must fail, which proves that it covers that hop.

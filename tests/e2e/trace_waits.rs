@@ -99,6 +99,7 @@ const CASES: [Case; 18] = [
     Case {
         namespace: "old-pod",
         reason: "termination",
+        message: "the preStop hook of c took 12",
         kind: "StatefulSet",
         container: "lifecycle: {preStop: {sleep: {seconds: 12}}},",
         update: "set env statefulset/web VERSION=2",

@@ -1,10 +1,12 @@
 //! `trireme status`: prints whether a cluster is healthy.
 
-use std::process::ExitCode;
+use std::{path::PathBuf, process::ExitCode};
 
+use anyhow::Context as _;
+use trireme_inspect::access::{Api, ConnectionFlags};
 use trireme_machine::state::{STATE_DIR, StateDir};
 
-use super::report::{ClusterStatus, inspect, render};
+use super::report::{ClusterStatus, Report, inspect, remote, render};
 use crate::ui::{state_dir::StateDirArg, terminal};
 
 /// The command line.
@@ -14,6 +16,12 @@ pub(crate) struct Options {
     /// State directory of the cluster.
     #[arg(long, value_name = "DIR", default_value = STATE_DIR, value_hint = clap::ValueHint::DirPath)]
     state_dir: StateDirArg,
+    /// Use only this kubeconfig. That of kubectl is used by default if this machine has no cluster.
+    #[arg(long, value_name = "FILE", conflicts_with = "state_dir")]
+    kubeconfig: Option<PathBuf>,
+    /// Use only this context of the kubeconfig.
+    #[arg(long, value_name = "NAME", conflicts_with = "state_dir")]
+    context: Option<String>,
     /// Output format.
     #[arg(short, long, value_enum, default_value = "text")]
     output: Format,
@@ -27,8 +35,7 @@ enum Format {
 
 /// Prints the report. Takes no lock, so it also works while `up` is running.
 pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let state = StateDir::existing(&options.state_dir.find()?).map_or_else(|| options.state_dir.deleted(), Ok)?;
-    let report = trireme_machine::runtime()?.block_on(inspect(&state))?;
+    let report = trireme_machine::runtime()?.block_on(find(options))?;
     terminal::line(match options.output {
         Format::Text => terminal::sanitize(&render(&report)),
         Format::Json => serde_json::to_string_pretty(&report)?,
@@ -38,4 +45,28 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
         ClusterStatus::Degraded => 1,
         ClusterStatus::Stopped | ClusterStatus::NotFound => 3,
     }))
+}
+
+async fn find(options: &Options) -> anyhow::Result<Report> {
+    let mut access = ConnectionFlags::default();
+    access.kubeconfig.clone_from(&options.kubeconfig);
+    access.context.clone_from(&options.context);
+    let ask = async |api: Api| {
+        remote::inspect(&api).await.with_context(|| format!("no status of the cluster {}", api.cluster_name()))
+    };
+    if access.kubeconfig.is_some() || access.context.is_some() {
+        return ask(Api::open(&access).await.map_err(|outcome| anyhow::anyhow!("{outcome}"))?).await;
+    }
+    let state = StateDir::existing(&options.state_dir.find()?).map_or_else(|| options.state_dir.deleted(), Ok)?;
+    let local = inspect(&state).await?;
+    if local.status == ClusterStatus::NotFound
+        && options.state_dir.is_default()
+        && let Ok(api) = Api::open(&access).await
+    {
+        match ask(api).await {
+            Ok(report) => return Ok(report),
+            Err(error) => eprintln!("note: {}", terminal::sanitize(&format!("{error:#}"))),
+        }
+    }
+    Ok(local)
 }

@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 use trireme_proto::store::v1::BusMessage;
 use trireme_telemetry::attributes::REVISION;
-use trireme_telemetry::{Kind as SpanKind, Parent, SpanExt as _, TraceParent, span};
+use trireme_telemetry::{Kind as SpanKind, SpanExt as _, TraceParent, span};
 
 use crate::message::{Head, Kind, WireMessage};
 use crate::transport::Bus;
@@ -83,7 +83,8 @@ impl Bus {
         let span = parent.map(|parent| {
             span("bus.publish")
                 .kind(SpanKind::Producer)
-                .parent(Parent::Remote(parent))
+                .detail_of(parent)
+                .attribute(trireme_telemetry::attributes::MESSAGING_OPERATION, "send")
                 .attribute("messaging.system", "nats")
                 .attribute(REVISION, message.revision)
                 .start()

@@ -235,11 +235,13 @@ fn group_version(resource: &ApiResource) -> (String, String) {
     (resource.group.clone(), resource.version.clone())
 }
 
-/// A call within a span gets a client span. Heartbeats and calls outside any span are not traced.
+/// A call continues the current span. Its own span would only repeat the API server's, so it has one only in full detail.
+/// Heartbeats and calls outside any span are not traced.
 fn start_span(request: &Request) -> (tracing::Span, Option<TraceParent>) {
-    let parent = match trireme_telemetry::current() {
+    let parent = match context::continued().or_else(trireme_telemetry::current) {
         _ if context::is_untraced() => return (tracing::Span::none(), None),
-        Some(_) => Parent::Current,
+        Some(parent) if trireme_telemetry::detail::is_full() => Parent::Remote(parent),
+        parent @ Some(_) => return (tracing::Span::none(), Hop::Apiserver.propagate(parent)),
         None if context::is_span_skipped() && request.is_write() => Parent::Root,
         None => return (tracing::Span::none(), None),
     };

@@ -5,6 +5,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use trireme_telemetry::TraceParent;
 
 use crate::error::Error;
 pub use crate::fence::Fence;
@@ -40,6 +41,16 @@ struct Scope {
 
 tokio::task_local! {
     static SCOPE: Arc<Scope>;
+    static CONTINUED: Option<TraceParent>;
+}
+
+/// Runs `future` with its calls below a span that may have ended.
+pub(crate) fn continuing<F: Future>(span: Option<TraceParent>, future: F) -> impl Future<Output = F::Output> {
+    CONTINUED.scope(span, future)
+}
+
+pub(crate) fn continued() -> Option<TraceParent> {
+    CONTINUED.try_with(|span| *span).ok().flatten()
 }
 
 /// Runs `future` with its calls fenced, and returns its writes. No write is sent once the lease is lost. If it is

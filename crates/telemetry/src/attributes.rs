@@ -26,6 +26,20 @@ pub const CAUSE: &str = "cause";
 /// It is `rollout` on a reconciliation that reports a workload's rollout as complete.
 pub const READY: &str = "trireme.ready";
 
+/// On the root span of a user's command: `write` if it tried to change anything, and else `read`.
+pub const COMMAND: &str = "command";
+/// The objects that a command wrote, or else those that it read.
+pub const COMMAND_OBJECTS: &str = "command.objects";
+/// On a request of a user's command: the command, as in `kubectl apply`.
+pub const PART_OF: &str = "trireme.part_of";
+/// On a deletion: the finalizers that the object still has.
+pub const FINALIZERS: &str = "trireme.finalizers";
+/// On a write of a custom resource: its condition Ready or Available, as `True`, `False` or `Unknown`.
+pub const CONDITION: &str = "trireme.condition";
+/// On a reconciliation: how many milliseconds its key was queued, if that was long.
+pub const QUEUED: &str = "trireme.queued_ms";
+/// What a span does with a message: `send`, `receive` or `process`.
+pub const MESSAGING_OPERATION: &str = "messaging.operation.type";
 /// Why an object waits, as in `scheduling`.
 pub const WAIT_REASON: &str = "trireme.wait.reason";
 /// The details of a wait, such as the error that blocks the object.
@@ -73,12 +87,17 @@ pub const RECORDED: [&str; 11] =
 /// object.
 pub const STORED: &[&str] = &[
     CAUSE,
+    COMMAND,
+    CONDITION,
     CONTAINER,
+    FINALIZERS,
     HTTP_STATUS,
     IMAGE,
     NAMESPACE,
     NODE,
     OBJECT,
+    PART_OF,
+    QUEUED,
     READY,
     RESOURCE,
     REVISION,

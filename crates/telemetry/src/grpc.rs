@@ -9,7 +9,7 @@ use tracing::Instrument as _;
 
 use crate::attributes::{ERROR_TYPE, RPC_METHOD, RPC_SERVICE, RPC_STATUS, RPC_SYSTEM};
 use crate::http::{extract, set_traceparent};
-use crate::{Hop, Kind, Parent, SpanExt as _, current, span};
+use crate::{Hop, Kind, SpanExt as _, TraceParent, current, span};
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -84,7 +84,7 @@ where
         let Some(parent) = self.layer.hop.propagate(extract(request.headers())) else {
             return Box::pin(self.inner.call(request));
         };
-        let span = rpc_span(request.uri().path(), Kind::Server, Parent::Remote(parent));
+        let span = rpc_span(request.uri().path(), Kind::Server, parent);
         let result = self.inner.call(request).instrument(span.clone());
         Box::pin(async move {
             let result = result.await;
@@ -130,7 +130,7 @@ where
             }
             return Box::pin(self.inner.call(request));
         }
-        let span = rpc_span(request.uri().path(), Kind::Client, Parent::Current);
+        let span = rpc_span(request.uri().path(), Kind::Client, caller);
         if let Some(parent) = self.layer.hop.propagate(span.trace_parent()) {
             set_traceparent(request.headers_mut(), parent);
         }
@@ -145,11 +145,11 @@ where
 
 // === spans ===
 
-fn rpc_span(path: &str, kind: Kind, parent: Parent) -> tracing::Span {
+fn rpc_span(path: &str, kind: Kind, parent: TraceParent) -> tracing::Span {
     let (service, method) = split_path(path);
     span(span_name(service, method))
         .kind(kind)
-        .parent(parent)
+        .detail_of(parent)
         .attribute(RPC_SYSTEM, "grpc")
         .attribute(RPC_SERVICE, service.to_owned())
         .attribute(RPC_METHOD, method.to_owned())

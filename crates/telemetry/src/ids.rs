@@ -1,4 +1,4 @@
-//! Random span and trace IDs. A root span can be given its trace ID.
+//! Random span and trace IDs. The caller can choose those of one span.
 
 use std::cell::Cell;
 
@@ -8,9 +8,10 @@ use opentelemetry_sdk::trace::IdGenerator;
 thread_local! {
     /// The trace id of the root span that this thread is building, if it was given one.
     static NEXT_TRACE_ID: Cell<Option<TraceId>> = const { Cell::new(None) };
+    static NEXT_SPAN_ID: Cell<Option<SpanId>> = const { Cell::new(None) };
 }
 
-/// Generates random IDs, unless [`with_trace_id`] overrides the trace ID.
+/// Generates random IDs, unless [`with_trace_id`] or [`with_span_id`] overrides one.
 #[derive(Debug, Default)]
 pub(crate) struct IdSource;
 
@@ -20,7 +21,7 @@ impl IdGenerator for IdSource {
     }
 
     fn new_span_id(&self) -> SpanId {
-        SpanId::from(rand::random::<u64>().max(1))
+        NEXT_SPAN_ID.take().unwrap_or_else(|| crate::detail::unmarked(rand::random()))
     }
 }
 
@@ -29,5 +30,13 @@ pub(crate) fn with_trace_id<T>(trace_id: TraceId, build: impl FnOnce() -> T) -> 
     NEXT_TRACE_ID.set((trace_id != TraceId::INVALID).then_some(trace_id));
     let result = build();
     NEXT_TRACE_ID.set(None);
+    result
+}
+
+/// Runs `build`, which builds one span on this thread; that span gets `span_id`, if there is one.
+pub(crate) fn with_span_id<T>(span_id: Option<SpanId>, build: impl FnOnce() -> T) -> T {
+    NEXT_SPAN_ID.set(span_id);
+    let result = build();
+    NEXT_SPAN_ID.set(None);
     result
 }

@@ -15,7 +15,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _};
 
 use crate::ids::IdSource;
-use crate::processor::Processor;
+use crate::processor::{self, Processor};
 use crate::spans::Recent;
 use crate::{environment, export, logs, prometheus, sampling, step};
 
@@ -136,7 +136,7 @@ impl Drop for Guard {
 pub fn init(mut settings: Settings) -> Result<Guard, Error> {
     let warnings = environment::apply(&mut settings);
     prometheus::install();
-    let provider = provider(&settings)?;
+    let (provider, processor) = provider(&settings)?;
     opentelemetry::global::set_text_map_propagator(TraceContextPropagator::new());
 
     let tracer = provider.tracer("trireme");
@@ -167,6 +167,8 @@ pub fn init(mut settings: Settings) -> Result<Guard, Error> {
         let _ = provider.shutdown();
         return Err(Error::AlreadySet);
     }
+    processor::GLOBAL.get_or_init(|| processor);
+    sampling::SAMPLER.get_or_init(|| sampling::sampler(settings.sampling));
     step::TRACER.get_or_init(|| tracer);
     for warning in warnings {
         tracing::warn!("{warning}");
@@ -175,7 +177,7 @@ pub fn init(mut settings: Settings) -> Result<Guard, Error> {
     Ok(Guard { provider: Some(provider) })
 }
 
-fn provider(settings: &Settings) -> Result<SdkTracerProvider, Error> {
+fn provider(settings: &Settings) -> Result<(SdkTracerProvider, Processor), Error> {
     let resource = Resource::builder_empty()
         .with_attributes([
             KeyValue::new("service.namespace", "trireme"),
@@ -183,17 +185,28 @@ fn provider(settings: &Settings) -> Result<SdkTracerProvider, Error> {
             KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
             KeyValue::new("process.pid", i64::from(std::process::id())),
         ])
+        .with_attributes(clock_identity())
         .with_detector(Box::new(EnvResourceDetector::new()))
         .with_service_name(settings.service.clone())
         .build();
     let endpoint = settings.otlp_endpoint.as_deref().filter(|endpoint| !endpoint.is_empty());
-    let collector = endpoint.map(export::processor).transpose()?;
-    Ok(SdkTracerProvider::builder()
+    let collector = endpoint.map(|endpoint| export::processor(endpoint, &resource).map(Into::into)).transpose()?;
+    let processor = Processor { recent: Recent::global().clone(), collector };
+    let provider = SdkTracerProvider::builder()
         .with_id_generator(IdSource)
         .with_sampler(sampling::sampler(settings.sampling))
         .with_resource(resource)
-        .with_span_processor(Processor { recent: Recent::global().clone(), collector })
-        .build())
+        .with_span_processor(processor.clone())
+        .build();
+    Ok((provider, processor))
+}
+
+/// A reaction starts after the write that caused it has ended. Jaeger warns of clock skew for every such span, unless it
+/// shares a host with its parent. Its two APIs compare different attributes for that. Containers share the kernel's clock
+/// and its boot ID.
+fn clock_identity() -> Vec<KeyValue> {
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
+    boot.iter().flat_map(|id| ["host.id", "ip"].map(|key| KeyValue::new(key, format!("boot-{id:.8}")))).collect()
 }
 
 /// Logs Trireme's crates at the requested level and libraries at `warn`. The exporter and the Raft library are

@@ -4,7 +4,9 @@
 //!   IDs, and collects Prometheus metrics. Without a collector, spans still get IDs and propagate.
 //! - [`TraceParent`] is W3C's `traceparent`, and [`Cause`] is the trace context stored with a revision.
 //! - [`start`] and [`span`] open a span under an explicit parent: the current span, a remote one, none, or the root of
-//!   a given trace, which is how all requests of one `kubectl` command share a trace.
+//!   a given trace.
+//! - [`command`] gives all requests of one `kubectl` command a common root.
+//! - [`detail`] holds back the inner spans of routine writes.
 //! - A [`Step`] gets a span only if it is slow.
 //! - A [`wait::Wait`] records why, and for how long, a component cannot proceed with an object.
 //! - [`attributes`] has the attribute names.
@@ -20,7 +22,9 @@
 
 pub mod attributes;
 mod cause;
+pub mod command;
 mod compat;
+pub mod detail;
 mod environment;
 mod export;
 pub mod grpc;

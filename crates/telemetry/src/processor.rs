@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use opentelemetry::Context;
@@ -12,8 +13,8 @@ use opentelemetry_sdk::trace::{BatchSpanProcessor, Span, SpanData, SpanProcessor
 use parking_lot::Mutex;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
-use crate::outbox;
 use crate::spans::Recent;
+use crate::{detail, outbox};
 
 /// The open spans that were passed to [`discard_if_idle`], and have no child yet.
 static IDLE: Mutex<BTreeSet<[u8; 8]>> = Mutex::new(BTreeSet::new());
@@ -34,10 +35,29 @@ pub(crate) fn clear_idle(id: SpanId) -> bool {
     IS_DISCARDING.load(Ordering::Relaxed) && IDLE.lock().remove(&id.to_bytes())
 }
 
-#[derive(Debug)]
+/// The processor of this process, for the spans that are exported later than they end.
+pub(crate) static GLOBAL: OnceLock<Processor> = OnceLock::new();
+
+pub(crate) fn export(span: SpanData) {
+    if let Some(processor) = GLOBAL.get() {
+        processor.export(span);
+    }
+}
+
+#[derive(Clone, Debug)]
 pub(crate) struct Processor {
     pub(crate) recent: Recent,
-    pub(crate) collector: Option<BatchSpanProcessor>,
+    pub(crate) collector: Option<Arc<BatchSpanProcessor>>,
+}
+
+impl Processor {
+    fn export(&self, span: SpanData) {
+        outbox::push(&span);
+        if let Some(collector) = &self.collector {
+            collector.on_end(span.clone());
+        }
+        self.recent.on_end(span);
+    }
 }
 
 impl SpanProcessor for Processor {
@@ -45,30 +65,29 @@ impl SpanProcessor for Processor {
         clear_idle(parent.span().span_context().span_id());
     }
 
-    fn on_end(&self, span: SpanData) {
+    fn on_end(&self, mut span: SpanData) {
         if clear_idle(span.span_context.span_id()) && !matches!(span.status, Status::Error { .. }) {
             return;
         }
-        outbox::push(&span);
-        if let Some(collector) = &self.collector {
-            collector.on_end(span.clone());
+        // Jaeger reports an empty span as one of negative duration.
+        span.end_time = span.end_time.max(span.start_time + Duration::from_micros(1));
+        if let Some(span) = detail::filter(span) {
+            self.export(span);
         }
-        self.recent.on_end(span);
     }
 
     fn force_flush(&self) -> OTelSdkResult {
-        self.collector.as_ref().map_or(Ok(()), BatchSpanProcessor::force_flush)
+        self.collector.as_deref().map_or(Ok(()), BatchSpanProcessor::force_flush)
     }
 
     fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
-        self.collector.as_ref().map_or(Ok(()), |collector| collector.shutdown_with_timeout(timeout))
+        let Some(collector) = &self.collector else { return Ok(()) };
+        crate::export::stop_retrying();
+        collector.shutdown_with_timeout(timeout)
     }
 
     fn set_resource(&mut self, resource: &Resource) {
         outbox::set_resource(resource);
-        if let Some(collector) = &mut self.collector {
-            collector.set_resource(resource);
-        }
     }
 }
 

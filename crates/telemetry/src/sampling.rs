@@ -1,6 +1,18 @@
 //! The sampling decision: by trace id for a root, the parent's for a child.
 
-use opentelemetry_sdk::trace::Sampler;
+use std::sync::OnceLock;
+
+use opentelemetry::trace::{SpanKind, TraceId};
+use opentelemetry_sdk::trace::{Sampler, SamplingDecision, ShouldSample as _};
+
+/// The sampler of this process.
+pub(crate) static SAMPLER: OnceLock<Sampler> = OnceLock::new();
+
+/// Whether this process would record a root with this trace ID.
+pub(crate) fn samples(trace: TraceId) -> bool {
+    let decide = |sampler: &Sampler| sampler.should_sample(None, trace, "", &SpanKind::Internal, &[], &[]).decision;
+    SAMPLER.get().map(decide) == Some(SamplingDecision::RecordAndSample)
+}
 
 /// Samples `ratio` of all traces by their ID, so that all processes make the same decision for a trace.
 pub(crate) fn sampler(ratio: f64) -> Sampler {

@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use opentelemetry::trace::{Status, TraceContextExt, TraceId};
+use opentelemetry::trace::{SpanId, Status, TraceContextExt, TraceId};
 use opentelemetry::{Context, KeyValue, Value};
 use tracing_opentelemetry::{OpenTelemetrySpanExt, SetParentError};
 
 use crate::TraceParent;
-use crate::{ids, processor};
+use crate::{detail, ids, processor};
 
 /// A span's parent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,6 +71,7 @@ pub fn span(name: impl Into<Cow<'static, str>>) -> Builder {
         kind: Kind::Internal,
         links: Vec::new(),
         attributes: Vec::new(),
+        id: None,
     }
 }
 
@@ -83,6 +84,7 @@ pub struct Builder {
     kind: Kind,
     links: Vec<TraceParent>,
     attributes: Vec<KeyValue>,
+    id: Option<SpanId>,
 }
 
 impl Builder {
@@ -90,6 +92,11 @@ impl Builder {
     pub fn parent(mut self, parent: Parent) -> Self {
         self.parent = parent;
         self
+    }
+
+    /// Sets the parent. If that is part of a compact write, this span is one of its [`detail`]s.
+    pub fn detail_of(self, parent: TraceParent) -> Self {
+        Self { parent: Parent::Remote(parent), id: detail::child_id(parent), ..self }
     }
 
     /// Sets the span kind.
@@ -140,6 +147,9 @@ impl Builder {
             Parent::Current => {}
             Parent::Remote(parent) => {
                 let _ = span.set_parent(Context::new().with_remote_span_context(parent.to_context()));
+                if self.id.is_some() {
+                    ids::with_span_id(self.id, || span.context());
+                }
             }
             Parent::Root => {
                 let _ = span.set_parent(Context::new());

@@ -86,7 +86,8 @@ impl Recent {
 
     fn push(&self, span: SpanData) {
         let mut rings = self.rings.lock();
-        let is_root = span.parent_span_id == SpanId::INVALID;
+        let is_root = span.parent_span_id == SpanId::INVALID
+            || span.attributes.iter().any(|it| it.key.as_str() == crate::attributes::PART_OF);
         let ring = if is_root { &mut rings.roots } else { &mut rings.others };
         if ring.len() >= self.capacity {
             ring.pop_front();

@@ -7,7 +7,7 @@ use opentelemetry::Context;
 use opentelemetry::trace::{Span as _, TraceContextExt as _, Tracer as _};
 use opentelemetry_sdk::trace::SdkTracer;
 
-use crate::TraceParent;
+use crate::{TraceParent, detail, ids};
 
 pub(crate) static TRACER: OnceLock<SdkTracer> = OnceLock::new();
 
@@ -33,7 +33,8 @@ impl Step {
         if duration >= self.min_duration {
             let (end, parent) = (SystemTime::now(), Context::new().with_remote_span_context(self.parent.to_context()));
             let span = tracer.span_builder(self.name).with_start_time(end - duration);
-            span.start_with_context(tracer, &parent).end_with_timestamp(end);
+            ids::with_span_id(detail::child_id(self.parent), || span.start_with_context(tracer, &parent))
+                .end_with_timestamp(end);
         }
     }
 }

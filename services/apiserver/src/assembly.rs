@@ -87,6 +87,7 @@ pub(crate) fn install_components(
         aggregation,
         shutdown_requested,
     };
+    engine.commands.get_or_init(|| crate::pipeline::commands::Commands::start(engine.clone()));
     let maintained = engine.clone();
     tasks.supervise("checkpoints", move || maintained.clone().maintain_checkpoints());
     if engine.testing.fork.is_some() {

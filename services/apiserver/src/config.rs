@@ -248,6 +248,9 @@ pub struct Config {
     /// Maximum age of a write whose trace is continued; work caused by an older write starts a new trace.
     #[arg(long, default_value = "10m", value_parser = parse_duration)]
     pub(crate) trace_window: Duration,
+    /// With `full`, every write keeps its spans of the store and the bus, and not only a user's, a slow or a failed one.
+    #[arg(long, value_name = "DETAIL", default_value = "compact", value_parser = ["compact", "full"])]
+    pub(crate) trace_detail: String,
 
     /// The API for tests.
     #[command(flatten)]

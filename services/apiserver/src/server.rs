@@ -105,6 +105,7 @@ async fn serve(
         event_lease_reuse: Duration::from_secs(config.lease_reuse_duration_seconds),
         livez_grace: config.listeners.livez_grace_period,
         trace_window: config.trace_window,
+        has_full_traces: config.trace_detail == "full",
         min_watch_timeout: Duration::from_secs(config.min_request_timeout.max(1)),
         request_timeout: config.request_timeout,
         limits,

@@ -50,7 +50,7 @@ async fn respond(api: &Api, route: &str, query: &HashMap<String, String>) -> Res
             let trace = history::trace(api, id).await.map_err(upstream_error)?;
             let fetch = |other: String| async move { history::trace(api, &other).await.unwrap_or_default().spans };
             let breakdown = trace::explain(api, id, &trace.spans, None, fetch).await;
-            Ok(json!({"path": breakdown.path, "waits": breakdown.waits, "trace": trace}))
+            Ok(json!({"path": breakdown.path, "waits": breakdown.waits, "notes": breakdown.notes, "trace": trace}))
         }
         _ => Err(Status::unknown_resource()),
     }

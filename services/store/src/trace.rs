@@ -5,37 +5,39 @@
 use std::sync::Arc;
 
 use tracing::Span;
-use trireme_telemetry::{Hop, Kind, Parent, SpanExt as _, TraceParent};
+use trireme_telemetry::{Hop, Kind, SpanExt as _, TraceParent, detail};
 
 /// The span of a transaction that arrived on a stream, and so has none from the gRPC layer.
 pub(crate) fn txn_span(parent: &str) -> Span {
     let Some(parent) = Hop::Store.propagate(TraceParent::parse(parent)) else { return Span::none() };
-    trireme_telemetry::span("kv.Txn").parent(Parent::Remote(parent)).kind(Kind::Server).start()
+    trireme_telemetry::span("kv.Txn").detail_of(parent).kind(Kind::Server).start()
 }
 
 /// Returns a proposal's span and its traceparent. Both are empty if the caller's trace is not sampled.
 pub(crate) fn propose_span() -> (Span, Arc<str>) {
-    if !trireme_telemetry::current().is_some_and(|caller| caller.sampled()) {
+    let Some(caller) = trireme_telemetry::current().filter(TraceParent::sampled) else {
         return (Span::none(), Arc::default());
-    }
-    let span = trireme_telemetry::start("raft.propose", Parent::Current, &[]);
+    };
+    let span = trireme_telemetry::span("raft.propose").detail_of(caller).start();
     let traceparent = traceparent_of(&span);
     (span, traceparent)
 }
 
-/// The span for replicating entries to a member. The first traced proposal is its parent, and the others are links.
+/// The span for replicating entries to a member. The first proposal that is traced in detail is its parent, and the
+/// others are links.
 pub(crate) fn replicate_span<'a>(peer: &str, parents: impl Iterator<Item = &'a Arc<str>>) -> Span {
-    let mut parents = parents.filter_map(|p| TraceParent::parse(p));
-    let Some(first) = parents.next() else { return Span::none() };
-    let links: Vec<_> = parents.take(16).collect();
-    let span = trireme_telemetry::span("raft.replicate").parent(Parent::Remote(first)).kind(Kind::Client);
+    let (compact, detailed): (Vec<_>, Vec<_>) =
+        parents.filter_map(|p| TraceParent::parse(p)).partition(|p| detail::is_compact(p.span_id()));
+    let Some(first) = detailed.first().or(compact.first()).copied() else { return Span::none() };
+    let links = Vec::from_iter(detailed.into_iter().skip(1).take(16));
+    let span = trireme_telemetry::span("raft.replicate").detail_of(first).kind(Kind::Client);
     span.links(&links).attribute("peer", peer.to_owned()).start()
 }
 
 /// The span for applying one command.
 pub(crate) fn apply_span(parent: &str) -> Span {
     TraceParent::parse(parent)
-        .map_or_else(Span::none, |parent| trireme_telemetry::start("mvcc.apply", Parent::Remote(parent), &[]))
+        .map_or_else(Span::none, |parent| trireme_telemetry::span("mvcc.apply").detail_of(parent).start())
 }
 
 /// A span's traceparent; empty if it is not sampled.

@@ -1,6 +1,8 @@
 //! The processes, controller workers, nodes and endpoints of a cluster, and whether they are healthy.
 
 mod gauges;
+pub(super) mod remote;
+mod text;
 
 use std::{fs, os::unix::fs::MetadataExt as _, path::PathBuf};
 
@@ -29,14 +31,12 @@ use trireme_machine::{
     upkeep::Upkeep,
 };
 
-use crate::{
-    ui::terminal,
-    up::summary::browser_url,
-    version::{self, Version},
-};
+pub(super) use self::text::render;
+use crate::{ui::terminal, up::summary::browser_url, version::Version};
 
 /// The default name of the controller workers' group of shard leases.
 const WORKER_GROUP: &str = "trireme-controllers";
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub(super) enum ClusterStatus {
@@ -66,6 +66,11 @@ pub(super) struct Report {
     server: Option<String>,
     kubeconfig: Option<PathBuf>,
     processes: Vec<ProcessStatus>,
+    /// These two are only for a cluster without a state directory on this machine.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    services: Vec<remote::ServiceStatus>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    store_members: Vec<remote::StoreMember>,
     workers: Vec<WorkerLoad>,
     nodes: Vec<NodeStatus>,
     /// Only for a control plane of several machines.
@@ -216,7 +221,7 @@ async fn get(admin: &AdminClient, path: &str) -> anyhow::Result<Value> {
 }
 
 async fn worker_shares(admin: &AdminClient) -> anyhow::Result<Vec<WorkerLoad>> {
-    let mut list = get(admin, "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases").await?;
+    let mut list = get(admin, LEASES).await?;
     let items: Vec<_> = serde_json::from_value(list["items"].take())?;
     Ok(leases::worker_loads(WORKER_GROUP, &items))
 }
@@ -277,67 +282,4 @@ fn add_nodes(report: &mut Report, list: &Value) {
     if report.nodes.len() < kubelets {
         report.problems.push(format!("only {} of {kubelets} nodes are registered", report.nodes.len()));
     }
-}
-
-fn backup_lines(Summary { last, next, .. }: &Summary) -> [String; 2] {
-    let last = last.as_ref().map(|last| {
-        let encryption = if last.encrypted { "encrypted" } else { "not encrypted" };
-        format!("{:.0}, {} ({}, {encryption})", last.time, last.location, indicatif::HumanBytes(last.bytes))
-    });
-    let next = next.map(|time| format!("{time:.0}"));
-    [("Last backup:      ", last), ("Next backup:      ", next)]
-        .map(|(label, text)| format!("{label}{}", text.as_deref().unwrap_or("none")))
-}
-
-pub(super) fn render(report: &Report) -> String {
-    let directory = report.state_dir.display();
-    if report.status == ClusterStatus::NotFound {
-        return format!("No cluster in {directory}. Create one with `trireme up`, or pass --state-dir.");
-    }
-    let mut lines = vec![
-        format!("Status:           {:?}", report.status),
-        format!("Version:          {}", version::TEXT),
-        format!("State directory:  {directory}"),
-    ];
-    lines.extend(report.server.iter().map(|server| format!("API server:       {server}")));
-    lines.extend(report.kubeconfig.iter().map(|file| format!("Kubeconfig:       {}", file.display())));
-    lines.extend(report.control_plane.iter().map(|plane| format!("Tolerates:        {}", plane.tolerates.describe())));
-    lines.extend(report.backup.iter().flat_map(backup_lines));
-    let mut section = |heading: String, rows: Vec<String>| {
-        if !rows.is_empty() {
-            lines.push(format!("\n{heading}\n{}", rows.join("\n")));
-        }
-    };
-    let row = |name: &str, status: Health| format!("{name:<16} {:<9}", format!("{status:?}"));
-    let machines = report.control_plane.iter().flat_map(|plane| &plane.machines).map(|machine| {
-        let status = if machine.ready { Health::Ready } else { Health::NotReady };
-        let zone = machine.zone.as_deref().unwrap_or("-");
-        let lag = machine.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string());
-        let store = format!("{:?}", machine.store);
-        format!("{} {:<16} {zone:<12} {store:<12} {lag}", row(&machine.name, status), machine.address)
-    });
-    let heading =
-        format!("{:<16} {:<9} {:<16} {:<12} {:<12} LAG", "CONTROL PLANE", "STATUS", "ADDRESS", "ZONE", "STORE");
-    section(heading, machines.collect());
-    let processes = report.processes.iter().map(|process| {
-        let pid = process.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
-        let endpoint = process.url.as_deref().or(process.endpoint.as_deref()).unwrap_or("-");
-        format!("{} {pid:<8} {:<9} {endpoint}", row(&process.name, process.status), process.restarts)
-    });
-    section(format!("{:<16} {:<9} {:<8} {:<9} ENDPOINT", "PROCESS", "STATUS", "PID", "RESTARTS"), processes.collect());
-    let width = report.workers.iter().map(|worker| worker.identity.len()).max().unwrap_or_default();
-    let total = report.workers.iter().map(|worker| worker.keys).sum::<u64>();
-    let workers = report.workers.iter().map(|WorkerLoad { identity, shards, parts, keys, .. }| {
-        let share =
-            (keys * 100 + total / 2).checked_div(total).map_or_else(|| "-".to_owned(), |share| format!("{share}%"));
-        format!("{identity:<width$} {shards:<7} {parts:<6} {keys:<8} {share}")
-    });
-    section(format!("{:<width$} {:<7} {:<6} {:<8} SHARE", "WORKER", "SHARDS", "PARTS", "OBJECTS"), workers.collect());
-    let nodes = report.nodes.iter();
-    let nodes =
-        nodes.map(|node| format!("{} {}", row(&node.name, node.status), node.address.as_deref().unwrap_or("-")));
-    section(format!("{:<16} {:<9} ADDRESS", "NODE", "STATUS"), nodes.collect());
-    section("Problems:".to_owned(), report.problems.iter().map(|problem| format!("  {problem}")).collect());
-    section("Warnings:".to_owned(), report.warnings.iter().map(|warning| format!("  {warning}")).collect());
-    lines.join("\n")
 }

@@ -58,19 +58,19 @@ async fn show(options: &Options) -> anyhow::Result<()> {
     let id = found.as_ref().map_or_else(|| options.object[0].to_lowercase(), |found| found.trace_id.clone());
     let target = found.as_ref().zip(object).map(|(found, (_, name))| (found.resource.as_str(), name));
     let diagnosis = found.as_ref().map(|found| &found.diagnosis);
-    let (spans, warning) = fetch_spans(options, &api, &id, jaeger.as_ref()).await?;
+    let Fetched { spans, warning, url } = fetch_spans(options, &api, &id, jaeger.as_ref()).await?;
     let fetch_other = |other: String| {
         let api = &api;
         let jaeger = jaeger.as_ref();
-        async move { fetch_spans(options, api, &other, jaeger).await.map(|(spans, _)| spans).unwrap_or_default() }
+        async move { fetch_spans(options, api, &other, jaeger).await.map(|it| it.spans).unwrap_or_default() }
     };
     let breakdown = trace::explain(&api, &id, &spans, target, fetch_other).await;
     match options.output {
         Output::Json | Output::Yaml => {
-            let Breakdown { path, total, ongoing, components, waits, .. } = breakdown;
+            let Breakdown { path, total, ongoing, components, waits, notes, .. } = breakdown;
             let report = json!({
                 "trace": id, "total": total, "ongoing": ongoing, "components": components, "waits": waits,
-                "path": path, "spans": spans, "gap": warning, "now": diagnosis,
+                "path": path, "spans": spans, "gap": warning, "now": diagnosis, "notes": notes, "traceUrl": url,
             });
             options.output.print(&report)
         }
@@ -79,7 +79,8 @@ async fn show(options: &Options) -> anyhow::Result<()> {
             let chart = trace::draw_breakdown(&spans, &breakdown, width, options.all);
             let warning = warning.map(|warning| format!("\n{warning}")).unwrap_or_default();
             let status = diagnosis.map(status_line).unwrap_or_default();
-            terminal::line(terminal::sanitize(format!("trace {id}{warning}\n\n{chart}\n{status}").trim_end()))
+            let link = url.map(|url| format!("jaeger: {url}\n")).unwrap_or_default();
+            terminal::line(terminal::sanitize(format!("trace {id}{warning}\n\n{chart}\n{link}{status}").trim_end()))
         }
     }
 }
@@ -113,20 +114,27 @@ async fn find(api: &Api, kind: &str, name: &str, jaeger: Option<&Jaeger>) -> any
     Ok(Found { trace_id: id, resource: resource.name(), diagnosis })
 }
 
-/// Returns the spans by start time, and why some may be missing.
-async fn fetch_spans(
-    options: &Options,
-    api: &Api,
-    id: &str,
-    jaeger: Option<&Jaeger>,
-) -> anyhow::Result<(Vec<Span>, Option<String>)> {
+struct Fetched {
+    /// By their start.
+    spans: Vec<Span>,
+    /// Why some may be missing.
+    warning: Option<String>,
+    /// The trace's page in Jaeger.
+    url: Option<String>,
+}
+
+async fn fetch_spans(options: &Options, api: &Api, id: &str, jaeger: Option<&Jaeger>) -> anyhow::Result<Fetched> {
     let mut spans = match jaeger {
         Some(jaeger) => jaeger.trace(id).await?,
         None => Vec::new(),
     };
+    // The recorder knows the address that a browser needs, which in a container is not this command's.
+    let recorded = history::trace(api, id).await;
+    let url = recorded.as_ref().ok().map(|trace| trace.trace_url.clone()).filter(|url| !url.is_empty());
+    let url = url.or(jaeger.filter(|_| !spans.is_empty()).map(|jaeger| jaeger.page(id)));
     let mut warning = None;
     if spans.is_empty() {
-        (spans, warning) = match history::trace(api, id).await {
+        (spans, warning) = match recorded {
             Ok(trace) if trace.more => (trace.spans, Some("the trace is too large; its end is not shown".to_owned())),
             Ok(trace) => {
                 let hidden = format!("{} spans are about objects that you may not list", trace.hidden);
@@ -139,12 +147,13 @@ async fn fetch_spans(
         bail!("trace {id} was not found: it was not sampled, it has expired, or you may not list its objects");
     }
     trace::sort_spans(&mut spans);
-    Ok((spans, warning))
+    Ok(Fetched { spans, warning, url })
 }
 
 fn status_line(diagnosis: &Diagnosis) -> String {
     match diagnosis.component {
         trireme_diagnosis::Component::None => format!("status: {}", diagnosis.sentence),
+        _ if diagnosis.reason == "NotFound" => format!("status: {}", diagnosis.sentence),
         component => format!("status: blocked by {component} ({}): {}", diagnosis.reason, diagnosis.sentence),
     }
 }

@@ -245,8 +245,9 @@ impl Dispatcher {
             && let Some((work, added)) = self.backlog.queue.pop()
         {
             if let Some(term) = self.backlog.terms.get(&work.key).cloned() {
-                self.metrics.queue_duration.record(self.executor.clock.monotonic() - added);
-                self.start_task(work, term);
+                let queued = self.executor.clock.monotonic() - added;
+                self.metrics.queue_duration.record(queued);
+                self.start_task(work, term, queued);
             } else {
                 // It was requeued by a reconciliation that outlived its term.
                 self.backlog.queue.forget(&work.key);
@@ -263,10 +264,15 @@ impl Dispatcher {
         self.stall.set_waiting(awaits_informers || self.backlog.queue.ready_count() > 0);
     }
 
-    fn start_task(&mut self, work: Work<ObjectKey>, term: Term) {
+    fn start_task(&mut self, work: Work<ObjectKey>, term: Term, queued: Duration) {
         let Work { key, wakes: triggers } = work.clone();
-        let job =
-            Job { work, handled_intents: self.reactions.get(&key), term, progress: self.backlog.progress_tx.clone() };
+        let job = Job {
+            work,
+            handled_intents: self.reactions.get(&key),
+            term,
+            queued,
+            progress: self.backlog.progress_tx.clone(),
+        };
         let run = self.stopped.clone().run_until_cancelled_owned(self.executor.clone().run(job));
         let task = self.runtime.spawn(run.map(drop).boxed());
         self.backlog.in_flight.insert(key, InFlight { task, started: Instant::now(), reconciling: Some(triggers) });

@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::Instrument as _;
-use trireme_telemetry::attributes::NAMESPACE;
+use trireme_telemetry::attributes::{MESSAGING_OPERATION, NAMESPACE, QUEUED};
 use trireme_telemetry::{Kind, SpanExt as _};
 
 use super::reconciler::{Action, ReconcileError, Reconciler};
@@ -21,6 +21,9 @@ use crate::key::ObjectKey;
 use crate::leases::{LeaseGuard, ShardLease};
 use crate::queue::Work;
 use crate::trigger::{self, HandledIntents};
+
+/// A shorter time in the queue is not recorded.
+const SLOW_QUEUE: Duration = Duration::from_millis(100);
 
 /// The immutable part of a controller, which its tasks share.
 pub(super) struct Executor {
@@ -39,6 +42,7 @@ pub(super) struct Job {
     pub(super) work: Work<ObjectKey>,
     pub(super) handled_intents: HandledIntents,
     pub(super) term: Term,
+    pub(super) queued: Duration,
     pub(super) progress: mpsc::UnboundedSender<Progress>,
 }
 
@@ -94,6 +98,10 @@ impl Executor {
         let work = &job.work;
         let quiet = self.skip_span_without_cause && work.wakes.causes().is_empty();
         let span = if quiet { tracing::Span::none() } else { self.span(work, &job.handled_intents) };
+        if job.queued >= SLOW_QUEUE {
+            span.attribute(QUEUED, job.queued.as_millis().to_string());
+        }
+        self.lease.iter().for_each(ShardLease::count_reconciliation);
         let started = Instant::now();
         let call = AssertUnwindSafe(self.reconciler.reconcile(&work.key)).catch_unwind().instrument(span.clone());
         let fence = guard.as_ref().map(|guard| guard.fence(self.name, &work.key.to_string()));
@@ -106,7 +114,10 @@ impl Executor {
         match result {
             Ok(action) => (Outcome::Succeeded(action), writes),
             Err(error) => {
-                span.fail(error.to_string());
+                match &error {
+                    ReconcileError::Call(error) if error.is_conflict() => span.attribute("retry", error.to_string()),
+                    error => span.fail(error.to_string()),
+                }
                 self.on_error(work, &error).await;
                 (Outcome::Failed, writes)
             }
@@ -121,6 +132,7 @@ impl Executor {
             .kind(Kind::Consumer)
             .parent(parent)
             .links(&links)
+            .attribute(MESSAGING_OPERATION, "process")
             .attribute("trireme.controller", self.name)
             .attribute("trireme.key", work.key.to_string())
             .attribute(NAMESPACE, work.key.namespace.to_string())

@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::ObjectReference;
 use tokio::time::Instant;
 use trireme_service::backoff::Backoff;
-use trireme_telemetry::{Parent, TraceParent};
+use trireme_telemetry::TraceParent;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -64,14 +64,6 @@ pub(super) fn namespace_of(object: &ObjectReference) -> String {
 pub(super) fn trace_annotations(client: &Client, span: Option<TraceParent>) -> BTreeMap<String, String> {
     let span = span.filter(|_| client.config().event_trace_ids);
     span.map(|span| (TRACE_ID_ANNOTATION.to_owned(), span.trace_id().to_string())).into_iter().collect()
-}
-
-/// A span in the trace of the recording operation, if it has one.
-pub(super) fn event_span(parent: Option<TraceParent>) -> tracing::Span {
-    match parent {
-        Some(parent) => trireme_telemetry::start("record event", Parent::Remote(parent), &[]),
-        None => tracing::Span::none(),
-    }
 }
 
 pub(super) fn count_dropped() {

@@ -18,7 +18,6 @@ use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde_json::json;
 use tokio::sync::mpsc;
-use tracing::Instrument as _;
 use trireme_service::actor;
 use trireme_telemetry::TraceParent;
 
@@ -31,7 +30,7 @@ use crate::tasks::Tasks;
 pub use common::{EventType, reference};
 pub use series::SeriesRecorder;
 
-use common::{Retries, count_dropped, event_span, log_rejection, namespace_of, trace_annotations};
+use common::{Retries, count_dropped, log_rejection, namespace_of, trace_annotations};
 use correlate::{Correlation, Correlator};
 use queue::Queue;
 
@@ -120,13 +119,16 @@ impl Handler<Dequeued> for Writer {
         let Some(message) = message else { return context.stop() };
         let key = correlate::key(&message.object, message.kind.as_str(), &message.reason);
         let Some(correlation) = self.correlator.correlate(&key, &message.text, message.time) else { return };
-        let (sink, span) = (self.sink.clone(), event_span(message.span));
+        let sink = self.sink.clone();
+        let span = message.span;
         let write = async move { (sink.write(&message, &correlation).await, correlation) };
-        context.wait(write.instrument(span).into_actor(self).map(move |(name, correlation), writer, _| {
-            if let Some(name) = name {
-                writer.correlator.record_written(&key, &correlation, name);
-            }
-        }));
+        context.wait(crate::context::continuing(span, write).into_actor(self).map(
+            move |(name, correlation), writer, _| {
+                if let Some(name) = name {
+                    writer.correlator.record_written(&key, &correlation, name);
+                }
+            },
+        ));
     }
 }
 

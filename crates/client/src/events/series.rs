@@ -16,13 +16,10 @@ use k8s_openapi::api::events::v1::{Event, EventSeries};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use serde_json::json;
 use tokio::sync::mpsc;
-use tracing::Instrument as _;
 use trireme_service::actor;
 use trireme_telemetry::TraceParent;
 
-use super::common::{
-    EventType, Retries, count_dropped, event_span, log_rejection, namespace_of, reference, trace_annotations,
-};
+use super::common::{EventType, Retries, count_dropped, log_rejection, namespace_of, reference, trace_annotations};
 use super::name;
 use super::queue::{self, Queue};
 use crate::client::Client;
@@ -225,7 +222,7 @@ impl Writer {
     }
 
     fn start_write(&mut self, event: Event, parent: Option<TraceParent>) {
-        self.writes.push(Box::pin(write(self.client.clone(), event).instrument(event_span(parent))));
+        self.writes.push(Box::pin(crate::context::continuing(parent, write(self.client.clone(), event))));
     }
 }
 

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::encoding::{LeaseCodec, NAMESPACE, name, worker_lease_name};
 use super::id::LeaseId;
+use super::rate::Rate;
 use super::record::{GroupSnapshot, KeyCounts, RecordStore, RecordUpdate};
 use super::settings::Settings;
 use super::watched::WatchedLeases;
@@ -24,6 +25,7 @@ pub(super) struct ApiRecords {
     api: Api<Lease>,
     encoding: LeaseCodec,
     clock: Clock,
+    rate: Arc<Rate>,
     /// `None` if the next read must list. That is so after every write but a successful renewal, since the outcome or
     /// the revision of a write may be unknown.
     watched: Mutex<Option<WatchedLeases>>,
@@ -32,11 +34,12 @@ pub(super) struct ApiRecords {
 }
 
 impl ApiRecords {
-    pub(super) fn new(client: &Client, settings: &Settings) -> Self {
+    pub(super) fn new(client: &Client, settings: &Settings, rate: Arc<Rate>) -> Self {
         Self {
             api: client.namespaced(NAMESPACE),
             encoding: LeaseCodec::new(settings),
             clock: settings.clock.clone(),
+            rate,
             watched: Mutex::default(),
             max_silence: settings.duration / 4,
         }
@@ -126,7 +129,9 @@ impl RecordStore for ApiRecords {
 
     async fn renew(&self, worker: &Arc<str>, revision: i64, keys: &Arc<KeyCounts>) -> Result<i64, Error> {
         let watched = self.watched.lock().take();
-        let written = self.write(&self.encoding.heartbeat(worker, revision, keys, self.clock.now())).await?;
+        let mut lease = self.encoding.heartbeat(worker, revision, keys, self.clock.now());
+        self.rate.report(&mut lease);
+        let written = self.write(&lease).await?;
         if let Some(mut watched) = watched {
             watched.record_write(written);
             *self.watched.lock() = Some(watched);

@@ -67,7 +67,7 @@ impl Election {
         }
         Self {
             leases: client.namespaced(NAMESPACE),
-            fenced_records: ApiRecords::new(client, &settings),
+            fenced_records: ApiRecords::new(client, &settings, Arc::default()),
             identity,
             shared,
             record: None,

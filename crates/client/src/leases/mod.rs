@@ -40,6 +40,7 @@ mod id;
 mod manager;
 mod overview;
 mod protocol;
+mod rate;
 mod record;
 mod settings;
 #[cfg(test)]
@@ -83,6 +84,7 @@ pub struct ShardLease {
     keys: watch::Sender<Arc<record::KeyCounts>>,
     sizes: watch::Sender<Arc<record::KeyCounts>>,
     split_threshold: u64,
+    rate: Arc<rate::Rate>,
     poll_now: Arc<Notify>,
     /// `None` if a test controls the holdings.
     actor: Option<Address<LeaseActor>>,
@@ -96,11 +98,12 @@ impl ShardLease {
         let shards = if client.supports_fencing() { settings.shards } else { 1 };
         let (lease, shared) = Self::new(&settings, identity.clone(), shards, tasks.token());
         let client = client.clone();
+        let rate = lease.rate.clone();
         let create = move |shared, restarted| -> Box<dyn Protocol> {
             if !client.supports_fencing() {
                 return Box::new(Election::new(&client, settings.clone(), identity.clone(), shared));
             }
-            let records = ApiRecords::new(&client, &settings);
+            let records = ApiRecords::new(&client, &settings, rate.clone());
             let manager = LeaseManager::new(records, &settings, identity.clone(), shared);
             Box::new(if restarted { manager.restarted() } else { manager })
         };
@@ -125,6 +128,7 @@ impl ShardLease {
             keys,
             sizes,
             split_threshold: settings.split_threshold,
+            rate: Arc::default(),
             poll_now: poll_now.clone(),
             actor: None,
         };
@@ -137,6 +141,10 @@ impl ShardLease {
             shutdown: shutdown.clone(),
         };
         (lease, shared)
+    }
+
+    pub(crate) fn count_reconciliation(&self) {
+        self.rate.count();
     }
 
     /// A lease whose holdings the caller controls, for tests. Its records are named `trireme-test-SHARD`.

@@ -9,8 +9,9 @@ use serde::Serialize;
 use tokio::time::Instant;
 use trireme_machinery::shard::PARTS_PER_SHARD;
 
-use super::encoding::LeaseCodec;
+use super::encoding::{LeaseCodec, name, worker_lease_name};
 use super::id::LeaseId;
+use super::rate::Rate;
 use super::record::GroupSnapshot;
 use super::settings::Settings;
 
@@ -89,6 +90,8 @@ pub struct WorkerLoad {
     pub parts: usize,
     /// How many keys it reconciles. The parts of a shard count as equal.
     pub keys: u64,
+    /// Its reconciliations per second between its last two heartbeats. Earlier releases do not report them.
+    pub rate: Option<u64>,
 }
 
 /// The share of each worker in a group, from the Leases of kube-system.
@@ -96,7 +99,13 @@ pub struct WorkerLoad {
 pub fn worker_loads(group: &str, leases: &[Lease]) -> Vec<WorkerLoad> {
     let mut snapshot = LeaseCodec::new(&Settings::sharded(group, 1, "")).decode(leases);
     snapshot.clear_obsolete_parts();
-    snapshot.workers.keys().map(|worker| WorkerLoad::new(worker, &snapshot)).collect()
+    let rate =
+        |worker: &str| leases.iter().find(|lease| name(lease) == worker_lease_name(worker)).and_then(Rate::reported);
+    snapshot
+        .workers
+        .keys()
+        .map(|worker| WorkerLoad { rate: rate(worker), ..WorkerLoad::new(worker, &snapshot) })
+        .collect()
 }
 
 impl WorkerLoad {
@@ -108,7 +117,7 @@ impl WorkerLoad {
         let shard_keys: u64 = unsplit.map(|(id, _)| snapshot.keys(id.shard)).sum();
         let parts = parts.count();
         let keys = shard_keys + part_keys / u64::from(PARTS_PER_SHARD);
-        Self { identity: worker.clone(), shards: held().count() - parts, parts, keys }
+        Self { identity: worker.clone(), shards: held().count() - parts, parts, keys, rate: None }
     }
 }
 

@@ -11,7 +11,7 @@ use super::outline::outline;
 use super::times::{self, ComponentTime, Slice};
 use super::tree::{Subject, Tree};
 use super::waits::{self, is_ongoing, is_wait};
-use super::{Span, end, lines};
+use super::{Span, end, gaps, is_command, lines, notes};
 
 /// Unexplained time gets a line if it is longer than the total divided by this.
 const GAP_DIVISOR: u64 = 50;
@@ -30,10 +30,12 @@ pub struct Breakdown {
     pub total: u64,
     /// Whether the path ends in a wait that is still going on.
     pub ongoing: bool,
-    /// The parts of the total, longest first: the services, `runtime`, `webhook`, `waiting` and `unexplained`.
+    /// The parts of the total, longest first: the services, `runtime`, `webhook`, `client`, `waiting` and `unexplained`.
     pub components: Vec<ComponentTime>,
     /// The parts of `waiting`, in the order of time.
     pub waits: Vec<WaitTime>,
+    /// What the total leaves out.
+    pub notes: Vec<String>,
 }
 
 /// A wait on the critical path.
@@ -83,12 +85,19 @@ impl Breakdown {
     /// Analyzes spans at the time `now`. If the trace has several workloads, the path is that of `target`, or else that
     /// of the slowest.
     pub(super) fn new(spans: &[Span], target: Option<Subject<'_>>, now: u64) -> Self {
-        let spans = waits::resolve(spans, now);
+        let mut spans = waits::resolve(spans, now);
+        spans.retain(|span| !is_command(span));
         let tree = Tree::new(&spans);
-        match end::find(&tree, target) {
-            Some(end) => Self::of_path(&tree, &critical_path::leading_to(&tree, end), end),
-            None => Self::of_outline(&spans),
+        let end = end::find(&tree, target);
+        let notes = notes::omissions(&tree, target, end);
+        let Some(end) = end else { return Self { notes, ..Self::of_outline(&spans) } };
+        let recorded = critical_path::leading_to(&tree, end);
+        let gaps = gaps::explain(&tree, &recorded);
+        let mut links = Vec::new();
+        for (gap, link) in gaps.iter().zip(recorded) {
+            links.extend(gap.iter().map(|task| Link { task, handover: None, cutoff: task.end() }).chain([link]));
         }
+        Self { notes, ..Self::of_path(&tree, &links, end) }
     }
 
     fn of_path<'a>(tree: &Tree<'a>, links: &[Link<'a>], end: &Span) -> Self {
@@ -106,6 +115,7 @@ impl Breakdown {
             ongoing: is_ongoing(end),
             components: times::by_component(&slices),
             waits: waits.map(|wait| WaitTime::new(wait, &slices, is_ongoing(wait) && wait.id == end.id)).collect(),
+            notes: Vec::new(),
         }
     }
 

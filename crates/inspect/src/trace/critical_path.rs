@@ -2,13 +2,17 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use trireme_telemetry::attributes::READY;
+use trireme_telemetry::attributes::{READY, USER};
 
 use super::tree::{Subject, Tree};
 use super::waits::is_wait;
 use super::{Span, is_request};
 
+/// A client that has written nothing for this long, in microseconds, is waiting for something.
+const MIN_PAUSE: u64 = 500_000;
+
 /// A task on the critical path.
+#[derive(Clone, Copy)]
 pub(super) struct Link<'a> {
     pub(super) task: &'a Span,
     /// The request by which it handed the work on.
@@ -21,6 +25,8 @@ struct Walk<'t, 'a> {
     tree: &'t Tree<'a>,
     /// The writes that reported Pods as ready, by the Pods' owner.
     ready_writes: BTreeMap<Subject<'a>, Vec<&'a Span>>,
+    /// What a client may wait for: complete workloads, and Pods without a controller.
+    results: Vec<&'a Span>,
     /// The path so far, latest first.
     links: Vec<Link<'a>>,
     visited: HashSet<&'a str>,
@@ -31,12 +37,14 @@ struct Walk<'t, 'a> {
 /// The path that leads to `end`, in the order of time.
 pub(super) fn leading_to<'a>(tree: &Tree<'a>, end: &'a Span) -> Vec<Link<'a>> {
     let mut ready_writes = BTreeMap::<_, Vec<_>>::new();
+    let mut results = Vec::from_iter(tree.completions().into_values());
     for (_, pod) in tree.pods() {
-        if let Some((owner, write)) = tree.owner(&pod).zip(tree.ready_write(&pod)) {
-            ready_writes.entry(owner).or_default().push(write);
+        match tree.owner(&pod) {
+            Some(owner) => ready_writes.entry(owner).or_default().extend(tree.ready_write(&pod)),
+            None => results.extend(tree.ready_write(&pod)),
         }
     }
-    let mut walk = Walk { tree, ready_writes, links: Vec::new(), visited: HashSet::new(), cursor: end.end() };
+    let mut walk = Walk { tree, ready_writes, results, links: Vec::new(), visited: HashSet::new(), cursor: end.end() };
     let mut span = end;
     // Invalid spans can form a cycle.
     for _ in 0..2 * tree.span_count() {
@@ -59,7 +67,26 @@ impl<'a> Walk<'_, 'a> {
         let cutoff = handover.map_or(self.cursor, |request| request.end().min(self.cursor));
         let follower = self.links.last().map(|link| link.task);
         self.add(Link { task, handover, cutoff })?;
-        self.predecessor(task, follower)
+        self.before_write(task).or_else(|| self.predecessor(task, follower))
+    }
+
+    /// What a command or an operator did before one of its writes: it waited for a result of an earlier write, such as a
+    /// hook of Helm, or it sent those writes.
+    fn before_write(&self, write: &'a Span) -> Option<&'a Span> {
+        let has_write = |writes: &&Vec<&Span>| writes.iter().any(|other| other.id == write.id);
+        let writes = [&self.tree.own_writes, &self.tree.operator_writes].into_iter().find(has_write)?;
+        let is_earlier = |other: &&Span| other.start < write.start && other.attribute(USER) == write.attribute(USER);
+        let earlier = Vec::from_iter(writes.iter().copied().filter(is_earlier));
+        let ids = HashSet::<&str>::from_iter(earlier.iter().map(|write| write.id.as_str()));
+        let was_awaited = |result: &&'a Span| {
+            let last_write = earlier.iter().rfind(|other| other.start < result.start);
+            result.start < write.start
+                && last_write.is_some_and(|last| last.end() + MIN_PAUSE < result.end())
+                && self.tree.lineage(result).any(|span| ids.contains(span.id.as_str()))
+                && !self.visited.contains(self.tree.task_of(result).id.as_str())
+        };
+        let result = self.results.iter().copied().filter(was_awaited).max_by_key(|result| result.end());
+        result.or(earlier.first().copied())
     }
 
     /// Adds everything that was done for a Pod, or that it waited for, up to the cursor.

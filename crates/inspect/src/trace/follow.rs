@@ -2,19 +2,21 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use trireme_history::Action;
 use trireme_telemetry::attributes::{OBJECT, USER};
 
-use super::breakdown::{Breakdown, Unblocker, WaitTime};
+use super::breakdown::{Breakdown, Unblocker, WaitTime, period};
 use super::tree::{Subject, Tree};
-use super::waterfall::short_name;
-use super::{Span, is_request, now};
+use super::waterfall::{format_duration, short_name};
+use super::{Span, deletion, is_request, notes, now};
 use crate::access::Api;
 use crate::history::{self, Target};
 
 /// How many other traces are read, and for how many waits the history is read.
 const MAX_LOOKUPS: usize = 8;
+/// By default, a trace ends after this time, whether or not its rollout has.
+const TRACE_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 
 /// Explains where the time of the trace `id` went. If the trace has several workloads, the path is that of `target`,
 /// which is a resource such as `deployments.apps` and a name in the namespace of `api`.
@@ -27,9 +29,11 @@ pub async fn explain<F: Future<Output = Vec<Span>>>(
     target: Option<(&str, &str)>,
     fetch: impl Fn(String) -> F,
 ) -> Breakdown {
+    let resource = target.map(|(resource, _)| resource);
     let target = target.map(|(resource, name)| Subject::new(resource, &api.namespace, name));
     let other_trace = |wait: &WaitTime| Some(wait.ending_span?.trace_id().to_string()).filter(|other| other != id);
-    let mut spans = spans.to_vec();
+    let (finalizers, unknown) = deletion::waits(api, spans, target).await;
+    let mut spans = [spans, &finalizers].concat();
     let mut others = HashMap::new();
     let mut breakdown = Breakdown::new(&spans, target, now());
     while others.len() < MAX_LOOKUPS {
@@ -53,7 +57,34 @@ pub async fn explain<F: Future<Output = Vec<Span>>>(
             wait.ended_by = Some(change);
         }
     }
+    breakdown.notes.extend(unknown);
+    if let Some((resource, target)) = resource.zip(target)
+        && let Some((trace, lead)) =
+            previous_change(api, id, Target::new(resource.to_owned(), &api.namespace, target.name)).await
+        && was_rolling_out(&fetch(trace.clone()).await, target, period(&breakdown.path).start)
+    {
+        let lead = format_duration(lead);
+        breakdown
+            .notes
+            .push(format!("this change came during a rollout that had started {lead} earlier, in the trace {trace}"));
+    }
     breakdown
+}
+
+/// The trace of the last change to an object before the trace `id`, and how many microseconds earlier it started.
+async fn previous_change(api: &Api, id: &str, target: Target<'_>) -> Option<(String, u64)> {
+    let changes = history::history(api, &target, &[]).await.ok()?.changes;
+    let first_of = |trace: &str| changes.iter().position(|change| change.origin.trace_id == trace);
+    let own = first_of(id)?;
+    let trace = &changes[..own].iter().rfind(|it| !it.status_only && !it.origin.trace_id.is_empty())?.origin.trace_id;
+    let lead = changes[own].origin.time.duration_since(changes[first_of(trace)?].origin.time);
+    Some((trace.clone(), lead.as_micros().try_into().ok().filter(|_| lead < TRACE_WINDOW)?))
+}
+
+fn was_rolling_out(spans: &[Span], workload: Subject<'_>, at: u64) -> bool {
+    let tree = Tree::new(spans);
+    notes::unfinished_rollouts(&tree).iter().any(|unfinished| unfinished.is(workload))
+        || tree.completions().iter().any(|(subject, completion)| subject.is(workload) && completion.start > at)
 }
 
 /// The work that another trace has done for the objects of this one since a time, and all that followed from it.

@@ -53,6 +53,12 @@ impl Jaeger {
         }
     }
 
+    /// The page of a trace, for a browser that reaches Jaeger at the same address.
+    #[must_use]
+    pub fn page(&self, id: &str) -> String {
+        format!("{}/trace/{}", self.url, escape(id))
+    }
+
     /// The spans of a trace; empty if Jaeger does not have it.
     pub async fn trace(&self, id: &str) -> anyhow::Result<Vec<Span>> {
         let response = self.get(&format!("traces/{}", escape(id))).await?;

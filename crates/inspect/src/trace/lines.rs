@@ -1,7 +1,7 @@
 //! Selects the spans of a critical path that are worth a line.
 
 use super::critical_path::Link;
-use super::times::{Slice, UNEXPLAINED, component, is_runtime_call, is_webhook_call};
+use super::times::{CLIENT, Slice, UNEXPLAINED, component, is_runtime_call, is_webhook_call};
 use super::tree::{Subject, Tree, is_pod_creation};
 use super::waits::is_wait;
 use super::{Span, is_request, sort_spans};
@@ -44,6 +44,9 @@ pub(super) fn select<'a>(tree: &Tree<'a>, path: &[Link<'a>], slices: &[Slice<'a>
 impl<'a> Lines<'_, 'a> {
     fn add(&mut self, link: &Link<'a>) {
         let Link { task, handover, cutoff } = *link;
+        if task.service == CLIENT || self.tree.own_writes.iter().any(|write| write.id == task.id) {
+            self.parent.clear();
+        }
         let parent = self.parent.clone();
         if is_wait(task) {
             let enclosing = self.last_task.filter(|last| task.end() <= last.end());

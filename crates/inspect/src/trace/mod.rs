@@ -2,11 +2,14 @@
 
 mod breakdown;
 mod critical_path;
+mod deletion;
 mod end;
 mod find;
 mod follow;
+mod gaps;
 mod jaeger;
 mod lines;
+mod notes;
 mod otlp;
 mod outline;
 #[cfg(test)]
@@ -18,7 +21,7 @@ mod waterfall;
 
 use serde_json::Value;
 pub use trireme_history::{Span, sort_spans};
-use trireme_telemetry::attributes::USER;
+use trireme_telemetry::attributes::{CAUSE, COMMAND, USER};
 
 pub use self::breakdown::{Breakdown, Unblocker, WaitTime};
 pub use self::find::intent_trace_id;
@@ -32,7 +35,21 @@ pub const DEFAULT_JAEGER_URL: &str = "http://127.0.0.1:16686";
 
 /// Whether the span is the API server's for a request.
 fn is_request(span: &Span) -> bool {
-    span.attribute(USER).is_some()
+    span.attribute(USER).is_some() && !is_command(span)
+}
+
+/// Whether the span is the root of a user's command, which only groups its requests.
+fn is_command(span: &Span) -> bool {
+    span.attribute(COMMAND).is_some()
+}
+
+fn is_write(span: &Span) -> bool {
+    is_request(span) && !span.name.starts_with("GET ")
+}
+
+/// Whether the span is a request of an operator, or of another component that sends no trace context.
+fn is_inferred(span: &Span) -> bool {
+    span.attribute(CAUSE) == Some("inferred")
 }
 
 /// In microseconds since the epoch.

@@ -233,3 +233,75 @@ fn a_cycle_of_parents_ends_the_path() {
     trace.run(&creation, "a", 20..100);
     assert_eq!(trace.breakdown(None).total, 100);
 }
+
+const SECOND: u64 = 1_000_000;
+
+impl Recording {
+    fn tag(&mut self, attributes: &[(&str, &str)]) {
+        let attributes = attributes.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        self.spans.last_mut().unwrap().attributes.extend(attributes);
+    }
+
+    /// Runs one Pod of a workload until the workload is complete.
+    fn roll_out(&mut self, request: &str, kind: &str, time: Range<u64>) {
+        let creation = self.create(request, kind, kind, time.start);
+        let ready = self.run(&creation, kind, time.start + 10..time.end);
+        self.complete(&ready, kind, time.end + 10);
+    }
+}
+
+#[test]
+fn a_command_is_measured_from_its_first_write_and_through_its_hook() {
+    let mut trace = Recording::default();
+    let root = trace.add(["", "apiserver", "helm upgrade"], 0..40 * SECOND, &[(USER, "ann"), ("command", "write")]);
+    let mut write = |request, at| {
+        let id = trace.request(&root, request, "web", at);
+        trace.tag(&[("trireme.part_of", "helm")]);
+        id
+    };
+    write("POST secrets", SECOND);
+    let hook = write("POST jobs", 2 * SECOND);
+    let update = write("PATCH statefulsets", 23 * SECOND);
+    trace.roll_out(&hook, "job", 2 * SECOND + 10..22 * SECOND);
+    trace.roll_out(&update, "statefulset", 23 * SECOND + 10..26 * SECOND);
+    let whole = trace.breakdown(None);
+    assert_eq!(whole.total, 25 * SECOND + 20);
+    assert_eq!(waits(&whole), ["job readiness probe 19999970", "statefulset readiness probe 2999970"]);
+    assert_eq!(time_of(&whole, "client"), 2 * SECOND - 30);
+    assert_eq!(whole.notes, [""; 0]);
+    assert!(trace.breakdown(Some(Subject::new("jobs", "ns", "web"))).notes[0].contains("another 4.00 s"));
+}
+
+#[test]
+fn a_custom_resource_is_followed_until_its_operator_first_reports_it_ready() {
+    let mut trace = Recording::default();
+    let apply = trace.request("", "POST sites", "blog", 0);
+    trace.tag(&[("trireme.condition", "Unknown")]);
+    let child = trace.request(&apply, "POST statefulsets", "web", 10 * SECOND);
+    trace.tag(&[("cause", "inferred"), (USER, "robot")]);
+    trace.roll_out(&child, "statefulset", 10 * SECOND + 10..12 * SECOND);
+    assert!(trace.breakdown(None).notes[0].contains("sites/blog as Ready"));
+    for second in [30, 90] {
+        trace.request(&apply, "PUT sites/status", "blog", second * SECOND);
+        trace.tag(&[("cause", "inferred"), (USER, "robot"), ("trireme.condition", "True")]);
+    }
+    let breakdown = trace.breakdown(Some(Subject::new("sites", "ns", "blog")));
+    assert_eq!(
+        waits(&breakdown),
+        ["web operator 9999990", "statefulset readiness probe 1999970", "blog operator 17999980"]
+    );
+    assert!(breakdown.waits[0].message.ends_with("robot") && breakdown.notes.is_empty());
+}
+
+#[test]
+fn a_controllers_queue_is_a_wait_and_an_unfinished_rollout_has_a_note() {
+    let mut trace = Recording::default();
+    let apply = trace.request("", "POST statefulsets", "web", 0);
+    let task = trace.reconcile(&apply, "statefulset", 3 * SECOND);
+    trace.tag(&[("trireme.queued_ms", "2000")]);
+    let creation = trace.request(&task, "POST pods", "web-0", 3 * SECOND);
+    trace.schedule(&creation, "web-0", 3 * SECOND + 10);
+    let breakdown = trace.breakdown(None);
+    assert_eq!(waits(&breakdown), ["web queue 2000000"]);
+    assert!(breakdown.notes[0].starts_with("the trace ends before the statefulset web was complete"));
+}

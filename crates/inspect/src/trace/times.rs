@@ -12,6 +12,7 @@ use super::waits::is_wait;
 /// The names that stand beside those of the services.
 pub(super) const WAITING: &str = "waiting";
 pub(super) const UNEXPLAINED: &str = "unexplained";
+pub(super) const CLIENT: &str = "client";
 const RUNTIME: &str = "runtime";
 const WEBHOOK: &str = "webhook";
 

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use trireme_telemetry::attributes::{NAMESPACE, OBJECT, READY, RESOURCE};
+use trireme_telemetry::attributes::{NAMESPACE, OBJECT, PART_OF, READY, RESOURCE};
 
 use super::waits::is_wait;
-use super::{Span, is_request};
+use super::{Span, is_command, is_inferred, is_request, is_write};
 
 /// The object that a span is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +36,12 @@ impl<'a> Subject<'a> {
         Some(Self { kind, namespace, name })
     }
 
+    /// Whether a user's `target` names this object. It has a namespace even if the object has none.
+    pub(super) fn is(&self, target: Subject<'_>) -> bool {
+        let is_in_scope = self.namespace == target.namespace || self.namespace.is_empty() || self.kind == "namespace";
+        self.kind == target.kind && self.name == target.name && is_in_scope
+    }
+
     pub(super) fn is_pod(&self) -> bool {
         self.kind == "pod"
     }
@@ -52,10 +58,19 @@ pub(super) struct Tree<'a> {
     pub(super) tasks: BTreeMap<Subject<'a>, Vec<&'a Span>>,
     /// The requests that created a Pod. A StatefulSet uses a name more than once.
     creations: BTreeMap<Subject<'a>, Vec<&'a Span>>,
+    /// The writes of the user who started the trace.
+    pub(super) own_writes: Vec<&'a Span>,
+    /// The writes of operators to anything but Pods.
+    pub(super) operator_writes: Vec<&'a Span>,
 }
 
 pub(super) fn is_status_write(span: &Span) -> bool {
     is_request(span) && span.name.ends_with("/status")
+}
+
+/// Earlier releases had a span around the request.
+fn is_event(span: &Span) -> bool {
+    span.name == "record event" || span.attribute(RESOURCE).is_some_and(|it| it.split('.').next() == Some("events"))
 }
 
 pub(super) fn is_pod_creation(span: &Span) -> bool {
@@ -64,15 +79,24 @@ pub(super) fn is_pod_creation(span: &Span) -> bool {
 
 impl<'a> Tree<'a> {
     pub(super) fn new(spans: &'a [Span]) -> Self {
+        let spans = spans.iter().filter(|span| !is_command(span));
         let mut tree = Self {
-            by_id: spans.iter().map(|span| (span.id.as_str(), span)).collect(),
+            own_writes: Vec::new(),
+            operator_writes: Vec::new(),
+            by_id: spans.clone().map(|span| (span.id.as_str(), span)).collect(),
             children: HashMap::new(),
             tasks: BTreeMap::new(),
             creations: BTreeMap::new(),
         };
         for span in spans {
             tree.children.entry(&span.parent).or_default().push(span);
+            if is_write(span) && (span.parent.is_empty() || span.attribute(PART_OF).is_some()) {
+                tree.own_writes.push(span);
+            }
             let Some(subject) = Subject::of(span) else { continue };
+            if is_write(span) && is_inferred(span) && !subject.is_pod() {
+                tree.operator_writes.push(span);
+            }
             if is_pod_creation(span) {
                 tree.creations.entry(subject).or_default().push(span);
             } else if is_wait(span)
@@ -119,7 +143,7 @@ impl<'a> Tree<'a> {
 
     /// The steps of a task or of a step, by their start. Nothing waits for an Event, so those are left out.
     pub(super) fn steps(&self, span: &'a Span) -> Vec<&'a Span> {
-        let is_step = |child: &&Span| child.id != span.id && child.name != "record event" && !self.is_task(child);
+        let is_step = |child: &&Span| child.id != span.id && !is_event(child) && !self.is_task(child);
         let mut steps = Vec::new();
         let mut pending = vec![span];
         while let Some(next) = pending.pop().filter(|_| steps.len() < self.by_id.len()) {
@@ -158,6 +182,15 @@ impl<'a> Tree<'a> {
         // A status that is still queued is replaced by the next sync's.
         let mut later = pod.tasks[position + 1..].iter().flat_map(|task| self.steps(task));
         own.or_else(|| later.find(|step| is_status_write(step))).or(Some(sync))
+    }
+
+    /// The write, or else the task, that first reported each workload as complete.
+    pub(super) fn completions(&self) -> BTreeMap<Subject<'a>, &'a Span> {
+        let completion = |(subject, tasks): (&Subject<'a>, &Vec<&'a Span>)| {
+            let task = *tasks.iter().find(|task| task.attribute(READY).is_some())?;
+            Some((*subject, self.steps(task).into_iter().rfind(|step| is_status_write(step)).unwrap_or(task)))
+        };
+        self.tasks.iter().filter(|(subject, _)| !subject.is_pod()).filter_map(completion).collect()
     }
 
     /// The object whose controller created a Pod.

@@ -2,13 +2,15 @@
 //! has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use trireme_telemetry::attributes::{READY, WAIT_MESSAGE, WAIT_REASON, WAIT_STATE};
+use trireme_telemetry::attributes::{NAMESPACE, OBJECT, READY, RESOURCE, WAIT_MESSAGE, WAIT_REASON, WAIT_STATE};
 
 use super::tree::Subject;
 use super::{Span, sort_spans};
 
 pub(super) const TERMINATION: &str = "termination";
+pub(super) const FINALIZER: &str = "finalizer";
 /// One workload can have this wait for several Pods at once.
 const MIN_READY: &str = "minReadySeconds";
 
@@ -22,6 +24,22 @@ pub(super) fn is_wait(span: &Span) -> bool {
 
 pub(super) fn is_ongoing(span: &Span) -> bool {
     span.attribute(WAIT_STATE) == Some("started")
+}
+
+/// A wait that no component has recorded, but that other spans imply. It is about the object of the span `of`.
+pub(super) fn implied(of: &Span, reason: &str, message: String, time: Range<u64>) -> Span {
+    let texts = [format!("gap {reason} {}", of.id), of.id.clone(), of.service.clone(), format!("waiting: {reason}")];
+    let mut wait = Span::new(texts, time.start, time.end.saturating_sub(time.start));
+    let subject = Subject::of(of).unwrap_or(Subject::new("", "", ""));
+    let attributes = [
+        (RESOURCE, of.attribute(RESOURCE).map_or_else(|| format!("{}s", subject.kind), str::to_owned)),
+        (NAMESPACE, subject.namespace.to_owned()),
+        (OBJECT, subject.name.to_owned()),
+        (WAIT_REASON, reason.to_owned()),
+        (WAIT_MESSAGE, message),
+    ];
+    wait.attributes = attributes.map(|(key, value)| (key.to_owned(), value)).into();
+    wait
 }
 
 /// Leaves one span for each wait. A wait that has only started lasts until `now`, unless its object has moved on. That
@@ -63,5 +81,5 @@ fn supersedes(next: &Span, wait: &Span) -> bool {
     let is_same_cause = reason(next) == reason(wait)
         && (reason(wait) != Some(MIN_READY) || next.attribute(WAIT_MESSAGE) == wait.attribute(WAIT_MESSAGE));
     let has_one_wait = Subject::of(wait).is_some_and(|subject| subject.is_pod());
-    next.start > wait.start && (has_one_wait || !is_wait(next) || is_same_cause)
+    reason(wait) != Some(FINALIZER) && next.start > wait.start && (has_one_wait || !is_wait(next) || is_same_cause)
 }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write as _;
 
-use trireme_telemetry::attributes::{WAIT_MESSAGE, WEBHOOK, WEBHOOK_RESULT};
+use trireme_telemetry::attributes::{PART_OF, WAIT_MESSAGE, WEBHOOK, WEBHOOK_RESULT};
 
 use super::breakdown::{Breakdown, period};
 use super::times::WAITING;
@@ -47,14 +47,14 @@ pub fn draw_breakdown(spans: &[Span], breakdown: &Breakdown, width: usize, show_
             let _ = writeln!(text, "{:<SERVICE_WIDTH$} {indent}{note}", "");
         }
     }
-    if spans.iter().all(|span| !span.parent.is_empty()) {
+    if spans.iter().all(|span| !span.parent.is_empty() && span.attribute(PART_OF).is_none()) {
         let _ = writeln!(text, "{:<SERVICE_WIDTH$} the root span is not available", "");
     }
     let omitted = all.len().saturating_sub(visible.iter().filter(|span| !span.id.starts_with("gap ")).count());
     if omitted > 0 {
         let _ = writeln!(text, "{:<SERVICE_WIDTH$} {omitted} more spans (use --all to show them)", "");
     }
-    text + &totals(breakdown)
+    text + &totals(breakdown) + &String::from_iter(breakdown.notes.iter().map(|note| format!("note: {note}\n")))
 }
 
 /// The lines below a span: its error, or the details of a wait.
@@ -143,7 +143,7 @@ fn truncate(text: &str, width: usize) -> String {
     format!("{head}…")
 }
 
-fn format_duration(micros: u64) -> String {
+pub(super) fn format_duration(micros: u64) -> String {
     match micros {
         0..1_000 => format!("{micros} µs"),
         1_000..1_000_000 => format!("{}.{} ms", micros / 1_000, micros % 1_000 / 100),

@@ -10,7 +10,7 @@ use trireme_kinds::Registry;
 use trireme_proto::mvccpb::event::EventType;
 use trireme_proto::mvccpb::{self, KeyValue};
 use trireme_telemetry::attributes::REVISION;
-use trireme_telemetry::{Cause, Hop, Kind, Parent, SpanExt as _};
+use trireme_telemetry::{Cause, Hop, Kind, SpanExt as _};
 
 use super::definitions::{self, Definitions};
 use super::pending_writes::{PendingWriteQueue, PendingWrites};
@@ -433,6 +433,10 @@ fn read_cause(kv: &KeyValue) -> Option<Arc<Cause>> {
 /// Returns the span for dispatching a revision, a child of the write's span, or `None` if the trace is not recorded.
 fn dispatch_span(cause: Option<&Cause>, revision: i64) -> Option<tracing::Span> {
     let parent = cause?.cause.filter(|cause| cause.sampled())?;
-    let span = trireme_telemetry::span("watch.dispatch").kind(Kind::Consumer).parent(Parent::Remote(parent));
-    Some(span.attribute(REVISION, revision).start())
+    let span = trireme_telemetry::span("watch.dispatch").kind(Kind::Consumer).detail_of(parent);
+    Some(
+        span.attribute(trireme_telemetry::attributes::MESSAGING_OPERATION, "receive")
+            .attribute(REVISION, revision)
+            .start(),
+    )
 }

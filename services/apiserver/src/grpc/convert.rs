@@ -41,6 +41,7 @@ impl Caller {
         let headers = metadata.clone().into_headers();
         Self {
             credentials: Credentials {
+                command: None,
                 certificates: connection.map(|info| info.chain.to_vec()).unwrap_or_default(),
                 authorization: text("authorization"),
                 protocols: Vec::new(),

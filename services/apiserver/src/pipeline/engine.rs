@@ -8,10 +8,12 @@ use tokio::time::Instant;
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::{Details, Reason, Status};
+use trireme_service::actor::Address;
 use trireme_service::health::Health;
 
 use super::Handler;
 use super::audit::Audit;
+use super::commands::Commands;
 use super::limit::Limits;
 use super::memory::MemoryBudget;
 use super::startup::RolesReady;
@@ -52,6 +54,8 @@ pub(crate) struct Inner {
     pub(crate) event_leases: Leases,
     /// The maximum age of a cause that a reaction may join.
     pub(crate) trace_window: Duration,
+    /// Whether routine writes keep all their spans.
+    pub(crate) has_full_traces: bool,
     /// The minimum duration of a watch that sets no timeout.
     pub(crate) min_watch_timeout: Duration,
     /// The default request timeout.
@@ -81,6 +85,7 @@ pub(crate) struct Inner {
     pub(super) livez_grace: Duration,
     pub(super) roles: RolesReady,
     components: OnceLock<Components>,
+    pub(crate) commands: OnceLock<Address<Commands>>,
 }
 
 /// The components that are built on stored objects and called by the engine. Set once, before the listeners open.
@@ -121,6 +126,8 @@ pub(crate) struct EngineConfig {
     pub(crate) livez_grace: Duration,
     /// The maximum age of a cause that a reaction may join.
     pub(crate) trace_window: Duration,
+    /// Whether routine writes keep all their spans.
+    pub(crate) has_full_traces: bool,
     /// The minimum duration of a watch that sets no timeout.
     pub(crate) min_watch_timeout: Duration,
     /// The default request timeout.
@@ -170,6 +177,7 @@ impl Engine {
                 encryption: config.encryption,
                 event_leases: Leases::new(config.event_ttl, config.event_lease_reuse),
                 trace_window: config.trace_window,
+                has_full_traces: config.has_full_traces,
                 min_watch_timeout: config.min_watch_timeout,
                 request_timeout: config.request_timeout,
                 limits: config.limits,
@@ -186,6 +194,7 @@ impl Engine {
                 livez_grace: config.livez_grace,
                 roles: RolesReady::default(),
                 components: OnceLock::new(),
+                commands: OnceLock::new(),
             }),
         }
     }

@@ -195,7 +195,7 @@ impl Engine {
     /// Runs a transaction as a step of the request.
     pub(super) async fn transact(&self, context: &Context, transaction: &Transaction) -> Result<Outcome, Status> {
         let run = transaction.run(&self.client, context.deadline);
-        let span = context.child_span("store.txn");
+        let span = context.trace.detail("store.txn");
         span.attribute("store.changes", transaction.changes.len() as i64);
         let outcome = run.instrument(span.clone()).await;
         match &outcome {

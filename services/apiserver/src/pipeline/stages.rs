@@ -14,8 +14,8 @@ use tracing::Instrument as _;
 use trireme_machinery::duration;
 use trireme_machinery::status::Status;
 use trireme_telemetry::SpanExt as _;
-use trireme_telemetry::attributes::{ERROR_TYPE, HTTP_STATUS, OBJECT, REVISION};
 
+use super::causes::may_be_controller;
 use super::engine::Engine;
 use super::limit::{Permit, is_long_running};
 use super::{ApiResponse, audit, request_metrics};
@@ -37,7 +37,7 @@ pub(crate) const PANIC_MESSAGE: &str = "This request caused apiserver to panic. 
 pub(crate) struct Call {
     pub(crate) context: Arc<Context>,
     pub(crate) span: tracing::Span,
-    arrived_at: Instant,
+    pub(super) arrived_at: Instant,
 }
 
 /// A request in progress. If it is dropped early, the client disconnected or timed out and gets no response.
@@ -210,11 +210,14 @@ impl Engine {
     /// Opens the request's span. That depends on the user, so authentication is recorded afterwards.
     pub(super) fn start_trace(&self, mut context: Context, request: &Request, arrived_at: Instant) -> Call {
         let elapsed = arrived_at.elapsed();
-        context.trace.is_detailed = request.session.is_some();
+        let is_command = request.session.is_some();
+        context.trace.is_detailed = is_command && (self.has_full_traces || request.info.is_mutating());
+        let is_users_write = request.info.is_mutating() && (is_command || !may_be_controller(&context.user));
+        context.trace.is_compact = !self.has_full_traces && !is_users_write;
         let span = self.open_span(request, &context);
         if context.trace.is_recorded() && elapsed >= context.trace.min_step_duration() {
             let elapsed_micros = i64::try_from(elapsed.as_micros()).unwrap_or(i64::MAX);
-            span.in_scope(|| context.child_span("authenticate").attribute("took_us", elapsed_micros));
+            context.trace.detail("authenticate").attribute("took_us", elapsed_micros);
         }
         Call { context: Arc::new(context), span, arrived_at }
     }
@@ -289,32 +292,13 @@ impl Engine {
         let Call { context, arrived_at, .. } = call;
         let code = outcome.as_ref().map_or_else(|status| status.code, ApiResponse::code);
         context.disarm_audit_guard();
-        end_trace(call, outcome, code);
+        self.end_trace(call, request, outcome, code);
         request_metrics::record(&self.kinds(), request, code, arrived_at.elapsed(), context.waited());
         if let Err(status) = outcome {
             request_metrics::record_termination(&self.kinds(), request, status);
         }
         let record = self.audit.as_ref().and_then(|audit| audit.response_record(context, request, outcome, code));
         audit::record_response(record)
-    }
-}
-
-fn end_trace(Call { context, span, .. }: &Call, outcome: &Result<ApiResponse, Status>, code: u16) {
-    context.trace.close();
-    if context.trace.trace_parent().is_none() {
-        return;
-    }
-    span.attribute(HTTP_STATUS, i64::from(code));
-    if context.written_revision() > 0 {
-        span.attribute(REVISION, context.written_revision());
-    }
-    // A create request has no name in its path.
-    if let (Ok(ApiResponse::Object(response)), "") = (outcome, context.info.name.as_str()) {
-        span.attribute(OBJECT, response.object.name().to_owned());
-    }
-    if code >= 500 {
-        span.attribute(ERROR_TYPE, code.to_string());
-        span.fail(outcome.as_ref().err().map(|status| status.message.clone()).unwrap_or_default());
     }
 }
 

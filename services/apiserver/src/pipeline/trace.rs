@@ -1,6 +1,6 @@
 //! Creates a request's span and chooses its parent; see `docs/concepts/tracing.md`.
 //!
-//! A trusted caller continues its trace, the requests of one kubectl command share a trace, and other requests start
+//! A trusted caller continues its trace, the requests of one kubectl command share a root, and other requests start
 //! their own. A write by a controller that sends no trace context, such as a stock scheduler or an operator, joins the
 //! trace of its object or of that object's owner. Where that depends on the body, the span waits until it has been read.
 
@@ -39,10 +39,10 @@ impl Engine {
         }
         let user = &context.user;
         let is_trusted = is_component(user) || user.is_privileged() || user.in_group(MONITORING);
-        let session = request.session.as_deref().map(|session| self.session_trace(&user.name, session));
+        let session = request.session.as_deref().and_then(|session| self.command_root(&user.name, session));
         let (parent, link) = match (incoming, session) {
             (Some(parent), _) if is_trusted => (Parent::Remote(parent), None),
-            (link, Some(id)) => (Parent::RootWithTraceId(id), link),
+            (link, Some(root)) => (Parent::Remote(*context.trace.command.get_or_init(|| root)), link),
             (link, None) => (Parent::Root, link),
         };
         let span = span_builder(request, context).parent(parent).links(link.as_slice()).start();
@@ -115,17 +115,14 @@ impl Engine {
             && self.target(&request.info).is_ok_and(|target| !target.kind.storage.is_empty())
     }
 
-    /// The trace of all requests of one kubectl command.
-    fn session_trace(&self, user: &str, session: &str) -> [u8; 16] {
+    /// The parent of all requests of one kubectl or Helm command.
+    fn command_root(&self, user: &str, session: &str) -> Option<TraceParent> {
         let mut hash = Sha256::new();
         for part in [self.client.cluster_id().to_string().as_str(), user, session] {
             hash.update(part.as_bytes());
             hash.update([0]);
         }
-        let digest: [u8; 32] = hash.finalize().into();
-        let mut id = [0; 16];
-        id.copy_from_slice(&digest[..16]);
-        id
+        trireme_telemetry::command::root(&hash.finalize().into())
     }
 }
 

@@ -13,6 +13,7 @@ use trireme_machinery::status::Status;
 use super::server::Peer;
 use crate::input::options::bool_param;
 use crate::pipeline::{BodyReservation, Engine};
+use crate::types::trace::Command;
 use crate::types::{Credentials, Request, RequestInfo};
 
 /// The maximum body size.
@@ -50,6 +51,7 @@ pub(super) fn read_head(http: &HttpRequest, engine: &Engine) -> Request {
     if request.user_agent.starts_with("Helm/") {
         request.session = request.session.or_else(|| peer.map(helm_session));
     }
+    request.credentials.command = request.session.as_ref().map(|_| command(http, &request.user_agent, peer));
     let is_watch = bool_param(&request, "watch").unwrap_or(false);
     let selected_name = request.selected_name();
     request.info = RequestInfo::parse(http.method().as_str(), &path, is_watch, selected_name.as_deref());
@@ -58,6 +60,18 @@ pub(super) fn read_head(http: &HttpRequest, engine: &Engine) -> Request {
         request.info.verb = "head".to_owned();
     }
     request
+}
+
+/// A span's name becomes an entry in Jaeger's list of operations, so only a few plain words are accepted.
+fn command(http: &HttpRequest, user_agent: &str, peer: Option<&Peer>) -> Command {
+    let name = header_text(http.headers(), "kubectl-command");
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_lowercase() || b" -".contains(&byte));
+    let name = match name.len() {
+        _ if user_agent.starts_with("Helm/") => Command::HELM.to_owned(),
+        1..=64 if is_plain => name,
+        _ => "kubectl".to_owned(),
+    };
+    Command { name, connection: peer.map(|peer| std::sync::Arc::downgrade(&peer.open)).unwrap_or_default() }
 }
 
 /// Helm names no session, but one command uses one connection. A server that embeds Helm may never close it, so a
@@ -113,6 +127,7 @@ fn credentials(http: &HttpRequest, peer: Option<&Peer>, engine: &Engine) -> Cred
         protocols.clear();
     }
     Credentials {
+        command: None,
         protocols,
         certificates: peer.map(|peer| peer.certificates.to_vec()).unwrap_or_default(),
         authorization: headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()).map(str::to_owned),

@@ -58,6 +58,8 @@ pub(super) struct Peer {
     pub(super) address: Option<SocketAddr>,
     pub(super) certificates: Arc<[CertificateDer<'static>]>,
     pub(super) connected_at: SystemTime,
+    /// It is dropped when the connection closes.
+    pub(super) open: Arc<()>,
 }
 
 #[derive(Clone)]
@@ -100,7 +102,7 @@ fn record_peer(connection: &TlsStream<TcpStream>, data: &mut Extensions) {
     let certificates = tls.peer_certificates().unwrap_or_default().iter().map(|c| c.clone().into_owned()).collect();
     // A listener on `::` sees an IPv4 client at a mapped address.
     let address = tcp.peer_addr().ok().map(|address| (address.ip().to_canonical(), address.port()).into());
-    data.insert(Peer { address, certificates, connected_at: SystemTime::now() });
+    data.insert(Peer { address, certificates, connected_at: SystemTime::now(), open: Arc::default() });
 }
 
 async fn handle(state: web::Data<State>, http: HttpRequest, payload: Payload) -> HttpResponse {

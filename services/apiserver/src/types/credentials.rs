@@ -20,6 +20,8 @@ pub struct Credentials {
     pub(crate) protocols: Vec<String>,
     /// Names and values of the headers a front proxy may have set; may be all headers.
     pub(crate) headers: Vec<(String, String)>,
+    /// The command that claims to have sent the request. It grants nothing.
+    pub(crate) command: Option<super::trace::Command>,
 }
 
 // === impl Credentials ===

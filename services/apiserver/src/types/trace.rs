@@ -1,11 +1,11 @@
 //! A request's trace context.
 
-use std::sync::OnceLock;
+use std::sync::{OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tracing::Span;
-use trireme_telemetry::{SpanExt as _, Step, TraceParent};
+use trireme_telemetry::{SpanExt as _, Step, TraceParent, detail};
 
 /// Spans for faster steps would double a write's spans, and explain nothing.
 const SLOW_STEP: Duration = Duration::from_millis(1);
@@ -17,6 +17,23 @@ pub(crate) struct Trace {
     deferred: Mutex<Option<Span>>,
     /// Whether fast steps have spans too.
     pub(crate) is_detailed: bool,
+    /// Whether the inner spans are exported only if the request is slow or fails.
+    pub(crate) is_compact: bool,
+    /// The root span of the user's command that has sent the request.
+    pub(crate) command: OnceLock<TraceParent>,
+}
+
+/// What a request reveals of the kubectl or Helm command that has sent it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Command {
+    /// As in `kubectl apply`. Helm does not name its subcommand.
+    pub(crate) name: String,
+    /// It dangles once the connection has closed.
+    pub(crate) connection: Weak<()>,
+}
+
+impl Command {
+    pub(crate) const HELM: &str = "helm";
 }
 
 /// How a request joined its trace.
@@ -56,6 +73,12 @@ impl Trace {
         Some(Step::start(name, parent, self.min_step_duration()))
     }
 
+    /// Like [`Self::step`], for a step that has children or attributes.
+    pub(crate) fn detail(&self, name: &'static str) -> Span {
+        let parent = self.trace_parent().filter(TraceParent::sampled);
+        parent.map_or_else(Span::none, |parent| trireme_telemetry::span(name).detail_of(parent).start())
+    }
+
     /// How long a step must take to get a span.
     pub(crate) fn min_step_duration(&self) -> Duration {
         if self.is_detailed { Duration::ZERO } else { SLOW_STEP }
@@ -68,7 +91,8 @@ impl Trace {
 
     /// Records that the span has its final parent.
     pub(crate) fn set_span(&self, span: &Span, origin: Origin) {
-        if let Some(parent) = span.trace_parent() {
+        let parent = if self.is_compact { detail::compact(|| span.trace_parent()) } else { span.trace_parent() };
+        if let Some(parent) = parent {
             let _ = self.resolved.set((parent, origin));
         }
     }

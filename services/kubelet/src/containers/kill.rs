@@ -8,6 +8,7 @@ use crate::model::MINIMUM_GRACE_SECONDS;
 use crate::model::view;
 use crate::pod::plan::KillReason;
 use crate::sockets::Tables;
+use crate::waits::{self, Reason};
 use futures::FutureExt as _;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Lifecycle, Pod, Probe};
@@ -62,6 +63,8 @@ async fn pre_stop(
             }
             Err(_) => tracing::info!(container = run.name, "preStop hook did not finish within the grace period"),
         }
+        let seconds = started.elapsed().as_secs_f32();
+        waits::explain(Reason::Termination, &format!("the preStop hook of {} took {seconds:.1} s", run.name));
     }
     GracePeriod { started, seconds: grace }
 }
@@ -91,7 +94,16 @@ fn failed_probe(spec: &Container, reason: KillReason) -> Option<&Probe> {
 /// Sends the stop signal, and SIGKILL at the end of the grace period.
 async fn terminate(host: &Host, run: &ContainerState, grace: GracePeriod) -> Result<()> {
     let elapsed = i64::try_from(grace.started.elapsed().as_secs()).unwrap_or(i64::MAX);
-    match host.cri.stop_container(&run.id, grace.seconds.saturating_sub(elapsed).max(MINIMUM_GRACE_SECONDS)).await {
+    let timeout = grace.seconds.saturating_sub(elapsed).max(MINIMUM_GRACE_SECONDS);
+    let signalled = Instant::now();
+    let stopped = host.cri.stop_container(&run.id, timeout).await;
+    if stopped.is_ok() && signalled.elapsed().as_secs() >= timeout.unsigned_abs() {
+        waits::explain(
+            Reason::Termination,
+            &format!("{} did not exit within {timeout} s of its stop signal", run.name),
+        );
+    }
+    match stopped {
         Err(error) if error.is_not_found() => Ok(()),
         other => other,
     }

@@ -152,6 +152,15 @@ pub(crate) fn unblock() {
     let _ = CURRENT.try_with(Waits::unblock);
 }
 
+/// Adds to the message of the Pod's wait, if that has this reason.
+pub(crate) fn explain(reason: Reason, detail: &str) {
+    let _ = CURRENT.try_with(|waits| {
+        if let Some(Open { wait, .. }) = waits.0.lock().open.as_mut().filter(|open| open.reason == reason) {
+            wait.set_message(format!("{}; {detail}", wait.message()));
+        }
+    });
+}
+
 /// Ends the Pod's wait at a time, if it has this reason.
 pub(crate) fn resolve(reason: Reason, at: SystemTime) {
     let _ = CURRENT.try_with(|waits| {

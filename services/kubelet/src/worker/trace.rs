@@ -72,6 +72,8 @@ impl Trace {
             None => (Parent::Root, &[]),
         };
         let span = trireme_telemetry::span(name)
+            .kind(trireme_telemetry::Kind::Consumer)
+            .attribute(trireme_telemetry::attributes::MESSAGING_OPERATION, "process")
             .parent(parent)
             .links(links)
             .attribute(NAMESPACE, view::namespace(pod).to_owned())

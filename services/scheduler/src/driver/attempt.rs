@@ -93,6 +93,8 @@ impl Scheduler {
             self.waits.record_queue_time(&queued.pod, parent, queued.queued_at().elapsed());
         }
         trireme_telemetry::span(format!("schedule {}", queued.pod.key()))
+            .kind(trireme_telemetry::Kind::Consumer)
+            .attribute(trireme_telemetry::attributes::MESSAGING_OPERATION, "process")
             .parent(parent)
             .links(&links)
             .attribute(NAMESPACE, queued.pod.namespace().to_owned())

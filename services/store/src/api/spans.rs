@@ -7,9 +7,12 @@ use super::Api;
 
 #[tonic::async_trait]
 impl Spans for Api {
-    async fn take(&self, _request: Request<TakeRequest>) -> Result<Response<TakeResponse>, Status> {
+    async fn take(&self, request: Request<TakeRequest>) -> Result<Response<TakeResponse>, Status> {
         let mut response = TakeResponse::default();
-        response.batch = trireme_telemetry::outbox::take();
+        match request.get_ref().release_write {
+            0 => response.batch = trireme_telemetry::outbox::take(),
+            write => trireme_telemetry::detail::release(write.into()),
+        }
         Ok(Response::new(response))
     }
 }

@@ -40,6 +40,8 @@ interface Wait {
 interface Response {
   path: Span[];
   waits: Wait[];
+  /** What the total leaves out. */
+  notes: string[];
   trace: { spans: Span[]; hidden: number; traceUrl?: string };
 }
 
@@ -78,6 +80,7 @@ function describe({ service, name, attributes }: Span, wait?: Wait): string {
   }
   if (attributes?.webhook) return `The API server calls the webhook ${attributes.webhook}: ${attributes.result ?? ""}.`;
   const user = attributes?.[USER]?.replace("system:serviceaccount:kube-system:", "");
+  if (user && attributes?.command) return `${user} runs ${name}.`;
   if (user) return `${user} sends ${spanName(name)} to the API server.`;
   if (name.startsWith("reconcile ")) return `A controller worker reconciles ${name.slice(10)}.`;
   if (name.startsWith("schedule ")) return `The scheduler chooses a node for ${name.slice(9)}.`;
@@ -186,6 +189,11 @@ export function Follow({ id, title }: { id: string; title: string }): JSX.Elemen
         {current && describe(current, wait)}{" "}
         {wait?.endedBy?.trace && <a href={href(`/applies/${wait.endedBy.trace}`, { ns })}>Show that change</a>}
       </p>
+      {data.notes.map((note) => (
+        <p key={note} class="muted">
+          Note: {note}.
+        </p>
+      ))}
       <Waits waits={data.waits} spans={data.path} />
       <div class="follow">
         <Card title="Cluster">
