@@ -16,6 +16,7 @@ mod bus;
 mod careless;
 mod certificates;
 mod clients;
+mod command_roots;
 mod config;
 mod console;
 mod containers;

@@ -64,6 +64,8 @@ async fn find(options: &Options) -> anyhow::Result<Report> {
         && let Ok(api) = Api::open(&access).await
     {
         match ask(api).await {
+            // It may be any other cluster.
+            Ok(report) if report.status == ClusterStatus::Stopped => {}
             Ok(report) => return Ok(report),
             Err(error) => eprintln!("note: {}", terminal::sanitize(&format!("{error:#}"))),
         }

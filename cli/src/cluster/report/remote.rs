@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use trireme_client::leases;
+use trireme_diagnosis::Outcome;
 use trireme_inspect::{access::Api, notices};
 use trireme_lifecycle::admin::check_condition;
 use trireme_machinery::{meta, time, tree};
@@ -16,6 +17,8 @@ use super::{ClusterStatus, Health, LEASES, Report, WORKER_GROUP, add_nodes};
 const STORE: &str = "/api/v1/componentstatuses/etcd-0";
 const SLICES: &str =
     "/apis/discovery.k8s.io/v1/endpointslices?labelSelector=kubernetes.io/service-name+in+(kubernetes,kube-dns)";
+const PERMISSIONS: &str = "This command needs to get componentstatuses, and to list nodes, endpointslices, apiservices and \
+                           the leases in kube-system.";
 
 #[derive(Serialize)]
 pub(super) struct ServiceStatus {
@@ -32,13 +35,22 @@ pub(super) struct StoreMember {
     pub(super) reachable: bool,
 }
 
-/// Fails unless the cluster responds, and is Trireme. Lists come from the API server's cache, which needs no store.
+/// Fails unless the cluster is stopped, or is Trireme. Lists come from the API server's cache, which needs no store.
 pub(in crate::cluster) async fn inspect(api: &Api) -> anyhow::Result<Report> {
-    let store = api.get(&format!("{STORE}?timeout=3s")).await.map_err(|outcome| anyhow::anyhow!("{outcome}"))?.body;
-    let members = meta::annotation(&store, "trireme.dev/members").context("it is not a Trireme cluster")?;
     let address = api.server.authority().and_then(|it| it.as_str().rsplit('@').next()).unwrap_or_default();
+    let server = Some(format!("{}://{address}", api.server.scheme_str().unwrap_or("https")));
+    let store = match api.get(&format!("{STORE}?timeout=3s")).await {
+        Ok(response) => response.body,
+        Err(Outcome::NoConnection(cause)) => {
+            let problems = vec![format!("the API server is unreachable: {cause}")];
+            return Ok(Report { status: ClusterStatus::Stopped, server, problems, ..Report::default() });
+        }
+        Err(Outcome::Refused(status)) if status.code == 403 => anyhow::bail!("{}\n{PERMISSIONS}", status.message),
+        Err(outcome) => anyhow::bail!("{address}: {outcome}"),
+    };
+    let members = meta::annotation(&store, "trireme.dev/members").context("it is not a Trireme cluster")?;
     let mut report = Report {
-        server: Some(format!("{}://{address}", api.server.scheme_str().unwrap_or("https"))),
+        server,
         store_members: serde_json::from_str(members).context("the store's members")?,
         warnings: notices::read(api).await,
         ..Report::default()

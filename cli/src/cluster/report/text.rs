@@ -23,7 +23,7 @@ pub(in crate::cluster) fn render(report: &Report) -> String {
     }
     let mut lines =
         vec![format!("Status:           {:?}", report.status), format!("Version:          {}", version::TEXT)];
-    lines.extend(report.services.is_empty().then(|| format!("State directory:  {directory}")));
+    lines.extend((!report.state_dir.as_os_str().is_empty()).then(|| format!("State directory:  {directory}")));
     lines.extend(report.server.iter().map(|server| format!("API server:       {server}")));
     lines.extend(report.kubeconfig.iter().map(|file| format!("Kubeconfig:       {}", file.display())));
     lines.extend(report.control_plane.iter().map(|plane| format!("Tolerates:        {}", plane.tolerates.describe())));

@@ -142,12 +142,22 @@ async fn fetch_spans(options: &Options, api: &Api, id: &str, jaeger: Option<&Jae
             }
             Err(_) => in_memory::trace(api, &options.state_dir, id).await?,
         };
+    } else if let Ok(recorded) = recorded {
+        spans = union(spans, recorded.spans);
     }
     if spans.is_empty() {
         bail!("trace {id} was not found: it was not sampled, it has expired, or you may not list its objects");
     }
     trace::sort_spans(&mut spans);
     Ok(Fetched { spans, warning, url })
+}
+
+/// After a restart, Jaeger has only the later spans of a trace.
+fn union(mut spans: Vec<Span>, recorded: Vec<Span>) -> Vec<Span> {
+    spans.extend(recorded);
+    spans.sort_by(|a, b| a.id.cmp(&b.id));
+    spans.dedup_by(|a, b| a.id == b.id);
+    spans
 }
 
 fn status_line(diagnosis: &Diagnosis) -> String {
@@ -160,4 +170,16 @@ fn status_line(diagnosis: &Diagnosis) -> String {
 
 fn api_error(outcome: trireme_diagnosis::Outcome) -> anyhow::Error {
     anyhow::anyhow!("{outcome}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_recorder_completes_a_fragment_from_jaeger() {
+        let span = |id: &str| Span::new([id, "", "apiserver", "POST"], 0, 1);
+        let spans = union(vec![span("c"), span("b")], vec![span("a"), span("b")]);
+        assert_eq!(Vec::from_iter(spans.iter().map(|span| span.id.as_str())), ["a", "b", "c"]);
+    }
 }

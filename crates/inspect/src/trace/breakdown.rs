@@ -125,7 +125,8 @@ impl Breakdown {
         // A span that is not shown must not stretch the total.
         let shown = period(&path);
         let total = shown.end - shown.start;
-        let slices = times::divide(shown, spans.iter().map(|span| (span, u64::MAX)).collect());
+        let client = gaps::client(spans);
+        let slices = times::divide(shown, client.iter().chain(spans).map(|span| (span, u64::MAX)).collect());
         Self { path, total, components: times::by_component(&slices), ..Self::default() }
     }
 }

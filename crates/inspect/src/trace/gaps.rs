@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use trireme_telemetry::attributes::{QUEUED, USER};
+use trireme_telemetry::attributes::{PART_OF, QUEUED, USER};
 
 use super::critical_path::Link;
 use super::times::CLIENT;
@@ -24,10 +24,20 @@ pub(super) fn explain(tree: &Tree<'_>, links: &[Link<'_>]) -> Vec<Option<Span>> 
     links.iter().map(before).collect()
 }
 
+/// A span from the first request of a command to its last.
+pub(super) fn client(spans: &[Span]) -> Option<Span> {
+    let requests = || spans.iter().filter(|span| span.attribute(PART_OF).is_some());
+    Some(pause(requests().map(|span| span.start).min()?..requests().map(Span::end).max()?))
+}
+
+fn pause(gap: Range<u64>) -> Span {
+    let texts = [&format!("gap {}", gap.start), "", CLIENT, "other requests and pauses of the command"];
+    Span::new::<&str>(texts, gap.start, gap.end - gap.start)
+}
+
 fn before(tree: &Tree<'_>, task: &Span, gap: Range<u64>) -> Option<Span> {
     if tree.own_writes.iter().any(|write| write.id == task.id) {
-        let texts = [&format!("gap {}", gap.start), "", CLIENT, "other requests and pauses of the command"];
-        return Some(Span::new::<&str>(texts, gap.start, gap.end - gap.start));
+        return Some(pause(gap));
     }
     if is_inferred(task) {
         let message = format!("until the next write of {}", task.attribute(USER)?);

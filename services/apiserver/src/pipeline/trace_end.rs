@@ -13,7 +13,7 @@ use trireme_service::tasks;
 use trireme_telemetry::attributes::{CONDITION, ERROR_TYPE, FINALIZERS, HTTP_STATUS, OBJECT, PART_OF, REVISION};
 use trireme_telemetry::{SpanExt as _, SpanId, detail};
 
-use super::commands::Part;
+use super::commands::{Finished, Part};
 use super::engine::Engine;
 use super::stages::Call;
 use super::{ApiResponse, ObjectBody};
@@ -55,8 +55,16 @@ impl Engine {
         }
         if let Some((root, commands)) = context.trace.command.get().zip(self.commands.get()) {
             span.attribute(PART_OF, command.name.clone());
-            let part = Part::new(*root, command, context, arrived_at.elapsed(), object, error);
-            let _mailbox_full = commands.try_send(part);
+            let rejected = outcome.as_ref().err().and_then(|status| status.details.as_deref());
+            let finished = Finished {
+                context,
+                duration: arrived_at.elapsed(),
+                is_dry_run: request.param("dryRun") == Some("All"),
+                object,
+                object_name: object.map(ObjectBody::name).or(rejected.map(|details| details.name.as_str())),
+                error,
+            };
+            let _mailbox_full = commands.try_send(Part::new(*root, command, finished));
         }
     }
 
@@ -74,9 +82,10 @@ impl Engine {
     }
 }
 
-/// Controllers and Helm expect conflicts and missing objects, and go on.
+/// Controllers and Helm expect conflicts and missing objects, and go on. So does `kubectl delete --ignore-not-found`.
 fn failure(info: &RequestInfo, code: u16, is_kubectl: bool, status: Option<&Status>) -> Option<String> {
-    let is_rejected_write = info.is_mutating() && code >= 400 && (is_kubectl || !matches!(code, 404 | 409));
+    let is_routine = if is_kubectl { code == 404 && info.verb == "delete" } else { matches!(code, 404 | 409) };
+    let is_rejected_write = info.is_mutating() && code >= 400 && !is_routine;
     // The rejection of a Secret may quote it.
     let status = status.filter(|_| info.resource != "secrets" || code == 403 || code >= 500);
     let message = || status.map_or_else(|| format!("status {code}"), |status| format!("{:.1000}", status.message));

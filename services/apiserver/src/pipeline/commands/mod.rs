@@ -12,17 +12,20 @@ use trireme_service::actor::{self, Address, Limits};
 use trireme_service::tasks;
 use trireme_telemetry::TraceParent;
 
+pub(super) use self::summary::Finished;
 use self::summary::Summary;
-use super::{Engine, ObjectBody};
-use crate::types::Context;
+use super::Engine;
 use crate::types::trace::Command;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A command has ended this long after its last request, if its connection has closed.
 const RECONNECT_TIME: Duration = Duration::from_millis(500);
-/// The same for an open connection, which may be a proxy's. Helm is silent while it waits for a hook.
-const KUBECTL_SILENCE: Duration = Duration::from_secs(10);
-const HELM_SILENCE: Duration = Duration::from_secs(600);
+/// The same for an open connection, which may be a proxy's.
+const SILENCE: Duration = Duration::from_secs(10);
+/// These commands wait for a hook, an editor or a container before their next write.
+const PAUSING: [&str; 6] =
+    [Command::HELM, "kubectl debug", "kubectl drain", "kubectl edit", "kubectl replace", "kubectl run"];
+const MAX_PAUSE: Duration = Duration::from_secs(600);
 /// The root of any further command covers only its first request.
 const MAX_COMMANDS: usize = 1024;
 
@@ -48,15 +51,8 @@ pub(super) struct Part {
 }
 
 impl Part {
-    pub(super) fn new(
-        root: TraceParent,
-        Command { name, connection }: Command,
-        context: &Context,
-        duration: Duration,
-        object: Option<&ObjectBody>,
-        error: Option<String>,
-    ) -> Self {
-        let summary = Summary::new(name, context, duration, object, error);
+    pub(super) fn new(root: TraceParent, Command { name, connection }: Command, request: Finished<'_>) -> Self {
+        let summary = Summary::new(name, request);
         Self { root, request: Running { summary, connection, last_request: Instant::now() } }
     }
 }
@@ -98,8 +94,8 @@ impl Running {
         if self.connection.strong_count() == 0 {
             return self.last_request.elapsed() > RECONNECT_TIME;
         }
-        let is_helm = self.summary.name.starts_with(Command::HELM);
-        self.last_request.elapsed() > if is_helm { HELM_SILENCE } else { KUBECTL_SILENCE }
+        let pauses = PAUSING.iter().any(|name| self.summary.name.starts_with(name));
+        self.last_request.elapsed() > if pauses { MAX_PAUSE } else { SILENCE }
     }
 }
 
@@ -113,7 +109,10 @@ impl Handler<Part> for Commands {
     fn handle(&mut self, Part { root, request }: Part, context: &mut Self::Context) {
         if let Some(command) = self.running.get_mut(&root) {
             command.summary.merge(request.summary);
-            command.connection = request.connection;
+            // An attachment to a container has a connection of its own, which closes first.
+            if command.connection.strong_count() == 0 {
+                command.connection = request.connection;
+            }
             command.last_request = request.last_request;
             return;
         }

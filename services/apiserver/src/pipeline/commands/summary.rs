@@ -21,6 +21,17 @@ const HELM_COMMANDS: [(&str, &str); 4] = [
     ("uninstalling", "helm uninstall"),
 ];
 
+/// A request that has just ended.
+pub(in crate::pipeline) struct Finished<'a> {
+    pub(in crate::pipeline) context: &'a Context,
+    pub(in crate::pipeline) duration: Duration,
+    pub(in crate::pipeline) is_dry_run: bool,
+    pub(in crate::pipeline) object: Option<&'a ObjectBody>,
+    /// The name that the response gives, since a create request has none in its path.
+    pub(in crate::pipeline) object_name: Option<&'a str>,
+    pub(in crate::pipeline) error: Option<String>,
+}
+
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Summary {
     pub(super) name: String,
@@ -35,17 +46,11 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    /// Of one request that has just ended.
-    pub(super) fn new(
-        name: String,
-        context: &Context,
-        duration: Duration,
-        object: Option<&ObjectBody>,
-        error: Option<String>,
-    ) -> Self {
+    pub(super) fn new(name: String, request: Finished<'_>) -> Self {
+        let Finished { context, duration, is_dry_run, object, object_name, error } = request;
         let info = &context.info;
         let end = SystemTime::now();
-        let object_name = object.filter(|_| info.name.is_empty()).map_or(info.name.as_str(), ObjectBody::name);
+        let object_name = object_name.filter(|_| info.name.is_empty()).unwrap_or(info.name.as_str());
         let reference = format!("{:.100}/{object_name:.253}", info.group_resource().to_string());
         let is_review = matches!(info.group.as_str(), "authentication.k8s.io" | "authorization.k8s.io");
         let mut summary = Self {
@@ -53,7 +58,7 @@ impl Summary {
             user: context.user.name.clone(),
             start: end - duration,
             end,
-            writes: info.is_mutating() && !is_review,
+            writes: info.is_mutating() && !is_review && !is_dry_run,
             namespace: format!("{:.63}", info.namespace),
             objects: [reference.trim_end_matches('/').to_owned()].into(),
             error,
@@ -77,6 +82,9 @@ impl Summary {
     pub(super) fn merge(&mut self, other: Self) {
         if self.name == Command::HELM {
             self.name = other.name;
+        } else if self.name == "helm install" && other.name == "helm uninstall" {
+            // With `--rollback-on-failure`, the release is never marked as failed.
+            self.error.get_or_insert_with(|| "the installation has failed, and Helm has removed it".to_owned());
         }
         if other.writes && !self.writes {
             self.writes = true;
