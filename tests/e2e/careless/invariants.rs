@@ -1,4 +1,8 @@
-//! What must hold after every step.
+//! What must hold after every step:
+//!
+//! - Of two histories that can reach each other, only the later one accepts writes.
+//! - An acknowledged write survives, unless a command said that it would not.
+//! - A machine that says Healthy accepts writes, and so does every machine that it lists.
 
 use anyhow::{Context as _, ensure};
 use trireme_testkit::poll;

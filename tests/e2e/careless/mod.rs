@@ -2,7 +2,13 @@
 //!
 //! The same [`operator`] plays against a [`model`] of the machines and against [`real`] ones. It checks the
 //! [`invariants`] after every step, and it can [`repair`] the cluster by following the advice that the commands print.
-//! `TRIREME_SEEDS=7` or `TRIREME_SEEDS=0..500` chooses other sequences.
+//! `TRIREME_SEEDS=7` or `TRIREME_SEEDS=0..500` chooses other sequences. On real processes a seed does not fix the
+//! timing, so a failure prints the steps that led to it.
+//!
+//! The model replicates by copying, and calls the product's own functions for its decisions and its advice. The cluster
+//! has an `api.address` and no Pods. A disk is rolled back only while the other machines have every write, because no
+//! store can keep a write that too few disks have. Of two histories only the later may accept writes, unless `restore`
+//! has called a copy separate or a rotation has parted them.
 
 mod invariants;
 mod known;

@@ -1,5 +1,8 @@
 //! Runs the scheduler and the planners of pools on random clusters, until nothing is created or evicted any more.
 //!
+//! The workload controllers, the kubelets and the Eviction API are models. Each cluster must settle twice, before and after
+//! users scale it, with no Pending Pod that would fit, no empty node, and no Pod that was stopped without an eviction.
+//!
 //! `TRIREME_SEED=N` runs one cluster, and prints what happens in it.
 
 mod control_plane;
