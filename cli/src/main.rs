@@ -107,7 +107,7 @@ enum Command {
     Test(dev::test::Command),
     /// Runs a throwaway copy of a cluster, a checkpoint, a backup or a dump, without root.
     Fork(dev::fork::Options),
-    /// Prints a directory for KUBEBUILDER_ASSETS, with which controller-runtime's envtest runs on Trireme.
+    /// Runs controller-runtime's envtest on Trireme, or prints a directory for KUBEBUILDER_ASSETS.
     #[allow(clippy::doc_markdown, reason = "this is help text")]
     Envtest(dev::envtest::Options),
     /// Runs a component beside envtest's API server.
@@ -163,7 +163,7 @@ fn main() -> ExitCode {
         Command::Dump(options) => inspect::dump::run(&options),
         Command::Console(options) => inspect::console::run(&options),
         Command::Mcp(options) => mcp::run(&options),
-        Command::Envtest(options) => dev::envtest::run(&options),
+        Command::Envtest(options) => return terminal::own_exit_code(dev::envtest::run(&options)),
         Command::EnvtestCompanion(options) => {
             return terminal::own_exit_code(dev::control_plane::companion::start(&options));
         }

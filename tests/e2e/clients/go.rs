@@ -59,6 +59,21 @@ fn an_operators_envtest_collects_garbage_and_readies_pods() -> anyhow::Result<()
     })
 }
 
+#[test]
+fn envtest_overrides_the_assets_of_a_makefile_and_warns_if_it_was_not_used() -> anyhow::Result<()> {
+    let binary = build()?;
+    let run = |script: &str| {
+        let mut envtest = Command::new(trireme_testkit::trireme_binary()?);
+        envtest.args(["envtest", "--nodes=2", "--", "sh", "-c", script]).arg(&binary).arg(directory());
+        kubectl::run(envtest, "")
+    };
+    let used = run(r#"KUBEBUILDER_ASSETS=/nonexistent "$0" envtest "$1/chart/crds""#)?;
+    assert!(used.code == 0 && !used.stderr.contains("no test started"), "{used:?}");
+    let unused = run("exit 7")?;
+    assert!(unused.code == 7 && unused.stderr.contains("no test started"), "{unused:?}");
+    Ok(())
+}
+
 /// Builds the binary, unless it is up to date.
 fn build() -> anyhow::Result<PathBuf> {
     let binary = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("go-clients");

@@ -186,34 +186,19 @@ impl Server {
     /// Runs the session's command, or else waits. Returns the command's exit code.
     pub(in crate::dev) async fn serve(mut self, session: &Session, signals: &mut Signals) -> anyhow::Result<ExitCode> {
         let kubeconfig = self.path("kubeconfig");
-        let mut command = match session.command.split_first() {
-            Some((program, arguments)) => {
+        let mut finished = std::pin::pin!(async move {
+            if let Some((program, arguments)) = session.command.split_first() {
                 let mut command = tokio::process::Command::new(program);
-                let child = command.args(arguments).env("KUBECONFIG", kubeconfig).kill_on_drop(true).spawn();
-                Some(child.with_context(|| format!("cannot run {}", program.display()))?)
+                return signals.run(command.args(arguments).env("KUBECONFIG", kubeconfig)).await;
             }
-            None => {
-                terminal::line(format_args!("export KUBECONFIG={}", trireme_machine::shell::quoted(&kubeconfig)))?;
-                eprintln!(
-                    "The server is ready, and its logs are beside that file. Press Ctrl-C to stop and delete it."
-                );
-                None
-            }
-        };
-        let pid = command.as_ref().and_then(|child| i32::try_from(child.id()?).ok());
+            terminal::line(format_args!("export KUBECONFIG={}", trireme_machine::shell::quoted(&kubeconfig)))?;
+            eprintln!("The server is ready, and its logs are beside that file. Press Ctrl-C to stop and delete it.");
+            signals.next().await;
+            anyhow::Ok(ExitCode::SUCCESS)
+        });
         loop {
             tokio::select! {
-                Some(status) = async { Some(command.as_mut()?.wait().await) } => {
-                    let status = status?;
-                    let code = status.code().or(status.signal().map(|signal| 128 + signal));
-                    return Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from));
-                }
-                signal = signals.next() => match pid {
-                    None => return Ok(ExitCode::SUCCESS),
-                    // The terminal sends it to the command too.
-                    Some(_) if signal == Signal::SIGINT && std::io::IsTerminal::is_terminal(&std::io::stdin()) => {}
-                    Some(pid) => drop(kill(Pid::from_raw(pid), signal)),
-                },
+                code = &mut finished => return code,
                 () = sleep(MONITOR_INTERVAL) => self.check_processes()?,
             }
         }
@@ -246,6 +231,25 @@ pub(crate) struct Signals([tokio::signal::unix::Signal; 3]);
 impl Signals {
     pub(crate) fn new() -> std::io::Result<Self> {
         Ok(Self([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?]))
+    }
+
+    /// Runs a user's command, passes the signals on to it, and returns its exit code.
+    pub(in crate::dev) async fn run(&mut self, command: &mut tokio::process::Command) -> anyhow::Result<ExitCode> {
+        let child = command.kill_on_drop(true).spawn();
+        let mut child = child.with_context(|| format!("cannot run {}", command.as_std().get_program().display()))?;
+        let pid = Pid::from_raw(i32::try_from(child.id().context("the command has no process ID")?)?);
+        let status = loop {
+            let signal = tokio::select! {
+                status = child.wait() => break status?,
+                signal = self.next() => signal,
+            };
+            // A terminal sends SIGINT to the command too.
+            if signal != Signal::SIGINT || !std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+                let _exited = kill(pid, signal);
+            }
+        };
+        let code = status.code().or(status.signal().map(|signal| 128 + signal));
+        Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
     }
 
     pub(crate) async fn next(&mut self) -> Signal {

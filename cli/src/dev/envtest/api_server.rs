@@ -16,7 +16,7 @@ use anyhow::Context as _;
 use serde_json::json;
 use trireme_machine::multicall;
 
-use super::COMPONENTS_FILE;
+use super::{COMPONENTS_FILE, UNUSED_FILE};
 use crate::{
     dev::control_plane::{Components, Endpoint, Port, companion},
     ui::terminal,
@@ -29,6 +29,7 @@ pub(crate) fn main() -> ExitCode {
     if !file.is_absolute() || !file.exists() || arguments.iter().any(|argument| argument == "--help") {
         return trireme_apiserver::main();
     }
+    let _already_used = fs::remove_file(file.with_file_name(UNUSED_FILE));
     terminal::exit_code(start(&file, &arguments[1..]))
 }
 

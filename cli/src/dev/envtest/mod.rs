@@ -7,19 +7,24 @@ pub(crate) mod api_server;
 pub(crate) mod etcd;
 
 use std::{
-    env, fs,
+    env,
+    ffi::OsString,
+    fs,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
+    process::ExitCode,
 };
 
 use anyhow::Context as _;
 use sha2::{Digest as _, Sha256};
 use trireme_machine::{binaries, multicall};
 
-use super::control_plane::Components;
+use super::control_plane::{Components, server::Signals};
 use crate::ui::terminal;
 
 const COMPONENTS_FILE: &str = "components.json";
+/// The first API server that starts from a command's directory deletes this file.
+const UNUSED_FILE: &str = "trireme-unused";
 
 /// The command line.
 #[derive(clap::Args)]
@@ -29,19 +34,45 @@ pub(crate) struct Options {
     /// Directory for the links. By default one below ~/.cache/trireme/envtest that is named after the options.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// A command whose tests use Trireme, even if it chooses other assets, as `make test` does.
+    #[arg(last = true, value_name = "COMMAND", conflicts_with = "dir")]
+    command: Vec<OsString>,
 }
 
-/// Prints the directory, for `KUBEBUILDER_ASSETS`.
-pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let (binary, components) = (multicall::current_binary()?, serde_json::to_string(&options.components)?);
+/// Runs the command, or else prints the directory, for `KUBEBUILDER_ASSETS`.
+pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
+    let binary = multicall::current_binary()?;
+    let components = serde_json::to_string(&options.components)?;
+    let mut links = vec![("etcd", binary.clone()), ("kube-apiserver", binary.clone())];
+    links.extend(binaries::find("kubectl").map(|kubectl| ("kubectl", kubectl)));
+    if let Some((program, arguments)) = options.command.split_first() {
+        // With new paths in the variables, `go test` cannot use a cached result.
+        let dir = tempfile::tempdir().context("cannot create a temporary directory")?;
+        install(dir.path(), &links, &components)?;
+        let mut command = tokio::process::Command::new(program);
+        return trireme_machine::runtime()?.block_on(run_tests(command.args(arguments), dir.path()));
+    }
     let dir = match &options.dir {
         Some(dir) => std::path::absolute(dir)?,
         None => default_dir(&format!("{}\n{components}", binary.display()))?,
     };
-    let mut links = vec![("etcd", binary.clone()), ("kube-apiserver", binary)];
-    links.extend(binaries::find("kubectl").map(|kubectl| ("kubectl", kubectl)));
     install(&dir, &links, &components).with_context(|| dir.display().to_string())?;
-    terminal::line(dir.display())
+    terminal::line(dir.display()).map(|()| ExitCode::SUCCESS)
+}
+
+/// controller-runtime prefers the variable of each binary to `KUBEBUILDER_ASSETS`, which most Makefiles overwrite.
+async fn run_tests(command: &mut tokio::process::Command, dir: &Path) -> anyhow::Result<ExitCode> {
+    fs::write(dir.join(UNUSED_FILE), "")?;
+    command.env("KUBEBUILDER_ASSETS", dir);
+    command.env("TEST_ASSET_ETCD", dir.join("etcd")).env("TEST_ASSET_KUBE_APISERVER", dir.join("kube-apiserver"));
+    let code = Signals::new()?.run(command).await?;
+    if dir.join(UNUSED_FILE).exists() {
+        eprintln!(
+            "warning: no test started Trireme's API server. Check that the tests use envtest, and set neither \
+             DownloadBinaryAssets nor UseExistingCluster."
+        );
+    }
+    Ok(code)
 }
 
 fn default_dir(key: &str) -> anyhow::Result<PathBuf> {
