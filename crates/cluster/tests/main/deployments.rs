@@ -6,7 +6,7 @@ use crate::machines::{host, spec};
 
 const COMPOSE_FILE: &str = include_str!("../../../../docker-compose.yml");
 /// Flags that differ in a container: addresses, paths, memory limits, and what needs the host's agent.
-const CONTAINER_SPECIFIC: [&str; 31] = [
+const CONTAINER_SPECIFIC: [&str; 32] = [
     "--advertise-address",
     "--advertise-client-urls",
     "--agent-socket",
@@ -37,6 +37,7 @@ const CONTAINER_SPECIFIC: [&str; 31] = [
     "--resources-endpoint",
     "--resources-port",
     "--secure-port",
+    "--started-marker",
     "--store-metrics-addresses",
 ];
 

@@ -33,7 +33,7 @@ cases:
   objects: [*web, *old-set, *old-pod, {kind: ReplicaSet, metadata: *new-set, spec: {replicas: 1, template: {spec: *fits}}}, {kind: Pod, metadata: *new-pod, spec: *fits, status: *lacks-cpu}]
 - about: the old Pod holds a claim that only one Pod may use
   why: Deployment/default/web
-  answer: scheduler ReadWriteOncePodConflict
+  answer: volume ReadWriteOncePodConflict
   says: ["maxSurge: 0"]
   objects:
   - *web

@@ -110,6 +110,10 @@ async fn a_lagging_member_gets_a_snapshot_and_its_watches_continue() {
     let client = cluster.client(leader);
     let mut puts = tokio::task::JoinSet::new();
     for i in 0..200 {
+        // On a busy machine, the last of a longer queue would time out.
+        if puts.len() == 8 {
+            puts.join_next().await.unwrap().unwrap();
+        }
         let client = client.clone();
         puts.spawn(async move { client.put(&format!("big/{}", i % 50), vec![b'x'; 100_000]).await.unwrap() });
     }
