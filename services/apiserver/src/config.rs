@@ -250,6 +250,7 @@ pub struct Config {
     pub(crate) trace_window: Duration,
     /// With `full`, every write keeps its spans of the store and the bus, and not only a user's, a slow or a failed one.
     #[arg(long, value_name = "DETAIL", default_value = "compact", value_parser = ["compact", "full"])]
+    #[arg(env = "TRIREME_TRACE_DETAIL")]
     pub(crate) trace_detail: String,
 
     /// The API for tests.
