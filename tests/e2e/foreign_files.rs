@@ -19,7 +19,9 @@ const PLANT: &str = r#"
         plant $directory/notes.txt
     done
     for directory in backups $S/nodes/1/local-path $S/nodes/2; do link $directory/link outside; done
-    for disk in $S/disk $S/nodes/1/local-path/disk $S/nodes/2/disk; do
+    # The kubelet binds a volume like this, so a later mount in it has a copy there.
+    mkdir $S/nodes/1/kubelet/bound; mount --bind $S/nodes/1/local-path/pvc-orphan $S/nodes/1/kubelet/bound
+    for disk in $S/disk $S/nodes/1/local-path/pvc-orphan/disk $S/nodes/1/local-path/disk $S/nodes/2/disk; do
         mkdir $disk; mount -t tmpfs foreign-disk $disk; plant $disk/notes.txt
     done
     link bin/kubectl-trace outside/notes.txt; link assets/etcd outside/notes.txt
@@ -28,7 +30,7 @@ const PLANT: &str = r#"
 "#;
 const INSPECT: &str = r#"
     for path in $(cat planted); do stat -c '%N %a %u %i' $path; [ -d $path ] || cksum $path; done
-    grep foreign-disk /proc/self/mounts | sort
+    grep foreign-disk /proc/self/mounts | grep -v /kubelet/ | sort
 "#;
 /// Each leaves the cluster running. `t` runs a command on this cluster, and `refused` expects a failure.
 const COMMANDS: [&str; 14] = [

@@ -16,7 +16,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use nix::{
     errno::Errno,
-    mount::{MntFlags, umount2},
+    mount::{MntFlags, MsFlags, mount, umount2},
 };
 use trireme_cluster::{CNI_CONFIGURATION, Component, Plan, ReadinessCheck, service_name};
 
@@ -202,6 +202,10 @@ pub fn unmount_below(directories: &[PathBuf]) -> anyhow::Result<()> {
         Path::new(path).parent().is_some_and(|parent| directories.iter().any(|d| parent.starts_with(d)))
     });
     mount_points.sort_by_key(|path| std::cmp::Reverse(path.len()));
+    // A bind mount shares its submounts with its source, where they are the operator's.
+    for path in &mount_points {
+        let _hidden = mount(None::<&str>, path.as_str(), None::<&str>, MsFlags::MS_PRIVATE, None::<&str>);
+    }
     for path in mount_points {
         match umount2(path.as_str(), MntFlags::MNT_DETACH) {
             // Already unmounted, by propagation or by systemd at shutdown.
