@@ -136,7 +136,13 @@ def test_a_reset_can_be_undone_with_the_files_of_its_volumes(cluster):
     run(cluster, BINARY, *notes.split("To go back, run: trireme ")[1].split())
     assert until(lambda: kubectl(cluster, "exec newer -- /echo cat /v/rows"), 120) == "precious"
 
-    kubectl(cluster, f"delete checkpoint {cluster.reset('empty')['status']['undoCheckpoint']}")
+    cluster.checkpoint("needs-files")
+    cluster.reset("empty")
+    kubectl(cluster, "delete checkpoints --selector testing.trireme.dev/undo")
+    until(lambda: "needs-files" in kubectl(cluster, "get pv -o jsonpath={..metadata.annotations}"))
+    assert cluster.reset("empty")["metadata"]["labels"]["testing.trireme.dev/undo"] == "first"
+    assert file.exists()
+    kubectl(cluster, "delete checkpoint needs-files")
     until(lambda: not file.exists())
     file = start_database(cluster, "discarded")
     assert "is deleted with its files" in run(cluster, BINARY, "test", "reset", "empty", "--discard").stderr

@@ -141,5 +141,5 @@ def test_the_first_of_many_resets_can_be_undone_whatever_the_number_of_checkpoin
         until(lambda: set(undo) & set(names(cluster, f"{API}/checkpoints")) == {undo[0], *undo[-3:]})
         cluster.reset(undo[0])
         assert everything(cluster) == saved
-        with pytest.raises(package.ApiError, match="405.*kubectl create"):
+        with pytest.raises(package.ApiError, match=r"405.*kubectl create"):
             cluster.request("PATCH", f"{API}/resets/last", {"spec": {"checkpoint": "n1"}})

@@ -5,7 +5,7 @@ use trireme_machinery::{meta, tree};
 use trireme_testing::REVIVED_ANNOTATION;
 
 /// Names the Checkpoint for whose sake a volume has the policy Retain instead of Delete.
-const RETAINED_FOR: &str = "testing.trireme.dev/retained-for";
+pub(super) const RETAINED_FOR: &str = "testing.trireme.dev/retained-for";
 const POLICY: &str = "persistentVolumeReclaimPolicy";
 
 /// What happens to a volume's files.
@@ -29,7 +29,12 @@ pub(super) fn restore(
 ) -> (Option<Value>, Option<Files>) {
     match (saved.filter(|saved| !is_leaving(saved)), current) {
         (Some(saved), Some(current)) if !is_being_reclaimed(current) && !is_revived(current) => {
-            (Some(saved.clone()), None)
+            let mut volume = saved.clone();
+            // The checkpoint may resume a deletion from which an administrator has rescued the files.
+            if current["spec"][POLICY] == "Retain" && retained_for(current).is_none() {
+                volume["spec"][POLICY] = json!("Retain");
+            }
+            (Some(volume), None)
         }
         (Some(saved), _) => {
             let mut volume = saved.clone();
@@ -69,7 +74,8 @@ pub(super) fn stop_retaining(volume: &mut Value) {
     }
 }
 
-fn is_leaving(volume: &Value) -> bool {
+/// Whether a reset to a checkpoint with this volume does not need its files.
+pub(super) fn is_leaving(volume: &Value) -> bool {
     is_being_reclaimed(volume) || (is_released(volume) && retained_for(volume).is_some())
 }
 
@@ -138,6 +144,8 @@ mod tests {
     fn a_rescued_volume_is_not_handed_back_to_its_provisioner() {
         let rescued = volume("Retain", "Bound");
         assert_eq!(restore(Some(&volume("Delete", "Released")), Some(&rescued), false, Some("undo")), (None, None));
+        let (restored, _) = restore(Some(&volume("Delete", "Bound")), Some(&volume("Retain", "Released")), true, None);
+        assert_eq!(restored, Some(rescued));
     }
 
     #[test]

@@ -108,7 +108,7 @@ impl Engine {
         self.commit_reset(context, vec![change], Some(running)).await.map(drop)
     }
 
-    /// Lets provisioners delete the volumes that were retained for a Checkpoint that is gone.
+    /// Lets provisioners delete the volumes that were retained for a Checkpoint that is gone, and that no other one needs.
     pub(super) async fn release_retained_volumes(&self) -> Result<(), Status> {
         let kinds = self.testing.checkpoints.as_ref().zip(self.cache.codec("persistentvolumes"));
         // Only a reset retains volumes.
@@ -121,17 +121,44 @@ impl Engine {
             let Some(gone) = reset_volumes::retained_for(&volume).filter(|name| !existing.contains(name)) else {
                 continue;
             };
+            let name = meta::name(&volume);
+            let successor = self.checkpoint_that_needs(&self.key(&codec.kind, "", name), &existing).await?;
             let mut release = |current: &mut Value| {
-                if reset_volumes::retained_for(current) == Some(gone) {
+                if reset_volumes::retained_for(current) != Some(gone) {
+                    return Ok(());
+                }
+                if let Some(successor) = &successor {
+                    meta::set_annotation(current, reset_volumes::RETAINED_FOR, successor);
+                } else {
                     reset_volumes::stop_retaining(current);
                 }
                 Ok(())
             };
-            let name = meta::name(&volume);
             Objects::update(self, &Context::internal("apiserver"), &codec.kind, "", name, "", &mut release).await?;
-            tracing::info!(volume = name, checkpoint = gone, "released a volume that a reset had retained");
+            if successor.is_none() {
+                tracing::info!(volume = name, checkpoint = gone, "released a volume that a reset had retained");
+            }
         }
         Ok(())
+    }
+
+    /// One of these Checkpoints in which the volume with this key is in use.
+    async fn checkpoint_that_needs(&self, key: &str, names: &BTreeSet<&str>) -> Result<Option<String>, Status> {
+        for name in names {
+            let (_, contents) = self.read_checkpoint(name).await?;
+            let Some(stored) = contents.get(key) else { continue };
+            if !self.parse_stored(key, stored).await.is_ok_and(|volume| reset_volumes::is_leaving(&volume)) {
+                return Ok(Some((*name).to_owned()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// A Reset whose Checkpoint was deleted ends its series.
+    pub(super) async fn if_reversible(&self, reset: Option<Value>) -> Option<Value> {
+        let kind = self.testing.checkpoints.as_ref()?;
+        let checkpoint = Objects::get(self, kind, "", name(reset.as_ref()?)?).await;
+        reset.filter(|_| checkpoint.is_ok())
     }
 }
 
