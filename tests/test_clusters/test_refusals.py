@@ -1,12 +1,20 @@
-"""The refusals and limits that the guides promise, as far as a test server can show them."""
+"""The refusals and limits that the guides promise, as far as a control plane without nodes can show them."""
 
 import asyncio
 import base64
+import contextlib
 import json
 import shutil
 import socket
+import ssl
+import subprocess
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from mcp import Client, StdioServerParameters
@@ -16,6 +24,7 @@ from support import (
     BINARY,
     CONFIG_MAPS,
     DEFAULT,
+    HERE,
     POD,
     TOOLS,
     WIDGETS,
@@ -54,8 +63,9 @@ def refusal(cluster, *arguments):
 
 
 def create_token(cluster):
+    """Returns the flags with which a machine joins."""
     until(lambda: cluster.request("GET", "/api/v1/namespaces/kube-public/configmaps/kube-root-ca.crt"))
-    run(cluster, BINARY, *CREATE_TOKEN, "--kubeconfig", cluster.kubeconfig)
+    return run(cluster, BINARY, *CREATE_TOKEN, "--kubeconfig", cluster.kubeconfig).stdout.split()[3:]
 
 
 def add_real_node(cluster):
@@ -76,8 +86,9 @@ def fork_of(directory, *objects):
     return package.fork("--dump", str(directory))
 
 
-def connect(cluster):
-    return Client(StdioServerParameters(command=str(BINARY), args=["mcp", "--kubeconfig", str(cluster.kubeconfig)]))
+def connect(cluster, *flags):
+    arguments = ["mcp", "--kubeconfig", str(cluster.kubeconfig), *flags]
+    return Client(StdioServerParameters(command=str(BINARY), args=arguments))
 
 
 def answers(cluster, *calls):
@@ -90,6 +101,48 @@ def answers(cluster, *calls):
     return asyncio.run(main())
 
 
+@contextlib.contextmanager
+def control_plane(directory, *flags):
+    """Runs a store and an API server under `trireme up`. The result's `state` is the flag that selects them."""
+    cluster = SimpleNamespace(kubeconfig=directory / "state/kubeconfig", state=f"--state-dir={directory}/state")
+    try:
+        run(cluster, BINARY, "up", cluster.state, "--nodes=0", "--only=store,apiserver", *flags)
+        yield cluster
+    finally:
+        run(cluster, BINARY, "down", cluster.state, check=False)
+
+
+@contextlib.contextmanager
+def mock_server(get_status, body="", tls=None):
+    """Yields its address and the headers of the requests so far. Every PUT succeeds."""
+    requests = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.respond(get_status)
+
+        def do_PUT(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.respond(200)
+
+        def respond(self, status):
+            requests.append(self.headers)
+            self.send_response(status)
+            for header in {"Content-Type": "application/json", "Content-Length": len(body), "ETag": "1"}.items():
+                self.send_header(*header)
+            self.end_headers()
+            self.wfile.write(body.encode())
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield f"127.0.0.1:{server.server_port}", requests
+        finally:
+            server.shutdown()
+
+
 def test_backup_and_restore_reject_options_that_cannot_work(trireme, tmp_path):
     file = tmp_path / "backup"
     pki = f"--pki-dir={tmp_path}/pki"
@@ -98,6 +151,100 @@ def test_backup_and_restore_reject_options_that_cannot_work(trireme, tmp_path):
         assert f"'{flag}' cannot be used with" in refusal(trireme, "backup", file, flag, "--endpoints", server, pki)
     for flags in [[pki, f"--data-dirs={tmp_path}/a,{tmp_path}/b"], [f"--state-dir={tmp_path}", "--store-members=2"]]:
         assert "1, 3 or 5" in refusal(trireme, "restore", file, *flags)
+
+
+@pytest.mark.parametrize("occupied", ["data", "pki"])
+def test_a_restore_without_a_state_directory_needs_empty_directories(trireme, tmp_path, occupied, monkeypatch):
+    monkeypatch.setenv("TRIREME_BACKUP_PASSPHRASE", "throwaway")
+    file = tmp_path / occupied / "precious"
+    file.parent.mkdir()
+    file.touch()
+    backup = HERE / "../fixtures/backup-format-1.backup"
+    error = refusal(trireme, "restore", backup, f"--data-dirs={tmp_path}/data", f"--pki-dir={tmp_path}/pki")
+    assert f"{file.parent} is not empty" in error
+    assert set(tmp_path.rglob("*")) == {file.parent, file}
+
+
+def test_keep_deletes_nothing_after_a_failure_and_no_backup_that_it_cannot_decrypt(tmp_path, monkeypatch):
+    directory = tmp_path / "backups"
+    directory.mkdir()
+    old, encrypted = (directory / f"trireme-{year}0101T000000Z.backup" for year in [2001, 2002])
+    tar = tmp_path / "tar"
+    tar.write_text("#!/bin/sh\nexit 2\n")
+    tar.chmod(0o755)
+    with control_plane(tmp_path) as cluster:
+        run(cluster, BINARY, "backup", old, cluster.state)
+        backup = ["backup", directory, cluster.state, "--keep=1"]
+        # This tar fails the backup after it has started to write its file.
+        monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+        assert "tar failed to read the volumes" in refusal(cluster, *backup, "--volumes")
+        assert list(directory.iterdir()) == [old]
+
+        log = tmp_path / "log"
+        command = [BINARY, *backup, "--volumes", "--every=1s"]
+        with log.open("w") as stderr, subprocess.Popen(command, stderr=stderr) as schedule:
+            try:
+                until(lambda: log.read_text().count("backup failed; retrying") >= 2)
+            finally:
+                schedule.kill()
+
+        run(cluster, "env", "TRIREME_BACKUP_PASSPHRASE=throwaway", BINARY, "backup", encrypted, cluster.state)
+        assert "--keep ignores 1 of the backups" in run(cluster, BINARY, *backup).stderr
+        assert encrypted.exists() and not old.exists()
+
+
+def test_an_upload_ignores_the_environment_and_warns_if_it_may_not_list(tmp_path, monkeypatch):
+    credentials = tmp_path / "credentials"
+    credentials.write_text("[default]\naws_access_key_id=from-file\naws_secret_access_key=throwaway\n")
+    with mock_server(403) as (endpoint, requests), mock_server(403) as (other, misdirected):
+        for name in ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "HTTP_PROXY", "http_proxy"]:
+            monkeypatch.setenv(name, f"http://{other}")
+        for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"]:
+            monkeypatch.setenv(name, "from-environment")
+        for name in ["NO_PROXY", "no_proxy"]:
+            monkeypatch.delenv(name, raising=False)
+        with control_plane(tmp_path) as cluster:
+            fields = ["schedule=@daily", "destination=s3://backups/site"]
+            fields += [f"s3.endpoint=http://{endpoint}", f"s3.credentialsFile={credentials}"]
+            run(cluster, BINARY, "config", "set", cluster.state, *(f"backup.{field}" for field in fields))
+
+            def status():
+                return json.loads(run(cluster, BINARY, "status", cluster.state, "-o", "json").stdout)["backup"]
+
+            until(lambda: "the old scheduled backups were not deleted" in str(status()))
+            assert status()["last"]["location"].startswith("s3://backups/site/")
+    assert requests and not misdirected
+    for headers in requests:
+        assert "Credential=from-file/" in headers["Authorization"] and "from-environment" not in str(headers)
+
+
+def test_join_sends_its_token_only_to_a_server_that_the_pinned_ca_has_signed(trireme, tmp_path):
+    *token, ca_hash = create_token(trireme)
+    cluster_info = trireme.request("GET", "/api/v1/namespaces/kube-public/configmaps/cluster-info")
+    openssl = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=kubernetes"
+    run(trireme, *openssl.split(), "-keyout", tmp_path / "key", "-out", tmp_path / "certificate")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "certificate", tmp_path / "key")
+    flags = ["--foreground", f"--state-dir={tmp_path}/state", *token]
+    # The mock publishes the cluster's CA, but its own certificate is self-signed.
+    with mock_server(200, json.dumps(cluster_info), tls) as (address, requests):
+        assert "does not match --ca-hash" in refusal(trireme, "join", address, *flags, "sha256:" + "0" * 64)
+        assert "invalid peer certificate" in refusal(trireme, "join", address, *flags, ca_hash)
+    assert [headers["Authorization"] for headers in requests] == [None, None]
+
+
+def test_join_refuses_a_foreign_state_directory(tmp_path):
+    with package.server("--nodes=1", "--apiserver-flag=enable-bootstrap-token-auth=true") as cluster:
+        address = kubectl(cluster, "config view --output jsonpath={..server}").removeprefix("https://")
+        # The invalid name keeps a node from starting if the directory is accepted.
+        join = ["join", address, *create_token(cluster), "--foreground", "--node-name=under_score"]
+        for name, mode, expected in [("kubeconfig", 0o700, "would be overwritten"), ("notes", 0o777, "is shared with")]:
+            directory = tmp_path / name
+            directory.mkdir()
+            directory.chmod(mode)
+            (directory / name).touch()
+            assert expected in refusal(cluster, *join, "--state-dir", directory)
+            assert list(directory.iterdir()) == [directory / name]
 
 
 def test_a_join_token_lasts_a_day_and_needs_a_node_on_the_hosts_network(trireme, tmp_path):
@@ -180,6 +327,53 @@ def test_a_reset_leaves_leaders_join_tokens_and_the_objects_of_a_real_node():
             assert name in names(cluster, path), path
         assert names(cluster, leases) == ["leader"]
         assert cluster.request("GET", f"{leases}/leader")["spec"]["holderIdentity"] == "new"
+
+
+def test_a_reset_is_rejected_if_the_store_has_no_room_to_undo_it(tmp_path):
+    flags = ["--set=apiserver.enable-checkpoints=true", "--set=store.quota-backend-bytes=6000000"]
+    with control_plane(tmp_path, *flags) as administrator:
+        cluster = service_account(administrator, "tester", tmp_path)
+        cluster.checkpoint("empty")
+        for name in "abcd":
+            create(cluster, CONFIG_MAPS, name, data={"text": "x" * 900_000})
+        assert "the checkpoint that would undo it cannot be saved" in refusal(cluster, "test", "reset", "empty")
+        assert set("abcd") <= set(names(cluster, CONFIG_MAPS))
+
+
+def test_a_write_that_arrives_during_a_reset_is_rejected():
+    with package.server() as cluster, ThreadPoolExecutor() as pool:
+        # These do not fit in one transaction, so the reset is still running at its first event.
+        for number in range(30):
+            create(cluster, CONFIG_MAPS, f"large-{number}", data={"text": "x" * 200_000})
+        cluster.checkpoint("full")
+        with pytest.raises(package.ApiError, match=r"409.*was reset to a checkpoint"):
+            # The reset may still finish before the write arrives.
+            for _ in range(20):
+                cluster.request("DELETE", CONFIG_MAPS)
+                create(cluster, CONFIG_MAPS, "opens-the-watch")
+                events = cluster.watch(f"{CONFIG_MAPS}?watch=true")
+                next(events)
+                reset = pool.submit(cluster.reset, "full")
+                next(events)
+                written = create(cluster, CONFIG_MAPS, "during")["metadata"]["resourceVersion"]
+                reset.result()
+                assert int(written) > int(cluster.request("GET", f"{API}/resets/last")["metadata"]["resourceVersion"])
+        reset.result()
+        assert "during" not in names(cluster, CONFIG_MAPS)
+
+
+def test_only_an_administrator_may_advance_the_clock(tmp_path):
+    with package.server("--clock") as cluster:
+        kubectl(cluster, "create clusterrole tester --verb=* --resource=clockadvances")
+        tester = service_account(cluster, "tester", tmp_path, role="tester")
+        until(lambda: tester.request("GET", f"{API}/clockadvances"))
+        with pytest.raises(package.ApiError, match="is not an administrator"):
+            tester.advance("1m")
+
+
+def test_a_fork_of_a_dump_cannot_keep_the_values_of_secrets(trireme, tmp_path):
+    error = refusal(trireme, "fork", "--dump", tmp_path, "--secret-values", "--", "true")
+    assert "cannot be used with '--secret-values'" in error
 
 
 def test_a_delay_is_limited(trireme):
@@ -305,3 +499,39 @@ def test_mcp_runs_two_forks_at_once(trireme, tmp_path):
     # Each fork begins with this list.
     with trireme.fault("Delay", agent.user, resources=["apiservices.apiregistration.k8s.io"], delay="1m") as fault:
         assert asyncio.run(main(lambda: trireme.request("GET", fault)["status"]["injected"])) == 2
+
+
+def test_mcp_ends_a_call_after_two_minutes(trireme, tmp_path):
+    agent = service_account(trireme, "agent", tmp_path)
+
+    async def main():
+        async with connect(agent, "--request-timeout=0") as client:
+            return await asyncio.wait_for(client.call_tool("list", {"kind": "pods"}), 150)
+
+    with trireme.fault("Delay", agent.user, delay="10m"):
+        assert "the call did not finish within 120 s" in asyncio.run(main()).content[0].text
+
+
+def test_mcp_with_a_context_ignores_a_change_of_the_current_one(trireme, tmp_path):
+    agent = service_account(trireme, "agent", tmp_path)
+    context = kubectl(agent, "config current-context").strip()
+    create(trireme, CONFIG_MAPS, "a")
+
+    async def main():
+        async with connect(agent, "--context", context) as pinned, connect(agent) as following:
+            kubectl(agent, f"config set-context other --cluster={context} --user=admin --namespace=kube-public")
+            kubectl(agent, "config use-context other")
+            return [await client.call_tool("get", {"object": "configmap/a"}) for client in [pinned, following]]
+
+    pinned, following = asyncio.run(main())
+    assert not pinned.is_error and "not found" in following.content[0].text
+
+
+def test_the_api_server_stops_when_its_test_server_is_killed():
+    with subprocess.Popen([BINARY, "test", "server"], stdout=subprocess.PIPE, text=True) as server:
+        try:
+            cluster = package.Cluster(Path(server.stdout.readline().strip().removeprefix("export KUBECONFIG=")))
+            cluster.request("GET", "/version")
+        finally:
+            server.kill()
+    until(lambda: "refused" in run(cluster, TOOLS / "kubectl", "get", "--raw=/version", check=False).stderr)
