@@ -1,6 +1,8 @@
 use super::*;
+use crate::host_paths::HostPaths;
 use nix::mount::{MsFlags, mount};
 use nix::sys::stat::Mode;
+use serde_json::json;
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
@@ -33,6 +35,21 @@ impl Drop for Node {
 
 fn bind(from: &Path, to: &Path) {
     mount(Some(from), to, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
+}
+
+fn mount_shared_disk(path: &Path) {
+    mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
+    mount(None::<&str>, path, None::<&str>, MsFlags::MS_SHARED, None::<&str>).unwrap();
+}
+
+/// Mounts the subPath `x` of a volume for the Pod `u`. Returns the path that the runtime gets.
+fn mount_sub_path(root: &VolumeRoot, volume: PathBuf, propagation: &str) -> PathBuf {
+    let pod = serde_json::from_value(json!({"metadata": {"uid": "u"}})).unwrap();
+    let volume_mount = json!({"name": "v", "mountPath": "/v", "subPath": "x", "mountPropagation": propagation});
+    let container = serde_json::from_value(json!({"name": "c", "volumeMounts": [volume_mount]})).unwrap();
+    let mounted = Mounted { path: volume, read_only: false, kind: Kind::Persistent, claim_ref: None };
+    let volumes = Volumes::from([("v".to_owned(), mounted)]);
+    root.mounts(&pod, &container, &volumes, &mounts::Env::new()).unwrap().remove(0).host_path.into()
 }
 
 fn mounts_at(path: &Path) -> usize {
@@ -95,8 +112,7 @@ fn deep_trees_are_removed() {
 fn host_submounts_of_a_source_stay_mounted() {
     let node = Node::new();
     let srv = node.create_dir("srv");
-    mount(Some("tmpfs"), &srv, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
-    mount(None::<&str>, &srv, None::<&str>, MsFlags::MS_SHARED, None::<&str>).unwrap();
+    mount_shared_disk(&srv);
     let root = VolumeRoot::open(&node.path("kubelet")).unwrap();
     root.make_pod_dirs("u").unwrap();
     let mount_point = subpath::prepare(&srv, "x", &root.pod_dir("u").join("volume-subpaths/v/c/0")).unwrap();
@@ -105,6 +121,46 @@ fn host_submounts_of_a_source_stay_mounted() {
     assert_eq!(mounts_at(&mount_point.join("disk")), 1, "later submounts propagate to the bind mount");
     root.tear_down("u").unwrap();
     assert_eq!(mounts_at(&inner), 1);
+}
+
+#[test]
+fn a_mount_over_a_volume_in_use_stays_mounted() {
+    let node = Node::new();
+    mount_shared_disk(&node.create_dir("srv"));
+    let volume = node.create_dir("srv/pv");
+    let root = VolumeRoot::open(&node.path("kubelet")).unwrap().of_node(HostPaths::default());
+    let all = plugins::built_in(&root, Some(node.path("srv")), None);
+    let node_local = all.iter().find(|plugin| plugin.name() == "trireme.io/node-local").unwrap();
+    let record_dir = node.create_dir("kubelet/pods/u/plugins/trireme.io~node-local/v");
+    let claimed = json!({"namespace": "default", "claim": "data", "volume": "pv"});
+    let record = json!({"location": {"localPath": "pv"}, "claimed": claimed, "readOnly": false});
+    fs::write(record_dir.join("volume.json"), record.to_string()).unwrap();
+    node_local.recover(&record_dir).unwrap();
+    let sub_path = mount_sub_path(&root, volume.clone(), "None");
+
+    mount_shared_disk(&volume.join("x"));
+    mount_shared_disk(&volume);
+    for point in [sub_path, root.pod_dir("u").join("volumes/kubernetes.io~csi/pv/mount")] {
+        assert_eq!(mounts_at(&point), 2, "a copy hides the bind mount at {}", point.display());
+    }
+    root.tear_down("u").unwrap();
+    assert_eq!(mounts_at(&volume), 1);
+    assert_eq!(mounts_at(&volume.join("x")), 1);
+}
+
+#[test]
+fn only_a_bidirectional_sub_path_propagates_mounts_to_its_volume() {
+    for (propagation, expected) in [("HostToContainer", 0), ("Bidirectional", 1)] {
+        let node = Node::new();
+        mount_shared_disk(&node.create_dir("srv"));
+        let root = VolumeRoot::open(&node.path("kubelet")).unwrap();
+        let sub_path = mount_sub_path(&root, node.path("srv"), propagation);
+        mount_shared_disk(&node.create_dir("srv/x/from-host"));
+        assert_eq!(mounts_at(&sub_path.join("from-host")), 1, "{propagation}");
+        let on_host = node.create_dir("srv/x/from-pod");
+        mount_shared_disk(&sub_path.join("from-pod"));
+        assert_eq!(mounts_at(&on_host), expected, "{propagation}");
+    }
 }
 
 #[test]

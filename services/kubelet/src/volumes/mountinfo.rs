@@ -37,6 +37,19 @@ pub(super) fn unmount_below(dir: &Path) -> Result<()> {
     }
 }
 
+/// Takes a bind mount out of its source's peer group. It still receives the source's mounts, but sends nothing back.
+///
+/// This cannot wait for [`unmount_below`]. A later mount over the source is copied over the bind mount, which no path
+/// reaches then, and unmounting that copy from a peer would unmount the original too.
+pub(super) fn stop_propagation_to_source(point: &Path) -> Result<()> {
+    // A slave of a private source would be private, which runtimes reject for HostToContainer, so it gets its own group.
+    for flag in [MsFlags::MS_SLAVE, MsFlags::MS_SHARED] {
+        nix::mount::mount(None::<&str>, point, None::<&str>, flag, None::<&str>)
+            .map_err(|errno| Error::io("change the propagation of", point, errno.into()))?;
+    }
+    Ok(())
+}
+
 /// Whether `path` is a mount point.
 pub(super) fn is_mount(path: &Path) -> Result<bool> {
     Ok(mount_points()?.contains(&canonical(path)?))

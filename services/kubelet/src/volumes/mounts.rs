@@ -1,6 +1,6 @@
 //! Converts a container's volumeMounts to CRI mounts.
 
-use super::{Kind, Mounted, VolumeRoot, Volumes, nested, subpath};
+use super::{Kind, Mounted, VolumeRoot, Volumes, mountinfo, nested, subpath};
 use crate::error::{Error, Result};
 use crate::model::expand::expand;
 use crate::model::view;
@@ -75,29 +75,32 @@ impl VolumeRoot {
             }
             None => mount.sub_path.clone().unwrap_or_default(),
         };
+        let propagation = match mount.mount_propagation.as_deref() {
+            Some("HostToContainer") => pb::MountPropagation::PropagationHostToContainer,
+            Some("Bidirectional") => pb::MountPropagation::PropagationBidirectional,
+            _ => pb::MountPropagation::PropagationPrivate,
+        };
         let path = if sub_path.is_empty() {
             volume.path.clone()
         } else {
             let mount_point =
                 self.pod_dir(view::uid(pod)).join("volume-subpaths").join(&mount.name).join(&container.name);
-            subpath::prepare(&volume.path, &sub_path, &mount_point.join(index.to_string())).map_err(
-                |error| match error {
-                    Error::Pod(_) => error,
-                    other => {
-                        // The error has details of the node, which must not be exposed to the user.
-                        tracing::warn!(error = %other, "failed to prepare subPath");
-                        Error::Pod(format!(
-                            "failed to prepare subPath for volumeMount \"{}\" of container \"{}\"",
-                            mount.name, container.name
-                        ))
-                    }
-                },
-            )?
-        };
-        let propagation = match mount.mount_propagation.as_deref() {
-            Some("HostToContainer") => pb::MountPropagation::PropagationHostToContainer,
-            Some("Bidirectional") => pb::MountPropagation::PropagationBidirectional,
-            _ => pb::MountPropagation::PropagationPrivate,
+            let prepared = subpath::prepare(&volume.path, &sub_path, &mount_point.join(index.to_string()));
+            let prepared = prepared.and_then(|path| match propagation {
+                pb::MountPropagation::PropagationBidirectional => Ok(path),
+                _ => mountinfo::stop_propagation_to_source(&path).map(|()| path),
+            });
+            prepared.map_err(|error| match error {
+                Error::Pod(_) => error,
+                other => {
+                    // The error has details of the node, which must not be exposed to the user.
+                    tracing::warn!(error = %other, "failed to prepare subPath");
+                    Error::Pod(format!(
+                        "failed to prepare subPath for volumeMount \"{}\" of container \"{}\"",
+                        mount.name, container.name
+                    ))
+                }
+            })?
         };
         let container_path = if Path::new(&mount.mount_path).is_absolute() {
             mount.mount_path.clone()

@@ -115,6 +115,8 @@ impl NodeLocal {
         if !mountinfo::is_mount(&target)? {
             mount(MsFlags::empty())?;
         }
+        // Also for an existing mount, which an earlier release may have made.
+        mountinfo::stop_propagation_to_source(&target)?;
         if is_protected { mount(MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY) } else { Ok(()) }
     }
 }
