@@ -57,7 +57,7 @@ impl StoreData {
             bail!(
                 "{missing}; refusing to start an empty cluster in its place.\n\
                  Put the data back, or restore a backup: {restore}.\n\
-                 To start afresh, run `trireme down{flag}` and delete the state directory."
+                 To start over, run `trireme down{flag}` and delete the state directory."
             );
         }
         let save = format!("`trireme backup FILE --allow-stale{flag}`");

@@ -88,7 +88,7 @@ impl Node {
                 tracing::error!(
                     marker = %marker.display(),
                     "the cluster has had data, but no quorum has any; refusing to start an empty store. Put the data back \
-                     or restore a backup. To start afresh, delete the marker"
+                     or restore a backup. To start over, delete the marker"
                 );
                 next_report = Instant::now() + REPORT_INTERVAL;
             }

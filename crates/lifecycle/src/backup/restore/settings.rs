@@ -92,8 +92,12 @@ fn find_original(state: &StateDir, spec: &Spec, servers: &[SocketAddrV4]) -> any
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let running = Vec::from_iter(runtime.block_on(join_all(addresses.map(check))).into_iter().flatten());
-    let takes_a_place = servers.iter().any(|server| host::has_address(*server.ip()) && !running.contains(server.ip()));
-    Ok(running.first().copied().filter(|_| !takes_a_place))
+    Ok(running.first().copied().filter(|_| !takes_a_place(servers, &running, host::has_address)))
+}
+
+/// Whether this machine has the address of one of the original's servers that is not running.
+fn takes_a_place(servers: &[SocketAddrV4], running: &[Ipv4Addr], has_address: impl Fn(Ipv4Addr) -> bool) -> bool {
+    servers.iter().any(|server| has_address(*server.ip()) && !running.contains(server.ip()))
 }
 
 /// Drops the settings that describe the original's machine and do not fit this one.
@@ -118,6 +122,17 @@ fn adapt_to_this_machine(spec: &mut Spec, notes: &mut Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_machine_of_a_stopped_server_replaces_a_running_original() {
+        let running = Ipv4Addr::new(192, 0, 2, 1);
+        let stopped = Ipv4Addr::new(192, 0, 2, 2);
+        let servers = [running, stopped].map(|address| SocketAddrV4::new(address, DEFAULT_API_PORT));
+        let replaces = |own: Ipv4Addr| takes_a_place(&servers, &[running], |address| address == own);
+        assert!(replaces(stopped));
+        assert!(!replaces(running), "a restore beside a running server is a copy");
+        assert!(!replaces(Ipv4Addr::new(192, 0, 2, 3)), "a restore on another machine is a copy");
+    }
 
     #[test]
     fn only_the_settings_of_the_original_machine_are_dropped() {

@@ -116,7 +116,7 @@ fn summarize(error: &str, secrets: &[String]) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::{
         io::{self, BufRead as _, BufReader, Write as _},
         net::TcpListener,
@@ -138,8 +138,8 @@ mod tests {
         assert_eq!(summarize("502 Bad Gateway:\nyou sent t0ken"), "502 Bad Gateway: you sent REDACTED");
     }
 
-    /// Uploads a file to a server that fails each request with `status`. Returns the head of each request.
-    fn requests_of_upload(contents: &[u8], status: &str) -> Vec<String> {
+    /// A bucket whose server fails each request with `status`, and the head of each request.
+    pub(in crate::backup) fn failing_bucket(status: &str) -> (Bucket, mpsc::Receiver<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         let headers = format!("location: {endpoint}/moved\r\ncontent-length: 0\r\nconnection: close");
@@ -159,7 +159,12 @@ mod tests {
         let mut settings = S3::default();
         settings.endpoint = Some(endpoint);
         settings.credentials_file = Some(file.path().to_owned());
-        Bucket::open("bucket", "site", &settings).unwrap().upload("file", contents, contents.len() as u64).unwrap_err();
+        (Bucket::open("bucket", "site", &settings).unwrap(), heads)
+    }
+
+    fn requests_of_upload(contents: &[u8], status: &str) -> Vec<String> {
+        let (bucket, heads) = failing_bucket(status);
+        bucket.upload("file", contents, contents.len() as u64).unwrap_err();
         heads.try_iter().collect()
     }
 

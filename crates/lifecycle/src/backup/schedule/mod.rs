@@ -163,7 +163,7 @@ fn hostname() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::converge::spec;
+    use crate::{backup::s3::tests::failing_bucket, converge::spec};
 
     #[test]
     fn a_failure_is_stored_and_deletes_nothing() {
@@ -186,6 +186,24 @@ mod tests {
         let summary = serde_json::to_value(restarted.summary(now).unwrap()).unwrap();
         let warning = summary["warning"].as_str().unwrap();
         assert!(warning.contains("failed: backup.passphraseFile: /absent"), "{warning}");
+    }
+
+    #[test]
+    fn a_denied_delete_object_is_reported_and_the_other_files_are_still_tried() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut scheduler = Scheduler::load(StateDir::open(directory.path()).unwrap());
+        let names = [1, 2, 3].map(|day| {
+            let time = Timestamp::from_second(day * 86_400).unwrap();
+            scheduler.record.add_file(time, 3);
+            scheduler.record.file_name(time)
+        });
+        let (bucket, heads) = failing_bucket("403 Forbidden");
+        let storage = Storage::Bucket(Box::new(bucket));
+        let error = format!("{:#}", scheduler.prune(&storage, Ok(names.to_vec()), &names[2], 1).unwrap_err());
+        assert!(error.starts_with(&format!("failed to delete s3://bucket/site/{}", names[1])), "{error}");
+        assert!(error.contains("403 Forbidden"), "{error}");
+        let requests = Vec::from_iter(heads.try_iter().map(|head| head.lines().next().unwrap().to_owned()));
+        assert_eq!(requests, [&names[1], &names[0]].map(|name| format!("DELETE /bucket/site/{name} HTTP/1.1")));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! A test suite that is aimed at the wrong cluster resets it many times, and only the state before the first of those
 //! resets is worth having. So the first checkpoint of a series does not make room for the later ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -117,17 +117,22 @@ impl Engine {
         let volumes = Objects::list(self, &codec.kind, "").await?;
         let existing = Objects::list(self, checkpoints, "").await?;
         let existing = BTreeSet::from_iter(existing.iter().map(|checkpoint| &*checkpoint.name));
+        let mut orphans = BTreeMap::new();
         for volume in volumes.iter().map(|volume| volume.value()) {
-            let Some(gone) = reset_volumes::retained_for(&volume).filter(|name| !existing.contains(name)) else {
-                continue;
-            };
-            let name = meta::name(&volume);
-            let successor = self.checkpoint_that_needs(&self.key(&codec.kind, "", name), &existing).await?;
+            if reset_volumes::retained_for(&volume).is_some_and(|name| !existing.contains(name)) {
+                orphans.insert(self.key(&codec.kind, "", meta::name(&volume)), volume);
+            }
+        }
+        let successors = self.checkpoints_that_need(&orphans, &existing).await?;
+        for (key, volume) in &orphans {
+            let Some(gone) = reset_volumes::retained_for(volume) else { continue };
+            let name = meta::name(volume);
+            let successor = successors.get(key);
             let mut release = |current: &mut Value| {
                 if reset_volumes::retained_for(current) != Some(gone) {
                     return Ok(());
                 }
-                if let Some(successor) = &successor {
+                if let Some(successor) = successor {
                     meta::set_annotation(current, reset_volumes::RETAINED_FOR, successor);
                 } else {
                     reset_volumes::stop_retaining(current);
@@ -142,16 +147,27 @@ impl Engine {
         Ok(())
     }
 
-    /// One of these Checkpoints in which the volume with this key is in use.
-    async fn checkpoint_that_needs(&self, key: &str, names: &BTreeSet<&str>) -> Result<Option<String>, Status> {
+    /// Maps the key of each volume to one of these Checkpoints in which it is in use, if there is one. Reads each
+    /// Checkpoint at most once.
+    async fn checkpoints_that_need(
+        &self,
+        volumes: &BTreeMap<String, Value>,
+        names: &BTreeSet<&str>,
+    ) -> Result<BTreeMap<String, String>, Status> {
+        let mut found = BTreeMap::<String, String>::new();
         for name in names {
+            if found.len() == volumes.len() {
+                break;
+            }
             let (_, contents) = self.read_checkpoint(name).await?;
-            let Some(stored) = contents.get(key) else { continue };
-            if !self.parse_stored(key, stored).await.is_ok_and(|volume| reset_volumes::is_leaving(&volume)) {
-                return Ok(Some((*name).to_owned()));
+            for key in volumes.keys() {
+                let Some(stored) = contents.get(key).filter(|_| !found.contains_key(key)) else { continue };
+                if !self.parse_stored(key, stored).await.is_ok_and(|volume| reset_volumes::is_leaving(&volume)) {
+                    found.insert(key.clone(), (*name).to_owned());
+                }
             }
         }
-        Ok(None)
+        Ok(found)
     }
 
     /// A Reset whose Checkpoint was deleted ends its series.
