@@ -19,7 +19,7 @@ use trireme_machinery::status::{Reason, Status};
 use trireme_service::connect::Pool;
 use trireme_service::tasks::{OnPanic, Tasks};
 use trireme_service::tls::{Https, Reloading};
-use trireme_telemetry::{Cause, TraceParent};
+use trireme_telemetry::{Cause, Hop, TraceParent};
 use url::Url;
 
 use super::interface::{
@@ -272,6 +272,8 @@ fn append_query(path: &mut String, options: &Value, watch: bool) {
     };
     if watch {
         add("watch", "true");
+        // Other API servers ignore this.
+        add("triremeCauses", "true");
     }
     for (name, value) in options.as_object().into_iter().flatten() {
         match value {
@@ -305,6 +307,8 @@ struct RawWatchEvent<'a> {
     r#type: &'a str,
     #[serde(borrow)]
     object: &'a RawValue,
+    #[serde(default)]
+    cause: Cause,
 }
 
 impl Transport for Rest {
@@ -400,7 +404,7 @@ async fn read_watch(mut body: Incoming, sender: mpsc::Sender<Result<RawEvent, Er
 fn parse_event(line: &Bytes) -> Result<RawEvent, Error> {
     let event: RawWatchEvent<'_> = deep::from_slice(line).map_err(|e| Error::decode("watch event", e))?;
     let object = line.slice_ref(event.object.get().as_bytes());
-    let raw = |object| RawObject { object, revision: 0, cause: Cause::default() };
+    let raw = |object| RawObject { object, revision: 0, cause: event.cause.after_hop(Hop::Watch) };
     match event.r#type {
         "ADDED" => Ok(RawEvent::Added(raw(object))),
         "MODIFIED" => Ok(RawEvent::Modified(raw(object))),

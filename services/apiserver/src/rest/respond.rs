@@ -28,6 +28,8 @@ const FLOW_SCHEMA_HEADER: &str = "X-Kubernetes-PF-FlowSchema-UID";
 const PRIORITY_LEVEL_HEADER: &str = "X-Kubernetes-PF-PriorityLevel-UID";
 /// The response header that carries an object's intent, as a `traceparent`.
 const INTENT_HEADER: &str = "trireme-intent";
+/// The query parameter that adds the field `cause` to the events of a JSON watch.
+const CAUSES_PARAMETER: &str = "triremeCauses";
 
 /// Writes the pipeline's result as an HTTP response.
 pub(super) fn respond(completion: Completion, request: &Request, options: EncodeOptions, gzip: bool) -> HttpResponse {
@@ -60,7 +62,10 @@ pub(super) fn respond(completion: Completion, request: &Request, options: Encode
             send_bytes(response, media_type, encode::list(&reply, &options), gzip)
         }
         Ok(ApiResponse::Status(reply)) => status_response(&context, &reply, &options.encoding),
-        Ok(ApiResponse::Watch(watcher)) => stream::respond(builder(&context, 200), *watcher, options, context),
+        Ok(ApiResponse::Watch(watcher)) => {
+            let with_causes = request.query.iter().any(|(name, value)| name == CAUSES_PARAMETER && value == "true");
+            stream::respond(builder(&context, 200), *watcher, options, context, with_causes)
+        }
         Ok(ApiResponse::Raw(reply)) => raw_response(&context, reply, gzip),
         Err(rejection) => error_response(&context, request, &rejection, &options),
     }

@@ -10,6 +10,7 @@ use futures::Stream;
 use serde_json::json;
 use trireme_kinds::Kind;
 use trireme_machinery::schema::zero;
+use trireme_telemetry::Hop;
 
 use super::accept::Format;
 use super::encode::{self, EncodeOptions};
@@ -27,7 +28,9 @@ pub(super) fn respond(
     mut watcher: Watcher,
     options: EncodeOptions,
     context: Arc<Context>,
+    with_causes: bool,
 ) -> HttpResponse {
+    let with_causes = with_causes && options.encoding.format != Format::Protobuf;
     let content_type = match options.encoding.format {
         Format::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
         _ => Format::Json.media_type(),
@@ -37,13 +40,17 @@ pub(super) fn respond(
         // The request's context lives as long as its stream.
         let _context = context;
         let mut first = true;
+        let mut encode = |watcher: &Watcher, item: &WatchItem| {
+            let line = encode_item(watcher, item, &options, &mut first);
+            if with_causes { add_cause(line, item) } else { line }
+        };
         while let Some(item) = watcher.next().await {
             // Usually there is only one event, which is sent without a copy.
-            let head = encode_item(&watcher, &item, &options, &mut first);
+            let head = encode(&watcher, &item);
             let mut tail = Vec::new();
             while head.len() + tail.len() < CHUNK_BYTES {
                 let Some(item) = watcher.try_next() else { break };
-                tail.extend_from_slice(&encode_item(&watcher, &item, &options, &mut first));
+                tail.extend_from_slice(&encode(&watcher, &item));
             }
             let chunk = if tail.is_empty() { head } else { [&head[..], &tail[..]].concat().into() };
             yield Ok::<Bytes, std::io::Error>(chunk);
@@ -86,6 +93,14 @@ fn encode_item(watcher: &Watcher, item: &WatchItem, options: &EncodeOptions, fir
         }
         _ => encode(),
     }
+}
+
+/// Adds the cause of an event's revision to its JSON line.
+fn add_cause(line: Bytes, item: &WatchItem) -> Bytes {
+    let WatchItem::Event(_, stored) = item else { return line };
+    let Some(cause) = stored.cause.as_deref() else { return line };
+    let Some(fields) = line.strip_suffix(b"}\n") else { return line };
+    [fields, format!(",\"cause\":{}}}\n", json!(cause.after_hop(Hop::Watch))).as_bytes()].concat().into()
 }
 
 fn write_event(watcher: &Watcher, item: &WatchItem, options: &EncodeOptions, first: &mut bool, out: &mut Vec<u8>) {
