@@ -20,6 +20,9 @@ pub(crate) struct Args {
     /// Directory that holds the volumes; the kubelet's --local-path-dir must be the same
     #[arg(long, value_name = "DIR")]
     pub(crate) local_path_dir: PathBuf,
+    /// Serve the StorageClasses of these provisioners; the volumes always use the built-in driver
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = crate::PROVISIONER)]
+    pub(crate) provisioner_names: Vec<String>,
     /// Install the StorageClass local-path and its CSIDriver; false removes them
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true,
         default_missing_value = "true", action = ArgAction::Set)]

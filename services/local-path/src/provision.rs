@@ -21,6 +21,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 pub(crate) struct Provisioner {
     pub(crate) node: String,
+    /// The names by which a StorageClass selects it.
+    pub(crate) names: Vec<String>,
     pub(crate) client: Client,
     pub(crate) claims: Informer<PersistentVolumeClaim>,
     pub(crate) volumes: Informer<PersistentVolume>,
@@ -36,11 +38,12 @@ impl Provisioner {
 
     pub(crate) async fn run(self: Arc<Self>) {
         let claims = self.claims.store();
+        let names = self.names.clone();
+        let pending_key = move |claim: &PersistentVolumeClaim| claim::is_pending(claim, &names).then(|| claim.key());
+        let changed_key = pending_key.clone();
         Controller::new("local-path-claim")
-            .watch(&self.claims, |claim| claim::is_pending(claim).then(|| claim.key()).into_iter().collect())
-            .depends_on(&self.classes, move |_| {
-                claims.list().iter().filter(|claim| claim::is_pending(claim)).map(|claim| claim.key()).collect()
-            })
+            .watch(&self.claims, move |claim| changed_key(claim).into_iter().collect())
+            .depends_on(&self.classes, move |_| claims.list().iter().filter_map(|claim| pending_key(claim)).collect())
             .reads(&self.volumes)
             .run(WORKERS, self)
             .await;
@@ -87,7 +90,7 @@ impl Reconciler for Provisioner {
         if self.volumes.store().find("", &claim::volume_name(&claim)).is_some() {
             return Ok(Action::Done);
         }
-        match claim::plan(&claim, &class, &self.node) {
+        match claim::plan(&claim, &class, &self.node, &self.names) {
             Plan::Ignore => {}
             Plan::Reject(reason) => {
                 self.report_failure(&claim, &reason);

@@ -55,7 +55,9 @@ async fn run(args: Args, node: String, context: Context) -> anyhow::Result<()> {
         directories: directories.clone(),
         events: events.clone(),
     };
-    let provisioner = Provisioner { node, client: client.clone(), claims, volumes, classes, directories, events };
+    let names = args.provisioner_names;
+    let provisioner =
+        Provisioner { node, names, client: client.clone(), claims, volumes, classes, directories, events };
     tasks.spawn("controllers", async move {
         provisioner.synced().await;
         synced.pass();

@@ -27,12 +27,12 @@ pub(crate) enum Plan {
     Provision,
 }
 
-/// Whether the PV controller is waiting for this provisioner to create the claim's volume.
-pub(crate) fn is_pending(claim: &PersistentVolumeClaim) -> bool {
+/// Whether the PV controller is waiting for one of these provisioners to create the claim's volume.
+pub(crate) fn is_pending(claim: &PersistentVolumeClaim, names: &[String]) -> bool {
     let provisioner = annotation(&claim.metadata, STORAGE_PROVISIONER)
         .or_else(|| annotation(&claim.metadata, BETA_STORAGE_PROVISIONER));
     let volume = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref());
-    provisioner == Some(PROVISIONER) && volume.is_none_or(str::is_empty) && !claim.is_deleting()
+    names.iter().any(|name| provisioner == Some(name)) && volume.is_none_or(str::is_empty) && !claim.is_deleting()
 }
 
 pub(crate) fn class_name(claim: &PersistentVolumeClaim) -> &str {
@@ -46,8 +46,9 @@ pub(crate) fn volume_name(claim: &PersistentVolumeClaim) -> String {
     format!("pvc-{}", claim.uid())
 }
 
-pub(crate) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: &str) -> Plan {
-    let Some(spec) = claim.spec.as_ref().filter(|_| is_pending(claim) && class.provisioner == PROVISIONER) else {
+pub(crate) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: &str, names: &[String]) -> Plan {
+    let Some(spec) = claim.spec.as_ref().filter(|_| is_pending(claim, names) && names.contains(&class.provisioner))
+    else {
         return Plan::Ignore;
     };
     let is_delayed = class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer");
@@ -158,7 +159,7 @@ mod tests {
     fn plan_with(pointer: &str, key: &str, value: Value) -> Plan {
         let mut objects = objects();
         objects.pointer_mut(pointer).unwrap()[key] = value;
-        plan(&from_json(&objects["claim"]), &from_json(&objects["class"]), "node-1")
+        plan(&from_json(&objects["claim"]), &from_json(&objects["class"]), "node-1", &[PROVISIONER.to_owned()])
     }
 
     #[test]
