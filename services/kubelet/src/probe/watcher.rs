@@ -20,6 +20,9 @@ use trireme_service::tasks;
 const MAX_ATTEMPTS: usize = 3;
 /// The delay before probing resumes after a panic.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
+/// Upstream's kubelet probes an unready container at each sync of its Pod, so a few times just after it starts.
+const EARLY_PROBES: u32 = 4;
+const EARLY_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Called with each result that has reached its threshold.
 pub type OutcomeCallback = Arc<dyn Fn(Outcome) + Send + Sync>;
@@ -204,12 +207,30 @@ impl Watcher {
         let mut ticks = tokio::time::interval(seconds(self.probe.period_seconds, 10));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut streak = Streak::default();
+        let timeout = seconds(self.probe.timeout_seconds, 1);
+        let mut is_starting = self.kind == Kind::Readiness
+            && self.probe.success_threshold <= Some(1)
+            && ticks.period() > EARLY_PROBE_INTERVAL * EARLY_PROBES;
         loop {
             ticks.tick().await;
-            if self.probe_once(&mut streak, seconds(self.probe.timeout_seconds, 1)).await {
+            if self.probe_once(&mut streak, timeout).await {
                 return;
             }
+            if std::mem::take(&mut is_starting) && streak.last == Some(false) && self.passes_early(timeout).await {
+                ticks.reset_immediately();
+            }
         }
+    }
+
+    /// Whether a container that has just started needed only a moment to become ready. These attempts are not counted.
+    async fn passes_early(&self, timeout: Duration) -> bool {
+        for _ in 0..EARLY_PROBES {
+            tokio::time::sleep(EARLY_PROBE_INTERVAL).await;
+            if self.prober.attempt(timeout).await.is_ok() {
+                return true;
+            }
+        }
+        false
     }
 
     /// Runs the probe, and reports the result if it has reached its threshold. Returns whether the task is finished.

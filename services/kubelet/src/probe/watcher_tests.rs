@@ -132,3 +132,27 @@ async fn probing_resumes_after_a_panic() {
     watcher.supervise().await;
     assert_eq!(outcomes.try_iter().collect::<Vec<_>>(), [true]);
 }
+
+#[tokio::test]
+async fn a_container_that_needs_a_moment_does_not_wait_a_whole_period() {
+    let (sender, mut outcomes) = tokio::sync::mpsc::unbounded_channel();
+    let script = vec![Err(Failure::Failed("no".into())), Err(Failure::Failed("no".into())), Ok(()), Ok(())];
+    let events = Arc::new(RecordedEvents::default());
+    let watcher = Watcher {
+        pod: Arc::default(),
+        container: "c".into(),
+        container_id: "id".into(),
+        kind: Kind::Readiness,
+        probe: Probe { period_seconds: Some(3600), ..Probe::default() },
+        started_at: 0,
+        prober: Box::new(Script(Arc::new(Mutex::new(script.into_iter())))),
+        events: events.clone(),
+        report: Arc::new(move |outcome: Outcome| sender.send(outcome.success).unwrap()),
+        observer: None,
+    };
+    tokio::select! {
+        _ = tokio::time::timeout(Duration::from_secs(60), watcher.run()) => panic!("it did not become ready"),
+        outcome = outcomes.recv() => assert_eq!(outcome, Some(true)),
+    }
+    assert_eq!(events.0.lock().unwrap().len(), 1);
+}
