@@ -33,7 +33,10 @@ pub(in crate::cluster) fn render(report: &Report) -> String {
             lines.push(format!("\n{heading}\n{}", rows.join("\n")));
         }
     };
-    let row = |name: &str, status: Health| format!("{name:<16} {:<9}", format!("{status:?}"));
+    let names =
+        report.nodes.iter().map(|node| &node.name).chain(report.store_members.iter().map(|member| &member.name));
+    let name_width = names.map(String::len).fold(16, usize::max);
+    let row = |name: &str, status: Health| format!("{name:<name_width$} {:<9}", format!("{status:?}"));
     let machines = report.control_plane.iter().flat_map(|plane| &plane.machines).map(|machine| {
         let status = if machine.ready { Health::Ready } else { Health::NotReady };
         let zone = machine.zone.as_deref().unwrap_or("-");
@@ -41,20 +44,25 @@ pub(in crate::cluster) fn render(report: &Report) -> String {
         let store = format!("{:?}", machine.store);
         format!("{} {:<16} {zone:<12} {store:<12} {lag}", row(&machine.name, status), machine.address)
     });
-    let heading =
-        format!("{:<16} {:<9} {:<16} {:<12} {:<12} LAG", "CONTROL PLANE", "STATUS", "ADDRESS", "ZONE", "STORE");
+    let heading = format!(
+        "{:<name_width$} {:<9} {:<16} {:<12} {:<12} LAG",
+        "CONTROL PLANE", "STATUS", "ADDRESS", "ZONE", "STORE"
+    );
     section(heading, machines.collect());
     let processes = report.processes.iter().map(|process| {
         let pid = process.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
         let endpoint = process.url.as_deref().or(process.endpoint.as_deref()).unwrap_or("-");
         format!("{} {pid:<8} {:<9} {endpoint}", row(&process.name, process.status), process.restarts)
     });
-    section(format!("{:<16} {:<9} {:<8} {:<9} ENDPOINT", "PROCESS", "STATUS", "PID", "RESTARTS"), processes.collect());
+    section(
+        format!("{:<name_width$} {:<9} {:<8} {:<9} ENDPOINT", "PROCESS", "STATUS", "PID", "RESTARTS"),
+        processes.collect(),
+    );
     let services = report.services.iter().map(|service| {
         let replicas = service.replicas.map_or_else(|| "-".to_owned(), |replicas| replicas.to_string());
         format!("{} {replicas}", row(&service.name, service.status))
     });
-    section(format!("{:<16} {:<9} REPLICAS", "SERVICE", "STATUS"), services.collect());
+    section(format!("{:<name_width$} {:<9} REPLICAS", "SERVICE", "STATUS"), services.collect());
     let members = report.store_members.iter().map(|member| {
         format!(
             "{} {}",
@@ -62,7 +70,7 @@ pub(in crate::cluster) fn render(report: &Report) -> String {
             member.role
         )
     });
-    section(format!("{:<16} {:<9} ROLE", "STORE MEMBER", "STATUS"), members.collect());
+    section(format!("{:<name_width$} {:<9} ROLE", "STORE MEMBER", "STATUS"), members.collect());
     let width = report.workers.iter().map(|worker| worker.identity.len()).max().unwrap_or_default();
     let total = report.workers.iter().map(|worker| worker.keys).sum::<u64>();
     let workers = report.workers.iter().map(|WorkerLoad { identity, shards, parts, keys, rate, .. }| {
@@ -78,7 +86,7 @@ pub(in crate::cluster) fn render(report: &Report) -> String {
     let nodes = report.nodes.iter();
     let nodes =
         nodes.map(|node| format!("{} {}", row(&node.name, node.status), node.address.as_deref().unwrap_or("-")));
-    section(format!("{:<16} {:<9} ADDRESS", "NODE", "STATUS"), nodes.collect());
+    section(format!("{:<name_width$} {:<9} ADDRESS", "NODE", "STATUS"), nodes.collect());
     section("Problems:".to_owned(), report.problems.iter().map(|problem| format!("  {problem}")).collect());
     section("Warnings:".to_owned(), report.warnings.iter().map(|warning| format!("  {warning}")).collect());
     lines.join("\n")
