@@ -56,3 +56,13 @@ pub use tokio_util::sync::CancellationToken;
 
 /// The version of Kubernetes that the components implement.
 pub const KUBERNETES_VERSION: &str = "v1.37.2";
+
+/// The version that the API server and a Node report. With `TRIREME_NAME_IN_VERSION=true`, its build metadata names this
+/// release, as in `v1.37.2+trireme.0.1.3`.
+#[must_use]
+pub fn reported_version() -> String {
+    match std::env::var("TRIREME_NAME_IN_VERSION").as_deref() {
+        Ok("true") => format!("{KUBERNETES_VERSION}+trireme.{}", env!("CARGO_PKG_VERSION")),
+        _ => KUBERNETES_VERSION.to_owned(),
+    }
+}

@@ -4,7 +4,6 @@ mod accepted;
 mod audit;
 mod authorization;
 mod enabled;
-mod features;
 mod listeners;
 mod testing;
 mod tokens;
@@ -20,7 +19,7 @@ use trireme_service::args::parse_duration;
 
 pub(crate) use audit::{AuditArgs, AuditMode, BackendOptions, Rotation};
 pub(crate) use authorization::AuthorizationArgs;
-pub(crate) use features::Gates;
+pub(crate) use enabled::Gates;
 pub(crate) use listeners::ListenerArgs;
 pub(crate) use testing::TestingArgs;
 pub(crate) use tokens::TokenArgs;

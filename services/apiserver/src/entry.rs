@@ -8,7 +8,7 @@ use crate::Config;
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let mut config: Config = match trireme_service::parse() {
+    let mut config: Config = match trireme_flags::parse(trireme_flags::Component::ApiServer) {
         Ok(config) => config,
         Err(error) => return report_startup_error("apiserver", &error.into()),
     };

@@ -32,7 +32,7 @@ struct Flags {
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
     let Flags { config, mask_sizes, metrics_advertise_address, store_metrics_addresses, enable_test_clock } =
-        match trireme_service::parse() {
+        match trireme_flags::parse(trireme_flags::Component::Controllers) {
             Ok(flags) => flags,
             Err(error) => return report_startup_error("controllers", &error.into()),
         };

@@ -11,11 +11,12 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trireme_certificates::Certificate;
-use trireme_client::{Client, Tasks};
+use trireme_client::{Client, ClientArgs, Tasks};
 use trireme_pki::Identity;
 
 /// The timeout for the first request to be approved and signed, as upstream.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(3600);
+const BOOTSTRAP_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The names of a rotated certificate's metrics: its remaining lifetime, and its failed renewals.
 const CLIENT_METRICS: [&str; 2] =
@@ -27,22 +28,48 @@ const TTL_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Performs TLS bootstrapping: requests a client certificate with `--bootstrap-kubeconfig` and writes the
 /// `--kubeconfig` file, unless a valid certificate exists.
-pub(crate) async fn bootstrap(config: &Config) -> Result<()> {
+///
+/// A static Pod may be the API server that issues the certificate. A node that has any therefore bootstraps in the
+/// background, and this returns a client that can authenticate once that has finished.
+pub(crate) async fn bootstrap(config: &Config, tasks: &Tasks) -> Result<Option<Client>> {
     let (Some(bootstrap), Some(kubeconfig)) = (&config.bootstrap_kubeconfig, &config.client.kubeconfig) else {
-        return Ok(());
+        return Ok(None);
     };
     let certificate = client_certificate(config)?;
     let has_rotated_certificate = config.rotate_certificates && kubeconfig.exists() && certificate.is_valid();
     if has_rotated_certificate || has_valid_certificate(kubeconfig) {
-        return Ok(());
+        return Ok(None);
     }
     tracing::info!(kubeconfig = %kubeconfig.display(), "no valid node certificate; requesting one");
     let server = trireme_client::Config::from_kubeconfig(bootstrap, None)
         .map_err(|error| Error::Config(format!("--bootstrap-kubeconfig: {error}")))?;
-    let client = Client::new(server.clone())?;
+    let requester = Client::new(server)?;
+    if !config.manifests.as_deref().is_some_and(has_files) {
+        return request_first(&certificate, &requester, kubeconfig).await.map(|()| None);
+    }
+    certificate.ensure_placeholder().map_err(|error| Error::Config(error.to_string()))?;
+    let flags = ClientArgs { kubeconfig: Some(bootstrap.clone()), ..config.client.clone() };
+    let node = trireme_client::Config::from_args(&flags, "kubelet")?.with_certificate_file(&certificate.file)?;
+    let kubeconfig = kubeconfig.clone();
+    tasks.spawn("TLS bootstrap", async move {
+        while let Err(error) = request_first(&certificate, &requester, &kubeconfig).await {
+            tracing::warn!(%error, "failed to obtain the node certificate; retrying");
+            tokio::time::sleep(BOOTSTRAP_RETRY_DELAY).await;
+        }
+    });
+    Ok(Some(Client::new(node)?))
+}
+
+/// kubeadm's packages leave a hidden file in the directory of every node.
+fn has_files(path: &Path) -> bool {
+    let mut entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    path.is_file() || entries.any(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
+}
+
+async fn request_first(certificate: &Certificate, client: &Client, kubeconfig: &Path) -> Result<()> {
     client.wait_until_reachable().await;
-    certificate.obtain(&client, BOOTSTRAP_TIMEOUT).await.map_err(|error| Error::Api(error.to_string()))?;
-    write(kubeconfig, render_kubeconfig(&server, &certificate.file).as_bytes())?;
+    certificate.obtain(client, BOOTSTRAP_TIMEOUT).await.map_err(|error| Error::Api(error.to_string()))?;
+    write(kubeconfig, render_kubeconfig(client.config(), &certificate.file).as_bytes())?;
     tracing::info!(certificate = %certificate.file.display(), "received the node certificate");
     Ok(())
 }

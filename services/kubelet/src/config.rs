@@ -1,5 +1,6 @@
 //! The kubelet's configuration. Flags override the KubeletConfiguration file, which overrides the defaults.
 
+mod field_flags;
 mod fields;
 mod file;
 mod flags;
@@ -9,6 +10,7 @@ mod resources;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use field_flags::FieldFlags;
 pub use flags::Flags;
 pub use resources::ResourceFlags;
 pub(crate) use resources::{EvictionPolicy, ImageGcPolicy};
@@ -156,10 +158,11 @@ pub struct Config {
 impl Config {
     /// Reads the `--config` file, applies flags and defaults, and validates the result.
     pub fn resolve(flags: &Flags) -> Result<Self> {
-        let file = match &flags.common.config {
-            Some(path) => File::read(path)?,
-            None => File::default(),
-        };
+        Self::resolve_with(flags, FieldFlags::default())
+    }
+
+    pub(crate) fn resolve_with(flags: &Flags, field_flags: FieldFlags) -> Result<Self> {
+        let file = field_flags.apply(flags.common.config.as_deref().map(File::read).transpose()?.unwrap_or_default());
         let flags = flags.clone();
         let node_name = node_name(flags.hostname_override.as_deref())?;
         let taints = taints(&flags, &file)?;

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use trireme_machinery::quantity::Quantity;
 use trireme_service::{Launcher, report_startup_error};
 
+use crate::config::FieldFlags;
 use crate::host_paths::{HostPaths, Mapping};
 use crate::{Config, Flags};
 
@@ -13,6 +14,8 @@ use crate::{Config, Flags};
 struct CommandLine {
     #[command(flatten)]
     flags: Flags,
+    #[command(flatten)]
+    field_flags: FieldFlags,
     /// Binary, then each argument, of the command that handles the control plane's requests to this machine's agent
     #[arg(long, value_name = "WORD")]
     agent_command: Vec<String>,
@@ -41,11 +44,12 @@ fn parse_allocatable(text: &str) -> Result<(String, Quantity), &'static str> {
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let CommandLine { flags, agent_command, host_path, allocatable, table_suffix } = match trireme_service::parse() {
-        Ok(line) => line,
-        Err(error) => return report_startup_error("kubelet", &error.into()),
-    };
-    let config = match Config::resolve(&flags) {
+    let CommandLine { flags, field_flags, agent_command, host_path, allocatable, table_suffix } =
+        match trireme_flags::parse(trireme_flags::Component::Kubelet) {
+            Ok(line) => line,
+            Err(error) => return report_startup_error("kubelet", &error.into()),
+        };
+    let config = match Config::resolve_with(&flags, field_flags) {
         Ok(config) => Config { allocatable, table_suffix, ..config.with_host_paths(HostPaths::new(host_path)) },
         Err(error) => return report_startup_error("kubelet", &error.into()),
     };

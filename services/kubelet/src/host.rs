@@ -81,6 +81,14 @@ impl Host {
         }
     }
 
+    /// The Services for a Pod's environment. A static Pod does not wait for them, because it may be the API server.
+    pub(crate) async fn services_for(&self, pod: &Pod) -> Vec<Arc<Service>> {
+        match &self.services {
+            Some(informer) if view::is_static(pod) => informer.store().list(),
+            _ => self.services().await,
+        }
+    }
+
     /// Whether a DRA driver may hold devices for the Pod.
     pub(crate) fn has_prepared_claims(&self, pod: &Pod) -> bool {
         self.config.claims.as_ref().is_some_and(|claims| claims.is_used_by(view::uid(pod)))

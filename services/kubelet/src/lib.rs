@@ -127,11 +127,14 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     }
 
     let tasks = Tasks::from(context.tasks.clone());
-    let Some(bootstrapped) = context.shutdown.run_until_cancelled(certificates::bootstrap(&config)).await else {
+    let Some(bootstrapped) = context.shutdown.run_until_cancelled(certificates::bootstrap(&config, &tasks)).await
+    else {
         return Ok(());
     };
-    bootstrapped?;
-    let client = connect(&config)?;
+    let client = match bootstrapped? {
+        None => connect(&config)?,
+        client => client,
+    };
     let api = match &client {
         Some(client) => {
             client.record_spans(&tasks);
@@ -150,6 +153,9 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     let machine = node::discover(&config)?;
     metrics::gauge!("kubelet_node_name", "node" => config.node_name.clone()).set(1);
     certificates::start_rotation(&mut config, &machine.ips, client.as_ref(), &tasks)?;
+    if config.cgroups.limited_swap {
+        config.cgroups.swap_per_requested_byte = node::meminfo("SwapTotal")? as f64 / node::meminfo("MemTotal")? as f64;
+    }
     let cgroups = Cgroups::with_policy(&config.cgroup_root, driver, config.cgroups.clone())?;
     cgroups.enforce_reservations()?;
     let (network_tx, network) = watch::channel(runtime_health::Condition::default().network);

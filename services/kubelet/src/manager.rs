@@ -106,7 +106,7 @@ struct Entry {
     desired: watch::Sender<Desired>,
     worker: Address<Worker>,
     finished: Option<Instant>,
-    /// The Pod, if its source added it again while it is being stopped.
+    /// The Pod that starts once this one has stopped: the same one added again, or the next version of a static Pod.
     readded: Option<Arc<Pod>>,
     /// The Pod's latest version from the API, while its resize is not granted.
     resized: Option<resize::Request>,
@@ -310,6 +310,11 @@ impl Handler<Orphans> for Manager {
 }
 
 impl Entry {
+    fn is_replaced_by(&self, pod: &Pod) -> bool {
+        let desired = self.desired.borrow();
+        desired.gone && key(&desired.pod) == key(pod)
+    }
+
     fn trigger_sync(&self) {
         // A full mailbox already holds a sync trigger, and a restarted worker syncs first.
         let _ = self.worker.try_send(SyncRequest);
@@ -412,6 +417,13 @@ impl Manager {
             let rank = request.rank(&entry.desired.borrow().pod);
             self.retry_resizes(..rank);
             self.allocate(request, Some(cause));
+            return;
+        }
+        // Two versions of a static Pod would compete for its ports and files.
+        if view::is_static(&pod)
+            && let Some(previous) = self.entries.values_mut().find(|entry| entry.is_replaced_by(&pod))
+        {
+            previous.readded = Some(pod);
             return;
         }
         let mirror = view::is_static(&pod).then(|| self.mirrors.get(&key(&pod)).cloned()).flatten();

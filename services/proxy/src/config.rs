@@ -2,6 +2,7 @@
 
 mod file;
 
+use std::net::{AddrParseError, SocketAddr};
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum as _};
@@ -16,6 +17,7 @@ use crate::{Error, Mode};
 
 /// The default port of the /healthz endpoint.
 const HEALTHZ_PORT: u16 = 10256;
+const METRICS_PORT: u16 = 10249;
 
 /// Implements Services on a node, as nftables or iptables rules.
 #[derive(Clone, Debug, Parser)]
@@ -54,6 +56,9 @@ pub struct Args {
     /// Address of the /healthz endpoint.
     #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:10256")]
     pub(crate) healthz_bind_address: String,
+    /// Address at which /metrics and /proxyMode are served without authentication.
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_metrics_address)]
+    pub(crate) metrics_bind_address: Option<SocketAddr>,
     /// Also serve kube-proxy's /healthz, /metrics and /proxyMode at 127.0.0.1:10256 and 127.0.0.1:10249, if these are
     /// free.
     #[arg(long)]
@@ -61,6 +66,18 @@ pub struct Args {
     /// How long a translated TCP connection survives after one side has closed it; 0s keeps the kernel's setting.
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_duration)]
     pub(crate) conntrack_tcp_timeout_close_wait: Duration,
+    /// Timeout of idle TCP connections; 0s keeps the kernel's setting.
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_duration)]
+    pub(crate) conntrack_tcp_timeout_established: Duration,
+    /// Timeout of unanswered UDP flows; 0s keeps the kernel's setting.
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_duration)]
+    pub(crate) conntrack_udp_timeout: Duration,
+    /// Timeout of answered UDP flows; 0s keeps the kernel's setting.
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_duration)]
+    pub(crate) conntrack_udp_timeout_stream: Duration,
+    /// Do not mark TCP packets outside the window as invalid.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) conntrack_tcp_be_liberal: bool,
     /// Distinguishes proxies that share a network namespace; it determines the names of the table and the chains.
     #[arg(long, value_name = "SUFFIX", default_value = "")]
     pub(crate) table_suffix: String,
@@ -73,6 +90,9 @@ pub struct Args {
     /// Fields of the configuration file that are not supported.
     #[arg(skip)]
     pub(crate) unsupported_fields: Vec<String>,
+    /// Warnings about the feature gates of that file.
+    #[arg(skip)]
+    pub(crate) gate_warnings: Vec<String>,
 }
 
 impl Args {
@@ -96,6 +116,19 @@ impl Args {
     /// Neither is available.
     pub fn node_name(&self) -> Result<String, Error> {
         Ok(trireme_service::node_name(self.hostname_override.as_deref())?)
+    }
+
+    /// The `nf_conntrack_*` sysctls to set, with their values.
+    pub(crate) fn conntrack_sysctls(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let seconds = |timeout: Duration| timeout.as_secs_f64().ceil() as u64;
+        let sysctls = [
+            ("tcp_be_liberal", u64::from(self.conntrack_tcp_be_liberal)),
+            ("tcp_timeout_close_wait", seconds(self.conntrack_tcp_timeout_close_wait)),
+            ("tcp_timeout_established", seconds(self.conntrack_tcp_timeout_established)),
+            ("udp_timeout", seconds(self.conntrack_udp_timeout)),
+            ("udp_timeout_stream", seconds(self.conntrack_udp_timeout_stream)),
+        ];
+        sysctls.into_iter().filter(|(_, value)| *value > 0)
     }
 
     pub(crate) fn mode(&self) -> Result<Mode, Error> {
@@ -140,6 +173,11 @@ impl Args {
             node_ports,
         })
     }
+}
+
+/// The port is optional.
+fn parse_metrics_address(text: &str) -> Result<SocketAddr, AddrParseError> {
+    text.parse().map(|address| SocketAddr::new(address, METRICS_PORT)).or_else(|_| text.parse())
 }
 
 /// Parses a list of CIDRs and returns those of one family.

@@ -112,15 +112,15 @@ fn parse(line: &str) -> Option<Entry> {
     })
 }
 
-/// Sets the timeout of half-closed TCP connections. The kernel's minute would cut off a slow response.
-pub(crate) async fn set_close_wait_timeout(timeout: std::time::Duration) {
-    const SYSCTL: &str = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait";
+/// Sets the sysctl `nf_conntrack_<name>`.
+pub(crate) async fn set_sysctl(name: &str, value: u64) {
+    let path = format!("/proc/sys/net/netfilter/nf_conntrack_{name}");
     // It exists once the first rules have loaded the module.
-    while !std::path::Path::new(SYSCTL).exists() {
+    while !std::path::Path::new(&path).exists() {
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
     }
-    if let Err(error) = std::fs::write(SYSCTL, timeout.as_secs().max(1).to_string()) {
-        tracing::warn!(%error, "failed to set {SYSCTL}");
+    if let Err(error) = std::fs::write(&path, value.to_string()) {
+        tracing::warn!(%error, "failed to set {path}");
     }
 }
 

@@ -8,7 +8,10 @@ use crate::{Args, Error};
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let args = match trireme_service::parse().map_err(Error::from).and_then(Args::with_config_file) {
+    let args = match trireme_flags::parse(trireme_flags::Component::Proxy)
+        .map_err(Error::from)
+        .and_then(Args::with_config_file)
+    {
         Ok(args) => args,
         Err(error) => return report_startup_error("proxy", &error.into()),
     };

@@ -1,7 +1,7 @@
-//! `--localhost-endpoints`: kube-proxy's endpoints at its default ports, where node agents and tests look for them.
+//! kube-proxy's unauthenticated endpoints, for `--localhost-endpoints` and `--metrics-bind-address`.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
@@ -27,9 +27,9 @@ pub(crate) struct Endpoints {
 
 impl Endpoints {
     /// Serves one request at a time. Another cluster on this host may have the port, which is no reason to stop.
-    pub(crate) async fn serve(self, port: u16) {
-        match TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await {
-            Err(error) => tracing::info!(port, %error, "not serving kube-proxy's endpoints"),
+    pub(crate) async fn serve(self, address: SocketAddr) {
+        match TcpListener::bind(address).await {
+            Err(error) => tracing::info!(%address, %error, "not serving kube-proxy's endpoints"),
             Ok(listener) => loop {
                 match listener.accept().await {
                     Ok((stream, _)) => drop(tokio::time::timeout(REQUEST_TIMEOUT, self.respond(stream)).await),

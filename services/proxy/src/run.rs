@@ -1,5 +1,6 @@
 //! Starts the informers, the actors and the health endpoints.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     if !args.unsupported_fields.is_empty() {
         tracing::warn!(fields = args.unsupported_fields.join(", "), "ignoring unsupported configuration fields");
     }
+    args.gate_warnings.iter().for_each(|warning| tracing::warn!("--config: {warning}"));
     let table = options[0].table.clone();
     // Without `--cluster-cidr`, the families are unknown until the Node has been read.
     let is_configured = |options: &&RuleOptions| !options.cluster_cidrs.is_empty();
@@ -78,12 +80,14 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let max_lag = 2 * args.nftables_sync_period;
     add_health_checks(&context, &progress, &stores, max_lag);
     context.serve_endpoints(&args.healthz_bind_address, None).await?;
-    if !args.conntrack_tcp_timeout_close_wait.is_zero() {
-        trireme_service::tasks::detach(crate::conntrack::set_close_wait_timeout(args.conntrack_tcp_timeout_close_wait));
+    for (name, value) in args.conntrack_sysctls() {
+        trireme_service::tasks::detach(crate::conntrack::set_sysctl(name, value));
     }
-    for port in localhost::PORTS.into_iter().filter(|_| args.localhost_endpoints) {
+    let is_free = |port: &u16| args.metrics_bind_address.is_none_or(|address| address.port() != *port);
+    let ports = localhost::PORTS.into_iter().filter(|port| args.localhost_endpoints && is_free(port));
+    for address in ports.map(|port| (Ipv4Addr::LOCALHOST, port).into()).chain(args.metrics_bind_address) {
         let endpoints = localhost::Endpoints { mode, progress: progress.clone(), max_lag };
-        trireme_service::tasks::detach(endpoints.serve(port));
+        trireme_service::tasks::detach(endpoints.serve(address));
     }
     Publisher::on_node(Component::PROXY, nodes.store(), stores.node_name.clone()).start(&context, &client);
 
@@ -149,9 +153,11 @@ fn publish_revision(
         async move {
             let (services, slices) =
                 tokio::join!(synced::synced_revision(&reader, &services), synced::synced_revision(&reader, &slices));
+            // A REST watch knows only the revision of its last event, so the quieter one would seem to lag.
+            let revision = if reader.supports_fencing() { services.min(slices) } else { services.max(slices) };
             let (barrier, acknowledged) = oneshot::channel();
             match scheduler.wait().await.send(Barrier(barrier)).await {
-                Ok(()) if acknowledged.await.is_ok() => services.min(slices),
+                Ok(()) if acknowledged.await.is_ok() => revision,
                 // The scheduler has panicked or stopped. This attempt times out, and the Lease keeps its revision.
                 _ => std::future::pending().await,
             }

@@ -24,11 +24,18 @@ struct Flags {
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let Flags { config, metrics_advertise_address, node_pools } = match trireme_service::parse() {
-        Ok(flags) => flags,
-        Err(error) => return report_startup_error("scheduler", &error.into()),
-    };
+    let Flags { config, metrics_advertise_address, node_pools } =
+        match trireme_flags::parse(trireme_flags::Component::Scheduler) {
+            Ok(flags) => flags,
+            Err(error) => return report_startup_error("scheduler", &error.into()),
+        };
     let publisher = metrics_advertise_address.map(|address| Publisher::new(Component::SCHEDULER, address));
-    Launcher::new("scheduler", config.common.clone())
-        .run(|context| async move { Ok(crate::run_with(context, config, publisher, node_pools == Some(true)).await?) })
+    let file = config.common.config.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
+    Launcher::new("scheduler", config.common.clone()).run(|context| async move {
+        // Released versions start with such a file.
+        if file.is_some_and(|text| text.contains("kubescheduler.config.k8s.io/")) {
+            tracing::warn!("--config has no effect: a KubeSchedulerConfiguration is not supported by Trireme");
+        }
+        Ok(crate::run_with(context, config, publisher, node_pools == Some(true)).await?)
+    })
 }

@@ -78,7 +78,7 @@ pub struct Config {
     /// Log entries (batches of writes) after which a snapshot is taken, once the log is half the size of the data.
     #[arg(long, default_value_t = DEFAULT_SNAPSHOT_COUNT)]
     pub snapshot_count: usize,
-    /// etcd's feature gates, as Name=true. Only InitialCorruptCheck is accepted, and that check always runs.
+    /// etcd's feature gates, as Name=true. InitialCorruptCheck always runs. An unsupported value is rejected.
     #[arg(long, value_delimiter = ',', value_parser = parse_gate)]
     pub feature_gates: Vec<String>,
     /// Interval between the leader's heartbeats, in milliseconds.
@@ -115,11 +115,16 @@ pub(crate) struct Cluster {
 /// The default of `--snapshot-count`.
 const DEFAULT_SNAPSHOT_COUNT: usize = 50_000;
 
-/// Parses a feature gate. Only InitialCorruptCheck is accepted, since the data is always checked when it is loaded.
-/// Other gates are rejected: they would have no effect, and the operator would rely on them.
+/// The feature gates that only tune etcd's performance.
+const TUNING_GATES: [&str; 2] = ["StopGRPCServiceOnDefrag", "TxnModeWriteWithSharedBuffer"];
+
+/// Parses a feature gate. InitialCorruptCheck is accepted, since the data is always checked when it is loaded.
+/// A gate that would change behavior is rejected, because the operator would rely on it.
 fn parse_gate(text: &str) -> std::result::Result<String, String> {
     match text.split_once('=') {
         Some(("InitialCorruptCheck", "true" | "false")) => Ok(text.to_owned()),
+        Some((name, "true" | "false")) if TUNING_GATES.contains(&name) => Ok(text.to_owned()),
+        Some(("CompactHashCheck" | "SetMemberLocalAddr", "false")) => Ok(text.to_owned()),
         Some((name, _)) => Err(format!("unsupported feature gate {name:?}")),
         None => Err("missing bool value: Name=true or Name=false".to_owned()),
     }
@@ -143,6 +148,11 @@ pub(crate) fn format_url(url: &Url) -> String {
 }
 
 impl Config {
+    /// The configured gates that have no effect.
+    pub(crate) fn tuning_gates(&self) -> impl Iterator<Item = &str> {
+        TUNING_GATES.into_iter().filter(|name| self.feature_gates.iter().any(|gate| gate.starts_with(name)))
+    }
+
     /// The number of entries between snapshots. Zero means the default, as in etcd.
     pub(crate) fn snapshot_entries(&self) -> usize {
         if self.snapshot_count == 0 { DEFAULT_SNAPSHOT_COUNT } else { self.snapshot_count }

@@ -20,14 +20,19 @@ struct Flags {
     /// it exists, a member without data waits for one that has some, and never starts an empty cluster.
     #[arg(long, value_name = "FILE")]
     started_marker: Option<PathBuf>,
+    /// Serve /metrics on an http URL of --listen-metrics-urls to every client, as etcd does.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = false,
+        default_missing_value = "true", action = clap::ArgAction::Set)]
+    public_metrics: bool,
 }
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let Flags { config, export_snapshot, started_marker } = match trireme_service::parse() {
-        Ok(flags) => flags,
-        Err(error) => return report_startup_error("store", &error.into()),
-    };
+    let Flags { config, export_snapshot, started_marker, public_metrics } =
+        match trireme_flags::parse(trireme_flags::Component::Store) {
+            Ok(flags) => flags,
+            Err(error) => return report_startup_error("store", &error.into()),
+        };
     if let Some(file) = export_snapshot {
         return match crate::export::run(&config.data_dir(), &file) {
             Ok(()) => ExitCode::SUCCESS,
@@ -35,5 +40,10 @@ pub fn main() -> ExitCode {
         };
     }
     let launcher = Launcher::new("store", config.common.clone()).instance(config.name.clone());
-    launcher.run(|context| async move { Ok(crate::serve::run_guarded(config, started_marker, context).await?) })
+    launcher.run(|context| async move {
+        for gate in config.tuning_gates() {
+            tracing::warn!("feature gate {gate} has no effect: it only tunes etcd's performance");
+        }
+        Ok(crate::serve::run_guarded(config, started_marker, public_metrics, context).await?)
+    })
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use serde_json::json;
 use tokio::net::TcpListener;
-use tonic::codegen::http::StatusCode;
+use tonic::codegen::http::{Request, StatusCode};
 use tonic::service::Routes;
 use tonic::transport::Server;
 use trireme_bus::Bus;
-use trireme_service::health::Scope;
+use trireme_service::health::{Health, Scope};
 use trireme_service::tasks::OnPanic;
 use trireme_service::tls::{self, CaBundle, ClientAuth, Identity};
 use trireme_service::{CancellationToken, Context, endpoints};
@@ -24,10 +24,15 @@ use crate::{api, bootstrap, metrics_task, quota, trim};
 
 /// Runs the store until the context is cancelled.
 pub async fn run(config: Config, context: Context) -> Result<()> {
-    run_guarded(config, None, context).await
+    run_guarded(config, None, false, context).await
 }
 
-pub(crate) async fn run_guarded(config: Config, started_marker: Option<PathBuf>, context: Context) -> Result<()> {
+pub(crate) async fn run_guarded(
+    config: Config,
+    started_marker: Option<PathBuf>,
+    public_metrics: bool,
+    context: Context,
+) -> Result<()> {
     let cluster = config.cluster()?;
     if cluster.members.len() % 2 == 0 && !config.joins_existing() {
         tracing::warn!(
@@ -94,7 +99,13 @@ pub(crate) async fn run_guarded(config: Config, started_marker: Option<PathBuf>,
         publisher = Some(Publisher::start(node.clone(), bus, election_timeout));
     }
     for url in &config.listen_metrics_urls {
-        context.serve_endpoints(&address(url)?, metrics_tls(&config, url)?).await.map_err(config_error)?;
+        if public_metrics && url.scheme() == "http" {
+            for listener in listen(std::slice::from_ref(url), false).await? {
+                serve(&context, "metrics-port", listener, None, public_endpoints(context.health.clone()));
+            }
+        } else {
+            context.serve_endpoints(&address(url)?, metrics_tls(&config, url)?).await.map_err(config_error)?;
+        }
     }
     if config.listen_metrics_urls.is_empty() {
         context.serve_endpoints("", None).await.map_err(config_error)?;
@@ -137,6 +148,24 @@ fn with_health(routes: Routes, node: Node) -> Routes {
         }
     });
     routes.into_axum_router().route_service("/health", health).into()
+}
+
+/// Health and metrics for any client, as etcd serves them. Spans are left out, because they have the names of objects.
+fn public_endpoints(health: Health) -> Routes {
+    let respond = tower::service_fn(move |request: Request<_>| {
+        let health = health.clone();
+        let uri = request.uri().clone();
+        async move {
+            let response = match uri.path() {
+                "/metrics" => Some(endpoints::metrics()),
+                path => health.handle(path, uri.query().unwrap_or_default()).await,
+            };
+            let response = response.unwrap_or_else(|| endpoints::EndpointResponse::text(404, "404 page not found\n"));
+            let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+            Ok((status, [("content-type", response.content_type)], response.body))
+        }
+    });
+    Routes::default().into_axum_router().fallback_service(respond).into()
 }
 
 fn serve(

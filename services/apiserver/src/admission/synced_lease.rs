@@ -9,8 +9,11 @@ use trireme_machinery::status::Status;
 use super::{Attributes, Plugin};
 
 /// Users and the name prefixes of their Leases.
-const LEASE_PREFIXES: [(&str, &str); 2] =
-    [("system:kube-proxy", "trireme-proxy-"), ("system:kube-dns", "trireme-dns-")];
+const LEASE_PREFIXES: [(&str, &str); 3] = [
+    ("system:kube-proxy", "trireme-proxy-"),
+    ("system:serviceaccount:kube-system:kube-proxy", "trireme-proxy-"),
+    ("system:kube-dns", "trireme-dns-"),
+];
 
 /// The `SyncedLease` admission plugin.
 pub(crate) struct SyncedLease;

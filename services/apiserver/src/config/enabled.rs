@@ -4,18 +4,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::Args;
+use trireme_flags::{Component, gates, parse_bool};
 use trireme_kinds::{Kind, Registry};
-
-use super::features::{self, Gates, parse_bool};
 
 /// The API version that configures priority and fairness.
 const FLOW_CONTROL: &str = "flowcontrol.apiserver.k8s.io/v1";
 /// The versions that Kubernetes 1.37 has but does not serve by default. Trireme has none of them.
-const UNSERVED_VERSIONS: [&str; 14] = [
+const UNSERVED_VERSIONS: [&str; 22] = [
     "admissionregistration.k8s.io/v1alpha1",
+    "admissionregistration.k8s.io/v1beta1",
     "authentication.k8s.io/v1alpha1",
+    "authentication.k8s.io/v1beta1",
     "certificates.k8s.io/v1alpha1",
+    "certificates.k8s.io/v1beta1",
     "coordination.k8s.io/v1alpha2",
+    "coordination.k8s.io/v1beta1",
+    "flowcontrol.apiserver.k8s.io/v1beta1",
+    "flowcontrol.apiserver.k8s.io/v1beta2",
+    "flowcontrol.apiserver.k8s.io/v1beta3",
     "internal.apiserver.k8s.io/v1alpha1",
     "lifecycle.k8s.io/v1alpha1",
     "networking.k8s.io/v1beta1",
@@ -26,6 +32,7 @@ const UNSERVED_VERSIONS: [&str; 14] = [
     "scheduling.k8s.io/v1beta1",
     "storage.k8s.io/v1alpha1",
     "storage.k8s.io/v1beta1",
+    "storagemigration.k8s.io/v1beta1",
 ];
 /// A predicate for whether a version belongs to a set.
 type VersionPredicate = fn(&str) -> bool;
@@ -37,6 +44,14 @@ const VERSION_SETS: [(&str, VersionPredicate); 4] = [
     ("api/beta", |version| version.contains("beta")),
     ("api/alpha", |version| version.contains("alpha")),
 ];
+
+/// The gates that Trireme implements with either value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Gates {
+    pub(crate) api_server_identity: bool,
+    pub(crate) cross_namespace_volume_data_source: bool,
+    pub(crate) watch_list: bool,
+}
 
 /// Features and APIs.
 #[derive(Debug, Clone, Args)]
@@ -55,7 +70,7 @@ pub(crate) struct ApiEnablementArgs {
 impl ApiEnablementArgs {
     /// Rejects unsupported settings. `fairness_enabled` is whether priority and fairness is enabled.
     pub(super) fn validate(&self, fairness_enabled: bool) -> Result<(), String> {
-        features::validate(&self.feature_gates)?;
+        gates::validate(Component::ApiServer, &self.feature_gates)?;
         let overrides = self.overrides();
         // The first key that is set decides, as in upstream.
         let first = [FLOW_CONTROL, "api/ga", "api/all"].into_iter().find_map(|key| Some((key, *overrides.get(key)?)));
@@ -66,7 +81,12 @@ impl ApiEnablementArgs {
     }
 
     pub(crate) fn gates(&self) -> Gates {
-        Gates::new(&self.feature_gates)
+        let value = |name| gates::value(&self.feature_gates, name);
+        Gates {
+            api_server_identity: value("APIServerIdentity").unwrap_or(true),
+            cross_namespace_volume_data_source: value("CrossNamespaceVolumeDataSource").unwrap_or(false),
+            watch_list: value("WatchList").unwrap_or(true),
+        }
     }
 
     /// The versions that are requested, but not served. Test suites often enable more than they use.
@@ -192,6 +212,7 @@ mod tests {
             ("api/ga=false,apps/v1", [true, true, false, false]),
             ("v1=false", [true, true, true, false]),
             // These versions are not served, so nothing is disabled.
+            ("admissionregistration.k8s.io/v1beta1=true", [true, true, true, true]),
             ("resource.k8s.io/v1beta1=false,internal.apiserver.k8s.io/v1alpha1=false", [true, true, true, true]),
         ] {
             assert_eq!(served(flag, [daemon_sets, deployments, jobs, pods]), expected, "{flag}");

@@ -12,7 +12,7 @@ pub(crate) fn version() -> Value {
         "emulationMinor": "37",
         "minCompatibilityMajor": "1",
         "minCompatibilityMinor": "36",
-        "gitVersion": trireme_service::KUBERNETES_VERSION,
+        "gitVersion": trireme_service::reported_version(),
         "gitCommit": "$Format:%H$",
         "gitTreeState": "clean",
         "buildDate": "1970-01-01T00:00:00Z",

@@ -23,7 +23,7 @@ use crate::error::{Error, Result};
 use crate::model::qos::{self, Class};
 use crate::model::resources::{self, PodLimits};
 use crate::model::view;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Container, Pod};
 pub(crate) use policy::{CgroupPolicy, ReservedCgroup};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -184,14 +184,19 @@ impl Cgroups {
         )
     }
 
-    /// Adds the settings that depend on the node to a container's resources: no swap, and on cgroup v2 an OOM kill of
+    /// Adds the settings that depend on the node to a container's resources: its swap, and on cgroup v2 an OOM kill of
     /// all the container's processes together (`memory.oom.group`).
-    pub(crate) fn apply_node_settings(&self, resources: &mut pb::LinuxContainerResources) {
+    pub(crate) fn apply_node_settings(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        resources: &mut pb::LinuxContainerResources,
+    ) {
         if self.unified && self.policy.single_process_oom_kill != Some(true) {
             resources.unified.insert("memory.oom.group".into(), "1".into());
         }
         if self.can_limit_swap && self.unified {
-            resources.unified.insert("memory.swap.max".into(), "0".into());
+            resources.unified.insert("memory.swap.max".into(), self.policy.swap_limit(pod, container).to_string());
         } else if self.can_limit_swap {
             // cgroup v1 limits the sum of memory and swap.
             resources.memory_swap_limit_in_bytes = resources.memory_limit_in_bytes;

@@ -5,15 +5,17 @@
 
 use crate::error::{Error, Result};
 use serde_json::Value;
+use trireme_flags::{Component, gates};
 
 /// Objects whose members are listed separately, as `parent.member`.
-const NESTED: [&str; 6] = [
+const NESTED: [&str; 7] = [
     "authentication",
     "authentication.anonymous",
     "authentication.webhook",
     "authorization",
     "authorization.webhook",
     "logging",
+    "memorySwap",
 ];
 
 const IMPLEMENTED: &[&str] = &[
@@ -42,6 +44,7 @@ const IMPLEMENTED: &[&str] = &[
     "evictionSoftGracePeriod",
     "failCgroupV1",
     "failSwapOn",
+    "featureGates",
     "healthzBindAddress",
     "healthzPort",
     "imageGCHighThresholdPercent",
@@ -94,7 +97,7 @@ const REJECTED: &[(&str, &[&str])] = &[
     ("defaultPodSysctls", &[]),
     ("memoryManagerPolicy", &["None"]),
     ("memoryReservationPolicy", &["None"]),
-    ("memorySwap", &[r#"{"swapBehavior":"NoSwap"}"#]),
+    ("memorySwap.swapBehavior", &["NoSwap", "LimitedSwap"]),
     ("protectKernelDefaults", &["false"]),
     ("qosReserved", &[]),
     ("reservedMemory", &[]),
@@ -129,7 +132,6 @@ const IGNORED: &[(&str, &[&str], &str)] = &[
     ("enableSystemLogQuery", &["false"], "/logs serves only files"),
     ("eventBurst", &[], "the rate of events is not configurable"),
     ("eventRecordQPS", &[], "the rate of events is not configurable"),
-    ("featureGates", &[], "there are no feature gates"),
     ("fileCheckFrequency", &["1s"], "static Pods are read every second"),
     ("hairpinMode", &["none"], "the CNI configuration sets the hairpin mode"),
     ("httpCheckFrequency", &[], "static Pods come only from staticPodPath"),
@@ -166,7 +168,7 @@ const IGNORED: &[(&str, &[&str], &str)] = &[
 
 /// Checks all fields of a file, and returns the warnings.
 pub(super) fn validate(file: &Value) -> Result<Vec<String>> {
-    let mut warnings = Vec::new();
+    let mut warnings = gates::field_warnings(Component::Kubelet, &file["featureGates"]);
     for (field, value) in flatten("", file) {
         if IMPLEMENTED.contains(&field.as_str()) || is_unset(value) {
             continue;

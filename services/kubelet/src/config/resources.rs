@@ -76,7 +76,7 @@ pub(super) struct ResourceFields {
     eviction_soft_grace_period: Map,
     eviction_max_pod_grace_period: i64,
     eviction_minimum_reclaim: Map,
-    local_storage_capacity_isolation: Option<bool>,
+    pub(super) local_storage_capacity_isolation: Option<bool>,
     #[serde(rename = "imageGCHighThresholdPercent")]
     image_gc_high_threshold_percent: Option<u64>,
     #[serde(rename = "imageGCLowThresholdPercent")]
@@ -91,6 +91,7 @@ pub(super) struct ResourceFields {
     kube_reserved_cgroup: Option<String>,
     enforce_node_allocatable: Option<Vec<String>>,
     pod_pids_limit: Option<i64>,
+    memory_swap: serde_json::Value,
     #[serde(rename = "singleProcessOOMKill")]
     single_process_oom_kill: Option<bool>,
 }
@@ -234,6 +235,8 @@ impl Settings<'_> {
             enforce_allocatable: levels.is_none_or(|levels| levels.iter().any(|level| level == "pods")),
             pod_pids_limit: flags.pod_max_pids.or(file.pod_pids_limit).filter(|limit| *limit > 0),
             single_process_oom_kill: file.single_process_oom_kill,
+            limited_swap: file.memory_swap["swapBehavior"] == "LimitedSwap",
+            swap_per_requested_byte: 0.0,
         })
     }
 

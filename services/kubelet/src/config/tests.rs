@@ -75,6 +75,7 @@ fn an_invalid_value_is_reported_with_its_field() {
         ("kubeReservedCgroup: /", "must name a cgroup below the root"),
         ("crashLoopBackOff: {maxContainerRestartPeriod: 6m}", "between 1s and 300s"),
         ("registerWithTaints: [{key: a, effect: Never}]", "registerWithTaints"),
+        ("memorySwap: {swapBehavior: UnlimitedSwap}", "memorySwap.swapBehavior: UnlimitedSwap"),
         ("oomScoreAdj: 1001", "oomScoreAdj"),
         ("syncFrequency: soon", "syncFrequency"),
     ] {
@@ -115,4 +116,22 @@ fn a_reserved_cgroup_is_limited_to_what_its_level_enforces() {
     };
     assert_eq!(limited("pods"), [""; 0]);
     assert_eq!(limited("system-reserved-compressible,kube-reserved"), ["/system cpu", "/kube cpu", "/kube memory"]);
+}
+
+#[test]
+fn the_settings_of_kind_are_accepted() {
+    let text = "address: '::'\nhealthzBindAddress: '::'\nevictionHard: {nodefs.available: 0%}\n\
+                featureGates: {KubeletInUserNamespace: true}\nmemorySwap: {swapBehavior: LimitedSwap}\n";
+    let config = resolve_with_file(text, &["--node-labels="]).unwrap();
+    assert!(config.cgroups.limited_swap && config.warnings.is_empty(), "{:?}", config.warnings);
+}
+
+#[test]
+fn deprecated_flags_set_their_fields() {
+    use clap::{Args as _, FromArgMatches as _};
+    let command = FieldFlags::augment_args(clap::Command::new("x"));
+    let matches = command.get_matches_from(["x", "--fail-cgroupv1", "--sync-frequency", "3s"]);
+    let flags = Flags::parse_from(["x", "--hostname-override=n1"]);
+    let config = Config::resolve_with(&flags, FieldFlags::from_arg_matches(&matches).unwrap()).unwrap();
+    assert_eq!((config.fail_cgroup_v1, config.sync_period), (true, Duration::from_secs(3)));
 }

@@ -32,7 +32,7 @@ impl Resizer {
         set_pod_limits(host, pod, max_limits(limits, current.as_ref())).await?;
         for (container, run) in &in_place {
             let mut desired = resources::container_limits(pod, container, host.machine.memory);
-            host.cgroups.apply_node_settings(&mut desired);
+            host.cgroups.apply_node_settings(pod, container, &mut desired);
             let usage = read_usage(host, pod, Some(run.id.clone())).await?;
             check_memory(&format!("container \"{}\"", container.name), desired.memory_limit_in_bytes, usage.as_ref())?;
             host.cri.update_container_resources(&run.id, desired).await?;

@@ -121,7 +121,7 @@ async fn build_config(
     restart_count: u32,
 ) -> Result<pb::ContainerConfig, Error> {
     let downward_values = host.downward_values(&sandbox.ips);
-    let services = host.services().await;
+    let services = host.services_for(pod).await;
     let env = env::make_with_volumes(pod, container, &downward_values, &*host.api.objects, &services, volumes).await?;
     let mut mounts = {
         let root = host.volumes.clone();
@@ -175,7 +175,7 @@ async fn build_config(
         }
     }
     if let Some(resources) = config.linux.as_mut().and_then(|linux| linux.resources.as_mut()) {
-        host.cgroups.apply_node_settings(resources);
+        host.cgroups.apply_node_settings(pod, container, resources);
     }
     if let Some(context) = config.linux.as_mut().and_then(|linux| linux.security_context.as_mut()) {
         context.supplemental_groups.extend(volumes.values().filter_map(|volume| volume.claim_ref.as_ref()?.gid));

@@ -4,9 +4,6 @@ use crate::cri::Identity;
 use k8s_openapi::api::core::v1::{NodeSwapStatus, NodeSystemInfo};
 use std::os::unix::fs::MetadataExt as _;
 
-/// The version that this kubelet is compatible with.
-const VERSION: &str = "v1.37.2";
-
 /// Reads the versions and IDs from the machine.
 pub(super) fn read(runtime: &Identity) -> NodeSystemInfo {
     let read_trimmed =
@@ -21,7 +18,7 @@ pub(super) fn read(runtime: &Identity) -> NodeSystemInfo {
         container_runtime_version: format!("{}://{}", runtime.name, runtime.version),
         kernel_version: read_trimmed("/proc/sys/kernel/osrelease"),
         kube_proxy_version: String::new(),
-        kubelet_version: VERSION.into(),
+        kubelet_version: trireme_service::reported_version(),
         operating_system: "linux".into(),
         os_image: os_image(),
         system_uuid: {

@@ -12,7 +12,7 @@ mod transitions;
 mod updater;
 
 pub use machine::discover;
-pub(crate) use machine::reserve_surplus;
+pub(crate) use machine::{meminfo, reserve_surplus};
 pub use register::Registration;
 
 /// The health of the container runtime.

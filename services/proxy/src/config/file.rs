@@ -6,18 +6,22 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::Value;
+use trireme_flags::{Component, gates};
 use trireme_service::args::parse_duration;
 
-use super::{Args, HEALTHZ_PORT};
+use super::{Args, HEALTHZ_PORT, parse_metrics_address};
 use crate::Error;
 
 /// Fields that are read, and those that every object has.
-const KNOWN_FIELDS: [&str; 11] = [
+const KNOWN_FIELDS: [&str; 14] = [
     "kind",
     "apiVersion",
     "clientConnection",
     "hostnameOverride",
     "healthzBindAddress",
+    "metricsBindAddress",
+    "featureGates",
+    "conntrack",
     "mode",
     "iptables",
     "nftables",
@@ -88,8 +92,33 @@ impl Args {
             !KNOWN_FIELDS.contains(&name.as_str()) && !is_unset(value) && !is_implied(name, value)
         });
         self.unsupported_fields = unsupported.map(|(name, _)| name.clone()).collect();
+        self.apply_optional_fields(&document, file.bind_address.contains(':'));
         self.apply_file(file).map_err(invalid)?;
         Ok(self)
+    }
+
+    /// Released versions start with any value of these fields, so an invalid one is only reported.
+    fn apply_optional_fields(&mut self, document: &Value, is_ipv6: bool) {
+        self.gate_warnings = gates::field_warnings(Component::Proxy, &document["featureGates"]);
+        let address = document["metricsBindAddress"].as_str().filter(|text| !text.is_empty());
+        match parse_metrics_address(address.unwrap_or(if is_ipv6 { "::1" } else { "127.0.0.1" })) {
+            Ok(address) => self.metrics_bind_address = Some(address),
+            Err(_) => self.unsupported_fields.push("metricsBindAddress".to_owned()),
+        }
+        if document["iptables"]["localhostNodePorts"] == true {
+            self.unsupported_fields.push("iptables.localhostNodePorts".to_owned());
+        }
+        for (name, value) in document["conntrack"].as_object().into_iter().flatten() {
+            match (name.as_str(), value.as_str().map(parse_duration)) {
+                ("tcpBeLiberal", _) if value.is_boolean() => self.conntrack_tcp_be_liberal = value == true,
+                ("tcpCloseWaitTimeout", Some(Ok(timeout))) => self.conntrack_tcp_timeout_close_wait = timeout,
+                ("tcpEstablishedTimeout", Some(Ok(timeout))) => self.conntrack_tcp_timeout_established = timeout,
+                ("udpTimeout", Some(Ok(timeout))) => self.conntrack_udp_timeout = timeout,
+                ("udpStreamTimeout", Some(Ok(timeout))) => self.conntrack_udp_timeout_stream = timeout,
+                _ if is_unset(value) => {}
+                _ => self.unsupported_fields.push(format!("conntrack.{name}")),
+            }
+        }
     }
 
     fn apply_file(&mut self, file: ConfigFile) -> Result<(), String> {
@@ -255,8 +284,23 @@ winkernel:
         assert_eq!(args.options(Family::Ipv4).unwrap().node_ports, NodePortAddresses::Primary);
         assert_eq!(
             (args.healthz_bind_address.as_str(), args.unsupported_fields),
-            ("127.0.0.1:10256", vec!["conntrack".to_owned()])
+            ("127.0.0.1:10256", vec!["conntrack.maxPerCore".to_owned()])
         );
+    }
+
+    #[test]
+    fn the_settings_of_kind_are_applied() {
+        let file = KUBEADM
+            .replace("maxPerCore: null", "maxPerCore: 0")
+            .replace("tcpBeLiberal: false", "tcpBeLiberal: true")
+            .replace("tcpCloseWaitTimeout: null", "tcpCloseWaitTimeout: 1h0m0s")
+            .replace("metricsBindAddress: \"\"", "metricsBindAddress: 0.0.0.0\nfeatureGates: {ImageVolume: true}");
+        let args = args(&file).unwrap();
+        assert!(args.unsupported_fields.is_empty() && args.gate_warnings.is_empty(), "{args:?}");
+        assert_eq!(args.metrics_bind_address.unwrap().to_string(), "0.0.0.0:10249");
+        assert_eq!(Vec::from_iter(args.conntrack_sysctls()), [("tcp_be_liberal", 1), ("tcp_timeout_close_wait", 3600)]);
+        let invalid = self::args(&file.replace("metricsBindAddress: 0.0.0.0", "metricsBindAddress: x")).unwrap();
+        assert_eq!(invalid.unsupported_fields, ["metricsBindAddress"]);
     }
 
     #[test]
