@@ -1,5 +1,5 @@
-# The images of docker-compose.yml, one target per service, and `cluster`, which runs a whole cluster in one container. All share
-# the layer with the `trireme` multi-call binary.
+# The images of docker-compose.yml, one target per service; `cluster`, which runs a whole cluster in one container; and
+# `kind-node`, the node image for kind. All share the layer with the `trireme` multi-call binary.
 #
 # PROGRAMS names the stage that provides the binaries: `compiled` builds them, and `prebuilt` takes them from `bin` in the build
 # context, which is how the tests avoid a second build.
@@ -118,13 +118,15 @@ RUN for plugin in why trace history; do ln -s trireme "/usr/local/bin/kubectl-$p
 USER 65532:65532
 CMD ["bash"]
 
-FROM base AS node-packages
+FROM base AS node-base
 RUN apt-get update -qq \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
         conntrack containernetworking-plugins iproute2 iptables iputils-arping kmod mount nftables runc tini \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=programs /programs/bin/containerd /programs/bin/containerd-shim-runc-v2 /programs/bin/ctr /programs/bin/crictl \
     /usr/local/bin/
+
+FROM node-base AS node-packages
 COPY --from=programs /programs/bin/trireme /usr/local/bin/
 
 FROM node-packages AS cluster
@@ -137,6 +139,55 @@ VOLUME /var/lib/trireme
 EXPOSE 6443
 # containerd's shims are orphans, which an init must reap.
 ENTRYPOINT ["tini", "-s", "--", "trireme", "container"]
+
+# Kubernetes' module replaces its staging modules with directories that it does not include, so `go install` cannot build it.
+FROM runtime AS kubeadm-compiled
+WORKDIR /kubeadm
+RUN --mount=type=cache,target=/go/pkg/mod \
+    minor=37 && patch=2 && module=k8s.io/kubernetes@v1.$minor.$patch && stamp='-X k8s.io/component-base/version' \
+    && go mod init kubeadm \
+    && sed -n "s#^\s*\(k8s.io/[^ ]*\) => ./staging.*#replace \1 => \1 v0.$minor.$patch#p" \
+        "$(go list -m -f '{{.GoMod}}' "$module")" >>go.mod \
+    && go mod edit -require "$module" \
+    && go build -mod=mod -trimpath -o /programs/bin/ \
+        -ldflags="-s $stamp.gitVersion=v1.$minor.$patch $stamp.gitMajor=1 $stamp.gitMinor=$minor" k8s.io/kubernetes/cmd/kubeadm \
+    && go clean -cache
+
+FROM prebuilt AS kubeadm-prebuilt
+
+FROM kubeadm-${PROGRAMS} AS kubeadm
+
+FROM registry.k8s.io/coredns/coredns:v1.14.6 AS coredns
+
+# The images of a kind cluster's system Pods.
+FROM node-packages AS kind-images
+COPY --from=kubeadm /programs/bin/kubeadm /usr/bin/
+COPY --from=coredns /coredns /
+COPY images/kind/pack-images.sh /
+RUN /pack-images.sh
+
+FROM node-base AS kind-node
+RUN apt-get update -qq \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends curl dbus ethtool jq procps systemd \
+    && rm -rf /var/lib/apt/lists/* /var/cache/* /var/log/apt /var/log/*.log /var/lib/dbus/machine-id \
+    && rm -r /etc/systemd/system/*.wants \
+    && systemctl mask getty.target systemd-binfmt.service proc-sys-fs-binfmt_misc.automount systemd-logind.service \
+        systemd-modules-load.service systemd-random-seed.service systemd-sysctl.service systemd-tmpfiles-clean.timer \
+    && mkdir -p /opt/cni /etc/cni/net.d /etc/kubernetes/manifests && cp -r /usr/lib/cni /opt/cni/bin && : >/etc/machine-id
+COPY --from=kubectl /bin/kubectl /usr/bin/
+COPY --from=kubeadm /programs/bin/kubeadm /usr/bin/
+COPY --from=programs /programs/bin/trireme /usr/local/bin/
+COPY --from=kind-images /var/lib/containerd /var/lib/containerd
+COPY images/kind/root /
+RUN kubeadm version --output=short >/kind/version \
+    && ln -s /usr/local/bin/trireme /usr/bin/kubelet \
+    && for name in kubeadm kubectl-why kubectl-trace kubectl-history; do ln -s trireme "/usr/local/bin/$name"; done \
+    && systemctl enable containerd kubelet
+LABEL org.opencontainers.image.title="Trireme node for kind"
+ENV container=docker TRIREME_NAME_IN_VERSION=true
+# This makes systemd shut down.
+STOPSIGNAL SIGRTMIN+3
+ENTRYPOINT ["/kind/bin/entrypoint", "/lib/systemd/systemd"]
 
 FROM node-packages AS node
 RUN echo 'runtime-endpoint: unix:///run/containerd/containerd.sock' > /etc/crictl.yaml

@@ -11,7 +11,7 @@ permissions:
 
 env:
   # The Dockerfile's targets. Each is published with two tags, such as v0.1.3 and, for docker-compose.yml, 0.1.3.
-  TARGETS: store apiserver scheduler controllers dns metrics-server cloud-controller recorder console pki node cli cluster
+  TARGETS: store apiserver scheduler controllers dns metrics-server cloud-controller recorder console pki node cli cluster kind-node
   REGISTRY: ghcr.io
   PUBLISH: ${{ github.event_name == 'push' }}
 

@@ -9,7 +9,7 @@ use std::{
 use regex::Regex;
 
 /// A module imports only those of its own and of earlier top-level modules.
-const LAYERS: [&str; 9] = ["version", "ui", "up", "backup", "cluster", "machines", "inspect", "dev", "mcp"];
+const LAYERS: [&str; 10] = ["version", "ui", "up", "backup", "cluster", "machines", "inspect", "dev", "mcp", "kind"];
 
 fn files(directory: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());

@@ -11,6 +11,7 @@
 //! | `inspect` | `why`, `trace`, `history`, `audit`, `dump`, `console`, `plugins` |
 //! | `dev` | `test`, `fork`, `envtest`, `completions` |
 //! | `mcp` | `mcp` |
+//! | `kind` | the wrapper of kubeadm in the node image for kind |
 //!
 //! The modules `ui` and `up` are below all groups.
 //!
@@ -22,6 +23,7 @@ mod backup;
 mod cluster;
 mod dev;
 mod inspect;
+mod kind;
 #[cfg(test)]
 mod layers;
 mod machines;
@@ -125,9 +127,12 @@ enum Command {
 fn main() -> ExitCode {
     // Whatever the caller's umask, other users must not be able to change a cluster's files or replace its sockets.
     umask(umask(Mode::S_IWOTH) | Mode::S_IWOTH);
-    if let Some(service) =
-        services::invoked_service(cluster::agent::main, dev::envtest::api_server::main, dev::envtest::etcd::main)
-    {
+    if let Some(service) = services::invoked_service(&[
+        ("trireme-agent", cluster::agent::main),
+        ("kube-apiserver", dev::envtest::api_server::main),
+        ("etcd", dev::envtest::etcd::main),
+        ("kubeadm", kind::main),
+    ]) {
         return version::of_service(std::env::args_os())
             .map_or_else(service, |line| terminal::exit_code(terminal::line(line)));
     }

@@ -20,11 +20,18 @@ const SERVICES: &[(&str, Main)] = &[
     ("trireme-store", trireme_store::main),
 ];
 
-/// The entry point of the service that this process was invoked as.
-pub(crate) fn invoked_service(agent: Main, kube_apiserver: Main, etcd: Main) -> Option<Main> {
-    let others = [("trireme-agent", agent), ("kube-apiserver", kube_apiserver), ("etcd", etcd)];
+/// The names under which kubeadm starts the services. `etcd` and `kube-apiserver` have entry points of their own.
+const UPSTREAM_NAMES: &[(&str, Main)] = &[
+    ("kube-controller-manager", trireme_controllers::main),
+    ("kube-proxy", trireme_proxy::main),
+    ("kube-scheduler", trireme_scheduler::main),
+    ("kubelet", trireme_kubelet::main),
+];
+
+/// The entry point of the service that this process was invoked as, or one of `others`.
+pub(crate) fn invoked_service(others: &[(&str, Main)]) -> Option<Main> {
     let argv0 = PathBuf::from(env::args_os().next()?);
-    SERVICES.iter().chain(&others).find(|(name, _)| argv0.ends_with(name)).map(|(_, main)| *main)
+    SERVICES.iter().chain(UPSTREAM_NAMES).chain(others).find(|(name, _)| argv0.ends_with(name)).map(|(_, main)| *main)
 }
 
 #[cfg(test)]

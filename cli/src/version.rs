@@ -42,9 +42,14 @@ impl Default for Version {
 /// The response to a service's command line, if it requests the version. The service itself knows only the number.
 pub(crate) fn of_service(mut arguments: impl Iterator<Item = OsString>) -> Option<String> {
     let binary = arguments.next()?;
-    let name = Path::new(&binary).file_name()?.to_str().filter(|name| name.starts_with("trireme-"))?;
+    let line = match Path::new(&binary).file_name()?.to_str()? {
+        name if name.starts_with("trireme-") => format!("{name} {TEXT}"),
+        // kubeadm parses this.
+        "kubelet" => format!("Kubernetes {}", trireme_service::reported_version()),
+        _ => return None,
+    };
     let mut flags = arguments.take_while(|argument| argument != "--");
-    flags.any(|flag| flag == "--version" || flag == "-V").then(|| format!("{name} {TEXT}"))
+    flags.any(|flag| flag == "--version" || flag == "-V").then_some(line)
 }
 
 /// The build script's code, which cargo does not test by itself.

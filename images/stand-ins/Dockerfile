@@ -35,6 +35,14 @@ CMD ["postgres"]
 FROM scratch AS kubectl
 COPY bin/kubectl /bin/
 
+FROM scratch AS coredns
+COPY bin/coredns /
+
+# The balancer that kind 0.31 puts before several control planes. kind writes its configuration, and then sends SIGHUP.
+FROM base AS kind-haproxy
+RUN printf '#!/bin/sh\nkill "$@"\n' >/usr/local/bin/kill && chmod +x /usr/local/bin/kill
+CMD ["sh", "-c", "file=/usr/local/etc/haproxy/haproxy.cfg; until [ -s $file ]; do sleep 0.1; done; exec haproxy -W -db -n 1000 -f $file"]
+
 # The base images of the compile stages. The build context is this machine's toolchain, with its CA bundle for downloads.
 FROM debian:bookworm-slim AS toolchain
 RUN apt-get update -qq \
