@@ -23,6 +23,7 @@ jobs:
           - { name: installation, arguments: install-test }
           - { name: e2e, arguments: test --no-skips --only e2e }
           - { name: compose, arguments: test --no-skips --only compose }
+          - { name: kind, arguments: kind test }
           - { name: storage and conformance, arguments: "test --no-skips --only faults,s3,conformance,conformance-pods" }
           - { name: slow 1, arguments: slow --partition 1/4 }
           - { name: slow 2, arguments: slow --partition 2/4 }

@@ -15,6 +15,7 @@
 //! - `control-plane` ([`control_plane`]): how the whole control plane scales, compared with Kubernetes;
 //! - `envtest` ([`envtest`]): the start and stop of envtest, compared with etcd and kube-apiserver;
 //! - `test-clusters` ([`test_clusters`]): the start, the reset and the fork of a test server;
+//! - `kind` ([`kind`]): the start and the idle memory of a kind cluster, compared with Kubernetes;
 //! - `failover` ([`failover`]): how long a control plane of three machines is interrupted when it loses one;
 //! - `proxy` ([`proxy`]): how the cost of an endpoint change scales with the number of Services.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command that prints")]
@@ -26,6 +27,7 @@ mod cpu;
 mod envtest;
 mod failover;
 mod harness;
+mod kind;
 #[path = "../../tests/e2e/lan.rs"]
 #[allow(dead_code, reason = "the end-to-end tests use the rest")]
 mod lan;
@@ -107,6 +109,8 @@ enum Benchmark {
     Envtest(envtest::Options),
     /// The start, the reset and the fork of a test server, compared with a new etcd and kube-apiserver.
     TestClusters(test_clusters::Options),
+    /// The start and the idle memory of a kind cluster, compared with Kubernetes in the same image.
+    Kind(kind::Options),
     /// The gaps in writes, load balancing and DNS when one of three machines is lost.
     Failover(failover::Options),
     /// The cost of one endpoint change as the number of Services grows.
@@ -137,6 +141,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Deployments(options) => runtime.block_on(control_plane::deployments::measure(&options)),
         Benchmark::Envtest(options) => envtest::measure(&options),
         Benchmark::TestClusters(options) => runtime.block_on(test_clusters::measure(&options)),
+        Benchmark::Kind(options) => kind::measure(&options),
         Benchmark::Failover(options) => failover::measure(&options, &runtime),
         Benchmark::Proxy(options) => runtime.block_on(proxy::measure(&options)),
         Benchmark::Train => runtime.block_on(training::run()),

@@ -4,6 +4,7 @@ use std::{fs, os::unix::fs::symlink, path::PathBuf};
 
 use crate::{
     build::{self, Profile},
+    docker::kind,
     netns, paths,
     run::{command, run as execute},
     tools::{
@@ -24,6 +25,9 @@ pub(crate) fn run(profile: Profile, arguments: &[String]) -> anyhow::Result<()> 
     if benchmark == "console" {
         crate::setup::web::browser()?;
     }
+    if benchmark == "kind" {
+        return run_on_kind(profile, arguments);
+    }
     build::services(profile)?;
     if profile.has_one_binary() {
         link_services()?;
@@ -39,6 +43,15 @@ pub(crate) fn run(profile: Profile, arguments: &[String]) -> anyhow::Result<()> 
     }
     netns::prepare()?;
     netns::isolated(|| execute(&mut bench))
+}
+
+/// This benchmark only starts commands and waits, so it needs no optimization itself.
+fn run_on_kind(profile: Profile, arguments: &[String]) -> anyhow::Result<()> {
+    let upstream = [ETCD, KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBE_SCHEDULER, KUBELET, KUBE_PROXY];
+    upstream.iter().try_for_each(GoBinary::ensure)?;
+    build::trireme(profile)?;
+    let bench = load_generator(Profile::Dev)?;
+    execute(kind::command_in(&kind::start_engine(profile, &upstream)?, bench).args(arguments))
 }
 
 /// The upstream binaries that a benchmark compares Trireme with.

@@ -104,6 +104,9 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Build or test the node image for kind (Go).
+    #[command(subcommand)]
+    Kind(docker::kind::Action),
     /// Run controller-runtime's own test suites on `trireme envtest` (Go).
     Envtest,
     /// Inject faults into real store processes, and check linearizability and watches (root, Go).
@@ -186,6 +189,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::E2e { arguments } => test::e2e(&arguments),
         Command::DropIn { arguments } => test::drop_in(&arguments),
         Command::Compose { arguments } => test::compose(&arguments),
+        Command::Kind(action) => docker::kind::run(&action),
         Command::Envtest => envtest::run(),
         Command::Faults(options) => faults::run(&options),
         Command::Diagnosis { arguments } => diagnosis::run(&arguments),

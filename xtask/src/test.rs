@@ -229,6 +229,14 @@ pub(crate) fn drop_in(arguments: &[String]) -> anyhow::Result<()> {
     netns::isolated(|| run(tests.args(arguments)))
 }
 
+/// `cargo xtask kind test`.
+pub(crate) fn kind(arguments: &[String]) -> anyhow::Result<()> {
+    Suite::System.prepare()?;
+    build::all_targets()?;
+    nextest::list_binaries()?;
+    nextest::kind(arguments)
+}
+
 /// `cargo xtask compose`.
 pub(crate) fn compose(arguments: &[String]) -> anyhow::Result<()> {
     Suite::Compose.prepare()?;

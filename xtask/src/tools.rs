@@ -62,6 +62,12 @@ pub(crate) const KUBE_SCHEDULER: GoBinary =
 pub(crate) const KUBE_PROXY: GoBinary = GoBinary::kubernetes("kube-proxy", "k8s.io/kubernetes/cmd/kube-proxy");
 /// The baseline for benchmarks of Trireme's kubelet.
 pub(crate) const KUBELET: GoBinary = GoBinary::kubernetes("kubelet", "k8s.io/kubernetes/cmd/kubelet");
+/// It installs the cluster in the node image for kind.
+pub(crate) const KUBEADM: GoBinary = GoBinary::kubernetes("kubeadm", "k8s.io/kubernetes/cmd/kubeadm");
+/// The newest release of kind that the node image is tested with.
+pub(crate) const KIND: GoBinary = GoBinary::new("kind", "v0.33.0", "sigs.k8s.io/kind");
+/// A release of kind from before Kubernetes 1.37, whose formats the node image converts.
+pub(crate) const OLD_KIND: GoBinary = GoBinary::new("old-kind", "v0.31.0", "sigs.k8s.io/kind");
 /// Upstream's device plugin for tests.
 pub(crate) const SAMPLE_DEVICE_PLUGIN: GoBinary =
     GoBinary::kubernetes("sample-device-plugin", "k8s.io/kubernetes/test/images/sample-device-plugin");

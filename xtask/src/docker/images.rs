@@ -29,8 +29,12 @@ pub(crate) fn build_for_tests(engine: &Engine) -> anyhow::Result<()> {
         build_from_binaries(&docker, "tests/compose/Dockerfile", target, &image, &context)?;
     }
     build_from_binaries(&docker, "Dockerfile", "cluster", "trireme.test/cluster:1", &paths::target().join("compose"))?;
-    // Removes the images that these tags pointed to before. A user's engine is not pruned, since it has unrelated
-    // dangling images.
+    prune(engine)
+}
+
+/// Removes the images that the tags pointed to before. A user's engine is not pruned, since it has unrelated dangling
+/// images.
+pub(super) fn prune(engine: &Engine) -> anyhow::Result<()> {
     output(engine.docker().args(["image", "prune", "--force"]))?;
     // Each new binary leaves about 1 GB in the build cache, which the engine never evicts by itself.
     output(engine.docker().args(["builder", "prune", "--force", "--keep-storage=8GB"])).map(drop)
@@ -38,15 +42,21 @@ pub(crate) fn build_for_tests(engine: &Engine) -> anyhow::Result<()> {
 
 /// Builds the images in the engine that the docker CLI connects to.
 pub(crate) fn build_for_user() -> anyhow::Result<()> {
+    require_user_engine()?;
+    build_all(&|| command(docker_cli()))
+}
+
+pub(super) fn require_user_engine() -> anyhow::Result<()> {
     if !command(docker_cli()).arg("version").output().is_ok_and(|output| output.status.success()) {
         bail!("no Docker Engine is reachable: start one, or run a private one with: cargo xtask engine bash");
     }
-    build_all(&|| command(docker_cli()))
+    Ok(())
 }
 
 fn build_all(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
     let context = paths::target().join("compose");
-    stage(&context)?;
+    stage(&context, &build::tested_binaries(), &[tools::CRICTL, tools::JAEGER])?;
+    fs::copy(paths::root().join("images/stand-ins/postgres.sh"), context.join("postgres.sh"))?;
     build_base(docker)?;
     build_from_binaries(docker, STAND_IN_FILE, "kubectl", &dockerfile_base("kubectl")?, &context)?;
     let file = paths::root().join("docker-compose.yml");
@@ -80,7 +90,7 @@ pub(super) fn build_command(docker: &dyn Fn() -> Command, dockerfile: &str, targ
 }
 
 /// Builds an image from prebuilt binaries.
-fn build_from_binaries(
+pub(super) fn build_from_binaries(
     docker: &dyn Fn() -> Command,
     dockerfile: &str,
     target: &str,
@@ -109,15 +119,18 @@ fn stand_in(image: &str) -> anyhow::Result<&'static str> {
     found.with_context(|| format!("no stand-in for {image} in images/stand-ins/Dockerfile"))
 }
 
-/// Fills the build context with the binaries that are already built.
-fn stage(context: &Path) -> anyhow::Result<()> {
+/// Fills the build context with binaries that are already built: `trireme` from `built`, kubectl, containerd and others.
+pub(super) fn stage<'a>(
+    context: &Path,
+    built: &Path,
+    others: impl IntoIterator<Item = &'a tools::GoBinary>,
+) -> anyhow::Result<()> {
     let bin = context.join("bin");
     let _not_found = fs::remove_dir_all(context);
     fs::create_dir_all(&bin).with_context(|| bin.display().to_string())?;
-    execute(command("strip").arg("-o").arg(bin.join("trireme")).arg(build::tested_binaries().join("trireme")))?;
-    fs::copy(paths::root().join("images/stand-ins/postgres.sh"), context.join("postgres.sh"))?;
+    execute(command("strip").arg("-o").arg(bin.join("trireme")).arg(built.join("trireme")))?;
     let kubectl = output(command("sh").args(["-c", "command -v kubectl"]))?;
-    let tools = tools::CONTAINERD.iter().chain([&tools::CRICTL, &tools::JAEGER]).map(tools::GoBinary::path);
+    let tools = tools::CONTAINERD.iter().chain(others).map(tools::GoBinary::path);
     execute(command("cp").arg("--preserve=timestamps").args(tools).arg(kubectl.trim()).arg(&bin))
 }
 

@@ -6,6 +6,7 @@
 pub(crate) mod compile;
 mod engine;
 mod images;
+pub(crate) mod kind;
 
 pub(crate) use engine::{Engine, Network, docker_cli};
 

@@ -109,6 +109,14 @@ pub(super) fn compose(filter: &str, arguments: &[String]) -> anyhow::Result<()> 
     run(nextest.arg("--ignore-default-filter").args(arguments))
 }
 
+/// Runs the tests of the node image for kind, against a private Docker Engine too.
+pub(super) fn kind(arguments: &[String]) -> anyhow::Result<()> {
+    let engine = docker::kind::start_engine(build::Profile::Dev, &[])?;
+    let nextest = docker::kind::command_in(&engine, paths::tool("cargo-nextest"));
+    let mut nextest = configure(nextest, Profile::Default, "package(trireme-tests) and binary(kind)");
+    run(nextest.args(["--ignore-default-filter", "--test-threads=1"]).args(arguments))
+}
+
 fn configure(mut nextest: Command, profile: Profile, filter: &str) -> Command {
     let (profile, threads) = profile.settings();
     nextest.args(["nextest", "run", "--no-fail-fast", "--no-tests=fail", "-E", filter]);
