@@ -4,20 +4,9 @@ import { Age } from "../components/bits";
 import { Empty, Pending } from "../components/states";
 import { href, useParameter } from "../router";
 import { findResource, useNamespace, useSession } from "../session";
+import { byTrace, summarizeApply } from "../timeline/applies";
 import { useTimeline } from "../timeline/recorded";
-import type { Entry } from "../types";
 import { Follow } from "./follow";
-
-/** The changes of each trace, oldest first. The newest trace comes first. */
-function byTrace(entries: Entry[]): Map<string, Entry[]> {
-  const traces = new Map<string, Entry[]>();
-  for (const entry of entries) {
-    const id = entry.change?.traceId;
-    // The API server allocates a Service's address in the name of its user.
-    if (id && entry.resource !== "ipaddresses.networking.k8s.io") traces.set(id, [entry, ...(traces.get(id) ?? [])]);
-  }
-  return traces;
-}
 
 export function Applies({ id }: { id?: string }): JSX.Element {
   const [ns, { resources }] = [useNamespace(), useSession()];
@@ -27,12 +16,9 @@ export function Applies({ id }: { id?: string }): JSX.Element {
   const users = new Set(all.map(([, [first]]) => first?.change?.user ?? ""));
   const applies = all.filter(([, [first]]) => !user || first?.change?.user === user);
   const selected = id || applies[0]?.[0];
-  const title = (changes: Entry[]): string => {
-    const [first] = changes;
-    const kind = findResource(resources, first?.resource ?? "")?.kind ?? first?.resource;
-    return `${kind} ${first?.name}${changes.length > 1 ? ` and ${changes.length - 1} more` : ""}`;
-  };
+  const kindOf = (resource: string): string => findResource(resources, resource)?.kind ?? resource;
   const changes = all.find(([trace]) => trace === selected)?.[1];
+  const current = changes && summarizeApply(changes, kindOf);
   return (
     <div class="split">
       <nav class="side" aria-label="Recent applies">
@@ -44,24 +30,27 @@ export function Applies({ id }: { id?: string }): JSX.Element {
             </option>
           ))}
         </select>
-        {applies.map(([trace, changes]) => (
-          <a
-            key={trace}
-            href={href(`/applies/${trace}`, { ns, user })}
-            aria-current={trace === selected ? "page" : undefined}
-          >
-            {title(changes)}
-            <small>
-              {changes[0]?.change?.action} by {changes[0]?.change?.user}, <Age time={changes[0]?.change?.time ?? ""} />{" "}
-              ago
-            </small>
-          </a>
-        ))}
+        {applies.map(([trace, changes]) => {
+          const { title, action, place } = summarizeApply(changes, kindOf);
+          return (
+            <a
+              key={trace}
+              href={href(`/applies/${trace}`, { ns, user })}
+              aria-current={trace === selected ? "page" : undefined}
+            >
+              {title}
+              <small>{action + place}</small>
+              <small>
+                by {changes[0]?.change?.user}, <Age time={changes[0]?.change?.time ?? ""} /> ago
+              </small>
+            </a>
+          );
+        })}
         {loadEarlier && <button onClick={loadEarlier}>Earlier</button>}
       </nav>
       <div>
         {selected ? (
-          <Follow key={selected} id={selected} title={changes ? title(changes) : "Trace"} />
+          <Follow key={selected} id={selected} title={current ? current.title + current.place : "Trace"} />
         ) : entries ? (
           <Empty title="No applies yet">
             Run kubectl apply, or <a href={href("/apply", { ns })}>apply YAML here</a>, and watch it cross the cluster.
