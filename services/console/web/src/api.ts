@@ -3,7 +3,9 @@
 import { fromJson, toJson } from "./json";
 import { Store } from "./store";
 
+export const ACCESS_REVIEWS = "/k8s/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 const TOKEN_KEY = "trireme.session";
+const WRITE_KEY = "trireme.last-write";
 const UNREACHABLE = 502;
 
 export class ApiError extends Error {
@@ -36,6 +38,12 @@ let token = localStorage.getItem(TOKEN_KEY) ?? "";
 // Another tab has signed in or out, perhaps as another user.
 addEventListener("storage", ({ key }) => key === TOKEN_KEY && location.reload());
 
+/** When any tab last changed the cluster, in milliseconds. */
+export const lastWrite = (): number => Number(localStorage.getItem(WRITE_KEY));
+
+const isWrite = (path: string, method = "GET"): boolean =>
+  method !== "GET" && path.startsWith("/k8s/") && path !== ACCESS_REVIEWS && !path.includes("dryRun=All");
+
 export async function send(path: string, { method, body, headers, signal }: Options = {}): Promise<Response> {
   const response = await fetch(path, {
     method,
@@ -46,6 +54,7 @@ export async function send(path: string, { method, body, headers, signal }: Opti
   signal?.throwIfAborted();
   connected.set(response !== null && response.status !== UNREACHABLE);
   if (!response) throw new ApiError(UNREACHABLE, "The console's server is unreachable.");
+  if (response.ok && isWrite(path, method)) localStorage.setItem(WRITE_KEY, String(Date.now()));
   if (response.ok) return response;
   const text = await response.text();
   const isStatus = response.headers.get("content-type")?.includes("json");

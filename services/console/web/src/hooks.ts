@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 
-import { ApiError, request, sleep, toError } from "./api";
+import { ApiError, lastWrite, request, sleep, toError } from "./api";
 
 /** The shortest time between two requests for the same result. */
 const MIN_INTERVAL = 1000;
@@ -13,8 +13,17 @@ export interface Result<T> {
   error?: ApiError;
 }
 
+/** The time from the start of one request to the next, in milliseconds, or a function of that start. */
+type Interval = number | ((started: number) => number);
+
+/** Is due at once after a write, and then ever less often, since controllers need a while to act on the write. */
+export const soonerAfterWrite =
+  (interval: number): Interval =>
+  (started) =>
+    Math.min(interval, (started - lastWrite()) / 2);
+
 /** Fetches what has no watch: again when `trigger` changes, after `interval`, and soon after a failure. */
-export function useResult<T>(path: string | undefined, interval = Infinity, trigger?: unknown): Result<T> {
+export function useResult<T>(path: string | undefined, interval: Interval = Infinity, trigger?: unknown): Result<T> {
   const [result, setResult] = useState<Result<T>>({});
   const latest = useRef({ trigger, interval });
   latest.current = { trigger, interval };
@@ -34,8 +43,11 @@ export function useResult<T>(path: string | undefined, interval = Infinity, trig
           if (!signal.aborted) setResult((previous) => (hasFailed ? { ...previous, error } : { error }));
         }
         await sleep(Math.max(MIN_INTERVAL, (Date.now() - started) / DUTY_CYCLE), signal);
-        const isDue = (): boolean =>
-          hasFailed || latest.current.trigger !== seen || Date.now() - started >= latest.current.interval;
+        const isDue = (): boolean => {
+          const { trigger, interval } = latest.current;
+          const delay = typeof interval === "number" ? interval : interval(started);
+          return hasFailed || trigger !== seen || Date.now() - started >= delay;
+        };
         while (!signal.aborted && (document.hidden || !isDue())) await sleep(TICK, signal);
       }
     };

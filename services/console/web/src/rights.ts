@@ -2,8 +2,7 @@
 
 import { useEffect, useState } from "preact/hooks";
 
-import { request } from "./api";
-import { ACCESS_REVIEWS } from "./session";
+import { ACCESS_REVIEWS, request } from "./api";
 import type { Resource } from "./types";
 
 export interface Subject {

@@ -3,11 +3,10 @@
 import { createContext } from "preact";
 import { useContext } from "preact/hooks";
 
-import { request } from "./api";
+import { ACCESS_REVIEWS, request } from "./api";
 import { href, useParameter } from "./router";
 import type { Resource } from "./types";
 
-export const ACCESS_REVIEWS = "/k8s/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 export const COMMON_KINDS: Record<string, string[]> = {
   Workloads: ["Pod", "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob"],
   Network: ["Service", "Ingress", "NetworkPolicy"],

@@ -9,6 +9,7 @@ export interface Metadata {
   deletionTimestamp?: string;
   labels?: Record<string, string>;
   annotations?: Record<string, string>;
+  ownerReferences?: { apiVersion: string; kind: string; name: string; uid?: string; controller?: boolean }[];
 }
 
 export interface KubeObject<Spec = Record<string, unknown>, Status = Record<string, unknown>> {
@@ -50,10 +51,18 @@ export type Pod = KubeObject<
     initContainers?: Container[];
     ephemeralContainers?: Container[];
     resources?: Container["resources"];
+    volumes?: { name: string; emptyDir?: object }[];
     tolerations?: { key?: string; effect?: string; tolerationSeconds?: number }[];
   },
   { phase?: string; ephemeralContainerStatuses?: ContainerStatus[] }
 >;
+
+export type CronJob = KubeObject<{ jobTemplate?: { metadata?: Partial<Metadata>; spec?: Record<string, unknown> } }>;
+
+export interface ConfigMap extends KubeObject {
+  data?: Record<string, string>;
+  binaryData?: Record<string, string | null>;
+}
 
 export type ResourceClaim = KubeObject<
   Record<string, unknown>,
@@ -125,8 +134,15 @@ export interface Report extends Diagnosis {
   notChecked: string[];
 }
 
+export interface ScanFinding extends Diagnosis {
+  affects: string[];
+}
+
 export interface Scan {
-  findings: (Diagnosis & { affects: string[] })[];
+  findings: ScanFinding[];
+  warnings: ScanFinding[];
+  /** Rollouts that are neither overdue nor failed. */
+  inProgress?: ScanFinding[];
   objects: number;
   notChecked: string[];
 }

@@ -10,7 +10,7 @@ import { findResource, useSession } from "../session";
 import type { Diagnosis } from "../types";
 import { Review } from "./review";
 
-export function FindingActions({ diagnosis: { next, remedy = [] } }: { diagnosis: Diagnosis }): JSX.Element | null {
+export function FindingActions({ next, remedy = [] }: Pick<Diagnosis, "next" | "remedy">): JSX.Element | null {
   const { resources } = useSession();
   const [isReviewing, setReviewing] = useState(false);
   const [first] = remedy;

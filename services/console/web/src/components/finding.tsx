@@ -2,6 +2,7 @@ import type { ComponentChildren, JSX } from "preact";
 
 import { pieces } from "../prose";
 import type { Diagnosis } from "../types";
+import { isInProgress, verdictOf } from "../verdict";
 import { Age } from "./bits";
 import { FindingActions } from "./finding-actions";
 
@@ -31,16 +32,15 @@ const Prose = ({ text }: { text: string }): JSX.Element => (
 
 /** One result of `why`. */
 export function Finding({ diagnosis, isWarning, showEvidence, children }: Props): JSX.Element {
-  const { component, reason, sentence, since, evidence } = diagnosis;
-  const isFault = component !== "none";
-  const tone = isWarning || reason === "NotChecked" ? "warn" : isFault ? "bad" : "good";
+  const { component, sentence, since, evidence } = diagnosis;
+  const { title, tone } = verdictOf(diagnosis, isWarning);
   // The console has its own page for that.
   const next = diagnosis.next.filter((step) => !step.startsWith("trireme history"));
   return (
     <article class={`finding ${tone}`}>
       <h3>
-        {isFault && <span class="badge">{component}</span>}
-        {isFault ? reason : reason === "NotChecked" ? "Not fully checked" : "No fault found"}
+        {component !== "none" && <span class="badge">{component}</span>}
+        {title}
         {since && (
           <small>
             for <Age time={since} />
@@ -60,7 +60,7 @@ export function Finding({ diagnosis, isWarning, showEvidence, children }: Props)
           ))}
         </ul>
       )}
-      <FindingActions diagnosis={diagnosis} />
+      <FindingActions next={next} remedy={isInProgress(diagnosis) ? [] : diagnosis.remedy} />
       {evidence.length > 0 && (
         <details open={showEvidence}>
           <summary>Evidence</summary>
