@@ -169,6 +169,11 @@ export async function planReplace(
   return [await plan(resource, { ...object, metadata: { ...object.metadata, name, namespace } }, write)];
 }
 
+export async function planCreate(resource: Resource, object: KubeObject): Promise<Step[]> {
+  const path = apiPath(resource, object.metadata.namespace ?? "");
+  return [await plan(resource, object, () => ({ method: "POST", path, body: object }))];
+}
+
 export async function planRemedy(resources: Resource[], remedy: Remedy[]): Promise<Step[]> {
   const steps: Step[] = [];
   for (const { action, kind, apiVersion, namespace, name, patchType, patch, object } of remedy) {

@@ -4,7 +4,7 @@ import { useMemo, useRef } from "preact/hooks";
 import { Age, Card } from "../../components/bits";
 import { Finding } from "../../components/finding";
 import { Empty, Loading, Pending } from "../../components/states";
-import { useModule, useResult } from "../../hooks";
+import { soonerAfterWrite, useModule, useResult } from "../../hooks";
 import { href, useParameter } from "../../router";
 import { apiPath, objectHref, qualified, scope } from "../../session";
 import { eventTime } from "../../timeline/entries";
@@ -12,6 +12,7 @@ import type { KubeEvent, KubeObject, Pod, Relation, Report } from "../../types";
 import { type List, useList } from "../../watch";
 import { Actions } from "./actions";
 import { Addresses } from "./addresses";
+import { ConfigData } from "./config-data";
 import { Devices } from "./devices";
 import { Facts } from "./facts";
 import { History } from "./history";
@@ -117,13 +118,18 @@ function Summary({ target, object, pods }: { target: Target; object: KubeObject;
   const events = useList<KubeEvent>(href(`/k8s/api/v1${scope(namespace)}/events`, { fieldSelector }));
   const trigger = useMemo(() => [object, pods.items, events.items], [object, pods.items, events.items]);
   const path = href("/console/why", { resource: qualified(resource), namespace, name });
-  const { data, error } = useResult<{ report: Report; relations: Relation[] }>(path, DIAGNOSIS_INTERVAL, trigger);
+  const { data, error } = useResult<{ report: Report; relations: Relation[] }>(
+    path,
+    soonerAfterWrite(DIAGNOSIS_INTERVAL),
+    trigger,
+  );
   const graph = useModule(() => import("./graph"));
   const labels = Object.entries(object.metadata.labels ?? {});
   return (
     <div class="summary">
       <div>
         <Card title="Diagnosis">{data ? <Findings report={data.report} /> : <Pending error={error} />}</Card>
+        {qualified(resource) === "configmaps" && <ConfigData configMap={object} />}
         {qualified(resource) === "nodes" ? (
           <NodePods node={name} />
         ) : (

@@ -1,3 +1,4 @@
+import { send } from "../../api";
 import { href } from "../../router";
 import { apiPath, scope } from "../../session";
 import type { KubeObject, Resource } from "../../types";
@@ -15,6 +16,17 @@ interface LabelSelector {
 }
 
 export const pathOf = ({ resource, namespace, name }: Target): string => apiPath(resource, namespace, name);
+
+/** Sends a merge patch to the object, or to a subresource such as `/scale`. */
+export const patch = (target: Target, body: unknown, subresource = ""): Promise<Response> =>
+  send(`${pathOf(target)}${subresource}?fieldManager=trireme-console`, {
+    method: "PATCH",
+    body,
+    headers: { "content-type": "application/merge-patch+json" },
+  });
+
+export const nodePodsPath = (node: string): string =>
+  href("/k8s/api/v1/pods", { fieldSelector: `spec.nodeName=${node}` });
 
 /** Escapes a value of a field selector. */
 export const escapeField = (value: string): string => value.replace(/[\\,=]/g, "\\$&");
