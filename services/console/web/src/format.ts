@@ -6,11 +6,13 @@ export function age(time: string, now: number): string {
   return seconds < 172_800 ? `${Math.floor(seconds / 3600)}h` : `${Math.floor(seconds / 86_400)}d`;
 }
 
-const UNIT_SECONDS: Record<string, number> = { s: 1, m: 60, h: 3600, d: 86_400, y: 31_536_000 };
+const UNIT_SECONDS: Record<string, number> = { ms: 1e-3, s: 1, m: 60, h: 3600, d: 86_400, y: 31_536_000 };
+const DURATION_PART = /(\d+(?:\.\d+)?)(ms|[smhdy])/g;
+const DURATION = new RegExp(`^(0|(${DURATION_PART.source})+)$`);
 
-/** The seconds of an age as kubectl prints it, such as `3m20s`. Undefined for any other text. */
-export function parseAge(text: string): number | undefined {
-  const parts = /^(\d+[smhdy])+$/.test(text) ? [...text.matchAll(/(\d+)(\w)/g)] : undefined;
+/** The seconds of an age or a duration, such as `3m20s` or `1.5s`. Undefined for any other text. */
+export function parseDuration(text: string): number | undefined {
+  const parts = DURATION.test(text) ? [...text.matchAll(DURATION_PART)] : undefined;
   return parts?.reduce((sum, [, number, unit = ""]) => sum + Number(number) * (UNIT_SECONDS[unit] ?? 0), 0);
 }
 
@@ -20,12 +22,23 @@ export const duration = (micros: number): string =>
 export const count = (number: number, noun: string): string =>
   `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
 
-const SUFFIXES: Record<string, number> = { n: 1e-9, u: 1e-6, m: 1e-3, k: 1e3, M: 1e6, G: 1e9, T: 1e12 };
-const BINARY_SUFFIXES = ["Ki", "Mi", "Gi", "Ti"];
+const SUFFIXES: Record<string, number> = {
+  n: 1e-9,
+  u: 1e-6,
+  m: 1e-3,
+  k: 1e3,
+  M: 1e6,
+  G: 1e9,
+  T: 1e12,
+  P: 1e15,
+  E: 1e18,
+};
+const BINARY_SUFFIXES = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
 
+/** The value of a quantity, such as `500m`, `2Gi` or `1e3`. NaN for any other text. */
 export function quantity(text: string): number {
-  const suffix = text.replace(/^[\d.]+/, "");
-  return parseFloat(text) * (SUFFIXES[suffix] ?? 1024 ** (BINARY_SUFFIXES.indexOf(suffix) + 1));
+  const [, number, suffix = ""] = /^([-+]?[\d.]+(?:[eE][-+]?\d+)?)([numkMGTPE]|[KMGTPE]i)?$/.exec(text) ?? [];
+  return Number(number) * (SUFFIXES[suffix] ?? 1024 ** (BINARY_SUFFIXES.indexOf(suffix) + 1));
 }
 
 /** Shortens a request to its verb and resource, as in `PATCH pods/status`. */

@@ -1,13 +1,13 @@
 import { expect, test } from "@playwright/test";
 
-import { parseAge, quantity, tone } from "../src/format";
+import { parseDuration, quantity, tone } from "../src/format";
 import { boundOf } from "../src/pages/object/bounds";
 import { logCommand, pieces } from "../src/prose";
 import { search } from "../src/search";
 import { actionOf, changeOf } from "../src/timeline/entries";
 
 test("ages, quantities and states are read as kubectl writes them", () => {
-  expect(["3m20s", "2d1h", "<unknown>"].map(parseAge)).toEqual([200, 176_400, undefined]);
+  expect(["3m20s", "2d1h", "<unknown>"].map(parseDuration)).toEqual([200, 176_400, undefined]);
   expect(["250m", "2", "1Ki", "1.5Gi", "1T", "129e6"].map(quantity)).toEqual([
     0.25,
     2,

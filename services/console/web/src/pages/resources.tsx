@@ -1,7 +1,8 @@
 import type { JSX } from "preact";
 import { useMemo, useState } from "preact/hooks";
 
-import { Cell, cellText, compareRows } from "../components/cell";
+import { cellText, sortRows } from "../cells";
+import { Cell } from "../components/cell";
 import { Empty, Pending } from "../components/states";
 import { count } from "../format";
 import { href, useParameter } from "../router";
@@ -84,7 +85,7 @@ function Listing({ resource }: { resource: Resource }): JSX.Element {
   const rows = useMemo(() => {
     const words = search.toLowerCase().split(" ").filter(Boolean);
     const found = items?.filter((row) => words.every((word) => searchText(row).includes(word)));
-    const sorted = found?.sort(compareRows(columns, order.replace(/^-/, "")));
+    const sorted = found && sortRows(found, columns, order.replace(/^-/, ""));
     return order.startsWith("-") ? sorted?.reverse() : sorted;
   }, [items, columns, search, order]);
   const shown = [...columns.entries()].filter(([, it]) => it.format !== "name" && (wide || it.priority === 0));

@@ -1,16 +1,17 @@
 import type { JSX } from "preact";
 
+import { sortRows } from "../../cells";
 import { Card, ObjectLink } from "../../components/bits";
-import { Cell, compareRows } from "../../components/cell";
+import { Cell } from "../../components/cell";
 import { Empty, Pending } from "../../components/states";
 import { count } from "../../format";
-import { href } from "../../router";
 import { useTable } from "../../watch";
+import { nodePodsPath } from "./target";
 
 const COLUMNS = ["Ready", "Status", "Restarts", "Age"];
 
 export function NodePods({ node }: { node: string }): JSX.Element {
-  const { items, columns, error } = useTable(href("/k8s/api/v1/pods", { fieldSelector: `spec.nodeName=${node}` }));
+  const { items, columns, error } = useTable(nodePodsPath(node));
   const shown = [...columns.entries()].filter(([, column]) => COLUMNS.includes(column.name));
   return (
     <Card title="Pods" aside={<span class="muted">{items && count(items.length, "Pod")}</span>}>
@@ -30,7 +31,7 @@ export function NodePods({ node }: { node: string }): JSX.Element {
               </tr>
             </thead>
             <tbody>
-              {items.toSorted(compareRows(columns, "")).map((row) => (
+              {sortRows(items, columns, "").map((row) => (
                 <tr key={row.metadata.uid}>
                   <td>
                     <ObjectLink kind="pods" namespace={row.metadata.namespace ?? ""} name={row.metadata.name} />
