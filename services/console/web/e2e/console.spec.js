@@ -261,6 +261,123 @@ test("a finding is reverted or remedied, and the search finds its object", async
   await expect(page.getByRole("listitem").filter({ hasText: "Namespace fixes" }).getByText("Deleting")).toBeVisible();
 });
 
+test("the Overview shows warnings and rollouts, and drops a problem that its button has repaired", async ({ page }) => {
+  kubectl("create namespace repairs");
+  kubectl("create deployment web -n repairs --image=trireme.local/echo:1");
+  kubectl("rollout status -n repairs deployment/web");
+  kubectl("expose deployment web -n repairs --port=80 --target-port=8080");
+  const port = [{ op: "replace", path: "/spec/ports/0/targetPort", value: 9999 }];
+  kubectl(`patch service web -n repairs --type=json -p ${JSON.stringify(port)}`);
+  const open = await signIn(page);
+  await open("/?ns=repairs");
+  const problems = region(page, "Problems");
+  await problems.getByRole("button", { name: /Revert this change|Apply the remedy/ }).click();
+  await page
+    .getByRole("dialog")
+    .getByRole("button", { name: /Revert|Apply/ })
+    .click();
+  // Without a change of a Pod, the next regular scan is a minute away.
+  await expect(problems).toContainText("0 problems", { timeout: 30_000 });
+
+  const remedy = [{ action: "delete", apiVersion: "v1", kind: "Service", namespace: "repairs", name: "web" }];
+  const finding = { sentence: MARKUP, evidence: [], next: [], affects: ["Deployment repairs/web"] };
+  const warnings = [{ ...finding, component: "application", reason: "ErrorsInLog" }];
+  const inProgress = [{ ...finding, component: "none", reason: "InProgress", remedy }];
+  const json = { findings: [], warnings, inProgress, objects: 2, notChecked: [] };
+  await page.route("**/console/scan*", (route) => route.fulfill({ json }));
+  await page.reload();
+  await expect(problems).toContainText("0 problems and 1 warning");
+  await expect(problems.getByRole("heading", { level: 3 })).toHaveText([/Warning: ErrorsInLog/, "In progress"]);
+  await expectAccessible(page);
+  await expect(problems.getByRole("button")).toHaveCount(0);
+
+  kubectl("delete namespace repairs --wait=false");
+  await open("/applies");
+  await expect(page.getByRole("link", { name: /Namespace repairs Deleted by/ }).first()).toBeVisible();
+  await expect(page.getByRole("link", { name: /Service web Created in repairs/ }).first()).toBeVisible();
+});
+
+test("a ConfigMap shows its data, and a CronJob runs as kubectl would run it", async ({ page }) => {
+  kubectl("create namespace daily");
+  const configMap = { data: { "index.html": MARKUP }, binaryData: { logo: "AAEC" } };
+  kubectl(
+    "create -n daily -f -",
+    JSON.stringify({ apiVersion: "v1", kind: "ConfigMap", metadata: { name: "site" }, ...configMap }),
+  );
+  const open = await signIn(page);
+  await open("/resources/configmaps/site?ns=daily");
+  await expect(region(page, "Data").getByRole("definition")).toHaveText([MARKUP, "3 bytes of binary data"]);
+  await expectAccessible(page);
+
+  kubectl("create cronjob report -n daily --image=trireme.local/echo:1 --schedule=@yearly -- /echo say done");
+  const metadata = { labels: { team: "a" }, annotations: { note: "b" } };
+  kubectl(`patch cronjob report -n daily -p ${JSON.stringify({ spec: { jobTemplate: { metadata } } })}`);
+  await open("/resources/cronjobs.batch/report?ns=daily");
+  await button(page, "Run now").click();
+  await expect(page.locator(".diff")).toContainText("kind: Job");
+  expect(kubectl("get jobs -n daily -o name")).toBe("");
+  await button(page.getByRole("dialog"), "Run").click();
+  await expect(page.getByRole("heading", { level: 1 })).toHaveText(/^report-manual-/);
+  const [job] = JSON.parse(kubectl("get jobs -n daily -o json")).items;
+  const expected = JSON.parse(kubectl("create job x -n daily --from=cronjob/report --dry-run=client -o json"));
+  for (const field of ["labels", "annotations", "ownerReferences"])
+    expect(job.metadata[field]).toEqual(expected.metadata[field]);
+  expect(job.spec.template.spec).toEqual(expected.spec.template.spec);
+  kubectl("delete namespace daily --wait=false");
+});
+
+test("a Node is cordoned, and drained as far as a budget allows", async ({ page }) => {
+  kubectl("create namespace drain");
+  kubectl("wait -n drain --for=create serviceaccount/default");
+  const create = (object) => JSON.parse(kubectl("create -n drain -o json -f -", JSON.stringify(object)));
+  // No kubelet runs this Node, so its Pods have no grace period.
+  const node = create({ apiVersion: "v1", kind: "Node", metadata: { name: "spare" } });
+  const owner = (apiVersion, kind) => [{ apiVersion, kind, name: "spare", uid: node.metadata.uid, controller: true }];
+  const containers = [{ name: "c", image: "trireme.local/echo:1" }];
+  const spec = {
+    nodeName: "spare",
+    containers,
+    terminationGracePeriodSeconds: 0,
+    tolerations: [{ operator: "Exists" }],
+  };
+  const pod = (metadata, volumes) => create({ apiVersion: "v1", kind: "Pod", metadata, spec: { ...spec, volumes } });
+  pod({ name: "bare" }, [{ name: "scratch", emptyDir: {} }]);
+  pod({ name: "guarded", labels: { app: "guarded" }, ownerReferences: owner("v1", "Node") });
+  pod({ name: "static", annotations: { "kubernetes.io/config.mirror": "1" }, ownerReferences: owner("v1", "Node") });
+  // A budget does not protect a pending Pod.
+  kubectl('patch pod guarded -n drain --subresource=status -p {"status":{"phase":"Running"}}');
+  kubectl("create poddisruptionbudget guard -n drain --selector=app=guarded --min-available=1");
+  const isCordoned = () => kubectl("get node spare -o jsonpath={.spec.unschedulable}") === "true";
+  const remaining = () => kubectl("get pods -n drain -o jsonpath={.items[*].metadata.name}");
+
+  const open = await signIn(page);
+  await open("/resources/nodes/spare");
+  const dialog = page.getByRole("dialog");
+  for (const action of ["Cordon", "Uncordon"]) {
+    await button(page, action).click();
+    await button(dialog, action).click();
+    await expect(dialog).toBeHidden();
+    expect(isCordoned()).toBe(action === "Cordon");
+  }
+
+  await button(page, "Drain").click();
+  await expect(dialog.getByRole("listitem")).toHaveText([
+    /bare.*will not come back.*emptyDir data in scratch/,
+    /guarded\s*$/,
+  ]);
+  await expectAccessible(page);
+  expect(isCordoned()).toBe(false);
+  await button(dialog, "Drain").click();
+  await expect(dialog.getByRole("listitem")).toHaveText([/guarded Blocked.*disruption budget/]);
+  await expect(dialog).toContainText("still has 1 Pod");
+  expect(isCordoned()).toBe(true);
+  expect(remaining()).toBe("guarded static");
+  kubectl("delete poddisruptionbudget guard -n drain");
+  await expect(dialog).toContainText("The Node is drained");
+  expect(remaining()).toBe("static");
+  kubectl("delete node/spare namespace/drain --wait=false");
+});
+
 test("the timeline is watched, and resets to a checkpoint", async ({ page }) => {
   const open = await signIn(page);
   await open("/timeline?ns=default&q=configmaps");
