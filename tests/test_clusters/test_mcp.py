@@ -182,3 +182,18 @@ def test_a_manifest_does_what_kubectl_apply_then_does(cluster):
 
     stale = {**secret, "metadata": {"name": "fixed", "resourceVersion": "1", "labels": {"a": "b"}}}
     assert "the object has been modified" in call(cluster, "try", manifest=json.dumps(stale))
+
+
+def test_history_hides_the_value_of_a_secret(cluster):
+    kubectl(cluster, "create deployment noted --image=trireme.local/echo:1 --replicas=0")
+    kubectl(cluster, f"set env deployment/noted NOTE={PASSWORD}")
+    until(lambda: "NOTE" in call(cluster, "history", object="deployment/noted"))
+
+
+def test_trace_hides_the_value_of_a_secret(cluster):
+    # The runtime's error quotes the command.
+    container = {**POD["containers"][0], "command": ["/$(word)"], "envFrom": [{"secretRef": {"name": "db"}}]}
+    create(cluster, f"{DEFAULT}/pods", "traced", spec={"restartPolicy": "Never", "containers": [container]})
+    until(lambda: PASSWORD in run(cluster, BINARY, "trace", "pod/traced", check=False).stdout)
+    assert "(redacted)" in call(cluster, "trace", object="pod/traced")
+    kubectl(cluster, "delete pod/traced")

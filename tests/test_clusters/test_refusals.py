@@ -174,6 +174,7 @@ def test_keep_deletes_nothing_after_a_failure_and_no_backup_that_it_cannot_decry
     tar.chmod(0o755)
     with control_plane(tmp_path) as cluster:
         run(cluster, BINARY, "backup", old, cluster.state)
+        assert "already exists" in refusal(cluster, "backup", old, cluster.state)
         backup = ["backup", directory, cluster.state, "--keep=1"]
         # This tar fails the backup after it has started to write its file.
         monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
@@ -230,6 +231,7 @@ def test_join_sends_its_token_only_to_a_server_that_the_pinned_ca_has_signed(tri
     with mock_server(200, json.dumps(cluster_info), tls) as (address, requests):
         assert "does not match --ca-hash" in refusal(trireme, "join", address, *flags, "sha256:" + "0" * 64)
         assert "invalid peer certificate" in refusal(trireme, "join", address, *flags, ca_hash)
+        assert "this token is for nodes" in refusal(trireme, "join", address, "--control-plane", *flags, ca_hash)
     assert [headers["Authorization"] for headers in requests] == [None, None]
 
 
@@ -259,13 +261,13 @@ def test_a_join_token_lasts_a_day_and_needs_a_node_on_the_hosts_network(trireme,
         assert "whose node-1 uses the host's network" in refusal(trireme, *CREATE_TOKEN, "--state-dir", tmp_path)
 
 
-def test_a_serving_certificate_for_an_endpoint_of_the_api_stays_pending(trireme, tmp_path):
-    addresses = {"endpoint": "192.0.2.1", "own": "192.0.2.2"}
+def test_a_serving_certificate_for_a_foreign_address_or_an_endpoint_of_the_api_stays_pending(trireme, tmp_path):
+    addresses = {"endpoint": "192.0.2.1", "foreign": "192.0.2.3", "own": "192.0.2.2"}
     # This lets the controller approve. A test server has no Node authorizer, so the node is in system:masters.
     create_token(trireme)
     slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
     create(trireme, slices, "kubernetes", addressType="IPv4", endpoints=[{"addresses": [addresses["endpoint"]]}])
-    reported = [{"type": "InternalIP", "address": address} for address in addresses.values()]
+    reported = [{"type": "InternalIP", "address": addresses[name]} for name in ["endpoint", "own"]]
     create(trireme, NODES, "a", status={"addresses": reported})
     openssl = "openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
     for name, address in addresses.items():
@@ -276,7 +278,13 @@ def test_a_serving_certificate_for_an_endpoint_of_the_api_stays_pending(trireme,
         request = json.dumps(manifest("certificates.k8s.io/v1", "CertificateSigningRequest", name, spec=spec))
         kubectl(trireme, "create --validate=false --as=system:node:a --as-group=system:masters -f -", stdin=request)
     kubectl(trireme, "wait csr/own --for=condition=Approved --timeout=20s")
-    assert not trireme.request("GET", f"{SIGNING_REQUESTS}/endpoint").get("status", {}).get("conditions")
+    for name in ["endpoint", "foreign"]:
+        assert not trireme.request("GET", f"{SIGNING_REQUESTS}/{name}").get("status", {}).get("conditions"), name
+
+
+def test_remove_needs_force_if_the_node_is_gone(tmp_path):
+    with control_plane(tmp_path) as cluster:
+        assert "add --force" in refusal(cluster, "remove", "absent", cluster.state)
 
 
 def test_an_asynchronous_client_from_an_import_stops_the_run(trireme, tmp_path):
@@ -288,9 +296,10 @@ def test_an_asynchronous_client_from_an_import_stops_the_run(trireme, tmp_path):
 def test_checkpoints_faults_and_the_clock_need_their_flags():
     with package.server("--apiserver-flag=enable-checkpoints=false") as cluster:
         assert "--enable-checkpoints" in refusal(cluster, "test", "checkpoint", "a")
+        for resource in ["faults", "clockadvances"]:
+            with pytest.raises(package.ApiError, match="404"):
+                cluster.request("GET", f"{API}/{resource}")
         assert "--enable-test-clock" in refusal(cluster, "test", "advance", "1h")
-        with pytest.raises(package.ApiError, match="404"):
-            cluster.request("GET", f"{API}/faults")
         assert "--live" in refusal(cluster, "fork", "--clock", "--", "true")
 
 
@@ -360,6 +369,23 @@ def test_a_write_that_arrives_during_a_reset_is_rejected():
                 assert int(written) > int(cluster.request("GET", f"{API}/resets/last")["metadata"]["resourceVersion"])
         reset.result()
         assert "during" not in names(cluster, CONFIG_MAPS)
+
+
+def test_a_read_waits_for_a_reset():
+    with package.server() as cluster, ThreadPoolExecutor() as pool:
+        for number in range(30):
+            create(cluster, CONFIG_MAPS, f"large-{number}", data={"text": "x" * 200_000})
+        cluster.checkpoint("full")
+        # The reset may finish before the read arrives.
+        for _ in range(3):
+            cluster.request("DELETE", CONFIG_MAPS)
+            create(cluster, CONFIG_MAPS, "opens-the-watch")
+            events = cluster.watch(f"{CONFIG_MAPS}?watch=true")
+            next(events)
+            reset = pool.submit(cluster.reset, "full")
+            next(events)
+            assert len(names(cluster, CONFIG_MAPS)) == 30
+            reset.result()
 
 
 def test_only_an_administrator_may_advance_the_clock(tmp_path):
@@ -470,6 +496,22 @@ def test_mcp_cuts_each_tools_answer_at_its_limit(trireme):
         limit = 8000 if tool in ("list", "get", "logs", "trace") else 4000
         assert limit - 500 < len(answer.encode()) <= limit, tool
         assert "bytes are left out" in answer
+
+
+def test_mcp_hides_the_values_of_secrets_in_other_objects(trireme):
+    word = "correct-horse-battery"
+    # This value is too short to be searched for.
+    pin = base64.b64encode(b"4711").decode()
+    create(trireme, f"{DEFAULT}/secrets", "db", stringData={"word": word}, data={"pin": pin})
+    create(trireme, CONFIG_MAPS, "copy", data={"text": word})
+    subject = {"kind": "ConfigMap", "namespace": "default", "name": "copy"}
+    create(trireme, f"{DEFAULT}/events", "loud", involvedObject=subject, type="Warning", reason="Read", message=word)
+    container = {**POD["containers"][0], "env": [{"name": "DB_PASSWORD", "value": "in-no-secret"}]}
+    create(trireme, f"{DEFAULT}/podtemplates", "web", template={"spec": {"containers": [container]}})
+    calls = [("get", {"object": name}) for name in ["secret/db", "configmap/copy", "podtemplate/web"]]
+    for answer in answers(trireme, *calls, ("list", {"kind": "events"}), ("events", {})):
+        assert "(redacted)" in answer, answer
+        assert not [value for value in [word, pin, "in-no-secret"] if value in answer], answer
 
 
 def test_mcp_and_its_fork_only_read_the_cluster(trireme, tmp_path):

@@ -15,6 +15,7 @@ from support import (
     Informer,
     create,
     everything,
+    items,
     kubectl,
     names,
     run,
@@ -87,16 +88,30 @@ def test_the_controllers_leave_nothing_of_work_that_a_reset_interrupts(trireme):
         assert not names(trireme, "/apis/apps/v1/replicasets")
 
 
+def test_a_reset_starts_a_new_epoch_of_every_shard_lease(trireme):
+    def epochs():
+        leases = [it["metadata"] for it in items(trireme, "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases")]
+        return {it["resourceVersion"] for it in leases if "trireme.dev/selector" in it.get("annotations", {})}
+
+    trireme.checkpoint("epochs")
+    create(trireme, CONFIG_MAPS, "added")
+    before = until(epochs)
+    trireme.reset("epochs")
+    # A controller's write is accepted only in the epoch in which it was planned.
+    assert not before & epochs()
+
+
 def test_only_an_administrator_may_use_them(trireme, tmp_path):
-    kubectl(trireme, "create clusterrole tester --verb=* --resource=checkpoints,resets,faults")
+    kubectl(trireme, "create clusterrole tester --verb=* --resource=checkpoints,checkpoints/objects,resets,faults")
     tester = service_account(trireme, "tester", tmp_path, role="tester")
+    until(lambda: tester.request("GET", f"{API}/checkpoints"))
     for attempt in [
         lambda: tester.checkpoint("mine"),
         lambda: tester.reset("pytest"),
         lambda: tester.fault("Fail", "admin").__enter__(),
         lambda: tester.request("GET", f"{API}/checkpoints/pytest/objects"),
     ]:
-        with pytest.raises(package.ApiError, match="403"):
+        with pytest.raises(package.ApiError, match=r"403.*is not an administrator"):
             attempt()
 
 
