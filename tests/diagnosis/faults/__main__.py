@@ -1,4 +1,4 @@
-"""Records the cases of each application in tests/diagnosis/recordings."""
+"""Records the cases of each application in tests/diagnosis/recordings, or histories in tests/diagnosis/histories."""
 
 import argparse
 import itertools
@@ -15,6 +15,7 @@ from pathlib import Path
 from faults import mutations
 from faults.application import Application
 from faults.cluster import ApiError, Namespace
+from faults.histories import batch
 from faults.lane import Lane, NotHealthyError
 from replay.api import Client
 from replay.values import Object
@@ -90,13 +91,21 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("applications", nargs="*", help="all by default")
     parser.add_argument("--kubeconfig", type=Path, required=True)
-    parser.add_argument("--output", type=Path, default=DIRECTORY / "recordings")
+    parser.add_argument("--output", type=Path)
     parser.add_argument("--copies", type=int, default=1, help="how many copies of each application run at once")
     parser.add_argument("--faults", type=int, default=1000, help="stop an application after this many faults")
-    parser.add_argument("--filter", default="", help="a regular expression that selects mutations")
+    parser.add_argument("--filter", default="", help="a regular expression that selects mutations or histories")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--advice", metavar="TRIREME", help="apply the remedy of this binary's `why` to each fault")
+    parser.add_argument("--histories", type=int, metavar="N", help="record N histories instead of single cases")
+    parser.add_argument("--age", type=float, default=1200, help="seconds from a history's fault to its later question")
+    parser.add_argument("--interval", type=float, default=6, help="seconds between the starts of two histories")
+    parser.add_argument("--concurrency", type=int, default=170, help="how many histories may run at once")
     options = parser.parse_args()
+    options.output = options.output or DIRECTORY / ("recordings" if options.histories is None else "histories")
+    if options.histories is not None:
+        batch.record(DIRECTORY / "light-applications", options)
+        return
     names = options.applications or sorted(path.name for path in (DIRECTORY / "applications").iterdir())
     runs = [Run(Application(DIRECTORY / "applications" / name), options) for name in names]
     with ThreadPoolExecutor(len(runs) * options.copies) as pool:

@@ -3,10 +3,12 @@
 import json
 import subprocess
 import time
+from collections.abc import Callable
 from itertools import groupby
 
 from faults import health
 from faults.cluster import ApiError, Namespace, checked
+from faults.health import Health
 from replay.values import Object
 
 # A rollout may drop a request. More failed lines in a row are an outage.
@@ -19,14 +21,14 @@ def ask(trireme: str, namespace: Namespace, subject: str) -> Object:
     return report
 
 
-def follow(namespace: Namespace, remedy: list[Object], was_available: bool, timeout: float) -> Object:
+def follow(namespace: Namespace, remedy: list[Object], was_available: bool, wait: Callable[[], Health]) -> Object:
     started = time.time()
     try:
         for step in remedy:
             _execute(namespace, step)
     except ApiError as error:
         return {"healed": False, "outage": False, "error": str(error)}
-    healed = health.wait(namespace, timeout).is_healthy
+    healed = wait().is_healthy
     results = [passed for at, passed in health.check_rounds(namespace, 200) if at > started]
     longest = max((len(list(run)) for passed, run in groupby(results) if not passed), default=0)
     return {"healed": healed, "outage": was_available and longest > TOLERATED_FAILURES}

@@ -26,6 +26,8 @@ class Application:
         self._directory = directory
         self._settings = yaml.safe_load((directory / "application.yaml").read_bytes())
         self.entry: str = self._settings["entry"]
+        self.warms_up: str | None = self._settings.get("warmsUp")
+        self.incidents: list[Object] = self._settings.get("incidents", [])
         self.fixtures = self._read("fixtures.yaml")
 
     def install(self, namespace: Namespace) -> list[Object]:
@@ -48,7 +50,7 @@ class Application:
         return [{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "programs"}, "data": files}]
 
     def _check(self) -> list[Object]:
-        script = f"while :; do {self._settings['check']}; sleep 2; done"
+        script = f"while :; do {self._settings['check']}; sleep {self._settings.get('interval', 2)}; done"
         labels = {"app": CHECK}
         pod = {
             "serviceAccountName": CHECK,

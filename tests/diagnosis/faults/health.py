@@ -41,7 +41,7 @@ def wait(namespace: Namespace, timeout: float, passes: int = PASSES) -> Health:
         elapsed = time.time() - started
         # A round that began before the rollout finished may hang on a lookup.
         may_recover = not stuck and bool(rounds) and (rounds[-1][1] or rounds[-1][0] < stable_since + START_TIMEOUT)
-        if elapsed > timeout and (elapsed > SETUP_TIMEOUT or not (may_recover or _is_setting_up(namespace))):
+        if elapsed > timeout and (elapsed > SETUP_TIMEOUT or not (may_recover or is_setting_up(namespace))):
             return health
 
 
@@ -53,12 +53,19 @@ def check_rounds(namespace: Namespace, lines: int) -> list[tuple[float, bool]]:
     """The time of each of the check's last lines, and whether it is `ok`."""
     pods = namespace.get(f"/api/v1/namespaces/{namespace.name}/pods?labelSelector=app%3D{CHECK}")["items"]
     log = pods and namespace.log(pods[0]["metadata"]["name"], CHECK, f"timestamps=true&tailLines={lines}")
+    return parse_rounds(log or None)
+
+
+def parse_rounds(log: str | None) -> list[tuple[float, bool]]:
     entries = [line.partition(" ") for line in (log or "").splitlines()]
     return [(datetime.fromisoformat(at).timestamp(), text == "ok") for at, _, text in entries]
 
 
 def _stuck(namespace: Namespace) -> list[str]:
-    workloads = [workload for kind in WORKLOAD_KINDS for workload in namespace.items("apps/v1", kind)]
+    return unfinished([workload for kind in WORKLOAD_KINDS for workload in namespace.items("apps/v1", kind)])
+
+
+def unfinished(workloads: list[Object]) -> list[str]:
     return [f"{it['kind'].lower()}/{it['metadata']['name']}" for it in workloads if not _is_rolled_out(it)]
 
 
@@ -74,7 +81,7 @@ def _is_rolled_out(workload: Object) -> bool:
     return is_observed and all(status.get(count, 0) == desired for count in counts)
 
 
-def _is_setting_up(namespace: Namespace) -> bool:
+def is_setting_up(namespace: Namespace, start_timeout: float = START_TIMEOUT) -> bool:
     """Whether a Pod is stopping, has only just started, or is being created without an error."""
     warnings = namespace.get(f"/api/v1/namespaces/{namespace.name}/events?fieldSelector=type%3DWarning")["items"]
     failing = {event["involvedObject"].get("uid") for event in warnings}
@@ -86,7 +93,7 @@ def _is_setting_up(namespace: Namespace) -> bool:
             datetime.fromisoformat(it["state"]["running"]["startedAt"]) for it in running if not it["restartCount"]
         ]
         is_created = pod["status"]["phase"] != "Pending" or running or pod["metadata"]["uid"] in failing
-        is_new = any(time.time() - start.timestamp() < START_TIMEOUT for start in starts)
+        is_new = any(time.time() - start.timestamp() < start_timeout for start in starts)
         return is_new or not is_created or "deletionTimestamp" in pod["metadata"]
 
     return any(is_in_progress(pod) for pod in namespace.items("v1", "Pod"))

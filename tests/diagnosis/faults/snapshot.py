@@ -31,6 +31,8 @@ RECENT = timedelta(minutes=2)
 class Recorder:
     """Caches the histories of one namespace, since each case changes few of its objects."""
 
+    HAS_COMPLETE_LOGS = False
+
     def __init__(self, namespace: Namespace, manifests: list[Object]) -> None:
         self._namespace = namespace
         self._manifests = manifests
@@ -39,12 +41,7 @@ class Recorder:
 
     def snapshot(self) -> Object:
         namespace = self._namespace
-        now = datetime.now(UTC)
-        kinds = {(version, kind) for version, names in CONFIGURED.items() for kind in names}
-        kinds |= {(it["apiVersion"], it["kind"]) for it in self._manifests}
-        configured = [it for version, kind in sorted(kinds) for it in namespace.items(version, kind)]
-        derived = [it for version, names in DERIVED.items() for kind in names for it in namespace.items(version, kind)]
-        derived.append(namespace.get(f"/api/v1/namespaces/{namespace.name}"))
+        now, configured, derived = self._read_objects()
         pods = [it for it in derived if it["kind"] == "Pod"]
         accounts = {pod["spec"]["serviceAccountName"] for pod in pods}
         # A manifest stands for its object if that was deleted.
@@ -57,6 +54,19 @@ class Recorder:
             "requests": {account: self._requests(account, now) for account in accounts},
             "histories": {key: self._history(it) for key, it in known.items()},
         }
+
+    def _read_objects(self) -> tuple[datetime, list[Object], list[Object]]:
+        return datetime.now(UTC), self._configured(CONFIGURED), self._derived(DERIVED)
+
+    def _configured(self, further: dict[str, list[str]]) -> list[Object]:
+        kinds = {(version, kind) for version, names in further.items() for kind in names}
+        kinds |= {(it["apiVersion"], it["kind"]) for it in self._manifests}
+        return [it for version, kind in sorted(kinds) for it in self._namespace.items(version, kind)]
+
+    def _derived(self, kinds: dict[str, list[str]]) -> list[Object]:
+        namespace = self._namespace
+        derived = [it for version, names in kinds.items() for kind in names for it in namespace.items(version, kind)]
+        return [*derived, namespace.get(f"/api/v1/namespaces/{namespace.name}")]
 
     def _is_relevant(self, item: Object, now: datetime) -> bool:
         if item["kind"] == "Event":
@@ -73,7 +83,8 @@ class Recorder:
         evidence: Object = {"logs": {}}
         for status in pod["status"].get("initContainerStatuses", []) + pod["status"].get("containerStatuses", []):
             for previous in ["false", "true"] if status["restartCount"] else ["false"]:
-                query = f"previous={previous}&timestamps=true&tailLines={LOG_LINES}"
+                tail = "" if self.HAS_COMPLETE_LOGS and previous == "false" else f"&tailLines={LOG_LINES}"
+                query = f"previous={previous}&timestamps=true{tail}"
                 log = self._namespace.log(name, status["name"], query)
                 # Nanoseconds do not compress.
                 evidence["logs"][f"{status['name']} {previous}"] = log and re.sub(r"(?m)^(\S{23})\d+Z", r"\1Z", log)
@@ -93,8 +104,7 @@ class Recorder:
         cached = self._histories.get(_key(item))
         if version and cached and cached[0] == version:
             return cached[1]
-        name = resource(self._namespace.client, item["apiVersion"], item["kind"]).qualified_name
-        path = f"{RECORDER}/namespaces/{self._namespace.name}/histories/{name}:{item['metadata']['name']}"
+        path = self._history_path(item)
         history: Object = self._namespace.get(f"{path}?skipStatus=true&limit={CHANGES}")
         history.pop("events", None)
         for change in history["changes"]:
@@ -103,6 +113,10 @@ class Recorder:
             change.update(diff="", traceId="", object=self._versions[change["revision"]])
         self._histories[_key(item)] = (version, history)
         return history
+
+    def _history_path(self, item: Object) -> str:
+        name = resource(self._namespace.client, item["apiVersion"], item["kind"]).qualified_name
+        return f"{RECORDER}/namespaces/{self._namespace.name}/histories/{name}:{item['metadata']['name']}"
 
     def _version(self, path: str, at: str) -> Json:
         try:

@@ -1,0 +1,1 @@
+"""Generates histories: harmless changes, a fault, its aging and its repair, with a question at each stage."""
