@@ -74,3 +74,26 @@ pub(super) fn check(state: &StateDir, cluster: &LocalCluster, list: &Value) -> a
     }
     Ok(count)
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_bound_volume_without_a_directory_fails_the_check() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
+        let cluster = LocalCluster::new(state.id(), [10, 200, 0], 1, [(1, true)].into());
+        let list = json!({"items": [{
+            "metadata": {"name": "db", "annotations": {NODE_ANNOTATION: "node-1"}},
+            "spec": {"csi": {"driver": LOCAL_PATH_DRIVER, "volumeHandle": "pvc-1"}},
+            "status": {"phase": "Bound"},
+        }]});
+        let error = check(&state, &cluster, &list).unwrap_err();
+        assert!(error.to_string().contains("cannot save the PersistentVolume db"), "{error}");
+        fs::create_dir_all(state.node_dir(1).join("local-path/pvc-1")).unwrap();
+        assert_eq!(check(&state, &cluster, &list).unwrap(), 1);
+    }
+}

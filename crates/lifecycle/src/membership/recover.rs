@@ -195,4 +195,18 @@ mod tests {
         assert!(elsewhere.to_string().contains("would create a second cluster"), "{elsewhere}");
         check(&own, address, None, None, None).unwrap();
     }
+
+    #[test]
+    fn a_superseded_machine_neither_starts_nor_recovers_without_confirmation() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
+        state.write_cluster(&LocalCluster::new(state.id(), [10, 200, 0], 1, [(1, true)].into())).unwrap();
+        converge::check_directory(&state).unwrap();
+        let newer = state.history().unwrap().generation.next("`trireme restore`", Timestamp::now());
+        state.record_successor(newer, Ipv4Addr::new(192, 0, 2, 2)).unwrap();
+        assert!(converge::check_directory(&state).unwrap_err().is::<converge::Superseded>());
+        let write_seed: WriteSeed = |_, _, _| Ok(());
+        let error = run(&state, None, false, write_seed, &Progress::silent()).map(drop).unwrap_err();
+        assert!(error.to_string().contains("add --yes"), "{error}");
+    }
 }
