@@ -297,6 +297,7 @@ mod tests {
         cluster.set(0, "otlp", "bad");
         cluster.settle();
         assert_eq!(cluster.values("otlp").map(Value::as_str), [Some("bad"), None, None]);
+        assert_eq!(cluster.machines.each_ref().map(|it| it.position.failure.is_some()), [false, true, false]);
         let lags = cluster.lags(&NAMES);
         assert!(lags[0].has_failed && lags[0].message.starts_with("b lacks the change to otlp"), "{lags:?}");
         assert!(!lags[1].has_failed && lags[1].message.ends_with("it waits for b"), "{lags:?}");
