@@ -34,7 +34,10 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
     build::all_targets()?;
     let trireme = build::tested_binaries().join("trireme");
     netns::isolated(|| {
-        let cluster = Cluster::up(["--no-console"])?;
+        // Histories run at the same time, each with three Pods.
+        let has_histories = arguments.iter().any(|argument| argument.starts_with("--histories"));
+        let nodes = if has_histories { "--nodes=3" } else { "--nodes=1" };
+        let cluster = Cluster::up(["--no-console", "--no-metrics-server", "--set=kubelet.max-pods=200", nodes])?;
         execute(command(&trireme).args(["image", "load", "--state-dir"]).arg(cluster.state_dir()).arg(&archive))?;
         let kubeconfig = cluster.kubeconfig();
         execute(

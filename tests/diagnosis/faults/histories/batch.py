@@ -19,8 +19,8 @@ from faults.histories.injector import Findings
 from replay.api import Client
 
 KINDS = 9 * ["single"] + 4 * ["double"] + 4 * ["latent"] + 3 * ["uncaused"]
-MAX_LOAD = 6
-LOAD_INTERVAL = 30
+# On a busier machine, rollouts become so slow that harmless changes look like faults.
+MAX_BUSY_SHARE = 0.8
 
 
 def record(directory: Path, options: argparse.Namespace) -> None:
@@ -28,7 +28,6 @@ def record(directory: Path, options: argparse.Namespace) -> None:
     os.environ["KUBECONFIG"] = str(options.kubeconfig)
     names = options.applications or sorted(path.name for path in directory.iterdir())
     plans = _plan([Application(directory / name) for name in names], options.histories, options.seed)
-    threading.Thread(target=_report_load, daemon=True).start()
     Batch([it for it in plans if re.search(options.filter, it.name)], options).run()
 
 
@@ -54,7 +53,8 @@ class Batch:
         for thread in threads:
             self._slots.acquire()
             thread.start()
-            time.sleep(self._options.interval)
+            while _busy_share(self._options.interval) > MAX_BUSY_SHARE:
+                print("waiting, because the machine is busy", flush=True)
         for thread in threads:
             thread.join()
         # A line begins with its application's name, so this puts similar lines together.
@@ -105,8 +105,14 @@ def _namespace_prefix(plan: Plan) -> str:
     return plan.name.removesuffix(plan.kind)
 
 
-def _report_load() -> None:
-    while True:
-        if (load := os.getloadavg()[0]) > MAX_LOAD:
-            print(f"the load average is {load:.1f}", flush=True)
-        time.sleep(LOAD_INTERVAL)
+def _busy_share(seconds: float) -> float:
+    """Waits, and returns the share of that time in which the processors did work of normal priority."""
+
+    def ticks() -> tuple[int, int]:
+        user, nice, system, *others = map(int, Path("/proc/stat").read_text().splitlines()[0].split()[1:9])
+        return user + system, user + nice + system + sum(others)
+
+    before = ticks()
+    time.sleep(seconds)
+    after = ticks()
+    return (after[0] - before[0]) / (after[1] - before[1])

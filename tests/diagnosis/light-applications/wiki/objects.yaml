@@ -54,6 +54,8 @@ spec:
         - name: haproxy
           image: trireme.test/debian-stack:1
           command: [sh, /app/proxy.sh]
+          # With some mutations, HAProxy uses all the CPU time that it gets.
+          resources: {requests: {cpu: 1m}, limits: {cpu: 30m}}
           readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 4}
           volumeMounts: [{name: programs, mountPath: /app}, {name: routes, mountPath: /etc/routes}]
       volumes: [{name: programs, configMap: {name: programs}}, {name: routes, configMap: {name: routes}}]
