@@ -9,6 +9,7 @@
 //! - `workers` ([`workers`]): how throughput and memory scale with the number of controller workers;
 //! - `recorder` ([`recorder`]): the recorder's overhead, and how its queries scale;
 //! - `scan` ([`scan`]): how a scan by `trireme why` scales with the number of Pods;
+//! - `secrets` ([`secrets`]): how MCP's calls and `trireme dump` scale with the number of Secrets (root);
 //! - `api` ([`api`]): the API server compared with kube-apiserver;
 //! - `scheduler` ([`scheduler`]): the scheduler compared with kube-scheduler;
 //! - `store` ([`store`]): the store compared with etcd;
@@ -37,6 +38,7 @@ mod proxy;
 mod recorder;
 mod scan;
 mod scheduler;
+mod secrets;
 mod single_node;
 mod startup;
 mod store;
@@ -93,6 +95,8 @@ enum Benchmark {
     Recorder(recorder::Options),
     /// The duration of `trireme why` for a namespace with 500 and with 5,000 Pods.
     Scan,
+    /// MCP's calls and `trireme dump` with 1,000 and with 10,000 TLS Secrets, in at most 1 GiB of memory.
+    Secrets,
     /// The web console's first screen with 1,000 and with 10,000 Pods, and its size.
     Console,
     /// Trireme's API server compared with kube-apiserver, each with its own store.
@@ -133,6 +137,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Workers(options) => runtime.block_on(workers::measure(&options)),
         Benchmark::Recorder(options) => runtime.block_on(recorder::measure(&options)),
         Benchmark::Scan => scan::measure(),
+        Benchmark::Secrets => secrets::measure(),
         Benchmark::Console => console::measure(),
         Benchmark::Api(options) => runtime.block_on(api::measure(&options)),
         Benchmark::Scheduler(options) => runtime.block_on(scheduler::measure(&options)),
