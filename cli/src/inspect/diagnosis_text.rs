@@ -14,7 +14,7 @@ const MAX_SCAN_WARNINGS: usize = 10;
 pub(crate) fn report(report: &Report, now: Timestamp, evidence_chars: usize) -> String {
     let diagnosis = &report.diagnosis;
     let mut lines = match report.warnings.len() {
-        1.. if diagnosis.component == Component::None => {
+        1.. if diagnosis.component == Component::None && !diagnosis.is_in_progress() => {
             vec![format!("no fault was found, but {}", count(report.warnings.len(), "warning"))]
         }
         _ => vec![headline(diagnosis, now)],
@@ -30,7 +30,7 @@ pub(crate) fn report(report: &Report, now: Timestamp, evidence_chars: usize) -> 
     }
     section(&mut lines, "recent changes", &Vec::from_iter(report.recent_changes.iter().map(|it| change(it, now))));
     // With a cause, what else was read is of little interest.
-    if diagnosis.component == Component::None && !report.checked.is_empty() {
+    if diagnosis.component == Component::None && !diagnosis.is_in_progress() && !report.checked.is_empty() {
         section(&mut lines, "checked", &[report.checked.join(", ")]);
     }
     section(&mut lines, "not checked", &report.not_checked);
@@ -43,7 +43,7 @@ pub(crate) fn scan(scan: &Scan, now: Timestamp) -> String {
         faults => format!("{} in {}", count(faults, "fault"), count(scan.objects, "object")),
     }];
     let warnings = scan.warnings.iter().take(MAX_SCAN_WARNINGS).map(|warning| ("warning: ", warning));
-    for (label, finding) in scan.findings.iter().map(|finding| ("", finding)).chain(warnings) {
+    for (label, finding) in scan.findings.iter().chain(&scan.in_progress).map(|finding| ("", finding)).chain(warnings) {
         lines.push(format!("\n{label}{}", short(&finding.diagnosis, now)));
         lines.extend(finding.change.iter().map(|it| format!("  probable cause: {}", change(it, now))));
         let (named, others) = finding.affects.split_at(finding.affects.len().min(MAX_AFFECTED));
@@ -59,6 +59,7 @@ pub(crate) fn scan(scan: &Scan, now: Timestamp) -> String {
 fn headline(diagnosis: &Diagnosis, now: Timestamp) -> String {
     let text = match diagnosis.component {
         Component::None if diagnosis.is_inconclusive() => "not fully checked".to_owned(),
+        Component::None if diagnosis.is_in_progress() => "in progress".to_owned(),
         Component::None => "no fault was found".to_owned(),
         component => format!("{component}: {}", diagnosis.reason),
     };

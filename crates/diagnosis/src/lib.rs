@@ -5,7 +5,8 @@
 //!
 //! - `model` holds the facts: objects, logs and histories, and the edges of ownership, reference and use.
 //! - `rules` finds the faults of one object or of one edge.
-//! - `report` applies the rules to a neighborhood, ranks their findings and the recent changes, and derives a remedy.
+//! - `report` applies the rules to a neighborhood, ranks their findings, compares the objects with the last state that
+//!   worked, and derives a remedy.
 //!
 //! Each imports only those before it.
 //!
@@ -13,6 +14,7 @@
 //! - An object counts as missing only if its kind was listed completely (`Facts::lacks`), so a caller with few
 //!   permissions gets a less specific diagnosis, never a wrong one.
 //! - Messages are parsed in upstream's wording, so the rules work for any Kubernetes cluster.
+//! - A rule's own text is never read again. Later stages use the typed facts of its finding.
 //! - An event counts only while the object is still in the state that the event explains.
 //! - Words in a log show that an application is failing and rank the causes. They are never the cause themselves.
 
@@ -26,7 +28,7 @@ pub use model::diagnosis::{Component, Diagnosis, Evidence, Source};
 pub use model::facts::{Call, Facts, Outcome, Purpose, Subject};
 pub use model::need::Need;
 pub use model::object::{Object, is_custom_group};
-pub use report::changes::{Change, may_explain, note_incomplete_history, related_objects};
+
 pub use report::relations::{Relation, relations};
 pub use report::remedy::Step;
 pub use report::scan::{Finding, Scan, scan};

@@ -2,6 +2,7 @@
 //! Kubernetes 1.37.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod aging;
 mod reference;
 
 use std::path::Path;

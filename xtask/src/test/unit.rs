@@ -34,11 +34,12 @@ const SYSTEM_MODULES: [(&str, &str); 6] = [
     ("trireme-machine", "images::repair::"),
 ];
 /// Seeded tests that compute for minutes.
-const SIMULATIONS: [&str; 4] = [
+const SIMULATIONS: [&str; 5] = [
     "autoscaler::simulation::pools_settle_when_their_predictions_are_wrong",
     "autoscaler::simulation::random_workloads_settle",
     "leases::simulation::invariants_hold_for_every_seed",
     "reference::generated_faults_are_diagnosed",
+    "reference::histories::generated_histories_are_diagnosed",
 ];
 /// The limit for one test.
 const TIMEOUT: &str = "20m";

@@ -1,6 +1,6 @@
 //! `why -f FILE`: submits a manifest as a dry run. Objects that are accepted and already exist are diagnosed as usual.
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use anyhow::Context as _;
 use http::Method;
@@ -22,11 +22,13 @@ const TEMPLATE_PATHS: [&str; 2] = ["/spec/template", "/spec/jobTemplate/spec/tem
 const APPLY_TWICE: &str = "apply twice: kubectl resolves every kind before it creates the CustomResourceDefinition";
 
 /// Explains the first object that has a problem, else the last one. `namespace` is the `--namespace` flag.
+/// The namespaces that the answer may quote from are added to `cited`.
 pub(super) async fn explain(
     api: &Api,
     resources: &Resources,
     files: &[PathBuf],
     namespace: Option<&str>,
+    cited: &mut BTreeSet<String>,
 ) -> anyhow::Result<Diagnosis> {
     let mut objects = Vec::new();
     for file in files {
@@ -53,7 +55,8 @@ pub(super) async fn explain(
             let problem = client_side::Problem { field: "metadata.namespace", message, remedy: "omit --namespace" };
             return Ok(rejected_by_kubectl(subject, &problem));
         }
-        let diagnosis = explain_at(api, resources, subject.clone(), &objects, at).await;
+        cited.extend(Some(subject.namespace.clone()).filter(|it| !it.is_empty()));
+        let diagnosis = explain_at(api, resources, subject.clone(), &objects, at, cited).await;
         if is_problem(&diagnosis) {
             return Ok(diagnosis);
         }
@@ -87,7 +90,14 @@ fn rejected_by_kubectl(subject: Subject, problem: &client_side::Problem) -> Diag
 }
 
 /// Explains `objects[at]`.
-async fn explain_at(api: &Api, resources: &Resources, subject: Subject, objects: &[Value], at: usize) -> Diagnosis {
+async fn explain_at(
+    api: &Api,
+    resources: &Resources,
+    subject: Subject,
+    objects: &[Value],
+    at: usize,
+    cited: &mut BTreeSet<String>,
+) -> Diagnosis {
     let manifest = &objects[at];
     let (version, kind) = (manifest["apiVersion"].as_str().unwrap_or_default(), subject.kind.as_str());
     // Objects are created in order.
@@ -139,7 +149,9 @@ async fn explain_at(api: &Api, resources: &Resources, subject: Subject, objects:
         // It is not an error that the object does not exist yet.
         facts.calls.clear();
     }
-    gather::explain(api, resources, facts, None).await.diagnosis
+    let report = gather::explain(api, resources, facts, None).await;
+    cited.extend(report.cited_namespaces);
+    report.diagnosis
 }
 
 /// Creates or updates the object as a dry run, and returns the result.

@@ -80,8 +80,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
             Ok((api, resources)) => {
                 let namespace = if options.all_namespaces { "" } else { &api.namespace };
                 let mut scan = runtime.block_on(scan(&api, &resources, namespace))?;
-                let diagnoses = scan.findings.iter_mut().chain(&mut scan.warnings).map(|it| &mut it.diagnosis);
-                runtime.block_on(redact(diagnoses.collect(), secrets, &api, &resources));
+                let findings = scan.findings.iter_mut().chain(&mut scan.warnings).chain(&mut scan.in_progress);
+                let diagnoses = findings.map(|it| &mut it.diagnosis);
+                runtime.block_on(redact(diagnoses.collect(), &scan.cited_namespaces, secrets, &api, &resources));
                 scan
             }
             Err(diagnosis) => diagnosis.into(),
@@ -93,7 +94,13 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
             Ok((api, resources)) => {
                 let mut report = runtime.block_on(explain(options, &api, &resources))?;
                 let others = report.other_faults.iter_mut().chain(&mut report.warnings);
-                runtime.block_on(redact(others.chain([&mut report.diagnosis]).collect(), secrets, &api, &resources));
+                runtime.block_on(redact(
+                    others.chain([&mut report.diagnosis]).collect(),
+                    &report.cited_namespaces,
+                    secrets,
+                    &api,
+                    &resources,
+                ));
                 report
             }
             Err(diagnosis) => diagnosis.into(),
@@ -110,15 +117,22 @@ async fn explain(options: &Options, api: &Api, resources: &Resources) -> anyhow:
         return explain_object(api, resources, kind, name, options.from.as_deref()).await;
     }
     let namespace = options.access.namespace.as_deref().filter(|namespace| !namespace.is_empty());
-    dry_run::explain(api, resources, &manifest_files(options)?, namespace).await.map(Report::from)
+    let mut cited = BTreeSet::new();
+    let mut report =
+        Report::from(dry_run::explain(api, resources, &manifest_files(options)?, namespace, &mut cited).await?);
+    report.cited_namespaces = cited;
+    Ok(report)
 }
 
-/// Removes the values of Secrets from what the diagnoses quote. It reads those of the namespaces that have evidence.
-async fn redact(diagnoses: Vec<&mut Diagnosis>, mut secrets: Secrets, api: &Api, resources: &Resources) {
-    let evidence = diagnoses.iter().flat_map(|diagnosis| &diagnosis.evidence);
-    // A reference starts as in `Pod shop/web`.
-    let namespaces = evidence.filter_map(|it| Some(it.reference.split_once('/')?.0.rsplit_once(' ')?.1.to_owned()));
-    for namespace in BTreeSet::from_iter(namespaces).iter().filter(|namespace| !namespace.is_empty()) {
+/// Removes the values of the Secrets in these namespaces from what the diagnoses quote.
+async fn redact(
+    diagnoses: Vec<&mut Diagnosis>,
+    namespaces: &BTreeSet<String>,
+    mut secrets: Secrets,
+    api: &Api,
+    resources: &Resources,
+) {
+    for namespace in namespaces {
         secrets.read(api, resources, namespace).await;
     }
     let redactor = secrets.redactor();

@@ -6,12 +6,7 @@ use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use trireme_machinery::time;
 
-use crate::model::facts::Call;
-use crate::model::object::{Condition, Object, display_name};
-use crate::model::text::redact_variable;
-
-/// The reason of a diagnosis that found no fault, but could not check everything.
-pub(crate) const NOT_CHECKED: &str = "NotChecked";
+use crate::model::Reason;
 
 /// A component that can block an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -96,88 +91,13 @@ impl Diagnosis {
     /// Whether no fault was found only because the object could not be checked fully.
     #[must_use]
     pub fn is_inconclusive(&self) -> bool {
-        self.component == Component::None && self.reason == NOT_CHECKED
+        self.component == Component::None && self.reason == Reason::NotChecked.name()
     }
 
-    pub(crate) fn new(component: Component, reason: impl Into<String>, sentence: impl Into<String>) -> Self {
-        let (reason, sentence) = (reason.into(), redact_variable(sentence.into()));
-        Self { component, reason, sentence, since: None, evidence: Vec::new(), next: Vec::new() }
-    }
-
-    pub(crate) fn since(mut self, at: Option<Timestamp>) -> Self {
-        self.since = self.since.or(at);
-        self
-    }
-
-    /// Like [`Self::since`], but also replaces a later time.
-    pub(crate) fn since_earlier(mut self, at: Option<Timestamp>) -> Self {
-        self.since = self.since.into_iter().chain(at).min();
-        self
-    }
-
-    /// Equal for the diagnoses of different objects that lead to the same fault.
-    pub(crate) fn root_cause(&self) -> (Component, String, String) {
-        let origin = self.evidence.first().map_or(&self.sentence, |evidence| &evidence.reference);
-        (self.component, self.reason.clone(), origin.clone())
-    }
-
-    pub(crate) fn with_evidence_of(self, other: Self) -> Self {
-        other.evidence.into_iter().fold(self, |this, e| this.evidence(e.kind, e.reference, e.text))
-    }
-
-    /// Appends a sentence that names the cause.
-    pub(crate) fn because(mut self, cause: &str) -> Self {
-        self.sentence = format!("{}. {cause}", self.sentence.trim_end_matches('.'));
-        self
-    }
-
-    pub(crate) fn next(mut self, step: impl Into<String>) -> Self {
-        self.next.push(step.into());
-        self
-    }
-
-    pub(crate) fn evidence(mut self, kind: Source, reference: String, text: impl Into<String>) -> Self {
-        let evidence = Evidence { kind, reference, text: redact_variable(text.into()) };
-        if !self.evidence.contains(&evidence) {
-            self.evidence.push(evidence);
-        }
-        self
-    }
-
-    /// Adds an event as evidence, and takes the start time from it.
-    pub(crate) fn event(self, event: &Object) -> Self {
-        let since = event.event_first_seen();
-        let reference = format!("{} {}", event.regarding(), event.text("/reason"));
-        self.since(since).evidence(Source::Event, reference, event.note())
-    }
-
-    /// Adds a condition as evidence, and takes the start time from it.
-    pub(crate) fn condition(self, object: &Object, condition: &Condition<'_>) -> Self {
-        let text = match condition.message {
-            "" => format!("{} {}", condition.status, condition.reason),
-            message => format!("{} {}: {message}", condition.status, condition.reason),
-        };
-        self.since(condition.since).evidence(Source::Condition, format!("{object} {}", condition.kind), text)
-    }
-
-    /// Adds a field of an object as evidence.
-    pub(crate) fn field(self, object: &Object, path: &str, text: impl Into<String>) -> Self {
-        self.evidence(Source::Field, format!("{object} {path}"), text)
-    }
-
-    /// Adds an object that does not exist as evidence.
-    pub(crate) fn missing(self, kind: &str, namespace: &str, name: &str) -> Self {
-        self.evidence(Source::Field, display_name(kind, namespace, name), "it does not exist")
-    }
-
-    /// Adds a failing `/readyz` check as evidence.
-    pub(crate) fn check(self, check: &str) -> Self {
-        self.evidence(Source::Audit, "GET /readyz".to_owned(), format!("the check {check} fails"))
-    }
-
-    /// Adds a failed request as evidence.
-    pub(crate) fn call(self, call: &Call, text: impl Into<String>) -> Self {
-        self.evidence(Source::Audit, call.request.clone(), text)
+    /// Whether the object is only waiting, and is not overdue.
+    #[must_use]
+    pub fn is_in_progress(&self) -> bool {
+        self.component == Component::None && self.reason == Reason::InProgress.name()
     }
 }
 

@@ -1,8 +1,8 @@
-//! Compares two versions of an object, and undoes one change in a later version.
+//! Compares two versions of an object, and restores the earlier one.
 
 use std::collections::BTreeSet;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 /// A value that differs between two versions.
 #[derive(Debug, Clone, PartialEq)]
@@ -90,23 +90,10 @@ fn is_named(items: &[Value]) -> bool {
     items.iter().all(|item| item["name"].is_string())
 }
 
-/// `current` without the change from `before` to `after`. What was changed again since then stays.
-pub(crate) fn revert(current: &Value, before: &Value, after: &Value) -> Value {
-    match (current, before, after) {
-        _ if before == after => current.clone(),
-        _ if current == after => before.clone(),
-        (Value::Object(fields), Value::Object(old), Value::Object(_)) => {
-            let keys = BTreeSet::from_iter(fields.keys().chain(old.keys()));
-            let reverted = keys.into_iter().map(|key| (key.clone(), revert(&current[key], &before[key], &after[key])));
-            Map::from_iter(reverted.filter(|(_, value)| !value.is_null())).into()
-        }
-        (Value::Array(items), Value::Array(old), Value::Array(new))
-            if items.len() == old.len() && old.len() == new.len() =>
-        {
-            items.iter().zip(old.iter().zip(new)).map(|(item, (before, after))| revert(item, before, after)).collect()
-        }
-        _ => current.clone(),
-    }
+/// Whether one path is the other, or leads to a part of it.
+pub(crate) fn overlap(a: &str, b: &str) -> bool {
+    let rest = a.strip_prefix(b).or_else(|| b.strip_prefix(a));
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
 }
 
 #[cfg(test)]
@@ -127,13 +114,5 @@ mod tests {
             let patch = Patch::decode(&compare(before, after).iter().map(Field::undo).collect()).unwrap();
             assert_eq!(patch.apply(after).unwrap(), *before, "from {after}");
         }
-    }
-
-    #[test]
-    fn a_revert_keeps_later_changes() {
-        let version =
-            |image: &str, port: u16, replicas: u8| json!({"c": [{"image": image, "port": port}], "n": replicas});
-        let reverted = revert(&version("b", 81, 3), &version("a", 80, 1), &version("b", 80, 2));
-        assert_eq!(reverted, version("a", 81, 3));
     }
 }

@@ -14,6 +14,7 @@ use crate::model::graph;
 use crate::model::index::{Index, Key};
 use crate::model::need::{Need, Pending};
 use crate::model::object::{Object, display_name};
+use crate::model::text::{namespace_arg, quoted};
 
 /// The object to diagnose.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -107,6 +108,17 @@ pub(crate) enum Lookup<'a> {
 impl<'a> Lookup<'a> {
     pub(crate) fn found(self) -> Option<&'a Object> {
         if let Self::Found(object) = self { Some(object) } else { None }
+    }
+}
+
+impl Subject {
+    pub(crate) fn new(kind: &str, namespace: &str, name: &str) -> Self {
+        Self { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    /// As in `deployment/web -n shop`, for suggested commands.
+    pub(crate) fn arguments(&self) -> String {
+        quoted(&format!("{}/{}", self.kind.to_lowercase(), self.name)) + &namespace_arg(&self.namespace)
     }
 }
 
@@ -249,7 +261,11 @@ impl Facts {
     /// The object to diagnose, if it could be read.
     #[must_use]
     pub fn subject(&self) -> Option<&Object> {
-        self.find(&self.about.kind, &self.about.namespace, &self.about.name)
+        self.get(&self.about)
+    }
+
+    pub(crate) fn get(&self, object: &Subject) -> Option<&Object> {
+        self.find(&object.kind, &object.namespace, &object.name)
     }
 
     pub(crate) fn everything(&self) -> &[Object] {

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use trireme_machinery::{labels::Selector, meta};
 
-use crate::model::facts::{Facts, Lookup};
 use crate::model::object::{Object, is_custom_group};
 use crate::model::references::{self, Reference};
+use crate::model::{Facts, Lookup};
 
 /// Owner references can form a cycle.
 pub(crate) const MAX_DEPTH: usize = 6;

@@ -4,9 +4,8 @@ use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::model::facts::{Facts, Subject};
-use crate::model::need::Need;
-use crate::model::object::Object;
+use crate::model::difference::overlap;
+use crate::model::{Facts, Need, Object, Subject};
 
 /// An earlier change is too unlikely to be the cause of a fault.
 pub(crate) const LOOKBACK: SignedDuration = SignedDuration::from_hours(1);
@@ -56,6 +55,7 @@ pub(crate) enum Action {
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct WrittenField {
     pub(crate) path: String,
+    pub(crate) before: Option<String>,
     pub(crate) after: Option<String>,
 }
 
@@ -74,53 +74,69 @@ struct Gap {
 }
 
 /// An entry of [`Need::Changed`].
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Changed {
+#[derive(Deserialize)]
+struct Changed {
     kind: String,
     namespace: String,
     name: String,
     /// The time of its last change.
-    pub(crate) time: Timestamp,
+    time: Timestamp,
 }
 
 pub(crate) fn is_control_plane(user: &str) -> bool {
     CONTROL_PLANE_USERS.iter().any(|prefix| user.starts_with(prefix))
 }
 
-/// The objects that users have changed or deleted lately, the latest first. `None` if there is no recorder.
-pub(crate) fn changed(facts: &Facts) -> Option<Vec<Changed>> {
-    facts.typed_evidence(changed_need(facts)?)
+/// The objects that users have changed or deleted since then, the latest first.
+pub(crate) fn changed(facts: &Facts, since: Timestamp) -> Vec<Subject> {
+    let changed = facts.typed_evidence::<Vec<Changed>>(changed_need(facts, since)).unwrap_or_default();
+    changed.iter().filter(|it| it.time >= since).map(|it| Subject::new(&it.kind, &it.namespace, &it.name)).collect()
+}
+
+/// The latest writes to an object, also to its status, oldest first.
+pub(crate) fn with_status(facts: &Facts, object: &Object) -> Vec<Write> {
+    let Subject { kind, namespace, name } = object.subject();
+    let response = has_recorder(facts).then(|| facts.typed_evidence(Need::StatusHistory { kind, namespace, name }));
+    response.flatten().map_or_else(Vec::new, |Response { changes, .. }| changes)
+}
+
+/// One request shows whether the recorder responds at all.
+pub(crate) fn has_recorder(facts: &Facts) -> bool {
+    facts.evidence(changed_need(facts, facts.now)).is_some()
 }
 
 /// Whether users have lately changed an object at least this often.
 pub(crate) fn was_changed(facts: &Facts, kind: &str, namespace: &str, name: &str, times: u64) -> bool {
-    let entries = changed_need(facts).and_then(|need| facts.evidence(need)).map_or(&[][..], |list| list.list(""));
+    let entries = facts.evidence(changed_need(facts, facts.now)).map_or(&[][..], |list| list.list(""));
     let is_it = |it: &&Value| it["name"] == name && it["kind"] == kind && it["namespace"] == namespace;
     entries.iter().find(is_it).is_some_and(|entry| entry["count"].as_u64() >= Some(times))
 }
 
-fn changed_need(facts: &Facts) -> Option<Need> {
-    Some(Need::Changed { namespace: facts.about.namespace.clone(), since: facts.now.checked_sub(LOOKBACK * 2).ok()? })
-}
-
-impl Changed {
-    pub(crate) fn object(&self) -> Subject {
-        Subject { kind: self.kind.clone(), namespace: self.namespace.clone(), name: self.name.clone() }
-    }
+/// It covers at least the last two hours, so that most rules share one request.
+fn changed_need(facts: &Facts, since: Timestamp) -> Need {
+    let usual = facts.now.checked_sub(LOOKBACK * 2).unwrap_or(since);
+    Need::Changed { namespace: facts.about.namespace.clone(), since: since.min(usual) }
 }
 
 impl Write {
     pub(crate) fn is_by_user(&self) -> bool {
         self.action != Action::Observed && !self.user.is_empty() && !is_control_plane(&self.user)
     }
+
+    pub(crate) fn field(&self, path: &str) -> Option<&WrittenField> {
+        self.fields.iter().find(|field| field.path == path)
+    }
+
+    /// Whether it changed this field, a part of it, or a field that contains it.
+    pub(crate) fn changes(&self, path: &str) -> bool {
+        self.fields.iter().any(|field| overlap(&field.path, path))
+    }
 }
 
 impl<'a> History<'a> {
-    pub(crate) fn of(facts: &'a Facts, kind: &str, namespace: &str, name: &str) -> Option<Self> {
-        // One request shows whether the recorder responds at all.
-        facts.evidence(changed_need(facts)?)?;
-        let [kind, namespace, name] = [kind, namespace, name].map(str::to_owned);
-        let object = Subject { kind: kind.clone(), namespace: namespace.clone(), name: name.clone() };
+    pub(crate) fn of(facts: &'a Facts, object: Subject) -> Option<Self> {
+        has_recorder(facts).then_some(())?;
+        let Subject { kind, namespace, name } = object.clone();
         let Response { changes, gaps, recorded_until } =
             facts.typed_evidence(Need::History { kind, namespace, name })?;
         let last = changes.iter().rfind(|change| change.action != Action::Observed).map(|change| change.time);
@@ -133,14 +149,9 @@ impl<'a> History<'a> {
         self.version(write.time).filter(|_| write.action != Action::Deleted)
     }
 
-    /// The object as a write found it. Before a creation, that is an earlier object of the same name.
+    /// The object as a write found it.
     pub(crate) fn before(&self, write: &Write) -> Option<&'a Object> {
-        let mut earlier = self.changes.iter().filter(|change| change.revision < write.revision);
-        let at = match write.action {
-            Action::Created => earlier.next_back().filter(|it| it.action == Action::Deleted)?.time,
-            _ => write.time,
-        };
-        self.version(at.checked_sub(SignedDuration::from_micros(1)).ok()?)
+        (write.action != Action::Created).then(|| self.version(write.time - SignedDuration::from_micros(1)))?
     }
 
     /// The object before the last change by a user.

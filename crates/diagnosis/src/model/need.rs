@@ -52,10 +52,15 @@ pub enum Need {
     Version { kind: String, namespace: String, name: String, at: Timestamp },
     /// An array of the spans of a trace that are calls of admission webhooks.
     WebhookCalls { trace: String },
-    /// An array of the labels of the Secrets in which Helm stores the revisions of a release.
+    /// An array of the labels of the Secrets in which Helm stores the revisions of a release, each with the Secret's
+    /// `creationTimestamp`.
     HelmRelease { namespace: String, name: String },
     /// An array of the values of a Secret that are URLs, each reduced to `SCHEME://HOST:PORT`.
     SecretUrls { namespace: String, name: String },
+    /// The recorder's history of an object, with the changes of its status.
+    StatusHistory { kind: String, namespace: String, name: String },
+    /// About a hundred lines of a container's log from this time on, in the form of [`Need::Log`].
+    LogSince { namespace: String, pod: String, container: String, since: Timestamp },
 }
 
 impl fmt::Display for Need {
@@ -78,6 +83,8 @@ impl fmt::Display for Need {
             Self::History { kind, name, .. } => write!(f, "the history of {kind} {name}"),
             Self::Version { kind, name, at, .. } => write!(f, "{kind} {name} at {at}"),
             Self::WebhookCalls { trace } => write!(f, "the webhook calls in trace {trace}"),
+            Self::StatusHistory { kind, name, .. } => write!(f, "the earlier status of {kind} {name}"),
+            Self::LogSince { pod, container, since, .. } => write!(f, "the log of {pod}/{container} since {since}"),
             Self::HelmRelease { name, .. } => write!(f, "the Helm release {name}"),
             Self::SecretUrls { name, .. } => write!(f, "the hosts in Secret {name}"),
         }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use trireme_machinery::{meta, time, tree::items};
 
-use crate::model::facts::Subject;
+use crate::model::Subject;
 use crate::model::text::between;
 
 /// An object of any kind.
@@ -166,7 +166,7 @@ impl Object {
 
     /// Its kind, namespace and name.
     pub(crate) fn subject(&self) -> Subject {
-        Subject { kind: self.kind().to_owned(), namespace: self.namespace().to_owned(), name: self.name().to_owned() }
+        Subject::new(self.kind(), self.namespace(), self.name())
     }
 
     /// The keys of a ConfigMap or Secret, from its managed fields, so that its values need not be read.
@@ -204,9 +204,9 @@ impl Object {
         involved[field].as_str().unwrap_or_default()
     }
 
-    /// The display name of the event's involved object.
-    pub(crate) fn regarding(&self) -> String {
-        display_name(self.involved_field("kind"), self.involved_field("namespace"), self.involved_field("name"))
+    /// The event's involved object.
+    pub(crate) fn regarding(&self) -> Subject {
+        Subject::new(self.involved_field("kind"), self.involved_field("namespace"), self.involved_field("name"))
     }
 
     /// The UID of the event's involved object, or else its name.

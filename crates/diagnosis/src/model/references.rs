@@ -3,10 +3,7 @@
 use serde_json::Value;
 use trireme_machinery::tree::items;
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::{Facts, Lookup};
-use crate::model::need::Need;
-use crate::model::object::{Object, display_name};
+use crate::model::{Component, Facts, Finding, Lookup, Need, Object, Reason, Subject};
 
 /// How deep a custom resource's spec is searched.
 const MAX_DEPTH: usize = 8;
@@ -30,16 +27,21 @@ impl Reference {
         Some(Self { kind, namespace, name, field: field.into(), is_optional: false, read_once_by: None })
     }
 
+    pub(crate) fn subject(&self) -> Subject {
+        Subject::new(&self.kind, &self.namespace, &self.name)
+    }
+
     pub(crate) fn resolve<'a>(&self, facts: &'a Facts) -> Lookup<'a> {
         facts.look_up(&self.kind, &self.namespace, &self.name)
     }
 
     /// The finding that it names nothing.
-    pub(crate) fn diagnose_missing(&self, facts: &Facts, object: &Object) -> Option<Diagnosis> {
+    pub(crate) fn diagnose_missing(&self, facts: &Facts, object: &Object) -> Option<Finding> {
         if self.is_optional || !matches!(self.resolve(facts), Lookup::Missing) {
             return None;
         }
-        let (target, field) = (display_name(&self.kind, &self.namespace, &self.name), &self.field);
+        let target = self.subject();
+        let field = &self.field;
         let consequence = match (object.kind(), self.kind.as_str()) {
             ("StatefulSet", _) => ", so its Pods have no DNS names",
             ("RoleBinding" | "ClusterRoleBinding", "Role" | "ClusterRole") => ", so it grants nothing",
@@ -49,14 +51,29 @@ impl Reference {
             _ => "",
         };
         let sentence = format!("{field} of {object} names {target}, which does not exist{consequence}.");
-        let diagnosis = Diagnosis::new(Component::Client, "ReferenceNotFound", sentence);
-        let diagnosis = note_namesake(facts, diagnosis, &self.kind, &self.name);
+        let finding = Finding::new(Component::Client, Reason::ReferenceNotFound, sentence);
+        let finding = note_namesake(facts, finding, &self.kind, &self.name);
         Some(
-            diagnosis
+            finding
                 .field(object, field, &*self.name)
+                .suspecting(&[field])
+                .quoting(&*self.name)
                 .next(format!("create {target}, or correct {field} of {object}")),
         )
     }
+}
+
+/// The objects, and the keys of ConfigMaps, that a Pod or a template requires and that do not exist.
+pub(crate) fn missing(facts: &Facts, pod: &Object) -> Vec<String> {
+    let objects = of_pod(pod).into_iter().filter(|it| !it.is_optional && matches!(it.resolve(facts), Lookup::Missing));
+    let variables = pod.containers().flat_map(|container| items(&container["env"]));
+    let keys =
+        variables.map(|it| &it["valueFrom"]["configMapKeyRef"]).filter(|it| it["optional"] != true).filter_map(|it| {
+            let key = it["key"].as_str()?;
+            let source = facts.look_up("ConfigMap", pod.namespace(), it["name"].as_str()?).found()?;
+            source.0["data"][key].is_null().then(|| format!("the key {key} of {source}"))
+        });
+    objects.map(|it| it.subject().to_string()).chain(keys).collect()
 }
 
 /// The first namespace that has an object of this name.
@@ -64,28 +81,28 @@ pub(crate) fn namesake<'a>(facts: &'a Facts, kind: &str, name: &str) -> Option<&
     facts.evidence(Need::Namesakes { kind: kind.to_owned(), name: name.to_owned() })?.at("/0").as_str()
 }
 
-/// Adds to the diagnosis of a missing object that another namespace has it.
-pub(crate) fn note_namesake(facts: &Facts, diagnosis: Diagnosis, kind: &str, name: &str) -> Diagnosis {
-    let Some(namespace) = namesake(facts, kind, name) else { return diagnosis };
-    diagnosis.because(&format!(
+/// Adds to the finding of a missing object that another namespace has it.
+pub(crate) fn note_namesake(facts: &Facts, finding: Finding, kind: &str, name: &str) -> Finding {
+    let Some(namespace) = namesake(facts, kind, name) else { return finding };
+    finding.because(&format!(
         "The namespace {namespace} has a {kind} of that name, but a reference does not cross namespaces."
     ))
 }
 
 /// Explains the kubelet's message about a ConfigMap, a Secret or one of their keys that is missing.
-pub(crate) fn explain_missing_data(facts: &Facts, pod: &Object, message: &str, diagnosis: Diagnosis) -> Diagnosis {
+pub(crate) fn explain_missing_data(facts: &Facts, pod: &Object, message: &str, finding: Finding) -> Finding {
     let is_named = |reference: &Reference| {
         let (kind, name) = (&reference.kind, &reference.name);
         message.contains(&format!("{} \"{name}\"", kind.to_lowercase()))
             || message.ends_with(&format!("{kind} {}/{name}", pod.namespace()))
     };
-    let Some(reference) = of_pod(pod).into_iter().find(is_named) else { return diagnosis };
+    let Some(reference) = of_pod(pod).into_iter().find(is_named) else { return finding };
     match reference.resolve(facts) {
-        Lookup::Missing => note_namesake(facts, diagnosis, &reference.kind, &reference.name),
+        Lookup::Missing => note_namesake(facts, finding, &reference.kind, &reference.name),
         Lookup::Found(source) if !source.data_keys().is_empty() => {
-            diagnosis.because(&format!("Its keys are {}.", source.data_keys().join(", ")))
+            finding.because(&format!("Its keys are {}.", source.data_keys().join(", ")))
         }
-        _ => diagnosis,
+        _ => finding,
     }
 }
 

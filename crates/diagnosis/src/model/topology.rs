@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use trireme_machinery::meta;
 
-use crate::model::facts::Facts;
 use crate::model::graph::{self, Graph};
 use crate::model::history::{self, History};
-use crate::model::object::Object;
 use crate::model::uses::{self, Use};
+use crate::model::{Facts, Object, Subject};
 
 /// In a namespace with more workloads, only the subject and what it uses have their configuration and connections read.
 const MAX_THOROUGH: usize = 25;
@@ -191,8 +190,9 @@ impl<'a> Topology<'a> {
             Vec::from_iter(LONG_RUNNING_KINDS.iter().filter_map(|it| self.facts.find(it, namespace, name)));
         if intended.is_empty() {
             let is_changed = history::was_changed(self.facts, "Service", namespace, name, 1);
-            let previous =
-                is_changed.then(|| History::of(self.facts, "Service", namespace, name)?.previous_version()).flatten();
+            let previous = is_changed
+                .then(|| History::of(self.facts, Subject::new("Service", namespace, name))?.previous_version())
+                .flatten();
             let versions = self.facts.find("Service", namespace, name).into_iter().chain(previous);
             let labels = Vec::from_iter(versions.filter_map(|it| it.at("/spec/selector").as_object()).flatten());
             let shared =
@@ -287,7 +287,7 @@ fn group(pod: &Object) -> (&str, &str, bool) {
 
 /// The namespaces and names of the service accounts that have written an object, other than the control plane's.
 pub(crate) fn operator_accounts(facts: &Facts, object: &Object) -> BTreeSet<(String, String)> {
-    let history = History::of(facts, object.kind(), object.namespace(), object.name());
+    let history = History::of(facts, object.subject());
     let changes = history.iter().flat_map(|history| &history.changes).filter(|change| change.is_by_user());
     let accounts = changes.filter_map(|change| change.user.strip_prefix("system:serviceaccount:")?.split_once(':'));
     accounts.map(|(namespace, name)| (namespace.to_owned(), name.to_owned())).collect()

@@ -5,9 +5,7 @@ use serde_json::Value;
 use trireme_machinery::tree::items;
 
 use crate::model::addresses::{self, Address};
-use crate::model::facts::Facts;
-use crate::model::need::Need;
-use crate::model::object::Object;
+use crate::model::{Facts, Need, Object};
 
 /// The limit of the hosts of one Pod.
 const MAX_USES: usize = 30;

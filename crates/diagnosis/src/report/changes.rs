@@ -1,16 +1,13 @@
-//! A user's change as it still affects the cluster, and the kinds of fault that it can cause.
+//! How an object differs from an earlier version, and the kinds of fault that a difference can cause.
 
 use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::meta;
 
-use crate::model::diagnosis::{Component, Diagnosis, Evidence, Source};
 use crate::model::difference::{self, Field};
-use crate::model::facts::{Facts, Lookup, Subject};
 use crate::model::history::{Action, History, Write};
-use crate::model::object::Object;
 use crate::model::text::mentions;
-use crate::model::{graph, references};
+use crate::model::{Component, Facts, Lookup, Object, Reason, Subject, graph, references};
 use crate::rules::claim;
 
 const MAX_IMPLICATED: usize = 12;
@@ -39,79 +36,109 @@ const SCHEDULING_FIELDS: &[&str] = &[
     "volumes",
 ];
 
-/// A recorded change to more than an object's status.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
-    /// The changed object.
-    pub object: Subject,
-    /// The revision that the change wrote.
-    pub revision: i64,
-    /// When it was made.
-    pub time: Timestamp,
-    /// The user who made it.
-    pub user: String,
-    /// What changed, as in `spec.replicas: 2 → 3`.
-    pub summary: String,
-}
-
-/// A change with the versions around it.
+/// The differences between an earlier version of an object and the current one.
 #[derive(Clone)]
 pub(crate) struct Edit<'a> {
-    pub(crate) change: Change,
-    pub(crate) action: Action,
+    pub(crate) object: Subject,
+    /// The writes of users that made them, oldest first. There is at least one.
+    pub(crate) writes: Vec<Write>,
+    /// `None` if the object was created.
     pub(crate) before: Option<&'a Object>,
+    /// `None` if the object was deleted.
     pub(crate) after: Option<&'a Object>,
-    /// The differences between the current object and what it would be without this change.
+    /// There are none for a creation or a deletion.
     pub(crate) fields: Vec<Field>,
+    /// Whether nothing failed when it was made, so that only the evidence can connect it to a fault.
+    pub(crate) is_latent: bool,
     pub(crate) is_history_complete: bool,
 }
 
-/// Whether a user made the write, and it may still be in effect. An operator's write follows a change of its resource.
-pub(crate) fn is_edit(facts: &Facts, history: &History<'_>, write: &Write) -> bool {
-    let Subject { kind, namespace, name } = &history.object;
-    let is_managed = facts.find(kind, namespace, name).is_some_and(|object| meta::controller(&object.0).is_some());
-    let mut later = history.changes.iter().filter(|other| other.revision > write.revision);
-    let is_noise = |path: &str| path.contains("metadata.annotations") && !path.contains("template.metadata");
-    let is_rewritten = |path: &str| later.clone().any(|other| other.fields.iter().any(|field| field.path == path));
-    write.is_by_user()
-        && !(is_managed && write.user.starts_with("system:serviceaccount:"))
-        && (write.action != Action::Updated
-            || write.fields.iter().any(|it| !is_noise(&it.path) && !is_rewritten(&it.path)))
-        && !later.any(|other| matches!(other.action, Action::Created | Action::Deleted))
+impl<'a> Edit<'a> {
+    /// The writes of users. An operator's write only follows a change of its resource.
+    pub(crate) fn writes<'h>(facts: &Facts, history: &'h History<'_>) -> Vec<&'h Write> {
+        let is_managed = facts.get(&history.object).is_some_and(|object| meta::controller(&object.0).is_some());
+        let is_noise = |path: &str| path.starts_with("metadata.annotations");
+        let is_edit = |write: &&Write| {
+            write.is_by_user()
+                && !(is_managed && write.user.starts_with("system:serviceaccount:"))
+                && (write.action != Action::Updated || write.fields.iter().any(|it| !is_noise(&it.path)))
+        };
+        history.changes.iter().filter(is_edit).collect()
+    }
+
+    /// What is left of this write and the later ones. `None` if nothing is, and until the versions have been read.
+    pub(crate) fn since(facts: &'a Facts, history: &History<'a>, first: &Write) -> Option<Self> {
+        let mut writes = Self::writes(facts, history);
+        writes.retain(|write| write.revision >= first.revision);
+        let last = history.changes.last()?;
+        let before = history.before(first);
+        let after = match facts.look_up(&history.object.kind, &history.object.namespace, &history.object.name) {
+            Lookup::Found(current) if current.kind() != "Secret" && last.action != Action::Deleted => Some(current),
+            _ => history.after(last),
+        };
+        let mut fields = before.zip(after).map(|(before, after)| compare(before, after, &writes)).unwrap_or_default();
+        let is_recreated = writes.iter().any(|write| write.action == Action::Created);
+        let is_by_user = |field: &Field| {
+            let mut later = history.changes.iter().filter(|write| write.revision >= first.revision);
+            later
+                .rfind(|write| write.changes(&field.path))
+                .is_none_or(|write| writes.iter().any(|it| it.revision == write.revision))
+        };
+        // A restart changes nothing but the time at which other changes take effect.
+        fields.retain(|field| !is_restart(field) && !(is_recreated && is_assigned(field)) && is_by_user(field));
+        let is_left = match (before, after) {
+            (Some(_), None) => writes.last()?.action == Action::Deleted,
+            (None, Some(_)) => first.action == Action::Created,
+            _ => !fields.is_empty(),
+        };
+        let writes = writes.into_iter().cloned().collect();
+        let object = history.object.clone();
+        is_left.then_some(Self {
+            object,
+            writes,
+            before,
+            after,
+            fields,
+            is_latent: false,
+            is_history_complete: history.is_complete,
+        })
+    }
+
+    /// The write that gave a field its value. Without a field, it is the creation or the deletion.
+    pub(crate) fn write_of(&self, field: Option<&Field>) -> &Write {
+        let is_it = |write: &&Write| write.action != Action::Updated || field.is_some_and(|it| write.changes(&it.path));
+        self.writes.iter().rfind(is_it).unwrap_or(&self.writes[0])
+    }
 }
 
-impl<'a> Edit<'a> {
-    /// `None` until the versions have been read, and if nothing is left of the change.
-    pub(crate) fn new(facts: &'a Facts, history: &History<'a>, write: &Write) -> Option<Self> {
-        let before = history.before(write);
-        let after = history.after(write);
-        let Subject { kind, namespace, name } = &history.object;
-        let mut fields = Vec::new();
-        if let Some((before, after)) = before.zip(after) {
-            let current = match facts.look_up(kind, namespace, name) {
-                Lookup::Found(current) if kind != "Secret" => current,
-                _ => after,
-            };
-            let [current, mut before, after] = [current, before, after].map(|it| difference::specified(&it.0));
-            // Those marks describe the change before this one.
-            let values = before["data"].as_object_mut().into_iter().flat_map(|data| data.values_mut());
-            values.filter(|value| **value == REDACTED_CHANGED).for_each(|value| *value = REDACTED.into());
-            before.as_object_mut()?.retain(|_, value| !value.is_null());
-            fields = difference::compare(&difference::revert(&current, &before, &after), &current);
-            // A restart changes nothing but the time at which other changes take effect.
-            fields.retain(|field| !is_restart(field));
-            fields.retain(|field| write.action != Action::Created || !is_assigned(field));
+fn compare(before: &Object, after: &Object, writes: &[&Write]) -> Vec<Field> {
+    let [mut before, mut after] = [before, after].map(|it| difference::specified(&it.0));
+    // The marks in a Secret's version describe only the write that made it.
+    for (version, writes) in [(&mut before, &[][..]), (&mut after, writes)] {
+        for (key, value) in version.get_mut("data").and_then(Value::as_object_mut).into_iter().flatten() {
+            if *value == REDACTED || *value == REDACTED_CHANGED {
+                let is_changed = writes.iter().any(|write| write.changes(&format!("data.{key}")));
+                *value = if is_changed || *value == REDACTED_CHANGED && !writes.is_empty() {
+                    REDACTED_CHANGED
+                } else {
+                    REDACTED
+                }
+                .into();
+            }
         }
-        let summary = match write.action {
-            Action::Deleted if before.is_some() => "deleted",
-            Action::Created if before.is_none() && after.is_some() => "created",
-            _ if fields.is_empty() => return None,
-            _ => "updated",
-        };
-        let Write { revision, time, user, action, .. } = write.clone();
-        let change = Change { object: history.object.clone(), revision, time, user, summary: summary.to_owned() };
-        Some(Self { change, action, before, after, fields, is_history_complete: history.is_complete })
     }
+    difference::compare(&before, &after)
+}
+
+/// The latest of an object's matching entries of managed fields, other than of its status, with its time.
+pub(crate) fn last_manager(object: &Object, is_match: impl Fn(&Value) -> bool) -> Option<(&Value, Timestamp)> {
+    let entries =
+        object.list("/metadata/managedFields").iter().filter(|it| it["subresource"] != "status" && is_match(it));
+    entries.filter_map(|entry| Some((entry, entry_time(entry)?))).max_by_key(|(_, at)| *at)
+}
+
+pub(crate) fn entry_time(entry: &Value) -> Option<Timestamp> {
+    entry["time"].as_str()?.parse().ok()
 }
 
 /// Whether the control plane sets the field, so that it differs whenever an object is recreated.
@@ -124,7 +151,7 @@ fn is_assigned(field: &Field) -> bool {
     }
 }
 
-fn is_restart(field: &Field) -> bool {
+pub(crate) fn is_restart(field: &Field) -> bool {
     let is_trigger = |key: &str| key.contains("restartedAt") || key.contains("checksum");
     let only_triggers =
         |value: &Value| value.as_object().is_none_or(|entries| entries.keys().all(|key| is_trigger(key)));
@@ -171,7 +198,7 @@ pub(crate) fn describe(edit: &Edit<'_>, field: &Field) -> String {
     };
     let follows_option =
         field.path.ends_with(']') && edit.after.is_some_and(|it| it.containers().any(has_password_option));
-    if edit.change.object.kind == "Secret"
+    if edit.object.kind == "Secret"
         || follows_option
         || [&before, &after].iter().any(|it| is_confidential(&field.path, it))
     {
@@ -200,40 +227,11 @@ pub(crate) fn has_password_option(container: &Value) -> bool {
     })
 }
 
-pub(crate) fn subject(kind: &str, namespace: &str, name: &str) -> Subject {
-    Subject { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
-}
-
-/// The objects whose changes may explain a fault: the subject, those in the evidence, and what configures them.
-#[must_use]
-pub fn related_objects(facts: &Facts, diagnosis: &Diagnosis) -> Vec<Subject> {
-    let Some(own) = facts.subject().filter(|_| !matches!(diagnosis.component, Component::None | Component::Store))
-    else {
-        return Vec::new();
-    };
-    distinct(
-        [facts.about.clone()]
-            .into_iter()
-            .chain(implicated(facts, &diagnosis.evidence))
-            .chain(configuration_of(facts, own)),
-    )
-}
-
-/// The objects in the evidence, and what configures them. The evidence of symptoms, which follows, does not count.
-pub(crate) fn implicated(facts: &Facts, evidence: &[Evidence]) -> Vec<Subject> {
-    let of_cause = evidence.iter().enumerate().filter(|(at, it)| *at == 0 || !it.reference.contains(" log of "));
-    let cited = of_cause.filter_map(|(_, evidence)| {
-        let mut words = evidence.reference.split(' ');
-        let (kind, name) =
-            (words.next().filter(|it| it.starts_with(char::is_uppercase) && *it != "GET")?, words.next()?);
-        let (namespace, name) = name.split_once('/').unwrap_or(("", name));
-        Some(subject(kind, namespace, name))
-    });
-    let with_configuration = |cited: Subject| match facts.find(&cited.kind, &cited.namespace, &cited.name) {
-        Some(object) => configuration_of(facts, object),
-        None => vec![cited],
-    };
-    distinct(cited.flat_map(with_configuration).filter(|it| it.kind != "Lease"))
+/// These objects, and what configures them.
+pub(crate) fn implicated<'s>(facts: &Facts, cited: impl IntoIterator<Item = &'s Subject>) -> Vec<Subject> {
+    let with_configuration =
+        |cited: &Subject| facts.get(cited).map_or_else(|| vec![cited.clone()], |it| configuration_of(facts, it));
+    distinct(cited.into_iter().flat_map(with_configuration).filter(|it| it.kind != "Lease"))
 }
 
 /// The object as a user writes it, with its owners and the objects that it names.
@@ -242,9 +240,9 @@ pub(crate) fn configuration_of(facts: &Facts, object: &Object) -> Vec<Subject> {
     let is_written = |it: &&Object| meta::controller(&it.0).is_none() || !matches!(it.kind(), "Pod" | "ReplicaSet");
     let mut subjects = Vec::from_iter([object].into_iter().chain(owners).filter(is_written).map(Object::subject));
     subjects.extend(deployment_of(object));
-    let local = |kind: &str, name: &str| subject(kind, object.namespace(), name);
+    let local = |kind: &str, name: &str| Subject::new(kind, object.namespace(), name);
     let named = if object.is_workload() { references::of_pod(object) } else { references::of(object) };
-    subjects.extend(named.iter().map(|it| subject(&it.kind, &it.namespace, &it.name)));
+    subjects.extend(named.iter().map(references::Reference::subject));
     subjects.extend(object.pod_spec()["serviceAccountName"].as_str().map(|name| local("ServiceAccount", name)));
     subjects.extend(claim::claim_names(object).map(|name| local("PersistentVolumeClaim", &name)));
     subjects
@@ -254,64 +252,51 @@ pub(crate) fn configuration_of(facts: &Facts, object: &Object) -> Vec<Subject> {
 fn deployment_of(pod: &Object) -> Option<Subject> {
     let owner = meta::controller(&pod.0).filter(|owner| owner.kind == "ReplicaSet")?;
     let name = owner.name.strip_suffix(&format!("-{}", pod.label("pod-template-hash")))?;
-    Some(subject("Deployment", pod.namespace(), name))
+    Some(Subject::new("Deployment", pod.namespace(), name))
 }
 
-fn distinct(subjects: impl Iterator<Item = Subject>) -> Vec<Subject> {
+pub(crate) fn distinct(subjects: impl Iterator<Item = Subject>) -> Vec<Subject> {
     let mut seen = std::collections::BTreeSet::new();
     subjects.filter(|subject| seen.insert(subject.clone())).take(MAX_IMPLICATED).collect()
 }
 
-/// Whether a change to these fields of an object could cause the fault. A creation or deletion has no fields.
-#[must_use]
-pub fn may_explain(facts: &Facts, diagnosis: &Diagnosis, change: &Change, fields: &[&str]) -> bool {
-    let Subject { kind, namespace, name } = &change.object;
-    let object = facts.find(kind, namespace, name);
-    let is_operators =
-        change.user.starts_with("system:serviceaccount:") && object.is_some_and(|o| meta::controller(&o.0).is_some());
-    let is_configuration = matches!(kind.as_str(), "ConfigMap" | "Secret");
-    // Creating what a Pod needs breaks nothing.
-    if is_operators || is_configuration && change.summary == "created" && change.object != facts.about {
-        return false;
-    }
-    let relevant: &[&str] = match (diagnosis.component, diagnosis.reason.as_str()) {
-        (_, "NodeNotFound") => &["nodeName"],
+/// Whether a change to this field of an object could cause such a fault. A creation or deletion has no field.
+pub(crate) fn can_cause(
+    facts: &Facts,
+    (component, reason): (Component, &Reason),
+    object: &Subject,
+    field: Option<&str>,
+) -> bool {
+    use Reason::{
+        ConflictingWriters, ControllersNotRunning, SchedulerNotRunning, StaleConfiguration, WebhookFailedOpen,
+    };
+    let kind = object.kind.as_str();
+    let relevant: &[&str] = match (component, reason) {
+        (_, Reason::NodeNotFound) => &["nodeName"],
         (
             _,
-            "ConflictingWriters"
-            | "ControllersNotRunning"
-            | "SchedulerNotRunning"
-            | "StaleConfiguration"
-            | "WebhookFailedOpen",
-        ) => {
-            return false;
-        }
+            ConflictingWriters | ControllersNotRunning | SchedulerNotRunning | StaleConfiguration | WebhookFailedOpen,
+        ) => return false,
+        // The one is deliberate, and no change ends the other.
+        (_, Reason::UpdateOnDelete) | (Component::Kubelet, Reason::Terminating) => return false,
         // No change to a workload stops a node or a part of the control plane.
         (Component::Node | Component::Proxy | Component::Dns | Component::Store | Component::Recorder, _) => {
-            return kind == "Node" && !fields.is_empty();
+            return kind == "Node" && field.is_some();
         }
         // Nothing is known about the fields of a custom resource, and its operator may read any configuration.
-        _ if object.is_some_and(Object::is_custom) => &["spec"],
+        _ if facts.get(object).is_some_and(Object::is_custom) => &["spec"],
         (Component::Image, _) => &["image", "imagePullPolicy", "imagePullSecrets", "serviceAccountName", "data"],
-        (_, "OOMKilled") => &["resources", "image", "env", "envFrom", "args", "command", "data"],
+        (_, Reason::OOMKilled) => &["resources", "image", "env", "envFrom", "args", "command", "data"],
         (Component::Scheduler, _) => SCHEDULING_FIELDS,
-        (_, "Finalizer") => &["metadata"],
-        (_, "NotListening") if kind == "Service" && change.summary == "deleted" => return false,
-        // Neither a Pod's size nor its owner's labels choose its ports.
-        (_, "NotListening") => {
+        (_, Reason::Finalizer) => &["metadata"],
+        // Neither a Pod's size, its owner's labels nor another Service choose its ports.
+        (_, Reason::NotListening) => {
             let is_owners_metadata = |field: &str| kind != "Pod" && field.starts_with("metadata.");
-            return fields.is_empty() || fields.iter().any(|it| !it.contains("].resources") && !is_owners_metadata(it));
+            return field.map_or(kind != "Service", |it| !it.contains("].resources") && !is_owners_metadata(it));
         }
-        _ => return fields.is_empty() || fields.iter().any(|field| !field.starts_with("metadata.annotations")),
+        _ => return field.is_none_or(|field| !field.starts_with("metadata.annotations")),
     };
-    fields.is_empty() || fields.iter().any(|field| field.split(['.', '[']).any(|name| relevant.contains(&name)))
-}
-
-/// Warns that the change which caused a fault may be one that the recorder has missed or cannot attribute.
-#[must_use]
-pub fn note_incomplete_history(diagnosis: Diagnosis) -> Diagnosis {
-    let text = "the recorded history is incomplete for this period, so another change may be the cause";
-    diagnosis.evidence(Source::Audit, "GET /apis/history.trireme.dev/v1".to_owned(), text)
+    field.is_none_or(|field| field.split(['.', '[']).any(|name| relevant.contains(&name)))
 }
 
 #[cfg(test)]
@@ -321,29 +306,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_faulty_pod_relates_to_its_deployment() {
-        let owner =
-            json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web-5f", "uid": "r", "controller": true});
-        let metadata = json!({"name": "p", "namespace": "shop", "labels": {"pod-template-hash": "5f"}, "ownerReferences": [owner]});
-        let mut facts = Facts::new(Timestamp::UNIX_EPOCH, subject("Pod", "shop", "p"));
-        facts.add("Pod", [Object(json!({"metadata": metadata}))]);
-        let related = related_objects(&facts, &Diagnosis::new(Component::Image, "ErrImagePull", ""));
-        assert_eq!(related, [subject("Pod", "shop", "p"), subject("Deployment", "shop", "web")]);
-        assert_eq!(related_objects(&facts, &Diagnosis::new(Component::None, "Healthy", "")), []);
-    }
-
-    #[test]
-    fn neither_resources_nor_labels_explain_a_wrong_port() {
-        let facts = Facts::new(Timestamp::UNIX_EPOCH, subject("Service", "shop", "web"));
-        let fault = Diagnosis::new(Component::Client, "NotListening", "");
-        let object = subject("Deployment", "shop", "web");
-        let change = Change { object, revision: 1, time: facts.now, user: "ann".into(), summary: String::new() };
-        let explains = |field| may_explain(&facts, &fault, &change, &[field]);
-        assert!(!explains("spec.template.spec.containers[c].resources.requests.cpu"));
-        assert!(!explains("metadata.labels.team"));
-        assert!(explains("spec.template.spec.containers[c].env[PORT].value"));
-        let deletion = Change { object: subject("Service", "shop", "other"), summary: "deleted".into(), ..change };
-        assert!(!may_explain(&facts, &fault, &deletion, &[]));
+    fn no_change_is_blamed_for_a_deliberate_state_or_a_stalled_kubelet() {
+        let set = Subject::new("StatefulSet", "default", "db");
+        let facts = Facts::new(jiff::Timestamp::UNIX_EPOCH, set.clone());
+        let is_blamed = |fault| can_cause(&facts, fault, &set, Some("spec.template.spec.containers[c].image"));
+        assert!(is_blamed((Component::Workload, &Reason::CrashLoopBackOff)));
+        assert!(!is_blamed((Component::Client, &Reason::UpdateOnDelete)));
+        assert!(!is_blamed((Component::Kubelet, &Reason::Terminating)));
     }
 
     #[test]

@@ -1,22 +1,26 @@
-//! Matches a changed field against the words of a fault and of the errors around it.
+//! Weighs what connects a changed field to a fault, other than the order of events.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::model::diagnosis::{Diagnosis, Source};
 use crate::model::difference::Field;
-use crate::model::history::Action;
-use crate::model::text::{between, mentions, words};
+use crate::model::text::{between, words};
+use crate::model::{Finding, Place, Reason, Subject};
 use crate::report::changes::Edit;
 use crate::report::examination::Examination;
 
+/// The points for a new value that the cluster or the application quotes, and for a field that they or the rule name.
+const QUOTED: i32 = 4;
+pub(super) const NAMED: i32 = 2;
+/// The points for a field that cannot affect the failing container.
+const UNRELATED: i32 = -3;
+
 /// Fields that decide when and where a Pod starts, but not what a running one does.
-const STARTUP_FIELDS: [&str; 14] = [
+const STARTUP_FIELDS: [&str; 13] = [
     "affinity",
     "imagePullPolicy",
     "imagePullSecrets",
-    "initContainers",
     "livenessProbe",
     "minReadySeconds",
     "nodeSelector",
@@ -34,116 +38,107 @@ const PROBE_TIMINGS: [&str; 5] =
 const COMMON_WORDS: [&str; 9] =
     ["container", "containers", "data", "metadata", "name", "ref", "spec", "template", "value"];
 
-/// The words of a fault and of the errors around it.
-pub(super) struct Clues {
-    of_fault: BTreeSet<String>,
-    of_evidence: BTreeSet<String>,
-    of_logs: BTreeSet<String>,
-    /// The names of the workloads and Services, which most messages have.
+pub(super) struct Clues<'f> {
+    fault: &'f Finding,
+    /// The words of the fault's quotes and of the errors around it, without the names of workloads and Services.
+    words: BTreeSet<String>,
     names: BTreeSet<String>,
-    /// The container that the fault is about.
-    container: Option<String>,
-    /// Whether the fault is in a Service or a policy.
-    pub(super) is_about_edge: bool,
-    /// Whether the Pods are ready, and only their logs show the fault.
-    pub(super) is_only_errors: bool,
-    /// Whether the fault keeps a Pod from becoming ready.
-    is_about_start: bool,
 }
 
-impl Clues {
-    /// The points for a changed value that the fault mentions.
-    pub(super) const VALUE: i32 = 4;
-    /// The points for a deletion.
-    const DELETION: i32 = 2;
-    /// The penalty for a field that cannot affect the failing container.
-    const UNRELATED: i32 = 3;
-
-    pub(super) fn new(fault: &Diagnosis, neighborhood: &[&Examination<'_>]) -> Self {
-        // Names of objects are in every finding.
-        let texts = [&fault.sentence].into_iter().chain(&fault.next).flat_map(|text| text.split(' '));
-        let texts = texts
-            .filter(|word| !neighborhood.iter().any(|it| word.starts_with(&format!("{}/", it.sample.namespace()))));
+impl<'f> Clues<'f> {
+    pub(super) fn new(fault: &'f Finding, neighborhood: &[&Examination<'_>]) -> Self {
         let errors = neighborhood.iter().flat_map(|examination| examination.error_lines());
-        // A policy is quoted in full.
-        let evidence = fault.evidence.iter().filter(|it| !it.reference.starts_with("NetworkPolicy"));
+        let words = fault.quotes.iter().map(String::as_str).chain(errors).flat_map(words).map(str::to_lowercase);
         let services = neighborhood.iter().flat_map(|it| &it.uses).filter_map(|used| used.service);
-        let names = neighborhood.iter().map(|it| it.workload).chain(services).flat_map(|object| words(object.name()));
-        Self {
-            names: names.map(str::to_owned).collect(),
-            of_fault: texts.flat_map(words).map(str::to_lowercase).collect(),
-            of_evidence: evidence.flat_map(|it| words(&it.text)).map(str::to_lowercase).collect(),
-            of_logs: errors.flat_map(words).map(str::to_lowercase).collect(),
-            container: fault
-                .sentence
-                .strip_prefix("Container ")
-                .and_then(|rest| Some(rest.split_once(' ')?.0.to_owned())),
-            is_about_edge: fault
-                .evidence
-                .first()
-                .is_some_and(|it| mentions(&it.reference, &["Service ", "NetworkPolicy "])),
-            is_only_errors: fault.reason == "ErrorInLog",
-            is_about_start: fault
-                .evidence
-                .iter()
-                .any(|it| mentions(&it.text, &["Pods are ready", "none of them ready"]))
-                || fault.evidence.iter().any(|it| {
-                    it.reference.starts_with("Pod ") && it.kind != Source::Field || it.reference.contains(" status.")
-                }),
+        let objects = neighborhood.iter().map(|it| it.workload).chain(services);
+        let names = BTreeSet::from_iter(objects.flat_map(|object| self::words(object.name())).map(str::to_owned));
+        Self { fault, words: words.filter(|word| word.len() > 1 && !names.contains(word)).collect(), names }
+    }
+
+    /// Without a field, the whole object was created or deleted.
+    pub(super) fn weigh(&self, edit: &Edit<'_>, field: Option<&Field>) -> i32 {
+        let Some(field) = field else {
+            let is_named = edit.after.is_none() || self.fault.objects().any(|it| *it == edit.object);
+            return if is_named || self.fault.mentions(&[&edit.object.name]) { NAMED } else { 0 };
+        };
+        let keys = Vec::from_iter(field.path.split('.').filter_map(|segment| segment.split('[').next()));
+        // A container's own name is in every message about it, and rarely matters.
+        let container = between(&field.path, "ontainers[", "]");
+        if container.is_some_and(|name| field.path.ends_with(&format!("ontainers[{name}].name"))) {
+            return UNRELATED;
+        }
+        let value = self.weigh_value(field);
+        let name = if self.is_suspected(edit, field) { NAMED } else { self.weigh_keys(&keys) };
+        let is_elsewhere =
+            container.zip(self.fault.container.as_deref()).is_some_and(|(changed, failing)| changed != failing);
+        let is_unrelated = is_elsewhere || self.is_inert(field, &keys, name > 0 || value >= QUOTED);
+        // The API server keeps it equal to serviceAccountName.
+        let is_alias = keys.last() == Some(&"serviceAccount");
+        value + name + if is_unrelated { UNRELATED } else { -i32::from(is_alias) }
+    }
+
+    /// Whether it is a new label, annotation or key of configuration, which has no effect unless something reads it.
+    pub(super) fn is_unread(&self, edit: &Edit<'_>, field: &Field) -> bool {
+        let path = field.path.trim_start_matches("spec.template.");
+        // Labels and annotations that other programs act on have a domain as their prefix.
+        let is_note = path.starts_with("metadata.") && !format!("{path}{}", field.after).contains('/');
+        let is_key = matches!(edit.object.kind.as_str(), "ConfigMap" | "Secret") && path.starts_with("data.");
+        field.before.is_null()
+            && (is_note && !self.is_suspected(edit, field) || is_key && self.weigh(edit, Some(field)) < NAMED)
+    }
+
+    fn weigh_value(&self, field: &Field) -> i32 {
+        let [before, after] = [&field.before, &field.after].map(value_words);
+        let has_new = after.difference(&before).any(|word| self.words.contains(word));
+        let has_old = before.difference(&after).any(|word| self.words.contains(word));
+        let is_replaced = !field.before.is_null() && !field.after.is_null();
+        if is_replaced && has_new {
+            QUOTED + i32::from(has_old)
+        } else if is_replaced && before.difference(&after).any(|word| self.names.contains(word)) {
+            // It no longer names its neighbor.
+            QUOTED - 1
+        } else {
+            NAMED * i32::from(has_new || has_old)
         }
     }
 
-    /// How well the words match a changed field, or the creation or deletion of an object.
-    pub(super) fn score(&self, edit: &Edit<'_>, field: Option<&Field>) -> i32 {
-        let Some(field) = field else {
-            // What is deleted is missed, unless it was left over.
-            return if edit.action == Action::Deleted { Self::DELETION } else { 0 };
+    fn weigh_keys(&self, keys: &[&str]) -> i32 {
+        let is_quoted = |word: &String| !COMMON_WORDS.contains(&word.as_str()) && self.words.contains(word);
+        let parts = BTreeSet::from_iter(keys.iter().flat_map(|key| split_camel_case(key)).filter(is_quoted));
+        let is_whole = keys.last().is_some_and(|key| is_quoted(&key.to_lowercase()));
+        if is_whole || parts.len() > 1 { NAMED } else { i32::from(!parts.is_empty()) }
+    }
+
+    /// Whether the rule suspects the field, or cites it in this object or in a Pod.
+    fn is_suspected(&self, edit: &Edit<'_>, field: &Field) -> bool {
+        // A Service that is cited later only leads to the fault.
+        let is_relevant = |object: &Subject| {
+            object.kind == "Pod"
+                || *object == edit.object && (object.kind != "Service" || self.fault.object() == Some(object))
         };
-        // Every fault of a container has its name, which rarely matters.
-        if between(&field.path, "ontainers[", "]")
-            .is_some_and(|name| field.path.ends_with(&format!("ontainers[{name}].name")))
-        {
-            return -Self::UNRELATED;
+        let cited = self.fault.citations.iter().filter_map(|it| match (&it.place, &it.object) {
+            (Place::Field(path), Some(object)) if is_relevant(object) => path.split("[*]").next(),
+            _ => None,
+        });
+        let own = field.path.trim_start_matches("spec.template.");
+        let mut paths = cited.filter(|path| *path != "spec").chain(self.fault.fields.iter().map(String::as_str));
+        paths.any(|path| own.contains(path) || path.starts_with(own))
+    }
+
+    /// Whether the field only affects how a Pod starts, and nothing says that this is what fails.
+    fn is_inert(&self, field: &Field, keys: &[&str], is_named: bool) -> bool {
+        let is_about_start = self.fault.reason != Reason::ErrorInLog
+            && self.fault.citations.iter().any(|citation| match &citation.place {
+                Place::Field(path) => path.starts_with("status"),
+                Place::Condition(_) | Place::Event(_) => true,
+                _ => false,
+            });
+
+        match keys.last() {
+            Some(key) if PROBE_TIMINGS.contains(key) => !self.fault.fields.iter().any(|it| it == key),
+            Some(&"replicas") => field.after.as_i64() > Some(0) && !is_about_start,
+            _ => keys.iter().any(|key| STARTUP_FIELDS.contains(key)) && !(is_about_start && is_named),
         }
-        let [before, after] = [&field.before, &field.after].map(value_words);
-        let is_clue = |word: &String| {
-            word.len() > 1
-                && !self.names.contains(word)
-                && [&self.of_fault, &self.of_evidence, &self.of_logs].iter().any(|it| it.contains(word))
-        };
-        let is_replaced = !field.before.is_null() && !field.after.is_null();
-        let value = match (after.difference(&before).any(is_clue), before.difference(&after).any(is_clue)) {
-            (true, is_missed) if is_replaced => Self::VALUE + i32::from(is_missed),
-            _ if is_replaced && before.difference(&after).any(|word| self.names.contains(word)) => Self::VALUE - 1,
-            (false, false) => 0,
-            _ => Self::VALUE / 2,
-        };
-        let keys = Vec::from_iter(field.path.split('.').filter_map(|segment| segment.split('[').next()));
-        let key_words = BTreeSet::from_iter(keys.iter().flat_map(|key| split_camel_case(key)));
-        let named =
-            key_words.iter().filter(|word| !COMMON_WORDS.contains(&word.as_str()) && self.of_fault.contains(*word));
-        let is_reported =
-            keys.last().is_some_and(|key| !COMMON_WORDS.contains(key) && self.of_logs.contains(&key.to_lowercase()));
-        let named = i32::try_from(named.count().min(2))
-            .unwrap_or_default()
-            .max(2 * i32::from(is_reported && self.is_only_errors));
-        let is_sidecar = between(&field.path, "initContainers[", "]")
-            .zip(edit.after)
-            .is_some_and(|(name, object)| object.container(name)["restartPolicy"] == "Always");
-        let is_startup =
-            keys.iter().any(|key| STARTUP_FIELDS.contains(key) && !(is_sidecar && *key == "initContainers"));
-        let adds_replicas = field.path == "spec.replicas" && field.after.as_i64() > Some(0);
-        let is_unnamed = |key: &&str| PROBE_TIMINGS.contains(key) && !self.of_fault.contains(&key.to_lowercase());
-        let is_inert = is_startup && (!self.is_about_start || named == 0 && value < Self::VALUE)
-            || adds_replicas && !self.is_about_start
-            || keys.last().is_some_and(is_unnamed);
-        let container =
-            between(&field.path, "ontainers[", "]").zip(self.container.as_deref().filter(|_| !self.is_only_errors));
-        let value =
-            value + container.map_or(0, |(changed, failing)| if changed == failing { 0 } else { -Self::UNRELATED });
-        // The API server keeps it equal to serviceAccountName.
-        let is_alias = keys.last() == Some(&"serviceAccount");
-        value + named - if is_inert { Self::UNRELATED } else { i32::from(is_alias) }
     }
 }
 
@@ -159,6 +154,8 @@ fn value_words(value: &Value) -> BTreeSet<String> {
 
 /// `readinessProbe` has the words `readiness` and `probe`.
 fn split_camel_case(key: &str) -> Vec<String> {
-    let spaced = key.chars().flat_map(|c| c.is_uppercase().then_some(' ').into_iter().chain([c.to_ascii_lowercase()]));
+    let is_camel_case = key.contains(char::is_lowercase);
+    let starts_word = |c: char| (is_camel_case && c.is_uppercase()).then_some(' ');
+    let spaced = key.chars().flat_map(|c| starts_word(c).into_iter().chain([c.to_ascii_lowercase()]));
     words(&String::from_iter(spaced)).map(str::to_owned).collect()
 }

@@ -3,11 +3,9 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
 use crate::model::graph::Graph;
-use crate::model::object::Object;
 use crate::model::topology::{Id, Topology};
+use crate::model::{Component, Facts, Finding, Object};
 use crate::report::examination::{Examination, Support};
 use crate::report::suspects::{self, Suspect};
 use crate::rules::{self, access, configuration, connection, events, generic, pod, release, service, webhook, writers};
@@ -27,12 +25,12 @@ pub(crate) struct Findings<'a> {
     pub(crate) graph: Graph<'a>,
     /// The members that the subject is, and those connected to them.
     pub(crate) neighborhood: Vec<Id>,
-    /// The most likely cause first.
-    pub(crate) faults: Vec<Diagnosis>,
-    pub(crate) warnings: Vec<Diagnosis>,
+    /// The most likely cause first. If that is in progress, it is the only one.
+    pub(crate) faults: Vec<Finding>,
+    pub(crate) warnings: Vec<Finding>,
     /// Errors that keep recurring, for which no rule has a cause. Some applications always log errors, so they are a fault
     /// only if a change explains them, or if they have replaced reports of success.
-    pub(crate) unexplained: Option<Diagnosis>,
+    pub(crate) unexplained: Option<Finding>,
     pub(crate) has_regressed: bool,
 }
 
@@ -68,7 +66,7 @@ impl<'a> Engine<'a> {
         // An application only reports what happens to it, so its own faults come after those of what it uses.
         let (symptoms, blockers): (Vec<_>, Vec<_>) =
             blocker.into_iter().partition(|it| it.component == Component::Workload);
-        let is_blocked = !symptoms.is_empty() || !blockers.is_empty();
+        let is_blocked = symptoms.iter().chain(&blockers).any(|it| !it.is_in_progress);
         let mut faults = blockers;
         faults.extend(self.causes(&own));
         faults.extend(symptoms.into_iter().map(|symptom| self.add_mistake(&own, symptom)));
@@ -90,11 +88,11 @@ impl<'a> Engine<'a> {
         if let Some((first, object)) = faults.first_mut().zip(installed) {
             *first = release::explain(facts, object, first.clone());
         }
-        findings.faults = faults;
+        findings.faults = faults_or_one_wait(faults);
         self.add_warnings(&own, is_data, with_callers, &mut findings);
         let mut seen = BTreeSet::new();
         findings.faults.retain(|fault| seen.insert(fault.root_cause()));
-        findings.warnings.retain(|warning| seen.insert(warning.root_cause()));
+        findings.warnings.retain(|warning| !warning.is_in_progress && seen.insert(warning.root_cause()));
         findings
     }
 
@@ -107,33 +105,38 @@ impl<'a> Engine<'a> {
         faults.retain(|fault| seen.insert(fault.root_cause()));
         if faults.is_empty() {
             let errors = ids.iter().filter_map(|id| self.examination(*id).errors());
-            findings
-                .warnings
-                .extend(self.causes(&ids).into_iter().chain(errors).filter(|it| seen.insert(it.root_cause())));
+            findings.warnings.extend(
+                self.causes(&ids)
+                    .into_iter()
+                    .chain(errors)
+                    .filter(|it| !it.is_in_progress && seen.insert(it.root_cause())),
+            );
         }
-        findings.faults = faults;
+        findings.faults = faults_or_one_wait(faults);
         findings.neighborhood = self.topology.neighborhood(&[ids, findings.neighborhood.clone()].concat());
     }
 
     /// The change that probably caused a fault.
-    pub(crate) fn suspect(&self, findings: &Findings<'a>, fault: &Diagnosis) -> Option<Suspect<'a>> {
-        let examinations = Vec::from_iter(findings.neighborhood.iter().map(|id| self.examination(*id)));
+    pub(crate) fn suspect(&self, findings: &Findings<'a>, fault: &Finding) -> Option<Suspect<'a>> {
+        // The cause may be in a Pod that only an error has named.
+        let origin = fault.object().and_then(|it| self.facts.get(it)).filter(|it| it.kind() == "Pod");
+        let mut others = origin.map(|pod| self.topology.members_of(&Graph::of(self.facts, pod))).unwrap_or_default();
+        others.retain(|id| !findings.neighborhood.contains(id));
+        let examinations = Vec::from_iter(findings.neighborhood.iter().chain(&others).map(|id| self.examination(*id)));
         suspects::most_likely(self.facts, findings.graph.subject, &examinations, fault)
     }
 
     /// A mistake in the spec of a Pod that fails may be the reason.
-    fn add_mistake(&self, ids: &[Id], symptom: Diagnosis) -> Diagnosis {
+    fn add_mistake(&self, ids: &[Id], symptom: Finding) -> Finding {
         let failing = ids.iter().map(|id| self.examination(*id)).filter(|it| !it.sample.is_ready() && it.is_failing());
-        let Some(mistake) = failing.flat_map(|it| pod::mistakes::diagnose(self.facts, it.sample)).next() else {
-            return symptom;
-        };
-        let mut diagnosis = symptom.because(&mistake.sentence);
-        diagnosis.next.splice(0..0, mistake.next);
-        diagnosis
+        failing
+            .flat_map(|it| pod::mistakes::diagnose(self.facts, it.sample))
+            .take(1)
+            .fold(symptom, Finding::explained_by)
     }
 
     /// The broken edges that can explain why these members fail, among their own and those of their dependencies.
-    fn causes(&self, ids: &[Id]) -> Vec<Diagnosis> {
+    fn causes(&self, ids: &[Id]) -> Vec<Finding> {
         let mut causes = Vec::new();
         for failing in ids.iter().filter(|id| self.examination(**id).is_failing()) {
             let symptom = self.examination(*failing);
@@ -156,7 +159,7 @@ impl<'a> Engine<'a> {
     }
 
     /// The faults behind the errors of Pods that seem healthy. `own` are the first of the `callers`.
-    fn explain_errors(&self, own: &[Id], callers: &[Id], findings: &mut Findings<'a>) -> Vec<Diagnosis> {
+    fn explain_errors(&self, own: &[Id], callers: &[Id], findings: &mut Findings<'a>) -> Vec<Finding> {
         let failing = Vec::from_iter(callers.iter().copied().filter(|id| self.examination(*id).is_failing()));
         let symptoms = failing.iter().map(|id| self.examination(*id));
         let Some(symptom) = symptoms.min_by_key(|symptom| symptom.recurring().is_none()) else { return Vec::new() };
@@ -224,4 +227,9 @@ impl<'a> Engine<'a> {
             warnings.extend(events);
         }
     }
+}
+
+fn faults_or_one_wait(findings: Vec<Finding>) -> Vec<Finding> {
+    let (waits, faults): (Vec<_>, Vec<_>) = findings.into_iter().partition(|it| it.is_in_progress);
+    if faults.is_empty() { waits.into_iter().take(1).collect() } else { faults }
 }

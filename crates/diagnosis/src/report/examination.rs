@@ -5,22 +5,14 @@ use std::cell::OnceCell;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::{
-    model::{
-        addresses::{self, Address},
-        diagnosis::{Component, Diagnosis},
-        facts::Facts,
-        graph::{self, Graph},
-        log::{Log, State, is_error},
-        need::Need,
-        object::Object,
-        references,
-        text::mentions,
-        topology::Member,
-        uses::{self, Use},
-    },
-    rules::{self, access, configuration, dependency, pod},
-};
+use crate::model::addresses::{self, Address};
+use crate::model::graph::{self, Graph};
+use crate::model::log::{Log, State, is_error};
+use crate::model::text::mentions;
+use crate::model::topology::Member;
+use crate::model::uses::{self, Use};
+use crate::model::{Component, Facts, Finding, Need, Object, Reason, references};
+use crate::rules::{self, access, configuration, dependency, pod};
 
 /// Parts of words that suggest that an error is about another program, in lower case.
 const REMOTE_WORDS: [&str; 12] = [
@@ -58,15 +50,17 @@ pub(crate) struct Examination<'a> {
     /// Those of the topology, and those that only its errors or its Secrets name.
     pub(crate) uses: Vec<Use<'a>>,
     /// Why its Pod is not ready, if that is up to the application.
-    symptom: Option<Diagnosis>,
+    symptom: Option<Finding>,
+    /// Why its Pod is not ready, whatever the cause.
+    pod_fault: Option<Finding>,
     logs: Vec<Log<'a>>,
     broken_edges: OnceCell<Vec<BrokenEdge<'a>>>,
-    workload_fault: OnceCell<Option<Diagnosis>>,
+    workload_fault: OnceCell<Option<Finding>>,
 }
 
 /// A fault between a Pod and something that it uses.
 pub(crate) struct BrokenEdge<'a> {
-    pub(crate) fault: Diagnosis,
+    pub(crate) fault: Finding,
     pub(crate) host: String,
     pub(crate) service: Option<&'a Object>,
     pub(crate) support: Support,
@@ -95,10 +89,13 @@ impl<'a> Examination<'a> {
             Some(_) => Vec::new(),
             None => Log::of_running_containers(facts, sample),
         };
-        let symptom = fault.filter(|fault| fault.component == Component::Workload);
+        // A Pod that is still starting fails only if it says so.
+        let pod_fault =
+            fault.filter(|fault| !fault.is_in_progress || logs.iter().any(|log| log.open_error().is_some()));
+        let symptom = pod_fault.clone().filter(|fault| fault.component == Component::Workload);
         let (broken_edges, workload_fault) = Default::default();
-        let mut this =
-            Self { facts, workload, sample, uses: member.uses.clone(), symptom, logs, broken_edges, workload_fault };
+        let uses = member.uses.clone();
+        let mut this = Self { facts, workload, sample, uses, symptom, pod_fault, logs, broken_edges, workload_fault };
         if this.is_failing() {
             let named =
                 this.open_logs().flat_map(Log::lines).flat_map(|line| dependency::named_in(facts, sample, line));
@@ -114,13 +111,7 @@ impl<'a> Examination<'a> {
 
     /// Whether the failure may be that of a program that it uses.
     pub(crate) fn may_be_remote(&self) -> bool {
-        let is_about_start = |symptom: &Diagnosis| {
-            !matches!(
-                symptom.reason.as_str(),
-                "CrashLoopBackOff" | "Error" | "Unhealthy" | "PodInitializing" | "ContainersNotReady"
-            )
-        };
-        if self.symptom.as_ref().is_some_and(is_about_start) {
+        if self.symptom.as_ref().is_some_and(|symptom| !pod::is_up_to_application(symptom)) {
             return false;
         }
         self.symptom.is_none() && self.recurring().is_some() || self.is_silent() || self.reports(&REMOTE_WORDS)
@@ -139,12 +130,24 @@ impl<'a> Examination<'a> {
     }
 
     /// The settings of its Pod that do not do what they seem to.
-    pub(crate) fn mistakes(&self) -> Vec<Diagnosis> {
+    pub(crate) fn mistakes(&self) -> Vec<Finding> {
         let mut mistakes = pod::mistakes::diagnose(self.facts, self.sample);
         mistakes.extend(configuration::diagnose(self.facts, &Graph::of(self.facts, self.sample)));
         // The Pod has its image.
-        mistakes.retain(|mistake| !mistake.sentence.contains("imagePullSecrets"));
+        mistakes.retain(|mistake| !mistake.fields.iter().any(|field| field == "spec.imagePullSecrets"));
         mistakes
+    }
+
+    /// What keeps its Pod, or else its workload, from being ready.
+    pub(crate) fn fault(&self) -> Option<&Finding> {
+        self.pod_fault.as_ref().or_else(|| self.workload_fault())
+    }
+
+    /// Whether all of its Pod's containers have been running since then.
+    pub(crate) fn has_run_since(&self, time: Timestamp) -> bool {
+        let started = |status: &Value| status["state"]["running"]["startedAt"].as_str()?.parse::<Timestamp>().ok();
+        let statuses = self.sample.list("/status/containerStatuses");
+        !statuses.is_empty() && statuses.iter().all(|status| started(status).is_some_and(|at| at <= time))
     }
 
     /// When it began to fail, if that is known.
@@ -158,37 +161,38 @@ impl<'a> Examination<'a> {
     }
 
     /// The finding that a Pod which is ready logs errors.
-    pub(crate) fn errors(&self) -> Option<Diagnosis> {
+    pub(crate) fn errors(&self) -> Option<Finding> {
         let (log, state) = match self.recurring() {
             Some((log, _)) => (log, "keeps logging errors"),
             None => (self.open_logs().find(|_| self.symptom.is_none())?, "runs, but its log ends with an error"),
         };
         let sentence = format!("Container {} of {} {state}.", log.name(), self.sample);
-        let diagnosis = Diagnosis::new(Component::Workload, "ErrorInLog", sentence).since(self.failing_since());
-        Some(log.explain(self.facts, diagnosis))
+        let finding = Finding::new(Component::Workload, Reason::ErrorInLog, sentence).since(self.failing_since());
+        Some(log.explain(self.facts, finding))
     }
 
-    pub(crate) fn rejected_login(&self) -> Option<Diagnosis> {
+    pub(crate) fn rejected_login(&self) -> Option<Finding> {
         self.logs.iter().find_map(|log| log.diagnose_rejected_login(self.facts))
     }
 
-    /// Adds this failure to the diagnosis of its cause.
-    pub(crate) fn add_evidence(&self, cause: Diagnosis) -> Diagnosis {
+    /// Adds this failure to the finding of its cause.
+    pub(crate) fn add_evidence(&self, cause: Finding) -> Finding {
         let cause = cause.since(self.failing_since());
         let log = self.recurring().map(|(log, _)| log).or(self.open_logs().next());
         let quoted = log.and_then(|log| Some((log, log.errors().next()?)));
         let cause = match quoted {
-            Some((log, line)) if !cause.sentence.contains(line) => {
-                log.add_evidence(cause.because(&format!("Container {} of {} reports: {line}", log.name(), self.sample)))
-            }
+            Some((log, line)) if !cause.quotes.iter().any(|quote| quote == line) => log.add_evidence(
+                cause.because(&format!("Container {} of {} reports: {line}", log.name(), self.sample)).quoting(line),
+            ),
             Some(_) => cause,
-            None => self.symptom.iter().fold(cause, |cause, symptom| cause.because(&symptom.sentence)),
+            None => self.symptom.iter().fold(cause, Finding::because_of),
         };
-        self.symptom.iter().cloned().fold(cause, Diagnosis::with_evidence_of)
+        self.symptom.iter().cloned().fold(cause, Finding::with_evidence_of)
     }
 
-    pub(crate) fn workload_fault(&self) -> Option<&Diagnosis> {
-        self.workload_fault.get_or_init(|| rules::find_fault(self.facts, self.workload, 0)).as_ref()
+    pub(crate) fn workload_fault(&self) -> Option<&Finding> {
+        let find = || rules::find_fault(self.facts, self.workload, 0).filter(|fault| !fault.is_in_progress);
+        self.workload_fault.get_or_init(find).as_ref()
     }
 
     pub(crate) fn broken_edges(&self) -> &[BrokenEdge<'a>] {
@@ -217,7 +221,9 @@ impl<'a> Examination<'a> {
         // A Service without ready Pods is the symptom of its own Pod.
         let is_own_symptom = !is_other && fault.component == Component::Workload;
         // A policy that forbids the connection suggests that the word is no address.
-        let is_chance = !is_explicit && support != Support::Observed && fault.reason.ends_with("NetworkPolicy");
+        let is_chance = !is_explicit
+            && support != Support::Observed
+            && matches!(fault.reason, Reason::BlockedByNetworkPolicy | Reason::DnsBlockedByNetworkPolicy);
         let edge = BrokenEdge { fault, host: host.clone(), service: used.service, support, is_certain };
         (!is_own_symptom && !is_chance).then_some(edge)
     }
@@ -242,7 +248,7 @@ impl<'a> Examination<'a> {
             return (*is_explicit || self.is_failing()) && self.may_be_remote();
         }
         let is_in_spec = used.source.as_ref().is_some_and(|(object, _)| object.kind() != "ConfigMap");
-        let is_awaited = self.symptom.as_ref().is_some_and(|symptom| symptom.reason == "PodInitializing");
+        let is_awaited = self.symptom.as_ref().is_some_and(|symptom| symptom.reason == Reason::PodInitializing);
         let is_unknown = self.reports(&RESOLVER_WORDS) && !self.uses.iter().any(|other| self.names(other));
         let namespace = self.sample.namespace();
         let has_workload =

@@ -1,14 +1,18 @@
 //! Turns the findings of the rules into a report about an object or a connection, or into a scan.
 //!
 //! The `engine` examines a subject's neighborhood, member by member (`examination`). `suspects` ranks the `changes` in its
-//! `scope`, and `remedy` says how to undo one. `relations` draws the graph.
+//! `scope` since the `baseline`, or between a workload's `revisions`, by their `clues`. `remedy` says how to undo one, unless
+//! that is up to one of the `managers`. `relations` draws the graph.
 
+mod baseline;
 pub(crate) mod changes;
 mod clues;
 mod engine;
 mod examination;
+mod managers;
 pub(crate) mod relations;
 pub(crate) mod remedy;
+mod revisions;
 pub(crate) mod scan;
 mod scope;
 pub(crate) mod suspects;
@@ -17,12 +21,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
+use crate::model::diagnosis::Diagnosis;
 use crate::model::graph::Graph;
-use crate::model::need::Need;
-use crate::model::object::Object;
 use crate::model::text::pluralize;
+use crate::model::{Component, Facts, Finding, Need, Object, Reason};
 use crate::rules::{calls, connection, generic, healthy, store, webhook};
 use engine::{Engine, Findings};
 use remedy::Step;
@@ -52,11 +54,14 @@ pub struct Report {
     pub checked: Vec<String>,
     /// The evidence that was unavailable, each with the reason.
     pub not_checked: Vec<String>,
+    /// The namespaces of the evidence, whose Secrets' values it may quote.
+    #[serde(skip)]
+    pub cited_namespaces: BTreeSet<String>,
 }
 
 /// A fault with its change and its remedy.
 struct Explained {
-    diagnosis: Diagnosis,
+    fault: Finding,
     change: Option<SuspectedChange>,
     remedy: Vec<Step>,
 }
@@ -64,7 +69,18 @@ struct Explained {
 impl From<Diagnosis> for Report {
     fn from(diagnosis: Diagnosis) -> Self {
         let (change, remedy, other_faults, warnings, recent_changes, checked, not_checked) = Default::default();
-        Self { diagnosis, change, remedy, other_faults, warnings, recent_changes, checked, not_checked }
+        let cited_namespaces = BTreeSet::new();
+        Self {
+            diagnosis,
+            change,
+            remedy,
+            other_faults,
+            warnings,
+            recent_changes,
+            checked,
+            not_checked,
+            cited_namespaces,
+        }
     }
 }
 
@@ -90,20 +106,26 @@ pub fn diagnose_connection(facts: &Facts, client: &Object) -> Report {
 fn examine(facts: &Facts, client: Option<&Object>) -> Report {
     let request_fault =
         calls::diagnose(facts).or_else(|| store::diagnose(facts)).or_else(|| calls::diagnose_not_found(facts));
-    let mut report = match (request_fault, facts.subject()) {
-        (Some(fault), _) => webhook::explain(facts, fault).into(),
+    match (request_fault, facts.subject()) {
+        (Some(fault), None) if fault.reason == Reason::NotFound => {
+            Report { change: suspects::deletion(facts), ..render(facts, fault) }
+        }
+        (Some(fault), _) => render(facts, webhook::explain(facts, fault)),
         (None, Some(subject)) => examine_subject(facts, subject, client),
-        (None, None) => calls::diagnose_accepted_dry_run(facts).into(),
-    };
+        (None, None) => render(facts, calls::diagnose_accepted_dry_run(facts)),
+    }
+}
+
+fn render(facts: &Facts, finding: Finding) -> Report {
     let failing = facts.failing.iter().filter(|check| !store::is_store_check(check));
-    report.diagnosis = failing.fold(report.diagnosis, |diagnosis, check| diagnosis.check(check));
-    report
+    let finding = failing.fold(finding, |finding, check| finding.check(check));
+    Report { cited_namespaces: finding.cited_namespaces().collect(), ..Diagnosis::from(finding).into() }
 }
 
 fn examine_subject<'a>(facts: &'a Facts, subject: &'a Object, client: Option<&'a Object>) -> Report {
     let client = match client.map(|client| running_pod(facts, client)).transpose() {
         Ok(client) => client,
-        Err(diagnosis) => return (*diagnosis).into(),
+        Err(finding) => return render(facts, *finding),
     };
     let engine = Engine::new(facts, &Vec::from_iter([subject].into_iter().chain(client)));
     let mut findings = engine.findings(subject, true);
@@ -116,31 +138,34 @@ fn examine_subject<'a>(facts: &'a Facts, subject: &'a Object, client: Option<&'a
         findings.faults.push(unreconciled);
     }
     let mut report = match explain(&engine, &mut findings) {
-        Some(Explained { diagnosis, change, remedy }) => Report { change, remedy, ..diagnosis.into() },
+        Some(Explained { fault, change, remedy }) => Report { change, remedy, ..render(facts, fault) },
         None => {
             let healthy = healthy::diagnose(facts, subject);
             let healthy = client
-                .filter(|_| !healthy.is_inconclusive())
+                .filter(|_| healthy.reason != Reason::NotChecked)
                 .map_or(healthy, |pod| connection::describe(facts, pod, subject));
             let examinations = Vec::from_iter(findings.neighborhood.iter().map(|id| engine.examination(*id)));
             let mut recent_changes = suspects::recent(facts, subject, &examinations);
             recent_changes.truncate(MAX_RECENT_CHANGES);
-            Report { recent_changes, ..healthy.into() }
+            Report { recent_changes, ..render(facts, healthy) }
         }
     };
     report.checked = checked(&engine, &findings, client.is_some());
     report.not_checked = not_checked(facts);
-    report.other_faults = findings.faults;
-    report.warnings = findings.warnings;
+    report
+        .cited_namespaces
+        .extend(findings.faults.iter().chain(&findings.warnings).flat_map(Finding::cited_namespaces));
+    report.other_faults = findings.faults.into_iter().map(Diagnosis::from).collect();
+    report.warnings = findings.warnings.into_iter().map(Diagnosis::from).collect();
     report
 }
 
-fn running_pod<'a>(facts: &'a Facts, client: &'a Object) -> Result<&'a Object, Box<Diagnosis>> {
+fn running_pod<'a>(facts: &'a Facts, client: &'a Object) -> Result<&'a Object, Box<Finding>> {
     facts.has_all("ReplicaSet", client.namespace());
     facts.has_all("Pod", client.namespace());
     let mut pods = Graph::of(facts, client).pods;
     pods.sort_by_key(|pod| !pod.is_ready());
-    let missing = || Diagnosis::new(Component::Client, "NoClient", format!("{client} has no running Pod.")).into();
+    let missing = || Finding::new(Component::Client, Reason::NoClient, format!("{client} has no running Pod.")).into();
     pods.first().copied().ok_or_else(missing)
 }
 
@@ -148,28 +173,25 @@ fn running_pod<'a>(facts: &'a Facts, client: &'a Object) -> Result<&'a Object, B
 fn explain<'a>(engine: &Engine<'a>, findings: &mut Findings<'a>) -> Option<Explained> {
     let facts = engine.facts;
     let is_fault = !findings.faults.is_empty();
-    let mut diagnosis = if is_fault { findings.faults.remove(0) } else { findings.unexplained.take()? };
-    let Some(suspect) = engine.suspect(findings, &diagnosis) else {
+    let mut fault = if is_fault { findings.faults.remove(0) } else { findings.unexplained.take()? };
+    if fault.is_in_progress {
+        return Some(Explained { fault, change: None, remedy: Vec::new() });
+    }
+    let Some(suspect) = engine.suspect(findings, &fault) else {
         if !is_fault && !findings.has_regressed {
-            findings.warnings.insert(0, diagnosis);
+            findings.warnings.insert(0, fault);
             return None;
         }
-        return Some(Explained { remedy: remedy::correct(facts, &diagnosis), diagnosis, change: None });
+        return Some(Explained { remedy: remedy::correct(facts, &fault), fault, change: None });
     };
     if !is_fault {
-        let verb = if suspect.change.summary == "deleted" { "deleted" } else { "changed" };
-        diagnosis.sentence = format!("Errors began after {} was {verb}. {}", suspect.change.object, diagnosis.sentence);
-        diagnosis.component = Component::Client;
-        "ErrorsAfterChange".clone_into(&mut diagnosis.reason);
+        let verb = if suspect.edit.after.is_none() { "deleted" } else { "changed" };
+        fault = fault.prefaced(&format!("Errors began after {} was {verb}.", suspect.change.object));
+        fault.component = Component::Client;
+        fault.reason = Reason::ErrorsAfterChange;
     }
-    // To undo the wrong change could do harm.
-    let (diagnosis, mut remedy) =
-        if suspect.rival.is_none() { remedy::undo(facts, &suspect.edit, diagnosis) } else { (diagnosis, Vec::new()) };
-    // An object that was created wrong has no earlier version.
-    if suspect.rival.is_none() && suspect.edit.before.is_none() {
-        remedy = remedy::correct(facts, &diagnosis);
-    }
-    Some(Explained { diagnosis: suspect.cite(diagnosis), change: Some(suspect.change), remedy })
+    let (fault, remedy) = remedy::undo(facts, &suspect, fault);
+    Some(Explained { fault: suspect.cite(facts, fault), change: Some(suspect.change), remedy })
 }
 
 fn checked(engine: &Engine<'_>, findings: &Findings<'_>, is_connection: bool) -> Vec<String> {

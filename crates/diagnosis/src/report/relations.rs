@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use crate::model::facts::Facts;
 use crate::model::graph::{self, Graph};
-use crate::model::object::Object;
+use crate::model::{Facts, Object};
 use crate::rules::{claim, pod};
 
 /// More replicas add nothing to the picture.

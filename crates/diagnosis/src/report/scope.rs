@@ -5,11 +5,7 @@ use std::collections::BTreeSet;
 use trireme_machinery::labels::Selector;
 use trireme_machinery::tree::items;
 
-use crate::model::diagnosis::Diagnosis;
-use crate::model::facts::{Facts, Subject};
-use crate::model::history::Action;
-use crate::model::object::Object;
-use crate::model::{addresses, graph, topology, uses};
+use crate::model::{Facts, Finding, Object, Subject, addresses, graph, topology, uses};
 use crate::report::changes::{self, Edit};
 use crate::report::examination::Examination;
 
@@ -38,7 +34,7 @@ pub(crate) enum Closeness {
 
 pub(crate) struct Scope<'a> {
     facts: &'a Facts,
-    origin: Vec<Subject>,
+    pub(super) origin: Vec<Subject>,
     cited: Vec<Subject>,
     connected: BTreeSet<Subject>,
     /// Pods, and workloads without Pods.
@@ -56,11 +52,10 @@ impl<'a> Scope<'a> {
         facts: &'a Facts,
         subject: &'a Object,
         members: &[&Examination<'a>],
-        fault: Option<&Diagnosis>,
+        fault: Option<&Finding>,
     ) -> Self {
-        let evidence = fault.map_or(&[][..], |fault| &fault.evidence);
-        let origin = changes::implicated(facts, &evidence[..evidence.len().min(1)]);
-        let cited = changes::implicated(facts, evidence);
+        let origin = changes::implicated(facts, fault.and_then(Finding::object));
+        let cited = changes::implicated(facts, fault.into_iter().flat_map(Finding::objects));
         let errors = members.iter().flat_map(|member| member.error_lines());
         let errors = Vec::from_iter(errors);
         let words = errors.iter().flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '-'));
@@ -75,7 +70,7 @@ impl<'a> Scope<'a> {
                 Some(service) => Some((service.namespace(), service.name())),
                 None => uses::service_name(facts, member.sample, &used.address.host),
             });
-            connected.extend(names.map(|(namespace, name)| changes::subject("Service", namespace, name)));
+            connected.extend(names.map(|(namespace, name)| Subject::new("Service", namespace, name)));
             accounts.extend(member.sample.pod_spec()["serviceAccountName"].as_str().map(str::to_owned));
             if graph::owners(facts, member.workload).iter().any(|owner| owner.is_custom()) {
                 accounts.extend(topology::operator_accounts(facts, member.workload).into_iter().map(|(_, name)| name));
@@ -103,18 +98,17 @@ impl<'a> Scope<'a> {
 
     /// `None` if the change is about something else.
     pub(crate) fn closeness(&self, edit: &Edit<'_>) -> Option<Closeness> {
-        let object = &edit.change.object;
+        let object = &edit.object;
         let versions = || edit.before.into_iter().chain(edit.after);
         let is_backend = |it: &Object| {
             it.is_workload()
                 && self.facts.services_selecting(it).iter().any(|service| self.origin.contains(&service.subject()))
         };
         let is_missed = || {
-            let service = changes::subject("Service", &object.namespace, &object.name);
-            edit.action == Action::Deleted
-                && (self.reported.contains(&object.name) || self.connected.contains(&service))
+            let service = Subject::new("Service", &object.namespace, &object.name);
+            edit.after.is_none() && (self.reported.contains(&object.name) || self.connected.contains(&service))
         };
-        let is_still_called = edit.action == Action::Deleted
+        let is_still_called = edit.after.is_none()
             && edit
                 .before
                 .and_then(|it| it.at("/spec/clusterIP").as_str())
@@ -131,7 +125,7 @@ impl<'a> Scope<'a> {
         };
         // To create what a Pod needs breaks nothing.
         let restricts = closeness > Closeness::Connected && RESTRICTING_KINDS.contains(&object.kind.as_str());
-        (edit.action != Action::Created || !edit.fields.is_empty() || restricts).then_some(closeness)
+        (edit.before.is_some() || restricts).then_some(closeness)
     }
 
     /// Whether the object selects or restricts one of the Pods, or gives permissions to it.
@@ -158,7 +152,7 @@ impl<'a> Scope<'a> {
 
     /// Whether the object selects, is selected by or names a part of the neighborhood.
     fn joins(&self, object: &Object) -> bool {
-        let is_known = |name: &str| self.connected.contains(&changes::subject("Service", object.namespace(), name));
+        let is_known = |name: &str| self.connected.contains(&Subject::new("Service", object.namespace(), name));
         match object.kind() {
             "Service" => self.samples.iter().any(|pod| graph::selects(object, pod)),
             "ConfigMap" => {

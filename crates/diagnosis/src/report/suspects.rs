@@ -1,34 +1,31 @@
-//! Ranks the changes that were made since a neighborhood was last healthy.
+//! Ranks the differences between a failing neighborhood and its last good state.
 
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 use trireme_machinery::time;
 
-use crate::model::diagnosis::{Diagnosis, Source};
 use crate::model::difference::Field;
-use crate::model::facts::{Facts, Subject};
 use crate::model::history::{self, Action, History, LOOKBACK};
-use crate::model::object::Object;
-use crate::model::text::{namespace_arg, quoted};
-use crate::report::changes::{self, Edit, may_explain};
-use crate::report::clues::Clues;
+use crate::model::{Component, Facts, Finding, Object, Place, Reason, Subject};
+use crate::report::baseline::Baseline;
+use crate::report::changes::{self, Edit};
+use crate::report::clues::{self, Clues};
 use crate::report::examination::Examination;
+use crate::report::revisions;
 use crate::report::scope::{Closeness, Scope};
+use crate::rules::pod;
 
-/// How many objects have their history read, and how many changes are compared with their predecessors.
+pub(crate) const INCOMPLETE_HISTORY: &str =
+    "the recorded history is incomplete for this period, so another change may be the cause";
+/// How many objects have their history read, and how many recent changes are compared with their predecessors.
 const MAX_OBJECTS: usize = 30;
-const MAX_EDITS: usize = 12;
-/// Conditions and Events round their times down to seconds, and one `kubectl apply` makes several changes.
+const MAX_RECENT: usize = 12;
+/// Conditions and Events round their times down to seconds.
 const SAME_TIME: SignedDuration = SignedDuration::from_secs(2);
-/// After this long, only the fault's own words can connect it to a change.
-const MAX_DELAY: SignedDuration = SignedDuration::from_mins(10);
-/// A fault that follows a change this soon needs no other connection to it.
-const PROMPT: SignedDuration = SignedDuration::from_secs(30);
-/// The points for one of the last changes before the fault, and for a change after it.
-const JUST_BEFORE: i32 = 6;
-const AFTER: i32 = -4;
+/// The points for a change that took effect between the last good state and the fault.
+const TIMELY: i32 = 3;
 const MAX_NAMED_FIELDS: usize = 3;
 
 /// The change that most likely caused a fault.
@@ -51,27 +48,42 @@ pub struct SuspectedChange {
 }
 
 pub(crate) struct Suspect<'a> {
+    /// It has the fields of the blamed write, and the other differences of its object that could be the cause.
     pub(crate) edit: Edit<'a>,
     pub(crate) change: SuspectedChange,
     /// Another change that is about as likely.
     pub(crate) rival: Option<SuspectedChange>,
+    /// Whether more than the order of events connects it to the fault.
+    pub(crate) has_evidence: bool,
+}
+
+/// A changed field, or the creation or deletion of an object.
+struct Candidate<'e, 'a> {
+    edit: &'e Edit<'a>,
+    field: Option<&'e Field>,
+    points: i32,
+    is_convincing: bool,
+    has_evidence: bool,
 }
 
 impl Suspect<'_> {
     /// Makes the change the first piece of evidence.
-    pub(crate) fn cite(&self, mut diagnosis: Diagnosis) -> Diagnosis {
-        let SuspectedChange { object, revision, time, user, summary, .. } = &self.change;
-        let text = format!("the change that probably caused it, by {user} at {}: {summary}", time::format(*time));
-        diagnosis = diagnosis.evidence(Source::Audit, format!("{object} revision {revision}"), text);
-        let count = 1 + usize::from(self.rival.is_some());
-        if let Some(SuspectedChange { object, revision, time, user, summary, .. }) = &self.rival {
-            let text = format!("it may also be this change, by {user} at {}: {summary}", time::format(*time));
-            diagnosis = diagnosis.evidence(Source::Audit, format!("{object} revision {revision}"), text);
+    pub(crate) fn cite(&self, facts: &Facts, mut fault: Finding) -> Finding {
+        let rival = self.rival.iter().map(|rival| ("it may also be this change", rival));
+        let count = fault.citations.len();
+        for (role, change) in [("the change that probably caused it", &self.change)].into_iter().chain(rival) {
+            let SuspectedChange { object, revision, time, user, summary, .. } = change;
+            let text = format!("{role}, by {user} at {}: {summary}", time::format(*time));
+            fault = fault.cite(Some(object.clone()), Place::Revision(*revision), text);
         }
-        diagnosis.evidence.rotate_right(count);
-        let name = quoted(&format!("{}/{}", object.kind.to_lowercase(), object.name));
-        diagnosis = diagnosis.next(format!("trireme history {name}{}", namespace_arg(&object.namespace)));
-        if self.edit.is_history_complete { diagnosis } else { changes::note_incomplete_history(diagnosis) }
+        fault.citations.rotate_left(count);
+        if !self.edit.is_history_complete {
+            fault = fault.cite(None, Place::Request("GET /apis/history.trireme.dev/v1".to_owned()), INCOMPLETE_HISTORY);
+        }
+        match history::has_recorder(facts) {
+            true => fault.next(format!("trireme history {}", self.change.object.arguments())),
+            false => fault,
+        }
     }
 }
 
@@ -79,99 +91,127 @@ pub(crate) fn most_likely<'a>(
     facts: &'a Facts,
     subject: &'a Object,
     neighborhood: &[&Examination<'a>],
-    fault: &Diagnosis,
+    fault: &Finding,
 ) -> Option<Suspect<'a>> {
     let scope = Scope::new(facts, subject, neighborhood, Some(fault));
-    let onset =
-        fault.since.or_else(|| neighborhood.iter().filter_map(|it| it.failing_since()).min()).unwrap_or(facts.now);
-    let edits = edits(facts, &scope, onset);
-    let is_possible = |edit: &Edit<'_>, field: Option<&Field>| {
-        may_explain(facts, fault, &edit.change, &Vec::from_iter(field.map(|field| field.path.as_str())))
+    let is_local = is_local(fault);
+    let witnesses =
+        neighborhood.iter().copied().filter(|it| !is_local || scope.origin.contains(&it.workload.subject()));
+    let baseline = Baseline::new(facts, neighborhood, witnesses.collect());
+    let edits = match history::has_recorder(facts) {
+        true => {
+            let since = baseline.span.map_or(facts.now - LOOKBACK, |span| span.start.min(span.onset - LOOKBACK));
+            Vec::from_iter(histories(facts, &scope, since).iter().filter_map(|history| baseline.difference(history)))
+        }
+        false => {
+            let workloads = scope.cited().filter_map(|it| facts.get(it)).filter(|it| it.is_workload());
+            workloads.filter_map(|workload| revisions::difference(facts, workload)).collect()
+        }
     };
-    let mut candidates = Vec::new();
-    for (edit, closeness) in &edits {
-        let fields = edit
-            .fields
-            .iter()
-            .map(Some)
-            .chain((edit.action != Action::Updated && edit.fields.is_empty()).then_some(None));
-        candidates.extend(fields.filter(|field| is_possible(edit, *field)).map(|field| (edit, *closeness, field)));
-    }
-    // A broken edge has no time of its own, and the errors that date it may have begun with an earlier disturbance.
     let clues = Clues::new(fault, neighborhood);
-    let later = candidates.iter().filter(|(_, closeness, _)| *closeness == Closeness::Origin && clues.is_about_edge);
-    let later = later.map(|(edit, ..)| edit.change.time).filter(|at| at.duration_since(onset) <= PROMPT * 2);
-    let onset = later.fold(onset, Timestamp::max);
-    // The neighborhood was healthy until then, so the changes before the last ones had their chance to break it.
-    let last =
-        candidates.iter().map(|(edit, ..)| edit.change.time).filter(|at| at.duration_since(onset) <= SAME_TIME).max();
+    let is_only_errors = fault.reason == Reason::ErrorInLog;
     let mut ranked = Vec::new();
-    for (edit, closeness, field) in candidates {
-        let at = edit.change.time;
-        let content = clues.score(edit, field);
-        let timing = match last {
-            _ if at.duration_since(onset) > SAME_TIME => AFTER,
-            Some(last) if last.duration_since(at) <= SAME_TIME => JUST_BEFORE,
-            _ => 0,
-        };
-        let delay = onset.duration_since(at);
-        let is_close = closeness > Closeness::Connected
-            || clues.is_only_errors
-            || content > 0
-            || fault.since.is_some() && delay <= PROMPT;
-        let is_timely = timing > 0
-            && delay <= MAX_DELAY
-            && (content >= -1 || closeness == Closeness::Origin && !clues.is_only_errors);
-        let is_convincing = is_timely && is_close || closeness >= Closeness::Cited && content >= Clues::VALUE;
-        ranked.push((timing + content + closeness as i32, edit, field, is_convincing));
+    for edit in &edits {
+        let Some(closeness) = scope.closeness(edit) else { continue };
+        for field in edit.fields.iter().map(Some).chain(edit.fields.is_empty().then_some(None)) {
+            if !changes::can_cause(facts, (fault.component, &fault.reason), &edit.object, field.map(|it| &*it.path))
+                || field.is_some_and(|field| clues.is_unread(edit, field))
+            {
+                continue;
+            }
+            let clue = clues.weigh(edit, field);
+            let time = edit.write_of(field).time;
+            let is_timely = !edit.is_latent && baseline.span.is_none_or(|span| time <= span.onset + SAME_TIME);
+            // A rule has found the fault in this very object, or in a Pod that it configures.
+            let is_origin = closeness == Closeness::Origin && !is_only_errors;
+            let is_near = closeness > Closeness::Connected;
+            let is_convincing = match is_timely {
+                true => is_origin || clue >= clues::NAMED || clue >= -1 && (is_near || !is_local),
+                false => clue >= clues::NAMED && is_near,
+            };
+            // That a Pod logs errors says little about whether its own configuration is at fault.
+            let nearness = if is_only_errors { i32::from(is_near) } else { closeness as i32 };
+            // Most settings that are added do no harm.
+            let is_added = clue == 0 && field.is_some_and(|field| field.before.is_null());
+            let points = clue + nearness + TIMELY * i32::from(is_timely) - i32::from(is_added);
+            ranked.push(Candidate {
+                edit,
+                field,
+                points,
+                is_convincing,
+                has_evidence: is_origin || clue >= clues::NAMED,
+            });
+        }
     }
-    ranked.sort_by_key(|(score, edit, ..)| std::cmp::Reverse((*score, edit.change.time)));
-    let (best, edit, ..) = *ranked.first().filter(|(.., is_convincing)| *is_convincing)?;
-    let is_same = |other: &Edit<'_>| std::ptr::eq(other, edit);
-    let fields =
-        Vec::from_iter(ranked.iter().filter(|(_, other, ..)| is_same(other)).filter_map(|(_, _, field, _)| *field));
-    // That a Pod logs errors says little about whether its own configuration is at fault.
-    let lead = if clues.is_only_errors { Closeness::Origin as i32 + 1 } else { 1 };
-    let rival = ranked.iter().find(|(score, other, ..)| !is_same(other) && best - score < lead);
-    let rival = rival.map(|(_, other, field, _)| describe(other, field.as_slice()));
-    Some(Suspect { change: describe(edit, &fields), edit: edit.clone(), rival })
+    ranked.sort_by_key(|it| Reverse((it.is_convincing, it.points, it.edit.write_of(it.field).time)));
+    let best = ranked.first().filter(|best| best.is_convincing)?;
+    let write = |candidate: &Candidate<'_, '_>| candidate.edit.write_of(candidate.field).revision;
+    let fields = Vec::from_iter(ranked.iter().filter(|it| write(it) == write(best)).filter_map(|it| it.field));
+    let lead = if is_only_errors { clues::NAMED } else { 1 };
+    let is_rival =
+        |it: &&Candidate<'_, '_>| it.is_convincing && write(it) != write(best) && best.points - it.points < lead;
+    let rival = ranked.iter().find(is_rival).map(|it| describe(it.edit, it.field.as_slice()));
+    let mut edit = best.edit.clone();
+    let may_be_cause = |field: &Field| ranked.iter().any(|it| it.is_convincing && it.field == Some(field));
+    edit.fields.retain(|field| best.edit.write_of(Some(field)).revision == write(best) || may_be_cause(field));
+    Some(Suspect { change: describe(best.edit, &fields), edit, rival, has_evidence: best.has_evidence })
 }
 
-/// The changes in a neighborhood without a fault, the latest first.
+/// The deletion of the object that was asked about.
+pub(crate) fn deletion(facts: &Facts) -> Option<SuspectedChange> {
+    let last = History::of(facts, facts.about.clone())?.changes.pop().filter(|last| last.action == Action::Deleted)?;
+    let history::Write { revision, time, user, .. } = last;
+    let summary = "deleted".to_owned();
+    Some(SuspectedChange { object: facts.about.clone(), revision, time, user, fields: Vec::new(), summary })
+}
+
+/// Whether the fault has nothing to do with the programs that a Pod uses or is used by.
+fn is_local(fault: &Finding) -> bool {
+    match fault.component {
+        Component::Client | Component::Authorization => false,
+        _ => fault.reason != Reason::ErrorInLog && !pod::is_up_to_application(fault),
+    }
+}
+
+/// The changes in a neighborhood without a fault that are still in effect, the latest first.
 pub(crate) fn recent<'a>(
     facts: &'a Facts,
     subject: &'a Object,
     neighborhood: &[&Examination<'a>],
 ) -> Vec<SuspectedChange> {
-    let mut edits = edits(facts, &Scope::new(facts, subject, neighborhood, None), facts.now);
-    edits.retain(|(edit, _)| !edit.fields.is_empty() || edit.action == Action::Deleted);
-    edits.sort_by_key(|(edit, _)| std::cmp::Reverse(edit.change.time));
-    edits.iter().map(|(edit, _)| describe(edit, &Vec::from_iter(&edit.fields))).collect()
+    let scope = Scope::new(facts, subject, neighborhood, None);
+    let histories = histories(facts, &scope, facts.now - LOOKBACK);
+    let writes = histories.iter().flat_map(|it| Edit::writes(facts, it).into_iter().map(move |write| (it, write)));
+    let mut writes =
+        Vec::from_iter(writes.filter(|(_, it)| it.time >= facts.now - LOOKBACK && it.action != Action::Created));
+    writes.sort_by_key(|(_, write)| Reverse(write.time));
+    let describe = |(history, write): (&History<'a>, &history::Write)| {
+        let edit = Edit::since(facts, history, write).filter(|edit| scope.closeness(edit).is_some())?;
+        let fields = Vec::from_iter(edit.fields.iter().filter(|it| edit.write_of(Some(it)).revision == write.revision));
+        (!fields.is_empty() || write.action == Action::Deleted).then(|| describe(&edit, &fields))
+    };
+    writes.into_iter().take(MAX_RECENT).filter_map(describe).collect()
 }
 
-/// The changes around `onset` that are still in effect and concern the scope.
-fn edits<'a>(facts: &'a Facts, scope: &Scope<'a>, onset: Timestamp) -> Vec<(Edit<'a>, Closeness)> {
-    let changed = history::changed(facts).unwrap_or_default();
-    let changed = changed.iter().filter(|it| onset.duration_since(it.time) <= LOOKBACK).map(history::Changed::object);
-    let (known, others): (Vec<_>, Vec<_>) = changed.partition(|object| scope.contains(object));
+/// Those of the objects in the evidence, and of the others that were changed since then and may concern the scope.
+fn histories<'a>(facts: &'a Facts, scope: &Scope<'a>, since: Timestamp) -> Vec<History<'a>> {
+    let (known, others): (Vec<_>, Vec<_>) =
+        history::changed(facts, since).into_iter().partition(|it| scope.contains(it));
     let others = others.into_iter().filter(|object| scope.may_contain(object));
     let mut seen = BTreeSet::new();
     let objects = scope.cited().cloned().chain(known).chain(others).filter(|object| seen.insert(object.clone()));
-    let histories = objects.take(MAX_OBJECTS).filter_map(|it| History::of(facts, &it.kind, &it.namespace, &it.name));
-    let histories = Vec::from_iter(histories);
-    let writes = histories.iter().flat_map(|history| history.changes.iter().map(move |write| (history, write)));
-    let mut writes = Vec::from_iter(writes.filter(|(history, write)| {
-        changes::is_edit(facts, history, write) && onset.duration_since(write.time) <= LOOKBACK
-    }));
-    writes.sort_by_key(|(_, write)| onset.duration_since(write.time).abs());
-    let edits = writes.into_iter().take(MAX_EDITS).filter_map(|(history, write)| Edit::new(facts, history, write));
-    edits.filter_map(|edit| scope.closeness(&edit).map(|closeness| (edit, closeness))).collect()
+    objects.take(MAX_OBJECTS).filter_map(|object| History::of(facts, object)).collect()
 }
 
 fn describe(edit: &Edit<'_>, fields: &[&Field]) -> SuspectedChange {
     let mut parts = Vec::from_iter(fields.iter().take(MAX_NAMED_FIELDS).map(|field| changes::describe(edit, field)));
     parts.extend((fields.len() > MAX_NAMED_FIELDS).then(|| format!("and {} more", fields.len() - MAX_NAMED_FIELDS)));
-    let changes::Change { object, revision, time, user, summary } = edit.change.clone();
-    let summary = if parts.is_empty() { summary } else { parts.join(", ") };
-    SuspectedChange { object, revision, time, user, fields: fields.iter().map(|it| it.path.clone()).collect(), summary }
+    let summary = match (edit.before, edit.after) {
+        (None, _) => "created".to_owned(),
+        (_, None) => "deleted".to_owned(),
+        _ => parts.join(", "),
+    };
+    let history::Write { revision, time, user, .. } = edit.write_of(fields.first().copied()).clone();
+    let fields = fields.iter().map(|it| it.path.clone()).collect();
+    SuspectedChange { object: edit.object.clone(), revision, time, user, fields, summary }
 }

@@ -6,19 +6,15 @@ use jiff::SignedDuration;
 use serde_json::Value;
 use trireme_machinery::tree::items;
 
-use crate::model::diagnosis::{Diagnosis, Source};
-use crate::model::facts::Facts;
 use crate::model::graph::Graph;
-use crate::model::need::Need;
-use crate::model::object::Object;
-use crate::model::references;
 use crate::model::text::pluralize;
+use crate::model::{Facts, Finding, Need, Object, Place, references};
 use crate::rules::denial::AuthzDenial;
 
 /// An earlier denial may have been fixed since.
 const LOOKBACK: SignedDuration = SignedDuration::from_mins(10);
 
-pub(crate) fn diagnose(facts: &Facts, graph: &Graph<'_>) -> Vec<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, graph: &Graph<'_>) -> Vec<Finding> {
     let mut accounts = BTreeSet::new();
     let pods = graph.samples.iter().filter(|pod| pod.at("/spec/automountServiceAccountToken") != false);
     let pods = pods.map(|pod| (pod.text("/spec/serviceAccountName"), Some(*pod)));
@@ -27,12 +23,7 @@ pub(crate) fn diagnose(facts: &Facts, graph: &Graph<'_>) -> Vec<Diagnosis> {
     users.filter_map(|(account, pod)| diagnose_account(facts, graph.subject.namespace(), account, pod)).collect()
 }
 
-pub(crate) fn diagnose_account(
-    facts: &Facts,
-    namespace: &str,
-    account: &str,
-    pod: Option<&Object>,
-) -> Option<Diagnosis> {
+pub(crate) fn diagnose_account(facts: &Facts, namespace: &str, account: &str, pod: Option<&Object>) -> Option<Finding> {
     let user = format!("system:serviceaccount:{namespace}:{account}");
     let since = facts.now.checked_sub(LOOKBACK).ok().max(pod.and_then(Object::creation_timestamp))?;
     let records = facts.evidence(Need::Requests { user: user.clone(), namespace: namespace.to_owned(), since })?;
@@ -55,25 +46,25 @@ pub(crate) fn diagnose_account(
     if bindings.grantees(&denial).any(|grantee| grantee == account) {
         return None;
     }
-    let mut diagnosis = denial.to_diagnosis().since(text(records[0], "time").parse().ok());
+    let mut finding = denial.to_finding().since(text(records[0], "time").parse().ok());
     for records in denied.values().take(5) {
         let request = format!("{} {}", text(records[0], "verb"), text(records[0], "path"));
-        diagnosis = diagnosis.evidence(
-            Source::Audit,
-            request,
+        finding = finding.cite(
+            None,
+            Place::Request(request),
             format!("denied with 403, {}", pluralize(records.len(), "time")),
         );
     }
-    Some(bindings.explain(facts, diagnosis, &denial, account, pod))
+    Some(bindings.explain(facts, finding, &denial, account, pod))
 }
 
 /// The denial that a Pod quotes in its log, for a cluster whose audit log cannot be read.
-pub(crate) fn diagnose_logged(facts: &Facts, pod: &Object, line: &str) -> Option<Diagnosis> {
+pub(crate) fn diagnose_logged(facts: &Facts, pod: &Object, line: &str) -> Option<Finding> {
     let (account, bindings) = (pod.text("/spec/serviceAccountName"), Bindings::read(facts, pod.namespace()));
     let user = format!("system:serviceaccount:{}:{account}", pod.namespace());
     let denial = AuthzDenial::parse(line)
         .filter(|denial| denial.user == user && bindings.grantees(denial).all(|name| name != account))?;
-    Some(bindings.explain(facts, denial.to_diagnosis(), &denial, account, Some(pod)))
+    Some(bindings.explain(facts, denial.to_finding(), &denial, account, Some(pod)))
 }
 
 /// A namespace's RoleBindings, each with its role if that could be read.
@@ -91,38 +82,39 @@ impl<'a> Bindings<'a> {
     fn explain(
         &self,
         facts: &Facts,
-        mut diagnosis: Diagnosis,
+        mut finding: Finding,
         denial: &AuthzDenial<'_>,
         account: &str,
         pod: Option<&Object>,
-    ) -> Diagnosis {
+    ) -> Finding {
         if let Some(pod) = pod {
-            diagnosis = diagnosis.field(pod, "spec.serviceAccountName", account);
+            finding = finding.field(pod, "spec.serviceAccountName", account);
             if let Some(other) = self.grantees(denial).next() {
-                diagnosis = diagnosis
-                    .because(&format!("{pod} runs as {account}, but the account {other} has that permission."));
-                diagnosis.next.insert(0, format!("set spec.serviceAccountName to {other} in the Pod's template"));
+                finding =
+                    finding.because(&format!("{pod} runs as {account}, but the account {other} has that permission."));
+                finding = finding.first(format!("set spec.serviceAccountName to {other} in the Pod's template"));
             }
         }
-        self.0.iter().fold(diagnosis, |mut diagnosis, (binding, role)| {
+        self.0.iter().fold(finding, |finding, (binding, role)| {
             let is_bound = accounts(binding).any(|name| name == account);
             let namesake = binding.list("/subjects").iter().find(|subject| subject["name"] == account);
             let near_miss = role.and_then(|role| denial.near_miss(role.list("/rules")));
             let missing = || references::of(binding).first()?.diagnose_missing(facts, binding);
             match (namesake, near_miss) {
-                (None, _) => diagnosis,
+                (None, _) => finding,
                 (Some(subject), _) if !is_bound => {
                     let namespace = binding.namespace();
-                    diagnosis.next.insert(0, format!("in {binding}, make {account} a ServiceAccount of {namespace}"));
-                    diagnosis.because(&format!("{binding} is for another subject: {subject}."))
+                    let finding =
+                        finding.first(format!("in {binding}, make {account} a ServiceAccount of {namespace}"));
+                    finding.because(&format!("{binding} is for another subject: {subject}."))
                 }
                 (_, Some(_)) if binding.namespace() != denial.namespace => {
-                    diagnosis.because(&format!("{binding} applies only to requests within its namespace."))
+                    finding.because(&format!("{binding} applies only to requests within its namespace."))
                 }
-                (_, Some(near_miss)) => diagnosis.because(&format!("It has {binding}. {near_miss}")),
-                (_, None) => missing()
-                    .into_iter()
-                    .fold(diagnosis, |it, missing| it.because(&missing.sentence).with_evidence_of(missing)),
+                (_, Some(near_miss)) => finding.because(&format!("It has {binding}. {near_miss}")),
+                (_, None) => {
+                    missing().into_iter().fold(finding, |it, missing| it.because_of(&missing).with_evidence_of(missing))
+                }
             }
         })
     }

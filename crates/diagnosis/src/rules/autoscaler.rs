@@ -1,10 +1,8 @@
 //! A HorizontalPodAutoscaler: whether its target and its metrics are available.
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
 use crate::model::graph::Graph;
-use crate::model::object::{Condition, Object};
 use crate::model::text::quoted;
+use crate::model::{Component, Condition, Facts, Finding, Object, Reason};
 use crate::rules::leaders::{Leader, LeaderState};
 use crate::rules::{denial, workload};
 
@@ -18,12 +16,12 @@ const EVALUATION_TIMEOUT_SECS: i64 = 30;
 const FIRST_METRICS_SECS: i64 = 120;
 
 /// Diagnoses an autoscaler that cannot scale.
-pub(crate) fn diagnose(facts: &Facts, hpa: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, hpa: &Object) -> Option<Finding> {
     diagnose_unevaluated(facts, hpa).or_else(|| diagnose_conditions(facts, hpa))
 }
 
 /// The autoscaler's status is missing, or stale because the controllers have stopped.
-fn diagnose_unevaluated(facts: &Facts, hpa: &Object) -> Option<Diagnosis> {
+fn diagnose_unevaluated(facts: &Facts, hpa: &Object) -> Option<Finding> {
     if matches!(Leader::Controllers.state(facts), LeaderState::Expired(_)) {
         return Some(workload::diagnose_controller(facts, hpa, "does not evaluate it"));
     }
@@ -34,7 +32,7 @@ fn diagnose_unevaluated(facts: &Facts, hpa: &Object) -> Option<Diagnosis> {
 }
 
 /// The metrics API that a failed condition is about is not registered, or its server is down.
-fn diagnose_metrics_api(facts: &Facts, hpa: &Object, failed: &Condition<'_>) -> Option<Diagnosis> {
+fn diagnose_metrics_api(facts: &Facts, hpa: &Object, failed: &Condition<'_>) -> Option<Finding> {
     let (group, server) = match failed.reason {
         "FailedGetResourceMetric" | "FailedGetContainerResourceMetric" => ("metrics.k8s.io", "metrics server"),
         "FailedGetPodsMetric" | "FailedGetObjectMetric" => ("custom.metrics.k8s.io", "custom metrics adapter"),
@@ -45,19 +43,18 @@ fn diagnose_metrics_api(facts: &Facts, hpa: &Object, failed: &Condition<'_>) -> 
     if facts.lacks("APIService", serves) {
         let sentence = format!("{hpa} does not scale: the cluster has no {server}, so nothing serves {group}.");
         return Some(
-            Diagnosis::new(Component::Controllers, failed.reason, sentence)
-                .next(format!("enable or install a {server}")),
+            Finding::new(Component::Controllers, failed.reason, sentence).next(format!("enable or install a {server}")),
         );
     }
     let mut conditions =
         facts.all("APIService").filter(|api| serves(api)).filter_map(|api| Some((api, api.condition("Available")?)));
     let (api, available) = conditions.find(|(_, available)| available.status != "True")?;
     let sentence = format!("{hpa} does not scale: the {server} is unavailable: {}", available.message);
-    let diagnosis = Diagnosis::new(Component::Controllers, failed.reason, sentence).condition(api, &available);
-    Some(diagnosis.next(format!("check that the {server} is running, and read its logs")))
+    let finding = Finding::new(Component::Controllers, failed.reason, sentence).condition(api, &available);
+    Some(finding.next(format!("check that the {server} is running, and read its logs")))
 }
 
-fn diagnose_conditions(facts: &Facts, hpa: &Object) -> Option<Diagnosis> {
+fn diagnose_conditions(facts: &Facts, hpa: &Object) -> Option<Finding> {
     let failed = REQUIRED_CONDITIONS
         .into_iter()
         .filter_map(|kind| hpa.condition(kind))
@@ -80,11 +77,11 @@ fn diagnose_conditions(facts: &Facts, hpa: &Object) -> Option<Diagnosis> {
     };
     if lacks_metrics && target.is_some_and(|target| Graph::of(facts, target).pods.iter().any(is_new)) {
         let sentence = format!("{hpa} does not scale yet: its new Pods have no metrics.");
-        let diagnosis = Diagnosis::new(Component::Controllers, "MetricsPending", sentence).condition(hpa, &failed);
-        return Some(diagnosis.next("new Pods have metrics after about a minute: kubectl top pods"));
+        let finding = Finding::new(Component::Controllers, Reason::MetricsPending, sentence).condition(hpa, &failed);
+        return Some(finding.next("new Pods have metrics after about a minute: kubectl top pods"));
     }
     let rejection = denial::diagnose(&hpa.to_string(), failed.message);
-    if let Some(rejection) = rejection.filter(|diagnosis| diagnosis.component == Component::Authorization) {
+    if let Some(rejection) = rejection.filter(|finding| finding.component == Component::Authorization) {
         return Some(rejection.condition(hpa, &failed));
     }
     let (component, next) = match failed.reason {
@@ -105,7 +102,19 @@ fn diagnose_conditions(facts: &Facts, hpa: &Object) -> Option<Diagnosis> {
             (Component::Client, retarget.unwrap_or_else(|| format!("check that {kind} {name} exists")))
         }
         _ if mentions("missing request for") => {
-            (Component::Client, format!("set a request for the measured resource on every container of {kind} {name}"))
+            // The autoscaler reads every Pod that its target's selector matches.
+            let own = target.map(|target| Graph::of(facts, target).pods).unwrap_or_default();
+            let pod = failed.message.split_once(" of Pod ").map(|(_, rest)| rest.trim());
+            let other = pod
+                .and_then(|pod| facts.find("Pod", hpa.namespace(), pod))
+                .filter(|pod| !own.is_empty() && !own.contains(pod));
+            let next = match other {
+                Some(pod) => {
+                    format!("{pod} also matches the selector of {kind} {name}: give it other labels, or requests")
+                }
+                None => format!("set a request for the measured resource on every container of {kind} {name}"),
+            };
+            (Component::Client, next)
         }
         "AmbiguousSelector" => (Component::Client, "keep one autoscaler per workload".to_owned()),
         _ if lacks_metrics => {
@@ -117,5 +126,5 @@ fn diagnose_conditions(facts: &Facts, hpa: &Object) -> Option<Diagnosis> {
         _ => (Component::Controllers, "check the controller logs".to_owned()),
     };
     let sentence = format!("{hpa} does not scale: {}", failed.message);
-    Some(Diagnosis::new(component, failed.reason, sentence).condition(hpa, &failed).next(next))
+    Some(Finding::new(component, failed.reason, sentence).condition(hpa, &failed).next(next))
 }

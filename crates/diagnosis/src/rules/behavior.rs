@@ -5,18 +5,15 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use trireme_machinery::{cron::Schedule, resources, time, tree::items};
 
-use crate::model::facts::Facts;
-use crate::model::graph;
-use crate::model::need::Need;
-use crate::model::object::Object;
 use crate::model::text::{mentions, pluralize};
+use crate::model::{Facts, Need, Object, graph};
 use crate::rules::{pod, workload};
 
 /// kubectl's commands for a Pod, and the permission that each needs.
 const POD_COMMANDS: [(&str, &str, &str); 3] =
     [("logs", "get", "log"), ("exec", "create", "exec"), ("port-forward", "create", "portforward")];
 
-/// Sentences for the diagnosis.
+/// Sentences for the finding.
 pub(crate) fn describe(facts: &Facts, object: &Object) -> Vec<String> {
     let notes = match object.kind() {
         "Pod" => vec![replacement(facts, object), forbidden_commands(facts, object)],
@@ -30,7 +27,12 @@ pub(crate) fn describe(facts: &Facts, object: &Object) -> Vec<String> {
         "Service" => service_routing(facts, object),
         _ => Vec::new(),
     };
-    notes.into_iter().chain([ephemeral_data(object)]).flatten().collect()
+    let ephemeral = ephemeral_data(object);
+    notes
+        .into_iter()
+        .chain([ephemeral.map(|path| format!("{path} is an emptyDir volume, so its files are deleted with the Pod."))])
+        .flatten()
+        .collect()
 }
 
 fn replacement(facts: &Facts, pod: &Object) -> Option<String> {
@@ -38,15 +40,22 @@ fn replacement(facts: &Facts, pod: &Object) -> Option<String> {
     pod.is_active().then(|| format!("{owner} replaces it if it is deleted."))
 }
 
-fn ephemeral_data(object: &Object) -> Option<String> {
-    let spec = if object.kind() == "Pod" { object.at("/spec") } else { object.at("/spec/template/spec") };
+/// What must precede the advice to replace a Pod, or a workload's Pods.
+pub(crate) fn loss_warning(object: &Object) -> String {
+    ephemeral_data(object)
+        .map(|path| format!("this deletes the data in the emptyDir volume at {path}: "))
+        .unwrap_or_default()
+}
+
+/// The path of an emptyDir volume that seems to hold data.
+pub(crate) fn ephemeral_data(object: &Object) -> Option<&str> {
+    let spec = object.pod_spec();
     let is_empty_dir =
         |name: &Value| items(&spec["volumes"]).any(|it| it["name"] == *name && it["emptyDir"].is_object());
     let mounts = items(&spec["containers"]).flat_map(|container| items(&container["volumeMounts"]));
     let looks_like_data =
         |mount: &&Value| mentions(&format!("{} {}", mount["name"], mount["mountPath"]), &["data", "/var/lib/"]);
-    let path = mounts.filter(looks_like_data).find(|mount| is_empty_dir(&mount["name"]))?["mountPath"].as_str()?;
-    Some(format!("{path} is an emptyDir volume, so its files are deleted with the Pod."))
+    mounts.filter(looks_like_data).find(|mount| is_empty_dir(&mount["name"]))?["mountPath"].as_str()
 }
 
 fn forbidden_commands(facts: &Facts, pod: &Object) -> Option<String> {

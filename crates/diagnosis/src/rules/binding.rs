@@ -3,12 +3,8 @@
 use serde_json::{Value, json};
 use trireme_machinery::{labels::Selector, quantity::Quantity};
 
-use crate::model::{
-    diagnosis::{Component, Diagnosis},
-    facts::Facts,
-    object::Object,
-    text::quoted,
-};
+use crate::model::text::quoted;
+use crate::model::{Component, Facts, Finding, Object, Reason};
 
 /// A volume that differs in more ways was probably made for another claim.
 const MAX_MISMATCHES: usize = 2;
@@ -17,7 +13,7 @@ const MAX_MISMATCHES: usize = 2;
 type Mismatch = (String, String);
 
 /// The volume that the claim names, or else the closest of those that it may be meant for.
-pub(crate) fn diagnose(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, claim: &Object) -> Option<Finding> {
     let (volume, mismatches) = match claim.text("/spec/volumeName") {
         "" => {
             let candidates = facts.all("PersistentVolume").filter(|volume| is_candidate(claim, volume));
@@ -26,16 +22,16 @@ pub(crate) fn diagnose(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
         }
         name if facts.lacks("PersistentVolume", |volume| volume.name() == name) => {
             let sentence = format!("{claim} names the volume {name}, which does not exist.");
-            let diagnosis = Diagnosis::new(Component::Volume, "FailedBinding", sentence);
-            return Some(diagnosis.field(claim, "spec.volumeName", name).next("create it, or remove spec.volumeName"));
+            let finding = Finding::new(Component::Volume, Reason::FailedBinding, sentence);
+            return Some(finding.field(claim, "spec.volumeName", name).next("create it, or remove spec.volumeName"));
         }
         name => facts.find("PersistentVolume", "", name).map(|volume| (volume, mismatches(claim, volume)))?,
     };
     let (problems, remedies): (Vec<_>, Vec<_>) = mismatches.into_iter().unzip();
     let problems = Some(problems.join("; ")).filter(|problems| !problems.is_empty())?;
     let sentence = format!("{claim} cannot bind to {volume}: {problems}.");
-    let diagnosis = Diagnosis::new(Component::Volume, "FailedBinding", sentence).since(claim.creation_timestamp());
-    Some(remedies.into_iter().fold(diagnosis.field(volume, "spec", problems), Diagnosis::next))
+    let finding = Finding::new(Component::Volume, Reason::FailedBinding, sentence).since(claim.creation_timestamp());
+    Some(remedies.into_iter().fold(finding.field(volume, "spec", problems), Finding::next))
 }
 
 fn is_reserved_by_name(claim: &Object, volume: &Object) -> bool {

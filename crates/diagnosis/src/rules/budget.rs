@@ -2,31 +2,28 @@
 
 use trireme_machinery::{labels::Selector, meta::MIRROR};
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
 use crate::model::text::quoted;
+use crate::model::{Component, Facts, Finding, Object, Reason, Subject};
 use crate::rules::workload;
 
 /// Why a budget allows no disruption.
-pub(crate) fn diagnose(facts: &Facts, budget: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, budget: &Object) -> Option<Finding> {
     let disallowed = budget.condition("DisruptionAllowed").filter(|condition| condition.status != "True");
     // A failed sync also leaves observedGeneration behind.
     if let Some(failed) = disallowed.filter(|condition| condition.reason == "SyncFailed") {
         let sentence =
             format!("The controllers cannot compute the allowed disruptions of {budget}: {}", failed.message);
-        let diagnosis = Diagnosis::new(Component::Controllers, "SyncFailed", sentence).condition(budget, &failed);
+        let lacks_owner = failed.message.contains("scale") || failed.message.contains("no controllers");
+        let component = if lacks_owner { Component::Client } else { Component::Controllers };
+        let finding = Finding::new(component, Reason::SyncFailed, sentence).condition(budget, &failed);
         let remedy =
             "set spec.minAvailable to a number: maxUnavailable and percentages need an owner that can be scaled";
-        return Some(match failed.message.contains("scale") || failed.message.contains("no controllers") {
-            true => Diagnosis { component: Component::Client, ..diagnosis }.next(remedy),
-            false => diagnosis,
-        });
+        return Some(if lacks_owner { finding.next(remedy) } else { finding });
     }
     if is_unobserved(budget) {
-        let diagnosis =
+        let finding =
             workload::diagnose_controller(facts, budget, "has not counted its Pods yet, so it allows no evictions");
-        return Some(diagnosis.field(budget, "status.observedGeneration", "behind metadata.generation"));
+        return Some(finding.field(budget, "status.observedGeneration", "behind metadata.generation"));
     }
     let disallowed = disallowed?;
     let is_finished = |pod: &Object| matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
@@ -42,37 +39,36 @@ pub(crate) fn diagnose(facts: &Facts, budget: &Object) -> Option<Diagnosis> {
         Some(0) => format!("{budget} covers no Pod."),
         _ => format!("{budget} allows no evictions: {}.", describe_counts(budget)),
     };
-    let diagnosis = Diagnosis::new(Component::Client, "InsufficientPods", sentence).condition(budget, &disallowed);
-    Some(diagnosis.next("add a replica or relax the budget"))
+    let finding = Finding::new(Component::Client, Reason::InsufficientPods, sentence).condition(budget, &disallowed);
+    Some(finding.next("add a replica or relax the budget"))
 }
 
 /// A healthy node that is cordoned, and whose drain may be blocked.
-pub(crate) fn diagnose_cordoned(facts: &Facts, node: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose_cordoned(facts: &Facts, node: &Object) -> Option<Finding> {
     if node.at("/spec/unschedulable") != true {
         return None;
     }
-    let diagnosis = match blocking_budget(facts, node) {
+    let finding = match blocking_budget(facts, node) {
         Some((budget, pod)) => {
-            let namespace_flag = crate::model::text::namespace_arg(budget.namespace());
             let sentence = format!(
                 "{node} is healthy but cordoned: it accepts no new Pods. Draining it waits for {budget}, which protects \
                  {pod}: {}.",
                 describe_counts(budget)
             );
-            let diagnosis = Diagnosis::new(Component::Client, "DisruptionBudget", sentence);
-            let diagnosis = diagnosis.field(budget, "status.disruptionsAllowed", "0");
-            diagnosis.next(format!(
-                "inspect the budget: trireme why {}{namespace_flag}",
-                quoted(&format!("pdb/{}", budget.name()))
+            let finding = Finding::new(Component::Client, Reason::DisruptionBudget, sentence);
+            let finding = finding.field(budget, "status.disruptionsAllowed", "0");
+            finding.next(format!(
+                "inspect the budget: trireme why {}",
+                Subject::new("pdb", budget.namespace(), budget.name()).arguments()
             ))
         }
         None => {
             let sentence = format!("{node} is healthy but cordoned: it accepts no new Pods.");
-            Diagnosis::new(Component::Client, "NodeUnschedulable", sentence)
+            Finding::new(Component::Client, Reason::NodeUnschedulable, sentence)
         }
     };
-    let diagnosis = diagnosis.field(node, "spec.unschedulable", "true");
-    Some(diagnosis.next(format!("kubectl uncordon {}", quoted(node.name()))))
+    let finding = finding.field(node, "spec.unschedulable", "true");
+    Some(finding.next(format!("kubectl uncordon {}", quoted(node.name()))))
 }
 
 /// A Pod that a drain of the node cannot evict now, and the budget that protects it.

@@ -1,9 +1,6 @@
 //! Diagnoses a PersistentVolumeClaim that is waiting for a volume.
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
-use crate::model::references;
+use crate::model::{Component, Facts, Finding, Object, Reason, references};
 use crate::rules::binding;
 
 /// The event reasons of the binder and of provisioners for a pending claim.
@@ -13,19 +10,21 @@ const PENDING_REASONS: [&str; 5] =
 const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
 /// The node to provision a volume on. The scheduler sets it once a Pod that uses the claim fits there.
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+/// How long a provisioner may take before it is overdue.
+const PROVISIONING_SECS: i64 = 30;
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 /// The provisioner of classes whose volumes are created by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
 /// Why a claim is pending, unless it is waiting for its Pod to be scheduled.
-pub(crate) fn diagnose(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, claim: &Object) -> Option<Finding> {
     match claim.text("/status/phase") {
         "Bound" => facts
             .find("PersistentVolume", "", claim.text("/spec/volumeName"))
             .and_then(|volume| diagnose_missing_node(facts, volume)),
         "Lost" => {
             let sentence = format!("{claim} has lost its volume {}.", claim.text("/spec/volumeName"));
-            Some(Diagnosis::new(Component::Volume, "ClaimLost", sentence).field(claim, "status.phase", "Lost"))
+            Some(Finding::new(Component::Volume, Reason::ClaimLost, sentence).field(claim, "status.phase", "Lost"))
         }
         _ => diagnose_unbound(facts, claim)
             .or_else(|| diagnose_bypassed_scheduler(facts, claim))
@@ -34,7 +33,7 @@ pub(crate) fn diagnose(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
 }
 
 /// A volume that is pinned to a node which no longer exists.
-pub(crate) fn diagnose_missing_node(facts: &Facts, volume: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose_missing_node(facts: &Facts, volume: &Object) -> Option<Finding> {
     let [term] = volume.list("/spec/nodeAffinity/required/nodeSelectorTerms") else { return None };
     let requirements = ["matchFields", "matchExpressions"].iter().filter_map(|field| term[field].as_array()).flatten();
     let node = requirements.filter(|requirement| requirement["operator"] == "In").find_map(|requirement| {
@@ -45,9 +44,9 @@ pub(crate) fn diagnose_missing_node(facts: &Facts, volume: &Object) -> Option<Di
         return None;
     }
     let sentence = format!("{volume} is on the node {node}, which no longer exists.");
-    let diagnosis =
-        Diagnosis::new(Component::Volume, "VolumeNodeNotFound", sentence).field(volume, "spec.nodeAffinity", node);
-    Some(diagnosis.next(format!("bring {node} back, or delete the claim and its Pod to start with an empty volume")))
+    let finding =
+        Finding::new(Component::Volume, Reason::VolumeNodeNotFound, sentence).field(volume, "spec.nodeAffinity", node);
+    Some(finding.next(format!("bring {node} back; or, to give up the volume's data, delete the claim and its Pod")))
 }
 
 /// The names of the Pod's claims, including those of its ephemeral volumes.
@@ -65,7 +64,7 @@ pub(crate) fn consumers<'a>(facts: &'a Facts, claim: &'a Object) -> impl Iterato
 }
 
 /// Diagnoses the claim that prevents the Pod from being scheduled.
-pub(crate) fn diagnose_pod_claims(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose_pod_claims(facts: &Facts, pod: &Object) -> Option<Finding> {
     claim_names(pod).find_map(|name| {
         match facts.find("PersistentVolumeClaim", pod.namespace(), &name) {
             // No volume has been requested yet, so no provisioner is late.
@@ -73,9 +72,14 @@ pub(crate) fn diagnose_pod_claims(facts: &Facts, pod: &Object) -> Option<Diagnos
             Some(claim) => diagnose(facts, claim),
             None if facts.is_fully_listed("PersistentVolumeClaim") => {
                 let sentence = format!("{pod} names the claim {name}, which does not exist.");
-                let diagnosis = Diagnosis::new(Component::Volume, "PersistentVolumeClaimNotFound", sentence);
-                let diagnosis = references::note_namesake(facts, diagnosis, "PersistentVolumeClaim", &name);
-                Some(diagnosis.field(pod, "spec.volumes", name).next("create the claim, in the Pod's namespace"))
+                let finding = Finding::new(Component::Volume, Reason::PersistentVolumeClaimNotFound, sentence);
+                let finding = references::note_namesake(facts, finding, "PersistentVolumeClaim", &name);
+                Some(
+                    finding
+                        .field(pod, "spec.volumes", &*name)
+                        .quoting(name)
+                        .next("create the claim, in the Pod's namespace"),
+                )
             }
             None => None,
         }
@@ -83,7 +87,7 @@ pub(crate) fn diagnose_pod_claims(facts: &Facts, pod: &Object) -> Option<Diagnos
 }
 
 /// A fault of one of the Pod's claims that no scheduling attempt can overcome.
-pub(crate) fn diagnose_scheduling_blocker(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose_scheduling_blocker(facts: &Facts, pod: &Object) -> Option<Finding> {
     let claims = claim_names(pod).filter_map(|name| facts.find("PersistentVolumeClaim", pod.namespace(), &name));
     claims.into_iter().find_map(|claim| match claim.text("/status/phase") {
         "Bound" => diagnose(facts, claim),
@@ -92,19 +96,19 @@ pub(crate) fn diagnose_scheduling_blocker(facts: &Facts, pod: &Object) -> Option
 }
 
 /// A volume that almost fits is the cause, unless the claim is about to get one of its own.
-fn diagnose_unbound(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
+fn diagnose_unbound(facts: &Facts, claim: &Object) -> Option<Finding> {
     let failure = diagnose_provisioning(facts, claim);
     let is_dynamic =
         matches!(resolve_class(facts, claim), Class::Found(class) if class.text("/provisioner") != NO_PROVISIONER);
     let wants_existing = claim.at("/spec/selector").is_object() || !claim.text("/spec/volumeName").is_empty();
     match binding::diagnose(facts, claim).filter(|_| !is_dynamic || wants_existing) {
-        Some(mismatch) => Some(failure.into_iter().fold(mismatch, Diagnosis::with_evidence_of)),
+        Some(mismatch) => Some(failure.into_iter().fold(mismatch, Finding::with_evidence_of)),
         None => failure,
     }
 }
 
 /// The node that the volume is to be created on is down, or the provisioner has reported a failure.
-fn diagnose_provisioning(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
+fn diagnose_provisioning(facts: &Facts, claim: &Object) -> Option<Finding> {
     let selected = facts.find("Node", "", claim.annotation(SELECTED_NODE));
     if let Some(cause) = selected.and_then(|node| crate::rules::node::diagnose_lost_heartbeat(facts, node)) {
         return Some(cause.field(claim, SELECTED_NODE, claim.annotation(SELECTED_NODE)));
@@ -113,15 +117,15 @@ fn diagnose_provisioning(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
     let failure =
         facts.latest_event(claim, &["ProvisioningFailed"]).filter(|_| class.text("/provisioner") != NO_PROVISIONER)?;
     let sentence = format!("{} cannot provision {claim}: {}", class.text("/provisioner"), failure.note());
-    let diagnosis = Diagnosis::new(Component::Volume, "ProvisioningFailed", sentence).event(failure);
+    let finding = Finding::new(Component::Volume, Reason::ProvisioningFailed, sentence).event(failure);
     Some(
-        diagnosis
+        finding
             .next("recreate the claim with what its class supports, or with another class; see the provisioner's log"),
     )
 }
 
 /// Only the scheduler selects the node for such a claim, and a Pod that is created with a node never reaches it.
-fn diagnose_bypassed_scheduler(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
+fn diagnose_bypassed_scheduler(facts: &Facts, claim: &Object) -> Option<Finding> {
     let waits = matches!(resolve_class(facts, claim), Class::Found(class) if waits_for_consumer(class));
     if !waits || !claim.annotation(SELECTED_NODE).is_empty() {
         return None;
@@ -131,13 +135,13 @@ fn diagnose_bypassed_scheduler(facts: &Facts, claim: &Object) -> Option<Diagnosi
     let sentence = format!(
         "{claim} waits for the scheduler to choose a node, but {pod} sets spec.nodeName and bypasses the scheduler."
     );
-    let (node, diagnosis) =
-        (pod.text("/spec/nodeName"), Diagnosis::new(Component::Client, "SchedulerBypassed", sentence));
-    let diagnosis = diagnosis.since(pod.creation_timestamp()).field(pod, "spec.nodeName", node);
-    Some(diagnosis.next(format!("replace spec.nodeName with the nodeSelector {HOSTNAME_LABEL}: {node}")))
+    let (node, finding) =
+        (pod.text("/spec/nodeName"), Finding::new(Component::Client, Reason::SchedulerBypassed, sentence));
+    let finding = finding.since(pod.creation_timestamp()).field(pod, "spec.nodeName", node);
+    Some(finding.next(format!("replace spec.nodeName with the nodeSelector {HOSTNAME_LABEL}: {node}")))
 }
 
-fn diagnose_pending(facts: &Facts, claim: &Object) -> Diagnosis {
+fn diagnose_pending(facts: &Facts, claim: &Object) -> Finding {
     let class = resolve_class(facts, claim);
     let requested = claim.text("/spec/resources/requests/storage");
     let (reason, sentence, next) = match &class {
@@ -179,12 +183,17 @@ fn diagnose_pending(facts: &Facts, claim: &Object) -> Diagnosis {
         }
         Class::Unreadable => ("Pending", format!("{claim} is waiting for a volume."), String::new()),
     };
-    let diagnosis = Diagnosis::new(Component::Volume, reason, sentence);
-    let diagnosis = match facts.latest_event(claim, &PENDING_REASONS) {
-        Some(event) => diagnosis.event(event),
-        None => diagnosis.since(claim.creation_timestamp()).field(claim, "status.phase", "Pending"),
+    let finding = Finding::new(Component::Volume, reason, sentence);
+    let finding = match facts.latest_event(claim, &PENDING_REASONS) {
+        Some(event) => finding.event(event),
+        None => finding.since(claim.creation_timestamp()).field(claim, "status.phase", "Pending"),
     };
-    if next.is_empty() { diagnosis } else { diagnosis.next(next) }
+    let finding = if finding.reason == Reason::ExternalProvisioning {
+        finding.normal_for(facts, PROVISIONING_SECS)
+    } else {
+        finding
+    };
+    if next.is_empty() { finding } else { finding.next(next) }
 }
 
 enum Class<'a> {

@@ -2,14 +2,12 @@
 
 use trireme_machinery::time;
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
 use crate::model::graph::{self, Graph};
-use crate::model::object::Object;
 use crate::model::references::Reference;
-use crate::model::text::{namespace_arg, quoted};
+use crate::model::{Component, Facts, Finding, Object, Reason};
+use crate::rules::behavior::loss_warning;
 
-pub(crate) fn diagnose(facts: &Facts, graph: &Graph<'_>) -> Vec<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, graph: &Graph<'_>) -> Vec<Finding> {
     let check = |(object, reference): &(&Object, Reference)| {
         // A Pod that cannot start has a fault that says so.
         let is_reported = object.kind() == "Pod" && !object.is_ready() && !reference.field.contains("imagePull");
@@ -21,7 +19,7 @@ pub(crate) fn diagnose(facts: &Facts, graph: &Graph<'_>) -> Vec<Diagnosis> {
     graph.references(facts).iter().filter_map(check).collect()
 }
 
-fn diagnose_stale(facts: &Facts, pod: &Object, reference: &Reference) -> Option<Diagnosis> {
+fn diagnose_stale(facts: &Facts, pod: &Object, reference: &Reference) -> Option<Finding> {
     let container = reference.read_once_by.as_deref()?;
     let status = pod.list("/status/containerStatuses").iter().find(|status| status["name"] == container)?;
     let started = time::parse(status["state"]["running"]["startedAt"].as_str()?).ok()?;
@@ -36,33 +34,37 @@ fn diagnose_stale(facts: &Facts, pod: &Object, reference: &Reference) -> Option<
     let sentence = format!(
         "{source} changed after container {container} of {pod} started. The container gets it through {how}, so it still has the old content."
     );
-    let diagnosis = Diagnosis::new(Component::Client, "StaleConfiguration", sentence).since(Some(changed));
-    let diagnosis = diagnosis.field(source, "data", format!("written at {}", time::format(changed)));
-    let diagnosis = diagnosis.field(pod, &reference.field, format!("read at {}", time::format(started)));
-    Some(diagnosis.next(restart_command(facts, pod)))
+    let finding = Finding::new(Component::Client, Reason::StaleConfiguration, sentence).since(Some(changed));
+    let finding =
+        finding.suspecting(&[&reference.field]).field(source, "data", format!("written at {}", time::format(changed)));
+    let finding = finding.field(pod, &reference.field, format!("read at {}", time::format(started)));
+    Some(finding.next(restart_command(facts, pod)))
 }
 
 pub(super) fn restart_command(facts: &Facts, pod: &Object) -> String {
-    let is_restartable = |owner: &&Object| matches!(owner.kind(), "Deployment" | "StatefulSet" | "DaemonSet");
-    let (verb, target) = graph::owners(facts, pod)
+    match restartable_owner(facts, pod) {
+        Some(owner) => format!("{}kubectl rollout restart {}", loss_warning(pod), owner.subject().arguments()),
+        None => format!("{}create it again after: kubectl delete {}", loss_warning(pod), pod.subject().arguments()),
+    }
+}
+
+pub(crate) fn restartable_owner<'a>(facts: &'a Facts, pod: &'a Object) -> Option<&'a Object> {
+    graph::owners(facts, pod)
         .into_iter()
-        .find(is_restartable)
-        .map_or(("delete", pod), |owner| ("rollout restart", owner));
-    let name = quoted(&format!("{}/{}", target.kind().to_lowercase(), target.name()));
-    format!("kubectl {verb} {name}{}", namespace_arg(pod.namespace()))
+        .find(|owner| matches!(owner.kind(), "Deployment" | "StatefulSet" | "DaemonSet"))
 }
 
 /// A StatefulSet's Pods get DNS names only from a Service that selects them.
-fn diagnose_governing_service(facts: &Facts, set: &Object, reference: &Reference) -> Option<Diagnosis> {
+fn diagnose_governing_service(facts: &Facts, set: &Object, reference: &Reference) -> Option<Finding> {
     let service = reference.resolve(facts).found().filter(|_| set.kind() == "StatefulSet")?;
     let labels = set.at("/spec/template/metadata/labels").as_object()?;
     let selector = graph::selector(service).filter(|selector| !selector.matches(labels))?;
     let sentence = format!(
         "spec.serviceName of {set} names {service}, which does not select its Pods, so they have no DNS names."
     );
-    let diagnosis = Diagnosis::new(Component::Client, "ServiceNameMismatch", sentence);
+    let finding = Finding::new(Component::Client, Reason::ServiceNameMismatch, sentence);
     Some(
-        diagnosis
+        finding
             .field(service, "spec.selector", selector.to_string())
             .next(format!("correct spec.selector of {service}")),
     )

@@ -4,16 +4,12 @@ use serde_json::json;
 use trireme_machinery::tree::items;
 use trireme_netpol::{Connection, Direction, Namespaces, Peer, Pod, Policy, PortRange, Protocol, Rule};
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::graph;
-use crate::model::object::Object;
+use crate::model::{Component, Facts, Finding, Object, Reason, graph};
 use crate::rules::behavior;
-use crate::rules::pod::{self, sockets::Sockets};
-use crate::rules::service::{
-    self,
-    network_policy::{address_for, describe_policies, target_port},
-};
+use crate::rules::pod::sockets::Sockets;
+use crate::rules::pod::{self};
+use crate::rules::service::network_policy::{address_for, describe_policies, target_port};
+use crate::rules::service::{self};
 
 /// The steps that [`faults`] checks for a Service or a Pod.
 pub(crate) fn steps(destination: &Object) -> Vec<String> {
@@ -24,8 +20,8 @@ pub(crate) fn steps(destination: &Object) -> Vec<String> {
     steps.iter().map(|step| (*step).to_owned()).collect()
 }
 
-/// The diagnosis of a connection without a fault.
-pub(crate) fn describe(facts: &Facts, pod: &Object, destination: &Object) -> Diagnosis {
+/// The finding of a connection without a fault.
+pub(crate) fn describe(facts: &Facts, pod: &Object, destination: &Object) -> Finding {
     let (name, namespace) = (destination.name(), destination.namespace());
     let hint =
         (pod.namespace() != namespace).then(|| format!("from another namespace, its name is {name}.{namespace}"));
@@ -34,8 +30,8 @@ pub(crate) fn describe(facts: &Facts, pod: &Object, destination: &Object) -> Dia
         _ => behavior::describe(facts, destination),
     };
     let sentence = format!("No fault was found on the path from {pod} to {destination}.");
-    let healthy = Diagnosis::new(Component::None, "Healthy", sentence);
-    hint.into_iter().fold(notes.iter().fold(healthy, |it, note| it.because(note)), Diagnosis::next)
+    let healthy = Finding::new(Component::None, Reason::Healthy, sentence);
+    hint.into_iter().fold(notes.iter().fold(healthy, |it, note| it.because(note)), Finding::next)
 }
 
 fn describe_pod_name(pod: &Object) -> String {
@@ -51,13 +47,13 @@ fn describe_pod_name(pod: &Object) -> String {
 }
 
 /// In the order in which a connection meets them. Without a port, all of the Service's are checked.
-pub(crate) fn faults(facts: &Facts, client: &Object, service: &Object, port: Option<u16>) -> Vec<Diagnosis> {
+pub(crate) fn faults(facts: &Facts, client: &Object, service: &Object, port: Option<u16>) -> Vec<Finding> {
     let blocked = |direction| diagnose_policies(facts, client, service, port, direction);
     facts.has_all("Pod", service.namespace());
     facts.has_all("EndpointSlice", service.namespace());
     let ingress = blocked(Direction::Ingress);
     let own = if service.kind() == "Pod" { pod::diagnose(facts, service) } else { service::diagnose(facts, service) };
-    let own = own.filter(|own| ingress.is_none() || own.reason != "BlockedByNetworkPolicy");
+    let own = own.filter(|own| ingress.is_none() || own.reason != Reason::BlockedByNetworkPolicy);
     let local = diagnose_local_only(facts, client, service);
     let own = own.or_else(|| service::diagnose_port(facts, service, port?));
     [diagnose_dns(facts, client, service.kind() == "Service"), blocked(Direction::Egress), own, local, ingress]
@@ -67,7 +63,7 @@ pub(crate) fn faults(facts: &Facts, client: &Object, service: &Object, port: Opt
 }
 
 /// The Pod resolves no name, or none of the cluster if it needs one.
-pub(crate) fn diagnose_dns(facts: &Facts, pod: &Object, needs_cluster_name: bool) -> Option<Diagnosis> {
+pub(crate) fn diagnose_dns(facts: &Facts, pod: &Object, needs_cluster_name: bool) -> Option<Finding> {
     let policy = pod.text("/spec/dnsPolicy");
     let (reason, cause, remedy) = match policy {
         _ if !needs_cluster_name => return diagnose_dns_egress(facts, pod),
@@ -77,17 +73,17 @@ pub(crate) fn diagnose_dns(facts: &Facts, pod: &Object, needs_cluster_name: bool
         "Default" => ("NodeDns", "has the dnsPolicy Default, which means its node's DNS", "ClusterFirst"),
         _ => return diagnose_dns_egress(facts, pod),
     };
-    let diagnosis = Diagnosis::new(Component::Client, reason, format!("{pod} {cause}. That does not know Services."));
-    Some(diagnosis.field(pod, "spec.dnsPolicy", policy).next(format!("set spec.dnsPolicy to {remedy}")))
+    let finding = Finding::new(Component::Client, reason, format!("{pod} {cause}. That does not know Services."));
+    Some(finding.field(pod, "spec.dnsPolicy", policy).next(format!("set spec.dnsPolicy to {remedy}")))
 }
 
-fn diagnose_local_only(facts: &Facts, client: &Object, service: &Object) -> Option<Diagnosis> {
+fn diagnose_local_only(facts: &Facts, client: &Object, service: &Object) -> Option<Finding> {
     let (node, pods) = (client.text("/spec/nodeName"), graph::selected_pods(facts, service));
     let is_elsewhere = !pods.is_empty() && pods.iter().all(|pod| pod.text("/spec/nodeName") != node);
     (is_elsewhere && service.text("/spec/internalTrafficPolicy") == "Local").then(|| {
         let sentence =
             format!("{service} has internalTrafficPolicy: Local, and no Pod on {node}, where {client} runs.");
-        Diagnosis::new(Component::Client, "NoLocalEndpoints", sentence)
+        Finding::new(Component::Client, Reason::NoLocalEndpoints, sentence)
             .next("set spec.internalTrafficPolicy to Cluster")
     })
 }
@@ -101,7 +97,7 @@ fn policies(facts: &Facts, namespace: &str) -> Option<Vec<Policy>> {
 }
 
 /// The Pod's policies let no query reach the cluster's DNS, wherever that runs.
-pub(crate) fn diagnose_dns_egress(facts: &Facts, object: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose_dns_egress(facts: &Facts, object: &Object) -> Option<Finding> {
     let pod = Pod::parse(&object.0).filter(|_| !matches!(object.text("/spec/dnsPolicy"), "None" | "Default"))?;
     let mut isolating = policies(facts, &pod.namespace)?;
     isolating.retain(|policy| policy.isolates(&pod, Direction::Egress));
@@ -120,13 +116,13 @@ pub(crate) fn diagnose_dns_egress(facts: &Facts, object: &Object) -> Option<Diag
     let names = describe_policies(&isolating);
     let sentence =
         format!("{names} lets {object} send nothing to the cluster's DNS on port 53/UDP, so it resolves no name.");
-    let diagnosis = with_rules(
+    let finding = with_rules(
         facts,
-        Diagnosis::new(Component::Client, "DnsBlockedByNetworkPolicy", sentence),
+        Finding::new(Component::Client, Reason::DnsBlockedByNetworkPolicy, sentence),
         &isolating,
         "egress",
     );
-    Some(diagnosis.next(format!("add a rule for UDP and TCP port 53 to spec.egress of {names}")))
+    Some(finding.next(format!("add a rule for UDP and TCP port 53 to spec.egress of {names}")))
 }
 
 /// The policies block a port on one of the Service's Pods. A Pod can always reach itself.
@@ -136,7 +132,7 @@ fn diagnose_policies<'a>(
     service: &'a Object,
     port: Option<u16>,
     direction: Direction,
-) -> Option<Diagnosis> {
+) -> Option<Finding> {
     let (from, is_egress) = (Pod::parse(&client.0)?, direction == Direction::Egress);
     let policies = policies(facts, if is_egress { client.namespace() } else { service.namespace() })
         .filter(|all| !all.is_empty())?;
@@ -184,27 +180,27 @@ fn diagnose_policies<'a>(
     let (names, field) = (describe_policies(blocking.iter().copied()), if is_egress { "egress" } else { "ingress" });
     let port = format!("{}/{}", port.first, port.protocol);
     let sentence = format!("No {field} rule of {names} allows {client} to reach {target} on port {port}.");
-    let diagnosis =
-        with_rules(facts, Diagnosis::new(Component::Client, "BlockedByNetworkPolicy", sentence), blocking, field);
+    let finding =
+        with_rules(facts, Finding::new(Component::Client, Reason::BlockedByNetworkPolicy, sentence), blocking, field);
     let labels = |pod: &Object| pod.at("/metadata/labels").to_string();
-    let diagnosis =
-        diagnosis.field(client, "metadata.labels", labels(client)).field(backend, "metadata.labels", labels(backend));
-    Some(diagnosis.next(format!(
+    let finding =
+        finding.field(client, "metadata.labels", labels(client)).field(backend, "metadata.labels", labels(backend));
+    Some(finding.quoting(&*port).next(format!(
         "add a rule for port {port}, which is the Pods' and not the Service's, to spec.{field} of {names}"
     )))
 }
 
 fn with_rules<'a>(
     facts: &Facts,
-    diagnosis: Diagnosis,
+    finding: Finding,
     policies: impl IntoIterator<Item = &'a Policy>,
     field: &str,
-) -> Diagnosis {
+) -> Finding {
     let objects =
         policies.into_iter().filter_map(|policy| facts.find("NetworkPolicy", &policy.namespace, &policy.name));
-    objects.fold(diagnosis, |diagnosis, policy| {
+    objects.fold(finding, |finding, policy| {
         let rules = policy.at(&format!("/spec/{field}"));
-        diagnosis.field(
+        finding.field(
             policy,
             &format!("spec.{field}"),
             if rules.is_null() { "empty".to_owned() } else { rules.to_string() },

@@ -6,17 +6,15 @@ use jiff::{
 };
 use trireme_machinery::{cron::Schedule, time};
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
 use crate::model::text::{namespace_arg, quoted};
+use crate::model::{Component, Facts, Finding, Object, Reason};
 use crate::rules::leaders::{Leader, LeaderState};
 use crate::rules::{leaders, workload};
 
 /// How late the controller may start a Job before the run counts as missed.
 const START_TOLERANCE: SignedDuration = SignedDuration::from_secs(15);
 
-pub(crate) fn diagnose(facts: &Facts, cronjob: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, cronjob: &Object) -> Option<Finding> {
     if cronjob.at("/spec/suspend") == true {
         return None;
     }
@@ -26,7 +24,7 @@ pub(crate) fn diagnose(facts: &Facts, cronjob: &Object) -> Option<Diagnosis> {
     let times = zones(facts, cronjob, &schedule).into_iter().map(|zone| schedule.next(last, &zone));
     let Some(due) = times.max()? else {
         let sentence = format!("The schedule of {cronjob} matches no date.");
-        return Some(Diagnosis::new(Component::Client, "InvalidSchedule", sentence).field(
+        return Some(Finding::new(Component::Client, Reason::InvalidSchedule, sentence).field(
             cronjob,
             "spec.schedule",
             text,
@@ -41,11 +39,12 @@ pub(crate) fn diagnose(facts: &Facts, cronjob: &Object) -> Option<Diagnosis> {
     let blocked_by_spec = diagnose_still_active(facts, cronjob, due)
         .or_else(|| diagnose_missed_deadline(facts, cronjob, due))
         .filter(|_| controllers_running);
-    let diagnosis = blocked_by_spec.unwrap_or_else(|| {
+    let mut finding = blocked_by_spec.unwrap_or_else(|| {
         workload::diagnose_controller(facts, cronjob, &format!("has not started the run of {}", time::format(due)))
     });
     let last_schedule = cronjob.time("/status/lastScheduleTime").map_or_else(|| "missing".to_owned(), time::format);
-    Some(Diagnosis { since: Some(due), ..diagnosis }.field(cronjob, "status.lastScheduleTime", last_schedule))
+    finding.since = Some(due);
+    Some(finding.field(cronjob, "status.lastScheduleTime", last_schedule))
 }
 
 /// The time zones that the schedule may be evaluated in. If the CronJob specifies none, Trireme uses UTC, but
@@ -62,25 +61,25 @@ fn zones(facts: &Facts, cronjob: &Object, schedule: &Schedule) -> Vec<TimeZone> 
 }
 
 /// An earlier run is still active, and the CronJob allows no second one.
-fn diagnose_still_active(facts: &Facts, cronjob: &Object, due: Timestamp) -> Option<Diagnosis> {
+fn diagnose_still_active(facts: &Facts, cronjob: &Object, due: Timestamp) -> Option<Finding> {
     let name =
         cronjob.at("/status/active/0/name").as_str().filter(|_| cronjob.text("/spec/concurrencyPolicy") == "Forbid")?;
     let stuck = facts.find("Job", cronjob.namespace(), name).and_then(|job| workload::diagnose(facts, job));
-    let diagnosis = stuck.unwrap_or_else(|| {
+    let finding = stuck.unwrap_or_else(|| {
         let sentence =
             format!("{cronjob} has not started the run of {}: Job {name} is still active.", time::format(due));
         let next = format!("kubectl logs {}{}", quoted(&format!("job/{name}")), namespace_arg(cronjob.namespace()));
-        Diagnosis::new(Component::Workload, "JobAlreadyActive", sentence).next(next)
+        Finding::new(Component::Workload, Reason::JobAlreadyActive, sentence).next(next)
     });
-    Some(diagnosis.field(cronjob, "spec.concurrencyPolicy", "Forbid"))
+    Some(finding.field(cronjob, "spec.concurrencyPolicy", "Forbid"))
 }
 
 /// The run was skipped because it could not start in time.
-fn diagnose_missed_deadline(facts: &Facts, cronjob: &Object, due: Timestamp) -> Option<Diagnosis> {
+fn diagnose_missed_deadline(facts: &Facts, cronjob: &Object, due: Timestamp) -> Option<Finding> {
     let deadline = cronjob.number("/spec/startingDeadlineSeconds").filter(|deadline| facts.age(due) > *deadline)?;
     let sentence =
         format!("{cronjob} skipped the run of {}, which did not start within {deadline} s.", time::format(due));
-    let diagnosis = Diagnosis::new(Component::Client, "MissSchedule", sentence);
-    let diagnosis = diagnosis.field(cronjob, "spec.startingDeadlineSeconds", deadline.to_string());
-    Some(diagnosis.next("wait for the next run, or raise startingDeadlineSeconds"))
+    let finding = Finding::new(Component::Client, Reason::MissSchedule, sentence);
+    let finding = finding.field(cronjob, "spec.startingDeadlineSeconds", deadline.to_string());
+    Some(finding.next("wait for the next run, or raise startingDeadlineSeconds"))
 }

@@ -3,10 +3,8 @@
 use serde_json::{Value, json};
 use trireme_machinery::time;
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
 use crate::model::text::quoted;
+use crate::model::{Component, Facts, Finding, Object, Reason};
 use crate::rules::leaders::{Leader, LeaderState};
 use crate::rules::{claim, namespace, node};
 
@@ -31,7 +29,7 @@ const BUILT_IN_FINALIZERS: [(&str, Component, &str); 9] = [
 ];
 
 /// What blocks the deletion of an object.
-pub(crate) fn diagnose(facts: &Facts, object: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, object: &Object) -> Option<Finding> {
     let deleted = object.deletion_timestamp()?;
     let finalizers: Vec<&str> = object.list("/metadata/finalizers").iter().filter_map(Value::as_str).collect();
     if object.kind() == "Namespace" && (finalizers.is_empty() || !object.list("/spec/finalizers").is_empty()) {
@@ -45,16 +43,16 @@ pub(crate) fn diagnose(facts: &Facts, object: &Object) -> Option<Diagnosis> {
 
 /// Diagnoses a deletion that finalizers block. An object in use is reported first, since removing its finalizer would
 /// delete it while it is still needed.
-fn diagnose_finalizers(facts: &Facts, object: &Object, finalizers: &[&str]) -> Diagnosis {
+fn diagnose_finalizers(facts: &Facts, object: &Object, finalizers: &[&str]) -> Finding {
     let in_use = finalizers.iter().find_map(|finalizer| diagnose_in_use(facts, object, finalizer));
     let blocked_dependent =
         || if finalizers.contains(&"foregroundDeletion") { diagnose_dependents(facts, object) } else { None };
     // Built-in finalizers are removed as long as their components run, so a third-party one is the likelier cause.
     let third_party = finalizers.iter().copied().find(|finalizer| find_built_in(finalizer).is_none());
-    let diagnosis = in_use
+    let finding = in_use
         .or_else(blocked_dependent)
         .unwrap_or_else(|| diagnose_finalizer(facts, object, third_party.unwrap_or(finalizers[0])));
-    finalizers.iter().fold(diagnosis, |diagnosis, finalizer| diagnosis.field(object, "metadata.finalizers", *finalizer))
+    finalizers.iter().fold(finding, |finding, finalizer| finding.field(object, "metadata.finalizers", *finalizer))
 }
 
 fn find_built_in(finalizer: &str) -> Option<(Component, &'static str)> {
@@ -65,9 +63,10 @@ fn find_built_in(finalizer: &str) -> Option<(Component, &'static str)> {
 }
 
 /// Diagnoses a single finalizer, which its owner has to remove.
-fn diagnose_finalizer(facts: &Facts, object: &Object, finalizer: &str) -> Diagnosis {
+fn diagnose_finalizer(facts: &Facts, object: &Object, finalizer: &str) -> Finding {
     let built_in = find_built_in(finalizer);
-    let field_manager = finalizer_manager(object, finalizer);
+    // A workload's controller only copies the finalizers of its template.
+    let field_manager = finalizer_manager(object, finalizer).filter(|manager| *manager != "kube-controller-manager");
     let (component, remover) = match (built_in, field_manager) {
         (Some((component, remover)), _) => (component, remover.to_owned()),
         (None, Some(manager)) if is_interactive(manager) => (Component::Client, format!("its owner ({manager})")),
@@ -81,12 +80,12 @@ fn diagnose_finalizer(facts: &Facts, object: &Object, finalizer: &str) -> Diagno
     };
     let sentence =
         format!("{object} is being deleted, and stays until {remover} removes the finalizer {finalizer}{outage_note}.");
-    let diagnosis = Diagnosis::new(component, "Finalizer", sentence).field(object, "metadata.finalizers", finalizer);
+    let finding = Finding::new(component, Reason::Finalizer, sentence).field(object, "metadata.finalizers", finalizer);
     if built_in.is_some() {
-        return diagnosis;
+        return finding;
     }
-    let step = "if that controller no longer exists, clean up its resources manually, then run:";
-    diagnosis.next(step).next(removal_command(object, finalizer))
+    let command = removal_command(object, finalizer);
+    finding.next(format!("if that controller no longer exists, clean up its resources manually, then run: {command}"))
 }
 
 /// The command that removes only this finalizer. It fails if the list has changed.
@@ -104,26 +103,33 @@ fn removal_command(object: &Object, finalizer: &str) -> String {
 }
 
 /// The finalizer protects an object in use: a claim of a Pod, or the volume of a claim.
-fn diagnose_in_use(facts: &Facts, object: &Object, finalizer: &str) -> Option<Diagnosis> {
-    let user = match finalizer {
+fn diagnose_in_use(facts: &Facts, object: &Object, finalizer: &str) -> Option<Finding> {
+    let (user, volume) = match finalizer {
         "kubernetes.io/pvc-protection" => {
             let pod = claim::consumers(facts, object).find(|pod| protects(pod, object))?;
             // If the Pod is being deleted too, it may itself be blocked.
             if let Some(cause) = diagnose(facts, pod) {
                 return Some(cause);
             }
-            pod.to_string()
+            (pod.to_string(), facts.find("PersistentVolume", "", object.text("/spec/volumeName")))
         }
         "kubernetes.io/pv-protection" if object.text("/status/phase") == "Bound" => {
             let claim = |field: &str| object.text(&format!("/spec/claimRef/{field}"));
-            crate::model::object::display_name("PersistentVolumeClaim", claim("namespace"), claim("name"))
+            (
+                crate::model::object::display_name("PersistentVolumeClaim", claim("namespace"), claim("name")),
+                Some(object),
+            )
         }
         _ => return None,
     };
     let sentence = format!("{object} is being deleted, and stays while {user} uses it.");
-    let diagnosis =
-        Diagnosis::new(Component::Client, "InUse", sentence).field(object, "metadata.finalizers", finalizer);
-    Some(diagnosis.next(format!("delete {user}")))
+    let finding =
+        Finding::new(Component::Client, Reason::InUse, sentence).field(object, "metadata.finalizers", finalizer);
+    let loss = match volume.map(|volume| volume.text("/spec/persistentVolumeReclaimPolicy")) {
+        Some("Retain") => "the volume's data stays, because its reclaim policy is Retain",
+        _ => "the volume's data is deleted with the claim, unless you first set the volume's reclaim policy to Retain",
+    };
+    Some(finding.next(format!("{loss}; to let the deletion finish, delete {user}")))
 }
 
 /// Whether the Pod protects its claim: from scheduling until deletion, even after it has terminated. An ephemeral
@@ -136,7 +142,7 @@ fn protects(pod: &Object, claim: &Object) -> bool {
 }
 
 /// A dependent that the garbage collector is waiting for, if that is blocked itself.
-fn diagnose_dependents(facts: &Facts, object: &Object) -> Option<Diagnosis> {
+fn diagnose_dependents(facts: &Facts, object: &Object) -> Option<Finding> {
     let kinds = ["ReplicaSet", "Pod", "Job"];
     let mut dependents =
         kinds.iter().flat_map(|kind| facts.all(kind)).filter(|dependent| dependent.is_controlled_by(object));
@@ -151,7 +157,7 @@ fn finalizer_manager<'a>(object: &'a Object, finalizer: &str) -> Option<&'a str>
 }
 
 /// Whether the field manager is an interactive client.
-fn is_interactive(manager: &str) -> bool {
+pub(crate) fn is_interactive(manager: &str) -> bool {
     ["kubectl", "helm", "k9s", "Mozilla", "curl", "python", "OpenAPI-Generator"]
         .iter()
         .any(|name| manager.starts_with(name))
@@ -165,17 +171,14 @@ pub(crate) fn owner_component(name: &str) -> Component {
 }
 
 /// A terminating Pod: within its grace period, or overdue because its node has not confirmed the termination.
-fn diagnose_terminating(facts: &Facts, pod: &Object) -> Diagnosis {
+fn diagnose_terminating(facts: &Facts, pod: &Object) -> Finding {
     let due = pod.deletion_timestamp();
     let node = facts.find("Node", "", pod.text("/spec/nodeName"));
     let node_fault = node.and_then(|node| node::diagnose_lost_heartbeat(facts, node));
     if let Some(node_fault) = node_fault {
-        let sentence = format!(
-            "{pod} is being deleted, and stays until its node confirms that it has terminated. {}",
-            node_fault.sentence
-        );
-        let diagnosis = Diagnosis { sentence, ..node_fault };
-        return diagnosis.next(format!(
+        let finding = node_fault
+            .prefaced(&format!("{pod} is being deleted, and stays until its node confirms that it has terminated."));
+        return finding.next(format!(
             "if that machine is permanently lost: kubectl delete node {}",
             quoted(pod.text("/spec/nodeName"))
         ));
@@ -185,20 +188,22 @@ fn diagnose_terminating(facts: &Facts, pod: &Object) -> Diagnosis {
     if pod.text("/spec/nodeName").is_empty() || !is_overdue {
         let hook = crate::rules::pod::pre_stop_note(pod);
         let sentence = format!("{pod} is terminating; its grace period ends at {deadline}.{hook}");
-        let diagnosis = Diagnosis::new(Component::Workload, "Terminating", sentence).since(due);
-        let diagnosis = pod
+        let finding = Finding::new(Component::Workload, Reason::Terminating, sentence)
+            .since(due)
+            .normal_for(facts, TERMINATION_SLACK_SECS);
+        let finding = pod
             .condition("DisruptionTarget")
             .iter()
-            .fold(diagnosis, |diagnosis, condition| diagnosis.condition(pod, condition));
-        return diagnosis.field(pod, "metadata.deletionTimestamp", deadline);
+            .fold(finding, |finding, condition| finding.condition(pod, condition));
+        return finding.field(pod, "metadata.deletionTimestamp", deadline);
     }
     let sentence = format!("{pod} should have terminated at {deadline}; its kubelet cannot stop its containers.");
-    let diagnosis = Diagnosis::new(Component::Kubelet, "Terminating", sentence).since(due);
-    let diagnosis = match facts.latest_event(pod, &["FailedKillPod", "FailedPreStopHook"]) {
-        Some(event) => diagnosis.event(event),
-        None => diagnosis.field(pod, "metadata.deletionTimestamp", deadline),
+    let finding = Finding::new(Component::Kubelet, Reason::Terminating, sentence).since(due);
+    let finding = match facts.latest_event(pod, &["FailedKillPod", "FailedPreStopHook"]) {
+        Some(event) => finding.event(event),
+        None => finding.field(pod, "metadata.deletionTimestamp", deadline),
     };
-    diagnosis.next(format!("check the kubelet log on {}", pod.text("/spec/nodeName")))
+    finding.next(format!("check the kubelet log on {}", pod.text("/spec/nodeName")))
 }
 
 /// Whether the controllers are unavailable, which blocks every deletion that needs them.

@@ -4,8 +4,8 @@
 use serde_json::Value;
 use trireme_machinery::tree::items;
 
-use crate::model::diagnosis::{Component, Diagnosis};
 use crate::model::text::{between, namespace_arg, quoted};
+use crate::model::{Component, Finding, Reason};
 use crate::rules::remedies::REJECTIONS;
 
 /// Admission messages and their reasons. The first match counts.
@@ -28,27 +28,28 @@ const ADMISSION_REASONS: [(&str, &str); 16] = [
     ("is forbidden", "Forbidden"),
 ];
 
-/// The diagnosis if the message is a rejection. `subject` names the object of the request.
-pub(crate) fn diagnose(subject: &str, message: &str) -> Option<Diagnosis> {
+/// The finding if the message is a rejection. `subject` names the object of the request.
+pub(crate) fn diagnose(subject: &str, message: &str) -> Option<Finding> {
     if let Some(denial) = AuthzDenial::parse(message) {
-        return Some(denial.to_diagnosis());
+        return Some(denial.to_finding());
     }
     if message.contains("attempting to grant RBAC permissions not currently held") {
         let sentence = format!("{subject} would grant more than its author may do: {message}");
-        return Some(Diagnosis::new(Component::Authorization, "Escalation", sentence));
+        return Some(Finding::new(Component::Authorization, Reason::Escalation, sentence));
     }
     // The rest is free text from the webhook or policy.
     let prefix = message.split("denied ").next().unwrap_or_default();
     if prefix.contains(" is invalid: ") || prefix.contains("strict decoding error") {
-        let diagnosis = Diagnosis::new(Component::Validation, "Invalid", format!("{subject} is not valid: {message}"));
-        return Some(diagnosis.advise(REJECTIONS, message));
+        let finding =
+            Finding::new(Component::Validation, Reason::Invalid, format!("{subject} is not valid: {message}"));
+        return Some(finding.advise(REJECTIONS, message));
     }
     let (_, reason) = ADMISSION_REASONS.iter().find(|(pattern, _)| message.contains(pattern))?;
     let rejecter = rejecting_rule(reason, message)
         .map(|rejecter| format!("{rejecter} rejected {subject}"))
         .unwrap_or(format!("{subject} was rejected"));
     let sentence = format!("{rejecter}: {}", strip_forbidden_prefix(message));
-    Some(Diagnosis::new(Component::Admission, *reason, sentence).advise(REJECTIONS, prefix))
+    Some(Finding::new(Component::Admission, *reason, sentence).quoting(message).advise(REJECTIONS, prefix))
 }
 
 /// Names the quota, webhook or policy that rejected the request.
@@ -108,11 +109,11 @@ impl<'a> AuthzDenial<'a> {
         Some(format!("The closest rule {problem}: {rule}"))
     }
 
-    pub(crate) fn to_diagnosis(&self) -> Diagnosis {
+    pub(crate) fn to_finding(&self) -> Finding {
         let Self { user, verb, resource, group, namespace } = self;
         if *user == "system:anonymous" {
             let sentence = "The request has no valid credentials, and anonymous access is denied.";
-            return Diagnosis::new(Component::Authentication, "Anonymous", sentence)
+            return Finding::new(Component::Authentication, Reason::Anonymous, sentence)
                 .next("kubectl config view --minify: does its user have a token or a client certificate?");
         }
         let scope = if namespace.is_empty() { String::new() } else { format!(" in namespace {namespace}") };
@@ -128,7 +129,9 @@ impl<'a> AuthzDenial<'a> {
             None => format!("--user={}", quoted(user)),
         };
         let (quoted_verb, group_resource) = (quoted(verb), quoted(&group_resource));
-        Diagnosis::new(Component::Authorization, "Forbidden", sentence)
+        Finding::new(Component::Authorization, Reason::Forbidden, sentence)
+            .quoting(format!("{verb} {resource} {group}"))
+            .suspecting(&["rules", "subjects", "serviceAccountName"])
             .next(format!(
                 "this rule would allow it: apiGroups [\"{group}\"], resources [\"{resource}\"], verbs [\"{verb}\"]"
             ))
@@ -201,9 +204,10 @@ mod tests {
             ),
         ];
         for (message, (component, reason, expected)) in cases {
-            let diagnosis = diagnose("Pod default/p", message).unwrap();
-            assert_eq!((diagnosis.component, diagnosis.reason.as_str()), (component, reason), "{message}");
-            assert!(diagnosis.sentence.contains(expected), "{}", diagnosis.sentence);
+            let finding = diagnose("Pod default/p", message).unwrap();
+            let finding = crate::Diagnosis::from(finding);
+            assert_eq!((finding.component, finding.reason.as_str()), (component, reason), "{message}");
+            assert!(finding.sentence.contains(expected), "{}", finding.sentence);
         }
         assert_eq!(diagnose("x", "connection refused"), None);
     }
@@ -211,7 +215,7 @@ mod tests {
     #[test]
     fn user_names_are_quoted_in_commands() {
         let message = r#"pods is forbidden: User "x; rm -rf y" cannot list resource "pods" in API group "" in the namespace "default""#;
-        let next = diagnose("pods", message).unwrap().next;
+        let next = crate::Diagnosis::from(diagnose("pods", message).unwrap()).next;
         assert!(next.iter().any(|step| step.ends_with(" --user='x; rm -rf y' -n default")), "{next:?}");
     }
 }

@@ -1,12 +1,9 @@
 //! Checks whether a Pod can reach a host that it uses.
 
 use crate::model::addresses::{self, Address};
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
 use crate::model::text::mentions;
 use crate::model::uses::{self, Use};
-use crate::model::{graph, log, references};
+use crate::model::{Component, Facts, Finding, Object, Place, Reason, Subject, graph, log, references};
 use crate::rules::pod::sockets::{Listener, Sockets};
 use crate::rules::{connection, stale_address};
 
@@ -27,7 +24,7 @@ const BEFORE_UNKNOWN_NAME: [&str; 9] = [
 const FILLER_WORDS: [&str; 7] = ["", "failed", "for", "host", "name", "of", "upstream"];
 
 /// The first thing that keeps the Pod from reaching the host.
-pub(crate) fn diagnose(facts: &Facts, pod: &Object, used: &Use<'_>) -> Option<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, pod: &Object, used: &Use<'_>) -> Option<Finding> {
     let Address { host, port, .. } = &used.address;
     let fault = match used.service {
         // Its endpoints are no Pods, and the caller has just reached them.
@@ -44,8 +41,10 @@ pub(crate) fn diagnose(facts: &Facts, pod: &Object, used: &Use<'_>) -> Option<Di
     }?;
     let address = port.map_or_else(|| host.clone(), |port| format!("{host}:{port}"));
     Some(match &used.source {
-        Some((object, field)) => fault.field(object, field, format!("names {address}")),
-        None if used.is_unanswered => fault.field(pod, "connections", format!("{address} does not respond")),
+        Some((object, field)) => fault.field(object, field, format!("names {address}")).quoting(address),
+        None if used.is_unanswered => {
+            fault.field(pod, "connections", format!("{address} does not respond")).quoting(address)
+        }
         None => fault,
     })
 }
@@ -70,36 +69,37 @@ pub(crate) fn named_in<'a>(facts: &'a Facts, pod: &Object, error: &str) -> Vec<U
 }
 
 /// The client uses a port that the Service does not have, often that of its Pods.
-fn diagnose_port(service: &Object, used: u16) -> Option<Diagnosis> {
+fn diagnose_port(service: &Object, used: u16) -> Option<Finding> {
     let ports = Vec::from_iter(service.list("/spec/ports").iter().filter_map(|port| port["port"].as_u64()));
     if matches!(service.text("/spec/clusterIP"), "" | "None") || ports.contains(&used.into()) {
         return None;
     }
-    let diagnosis = Diagnosis::new(Component::Client, "ServicePortNotFound", format!("{service} has no port {used}."));
-    let diagnosis = diagnosis.field(service, "spec.ports[*].port", format!("{ports:?}"));
-    Some(diagnosis.next(format!("connect to one of its ports, or add {used} to spec.ports of {service}")))
+    let finding =
+        Finding::new(Component::Client, Reason::ServicePortNotFound, format!("{service} has no port {used}."));
+    let finding = finding.field(service, "spec.ports[*].port", format!("{ports:?}")).quoting(format!("{ports:?}"));
+    Some(finding.next(format!("connect to one of its ports, or add {used} to spec.ports of {service}")))
 }
 
 /// A headless Service maps no port.
-fn diagnose_headless_port(facts: &Facts, client: &Object, service: &Object, port: u16) -> Option<Diagnosis> {
+fn diagnose_headless_port(facts: &Facts, client: &Object, service: &Object, port: u16) -> Option<Finding> {
     let pods = graph::selected_pods(facts, service);
     let pod = pods.into_iter().find(|pod| pod.is_ready() && pod.uid() != client.uid())?;
     let sockets = Sockets::of(facts, pod).filter(|_| service.text("/spec/clusterIP") == "None")?;
     let sentence = format!("{service} is headless, so a connection to its port {port} goes to that port of {pod}.");
     (sockets.listener("TCP", port.into()) != Listener::Reachable).then(|| {
-        let diagnosis = Diagnosis::new(Component::Client, "NotListening", sentence);
-        sockets.explain(diagnosis, "TCP", port.into(), "the client's port")
+        let finding = Finding::new(Component::Client, Reason::NotListening, sentence);
+        sockets.explain(finding, "TCP", port.into(), "the client's port")
     })
 }
 
 /// The name of one Pod: `POD.SERVICE`, which may have further labels, or only `POD`.
-fn diagnose_pod_name(facts: &Facts, client: &Object, host: &str) -> Option<Diagnosis> {
+fn diagnose_pod_name(facts: &Facts, client: &Object, host: &str) -> Option<Finding> {
     let mut labels = host.split('.');
     let name = labels.next().filter(|name| facts.find("Service", client.namespace(), name).is_none())?;
     let second = labels.next();
     let does_not_resolve = |cause: String, remedy: String| {
         let sentence = format!("The name {host} does not resolve, because {cause}.");
-        Some(Diagnosis::new(Component::Client, "NoPodName", sentence).next(remedy))
+        Some(Finding::new(Component::Client, Reason::NoPodName, sentence).next(remedy))
     };
     let Some(pod) = facts.find("Pod", client.namespace(), name) else {
         let service = facts.find("Service", client.namespace(), second?)?;
@@ -135,14 +135,14 @@ fn diagnose_pod_name(facts: &Facts, client: &Object, host: &str) -> Option<Diagn
     }
 }
 
-fn diagnose_domain(service: &Object, host: &str) -> Option<Diagnosis> {
+fn diagnose_domain(service: &Object, host: &str) -> Option<Finding> {
     let (_, domain) = host.split_once(".svc.").filter(|(_, domain)| *domain != "cluster.local")?;
     let sentence = format!("The name {host} does not resolve, unless the cluster's domain is {domain}.");
     let remedy = format!("use {}.{}.svc", service.name(), service.namespace());
-    Some(Diagnosis::new(Component::Client, "WrongDomain", sentence).next(remedy))
+    Some(Finding::new(Component::Client, Reason::WrongDomain, sentence).next(remedy))
 }
 
-fn diagnose_missing_service(facts: &Facts, pod: &Object, host: &str) -> Option<Diagnosis> {
+fn diagnose_missing_service(facts: &Facts, pod: &Object, host: &str) -> Option<Finding> {
     let (namespace, name) = uses::service_name(facts, pod, host)?;
     facts.is_missing("Service", namespace, name).then(|| {
         let sentence =
@@ -153,6 +153,8 @@ fn diagnose_missing_service(facts: &Facts, pod: &Object, host: &str) -> Option<D
             None if others.is_empty() => format!("create that Service; one in another namespace is {name}.NAMESPACE"),
             None => format!("create that Service, or use one of {others}"),
         };
-        Diagnosis::new(Component::Client, "ServiceNotFound", sentence).missing("Service", namespace, name).next(next)
+        Finding::new(Component::Client, Reason::ServiceNotFound, sentence)
+            .cite(Some(Subject::new("Service", namespace, name)), Place::Missing, "it does not exist")
+            .next(next)
     })
 }

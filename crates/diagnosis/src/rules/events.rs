@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 
 use trireme_machinery::meta;
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
 use crate::model::graph::Graph;
-use crate::model::object::Object;
+use crate::model::{Component, Facts, Finding, Object, Subject};
 
 const MAX_AGE_SECS: i64 = 600;
 const MAX_REASONS: usize = 3;
@@ -17,7 +15,7 @@ const TERMINATION_REASONS: [&str; 5] =
 /// Controllers retry these at once.
 const TRANSIENT_MESSAGES: [&str; 2] = ["the object has been modified", "already exists"];
 
-pub(crate) fn diagnose(facts: &Facts, graph: &Graph<'_>, findings: &[Diagnosis]) -> Vec<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, graph: &Graph<'_>, findings: &[Finding]) -> Vec<Finding> {
     let members = graph.members(facts);
     let current = members.iter().flat_map(|object| {
         let recovered = ["Ready", "Available", "ScalingActive"].iter().find_map(|kind| object.condition(kind));
@@ -30,15 +28,12 @@ pub(crate) fn diagnose(facts: &Facts, graph: &Graph<'_>, findings: &[Diagnosis])
     });
     let prefixes = graph.samples.iter().filter(|pod| meta::controller(&pod.0).is_some());
     let prefixes = prefixes.map(|pod| pod.text("/metadata/generateName")).chain([graph.subject.name()]);
-    let prefixes = Vec::from_iter(
-        prefixes
-            .filter(|prefix| !prefix.is_empty())
-            .map(|prefix| format!("Pod {}/{}-", graph.subject.namespace(), prefix.trim_end_matches('-'))),
-    );
+    let prefixes = prefixes.filter(|prefix| !prefix.is_empty());
+    let prefixes = Vec::from_iter(prefixes.map(|prefix| format!("{}-", prefix.trim_end_matches('-'))));
+    let is_own = |Subject { kind, name, .. }| kind == "Pod" && prefixes.iter().any(|prefix| name.starts_with(prefix));
     let terminations = TERMINATION_REASONS.iter().flat_map(|reason| facts.events_in(graph.subject.namespace(), reason));
-    let terminations = terminations.filter(|event| prefixes.iter().any(|prefix| event.regarding().starts_with(prefix)));
-    let is_cited =
-        |event: &Object| findings.iter().flat_map(|it| &it.evidence).any(|it| it.text.contains(event.note()));
+    let terminations = terminations.filter(|event| is_own(event.regarding()));
+    let is_cited = |event: &Object| findings.iter().any(|finding| finding.mentions(&[event.note()]));
     let is_news = |event: &&Object| {
         event.event_last_seen().is_some_and(|at| facts.age(at) <= MAX_AGE_SECS)
             && !TRANSIENT_MESSAGES.iter().any(|message| event.note().contains(message))
@@ -47,7 +42,7 @@ pub(crate) fn diagnose(facts: &Facts, graph: &Graph<'_>, findings: &[Diagnosis])
     let by_reason = BTreeMap::from_iter(current.chain(terminations).filter(is_news).map(|it| (it.text("/reason"), it)));
     let describe = |(reason, event): (&str, &Object)| {
         let sentence = format!("{} reported: {}", event.regarding(), event.note());
-        Diagnosis::new(Component::Workload, reason, sentence).event(event)
+        Finding::new(Component::Workload, reason, sentence).event(event)
     };
     by_reason.into_iter().take(MAX_REASONS).map(describe).collect()
 }

@@ -1,8 +1,8 @@
-//! The diagnosis when no rule found a fault. It is `Healthy` only if the rules had what they need to find one.
+//! The finding when no rule found a fault. It is `Healthy` only if the rules had what they need to find one.
 
-use crate::model::diagnosis::{Component, Diagnosis, NOT_CHECKED};
-use crate::model::facts::{Facts, Purpose};
-use crate::model::object::{Object, is_workload};
+use crate::model::facts::Purpose;
+use crate::model::object::is_workload;
+use crate::model::{Component, Facts, Finding, Object, Reason};
 use crate::rules::{behavior, generic, ingress, pod, service, workload};
 
 /// Kinds that only hold data: once they exist, nothing more happens to them.
@@ -20,26 +20,26 @@ const DATA_ONLY_KINDS: [&str; 11] = [
     "ServiceAccount",
 ];
 
-pub(crate) fn diagnose(facts: &Facts, object: &Object) -> Diagnosis {
+pub(crate) fn diagnose(facts: &Facts, object: &Object) -> Finding {
     if let Some(gap) = unchecked_reason(facts, object) {
-        let diagnosis =
-            Diagnosis::new(Component::None, NOT_CHECKED, format!("No fault was found in {object}, but {gap}."));
+        let finding =
+            Finding::new(Component::None, Reason::NotChecked, format!("No fault was found in {object}, but {gap}."));
         let failed = facts.calls.iter().filter(|call| call.purpose == Purpose::Surroundings);
-        let diagnosis = failed.fold(diagnosis, |diagnosis, call| diagnosis.call(call, call.outcome.to_string()));
+        let finding = failed.fold(finding, Finding::call);
         let warnings = facts.all_events(object).filter(|event| event.text("/type") == "Warning");
-        return warnings.max_by_key(|event| event.event_last_seen()).into_iter().fold(diagnosis, Diagnosis::event);
+        return warnings.max_by_key(|event| event.event_last_seen()).into_iter().fold(finding, Finding::event);
     }
-    let diagnosis = Diagnosis::new(
+    let finding = Finding::new(
         Component::None,
-        "Healthy",
+        Reason::Healthy,
         format!("No fault was found in {object}{}.", describe_state(object)),
     );
-    let diagnosis = behavior::describe(facts, object).iter().fold(diagnosis, |diagnosis, note| diagnosis.because(note));
+    let finding = behavior::describe(facts, object).iter().fold(finding, |finding, note| finding.because(note));
     let hints = if object.kind() == "Service" { service::hints(facts, object) } else { Vec::new() };
-    hints.into_iter().fold(diagnosis, Diagnosis::next)
+    hints.into_iter().fold(finding, Finding::next)
 }
 
-/// Why the object could not be checked fully, as a clause for the diagnosis.
+/// Why the object could not be checked fully, as a clause for the finding.
 fn unchecked_reason(facts: &Facts, object: &Object) -> Option<String> {
     let needed: &[&str] = match object.kind() {
         "Service" if object.text("/spec/type") != "ExternalName" => &["EndpointSlice"],

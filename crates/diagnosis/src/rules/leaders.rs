@@ -2,8 +2,7 @@
 
 use jiff::Timestamp;
 
-use crate::model::facts::Facts;
-use crate::model::object::Object;
+use crate::model::{Facts, Object};
 
 /// The namespace of the components' Leases.
 const NAMESPACE: &str = "kube-system";

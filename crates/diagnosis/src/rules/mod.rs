@@ -29,13 +29,13 @@ pub(crate) mod claim;
 pub(crate) mod configuration;
 pub(crate) mod connection;
 mod cronjob;
-mod deletion;
+pub(crate) mod deletion;
 mod denial;
 pub(crate) mod dependency;
 pub(crate) mod events;
 pub(crate) mod generic;
 pub(crate) mod healthy;
-mod ingress;
+pub(crate) mod ingress;
 mod leaders;
 mod namespace;
 mod node;
@@ -53,12 +53,14 @@ pub(crate) mod webhook;
 mod workload;
 pub(crate) mod writers;
 
-use crate::model::diagnosis::Diagnosis;
-use crate::model::facts::Facts;
-use crate::model::object::{Object, is_workload};
+use crate::model::object::is_workload;
+use crate::model::{Facts, Finding, Object};
+
+/// The seconds within which a running component acts on a change.
+const REACTION_SECS: i64 = 15;
 
 /// Applies the rules for the object's kind. `depth` counts the custom resources through which it was reached.
-pub(crate) fn find_fault(facts: &Facts, object: &Object, depth: usize) -> Option<Diagnosis> {
+pub(crate) fn find_fault(facts: &Facts, object: &Object, depth: usize) -> Option<Finding> {
     let found =
         node_pool::diagnose(object).or_else(|| deletion::diagnose(facts, object)).or_else(|| match object.kind() {
             "Pod" => pod::diagnose(facts, object),
@@ -75,11 +77,11 @@ pub(crate) fn find_fault(facts: &Facts, object: &Object, depth: usize) -> Option
             kind if is_workload(kind) => workload::diagnose(facts, object),
             _ => generic::diagnose(facts, object, depth),
         });
-    found.map(|diagnosis| webhook::explain(facts, diagnosis))
+    found.map(|finding| webhook::explain(facts, finding))
 }
 
 /// A claim's volume is provisioned on its Pod's node, so whatever blocks scheduling also blocks the claim.
-fn diagnose_unscheduled_consumer(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
+fn diagnose_unscheduled_consumer(facts: &Facts, claim: &Object) -> Option<Finding> {
     let cause = pod::diagnose(facts, claim::awaited_consumer(facts, claim)?)?;
     Some(cause.field(claim, "status.phase", "Pending: it gets its volume when its Pod has a node"))
 }

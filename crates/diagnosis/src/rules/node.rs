@@ -7,9 +7,7 @@ use trireme_machinery::{
     time,
 };
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::{Condition, Object};
+use crate::model::{Component, Condition, Facts, Finding, Object, Reason};
 use crate::rules::leaders;
 use crate::rules::leaders::Lag;
 
@@ -36,27 +34,27 @@ const STARTUP_MESSAGES: [&str; 2] =
 const NETWORK_MESSAGES: [&str; 3] = ["network not ready", "NetworkReady=false", "cni"];
 
 /// Diagnoses a node that is the subject.
-pub(crate) fn diagnose(facts: &Facts, node: &Object) -> Option<Diagnosis> {
-    let fault = fault(facts, node).map(|diagnosis| with_eviction(node, diagnosis));
+pub(crate) fn diagnose(facts: &Facts, node: &Object) -> Option<Finding> {
+    let fault = fault(facts, node).map(|finding| with_eviction(node, finding));
     fault.or_else(|| diagnose_uninitialized(node)).or_else(|| diagnose_proxy(facts, node))
 }
 
 /// No cloud controller manager has initialized the node.
-pub(crate) fn diagnose_uninitialized(node: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose_uninitialized(node: &Object) -> Option<Finding> {
     node.list("/spec/taints").iter().find(|taint| taint["key"] == UNINITIALIZED)?;
     let sentence = format!("{node} takes no Pods, because no cloud controller manager has initialized it.");
-    let diagnosis = Diagnosis::new(Component::CloudController, "NodeUninitialized", sentence);
-    let diagnosis = diagnosis.since(node.creation_timestamp()).field(node, "spec.taints", UNINITIALIZED);
-    Some(diagnosis.next("check that the provider's cloud controller manager is running, and knows this machine"))
+    let finding = Finding::new(Component::CloudController, Reason::NodeUninitialized, sentence);
+    let finding = finding.since(node.creation_timestamp()).field(node, "spec.taints", UNINITIALIZED);
+    Some(finding.next("check that the provider's cloud controller manager is running, and knows this machine"))
 }
 
 /// Finds a fault that prevents the node from running its Pods or reporting their status.
-pub(crate) fn fault(facts: &Facts, node: &Object) -> Option<Diagnosis> {
+pub(crate) fn fault(facts: &Facts, node: &Object) -> Option<Finding> {
     diagnose_lost_heartbeat(facts, node).or_else(|| diagnose_not_ready(node)).or_else(|| diagnose_pressure(node))
 }
 
 /// The node has no heartbeat.
-pub(crate) fn diagnose_lost_heartbeat(facts: &Facts, node: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose_lost_heartbeat(facts: &Facts, node: &Object) -> Option<Finding> {
     let ready = node.condition("Ready");
     let lease = facts.find("Lease", LEASE_NAMESPACE, node.name());
     let renewed = lease.and_then(|lease| lease.time("/spec/renewTime"));
@@ -70,21 +68,21 @@ pub(crate) fn diagnose_lost_heartbeat(facts: &Facts, node: &Object) -> Option<Di
     let since = renewed.or_else(|| ready.and_then(|ready| ready.since));
     let sentence =
         format!("The kubelet of {node} has not renewed its lease{}.", crate::model::text::since_suffix(since));
-    let mut diagnosis = Diagnosis::new(Component::Node, "NodeStatusUnknown", sentence).since(since);
+    let mut finding = Finding::new(Component::Node, Reason::NodeStatusUnknown, sentence).since(since);
     if let (Some(lease), Some(at)) = (lease, renewed) {
-        diagnosis = diagnosis.field(lease, "spec.renewTime", time::format(at));
+        finding = finding.field(lease, "spec.renewTime", time::format(at));
     }
     if let Some(ready) = ready.filter(|ready| ready.status != "True") {
-        diagnosis = diagnosis.condition(node, &ready);
+        finding = finding.condition(node, &ready);
     }
     if let Some(tainted_at) = taint_time(node, UNREACHABLE) {
-        diagnosis =
-            diagnosis.field(node, "spec.taints", format!("{UNREACHABLE}:NoExecute since {}", time::format(tainted_at)));
+        finding =
+            finding.field(node, "spec.taints", format!("{UNREACHABLE}:NoExecute since {}", time::format(tainted_at)));
     }
     let check =
         format!("check that {} is up and that its kubelet is running and can reach the API server", node.name());
     Some(
-        diagnosis
+        finding
             .next(check)
             .next("on a joined machine the kubelet connects through the agent; `trireme status` there checks both"),
     )
@@ -97,17 +95,12 @@ fn taint_time(node: &Object, key: &str) -> Option<Timestamp> {
 }
 
 /// The Pods of an unreachable node are evicted, most of them after the default toleration time.
-fn with_eviction(node: &Object, diagnosis: Diagnosis) -> Diagnosis {
+fn with_eviction(node: &Object, finding: Finding) -> Finding {
     match taint_time(node, UNREACHABLE).and_then(|at| at.checked_add(DEFAULT_TOLERATION).ok()) {
         Some(due) => {
-            let sentence = format!(
-                "{} Pods with the default toleration are evicted at {}.",
-                diagnosis.sentence,
-                time::format(due)
-            );
-            Diagnosis { sentence, ..diagnosis }
+            finding.because(&format!("Pods with the default toleration are evicted at {}.", time::format(due)))
         }
-        None => diagnosis,
+        None => finding,
     }
 }
 
@@ -131,19 +124,19 @@ pub(crate) fn parse_toleration(value: &Value) -> Toleration<'_> {
 }
 
 /// The kubelet reports that it cannot run Pods.
-fn diagnose_not_ready(node: &Object) -> Option<Diagnosis> {
+fn diagnose_not_ready(node: &Object) -> Option<Finding> {
     let Some(ready) = node.condition("Ready") else {
         let sentence = format!("No kubelet has reported for {node} yet.");
-        let diagnosis =
-            Diagnosis::new(Component::Node, "NodeStatusNeverUpdated", sentence).since(node.creation_timestamp());
-        return Some(diagnosis.next("check that a kubelet with this node name is running"));
+        let finding =
+            Finding::new(Component::Node, Reason::NodeStatusNeverUpdated, sentence).since(node.creation_timestamp());
+        return Some(finding.next("check that a kubelet with this node name is running"));
     };
     if ready.status == "True" {
         return network_unavailable(node);
     }
     let (component, reason, cause) = classify(&ready);
     let sentence = format!("{node} is not Ready, because {cause}: {}", ready.message);
-    Some(Diagnosis::new(component, reason, sentence).condition(node, &ready))
+    Some(Finding::new(component, reason, sentence).condition(node, &ready))
 }
 
 fn classify<'a>(ready: &Condition<'a>) -> (Component, &'a str, &'static str) {
@@ -165,29 +158,29 @@ fn classify<'a>(ready: &Condition<'a>) -> (Component, &'a str, &'static str) {
     }
 }
 
-fn network_unavailable(node: &Object) -> Option<Diagnosis> {
+fn network_unavailable(node: &Object) -> Option<Finding> {
     let condition = node.condition("NetworkUnavailable").filter(|c| c.status == "True")?;
     let sentence = format!("The pod network of {node} is not ready: {}", condition.message);
-    Some(Diagnosis::new(Component::Network, "NetworkUnavailable", sentence).condition(node, &condition))
+    Some(Finding::new(Component::Network, Reason::NetworkUnavailable, sentence).condition(node, &condition))
 }
 
-fn diagnose_pressure(node: &Object) -> Option<Diagnosis> {
+fn diagnose_pressure(node: &Object) -> Option<Finding> {
     let conditions =
         ["MemoryPressure", "DiskPressure", "PIDPressure"].into_iter().filter_map(|kind| node.condition(kind));
     let condition = conditions.into_iter().find(|condition| condition.status == "True")?;
     let sentence = format!("{node} is under resource pressure: {}", condition.message);
-    let diagnosis = Diagnosis::new(Component::Node, condition.kind, sentence).condition(node, &condition);
-    Some(diagnosis.next("free memory, disk or processes there; new Pods are not scheduled to it until then"))
+    let finding = Finding::new(Component::Node, condition.kind, sentence).condition(node, &condition);
+    Some(finding.next("free memory, disk or processes there; new Pods are not scheduled to it until then"))
 }
 
 /// The node's proxy has stopped renewing its Lease.
-fn diagnose_proxy(facts: &Facts, node: &Object) -> Option<Diagnosis> {
+fn diagnose_proxy(facts: &Facts, node: &Object) -> Option<Finding> {
     let lease =
         leaders::sync_leases(facts, "proxy").find(|lease| lease.name().ends_with(&format!("-{}", node.name())))?;
     let Some(Lag::Expired(since)) = leaders::lag(facts, lease, &[]) else { return None };
     let sentence = format!(
         "The service proxy of {node} has not renewed its lease: Service endpoints on that node are no longer updated."
     );
-    let diagnosis = Diagnosis::new(Component::Proxy, "ProxySilent", sentence).since(since);
-    Some(diagnosis.field(lease, "spec.renewTime", since.map(time::format).unwrap_or_default()))
+    let finding = Finding::new(Component::Proxy, Reason::ProxySilent, sentence).since(since);
+    Some(finding.field(lease, "spec.renewTime", since.map(time::format).unwrap_or_default()))
 }

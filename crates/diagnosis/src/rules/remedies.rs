@@ -1,6 +1,6 @@
 //! The causes and remedies behind well-known messages of the API server, the kubelet and container runtimes.
 
-use crate::model::diagnosis::Diagnosis;
+use crate::model::Finding;
 
 /// Part of a message, its cause if the message does not say it, and the remedy.
 pub(crate) type Known = (&'static str, &'static str, &'static str);
@@ -13,6 +13,7 @@ pub(crate) const REJECTIONS: &[Known] = &[
     ),
     ("updates to statefulset spec", "", "kubectl delete statefulset NAME --cascade=orphan, then apply: its Pods stay"),
     ("pod updates may not change", "", "delete and recreate the Pod, or manage it with a Deployment"),
+    ("spec is immutable after creation", "", "keep the current value; deleting the claim can delete its volume's data"),
     ("is immutable", "It cannot change once the object exists.", "keep the current value, or recreate the object"),
     ("may not change once set", "", "omit the field, so that it keeps its value, or recreate the object"),
     ("of type string", "YAML reads an unquoted number, true or false as another type.", "quote the value"),
@@ -98,11 +99,10 @@ pub(crate) fn find(table: &'static [Known], message: &str) -> Option<&'static Kn
     table.iter().find(|(pattern, ..)| message.contains(pattern))
 }
 
-impl Diagnosis {
+impl Finding {
     /// Adds the cause and remedy of a message, if the table has it.
-    pub(crate) fn advise(mut self, table: &'static [Known], message: &str) -> Self {
+    pub(crate) fn advise(self, table: &'static [Known], message: &str) -> Self {
         let Some((_, cause, remedy)) = find(table, message) else { return self };
-        self.next.insert(0, (*remedy).to_owned());
-        if cause.is_empty() { self } else { self.because(cause) }
+        if cause.is_empty() { self.first(*remedy) } else { self.first(*remedy).because(cause) }
     }
 }

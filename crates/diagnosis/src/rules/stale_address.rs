@@ -2,14 +2,11 @@
 
 use std::net::IpAddr;
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
 use crate::model::log::Log;
-use crate::model::object::Object;
-use crate::model::{addresses, graph, uses};
+use crate::model::{Component, Facts, Finding, Object, Reason, addresses, graph, uses};
 use crate::rules::configuration::restart_command;
 
-pub(super) fn diagnose(facts: &Facts, client: &Object, service: &Object, port: u16) -> Option<Diagnosis> {
+pub(super) fn diagnose(facts: &Facts, client: &Object, service: &Object, port: u16) -> Option<Finding> {
     // The name of a headless Service resolves to its Pods.
     let (holders, field) = match service.text("/spec/clusterIP") {
         "None" => (graph::selected_pods(facts, service), "/status/podIP"),
@@ -24,9 +21,9 @@ pub(super) fn diagnose(facts: &Facts, client: &Object, service: &Object, port: u
     let sentence = format!(
         "{client} still connects to {stale}, which no Pod or Service has. The name of {service} now resolves to {current}, so the application has probably kept an earlier response."
     );
-    let diagnosis = Diagnosis::new(Component::Client, "StaleAddress", sentence).since(holder.creation_timestamp());
-    let diagnosis = diagnosis.field(client, "connections", format!("{stale}:{port} does not respond"));
-    Some(diagnosis.next(restart_command(facts, client)).next("make the application resolve the name regularly"))
+    let finding = Finding::new(Component::Client, Reason::StaleAddress, sentence).since(holder.creation_timestamp());
+    let finding = finding.field(client, "connections", format!("{stale}:{port} does not respond"));
+    Some(finding.next(restart_command(facts, client)).next("make the application resolve the name regularly"))
 }
 
 /// The addresses that the Pod waits for, or that its current errors name.

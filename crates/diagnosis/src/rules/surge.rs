@@ -1,20 +1,16 @@
 //! Decides whether the new Pod of a rolling update is blocked only by the old Pod that it is to replace.
 
-use trireme_machinery::labels::Selector;
-use trireme_machinery::quantity::Quantity;
-use trireme_machinery::resources;
+use trireme_machinery::{labels::Selector, quantity::Quantity, resources, tree::items};
 
-use crate::model::diagnosis::Diagnosis;
-use crate::model::facts::Facts;
-use crate::model::object::Object;
-use crate::model::text::{between, mentions};
+use crate::model::text::between;
+use crate::model::{Facts, Finding, Object, Reason};
 use crate::rules::pod::{self, neighbors};
 
 const ANTI_AFFINITY: &str =
     "/spec/template/spec/affinity/podAntiAffinity/requiredDuringSchedulingIgnoredDuringExecution";
 
 /// Adds the deadlock and its way out, if stopping one of the `old` Pods would let a Pod of the ReplicaSet `new` start.
-pub(super) fn explain(facts: &Facts, fault: Diagnosis, new: &Object, old: &[&Object]) -> Diagnosis {
+pub(super) fn explain(facts: &Facts, fault: Finding, new: &Object, old: &[&Object]) -> Finding {
     if !old.iter().any(|pod| is_in_the_way(facts, &fault, new, pod)) {
         return fault;
     }
@@ -27,22 +23,24 @@ pub(super) fn explain(facts: &Facts, fault: Diagnosis, new: &Object, old: &[&Obj
     )
 }
 
-fn is_in_the_way(facts: &Facts, fault: &Diagnosis, new: &Object, old: &Object) -> bool {
-    match fault.reason.as_str() {
-        "ExceededQuota" => fits_quota_without(&fault.sentence, old),
-        "InsufficientCPU" | "InsufficientMemory" | "InsufficientEphemeralStorage" | "InsufficientResource" => {
-            fits_node_without(facts, new, old)
-        }
-        "InterPodAffinity" => new.list(ANTI_AFFINITY).iter().any(|term| {
+fn is_in_the_way(facts: &Facts, fault: &Finding, new: &Object, old: &Object) -> bool {
+    match fault.reason {
+        Reason::ExceededQuota => fault.quotes.iter().any(|message| fits_quota_without(message, old)),
+        Reason::InsufficientCPU
+        | Reason::InsufficientMemory
+        | Reason::InsufficientEphemeralStorage
+        | Reason::InsufficientResource => fits_node_without(facts, new, old),
+        Reason::InterPodAffinity => new.list(ANTI_AFFINITY).iter().any(|term| {
             Selector::from_label_selector(&term["labelSelector"]).is_ok_and(|selector| selector.matches(&old.labels()))
         }),
-        "NodePorts" => neighbors::share_host_port(new, old),
-        "PodTopologySpread" => !fault.sentence.contains("No node has the label"),
-        "ReadWriteOncePodConflict" => shares_volume(new, old),
+        Reason::NodePorts => neighbors::share_host_port(new, old),
+        Reason::PodTopologySpread => {
+            items(&new.pod_spec()["topologySpreadConstraints"]).all(|it| pod::has_topology(facts, it))
+        }
+        Reason::ReadWriteOncePodConflict => shares_volume(new, old),
         _ => {
             let shares_node = new.pod_spec()["hostNetwork"] == true;
-            (shares_node || shares_volume(new, old))
-                && mentions(&fault.sentence, &["Multi-Attach", " lock", "already in use"])
+            (shares_node || shares_volume(new, old)) && fault.mentions(&["Multi-Attach", " lock", "already in use"])
         }
     }
 }

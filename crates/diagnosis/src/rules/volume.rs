@@ -1,18 +1,16 @@
 //! A PersistentVolume that no claim can use.
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
 use crate::model::text::quoted;
+use crate::model::{Component, Facts, Finding, Object, Reason};
 use crate::rules::workload;
 
-pub(crate) fn diagnose(facts: &Facts, volume: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, volume: &Object) -> Option<Finding> {
     let phase = volume.text("/status/phase");
-    let diagnosis = match phase {
+    let finding = match phase {
         "Available" | "Bound" => return crate::rules::claim::diagnose_missing_node(facts, volume),
         "Failed" => {
             let sentence = format!("{volume} could not be reclaimed: {}", volume.text("/status/message"));
-            Diagnosis::new(Component::Volume, "VolumeFailed", sentence)
+            Finding::new(Component::Volume, Reason::VolumeFailed, sentence)
         }
         "Released" if volume.text("/spec/persistentVolumeReclaimPolicy") == "Retain" => {
             let sentence =
@@ -22,16 +20,16 @@ pub(crate) fn diagnose(facts: &Facts, volume: &Object) -> Option<Diagnosis> {
                 "to make it available again, with its data: kubectl patch pv {} {patch}",
                 quoted(volume.name())
             );
-            Diagnosis::new(Component::Client, "VolumeReleased", sentence).next(next)
+            Finding::new(Component::Client, Reason::VolumeReleased, sentence).next(next)
         }
         "Released" if crate::rules::claim::diagnose_missing_node(facts, volume).is_some() => {
             let orphaned = crate::rules::claim::diagnose_missing_node(facts, volume)?;
             let next =
                 format!("bring that node back to delete the data, or: kubectl delete pv {}", quoted(volume.name()));
-            Diagnosis {
-                next: vec![next],
-                ..orphaned.because("Its claim was deleted, but only that node can delete the volume.")
-            }
+            orphaned
+                .because("Its claim was deleted, but only that node can delete the volume.")
+                .without_advice()
+                .next(next)
         }
         "Released" => {
             let provisioner = match volume.annotation("pv.kubernetes.io/provisioned-by") {
@@ -40,10 +38,10 @@ pub(crate) fn diagnose(facts: &Facts, volume: &Object) -> Option<Diagnosis> {
             };
             let sentence =
                 format!("The claim of {volume} was deleted, and {provisioner} has not deleted the volume yet.");
-            Diagnosis::new(Component::Volume, "VolumeReleased", sentence)
+            Finding::new(Component::Volume, Reason::VolumeReleased, sentence)
                 .next(format!("check that {provisioner} is running"))
         }
         _ => workload::diagnose_controller(facts, volume, "has not made it available yet"),
     };
-    Some(diagnosis.since(volume.time("/status/lastPhaseTransitionTime")).field(volume, "status.phase", phase))
+    Some(finding.since(volume.time("/status/lastPhaseTransitionTime")).field(volume, "status.phase", phase))
 }

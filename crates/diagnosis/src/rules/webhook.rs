@@ -6,35 +6,33 @@ use serde::Deserialize;
 use serde_json::Value;
 use trireme_machinery::{labels::Selector, tree::items};
 
-use crate::model::diagnosis::{Component, Diagnosis, Source};
-use crate::model::facts::Facts;
 use crate::model::history::{Action, History};
-use crate::model::need::Need;
-use crate::model::object::Object;
 use crate::model::references::{self, Reference};
-use crate::model::text::{between, namespace_arg, quoted};
+use crate::model::text::{between, quoted};
+use crate::model::{Component, Facts, Finding, Need, Object, Place, Reason, Subject};
 
 const MUTATING: &str = "MutatingWebhookConfiguration";
 
-/// Adds the configuration to the diagnosis of a webhook that failed or denied a request.
-pub(crate) fn explain(facts: &Facts, diagnosis: Diagnosis) -> Diagnosis {
-    let name = between(&diagnosis.sentence, "webhook \"", "\"").filter(|_| diagnosis.reason.starts_with("Webhook"));
-    let Some(name) = name.map(str::to_owned) else { return diagnosis };
+/// Adds the configuration to the finding of a webhook that failed or denied a request.
+pub(crate) fn explain(facts: &Facts, finding: Finding) -> Finding {
+    let is_webhook = matches!(finding.reason, Reason::WebhookDenied | Reason::WebhookFailed);
+    let name = finding.quotes.iter().find_map(|message| between(message, "webhook \"", "\""));
+    let Some(name) = name.filter(|_| is_webhook).map(str::to_owned) else { return finding };
     let kinds = [MUTATING, "ValidatingWebhookConfiguration"];
     let mut configurations = kinds.into_iter().filter(|kind| facts.has_all(kind, "")).flat_map(|kind| facts.all(kind));
     let found =
         configurations.find_map(|c| Some((c, c.list("/webhooks").iter().find(|webhook| webhook["name"] == *name)?)));
-    let Some((configuration, webhook)) = found else { return diagnosis };
-    let diagnosis = diagnosis.field(configuration, "webhooks", name);
+    let Some((configuration, webhook)) = found else { return finding };
+    let finding = finding.field(configuration, "webhooks", name);
     let object = format!("{} {}", configuration.kind().to_lowercase(), quoted(configuration.name()));
-    let Some(service) = references::webhook_service(webhook).filter(|_| diagnosis.reason == "WebhookFailed") else {
-        return diagnosis.next(format!("kubectl describe {object}"));
+    let Some(service) = references::webhook_service(webhook).filter(|_| finding.reason == Reason::WebhookFailed) else {
+        return finding.next(format!("kubectl describe {object}"));
     };
     match service.diagnose_missing(facts, configuration) {
-        Some(missing) => diagnosis.because(&missing.sentence).next(format!(
+        Some(missing) => finding.because_of(&missing).next(format!(
             "install the webhook's server again, or if it was removed on purpose: kubectl delete {object}"
         )),
-        None => diagnosis.next(why_command(&service)),
+        None => finding.next(why_command(&service)),
     }
 }
 
@@ -50,7 +48,7 @@ struct CallSpan {
 }
 
 /// A mutating webhook that may fail open did not change the Pod, because it could not be called.
-pub(crate) fn diagnose_skipped(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose_skipped(facts: &Facts, pod: &Object) -> Option<Finding> {
     facts.has_all(MUTATING, "").then_some(())?;
     let webhooks = facts.all(MUTATING).flat_map(|it| it.list("/webhooks").iter().map(move |webhook| (it, webhook)));
     let mut optional = webhooks.filter(|(_, it)| it["failurePolicy"] == "Ignore" && matches_creation(facts, it, pod));
@@ -61,15 +59,14 @@ pub(crate) fn diagnose_skipped(facts: &Facts, pod: &Object) -> Option<Diagnosis>
     let sentence = format!(
         "{pod} was admitted without the changes of the webhook {name}, which failed and has the failurePolicy Ignore: {error}"
     );
-    let diagnosis = Diagnosis::new(Component::Admission, "WebhookFailedOpen", sentence).since(pod.creation_timestamp());
-    let mut diagnosis =
-        diagnosis.field(configuration, "webhooks", name).evidence(Source::Span, "admit.webhook".to_owned(), error);
+    let finding =
+        Finding::new(Component::Admission, Reason::WebhookFailedOpen, sentence).since(pod.creation_timestamp());
+    let mut finding = finding.field(configuration, "webhooks", name).cite(None, Place::Span("admit.webhook"), error);
     if let Some(service) = references::webhook_service(webhook) {
-        diagnosis = diagnosis.next(why_command(&service));
+        finding = finding.next(why_command(&service));
     }
     Some(
-        diagnosis
-            .next("when the webhook works, recreate the Pod; with the failurePolicy Fail, no Pod starts without it"),
+        finding.next("when the webhook works, recreate the Pod; with the failurePolicy Fail, no Pod starts without it"),
     )
 }
 
@@ -86,7 +83,7 @@ fn matches_creation(facts: &Facts, webhook: &Value, pod: &Object) -> bool {
 
 /// The error of the call that ended just before the Pod was stored.
 fn failed_call(facts: &Facts, pod: &Object, webhook: &str) -> Option<String> {
-    let history = History::of(facts, "Pod", pod.namespace(), pod.name())?;
+    let history = History::of(facts, pod.subject())?;
     let creation =
         history.changes.iter().rfind(|write| write.action == Action::Created && !write.trace_id.is_empty())?;
     let calls = facts.typed_evidence::<Vec<CallSpan>>(Need::WebhookCalls { trace: creation.trace_id.clone() })?;
@@ -96,5 +93,5 @@ fn failed_call(facts: &Facts, pod: &Object, webhook: &str) -> Option<String> {
 }
 
 fn why_command(service: &Reference) -> String {
-    format!("trireme why {}{}", quoted(&format!("service/{}", service.name)), namespace_arg(&service.namespace))
+    format!("trireme why {}", Subject::new("Service", &service.namespace, &service.name).arguments())
 }

@@ -1,15 +1,13 @@
 //! Diagnoses a workload: its controller, the creation of its Pods, or the Pods themselves.
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::need::Need;
-use crate::model::object::Object;
-use crate::model::text::{pluralize, quoted};
+use crate::model::graph::Graph;
+use crate::model::text::{namespace_arg, pluralize, quoted};
+use crate::model::{Component, Facts, Finding, Need, Object, Reason};
 use crate::rules::leaders::{Leader, LeaderState};
-use crate::rules::{calls, cronjob, deletion, denial, pod, surge};
+use crate::rules::{REACTION_SECS, behavior, calls, cronjob, deletion, denial, pod, surge};
 
 /// Diagnoses a workload.
-pub(crate) fn diagnose(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, workload: &Object) -> Option<Finding> {
     if workload.condition("Complete").is_some_and(|condition| condition.status == "True") {
         return None;
     }
@@ -22,18 +20,18 @@ pub(crate) fn diagnose(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
         .or_else(|| paused_or_suspended(workload))
         .or_else(|| awaits_termination(facts, workload))
         .or_else(|| awaits_deletion(workload))
+        .or_else(|| awaits_availability(facts, workload))
         .or_else(|| incomplete(facts, workload))
         .or_else(|| unready_in_status(facts, workload));
-    found.map(|diagnosis| with_state(workload, diagnosis))
+    found.map(|finding| with_state(workload, finding))
 }
 
-/// Adds the workload's state to the diagnosis of one of its parts.
-fn with_state(workload: &Object, diagnosis: Diagnosis) -> Diagnosis {
-    let diagnosis = diagnosis.field(workload, "status", describe_progress(workload));
-    match workload.condition("Progressing").filter(|condition| condition.status == "False") {
-        Some(condition) => diagnosis.condition(workload, &condition),
-        None => diagnosis,
-    }
+/// Adds the workload's state to the finding of one of its parts.
+fn with_state(workload: &Object, finding: Finding) -> Finding {
+    let mut finding = finding.field(workload, "status", describe_progress(workload));
+    let stalled = workload.condition("Progressing").filter(|condition| condition.status == "False");
+    finding.is_in_progress &= stalled.is_none();
+    stalled.iter().fold(finding, |finding, condition| finding.condition(workload, condition))
 }
 
 /// Describes the workload's progress, such as `1 of 2 Pods are ready`.
@@ -64,11 +62,11 @@ fn desired_pods(workload: &Object) -> i64 {
 }
 
 /// Diagnoses a rejected create request of the workload's controller.
-fn creation_rejected(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
+fn creation_rejected(facts: &Facts, workload: &Object) -> Option<Finding> {
     let subject = format!("a Pod of {workload}");
     if let Some(failure) = workload.condition("ReplicaFailure").filter(|condition| condition.status == "True") {
-        let diagnosis = denial::diagnose(&subject, failure.message)?;
-        return Some(diagnosis.condition(workload, &failure));
+        let finding = denial::diagnose(&subject, failure.message)?;
+        return Some(finding.condition(workload, &failure));
     }
     // Kinds without a `ReplicaFailure` condition report this in an event, which is relevant only while Pods are
     // missing.
@@ -78,21 +76,21 @@ fn creation_rejected(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
         return None;
     }
     let event = facts.latest_event(workload, &["FailedCreate"])?;
-    denial::diagnose(&subject, event.note()).map(|diagnosis| diagnosis.event(event))
+    denial::diagnose(&subject, event.note()).map(|finding| finding.event(event))
 }
 
 /// Diagnoses a Job whose external controller (`spec.managedBy`) has not started it.
-fn managed_elsewhere(job: &Object) -> Option<Diagnosis> {
+fn managed_elsewhere(job: &Object) -> Option<Finding> {
     let manager = job.at("/spec/managedBy").as_str().filter(|manager| *manager != "kubernetes.io/job-controller")?;
     let sentence = format!("{job} is managed by {manager}, which has not started it.");
-    let diagnosis =
-        Diagnosis::new(Component::Controllers, "ManagedExternally", sentence).field(job, "spec.managedBy", manager);
+    let finding =
+        Finding::new(Component::Controllers, Reason::ManagedExternally, sentence).field(job, "spec.managedBy", manager);
     (job.at("/status/startTime").is_null() && !is_suspended(job))
-        .then(|| diagnosis.next(format!("check that {manager} is running")))
+        .then(|| finding.next(format!("check that {manager} is running")))
 }
 
 /// Diagnoses a workload whose controller has not observed its current generation.
-fn unobserved(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
+fn unobserved(facts: &Facts, workload: &Object) -> Option<Finding> {
     let generation = workload.number("/metadata/generation").unwrap_or_default();
     let (is_behind, path) = match workload.kind() {
         "CronJob" => return cronjob::diagnose(facts, workload),
@@ -107,15 +105,17 @@ fn unobserved(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     is_behind.then(|| diagnose_controller(facts, workload, "has not acted on it yet").field(workload, path, evidence))
 }
 
-/// The diagnosis of a workload that is waiting for its controller.
-pub(crate) fn diagnose_controller(facts: &Facts, workload: &Object, symptom: &str) -> Diagnosis {
+/// The finding of a workload that is waiting for its controller.
+pub(crate) fn diagnose_controller(facts: &Facts, workload: &Object, symptom: &str) -> Finding {
     let kind = workload.kind();
     let state = Leader::Controllers.state(facts);
     let outage_note = Leader::Controllers.outage_note(facts);
-    let reason = if matches!(state, LeaderState::Expired(_)) { "ControllersNotRunning" } else { "NotObserved" };
+    let is_down = matches!(state, LeaderState::Expired(_));
+    let reason = if is_down { Reason::ControllersNotRunning } else { Reason::NotObserved };
     let sentence = format!("The controller of {workload} {symptom}{outage_note}.");
-    let diagnosis = Diagnosis::new(Component::Controllers, reason, sentence).since(workload.last_written());
-    diagnosis.next(match state {
+    let finding = Finding::new(Component::Controllers, reason, sentence).since(workload.last_written());
+    let finding = if is_down { finding } else { finding.normal_for(facts, REACTION_SECS) };
+    finding.next(match state {
         LeaderState::Alive => "the controllers renew their Leases; if this lasts, read their logs".to_owned(),
         _ => format!("check that the {kind} controller is running"),
     })
@@ -126,33 +126,41 @@ pub(crate) fn is_finished(workload: &Object) -> bool {
 }
 
 /// A Job that failed.
-fn failed_job(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
+fn failed_job(facts: &Facts, workload: &Object) -> Option<Finding> {
     let failed = workload.condition("Failed").filter(|c| c.status == "True" && workload.kind() == "Job")?;
     let pods = owned_pods(facts, workload);
     let culprit =
         pods.iter().filter(|pod| pod.text("/status/phase") == "Failed").find_map(|pod| pod::diagnose(facts, pod));
-    let diagnosis = culprit
-        .or_else(|| diagnose_deleted_pod(facts, workload).filter(|_| failed.reason == "BackoffLimitExceeded"))
-        .unwrap_or_else(|| {
-            Diagnosis::new(Component::Workload, failed.reason, format!("{workload} failed: {}", failed.message))
-        });
-    let diagnosis = diagnosis.condition(workload, &failed);
+    let finding = culprit.or_else(|| diagnose_deleted_pod(facts, workload, failed.reason)).unwrap_or_else(|| {
+        Finding::new(Component::Workload, failed.reason, format!("{workload} failed: {}", failed.message))
+    });
+    let finding = finding.condition(workload, &failed);
     Some(match workload.text("/spec/template/spec/restartPolicy") {
-        "OnFailure" if pods.is_empty() => diagnosis.next(
+        "OnFailure" if pods.is_empty() => finding.next(
             "set spec.template.spec.restartPolicy to Never: with OnFailure, a failed Job's Pod and its log are deleted",
         ),
-        _ => diagnosis,
+        _ => finding,
     })
 }
 
-/// The exit of the Pod that a Job created last, if the recorder has it.
-fn diagnose_deleted_pod(facts: &Facts, job: &Object) -> Option<Diagnosis> {
-    let name = facts.latest_event(job, &["SuccessfulCreate"])?.note().split_once("Created pod: ")?.1.to_owned();
-    pod::diagnose_last_exit(facts.evidence(Need::DeletedPod { namespace: job.namespace().to_owned(), name })?)
+/// The Pod that a Job created last: its exit if the recorder has that, or the Event that explains why it never ran.
+fn diagnose_deleted_pod(facts: &Facts, job: &Object, job_reason: &str) -> Option<Finding> {
+    let name = facts.latest_event(job, &["SuccessfulCreate"])?.note().split_once("Created pod: ")?.1;
+    if job_reason == "BackoffLimitExceeded" {
+        let need = Need::DeletedPod { namespace: job.namespace().to_owned(), name: name.to_owned() };
+        return pod::diagnose_last_exit(facts.evidence(need)?);
+    }
+    let events = Vec::from_iter(facts.in_namespace("Event", job.namespace()).filter(|it| it.regarding().name == name));
+    let started = events.iter().filter(|it| it.text("/reason") == "Started").map(|it| it.event_last_seen()).max();
+    let is_blocker = |it: &&Object| it.text("/type") == "Warning" && Some(it.event_last_seen()) > started;
+    // The kubelet repeats each failure as a short `Error: REASON`.
+    let event = events.into_iter().filter(is_blocker).max_by_key(|event| event.note().len())?;
+    let sentence = format!("{job} failed, and its Pod {name} was deleted after it reported: {}", event.note());
+    Some(Finding::new(Component::Workload, job_reason, sentence).event(event))
 }
 
 /// An ordered StatefulSet replaces no Pod while one is unready, not even that one after its template was corrected.
-fn outdated_broken_pod(facts: &Facts, set: &Object) -> Option<Diagnosis> {
+fn outdated_broken_pod(facts: &Facts, set: &Object) -> Option<Finding> {
     let revision = set.at("/status/updateRevision").as_str().filter(|_| set.kind() == "StatefulSet")?;
     let is_outdated = |pod: &&Object| {
         pod.is_active() && !matches!(pod.label("controller-revision-hash"), hash if hash == revision || hash.is_empty())
@@ -161,22 +169,28 @@ fn outdated_broken_pod(facts: &Facts, set: &Object) -> Option<Diagnosis> {
         .into_iter()
         .filter(is_outdated)
         .find_map(|pod| Some((pod, pod::diagnose(facts, pod)?)))?;
-    if !matches!(fault.component, Component::Image | Component::Workload | Component::Scheduler | Component::Volume) {
+    if fault.is_in_progress
+        || !matches!(fault.component, Component::Image | Component::Workload | Component::Scheduler | Component::Volume)
+    {
         return None;
     }
     let sentence =
         format!("{set} has a newer template, but waits for {pod}, which has the previous one, to become ready.");
-    let diagnosis =
-        Diagnosis::new(Component::Client, "OutdatedPodNotReady", sentence).because(&fault.sentence).since(fault.since);
-    let diagnosis =
-        diagnosis.field(pod, "metadata.labels[controller-revision-hash]", format!("not the updateRevision {revision}"));
-    let command =
-        format!("kubectl delete pod {}{}", quoted(pod.name()), crate::model::text::namespace_arg(pod.namespace()));
-    Some(diagnosis.with_evidence_of(fault).next(command))
+    let finding =
+        Finding::new(Component::Client, Reason::OutdatedPodNotReady, sentence).because_of(&fault).since(fault.since);
+    let finding =
+        finding.field(pod, "metadata.labels[controller-revision-hash]", format!("not the updateRevision {revision}"));
+    let command = format!(
+        "{}kubectl delete pod {}{}",
+        behavior::loss_warning(pod),
+        quoted(pod.name()),
+        namespace_arg(pod.namespace())
+    );
+    Some(finding.with_evidence_of(fault).next(command))
 }
 
 /// Diagnoses the objects that the workload owns: other workloads, or Pods.
-fn blocked_dependent(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
+fn blocked_dependent(facts: &Facts, workload: &Object) -> Option<Finding> {
     let owned_kind = match workload.kind() {
         "Deployment" => "ReplicaSet",
         "CronJob" => "Job",
@@ -195,7 +209,7 @@ fn blocked_dependent(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
 }
 
 /// Diagnoses the workload's active Pods, or its finished Pods if too few are active.
-fn diagnose_owned_pods(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
+fn diagnose_owned_pods(facts: &Facts, workload: &Object) -> Option<Finding> {
     let (finished, active): (Vec<&Object>, Vec<&Object>) = owned_pods(facts, workload)
         .into_iter()
         .partition(|pod| matches!(pod.text("/status/phase"), "Succeeded" | "Failed"));
@@ -212,8 +226,8 @@ fn owned_pods<'a>(facts: &'a Facts, workload: &Object) -> Vec<&'a Object> {
     facts.controlled("Pod", workload)
 }
 
-/// The most common diagnosis of these Pods. Terminating ones are skipped, since they are being replaced.
-pub(crate) fn diagnose_pods(facts: &Facts, pods: &[&Object]) -> Option<Diagnosis> {
+/// The most common finding of these Pods. Terminating ones are skipped, since they are being replaced.
+pub(crate) fn diagnose_pods(facts: &Facts, pods: &[&Object]) -> Option<Finding> {
     let remaining = Vec::from_iter(pods.iter().copied().filter(|pod| pod.deletion_timestamp().is_none()));
     pod::diagnose_each_cause(facts, &remaining).into_iter().next()
 }
@@ -223,39 +237,46 @@ fn is_suspended(workload: &Object) -> bool {
 }
 
 /// Diagnoses a paused or suspended workload.
-fn paused_or_suspended(workload: &Object) -> Option<Diagnosis> {
+fn paused_or_suspended(workload: &Object) -> Option<Finding> {
     let kind = workload.kind().to_lowercase();
-    let namespace_flag = crate::model::text::namespace_arg(workload.namespace());
+    let namespace_flag = namespace_arg(workload.namespace());
     if is_suspended(workload) {
         let sentence = format!("{workload} is suspended: it creates no Pods.");
-        let diagnosis =
-            Diagnosis::new(Component::Client, "Suspended", sentence).field(workload, "spec.suspend", "true");
+        let finding =
+            Finding::new(Component::Client, Reason::Suspended, sentence).field(workload, "spec.suspend", "true");
         let patch = "--type=merge -p '{\"spec\":{\"suspend\":false}}'";
-        return Some(
-            diagnosis.next(format!("kubectl patch {kind} {} {patch}{namespace_flag}", quoted(workload.name()))),
-        );
+        return Some(finding.next(format!("kubectl patch {kind} {} {patch}{namespace_flag}", quoted(workload.name()))));
     }
     let updated = workload.number("/status/updatedReplicas").unwrap_or_default();
     (workload.at("/spec/paused") == true && updated < desired_pods(workload)).then(|| {
         let sentence = format!("{workload} is paused: changes are not rolled out.");
-        let diagnosis =
-            Diagnosis::new(Component::Client, "DeploymentPaused", sentence).field(workload, "spec.paused", "true");
-        diagnosis.next(format!("kubectl rollout resume {kind} {}{namespace_flag}", quoted(workload.name())))
+        let finding =
+            Finding::new(Component::Client, Reason::DeploymentPaused, sentence).field(workload, "spec.paused", "true");
+        finding.next(format!("kubectl rollout resume {kind} {}{namespace_flag}", quoted(workload.name())))
     })
 }
 
-/// A StatefulSet replaces a Pod only after it has been deleted, and so does a Job with `podReplacementPolicy: Failed`.
-fn awaits_termination(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
-    let waits_for_deletion =
-        workload.kind() == "StatefulSet" || workload.text("/spec/podReplacementPolicy") == "Failed";
-    owned_pods(facts, workload)
-        .into_iter()
-        .filter(|_| waits_for_deletion)
-        .find_map(|pod| deletion::diagnose(facts, pod))
+/// A StatefulSet replaces a Pod only after it is gone. So do the strategy `Recreate`, and a Job's policy `Failed`.
+fn awaits_termination(facts: &Facts, workload: &Object) -> Option<Finding> {
+    let waits = workload.kind() == "StatefulSet"
+        || workload.text("/spec/strategy/type") == "Recreate"
+        || workload.text("/spec/podReplacementPolicy") == "Failed";
+    let owners = facts.controlled("ReplicaSet", workload).into_iter().chain([workload]).filter(|_| waits);
+    owners.flat_map(|owner| owned_pods(facts, owner)).find_map(|pod| deletion::diagnose(facts, pod))
+}
+
+/// A rollout goes on only when its last Pod has been ready for `minReadySeconds`.
+fn awaits_availability(facts: &Facts, set: &Object) -> Option<Finding> {
+    let seconds = set.number("/spec/minReadySeconds").filter(|_| set.kind() == "StatefulSet")?;
+    let since = owned_pods(facts, set).iter().filter_map(|pod| pod.condition("Ready")?.since).max();
+    let sentence = format!("{set} waits until its last Pod has been ready for its minReadySeconds, {seconds} s.");
+    let finding = Finding::new(Component::Client, Reason::MinReadySeconds, sentence).since(since);
+    let is_incomplete = set.number("/status/readyReplicas") < Some(desired_pods(set));
+    Some(finding.normal_for(facts, seconds)).filter(|finding| finding.is_in_progress && is_incomplete)
 }
 
 /// With the `OnDelete` strategy, a new template reaches only the Pods that a user deletes.
-fn awaits_deletion(workload: &Object) -> Option<Diagnosis> {
+fn awaits_deletion(workload: &Object) -> Option<Finding> {
     let updated = workload.number("/status/updatedReplicas").or(workload.number("/status/updatedNumberScheduled"));
     let outdated = desired_pods(workload) - updated.unwrap_or_default();
     let existing = workload.number("/status/replicas").or(workload.number("/status/currentNumberScheduled"));
@@ -269,24 +290,20 @@ fn awaits_deletion(workload: &Object) -> Option<Diagnosis> {
         "{workload} updates a Pod only when it is deleted; {outdated} of {} are outdated.",
         desired_pods(workload)
     );
-    let diagnosis = Diagnosis::new(Component::Client, "UpdateOnDelete", sentence);
-    Some(
-        diagnosis
-            .field(workload, "spec.updateStrategy.type", "OnDelete")
-            .next("delete the outdated Pods one at a time"),
-    )
+    let finding = Finding::new(Component::Client, Reason::UpdateOnDelete, sentence);
+    Some(finding.field(workload, "spec.updateStrategy.type", "OnDelete").next("delete the outdated Pods one at a time"))
 }
 
 /// No Pod has a fault, but some are missing.
-fn incomplete(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
+fn incomplete(facts: &Facts, workload: &Object) -> Option<Finding> {
     if is_finished(workload) || matches!(workload.kind(), "CronJob") {
         return None;
     }
     if workload.kind() == "DaemonSet" && desired_pods(workload) == 0 {
         let sentence = format!("No node matches the node selector, affinity and tolerations of {workload}.");
-        let diagnosis = Diagnosis::new(Component::Scheduler, "NodeAffinity", sentence);
+        let finding = Finding::new(Component::Scheduler, Reason::NodeAffinity, sentence);
         return Some(
-            diagnosis.field(workload, "status.desiredNumberScheduled", "0").next("kubectl get nodes --show-labels"),
+            finding.field(workload, "status.desiredNumberScheduled", "0").next("kubectl get nodes --show-labels"),
         );
     }
     if workload.kind() == "Deployment" {
@@ -305,7 +322,7 @@ fn incomplete(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
 }
 
 /// The workload's status reports unready Pods, but no Pod has a fault.
-fn unready_in_status(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
+fn unready_in_status(facts: &Facts, workload: &Object) -> Option<Finding> {
     let ready_path = match workload.kind() {
         "DaemonSet" => "/status/numberReady",
         "Job" | "CronJob" => return None,
@@ -315,9 +332,16 @@ fn unready_in_status(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
         return None;
     }
     if facts.is_fully_listed("Pod") {
-        return Some(diagnose_controller(facts, workload, "has not yet observed that its Pods are ready"));
+        let mut finding = diagnose_controller(facts, workload, "has not yet observed that its Pods are ready");
+        let ready = Graph::of(facts, workload).pods.into_iter().filter_map(|pod| pod.condition("Ready")?.since);
+        finding.since = ready.chain(finding.since).max();
+        return Some(if finding.reason == Reason::NotObserved {
+            finding.normal_for(facts, REACTION_SECS)
+        } else {
+            finding
+        });
     }
     let symptom = format!("{workload}: {}.", describe_progress(workload));
-    let fallback = || Diagnosis::new(Component::Workload, "PodsNotReady", symptom.clone());
+    let fallback = || Finding::new(Component::Workload, Reason::PodsNotReady, symptom.clone());
     Some(calls::diagnose_forbidden_list(facts, "pods", &symptom).unwrap_or_else(fallback))
 }

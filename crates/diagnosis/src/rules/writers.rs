@@ -5,23 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::SignedDuration;
 use trireme_machinery::time;
 
-use crate::model::diagnosis::{Component, Diagnosis, Source};
-use crate::model::facts::Facts;
 use crate::model::history::{self, Action, History, Write};
-use crate::model::object::Object;
+use crate::model::{Component, Facts, Finding, Object, Place, Reason};
 
 /// How often a field must have been set back, and how recently.
 const MIN_REVERSALS: usize = 2;
 const MAX_AGE: SignedDuration = SignedDuration::from_mins(15);
 
 /// Checks the object, or an autoscaler's target.
-pub(crate) fn diagnose(facts: &Facts, subject: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, subject: &Object) -> Option<Finding> {
     let object = match subject.at("/spec/scaleTargetRef/kind").as_str() {
         Some(kind) => facts.find(kind, subject.namespace(), subject.text("/spec/scaleTargetRef/name"))?,
         None => subject,
     };
     history::was_changed(facts, object.kind(), object.namespace(), object.name(), 2).then_some(())?;
-    let history = History::of(facts, object.kind(), object.namespace(), object.name())?;
+    let history = History::of(facts, object.subject())?;
     let mut by_field = BTreeMap::<&str, Vec<(&Write, Option<&str>)>>::new();
     for write in history.changes.iter().filter(|write| write.action == Action::Updated) {
         for field in write.fields.iter().filter(|field| !field.path.contains("annotations")) {
@@ -38,15 +36,16 @@ pub(crate) fn diagnose(facts: &Facts, subject: &Object) -> Option<Diagnosis> {
     })?;
     let users = Vec::from_iter(BTreeSet::from_iter(writes.iter().map(|(write, _)| write.user.as_str())));
     let sentence = format!("{} keep overwriting each other's value of {path} in {object}.", users.join(" and "));
-    let mut diagnosis = Diagnosis::new(Component::Client, "ConflictingWriters", sentence).since(Some(writes[0].0.time));
+    let mut finding =
+        Finding::new(Component::Client, Reason::ConflictingWriters, sentence).since(Some(writes[0].0.time));
     let managers = object.list("/metadata/managedFields").iter().filter(|entry| entry["subresource"] != "status");
     let managers = Vec::from_iter(BTreeSet::from_iter(managers.filter_map(|entry| entry["manager"].as_str())));
     if !managers.is_empty() {
-        diagnosis = diagnosis.because(&format!("Its field managers are {}.", managers.join(", ")));
+        finding = finding.because(&format!("Its field managers are {}.", managers.join(", ")));
     }
     for (write, _) in &writes[writes.len() - 4..] {
         let text = format!("{path} was set by {} at {}", write.user, time::format(write.time));
-        diagnosis = diagnosis.evidence(Source::Audit, format!("{object} revision {}", write.revision), text);
+        finding = finding.cite(Some(object.subject()), Place::Revision(write.revision), text);
     }
-    Some(diagnosis.next(format!("remove {path} from what one of them applies")))
+    Some(finding.next(format!("remove {path} from what one of them applies")))
 }

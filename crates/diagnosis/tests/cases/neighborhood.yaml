@@ -129,7 +129,7 @@ cases:
   omits: [hunter]
   objects: [{kind: Pod, metadata: *p, spec: {nodeName: n1, containers: [{name: c, volumeMounts: [{name: v}]}], volumes: [{name: v, configMap: {name: settings}}]}, status: *running}]
   observed:
-    the log of p/c: *failing
+    the log of p/c: "2026-01-01T00:59:53Z ERROR wrong db password\n2026-01-01T00:59:56Z ERROR wrong db password\n2026-01-01T00:59:59Z ERROR wrong db password\n"
     the recent changes: [{kind: ConfigMap, namespace: default, name: settings, time: "2026-01-01T00:59:50Z", count: 1}]
     the history of ConfigMap settings: {changes: [{action: Updated, revision: 7, time: "2026-01-01T00:59:50Z", user: ann, fields: [{path: data.DB_PASSWORD}]}]}
     ConfigMap settings at 2026-01-01T00:59:49.999999Z: {kind: ConfigMap, metadata: {name: settings, namespace: default}, data: {DB_PASSWORD: hunter2}}

@@ -37,7 +37,7 @@ cases:
   - {kind: Event, metadata: {name: f}, involvedObject: {kind: Pod, name: p, uid: p, fieldPath: "spec.containers{c}"}, reason: FailedPostStartHook, message: PostStartHook failed, lastTimestamp: "2026-01-01T00:59:00Z"}
 - about: a preStop hook delays a deletion
   why: Pod/default/p
-  answer: workload Terminating
+  answer: none InProgress
   says: [preStop hook (sleep for 500 s)]
   objects:
   - kind: Pod

@@ -92,8 +92,8 @@ cases:
   says: ["x:1"]
   objects:
   - *creating
-  - {kind: Event, metadata: {name: m}, involvedObject: {kind: Pod, name: p, uid: p}, reason: FailedMount, lastTimestamp: "2026-01-01T00:58:01Z", message: "MountVolume.SetUp failed for volume \"v\" : secret \"s\" not found"}
-  - &pulling {kind: Event, metadata: {name: e}, involvedObject: {kind: Pod, name: p, uid: p}, reason: Pulling, lastTimestamp: "2026-01-01T00:58:05Z", message: "Pulling image \"x:1\""}
+  - {kind: Event, metadata: {name: m}, involvedObject: {kind: Pod, name: p, uid: p}, reason: FailedMount, lastTimestamp: "2026-01-01T00:57:01Z", message: "MountVolume.SetUp failed for volume \"v\" : secret \"s\" not found"}
+  - &pulling {kind: Event, metadata: {name: e}, involvedObject: {kind: Pod, name: p, uid: p}, reason: Pulling, lastTimestamp: "2026-01-01T00:57:05Z", message: "Pulling image \"x:1\""}
 - about: its image was pulled, and the kubelet is still starting it
   why: Pod/default/p
   answer: kubelet ContainerCreating

@@ -1,10 +1,13 @@
 //! Scores `why` against the faults that `tests/diagnosis` has generated, whose cause is the mutated field.
 
+mod histories;
 mod recording;
+mod statuses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use std::thread;
 
 use lzma_rust2::XzReader;
 use serde_json::Value;
@@ -30,10 +33,17 @@ fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/diagnosis/recordings")
 }
 
-fn read(file: &Path) -> Vec<u8> {
-    let mut lines = Vec::new();
-    XzReader::new(std::fs::read(file).unwrap().as_slice(), false).read_to_end(&mut lines).unwrap();
-    lines
+/// Scores each line of a recording, on all cores.
+fn score_lines<T: Send>(file: &Path, score: impl Fn(&Value) -> T + Sync) -> Vec<T> {
+    let mut text = String::new();
+    XzReader::new(std::fs::read(file).unwrap().as_slice(), false).read_to_string(&mut text).unwrap();
+    let lines = Vec::from_iter(text.lines());
+    let share = lines.len().div_ceil(thread::available_parallelism().unwrap().get());
+    let score = |lines: &[&str]| Vec::from_iter(lines.iter().map(|line| score(&serde_json::from_str(line).unwrap())));
+    thread::scope(|scope| {
+        let threads = Vec::from_iter(lines.chunks(share).map(|lines| scope.spawn(|| score(lines))));
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    })
 }
 
 struct Case<'a> {
@@ -99,11 +109,8 @@ impl<'a> Case<'a> {
     /// The first field of the cited change must be the mutated one, be part of it, or contain it.
     fn is_cause(&self, diagnosis: &Diagnosis, change: Option<&SuspectedChange>) -> bool {
         let Some(change) = change else { return self.fields.is_empty() && diagnosis.reason == "NotFound" };
-        let contains = |outer: &str, inner: &str| {
-            inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
-        };
         let is_mutated = match change.fields.first() {
-            Some(named) => self.fields.iter().any(|field| contains(field, named) || contains(named, field)),
+            Some(named) => self.fields.iter().any(|field| overlap(field, named)),
             None => self.fields.is_empty() && change.summary == "deleted",
         };
         is_mutated && (&change.object.kind, &change.object.name) == (&self.kind, &self.name)
@@ -142,6 +149,11 @@ impl<'a> Case<'a> {
     }
 }
 
+/// Whether one path is the other, or leads to a part of it.
+fn overlap(a: &str, b: &str) -> bool {
+    a.strip_prefix(b).or(b.strip_prefix(a)).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+}
+
 fn describe(change: &SuspectedChange) -> String {
     format!("{} at {}: {}", change.object, change.time, change.summary)
 }
@@ -170,22 +182,19 @@ fn generated_faults_are_diagnosed() {
     let mut regressions = Vec::new();
     for file in files {
         let application = file.file_name().unwrap().to_str().unwrap().split('.').next().unwrap().to_owned();
-        for line in read(&file).split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-            let case: Value = serde_json::from_slice(line).unwrap();
-            for (measure, result) in Case::new(&case).score() {
+        let score = |case: &Value| (text(&case["mutation"]), case["decoy"].clone(), Case::new(case).score());
+        for (mutation, decoy, results) in score_lines(&file, score) {
+            for (measure, result) in results {
                 for column in [application.clone(), "all".to_owned()] {
                     let (passed, count) = totals.entry((measure, column)).or_default();
                     *passed += usize::from(result.is_ok());
                     *count += 1;
                 }
-                let miss = format!("{application}: {measure}: {}", text(&case["mutation"]));
+                let miss = format!("{application}: {measure}: {mutation}");
                 let is_required =
                     ![OBJECT_WITHOUT_TRIREME, HAS_REMEDY].contains(&measure) && !known.contains(miss.as_str());
                 regressions.extend(
-                    result
-                        .err()
-                        .filter(|_| is_required)
-                        .map(|said| format!("{miss}\n    with {}\n    {said}", case["decoy"])),
+                    result.err().filter(|_| is_required).map(|said| format!("{miss}\n    with {decoy}\n    {said}")),
                 );
             }
         }

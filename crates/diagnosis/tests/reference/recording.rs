@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use trireme_diagnosis::{Facts, Need, Object, Subject};
 
+use super::statuses;
 use crate::list;
 
 /// The kinds that `why` lists before it applies the rules.
@@ -30,6 +31,10 @@ const KINDS: [&str; 21] = [
     "StatefulSet",
     "StorageClass",
 ];
+
+/// The limits with which `why` reads logs.
+const TAIL_LINES: usize = 60;
+const EXCERPT_BYTES: usize = 16384;
 
 pub(crate) struct Recording<'a> {
     pub(crate) case: &'a Value,
@@ -84,7 +89,7 @@ impl Recording<'_> {
         }
     }
 
-    fn objects<'a>(&'a self, kind: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    pub(super) fn objects<'a>(&'a self, kind: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
         let kind = kind.split('.').next().unwrap().to_owned();
         list(&self.case["objects"]).filter(move |object| object["kind"] == *kind)
     }
@@ -98,7 +103,17 @@ impl Recording<'_> {
             }
             Need::List { kind, namespace } if is_recorded(namespace) => Some(self.objects(kind).cloned().collect()),
             Need::Log { pod, container, previous, .. } => {
-                Some(self.case["pods"][pod]["logs"][format!("{container} {previous}")].clone()).filter(Value::is_string)
+                let lines = self.log(pod, container, *previous)?;
+                Some(lines[lines.len().saturating_sub(TAIL_LINES)..].concat().into())
+            }
+            Need::LogSince { pod, container, since, .. } => {
+                let lines = self.log(pod, container, false)?;
+                let is_earlier =
+                    |line: &&str| line.split(' ').next().unwrap().parse().is_ok_and(|at: Timestamp| at < *since);
+                // A recorded fault has only the end of each log.
+                let is_whole = self.case["statuses"].is_object() || lines.len() < TAIL_LINES || is_earlier(&lines[0]);
+                let text = String::from_iter(lines.into_iter().skip_while(is_earlier));
+                is_whole.then(|| text[..text.floor_char_boundary(EXCERPT_BYTES)].into())
             }
             _ if !self.is_trireme => None,
             Need::Sockets { pod, .. } => of_pod(pod, "sockets"),
@@ -111,11 +126,21 @@ impl Recording<'_> {
             Need::History { kind, name, .. } => {
                 Some(json!({"changes": Vec::from_iter(self.changes(kind, name).map(without_object))}))
             }
+            Need::StatusHistory { kind, name, .. } => match self.case["statuses"].get(format!("{kind}/{name}")) {
+                Some(changes) => Some(json!({"changes": changes})),
+                None => Some(json!({"changes": statuses::reconstruct(self, self.find(kind, name)?)})),
+            },
             Need::Version { kind, name, at, .. } => {
                 Some(self.changes(kind, name).rfind(|change| time(&change["time"]) <= *at)?["object"].clone())
             }
             _ => None,
         }
+    }
+
+    fn log(&self, pod: &str, container: &str, previous: bool) -> Option<Vec<&str>> {
+        Some(
+            self.case["pods"][pod]["logs"][format!("{container} {previous}")].as_str()?.split_inclusive('\n').collect(),
+        )
     }
 
     fn changed(&self) -> Value {
@@ -131,7 +156,7 @@ impl Recording<'_> {
     }
 }
 
-fn without_object(change: &Value) -> Value {
+pub(super) fn without_object(change: &Value) -> Value {
     change
         .as_object()
         .unwrap()
@@ -141,6 +166,6 @@ fn without_object(change: &Value) -> Value {
         .collect()
 }
 
-fn time(value: &Value) -> Timestamp {
+pub(super) fn time(value: &Value) -> Timestamp {
     value.as_str().unwrap().parse().unwrap()
 }

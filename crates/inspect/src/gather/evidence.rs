@@ -6,6 +6,7 @@ use futures::{StreamExt as _, stream};
 use http::Method;
 use serde_json::{Value, json};
 use trireme_diagnosis::{Facts, Need, Object, Outcome};
+use trireme_machinery::time;
 
 use super::lists::{self, ListEnd, PAGES};
 use super::recorded;
@@ -13,12 +14,13 @@ use crate::access::{Api, RequestBody, Resource, Resources, escape};
 use crate::history::{self, Target};
 
 /// Each round follows the evidence one step further.
-const MAX_ROUNDS: usize = 16;
+const MAX_ROUNDS: usize = 28;
 /// The limits of the requests for one object and for a scan, and of those in progress.
 pub(super) const BUDGET: usize = 600;
 pub(super) const SCAN_BUDGET: usize = 3000;
 const CONCURRENCY: usize = 10;
 const LOG_QUERY: &str = "timestamps=true&tailLines=60&limitBytes=262144";
+const EXCERPT_QUERY: &str = "timestamps=true&limitBytes=16384";
 /// So that no Secret's values are read without need.
 const METADATA_ONLY: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
@@ -88,15 +90,23 @@ async fn fetch(api: &Api, resources: &Resources, need: &Need) -> Result<Value, S
                 .await
                 .map(Value::from)
         }
+        Need::LogSince { namespace, pod, container, since } => {
+            let pod = resource("pods")?.path(namespace, pod);
+            let query = format!("container={}&sinceTime={}&{EXCERPT_QUERY}", escape(container), time::format(*since));
+            api.get_plain(&format!("{pod}/log?{query}")).await.map(Value::from)
+        }
         Need::Sockets { node, namespace, pod } => return from_kubelet("sockets", [node, namespace, pod]).await,
         Need::Connections { node, namespace, pod } => return from_kubelet("connections", [node, namespace, pod]).await,
         Need::HelmRelease { namespace, name } => {
             let selector = escape(&format!("owner=helm,name={name}"));
             let path = format!("{}?labelSelector={selector}", resource("secrets")?.path(namespace, ""));
             let list = api.call(Method::GET, &path, METADATA_LIST, None).await;
-            list.map(|list| {
-                lists::items(list.body).into_iter().map(|mut it| it.0["metadata"]["labels"].take()).collect()
-            })
+            let revision = |Object(mut secret)| {
+                let mut labels = secret["metadata"]["labels"].take();
+                labels["creationTimestamp"] = secret["metadata"]["creationTimestamp"].take();
+                labels
+            };
+            list.map(|list| lists::items(list.body).into_iter().map(revision).collect())
         }
         Need::SecretUrls { namespace, name } => {
             api.get(&resource("secrets")?.path(namespace, name)).await.map(|secret| urls(&secret.body))
@@ -137,6 +147,9 @@ async fn fetch_recorded(api: &Api, resources: &Resources, need: &Need) -> Result
         Need::Changed { namespace, since } => recorded::changed(api, resources, namespace, *since).await,
         Need::History { kind, namespace, name } => {
             recorded::changes(api, &target(resource(kind)?, namespace, name)).await
+        }
+        Need::StatusHistory { kind, namespace, name } => {
+            recorded::changes_with_status(api, &target(resource(kind)?, namespace, name)).await
         }
         Need::Version { kind, namespace, name, at } => {
             let resource = resource(kind)?;

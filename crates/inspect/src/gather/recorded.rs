@@ -13,6 +13,7 @@ use crate::history::{self, Target};
 
 /// How many of an object's latest changes are read.
 const MAX_CHANGES: &str = "20";
+const MAX_CHANGES_WITH_STATUS: &str = "200";
 /// The limits of the entries in a page of the timeline, and of its pages.
 const TIMELINE_PAGE: &str = "200";
 const TIMELINE_PAGES: usize = 5;
@@ -54,6 +55,11 @@ pub(super) async fn changed(
 
 pub(super) async fn changes(api: &Api, target: &Target<'_>) -> Result<Value, Outcome> {
     let history = history::history(api, target, &[("skipStatus", "true"), ("limit", MAX_CHANGES)]).await?;
+    Ok(serde_json::to_value(history).unwrap_or_default())
+}
+
+pub(super) async fn changes_with_status(api: &Api, target: &Target<'_>) -> Result<Value, Outcome> {
+    let history = history::history(api, target, &[("limit", MAX_CHANGES_WITH_STATUS)]).await?;
     Ok(serde_json::to_value(history).unwrap_or_default())
 }
 

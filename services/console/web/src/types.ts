@@ -124,6 +124,7 @@ export interface Diagnosis {
   since: string | null;
   evidence: { kind: string; ref: string; text: string }[];
   next: string[];
+  change?: object | null;
   remedy?: Remedy[];
 }
 

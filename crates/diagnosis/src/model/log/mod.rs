@@ -1,14 +1,15 @@
 //! The end of a container's log, and whether it shows that the application is failing now.
 
+mod onset;
 mod pace;
+
+use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::model::facts::Facts;
-use crate::model::need::Need;
-use crate::model::object::Object;
 use crate::model::text::{mentions, words};
+use crate::model::{Facts, Need, Object};
 pub(crate) use pace::State;
 
 const MAX_LINE_CHARS: usize = 500;
@@ -16,6 +17,8 @@ const MAX_LINE_CHARS: usize = 500;
 const MAX_CONTAINERS: usize = 3;
 /// How many of the last lines can be about the current failure.
 const RECENT_LINES: usize = 12;
+/// A shorter end of a log is probably all of it.
+const FULL_TAIL_LINES: usize = 40;
 
 /// In lower case.
 const ERROR_WORDS: [&str; 27] = [
@@ -85,8 +88,11 @@ pub(crate) struct Log<'a> {
     pub(crate) is_previous: bool,
     lines: Vec<Line>,
     pub(crate) state: State,
+    /// Whether its lines reach back to the start of the current failure.
+    pub(crate) has_onset: bool,
 }
 
+#[derive(Clone)]
 struct Line {
     at: Option<Timestamp>,
     text: String,
@@ -112,6 +118,11 @@ impl Line {
         let is_success =
             !is_error && !lower.contains("not ") && words(&lower).any(|word| SUCCESS_WORDS.contains(&word));
         (!text.is_empty()).then_some(Self { at, text, is_error, is_success, replaces_success: false })
+    }
+
+    /// The line without its times and counters.
+    fn shape(&self) -> String {
+        self.text.replace(|c: char| c.is_ascii_digit(), "")
     }
 }
 
@@ -142,13 +153,64 @@ impl<'a> Log<'a> {
             let pod = pod.name().to_owned();
             let container = name.to_owned();
             let text = facts.evidence(Need::Log { namespace, pod, container, previous })?.0.as_str()?;
-            Some((previous, pace::parse(text))).filter(|(_, lines)| !lines.is_empty())
+            Some((previous, pace::mark(text.lines().filter_map(Line::parse).collect())))
+                .filter(|(_, lines)| !lines.is_empty())
         };
         let (is_previous, lines) = prefers_previous.then(|| read(true)).flatten().or_else(|| read(false))?;
         // A container that has exited had no chance to repeat its error.
         let is_running = !is_previous && status["state"]["running"].is_object();
         let state = pace::state(&lines, Some(facts.now).filter(|_| is_running));
-        Some(Self { pod, container: pod.container(name), is_previous, lines, state })
+        let mut log = Self { pod, container: pod.container(name), is_previous, lines, state, has_onset: true };
+        if let Some(start) = log.failure_at_start().filter(|_| is_running && status["ready"] == true) {
+            log.has_onset = log.add_onset(facts, start).is_some();
+        }
+        Some(log)
+    }
+
+    /// Where a failure begins that may be the continuation of one before these lines.
+    fn failure_at_start(&self) -> Option<usize> {
+        let start = match self.state {
+            _ if self.lines.len() < FULL_TAIL_LINES => return None,
+            State::Failing { since, .. } => self.lines.partition_point(|line| line.at < Some(since)),
+            _ if self.lines.iter().any(|line| line.is_error || line.is_success) => return None,
+            _ => (BTreeSet::from_iter(self.lines.iter().map(Line::shape)).len() <= 2).then_some(0)?,
+        };
+        (start < self.lines.len() / 2).then_some(start)
+    }
+
+    /// Judges the log as it was when that failure began, so that the result does not depend on its age.
+    fn add_onset(&mut self, facts: &Facts, start: usize) -> Option<()> {
+        let read = |since| {
+            let [namespace, pod, container] = [self.pod.namespace(), self.pod.name(), self.name()].map(str::to_owned);
+            let text = facts.evidence(Need::LogSince { namespace, pod, container, since })?.0.as_str()?;
+            // The limit of bytes cuts the last line.
+            Some(text[..text.rfind('\n')?].lines().filter_map(Line::parse).collect())
+        };
+
+        let excerpt = pace::mark(onset::find(&self.lines[start..], self.started()?, read)?);
+        let State::Failing { since, was_healthy } = pace::state(&excerpt, excerpt.last()?.at) else { return None };
+        let errors = BTreeSet::from_iter(excerpt.iter().filter(|line| line.is_error).map(Line::shape));
+        let mut lines = self.lines.clone();
+        for line in lines.iter_mut().filter(|line| line.is_error || errors.contains(&line.shape())) {
+            line.is_error = true;
+            line.replaces_success = was_healthy;
+        }
+        matches!(pace::state(&lines, Some(facts.now)), State::Failing { .. }).then(|| {
+            self.state = State::Failing { since, was_healthy };
+            self.lines = onset::join(excerpt, lines);
+        })
+    }
+
+    /// When its running container started.
+    pub(crate) fn started(&self) -> Option<Timestamp> {
+        let status = self.pod.container_statuses().find(|status| status["name"] == self.name())?;
+        status["state"]["running"]["startedAt"].as_str()?.parse().ok()
+    }
+
+    /// When it last reported its routine work before the current failure.
+    pub(crate) fn last_routine(&self) -> Option<Timestamp> {
+        let State::Failing { since, .. } = self.state else { return None };
+        pace::last_routine(&self.lines, since)
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -158,6 +220,12 @@ impl<'a> Log<'a> {
     /// The lines that can be about the current failure.
     pub(crate) fn lines(&self) -> impl DoubleEndedIterator<Item = &str> {
         self.recent().iter().map(|line| line.text.as_str())
+    }
+
+    /// When it last said something new.
+    pub(crate) fn last_news(&self) -> Option<Timestamp> {
+        let (last, earlier) = self.lines.split_last()?;
+        last.at.filter(|_| earlier.iter().all(|line| line.text != last.text))
     }
 
     /// The errors of the current failure, the latest first.

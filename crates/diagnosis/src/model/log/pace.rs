@@ -30,10 +30,9 @@ pub(crate) enum State {
 
 /// A program that reported success at regular intervals, and now repeats something else instead, is failing in words of
 /// its own.
-pub(super) fn parse(text: &str) -> Vec<Line> {
-    let mut lines = Vec::from_iter(text.lines().filter_map(Line::parse));
-    let Some(last_success) = lines.iter().rfind(|line| line.is_success).map(shape) else { return lines };
-    let routine = lines.iter().filter(|line| line.is_success && shape(line) == last_success);
+pub(super) fn mark(mut lines: Vec<Line>) -> Vec<Line> {
+    let Some(last_success) = lines.iter().rfind(|line| line.is_success).map(Line::shape) else { return lines };
+    let routine = lines.iter().filter(|line| line.is_success && line.shape() == last_success);
     let times = Vec::from_iter(routine.filter_map(|line| line.at));
     let steady = times.windows(3).filter_map(|three| {
         let first = three[1].duration_since(three[0]);
@@ -48,7 +47,7 @@ pub(super) fn parse(text: &str) -> Vec<Line> {
         line.replaces_success = at.duration_since(*previous) >= interval * 3 / 4
             && (pause >= interval * 7 / 4 || line.is_error && next == times.len());
     }
-    let shapes = Vec::from_iter(lines.iter().map(|line| (!line.is_success).then(|| shape(line))));
+    let shapes = Vec::from_iter(lines.iter().map(|line| (!line.is_success).then(|| line.shape())));
     // What it also writes while it succeeds is no error.
     let is_instead = |own: &Option<String>| {
         let mut alike = lines.iter().zip(&shapes).filter(|(_, other)| *other == own).map(|(line, _)| line);
@@ -66,9 +65,16 @@ pub(super) fn parse(text: &str) -> Vec<Line> {
     lines
 }
 
-/// A line without its times and counters.
-fn shape(line: &Line) -> String {
-    line.text.replace(|c: char| c.is_ascii_digit(), "")
+/// The time of the last line before `since` that the program had repeated, and that is a success or has stopped since.
+pub(super) fn last_routine(lines: &[Line], since: Timestamp) -> Option<Timestamp> {
+    let (before, during) = lines.split_at(lines.partition_point(|line| line.at < Some(since)));
+    let is_routine = |line: &&Line| {
+        let shape = line.shape();
+        let first = before.iter().find(|it| it.shape() == shape).and_then(|it| it.at);
+        let is_repeated = line.at.zip(first).is_some_and(|(at, first)| at.duration_since(first) >= SAME_EVENT);
+        is_repeated && (line.is_success || during.iter().all(|it| it.shape() != shape))
+    };
+    before.iter().rev().take(RECENT_LINES).filter(|line| !line.is_error).find(is_routine)?.at
 }
 
 /// The error lines of one event.
@@ -107,6 +113,9 @@ pub(super) fn state(lines: &[Line], now: Option<Timestamp>) -> State {
         pair[0].at.duration_since(pair[1].at) <= pause && pair[1].successes <= 3 * usual_successes + 1
     };
     let length = failures.windows(2).take_while(continues).count() + 1;
+    // Not every program has a word for success.
+    let has_moved_on = silence > pause && lines.last().is_some_and(|line| line.at > Some(latest.at + pace / 2));
+    let fallback = if has_moved_on { State::Quiet } else { fallback };
     let is_steady = pace <= FREQUENT || reports_successes || usual_successes == 0;
     match length >= MIN_FAILURES && is_steady || length > 1 && reports_successes && latest.successes == 0 {
         true if latest.successes > 3 * usual_successes => State::Quiet,
@@ -142,7 +151,7 @@ mod tests {
     fn start(lines: &[&str], silence: usize) -> Option<i64> {
         let at = |second: usize| Timestamp::from_second(second.try_into().unwrap()).unwrap();
         let text = String::from_iter(lines.iter().enumerate().map(|(second, line)| format!("{} {line}\n", at(second))));
-        match state(&parse(&text), Some(at(lines.len() + silence))) {
+        match state(&mark(text.lines().filter_map(Line::parse).collect()), Some(at(lines.len() + silence))) {
             State::Failing { since, .. } => Some(since.as_second()),
             State::Quiet | State::Error => None,
         }

@@ -4,12 +4,9 @@ use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::{time, tree::items};
 
-use super::{handlers, logs::mount_of};
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
-use crate::model::references;
+use super::{handlers, logs::mount_of, startup};
 use crate::model::text::{between, mentions, quoted};
+use crate::model::{Component, Facts, Finding, Object, Reason, references};
 use crate::rules::remedies::{self, START_ERRORS};
 
 /// The waiting reasons of an unavailable image.
@@ -42,10 +39,10 @@ pub(super) fn is_being_created(status: &Value) -> bool {
 }
 
 /// Diagnoses a container that cannot start.
-pub(super) fn diagnose_waiting(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_waiting(facts: &Facts, pod: &Object) -> Option<Finding> {
     pod.container_statuses()
         .find_map(|status| diagnose_waiting_container(facts, pod, status))
-        .map(|diagnosis| diagnosis.since(first_failure(facts, pod)))
+        .map(|finding| finding.since(first_failure(facts, pod)))
 }
 
 /// When the Pod's containers first failed. One that has never been ready has failed since it was scheduled.
@@ -56,7 +53,7 @@ pub(super) fn first_failure(facts: &Facts, pod: &Object) -> Option<Timestamp> {
 }
 
 /// Explains a missing image by the pull policy and by what the node has.
-fn explain_image(facts: &Facts, pod: &Object, container: &Value, message: &str, diagnosis: Diagnosis) -> Diagnosis {
+fn explain_image(facts: &Facts, pod: &Object, container: &Value, message: &str, finding: Finding) -> Finding {
     let [name, image, policy] =
         ["name", "image", "imagePullPolicy"].map(|key| container[key].as_str().unwrap_or_default());
     let (field, tagged) = (
@@ -75,29 +72,28 @@ fn explain_image(facts: &Facts, pod: &Object, container: &Value, message: &str, 
     let is_unauthorized = mentions(&message.to_lowercase(), &["unauthorized", "denied", "forbidden", "authoriz"]);
     let architecture = node.map(|node| format!(", {}", node.text("/status/nodeInfo/architecture"))).unwrap_or_default();
     match policy {
-        _ if mentions(message, &["no match for platform", "no matching manifest for", "no image found in"]) => {
-            diagnosis
-                .because(&format!("The image exists, but not for its node's architecture{architecture}."))
-                .next("build the image for that architecture, or choose another node with the label kubernetes.io/arch")
-        }
-        "Always" if is_present => diagnosis
+        _ if mentions(message, &["no match for platform", "no matching manifest for", "no image found in"]) => finding
+            .because(&format!("The image exists, but not for its node's architecture{architecture}."))
+            .next("build the image for that architecture, or choose another node with the label kubernetes.io/arch"),
+        "Always" if is_present => finding
             .because("Its node has the image, but imagePullPolicy is Always, the default for the tag latest.")
             .next(format!("set {field}.imagePullPolicy to IfNotPresent, or use another tag")),
         "Never" => {
-            diagnosis.next(format!("correct {field}.image, or load the image: trireme image load {}", quoted(image)))
+            finding.next(format!("correct {field}.image, or load the image: trireme image load {}", quoted(image)))
         }
-        _ if is_unauthorized => diagnosis.next(format!(
+        _ if is_unauthorized => finding.next(format!(
             "correct {field}.image; a private image needs a Secret for its registry in spec.imagePullSecrets"
         )),
         "Always" if tagged.ends_with(":latest") => {
-            diagnosis.next(format!("correct {field}.image; for a loaded image, set imagePullPolicy to IfNotPresent"))
+            finding.next(format!("correct {field}.image; for a loaded image, set imagePullPolicy to IfNotPresent"))
         }
-        _ => diagnosis.next("check the image name, the registry and the Pod's imagePullSecrets"),
+        _ => finding.next("check the image name, the registry and the Pod's imagePullSecrets"),
     }
 }
 
 /// Explains a command that cannot be run by a volume that hides it, or by a whole command line in one word.
-pub(super) fn explain_command(pod: &Object, container: &str, message: &str, mut diagnosis: Diagnosis) -> Diagnosis {
+pub(super) fn explain_command(pod: &Object, container: &str, message: &str, finding: Finding) -> Finding {
+    let finding = finding.suspecting(&["command", "args"]);
     let spec = pod.container(container);
     let command = between(message, "exec: \"", "\"").or(spec["command"][0].as_str()).unwrap_or_default();
     let (cause, remedy) = match mount_of(pod, spec, command) {
@@ -124,25 +120,21 @@ pub(super) fn explain_command(pod: &Object, container: &str, message: &str, mut 
             "A container's command replaces its image's entry point.".to_owned(),
             format!("correct spec.containers[{container}].command; arguments of the entry point belong in args"),
         ),
-        None => return diagnosis.next(format!("correct spec.containers[{container}].command, or the image")),
+        None => return finding.next(format!("correct spec.containers[{container}].command, or the image")),
     };
-    diagnosis.next.insert(0, remedy);
-    diagnosis.because(&cause)
+    finding.first(remedy).because(&cause)
 }
 
-fn diagnose_waiting_container(facts: &Facts, pod: &Object, status: &Value) -> Option<Diagnosis> {
+fn diagnose_waiting_container(facts: &Facts, pod: &Object, status: &Value) -> Option<Finding> {
     let waiting = &status["state"]["waiting"];
     let text = |field: &str| waiting[field].as_str().unwrap_or_default();
     let (name, reason, message) = (status["name"].as_str().unwrap_or_default(), text("reason"), text("message"));
     let image = missing_image(pod, status["image"].as_str().unwrap_or_default(), message);
     let cannot_start = |component, cause: &str| {
         let detail = if message.is_empty() { String::new() } else { format!(": {message}") };
-        let diagnosis = Diagnosis::new(
-            component,
-            reason,
-            format!("Container {name} of {pod} cannot start because {cause}{detail}"),
-        );
-        Some(diagnosis.field(
+        let finding =
+            Finding::new(component, reason, format!("Container {name} of {pod} cannot start because {cause}{detail}"));
+        Some(finding.in_container(name).quoting(message).field(
             pod,
             &format!("status.containerStatuses[{name}].state.waiting"),
             format!("{reason} {message}"),
@@ -150,10 +142,10 @@ fn diagnose_waiting_container(facts: &Facts, pod: &Object, status: &Value) -> Op
     };
     match reason {
         _ if IMAGE_REASONS.contains(&reason) => cannot_start(Component::Image, &format!("{image} is not available"))
-            .map(|diagnosis| explain_image(facts, pod, pod.container(name), message, diagnosis)),
+            .map(|finding| explain_image(facts, pod, pod.container(name), message, finding.suspecting(&["image"]))),
         "CreateContainerConfigError" if lacks_configuration(message) => {
-            cannot_start(Component::Volume, "a referenced ConfigMap, Secret or key is missing").map(|diagnosis| {
-                references::explain_missing_data(facts, pod, message, diagnosis)
+            cannot_start(Component::Volume, "a referenced ConfigMap, Secret or key is missing").map(|finding| {
+                references::explain_missing_data(facts, pod, message, finding)
                     .next("create it in the Pod's namespace; the container then starts automatically")
             })
         }
@@ -161,20 +153,20 @@ fn diagnose_waiting_container(facts: &Facts, pod: &Object, status: &Value) -> Op
             cannot_start(Component::Kubelet, "its kubelet cannot read a referenced object")
         }
         "CreateContainerConfigError" if message.starts_with("the device plugin of ") => {
-            let diagnosis = cannot_start(Component::Node, "its devices are not available");
-            diagnosis.map(|it| it.next("check the log of the device plugin's Pod on that node"))
+            let finding = cannot_start(Component::Node, "its devices are not available");
+            finding.map(|it| it.next("check the log of the device plugin's Pod on that node"))
         }
         "CreateContainerConfigError" if message.starts_with("image volumes need ") => {
             cannot_start(Component::Runtime, "its node's runtime is too old")
         }
         "CreateContainerConfigError" => cannot_start(Component::Workload, "its configuration is invalid")
-            .map(|diagnosis| diagnosis.advise(START_ERRORS, message)),
+            .map(|finding| finding.advise(START_ERRORS, message)),
         "CreateContainerError" | "RunContainerError" if is_spec_error(message) => {
             cannot_start(Component::Client, "of how it is specified").map(|it| it.advise(START_ERRORS, message))
         }
         "CreateContainerError" | "RunContainerError" if is_command_error(message) => {
             cannot_start(Component::Workload, "its command cannot be run")
-                .map(|diagnosis| explain_command(pod, name, message, diagnosis))
+                .map(|finding| explain_command(pod, name, message, finding))
         }
         "CreateContainerError" | "RunContainerError" => cannot_start(Component::Runtime, "the runtime fails"),
         "PostStartHookError" => {
@@ -217,37 +209,45 @@ pub(super) fn is_command_error(message: &str) -> bool {
 }
 
 /// A container is running but not ready: a probe fails, or an init container has not finished.
-pub(super) fn diagnose_unready(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_unready(facts: &Facts, pod: &Object) -> Option<Finding> {
     let initialized = pod.condition("Initialized").is_none_or(|condition| condition.status == "True");
     let path = if initialized { "/status/containerStatuses" } else { "/status/initContainerStatuses" };
     let is_running_unready = |status: &&Value| status["state"]["running"].is_object() && status["ready"] != true;
-    let status = pod.list(path).iter().find(is_running_unready)?;
+    // A sidecar is among the init containers.
+    let status = pod.list(path).iter().chain(pod.container_statuses()).find(is_running_unready)?;
     let name = status["name"].as_str().unwrap_or_default();
     let started = status["state"]["running"]["startedAt"].as_str().and_then(|at| time::parse(at).ok());
-    if !initialized {
+    let is_first_run = status["restartCount"].as_i64().unwrap_or_default() == 0;
+    if !initialized && pod.container(name)["restartPolicy"] != "Always" {
         let sentence = format!("{pod} is waiting for its init container {name} to finish.");
-        let diagnosis = Diagnosis::new(Component::Workload, "PodInitializing", sentence).since(started);
-        return Some(diagnosis.next(logs_command(pod, name, "")));
+        let finding = Finding::new(Component::Workload, Reason::PodInitializing, sentence).since(started);
+        let finding = if is_first_run { startup::allow(facts, pod, finding, 0) } else { finding };
+        return Some(finding.suspecting(&["initContainers"]).next(logs_command(pod, name, "")));
     }
     let probe = if status["started"] == false { "startup" } else { "readiness" };
     let (failure, description) = (probe_failure(facts, pod, name, probe), handlers::describe_probe(pod, name, probe));
-    let diagnosis = match failure {
+    let finding = match failure {
         Some(event) => {
             let sentence =
                 format!("Container {name} of {pod} is not ready because its {description} fails: {}", event.note());
-            Diagnosis::new(Component::Workload, "Unhealthy", sentence).event(event)
+            Finding::new(Component::Workload, Reason::Unhealthy, sentence).event(event)
         }
         None => {
             let sentence = format!("Container {name} of {pod} is running, but its {description} has not passed yet.");
-            Diagnosis::new(Component::Workload, "ContainersNotReady", sentence).since(started)
+            Finding::new(Component::Workload, Reason::ContainersNotReady, sentence).since(started)
         }
     };
-    let diagnosis = handlers::add_probe_advice(facts, diagnosis, pod, name, probe, failure.map_or("", Object::note));
-    let diagnosis = match pod.condition("ContainersReady") {
-        Some(condition) => diagnosis.condition(pod, &condition),
-        None => diagnosis,
+    let finding = handlers::add_probe_advice(facts, finding, pod, name, probe, failure.map_or("", Object::note));
+    let unready = pod.condition("ContainersReady");
+    let finding = unready.iter().fold(finding, |finding, condition| finding.condition(pod, condition));
+    let was_ready = unready.and_then(|it| it.since).zip(started).is_some_and(|(at, started)| at > started);
+    // No waiting helps if the probe cannot be made, or if the program has opened another port.
+    let is_misdirected = finding.mentions(&["probe errored"]) || finding.fields.iter().any(|field| field == "ports");
+    let finding = match is_first_run && !was_ready && !is_misdirected {
+        true => startup::allow(facts, pod, finding.since_earlier(started), handlers::allowed_seconds(pod, name, probe)),
+        false => finding,
     };
-    Some(diagnosis.next(logs_command(pod, name, "")))
+    Some(finding.next(logs_command(pod, name, "")))
 }
 
 /// The command that shows a container's log.

@@ -5,11 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use trireme_machinery::tree::items;
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::{Facts, Lookup};
-use crate::model::object::Object;
 use crate::model::references::note_namesake;
 use crate::model::text::{between, namespace_arg, pluralize, quoted};
+use crate::model::{Component, Facts, Finding, Lookup, Object, Reason};
 
 const CLAIM: &str = "ResourceClaim";
 const TEMPLATE: &str = "ResourceClaimTemplate";
@@ -39,7 +37,7 @@ fn class_names(claim: &Object) -> impl Iterator<Item = &str> {
 }
 
 /// A fault of the Pod's claims that no scheduling attempt can overcome. The scheduler may not report it.
-pub(super) fn diagnose_scheduling_blocker(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_scheduling_blocker(facts: &Facts, pod: &Object) -> Option<Finding> {
     let of_template = |entry: &Value| {
         let template = entry["resourceClaimTemplateName"].as_str()?;
         let has_claim = pod.list("/status/resourceClaimStatuses").iter().any(|status| status["name"] == entry["name"]);
@@ -51,17 +49,17 @@ pub(super) fn diagnose_scheduling_blocker(facts: &Facts, pod: &Object) -> Option
         Lookup::Unknown => None,
     };
     let found = pod.list("/spec/resourceClaims").iter().find_map(of_template);
-    found.or_else(|| claim_names(pod).find_map(of_claim)).map(|diagnosis| diagnosis.since(pod.creation_timestamp()))
+    found.or_else(|| claim_names(pod).find_map(of_claim)).map(|finding| finding.since(pod.creation_timestamp()))
 }
 
-fn diagnose_missing(facts: &Facts, pod: &Object, kind: &str, name: &str) -> Diagnosis {
+fn diagnose_missing(facts: &Facts, pod: &Object, kind: &str, name: &str) -> Finding {
     let sentence = format!("{pod} names the {kind} {name}, which does not exist.");
-    let diagnosis =
-        note_namesake(facts, Diagnosis::new(Component::Client, format!("{kind}NotFound"), sentence), kind, name);
-    diagnosis.field(pod, FIELD, name).next(format!("create the {kind}, in the Pod's namespace"))
+    let finding =
+        note_namesake(facts, Finding::new(Component::Client, &*format!("{kind}NotFound"), sentence), kind, name);
+    finding.field(pod, FIELD, name).next(format!("create the {kind}, in the Pod's namespace"))
 }
 
-fn diagnose_uncreated(facts: &Facts, pod: &Object, template: &str) -> Diagnosis {
+fn diagnose_uncreated(facts: &Facts, pod: &Object, template: &str) -> Finding {
     if facts.is_missing(TEMPLATE, pod.namespace(), template) {
         return diagnose_missing(facts, pod, TEMPLATE, template);
     }
@@ -70,36 +68,36 @@ fn diagnose_uncreated(facts: &Facts, pod: &Object, template: &str) -> Diagnosis 
         Some(event) => {
             let component =
                 if event.note().contains("forbidden") { Component::Admission } else { Component::Controllers };
-            Diagnosis::new(component, event.text("/reason"), format!("{sentence}: {}", event.note())).event(event)
+            Finding::new(component, event.text("/reason"), format!("{sentence}: {}", event.note())).event(event)
         }
-        None => Diagnosis::new(Component::Controllers, "ResourceClaimPending", format!("{sentence}."))
+        None => Finding::new(Component::Controllers, Reason::ResourceClaimPending, format!("{sentence}."))
             .field(pod, "status.resourceClaimStatuses", "the claim is not listed")
             .next("check that the controllers are running"),
     }
 }
 
-fn diagnose_claim(facts: &Facts, pod: &Object, claim: &Object) -> Option<Diagnosis> {
+fn diagnose_claim(facts: &Facts, pod: &Object, claim: &Object) -> Option<Finding> {
     if claim.deletion_timestamp().is_some() {
-        let diagnosis = Diagnosis::new(
+        let finding = Finding::new(
             Component::Client,
-            "ResourceClaimDeleted",
+            Reason::ResourceClaimDeleted,
             format!("{pod} names {claim}, which is being deleted."),
         );
-        return Some(diagnosis.field(pod, FIELD, claim.name()).next("create the claim again once it is gone"));
+        return Some(finding.field(pod, FIELD, claim.name()).next("create the claim again once it is gone"));
     }
     if let Some(class) = class_names(claim).find(|class| facts.is_missing("DeviceClass", "", class)) {
         let sentence = format!("{claim} of {pod} names the DeviceClass {class}, which does not exist.");
-        let diagnosis = Diagnosis::new(Component::Client, "DeviceClassNotFound", sentence);
+        let finding = Finding::new(Component::Client, Reason::DeviceClassNotFound, sentence);
         let next = "install the driver and its class, or recreate the claim with one of: kubectl get deviceclasses";
-        return Some(diagnosis.field(claim, "spec.devices.requests", class).next(next));
+        return Some(finding.field(claim, "spec.devices.requests", class).next(next));
     }
     let is_reserved = claim.list("/status/reservedFor").iter().any(|consumer| consumer["uid"] == pod.uid());
     let results = claim.list("/status/allocation/devices/results").iter().filter(|_| is_reserved);
     let (device, condition) = results.into_iter().find_map(|device| Some((device, unmet_condition(claim, device)?)))?;
     let [driver, _, name] = device_id(device);
     let sentence = format!("{pod} is waiting for the driver {driver} to report {condition} for the device {name}.");
-    let diagnosis = Diagnosis::new(Component::Node, "BindingConditionsPending", sentence);
-    Some(diagnosis.field(claim, "status.devices", format!("{condition} is not True")).next("check the driver's log"))
+    let finding = Finding::new(Component::Node, Reason::BindingConditionsPending, sentence);
+    Some(finding.field(claim, "status.devices", format!("{condition} is not True")).next("check the driver's log"))
 }
 
 fn unmet_condition<'a>(claim: &Object, device: &'a Value) -> Option<&'a str> {
@@ -113,20 +111,24 @@ fn device_id(result: &Value) -> [&str; 3] {
 }
 
 /// A selector has failed, according to the scheduler's message.
-pub(super) fn diagnose_selector(pod: &Object, message: &str) -> Option<Diagnosis> {
+pub(super) fn diagnose_selector(pod: &Object, message: &str) -> Option<Finding> {
     let error = message.rsplit("filter plugin: ").next()?;
     if !error.contains("CEL runtime error") && !error.contains("CEL compile error") {
         return None;
     }
     let sentence = format!("{pod} cannot be scheduled because a device selector fails: {error}");
-    Some(Diagnosis::new(Component::Client, "DeviceSelectorError", sentence).next(match between(error, "class ", ":") {
-        Some(class) if error.starts_with("class ") => format!("kubectl edit deviceclass {}", quoted(class)),
-        _ => "recreate the claim or its template with a selector that works for every device of the class".to_owned(),
-    }))
+    Some(Finding::new(Component::Client, Reason::DeviceSelectorError, sentence).next(
+        match between(error, "class ", ":") {
+            Some(class) if error.starts_with("class ") => format!("kubectl edit deviceclass {}", quoted(class)),
+            _ => {
+                "recreate the claim or its template with a selector that works for every device of the class".to_owned()
+            }
+        },
+    ))
 }
 
 /// Explains why the scheduler cannot allocate the Pod's claims. `None` if the slices cannot be read.
-pub(super) fn diagnose_shortage(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_shortage(facts: &Facts, pod: &Object) -> Option<Finding> {
     facts.has_all("ResourceSlice", "").then_some(())?;
     // The drivers that can satisfy each request; empty if any might.
     let drivers_of = |alternatives: &[Value]| {
@@ -142,9 +144,9 @@ pub(super) fn diagnose_shortage(facts: &Facts, pod: &Object) -> Option<Diagnosis
             "{pod} cannot be scheduled: no node has enough free devices that match the selectors, constraints and \
              tolerations of its claims."
         );
-        let diagnosis = Diagnosis::new(Component::Scheduler, "InsufficientDevices", sentence);
+        let finding = Finding::new(Component::Scheduler, Reason::InsufficientDevices, sentence);
         let claims = format!("kubectl get resourceclaims{} -o yaml", namespace_arg(pod.namespace()));
-        Some(diagnosis.next(format!("compare `{claims}` with `kubectl get resourceslices,devicetaintrules -o yaml`")))
+        Some(finding.next(format!("compare `{claims}` with `kubectl get resourceslices,devicetaintrules -o yaml`")))
     })
 }
 
@@ -158,7 +160,7 @@ fn driver_of(class: &Object) -> Option<&str> {
 }
 
 /// These drivers have published no device, or all of their devices are allocated.
-fn diagnose_supply(facts: &Facts, pod: &Object, drivers: &BTreeSet<&str>) -> Option<Diagnosis> {
+fn diagnose_supply(facts: &Facts, pod: &Object, drivers: &BTreeSet<&str>) -> Option<Finding> {
     let slices =
         facts.all("ResourceSlice").filter(|it| drivers.is_empty() || drivers.contains(it.text("/spec/driver")));
     let mut free = BTreeSet::new();
@@ -171,7 +173,7 @@ fn diagnose_supply(facts: &Facts, pod: &Object, drivers: &BTreeSet<&str>) -> Opt
     if free.is_empty() {
         let sentence = format!("{pod} is waiting for a device, but no ResourceSlice lists any{of_drivers}.");
         let next = "check that the driver's Pods run on the nodes with the devices: kubectl get resourceslices";
-        return Some(Diagnosis::new(Component::Node, "NoResourceSlices", sentence).next(next));
+        return Some(Finding::new(Component::Node, Reason::NoResourceSlices, sentence).next(next));
     }
     facts.has_all(CLAIM, "").then_some(())?;
     let (count, mut holders) = (free.len(), Vec::new());
@@ -184,18 +186,18 @@ fn diagnose_supply(facts: &Facts, pod: &Object, drivers: &BTreeSet<&str>) -> Opt
     }
     let sentence =
         format!("{pod} is waiting for a device: all are allocated ({}{of_drivers}).", pluralize(count, "device"));
-    let diagnosis = holders.into_iter().take(MAX_HOLDERS).fold(
-        Diagnosis::new(Component::Scheduler, "DevicesInUse", sentence),
-        |diagnosis, claim| {
+    let finding = holders.into_iter().take(MAX_HOLDERS).fold(
+        Finding::new(Component::Scheduler, Reason::DevicesInUse, sentence),
+        |finding, claim| {
             let users = Vec::from_iter(claim.list("/status/reservedFor").iter().filter_map(|it| it["name"].as_str()));
-            diagnosis.field(claim, "status", format!("allocated, and reserved for [{}]", users.join(", ")))
+            finding.field(claim, "status", format!("allocated, and reserved for [{}]", users.join(", ")))
         },
     );
-    free.is_empty().then(|| diagnosis.next("add devices, or delete a Pod that has one: kubectl get resourceclaims -A"))
+    free.is_empty().then(|| finding.next("add devices, or delete a Pod that has one: kubectl get resourceclaims -A"))
 }
 
 /// Explains the kubelet's Event `FailedPrepareDynamicResources`.
-pub(super) fn diagnose_unprepared(pod: &Object, event: &Object) -> Diagnosis {
+pub(super) fn diagnose_unprepared(pod: &Object, event: &Object) -> Finding {
     let (note, node) = (event.note(), pod.text("/spec/nodeName"));
     let (component, cause, next) = match between(note, "DRA driver ", " is not registered") {
         Some(driver) => (
@@ -217,7 +219,7 @@ pub(super) fn diagnose_unprepared(pod: &Object, event: &Object) -> Diagnosis {
             format!("kubectl describe resourceclaims{}", namespace_arg(pod.namespace())),
         ),
     };
-    Diagnosis::new(component, event.text("/reason"), format!("{pod} cannot start because {cause}"))
+    Finding::new(component, event.text("/reason"), format!("{pod} cannot start because {cause}"))
         .event(event)
         .next(next)
 }

@@ -8,10 +8,8 @@ use super::{
     containers::{explain_command, first_failure, is_command_error, is_spec_error, logs_command, probe_failure},
     handlers,
 };
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
 use crate::model::text::{between, pluralize};
+use crate::model::{Component, Facts, Finding, Object, Reason};
 use crate::rules::remedies::START_ERRORS;
 
 /// After this many seconds of running, the kubelet resets a container's backoff.
@@ -78,8 +76,8 @@ impl<'a> Exit<'a> {
             && facts.age(started) * restarts <= RUN_TIME_FACTOR * age
     }
 
-    /// The diagnosis of this exit, for a container with this restart count.
-    fn to_diagnosis(&self, pod: &Object, restarts: i64) -> Diagnosis {
+    /// The finding of this exit, for a container with this restart count.
+    fn to_finding(&self, pod: &Object, restarts: i64) -> Finding {
         let Self { container, code, reason, message, at } = self;
         let restart_note = match usize::try_from(restarts) {
             Ok(0) | Err(_) => String::new(),
@@ -103,30 +101,36 @@ impl<'a> Exit<'a> {
                 format!("terminated with exit code {code}"),
             ),
         };
-        let diagnosis = Diagnosis::new(
+        let finding = Finding::new(
             component,
             reason_name,
             format!("Container {container} of {pod} {outcome}{restart_note}{detail}"),
         )
         .since(*at);
         let state = format!("{reason}, exit code {code}");
-        let diagnosis = diagnosis.field(pod, &format!("status.containerStatuses[{container}]"), state);
+        let finding = finding.in_container(container).quoting(*message).field(
+            pod,
+            &format!("status.containerStatuses[{container}]"),
+            state,
+        );
         let previous = if restarts > 0 { " --previous" } else { "" };
         match *reason {
-            "OOMKilled" => diagnosis
+            "OOMKilled" => finding
+                .suspecting(&["limits.memory"])
                 .next("raise resources.limits.memory and requests.memory, or reduce the container's memory use"),
             // A container that never ran has no log.
-            _ if !self.ran() && component == Component::Workload => explain_command(pod, container, message, diagnosis),
-            _ if !self.ran() && component == Component::Client => diagnosis.advise(START_ERRORS, message),
-            _ if !self.ran() => diagnosis,
-            _ if *code == 0 => diagnosis
+            _ if !self.ran() && component == Component::Workload => explain_command(pod, container, message, finding),
+            _ if !self.ran() && component == Component::Client => finding.advise(START_ERRORS, message),
+            _ if !self.ran() => finding,
+            _ if *code == 0 => finding
+                .suspecting(&["command", "args"])
                 .because("Its command has nothing left to do, and restartPolicy: Always starts it again.")
                 .next("keep the command running in the foreground, or run it as a Job")
                 .next(logs_command(pod, container, previous)),
             _ => EXIT_CODES
                 .iter()
                 .filter(|(known, _)| known == code)
-                .fold(diagnosis, |diagnosis, (_, meaning)| diagnosis.because(meaning))
+                .fold(finding, |finding, (_, meaning)| finding.because(meaning))
                 .next(logs_command(pod, container, previous)),
         }
     }
@@ -143,7 +147,7 @@ fn describe_oom(pod: &Object, container: &str) -> String {
 }
 
 /// A container has exited and is waiting to restart, or has restarted recently.
-pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Finding> {
     pod.container_statuses()
         .find_map(|status| {
             let restarts = status["restartCount"].as_i64().unwrap_or_default();
@@ -156,14 +160,14 @@ pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
                 return None;
             }
             if let Some(started) = started.filter(|at| facts.age(*at) > STABLE_AFTER_SECS) {
-                return exit.is_recurring_oom(facts, pod, restarts, started).then(|| exit.to_diagnosis(pod, restarts));
+                return exit.is_recurring_oom(facts, pod, restarts, started).then(|| exit.to_finding(pod, restarts));
             }
             let has_recovered =
                 status["ready"] == true && restarts <= TOLERATED_RESTARTS && !is_on_probation(facts, status, started)
                     || started.is_some_and(|started| exit.is_obsolete(facts, pod, restarts, started));
-            diagnose_killed(facts, pod, &exit).or_else(|| (!has_recovered).then(|| exit.to_diagnosis(pod, restarts)))
+            diagnose_killed(facts, pod, &exit).or_else(|| (!has_recovered).then(|| exit.to_finding(pod, restarts)))
         })
-        .map(|diagnosis| diagnosis.since_earlier(first_failure(facts, pod)))
+        .map(|finding| finding.since_earlier(first_failure(facts, pod)))
 }
 
 /// Without a probe, a container that crashes at once is ready for a moment in each run.
@@ -174,7 +178,7 @@ fn is_on_probation(facts: &Facts, status: &Value, started: Option<Timestamp>) ->
 }
 
 /// The kubelet killed the container because its postStart hook or a probe failed.
-fn diagnose_killed(facts: &Facts, pod: &Object, exit: &Exit<'_>) -> Option<Diagnosis> {
+fn diagnose_killed(facts: &Facts, pod: &Object, exit: &Exit<'_>) -> Option<Finding> {
     if exit.reason == "OOMKilled" {
         return None;
     }
@@ -189,8 +193,8 @@ fn diagnose_killed(facts: &Facts, pod: &Object, exit: &Exit<'_>) -> Option<Diagn
             .map(|(exited_at, reported)| exited_at.duration_since(reported).as_secs());
         delay.is_some_and(|seconds| (-1..=max_delay).contains(&seconds))
     };
-    if let Some(diagnosis) = handlers::diagnose_failed_post_start(facts, pod, exit.container, explains_exit) {
-        return Some(diagnosis);
+    if let Some(finding) = handlers::diagnose_failed_post_start(facts, pod, exit.container, explains_exit) {
+        return Some(finding);
     }
     // `Container c failed liveness probe, will be restarted`.
     let probe_kind = |event: &'_ Object| between(event.note(), " failed ", " probe").map(str::to_owned);
@@ -204,11 +208,11 @@ fn diagnose_killed(facts: &Facts, pod: &Object, exit: &Exit<'_>) -> Option<Diagn
     let outcome = if pod.text("/status/phase") == "Failed" { "was killed" } else { "keeps restarting" };
     let description = handlers::describe_probe(pod, exit.container, &probe);
     let sentence = format!("Container {} of {pod} {outcome} because its {description} fails{detail}", exit.container);
-    let diagnosis = Diagnosis::new(Component::Workload, "Unhealthy", sentence).event(event);
-    let diagnosis = failure.into_iter().fold(diagnosis, Diagnosis::event);
-    let diagnosis = handlers::add_probe_advice(facts, diagnosis, pod, exit.container, &probe, &detail);
+    let finding = Finding::new(Component::Workload, Reason::Unhealthy, sentence).event(event);
+    let finding = failure.into_iter().fold(finding, Finding::event);
+    let finding = handlers::add_probe_advice(facts, finding, pod, exit.container, &probe, &detail);
     Some(
-        diagnosis
+        finding
             .next(format!("check the {probe} probe's settings and that the application responds in time"))
             .next(logs_command(pod, exit.container, " --previous")),
     )
@@ -233,17 +237,17 @@ pub(crate) fn restart_note(pod: &Object) -> String {
 }
 
 /// The last failure of a deleted Pod. Its final exit may only be the signal that stopped it.
-pub(crate) fn diagnose_last_exit(pod: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose_last_exit(pod: &Object) -> Option<Finding> {
     let exits =
         pod.container_statuses().flat_map(|status| ["lastState", "state"].map(|state| Exit::parse(status, state)));
-    exits.flatten().find(|exit| exit.code != 0).map(|exit| Diagnosis { next: Vec::new(), ..exit.to_diagnosis(pod, 0) })
+    exits.flatten().find(|exit| exit.code != 0).map(|exit| exit.to_finding(pod, 0).without_advice())
 }
 
 /// The exit that made the Pod fail.
-pub(super) fn diagnose_failure(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_failure(facts: &Facts, pod: &Object) -> Option<Finding> {
     let exits = pod.container_statuses().filter_map(|status| Exit::parse(status, "state"));
     exits
         .into_iter()
         .find(|exit| exit.code != 0)
-        .map(|exit| diagnose_killed(facts, pod, &exit).unwrap_or_else(|| exit.to_diagnosis(pod, 0)))
+        .map(|exit| diagnose_killed(facts, pod, &exit).unwrap_or_else(|| exit.to_finding(pod, 0)))
 }

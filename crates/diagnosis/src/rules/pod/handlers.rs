@@ -6,11 +6,10 @@ use trireme_machinery::time;
 use super::{
     containers::logs_command,
     sockets::{Listener, Sockets, resolve_port},
+    startup,
 };
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
 use crate::model::text::{mentions, quoted};
+use crate::model::{Component, Facts, Finding, Object, Reason};
 use crate::rules::remedies::PROBE_FAILURES;
 
 /// What a hook or probe does, such as `HTTP GET /healthz on port 8080`.
@@ -56,22 +55,32 @@ pub(super) fn describe_probe(pod: &Object, container: &str, kind: &str) -> Strin
     with_action(format!("{kind} probe"), &pod.container(container)[format!("{kind}Probe")])
 }
 
+/// How long after its start a container may fail this probe.
+pub(super) fn allowed_seconds(pod: &Object, container: &str, kind: &str) -> i64 {
+    let setting =
+        |name: &str, default| pod.container(container)[format!("{kind}Probe")][name].as_i64().unwrap_or(default);
+    setting("initialDelaySeconds", 0) + setting("periodSeconds", 10) * setting("failureThreshold", 3)
+}
+
 /// Adds the settings of a failing probe that are the likely cause. `failure` is the kubelet's message, if there is one.
 pub(super) fn add_probe_advice(
     facts: &Facts,
-    diagnosis: Diagnosis,
+    finding: Finding,
     pod: &Object,
     container: &str,
     kind: &str,
     failure: &str,
-) -> Diagnosis {
+) -> Finding {
+    let finding = finding.in_container(container).suspecting(&[&format!("{kind}Probe")]);
     let spec = pod.container(container);
     let (probe, ports) = (&spec[format!("{kind}Probe")], spec["ports"].as_array().map_or(&[][..], Vec::as_slice));
     if ["deadline exceeded", "timed out", "imeout"].iter().any(|pattern| failure.contains(pattern)) {
         let seconds = probe["timeoutSeconds"].as_i64().unwrap_or(1);
-        return diagnosis.next(format!("the probe times out after {seconds} s: raise {kind}Probe.timeoutSeconds"));
+        return finding
+            .suspecting(&["timeoutSeconds"])
+            .next(format!("the probe times out after {seconds} s: raise {kind}Probe.timeoutSeconds"));
     }
-    let mut diagnosis = diagnosis.advise(PROBE_FAILURES, failure);
+    let mut finding = finding.quoting(describe(probe).unwrap_or_default()).advise(PROBE_FAILURES, failure);
     let refused = port(probe).and_then(|port| resolve_port(pod, port)).filter(|_| failure.contains("refused"));
     let at_failure = || Sockets::at_probe_failure(facts, pod).filter(|_| kind != "readiness");
     let sockets = refused.and_then(|_| at_failure().or_else(|| Sockets::of(facts, pod)));
@@ -81,41 +90,39 @@ pub(super) fn add_probe_advice(
         .zip(refused)
         .is_some_and(|(sockets, port)| !sockets.is_empty() && sockets.listener("TCP", port) != Listener::Reachable);
     if kind != "readiness" && !has_started && mentions(failure, &["refused", "statuscode: 503"]) {
-        let setting = |name: &str, default| probe[name].as_i64().unwrap_or(default);
-        let seconds = setting("initialDelaySeconds", 0) + setting("periodSeconds", 10) * setting("failureThreshold", 3);
+        let seconds = allowed_seconds(pod, container, kind);
         let remedy = if kind == "startup" { "raise its failureThreshold" } else { "add a startupProbe" };
         let remedy = format!("the probe allows about {seconds} s to start; if that is too short, {remedy}");
         if sockets.as_ref().is_some_and(Sockets::is_empty) {
-            diagnosis.next.insert(0, remedy);
             let cause =
                 format!("It has opened no port in the {seconds} s that the probe allows, so it may still be starting.");
-            return diagnosis.because(&cause).field(pod, "listens on", "no port");
+            return finding.first(remedy).because(&cause).field(pod, "listens on", "no port");
         }
-        diagnosis = diagnosis.next(remedy);
+        finding = finding.next(remedy);
     }
     if let Some(host) = probe["httpGet"]["host"].as_str().or(probe["tcpSocket"]["host"].as_str()) {
         let cause = format!("The kubelet connects from the node to the probe's host {host}, not to the Pod.");
-        return diagnosis.because(&cause).next(format!("remove host from {kind}Probe"));
+        return finding.because(&cause).next(format!("remove host from {kind}Probe"));
     }
-    let Some(port) = port(probe) else { return diagnosis };
+    let Some(port) = port(probe) else { return finding };
     if let Some((sockets, number)) = sockets.zip(refused) {
-        return sockets.explain(diagnosis, "TCP", number, &format!("the port of {kind}Probe"));
+        return sockets.explain(finding, "TCP", number, &format!("the port of {kind}Probe"));
     }
     if ports.iter().any(|declared| declared["containerPort"] == *port || declared["name"] == *port) {
-        return diagnosis;
+        return finding;
     }
     let declared: Vec<String> = ports.iter().map(|declared| declared["containerPort"].to_string()).collect();
     if port.is_string() {
-        diagnosis.next(format!("the container has no port named {port}: correct the port of {kind}Probe"))
+        finding.next(format!("the container has no port named {port}: correct the port of {kind}Probe"))
     } else if failure.contains("refused") && !declared.is_empty() {
-        diagnosis.next(format!("the probe uses port {port}, but the container declares {}", declared.join(", ")))
+        finding.next(format!("the probe uses port {port}, but the container declares {}", declared.join(", ")))
     } else {
-        diagnosis
+        finding
     }
 }
 
 /// A container has started, but is not reported as running because its postStart hook has not returned.
-pub(super) fn diagnose_pending_post_start(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_pending_post_start(facts: &Facts, pod: &Object) -> Option<Finding> {
     pod.container_statuses().filter(|status| !status["state"]["running"].is_object()).find_map(|status| {
         let name = status["name"].as_str()?;
         let hook = describe_hook(pod, name, "postStart")?;
@@ -126,9 +133,15 @@ pub(super) fn diagnose_pending_post_start(facts: &Facts, pod: &Object) -> Option
             return None;
         }
         let sentence = format!("Container {name} of {pod} has started, but its {hook} has not finished.");
-        let diagnosis =
-            Diagnosis::new(Component::Workload, "PostStartHookRunning", sentence).since(started.event_last_seen());
-        Some(diagnosis.event(started).next("make the hook return: it has no timeout, and later containers wait for it"))
+        let finding =
+            Finding::new(Component::Workload, Reason::PostStartHookRunning, sentence).since(started.event_last_seen());
+        Some(
+            startup::allow(facts, pod, finding, 0)
+                .in_container(name)
+                .suspecting(&["postStart"])
+                .event(started)
+                .next("make the hook return: it has no timeout, and later containers wait for it"),
+        )
     })
 }
 
@@ -138,13 +151,16 @@ pub(super) fn diagnose_failed_post_start(
     pod: &Object,
     container: &str,
     is_recent: impl Fn(&Object) -> bool,
-) -> Option<Diagnosis> {
+) -> Option<Finding> {
     let hook = describe_hook(pod, container, "postStart")?;
     let mut failures = facts.events(pod, &["FailedPostStartHook"]);
     let event = failures.find(|event| event.event_container() == Some(container) && is_recent(event))?;
     let sentence = format!("Container {container} of {pod} was killed because its {hook} fails.");
-    let diagnosis = Diagnosis::new(Component::Workload, "PostStartHookError", sentence).event(event);
-    Some(diagnosis.next("correct the hook; the kubelet log has its output").next(logs_command(
+    let finding = Finding::new(Component::Workload, Reason::PostStartHookError, sentence)
+        .in_container(container)
+        .suspecting(&["postStart"])
+        .event(event);
+    Some(finding.next("correct the hook; the kubelet log has its output").next(logs_command(
         pod,
         container,
         " --previous",

@@ -3,16 +3,16 @@
 use serde_json::Value;
 use trireme_machinery::tree::items;
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
 use crate::model::log::{Log, is_error};
-use crate::model::need::Need;
-use crate::model::object::Object;
 use crate::model::text::{mentions, words};
+use crate::model::{Component, Facts, Finding, Need, Object, Place, Reason};
 use crate::rules::remedies::{self, Known};
 
 /// How many lines are quoted as evidence.
 const QUOTED_LINES: usize = 4;
+
+/// Parts of an error that is about a file, in lower case.
+const FILE_WORDS: [&str; 10] = [" /", "\"/", "'/", "./", "dir", "eacces", "errno", "file", "open", "(13"];
 
 /// In lower case.
 const KNOWN_ERRORS: &[Known] = &[
@@ -26,40 +26,40 @@ const KNOWN_ERRORS: &[Known] = &[
 ];
 
 impl<'a> Log<'a> {
-    pub(crate) fn add_evidence(&self, diagnosis: Diagnosis) -> Diagnosis {
-        let field = format!("{}log of {}", if self.is_previous { "previous " } else { "" }, self.name());
+    pub(crate) fn add_evidence(&self, finding: Finding) -> Finding {
+        let place = Place::Log { container: self.name().to_owned(), is_previous: self.is_previous };
         let lines = Vec::from_iter(self.lines());
-        diagnosis.field(self.pod, &field, lines[lines.len().saturating_sub(QUOTED_LINES)..].join("\n"))
+        let text = lines[lines.len().saturating_sub(QUOTED_LINES)..].join("\n");
+        finding.quoting(&*text).cite(Some(self.pod.subject()), place, text)
     }
 
     /// Quotes the last error, and names its cause if that is in the Pod's spec.
-    pub(crate) fn explain(&self, facts: &Facts, diagnosis: Diagnosis) -> Diagnosis {
-        let mut diagnosis = self.add_evidence(diagnosis);
+    pub(crate) fn explain(&self, facts: &Facts, finding: Finding) -> Finding {
+        let mut finding = self.add_evidence(finding);
         let known = self.lines().rev().find_map(|line| Some((line, Some(self.interpret(facts, line)?))));
         let error = || self.open_error().map(|line| (line, None));
         let (line, cause) = known.or_else(error).unzip();
         if let Some(line) = line {
-            diagnosis = diagnosis.because(&format!("Its log says: {line}"));
+            finding = finding.because(&format!("Its log says: {line}")).quoting(line);
         }
         let about_secrets = ["auth", "password", "denied", "invalid", "pars", "credential"];
-        let may_be_secret =
-            line.map_or(diagnosis.reason == "CrashLoopBackOff", |line| mentions(&line.to_lowercase(), &about_secrets));
+        let may_be_secret = line
+            .map_or(finding.reason == Reason::CrashLoopBackOff, |line| mentions(&line.to_lowercase(), &about_secrets));
         if let Some((cause, remedy)) =
             cause.flatten().or_else(|| may_be_secret.then(|| self.secret_with_newline(facts))?)
         {
-            diagnosis = diagnosis.because(&cause);
-            diagnosis.next.insert(0, remedy);
+            finding = finding.because(&cause).first(remedy);
         }
-        diagnosis
+        finding
     }
 
     /// An access log has rejected logins, and a credential of the container is not what it seems.
-    pub(crate) fn diagnose_rejected_login(&self, facts: &Facts) -> Option<Diagnosis> {
+    pub(crate) fn diagnose_rejected_login(&self, facts: &Facts) -> Option<Finding> {
         let line = self.lines().rfind(|line| line.contains("\" 401 "))?;
         let (cause, remedy) = self.secret_with_newline(facts)?;
         let sentence = format!("Container {} of {} rejects credentials: {line}", self.name(), self.pod);
-        let diagnosis = Diagnosis::new(Component::Client, "SecretWithNewline", sentence);
-        Some(self.add_evidence(diagnosis.because(&cause).next(remedy)))
+        let finding = Finding::new(Component::Client, Reason::SecretWithNewline, sentence);
+        Some(self.add_evidence(finding.because(&cause).next(remedy)))
     }
 
     /// `echo` without `-n` adds a newline, which then is part of a variable.
@@ -123,9 +123,10 @@ impl<'a> Log<'a> {
                     ),
                     "write elsewhere, or copy the files into an emptyDir volume first",
                 ),
-                None if setting("readOnlyRootFilesystem") == true => {
-                    pair("It has readOnlyRootFilesystem.", "mount an emptyDir volume where it writes")
-                }
+                None if setting("readOnlyRootFilesystem") == true => pair(
+                    "It has readOnlyRootFilesystem.",
+                    "if its files may be lost with the Pod, mount an emptyDir volume where it writes",
+                ),
                 None => None,
             };
         }
@@ -164,9 +165,10 @@ impl<'a> Log<'a> {
                     &format!("It runs as {user}, who lacks permission in the volume at {path}."),
                     "set spec.securityContext.fsGroup, or change the owner in an init container",
                 ),
-                None if setting("runAsUser").as_i64() > Some(0) => pair(
+                // A database denies permissions too, but for no path.
+                None if setting("runAsUser").as_i64() > Some(0) && mentions(&text, &FILE_WORDS) => pair(
                     &format!("It runs as {user}, which the image may not be built for."),
-                    "run it as the image's user, or mount an emptyDir volume where it writes",
+                    "run it as the image's user; if its files may be lost, mount an emptyDir volume where it writes",
                 ),
                 None if text.contains("not permitted") => pair(
                     "A container lacks most of root's capabilities.",

@@ -3,10 +3,8 @@
 use serde_json::Value;
 use trireme_machinery::{resources, tree::items};
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
 use crate::model::text::between;
+use crate::model::{Component, Facts, Finding, Object, Reason};
 
 const SHELLS: [&str; 5] = ["sh", "bash", "ash", "dash", "zsh"];
 const SHELL_OPERATORS: [&str; 8] = ["|", "||", "&&", "&", ";", ">", ">>", "2>&1"];
@@ -18,7 +16,7 @@ const MIN_MEMORY_BYTES: i64 = 2 << 20;
 /// The field of a container, what is wrong with it, and the remedy.
 type Mistake = (String, String, String);
 
-pub(crate) fn diagnose(facts: &Facts, pod: &Object) -> Vec<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, pod: &Object) -> Vec<Finding> {
     let of_container = |container: &Value| {
         // A program may itself split or expand its arguments, so they are suspect only if it fails.
         let status = pod.container_statuses().find(|status| status["name"] == container["name"]);
@@ -35,8 +33,8 @@ pub(crate) fn diagnose(facts: &Facts, pod: &Object) -> Vec<Diagnosis> {
         let describe = |(reason, mistake): (&str, Option<Mistake>)| {
             let (field, problem, remedy) = mistake?;
             let field = format!("spec.containers[{}].{field}", container["name"].as_str()?);
-            let diagnosis = Diagnosis::new(Component::Client, reason, format!("{field} of {pod} {problem}."));
-            Some(diagnosis.field(pod, &field, problem).next(remedy))
+            let finding = Finding::new(Component::Client, reason, format!("{field} of {pod} {problem}."));
+            Some(finding.field(pod, &field, problem).suspecting(&[&field]).next(remedy))
         };
         Vec::from_iter(mistakes.into_iter().filter_map(describe))
     };
@@ -44,10 +42,11 @@ pub(crate) fn diagnose(facts: &Facts, pod: &Object) -> Vec<Diagnosis> {
 }
 
 /// Too little memory fails in many ways that look like the runtime's fault.
-pub(super) fn explain(facts: &Facts, pod: &Object, fault: Diagnosis) -> Diagnosis {
+pub(super) fn explain(facts: &Facts, pod: &Object, fault: Finding) -> Finding {
     let may_lack_memory =
-        matches!(fault.component, Component::Runtime | Component::Client) || fault.reason == "OOMKilled";
-    match may_lack_memory.then(|| diagnose(facts, pod)).into_iter().flatten().find(|it| it.reason == "MemoryUnit") {
+        matches!(fault.component, Component::Runtime | Component::Client) || fault.reason == Reason::OOMKilled;
+    match may_lack_memory.then(|| diagnose(facts, pod)).into_iter().flatten().find(|it| it.reason == Reason::MemoryUnit)
+    {
         Some(mistake) => mistake.since(fault.since).with_evidence_of(fault),
         None => fault,
     }

@@ -3,12 +3,11 @@
 use serde_json::Value;
 use trireme_machinery::{resources, tree::items};
 
-use crate::model::diagnosis::Diagnosis;
-use crate::model::facts::Facts;
-use crate::model::object::{Condition, Object, display_name};
+use crate::model::object::display_name;
 use crate::model::text::mentions;
+use crate::model::{Condition, Facts, Finding, Object};
 
-/// Whether the diagnosis would improve with [`Facts::other_pods`], because a Pod lacks a host port or
+/// Whether the finding would improve with [`Facts::other_pods`], because a Pod lacks a host port or
 /// resources.
 #[must_use]
 pub fn needs_other_pods(facts: &Facts) -> bool {
@@ -55,24 +54,24 @@ pub(crate) fn share_host_port(a: &Object, b: &Object) -> bool {
 }
 
 /// Adds the host port that is in use, and the Pod that uses it if the caller can see it.
-pub(super) fn add_port_holder(facts: &Facts, pod: &Object, diagnosis: Diagnosis) -> Diagnosis {
+pub(super) fn add_port_holder(facts: &Facts, pod: &Object, finding: Finding) -> Finding {
     let holder = |port| on_node_of(facts, pod).find(|other| host_ports(other).any(|used| conflicts(port, used)));
     let cause = match host_ports(pod).find_map(|port| Some((port, holder(port)?))) {
         Some((port, other)) => {
             let (name, node) = (display_name("Pod", other.namespace(), other.name()), other.text("/spec/nodeName"));
             format!("Host port {} on {node} is used by {name}.", port_name(port))
         }
-        None if host_ports(pod).next().is_none() => return diagnosis,
+        None if host_ports(pod).next().is_none() => return finding,
         None => format!("It needs host port {}.", host_ports(pod).map(port_name).collect::<Vec<_>>().join(", ")),
     };
-    diagnosis.because(&cause).next("use another hostPort, or expose the Pod with a Service instead")
+    finding.because(&cause).next("use another hostPort, or expose the Pod with a Service instead")
 }
 
 /// Adds the Pod that requests the most of a resource on the Pod's node.
-pub(super) fn add_largest_request(facts: &Facts, pod: &Object, resource: &str, diagnosis: Diagnosis) -> Diagnosis {
+pub(super) fn add_largest_request(facts: &Facts, pod: &Object, resource: &str, finding: Finding) -> Finding {
     let request = |other: &Object| resources::of_pod_with_overhead(other.at("/spec"), "requests").remove(resource);
     let requests = on_node_of(facts, pod).filter_map(|other| Some((request(other)?, other)));
-    let Some((amount, other)) = requests.max_by(|(a, _), (b, _)| a.cmp(b)) else { return diagnosis };
+    let Some((amount, other)) = requests.max_by(|(a, _), (b, _)| a.cmp(b)) else { return finding };
     let name = display_name("Pod", other.namespace(), other.name());
-    diagnosis.because(&format!("The largest request for {resource} on that node is {amount}, by {name}."))
+    finding.because(&format!("The largest request for {resource} on that node is {amount}, by {name}."))
 }

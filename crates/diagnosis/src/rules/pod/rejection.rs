@@ -1,11 +1,9 @@
 //! Diagnoses a Pod that its node rejected or terminated.
 
 use super::{neighbors, scheduling};
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
+use crate::model::{Component, Facts, Finding, Object};
 
-pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Finding> {
     let reason = Some(pod.text("/status/reason")).filter(|reason| !reason.is_empty())?;
     let message = pod.text("/status/message").trim_end();
     let exceeded_own_limit = reason == "Evicted"
@@ -16,41 +14,40 @@ pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
         "DeadlineExceeded" => Component::Workload,
         _ => Component::Kubelet,
     };
-    let diagnosis =
-        Diagnosis::new(component, reason, format!("{pod} was terminated by its node ({reason}): {message}"));
-    let diagnosis = diagnosis.field(pod, "status.reason", reason);
+    let finding = Finding::new(component, reason, format!("{pod} was terminated by its node ({reason}): {message}"));
+    let finding = finding.field(pod, "status.reason", reason);
     let node = facts.find("Node", "", pod.text("/spec/nodeName"));
     Some(match (reason, node) {
         _ if exceeded_own_limit => {
-            diagnosis.next("raise that sizeLimit or ephemeral-storage limit, or write less to disk")
+            finding.next("raise that sizeLimit or ephemeral-storage limit, or write less to disk")
         }
         ("Evicted", _) => {
-            diagnosis.next("set the Pod's requests to what it uses: Pods that exceed their requests are evicted first")
+            finding.next("set the Pod's requests to what it uses: Pods that exceed their requests are evicted first")
         }
         ("DeadlineExceeded", _) => match pod.number("/spec/activeDeadlineSeconds") {
-            Some(seconds) => diagnosis.because(&format!("Its activeDeadlineSeconds is {seconds}.")),
-            None => diagnosis,
+            Some(seconds) => finding.because(&format!("Its activeDeadlineSeconds is {seconds}.")),
+            None => finding,
         },
-        ("NodePorts", _) => neighbors::add_port_holder(facts, pod, diagnosis),
-        ("NodeAffinity", Some(node)) => add_missing_label(pod, node, diagnosis),
+        ("NodePorts", _) => neighbors::add_port_holder(facts, pod, finding),
+        ("NodeAffinity", Some(node)) => add_missing_label(pod, node, finding),
         ("TaintToleration", Some(node)) => match scheduling::untolerated_taints(pod, node).as_slice() {
-            [] => diagnosis,
-            keys => diagnosis.because(&format!("It does not tolerate {} on {node}.", keys.join(", "))),
+            [] => finding,
+            keys => finding.because(&format!("It does not tolerate {} on {node}.", keys.join(", "))),
         },
         _ => match reason.strip_prefix("OutOf") {
-            Some(resource) => neighbors::add_largest_request(facts, pod, resource, diagnosis),
-            None => diagnosis,
+            Some(resource) => neighbors::add_largest_request(facts, pod, resource, finding),
+            None => finding,
         },
     })
 }
 
-fn add_missing_label(pod: &Object, node: &Object, diagnosis: Diagnosis) -> Diagnosis {
+fn add_missing_label(pod: &Object, node: &Object, finding: Finding) -> Finding {
     let labels = node.labels();
     let mut selector = pod.at("/spec/nodeSelector").as_object().into_iter().flatten();
     match selector.find(|(key, value)| labels.get(*key) != Some(*value)) {
         Some((key, value)) => {
-            diagnosis.because(&format!("{node} lacks the label {key}={}.", value.as_str().unwrap_or_default()))
+            finding.because(&format!("{node} lacks the label {key}={}.", value.as_str().unwrap_or_default()))
         }
-        None => diagnosis,
+        None => finding,
     }
 }

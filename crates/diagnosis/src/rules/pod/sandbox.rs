@@ -2,11 +2,8 @@
 //! are in the kubelet's events.
 
 use super::containers::is_being_created;
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
-use crate::model::references;
 use crate::model::text::between;
+use crate::model::{Component, Facts, Finding, Object, Reason, references};
 use crate::rules::remedies::START_ERRORS;
 use crate::rules::{calls, claim};
 
@@ -23,11 +20,15 @@ const FAILURES: [(&str, Component); 9] = [
     ("FailedValidation", Component::Kubelet),
 ];
 
+/// How long a pull, and the other steps before a first container, may take before they are overdue.
+const PULL_SECS: i64 = 120;
+const SETUP_SECS: i64 = 60;
+
 /// Events that show that the volumes, sandbox and network are set up.
 const POST_SETUP_REASONS: [&str; 4] = ["Pulling", "Pulled", "Created", "Started"];
 
 /// Diagnoses a Pod in which no container has started yet.
-pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Finding> {
     if has_started(pod) {
         return None;
     }
@@ -41,17 +42,17 @@ pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
             // The kubelet's timeout is only the symptom of a failed attachment.
             let cause =
                 facts.latest_event(pod, &["FailedAttachVolume"]).filter(|_| event.note().contains("VolumeAttachment"));
-            let diagnosis = diagnose_failure(facts, pod, cause.unwrap_or(event));
+            let finding = diagnose_failure(facts, pod, cause.unwrap_or(event));
             // An unbound claim is a more specific cause than the mount failure.
-            let claim = claim::diagnose_pod_claims(facts, pod).filter(|_| diagnosis.component == Component::Volume);
-            Some(claim.map_or(diagnosis, |claim| claim.event(event)))
+            let claim = claim::diagnose_pod_claims(facts, pod).filter(|_| finding.component == Component::Volume);
+            Some(claim.map_or(finding, |claim| claim.event(event)))
         }
         None => Some(diagnose_pulling(facts, pod).unwrap_or_else(|| no_failure_reported(facts, pod))),
     }
 }
 
 /// A container is waiting for an image pull. Others may already be running.
-pub(super) fn diagnose_pulling(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_pulling(facts: &Facts, pod: &Object) -> Option<Finding> {
     if !pod.container_statuses().any(is_being_created) && has_started(pod) {
         return None;
     }
@@ -64,8 +65,8 @@ pub(super) fn diagnose_pulling(facts: &Facts, pod: &Object) -> Option<Diagnosis>
         return None;
     }
     let sentence = format!("{pod} is waiting for the image {image}, which its node is pulling.");
-    let diagnosis = Diagnosis::new(Component::Image, "Pulling", sentence).since(event.event_last_seen()).event(event);
-    Some(diagnosis.next("check the image size and the node's connection to the registry"))
+    let finding = Finding::new(Component::Image, Reason::Pulling, sentence).since(event.event_last_seen()).event(event);
+    Some(finding.normal_for(facts, PULL_SECS).next("check the image size and the node's connection to the registry"))
 }
 
 /// Whether any container has run or tried to.
@@ -74,7 +75,7 @@ fn has_started(pod: &Object) -> bool {
     is_running || pod.container_statuses().any(|status| !is_being_created(status))
 }
 
-pub(super) fn diagnose_failure(facts: &Facts, pod: &Object, event: &Object) -> Diagnosis {
+pub(super) fn diagnose_failure(facts: &Facts, pod: &Object, event: &Object) -> Finding {
     let (reason, note) = (event.text("/reason"), event.note());
     if reason == "FailedPrepareDynamicResources" {
         return super::devices::diagnose_unprepared(pod, event);
@@ -87,16 +88,16 @@ pub(super) fn diagnose_failure(facts: &Facts, pod: &Object, event: &Object) -> D
         Component::Network => (Component::Network, "its node has no pod network"),
         other => (other, "its kubelet cannot prepare it"),
     };
-    let diagnosis =
-        Diagnosis::new(component, reason, format!("{pod} cannot start because {cause}: {note}")).event(event);
+    let finding = Finding::new(component, reason, format!("{pod} cannot start because {cause}: {note}")).event(event);
     match component {
-        Component::Volume => references::explain_missing_data(facts, pod, note, diagnosis).next(volume_advice(note)),
-        Component::Client => diagnosis.advise(START_ERRORS, note),
+        Component::Volume => references::explain_missing_data(facts, pod, note, finding.suspecting(&["volumes"]))
+            .next(volume_advice(note)),
+        Component::Client => finding.advise(START_ERRORS, note),
         Component::Runtime if note.contains("no runtime for") => {
-            diagnosis.next("install that handler on the node, or remove spec.runtimeClassName")
+            finding.next("install that handler on the node, or remove spec.runtimeClassName")
         }
-        Component::Network => diagnosis.next("check the network plugin's configuration and log on the Pod's node"),
-        _ => diagnosis,
+        Component::Network => finding.next("check the network plugin's configuration and log on the Pod's node"),
+        _ => finding,
     }
 }
 
@@ -139,7 +140,7 @@ fn classify(note: &str) -> (Component, &'static str) {
 }
 
 /// The kubelet has reported no failure yet.
-fn no_failure_reported(facts: &Facts, pod: &Object) -> Diagnosis {
+fn no_failure_reported(facts: &Facts, pod: &Object) -> Finding {
     let scheduled =
         pod.condition("PodScheduled").and_then(|condition| condition.since).or_else(|| pod.creation_timestamp());
     let node = pod.text("/spec/nodeName");
@@ -153,9 +154,8 @@ fn no_failure_reported(facts: &Facts, pod: &Object) -> Diagnosis {
     {
         return forbidden;
     }
-    let diagnosis = Diagnosis::new(Component::Kubelet, reason, sentence).since(scheduled);
-    let is_overdue = scheduled.is_some_and(|at| facts.age(at) > 60);
-    if is_overdue { diagnosis.next(format!("check the kubelet log on {node}")) } else { diagnosis }
+    let finding = Finding::new(Component::Kubelet, reason, sentence).since(scheduled);
+    finding.normal_for(facts, SETUP_SECS).next(format!("check the kubelet log on {node}"))
 }
 
 #[cfg(test)]

@@ -10,19 +10,17 @@ use trireme_machinery::{
 };
 
 use super::{devices, filters::FilterResults};
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::{Condition, Object};
 use crate::model::text::quoted;
+use crate::model::{Component, Condition, Facts, Finding, Object, Reason};
 use crate::rules::leaders::{Leader, LeaderState};
-use crate::rules::{claim, deletion, node, node_pool};
+use crate::rules::{REACTION_SECS, claim, deletion, node, node_pool};
 
 /// The taints of unhealthy nodes.
 const UNHEALTHY_TAINTS: [&str; 3] =
     ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready", node::UNINITIALIZED];
 const NODE_TERMS: &str = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
 
-pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Finding> {
     if !pod.text("/spec/nodeName").is_empty() {
         return None;
     }
@@ -30,8 +28,8 @@ pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
         return Some(diagnose_gated(pod, gate["name"].as_str().unwrap_or_default()));
     }
     let blocker = claim::diagnose_scheduling_blocker(facts, pod);
-    if let Some(diagnosis) = blocker.or_else(|| devices::diagnose_scheduling_blocker(facts, pod)) {
-        return Some(diagnosis);
+    if let Some(finding) = blocker.or_else(|| devices::diagnose_scheduling_blocker(facts, pod)) {
+        return Some(finding);
     }
     match pod.condition("PodScheduled").filter(|condition| condition.status == "False") {
         Some(condition) => {
@@ -41,14 +39,14 @@ pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     }
 }
 
-fn diagnose_gated(pod: &Object, gate: &str) -> Diagnosis {
+fn diagnose_gated(pod: &Object, gate: &str) -> Finding {
     let sentence = format!("{pod} cannot be scheduled until its scheduling gate {gate} is removed.");
-    let diagnosis =
-        Diagnosis::new(deletion::owner_component(gate), "SchedulingGated", sentence).since(pod.creation_timestamp());
-    diagnosis.field(pod, "spec.schedulingGates", gate)
+    let finding = Finding::new(deletion::owner_component(gate), Reason::SchedulingGated, sentence)
+        .since(pod.creation_timestamp());
+    finding.field(pod, "spec.schedulingGates", gate)
 }
 
-fn diagnose_unprocessed(facts: &Facts, pod: &Object) -> Diagnosis {
+fn diagnose_unprocessed(facts: &Facts, pod: &Object) -> Finding {
     let name = pod.text("/spec/schedulerName");
     let is_default = matches!(name, "" | "default-scheduler");
     let (reason, sentence) = match Leader::Scheduler.state(facts) {
@@ -61,81 +59,82 @@ fn diagnose_unprocessed(facts: &Facts, pod: &Object) -> Diagnosis {
         }
         _ => ("Pending", format!("{pod} is waiting for the scheduler, which has not processed it yet.")),
     };
-    let diagnosis = Diagnosis::new(Component::Scheduler, reason, sentence).since(pod.creation_timestamp());
-    let diagnosis = diagnosis.field(pod, "spec.nodeName", "not set, and there is no PodScheduled condition");
-    diagnosis.next(if is_default {
+    let finding = Finding::new(Component::Scheduler, reason, sentence).since(pod.creation_timestamp());
+    let finding = finding.field(pod, "spec.nodeName", "not set, and there is no PodScheduled condition");
+    let finding = if reason == "Pending" { finding.normal_for(facts, REACTION_SECS) } else { finding };
+    finding.next(if is_default {
         "check that the scheduler is running".to_owned()
     } else {
         format!("check that {name} is running")
     })
 }
 
-fn diagnose_unschedulable(facts: &Facts, pod: &Object, condition: &Condition<'_>) -> Diagnosis {
-    let with_condition = |diagnosis: Diagnosis| diagnosis.condition(pod, condition);
-    if let Some(diagnosis) = devices::diagnose_selector(pod, condition.message) {
-        return with_condition(diagnosis);
+fn diagnose_unschedulable(facts: &Facts, pod: &Object, condition: &Condition<'_>) -> Finding {
+    let with_condition = |finding: Finding| finding.condition(pod, condition);
+    if let Some(finding) = devices::diagnose_selector(pod, condition.message) {
+        return with_condition(finding);
     }
     let Some(results) = FilterResults::parse(condition.message) else {
         if condition.message.contains("no nodes available") {
             let sentence = format!("{pod} is waiting for a node: the cluster has none.");
-            return with_condition(Diagnosis::new(Component::Node, "NoNodes", sentence).next("start a kubelet"));
+            return with_condition(Finding::new(Component::Node, Reason::NoNodes, sentence).next("start a kubelet"));
         }
         let reason = if condition.reason.is_empty() { "Unschedulable" } else { condition.reason };
         let sentence = format!("{pod} cannot be scheduled: {}", condition.message);
-        return with_condition(Diagnosis::new(Component::Scheduler, reason, sentence));
+        return with_condition(Finding::new(Component::Scheduler, reason, sentence));
     };
     if results.is_caused_by_volumes() {
         return with_condition(claim::diagnose_pod_claims(facts, pod).unwrap_or_else(|| {
             let sentence = format!("{pod} cannot be scheduled because of its volumes: {}.", results.summary());
-            let diagnosis = Diagnosis::new(Component::Volume, results.reason_name(), sentence);
+            let finding = Finding::new(Component::Volume, results.reason_name(), sentence);
             if results.reason_name() == "VolumeNodeAffinityConflict" {
-                add_volume_nodes(facts, pod, diagnosis)
+                add_volume_nodes(facts, pod, finding)
             } else {
-                diagnosis
+                finding
             }
         }));
     }
     if results.reason_name() == "InsufficientDevices"
-        && let Some(diagnosis) = devices::diagnose_shortage(facts, pod)
+        && let Some(finding) = devices::diagnose_shortage(facts, pod)
     {
-        return with_condition(diagnosis);
+        return with_condition(finding);
     }
     if let Some(unhealthy) = all_nodes_unhealthy(facts, pod) {
         return with_condition(unhealthy);
     }
     let sentence = format!("{pod} cannot be scheduled: {}.", results.summary());
-    let diagnosis = with_condition(Diagnosis::new(Component::Scheduler, results.reason_name(), sentence));
-    results.reason_names().fold(diagnosis, |diagnosis, reason| match reason {
-        "InsufficientCPU" => compare_requests(facts, pod, diagnosis, "cpu"),
-        "InsufficientMemory" => compare_requests(facts, pod, diagnosis, "memory"),
-        "InsufficientEphemeralStorage" => compare_requests(facts, pod, diagnosis, "ephemeral-storage"),
-        "InsufficientResource" => diagnosis.next("install the resource's device plugin: kubectl describe nodes"),
-        "NodeAffinity" => add_missing_labels(facts, pod, diagnosis),
-        "UntoleratedTaint" => add_untolerated_taints(facts, pod, diagnosis),
-        "NodePorts" => super::neighbors::add_port_holder(facts, pod, diagnosis),
-        "NodeUnschedulable" => diagnosis.next("kubectl uncordon NODE"),
-        "VolumeNodeAffinityConflict" => add_volume_nodes(facts, pod, diagnosis),
-        "InterPodAffinity" | "PodTopologySpread" => add_topology(facts, pod, diagnosis),
-        _ => diagnosis,
+    let finding = with_condition(Finding::new(Component::Scheduler, results.reason_name(), sentence));
+    results.reason_names().fold(finding, |finding, reason| match reason {
+        "InsufficientCPU" => compare_requests(facts, pod, finding, "cpu"),
+        "InsufficientMemory" => compare_requests(facts, pod, finding, "memory"),
+        "InsufficientEphemeralStorage" => compare_requests(facts, pod, finding, "ephemeral-storage"),
+        "InsufficientResource" => finding.next("install the resource's device plugin: kubectl describe nodes"),
+        "NodeAffinity" => add_missing_labels(facts, pod, finding),
+        "UntoleratedTaint" => add_untolerated_taints(facts, pod, finding),
+        "NodePorts" => super::neighbors::add_port_holder(facts, pod, finding),
+        "NodeUnschedulable" => finding.next("kubectl uncordon NODE"),
+        "VolumeNodeAffinityConflict" => add_volume_nodes(facts, pod, finding),
+        "InterPodAffinity" | "PodTopologySpread" => add_topology(facts, pod, finding),
+        _ => finding,
     })
 }
 
 /// Names the nodes that can reach each of the Pod's volumes.
-fn add_volume_nodes(facts: &Facts, pod: &Object, diagnosis: Diagnosis) -> Diagnosis {
+fn add_volume_nodes(facts: &Facts, pod: &Object, finding: Finding) -> Finding {
     let claims = claim::claim_names(pod).filter_map(|name| facts.find("PersistentVolumeClaim", pod.namespace(), &name));
     let volumes = claims.filter_map(|claim| facts.find("PersistentVolume", "", claim.text("/spec/volumeName")));
     let pinned = volumes.map(|volume| (volume, volume.list("/spec/nodeAffinity/required/nodeSelectorTerms")));
-    let diagnosis = pinned.filter(|(_, terms)| !terms.is_empty()).fold(diagnosis, |diagnosis, (volume, terms)| {
+    let finding = pinned.filter(|(_, terms)| !terms.is_empty()).fold(finding, |finding, (volume, terms)| {
         let nodes =
             Vec::from_iter(facts.all("Node").filter(|node| matches_terms(terms, node)).map(Object::name).take(5));
         let nodes = if nodes.is_empty() { "no node".to_owned() } else { nodes.join(", ") };
-        diagnosis.because(&format!("Its {volume} is reachable from {nodes}.")).field(volume, "spec.nodeAffinity", nodes)
+        finding.because(&format!("Its {volume} is reachable from {nodes}.")).field(volume, "spec.nodeAffinity", nodes)
     });
-    diagnosis.next("let the Pod run where its volumes are, or give it a new claim")
+    finding.next("let the Pod run where its volumes are, or give it a new claim, which starts empty")
 }
 
 /// Names the rule that relates the Pod to others, or the topology label that no node has.
-fn add_topology(facts: &Facts, pod: &Object, diagnosis: Diagnosis) -> Diagnosis {
+fn add_topology(facts: &Facts, pod: &Object, finding: Finding) -> Finding {
     let required = |kind: &str| format!("/spec/affinity/{kind}/requiredDuringSchedulingIgnoredDuringExecution");
     let rules = [
         (
@@ -147,20 +146,25 @@ fn add_topology(facts: &Facts, pod: &Object, diagnosis: Diagnosis) -> Diagnosis 
         ("/spec/topologySpreadConstraints".to_owned(), "limits the Pods", "raise maxSkew, or use ScheduleAnyway"),
     ];
     let terms = rules.iter().flat_map(|rule| pod.list(&rule.0).iter().map(move |term| (rule, term)));
-    terms.fold(diagnosis, |diagnosis, ((path, effect, remedy), term)| {
+    terms.fold(finding, |finding, ((path, effect, remedy), term)| {
         let (key, field) = (term["topologyKey"].as_str().unwrap_or_default(), path[1..].replace('/', "."));
-        if facts.lacks("Node", |node| node.labels().contains_key(key)) {
-            let diagnosis = diagnosis.because(&format!("No node has the label {key}, the topologyKey in {field}."));
-            return diagnosis.next("label the nodes, or use the topologyKey kubernetes.io/hostname");
+        if !has_topology(facts, term) {
+            let finding = finding.because(&format!("No node has the label {key}, the topologyKey in {field}."));
+            return finding.next("label the nodes, or use the topologyKey kubernetes.io/hostname");
         }
         let selector =
             Selector::from_label_selector(&term["labelSelector"]).map(|it| it.to_string()).unwrap_or_default();
-        diagnosis.because(&format!("{field} {effect} with the labels {selector} in the same {key}.")).next(*remedy)
+        finding.because(&format!("{field} {effect} with the labels {selector} in the same {key}.")).next(*remedy)
     })
 }
 
+/// Whether some node may have the label of a rule's `topologyKey`.
+pub(crate) fn has_topology(facts: &Facts, rule: &Value) -> bool {
+    !facts.lacks("Node", |node| rule["topologyKey"].as_str().is_some_and(|key| node.labels().contains_key(key)))
+}
+
 /// If every eligible node is unhealthy, that is the cause and the taint is only its symptom.
-fn all_nodes_unhealthy(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+fn all_nodes_unhealthy(facts: &Facts, pod: &Object) -> Option<Finding> {
     let nodes: Vec<&Object> = facts.all("Node").filter(|node| matches_node_affinity(pod, node)).collect();
     let is_unhealthy =
         |node: &&Object| untolerated_taints(pod, node).iter().any(|key| UNHEALTHY_TAINTS.contains(&key.as_str()));
@@ -216,22 +220,24 @@ pub(crate) fn untolerated_taints(pod: &Object, node: &Object) -> Vec<String> {
 }
 
 /// Compares the Pod's request with the largest node.
-fn compare_requests(facts: &Facts, pod: &Object, diagnosis: Diagnosis, resource: &str) -> Diagnosis {
+fn compare_requests(facts: &Facts, pod: &Object, finding: Finding, resource: &str) -> Finding {
     let requested = resources::of_pod_with_overhead(pod.at("/spec"), "requests").remove(resource).unwrap_or_default();
     let largest =
         facts.all("Node").filter_map(|node| resources::parse(&node.at("/status/allocatable")[resource])).max();
-    let diagnosis = diagnosis.field(pod, "spec", format!("it requests {requested} of {resource} in total"));
+    let finding = finding
+        .field(pod, "spec", format!("it requests {requested} of {resource} in total"))
+        .suspecting(&["resources"]);
     match largest {
-        Some(largest) if requested > largest => diagnosis.next(format!(
+        Some(largest) if requested > largest => finding.next(format!(
             "it requests {requested}, and the largest node has {largest}: lower the request or add a larger node"
         )),
-        Some(_) => diagnosis.next("lower the request, add a node or remove other Pods (see `kubectl describe nodes`)"),
-        None => diagnosis,
+        Some(_) => finding.next("lower the request, add a node or remove other Pods (see `kubectl describe nodes`)"),
+        None => finding,
     }
 }
 
 /// Adds the selector labels that no node has.
-fn add_missing_labels(facts: &Facts, pod: &Object, diagnosis: Diagnosis) -> Diagnosis {
+fn add_missing_labels(facts: &Facts, pod: &Object, finding: Finding) -> Finding {
     let selector = pod.at("/spec/nodeSelector").as_object().into_iter().flatten();
     let missing: Vec<String> = selector
         .into_iter()
@@ -240,26 +246,23 @@ fn add_missing_labels(facts: &Facts, pod: &Object, diagnosis: Diagnosis) -> Diag
         .collect();
     if missing.is_empty() {
         let terms = pod.at(NODE_TERMS);
-        let diagnosis = if terms.is_null() {
-            diagnosis
-        } else {
-            diagnosis.field(pod, "spec.affinity.nodeAffinity", terms.to_string())
-        };
-        return diagnosis.next("kubectl get nodes --show-labels");
+        let finding =
+            if terms.is_null() { finding } else { finding.field(pod, "spec.affinity.nodeAffinity", terms.to_string()) };
+        return finding.next("kubectl get nodes --show-labels");
     }
     let labels: Vec<String> = missing.iter().map(|label| quoted(label)).collect();
-    diagnosis
+    finding
         .field(pod, "spec.nodeSelector", format!("no node has {}", missing.join(" ")))
         .next(format!("kubectl label node NODE {}", labels.join(" ")))
 }
 
 /// Adds the taints that the Pod does not tolerate.
-fn add_untolerated_taints(facts: &Facts, pod: &Object, diagnosis: Diagnosis) -> Diagnosis {
+fn add_untolerated_taints(facts: &Facts, pod: &Object, finding: Finding) -> Finding {
     let keys: BTreeSet<String> = facts.all("Node").flat_map(|node| untolerated_taints(pod, node)).collect();
     if keys.is_empty() {
-        return diagnosis;
+        return finding;
     }
     let keys = keys.into_iter().collect::<Vec<_>>().join(", ");
-    let diagnosis = diagnosis.field(pod, "spec.tolerations", format!("none tolerates {keys}"));
-    diagnosis.next(format!("tolerate {keys} in the Pod, or remove the taint: kubectl taint node NODE KEY-"))
+    let finding = finding.field(pod, "spec.tolerations", format!("none tolerates {keys}"));
+    finding.next(format!("tolerate {keys} in the Pod, or remove the taint: kubectl taint node NODE KEY-"))
 }

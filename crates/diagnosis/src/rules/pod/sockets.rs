@@ -8,10 +8,7 @@ use std::{
 use serde_json::{Value, json};
 use trireme_machinery::tree::items;
 
-use crate::model::diagnosis::Diagnosis;
-use crate::model::facts::Facts;
-use crate::model::need::Need;
-use crate::model::object::Object;
+use crate::model::{Facts, Finding, Need, Object};
 
 /// Whether other Pods can connect to a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,11 +94,11 @@ impl<'a> Sockets<'a> {
         if described.is_empty() { "no port".to_owned() } else { described.join(", ") }
     }
 
-    /// Adds the sockets to the diagnosis of a port that cannot be reached. `field` is what names the port.
-    pub(crate) fn explain(&self, diagnosis: Diagnosis, protocol: &str, port: i64, field: &str) -> Diagnosis {
+    /// Adds the sockets to the finding of a port that cannot be reached. `field` is what names the port.
+    pub(crate) fn explain(&self, finding: Finding, protocol: &str, port: i64, field: &str) -> Finding {
         let other_protocol = if protocol == "TCP" { "UDP" } else { "TCP" };
         let (cause, remedy) = match self.listener(protocol, port) {
-            Listener::Reachable => return diagnosis,
+            Listener::Reachable => return finding,
             Listener::LoopbackOnly => (
                 format!(
                     "It listens on port {port} of its loopback address only, which nothing outside the Pod reaches."
@@ -125,9 +122,9 @@ impl<'a> Sockets<'a> {
                 format!("set {field} to a port and protocol on which the application listens"),
             ),
         };
-        let mut diagnosis = diagnosis.because(&cause).field(self.pod, "listens on", self.describe());
-        diagnosis.next.insert(0, remedy);
-        diagnosis
+        let finding = finding.quoting(format!("{port}/{protocol} {}", self.describe()));
+        let finding = if self.is_empty() { finding } else { finding.suspecting(&["ports"]) };
+        finding.because(&cause).field(self.pod, "listens on", self.describe()).first(remedy)
     }
 }
 

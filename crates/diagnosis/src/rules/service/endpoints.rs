@@ -6,11 +6,9 @@ use serde_json::Value;
 use trireme_machinery::labels::Selector;
 use trireme_machinery::meta;
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
 use crate::model::graph::{selected_pods, selector};
-use crate::model::object::Object;
 use crate::model::text::quoted;
+use crate::model::{Component, Facts, Finding, Object, Reason};
 use crate::rules::leaders::Leader;
 use crate::rules::workload;
 
@@ -25,7 +23,7 @@ pub(super) fn ready_pods<'a>(facts: &'a Facts, service: &Object) -> Vec<&'a Obje
 }
 
 /// Checks that the Service selects a ready Pod.
-pub(super) fn diagnose_selector(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_selector(facts: &Facts, service: &Object) -> Option<Finding> {
     let selector = selector(service)?;
     let pods = selected_pods(facts, service);
     let ready = pods.iter().filter(|pod| pod.is_ready()).count();
@@ -35,16 +33,12 @@ pub(super) fn diagnose_selector(facts: &Facts, service: &Object) -> Option<Diagn
     if ready > 0 {
         return diagnose_named_port(service, &pods);
     }
-    let diagnosis = workload::diagnose_pods(facts, &pods)?;
-    Some(diagnosis.field(
-        service,
-        "spec.selector",
-        format!("{selector} selects {} Pods, none of them ready", pods.len()),
-    ))
+    let finding = workload::diagnose_pods(facts, &pods)?;
+    Some(finding.field(service, "spec.selector", format!("{selector} selects {} Pods, none of them ready", pods.len())))
 }
 
 /// No Pod has the labels. The workload that would create one may itself be blocked.
-fn diagnose_no_pods(facts: &Facts, service: &Object, selector: &Selector) -> Diagnosis {
+fn diagnose_no_pods(facts: &Facts, service: &Object, selector: &Selector) -> Finding {
     let workloads = ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job"];
     let matches_template = |object: &&Object| {
         object.at("/spec/template/metadata/labels").as_object().is_some_and(|labels| selector.matches(labels))
@@ -56,42 +50,45 @@ fn diagnose_no_pods(facts: &Facts, service: &Object, selector: &Selector) -> Dia
         .filter(|workload| workload.kind() != "ReplicaSet" || meta::controller(&workload.0).is_none())
         .filter(matches_template)
         .collect();
-    if let Some(diagnosis) = workloads.iter().find_map(|owner| workload::diagnose(facts, owner)) {
-        return diagnosis.field(service, "spec.selector", format!("{selector} selects no Pods yet"));
+    if let Some(finding) = workloads.iter().find_map(|owner| workload::diagnose(facts, owner)) {
+        return finding.field(service, "spec.selector", format!("{selector} selects no Pods yet"));
     }
     let namespace_flag = crate::model::text::namespace_arg(service.namespace());
     let sentence = match workloads.first() {
         Some(owner) => format!("{service} has no endpoints: {owner}, whose Pods it selects, is scaled to zero."),
         None => format!("{service} has no endpoints: no running Pod matches its selector ({selector})."),
     };
-    let diagnosis = Diagnosis::new(Component::Client, "NoEndpoints", sentence);
-    let diagnosis = diagnosis.field(service, "spec.selector", selector.to_string());
+    let finding = Finding::new(Component::Client, Reason::NoEndpoints, sentence);
+    let finding = finding
+        .field(service, "spec.selector", selector.to_string())
+        .quoting(selector.to_string())
+        .suspecting(&["labels"]);
     match workloads.first() {
         Some(owner) => {
             let name = quoted(owner.name());
-            let diagnosis = diagnosis.field(owner, "spec.replicas", "0");
-            diagnosis.next(format!("kubectl scale {} {name} --replicas=1{namespace_flag}", owner.kind().to_lowercase()))
+            let finding = finding.field(owner, "spec.replicas", "0");
+            finding.next(format!("kubectl scale {} {name} --replicas=1{namespace_flag}", owner.kind().to_lowercase()))
         }
-        None => add_closest_match(facts, service, selector, diagnosis)
+        None => add_closest_match(facts, service, selector, finding)
             .next(format!("kubectl get pods --show-labels{namespace_flag}")),
     }
 }
 
 /// Cites a Pod that has some of the selector's keys but does not match it.
-fn add_closest_match(facts: &Facts, service: &Object, selector: &Selector, diagnosis: Diagnosis) -> Diagnosis {
+fn add_closest_match(facts: &Facts, service: &Object, selector: &Selector, finding: Finding) -> Finding {
     let has_key = |pod: &&Object| {
         let has_any_key = selector.requirements().iter().any(|requirement| !pod.label(&requirement.key).is_empty());
         has_any_key && !selector.matches(&pod.labels())
     };
     let Some(pod) = facts.in_namespace("Pod", service.namespace()).find(has_key) else {
-        return diagnosis;
+        return finding;
     };
     let labels: Vec<String> = selector
         .requirements()
         .iter()
         .map(|requirement| format!("{}={}", requirement.key, pod.label(&requirement.key)))
         .collect();
-    diagnosis.field(pod, "metadata.labels", format!("closest match: {}", labels.join(",")))
+    finding.field(pod, "metadata.labels", format!("closest match: {}", labels.join(",")))
 }
 
 /// The ports that containers declare.
@@ -113,15 +110,17 @@ pub(super) fn undeclared_port_hint(facts: &Facts, service: &Object) -> Option<St
 }
 
 /// A named target port that no Pod has.
-fn diagnose_named_port(service: &Object, pods: &[&Object]) -> Option<Diagnosis> {
+fn diagnose_named_port(service: &Object, pods: &[&Object]) -> Option<Finding> {
     let is_declared = |name: &str| declared_ports(pods).any(|port| port["name"] == name);
     let port_names = service.list("/spec/ports").iter().filter_map(|port| port["targetPort"].as_str());
     let missing = port_names.into_iter().find(|name| !is_declared(name))?;
     let sentence = format!("{service} targets a port named {missing}, and none of its Pods has one.");
-    let diagnosis = Diagnosis::new(Component::Client, "TargetPortNotFound", sentence);
+    let finding = Finding::new(Component::Client, Reason::TargetPortNotFound, sentence);
     Some(
-        diagnosis
+        finding
             .field(service, "spec.ports[*].targetPort", missing)
+            .quoting(missing)
+            .suspecting(&["ports"])
             .field(
                 pods.first()?,
                 "spec.containers[*].ports",
@@ -132,7 +131,7 @@ fn diagnose_named_port(service: &Object, pods: &[&Object]) -> Option<Diagnosis> 
 }
 
 /// No ready Pod has an address in one of the Service's families, as on a node that lacks that family.
-pub(super) fn diagnose_family(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_family(facts: &Facts, service: &Object) -> Option<Finding> {
     let pods = ready_pods(facts, service);
     let addresses = pods.iter().flat_map(|pod| pod.list("/status/podIPs")).filter_map(|address| address["ip"].as_str());
     let present = BTreeSet::from_iter(addresses.map(|address| if address.contains(':') { "IPv6" } else { "IPv4" }));
@@ -140,9 +139,9 @@ pub(super) fn diagnose_family(facts: &Facts, service: &Object) -> Option<Diagnos
     let missing =
         service.list("/spec/ipFamilies").iter().filter_map(Value::as_str).find(|family| !present.contains(family))?;
     let sentence = format!("{service} has an {missing} address, but none of its Pods has one.");
-    let diagnosis = Diagnosis::new(Component::Client, "IPFamilyMismatch", sentence);
+    let finding = Finding::new(Component::Client, Reason::IPFamilyMismatch, sentence);
     Some(
-        diagnosis
+        finding
             .field(service, "spec.ipFamilies", service.at("/spec/ipFamilies").to_string())
             .field(pod, "status.podIPs", pod.at("/status/podIPs").to_string())
             .next(format!(
@@ -157,19 +156,19 @@ pub(super) fn slices<'a>(facts: &'a Facts, service: &'a Object) -> impl Iterator
 }
 
 /// A Service's port leads to the slices' port of the same name.
-fn diagnose_manual_ports(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+fn diagnose_manual_ports(facts: &Facts, service: &Object) -> Option<Finding> {
     let name = |port: &'_ Value| port["name"].as_str().unwrap_or_default().to_owned();
     let names = BTreeSet::from_iter(slices(facts, service).flat_map(|slice| slice.list("/ports")).map(name));
     let is_manual = selector(service).is_none() && !names.is_empty() && service.text("/spec/clusterIP") != "None";
     let missing = service.list("/spec/ports").iter().map(name).find(|name| is_manual && !names.contains(name))?;
     let sentence =
         format!("{service} has a port named {missing:?}, but the ports of its endpoints are named {names:?}.");
-    let diagnosis = Diagnosis::new(Component::Client, "EndpointPortNotFound", sentence);
-    Some(diagnosis.next("give the port the same name in the Service and in its Endpoints or EndpointSlice"))
+    let finding = Finding::new(Component::Client, Reason::EndpointPortNotFound, sentence);
+    Some(finding.next("give the port the same name in the Service and in its Endpoints or EndpointSlice"))
 }
 
 /// Checks that the slices list a ready Pod.
-pub(super) fn diagnose_slices(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_slices(facts: &Facts, service: &Object) -> Option<Finding> {
     if !facts.is_fully_listed("EndpointSlice") || !facts.has_all("EndpointSlice", service.namespace()) {
         return None;
     }
@@ -186,11 +185,9 @@ pub(super) fn diagnose_slices(facts: &Facts, service: &Object) -> Option<Diagnos
     }
     if service.at("/spec/selector").as_object().is_none_or(serde_json::Map::is_empty) {
         let sentence = format!("{service} has neither a selector nor an EndpointSlice.");
-        let diagnosis = Diagnosis::new(Component::Client, "NoEndpoints", sentence);
+        let finding = Finding::new(Component::Client, Reason::NoEndpoints, sentence);
         return Some(
-            diagnosis
-                .field(service, "spec.selector", "empty")
-                .next("add a selector, or create an EndpointSlice for it"),
+            finding.field(service, "spec.selector", "empty").next("add a selector, or create an EndpointSlice for it"),
         );
     }
     let outage_note = Leader::Controllers.outage_note(facts);
@@ -198,12 +195,16 @@ pub(super) fn diagnose_slices(facts: &Facts, service: &Object) -> Option<Diagnos
     let since = ready_since.max(service.creation_timestamp());
     if since.is_some_and(|at| facts.age(at) < PUBLISH_SECS) && !crate::rules::deletion::controllers_unavailable(facts) {
         let sentence = format!("{service} has no endpoints yet: it or its Pods have only just become ready.");
-        return Some(Diagnosis::new(Component::Workload, "EndpointsPending", sentence).since(since));
+        return Some(
+            Finding::new(Component::Workload, Reason::EndpointsPending, sentence)
+                .since(since)
+                .normal_for(facts, PUBLISH_SECS),
+        );
     }
     let sentence =
         format!("{service} has ready Pods, but the controllers have not published its endpoints{outage_note}.");
-    let diagnosis = Diagnosis::new(Component::Controllers, "EndpointsNotWritten", sentence);
-    Some(diagnosis.since(service.creation_timestamp()).field(
+    let finding = Finding::new(Component::Controllers, Reason::EndpointsNotWritten, sentence);
+    Some(finding.since(service.creation_timestamp()).field(
         service,
         "EndpointSlices",
         "none has an endpoint that is ready",

@@ -6,9 +6,7 @@ use serde_json::Value;
 use trireme_machinery::{meta, tree::items};
 
 use super::endpoints::ready_pods;
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
+use crate::model::{Component, Facts, Finding, Object, Reason};
 use crate::rules::pod::sockets::{Listener, Sockets, resolve_port};
 
 /// The limit of the Pods whose sockets are read, which is one for each controller.
@@ -16,22 +14,22 @@ const MAX_PODS: usize = 10;
 
 /// A port of the Service that one Pod does not serve.
 struct Gap {
-    diagnosis: Diagnosis,
+    finding: Finding,
     port: Option<u64>,
     /// Many Services have a port that is not in use, as for optional metrics.
     is_certain: bool,
 }
 
-pub(super) fn diagnose(facts: &Facts, service: &Object) -> Option<Diagnosis> {
-    gaps(facts, service).into_iter().find(|gap| gap.is_certain).map(|gap| gap.diagnosis)
+pub(super) fn diagnose(facts: &Facts, service: &Object) -> Option<Finding> {
+    gaps(facts, service).into_iter().find(|gap| gap.is_certain).map(|gap| gap.finding)
 }
 
-pub(super) fn diagnose_port(facts: &Facts, service: &Object, port: u16) -> Option<Diagnosis> {
-    gaps(facts, service).into_iter().find(|gap| gap.port == Some(port.into())).map(|gap| gap.diagnosis)
+pub(super) fn diagnose_port(facts: &Facts, service: &Object, port: u16) -> Option<Finding> {
+    gaps(facts, service).into_iter().find(|gap| gap.port == Some(port.into())).map(|gap| gap.finding)
 }
 
-pub(super) fn warning(facts: &Facts, service: &Object) -> Option<Diagnosis> {
-    let uncertain = gaps(facts, service).into_iter().find(|gap| !gap.is_certain).map(|gap| gap.diagnosis);
+pub(super) fn warning(facts: &Facts, service: &Object) -> Option<Finding> {
+    let uncertain = gaps(facts, service).into_iter().find(|gap| !gap.is_certain).map(|gap| gap.finding);
     uncertain.or_else(|| diagnose_declared(facts, service))
 }
 
@@ -69,23 +67,24 @@ fn gaps(facts: &Facts, service: &Object) -> Vec<Gap> {
         let (reason, share) = if works_elsewhere { ("SelectorTooWide", "some") } else { ("NotListening", "all") };
         let sentence = format!("{service} sends {share} connections for its port {} to {pod}.", port["port"]);
         let field = format!("spec.ports[*].targetPort of {service}");
-        let diagnosis =
-            Diagnosis::new(Component::Client, reason, sentence).field(service, "spec.ports", port.to_string());
-        let mut diagnosis = sockets.explain(diagnosis, protocol, number, &field);
+        let finding = Finding::new(Component::Client, reason, sentence).field(service, "spec.ports", port.to_string());
+        let mut finding = sockets.explain(finding, protocol, number, &field);
         if works_elsewhere {
-            diagnosis.next = vec![format!("narrow spec.selector of {service}, so that it does not match {pod}")];
+            finding = finding
+                .without_advice()
+                .next(format!("narrow spec.selector of {service}, so that it does not match {pod}"));
         }
         // A headless Service may exist only for its names.
         let is_certain = (works_elsewhere || serves_nothing) && service.text("/spec/clusterIP") != "None";
         // Most clients of a dual-stack Service fall back to the other family.
         let is_certain = is_certain && (families.len() < 2 || listener(port, backend) != Some(Listener::Ipv4Only));
-        gaps.push(Gap { diagnosis, port: port["port"].as_u64(), is_certain });
+        gaps.push(Gap { finding, port: port["port"].as_u64(), is_certain });
     }
     gaps
 }
 
 /// Without their sockets: a Pod declares other ports than the one that another Pod declares and the Service uses.
-fn diagnose_declared(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+fn diagnose_declared(facts: &Facts, service: &Object) -> Option<Finding> {
     let pods = samples(facts, service);
     let declared = |pod: &'_ Object| -> Vec<(String, i64)> {
         let ports = pod.containers().flat_map(|container| items(&container["ports"]));
@@ -104,11 +103,11 @@ fn diagnose_declared(facts: &Facts, service: &Object) -> Option<Diagnosis> {
         let pod = pods.iter().find(is_stranger)?;
         let sentence =
             format!("{service} also selects {pod}, which does not declare the target of its port {}.", port["port"]);
-        let diagnosis = Diagnosis::new(Component::Client, "SelectorTooWide", sentence).field(
+        let finding = Finding::new(Component::Client, Reason::SelectorTooWide, sentence).field(
             service,
             "spec.ports",
             port.to_string(),
         );
-        Some(diagnosis.next(format!("narrow spec.selector of {service}, so that it does not match {pod}")))
+        Some(finding.next(format!("narrow spec.selector of {service}, so that it does not match {pod}")))
     })
 }

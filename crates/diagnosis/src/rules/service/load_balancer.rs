@@ -1,8 +1,6 @@
 //! A Service of type LoadBalancer: its address, and the ports that its load balancer reports errors for.
 
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
+use crate::model::{Component, Facts, Finding, Object};
 use crate::rules::leaders::{Leader, LeaderState};
 
 const PENDING: &str = "LoadBalancerPending";
@@ -16,12 +14,12 @@ const REMEDIES: [(&str, &str); 3] = [
 ];
 
 /// The Service has no address.
-pub(super) fn diagnose_pending(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_pending(facts: &Facts, service: &Object) -> Option<Finding> {
     if service.text("/spec/type") != "LoadBalancer" || !service.list("/status/loadBalancer/ingress").is_empty() {
         return None;
     }
     let pending = |cause: &str| {
-        Diagnosis::new(Component::CloudController, PENDING, format!("{service} has no address yet: {cause}."))
+        Finding::new(Component::CloudController, PENDING, format!("{service} has no address yet: {cause}."))
     };
     if let Some(event) = facts.latest_event(service, &["SyncLoadBalancerFailed", "CreatingLoadBalancerFailed"]) {
         let cause = ERROR_PREFIXES.iter().fold(event.note(), |text, prefix| text.strip_prefix(prefix).unwrap_or(text));
@@ -31,21 +29,21 @@ pub(super) fn diagnose_pending(facts: &Facts, service: &Object) -> Option<Diagno
     }
     let class = service.text("/spec/loadBalancerClass");
     if !class.is_empty() {
-        let diagnosis =
+        let finding =
             pending(&format!("no controller of the load balancer class {class} has created its load balancer"));
         let next = "install that controller, or recreate the Service without spec.loadBalancerClass";
         return Some(
-            diagnosis.since(service.creation_timestamp()).field(service, "spec.loadBalancerClass", class).next(next),
+            finding.since(service.creation_timestamp()).field(service, "spec.loadBalancerClass", class).next(next),
         );
     }
     if let LeaderState::Expired(since) = Leader::CloudController.state(facts) {
-        let diagnosis = pending("the cloud-controller is not running").since(since.or(service.creation_timestamp()));
-        return Some(diagnosis.next("start it with `trireme up` or `docker compose up`, and read its log"));
+        let finding = pending("the cloud-controller is not running").since(since.or(service.creation_timestamp()));
+        return Some(finding.next("start it with `trireme up` or `docker compose up`, and read its log"));
     }
-    let diagnosis = pending("the cloud controller has not created its load balancer");
+    let finding = pending("the cloud controller has not created its load balancer");
     Some(match facts.latest_event(service, &["EnsuringLoadBalancer"]) {
-        Some(event) => diagnosis.event(event).next("wait, or see the cloud-controller's log"),
-        None => diagnosis
+        Some(event) => finding.event(event).next("wait, or see the cloud-controller's log"),
+        None => finding
             .since(service.creation_timestamp())
             .field(service, "status.loadBalancer", "{}")
             .next("run a cloud controller, or use type NodePort or ClusterIP"),
@@ -60,14 +58,14 @@ pub(super) fn source_ranges_hint(_: &Facts, service: &Object) -> Option<String> 
 }
 
 /// The load balancer exists, but reports an error for a port.
-pub(super) fn diagnose_port_error(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_port_error(facts: &Facts, service: &Object) -> Option<Finding> {
     let ingress = service.list("/status/loadBalancer/ingress").iter();
     let mut ports = ingress.filter_map(|ingress| ingress["ports"].as_array()).flatten();
     let (port, error) = ports.find_map(|port| Some((port["port"].as_i64()?, port["error"].as_str()?)))?;
     // Errors are CamelCase, and provider-specific ones have a domain prefix.
     let reason = error.rsplit('/').next().unwrap_or(error);
-    let with_sentence = |sentence| Diagnosis::new(Component::CloudController, reason, sentence);
-    let diagnosis = match facts.latest_event(service, &[reason]) {
+    let with_sentence = |sentence| Finding::new(Component::CloudController, reason, sentence);
+    let finding = match facts.latest_event(service, &[reason]) {
         Some(event) => {
             with_sentence(format!("{service} has a problem with its load balancer: {}.", event.note())).event(event)
         }
@@ -77,5 +75,5 @@ pub(super) fn diagnose_port_error(facts: &Facts, service: &Object) -> Option<Dia
         "PortConflict" => "use the load balancer's address, or free the port; an Ingress can share it among Services",
         _ => "see the cloud-controller's log",
     };
-    Some(diagnosis.field(service, "status.loadBalancer.ingress[].ports[].error", error).next(next))
+    Some(finding.field(service, "status.loadBalancer.ingress[].ports[].error", error).next(next))
 }

@@ -6,12 +6,9 @@ mod load_balancer;
 pub(crate) mod network_policy;
 mod programmed;
 
-use crate::model::diagnosis::Diagnosis;
-use crate::model::facts::Facts;
-use crate::model::object::Object;
-use crate::model::references;
+use crate::model::{Facts, Finding, Object, references};
 
-type Rule = fn(&Facts, &Object) -> Option<Diagnosis>;
+type Rule = fn(&Facts, &Object) -> Option<Finding>;
 
 /// The steps in order. An external address does not depend on endpoints, so it comes first.
 const STEPS: [Rule; 9] = [
@@ -27,7 +24,7 @@ const STEPS: [Rule; 9] = [
 ];
 
 /// Diagnoses an unreachable Service.
-pub(crate) fn diagnose(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose(facts: &Facts, service: &Object) -> Option<Finding> {
     if service.text("/spec/type") == "ExternalName" {
         let missing = references::of(service).first().and_then(|target| target.diagnose_missing(facts, service));
         return missing.or_else(|| programmed::diagnose_dns(facts, service));
@@ -35,26 +32,31 @@ pub(crate) fn diagnose(facts: &Facts, service: &Object) -> Option<Diagnosis> {
     STEPS.iter().find_map(|step| step(facts, service))
 }
 
+/// The faults that an earlier version of a Service would have with today's Pods.
+pub(crate) fn diagnose_spec(facts: &Facts, service: &Object) -> Option<Finding> {
+    endpoints::diagnose_selector(facts, service).or_else(|| listeners::diagnose(facts, service))
+}
+
 /// A port that a client uses, but on which the Pods do not listen.
-pub(crate) fn diagnose_port(facts: &Facts, service: &Object, port: u16) -> Option<Diagnosis> {
+pub(crate) fn diagnose_port(facts: &Facts, service: &Object, port: u16) -> Option<Finding> {
     (service.kind() == "Service" && service.text("/spec/clusterIP") != "None")
         .then(|| listeners::diagnose_port(facts, service, port))?
 }
 
 /// A fault that is not one of its Pods, for a report about those Pods.
-pub(crate) fn diagnose_own_fault(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose_own_fault(facts: &Facts, service: &Object) -> Option<Finding> {
     let has_ready_pod = !endpoints::ready_pods(facts, service).is_empty();
     has_ready_pod.then(|| diagnose(facts, service))?
 }
 
 /// A port that its Pods may not serve, or that clients outside the cluster may not reach.
-pub(crate) fn warning(facts: &Facts, object: &Object) -> Option<Diagnosis> {
+pub(crate) fn warning(facts: &Facts, object: &Object) -> Option<Finding> {
     (object.kind() == "Service")
         .then(|| listeners::warning(facts, object).or_else(|| network_policy::external_warning(facts, object)))?
 }
 
 /// Diagnoses only the backends, for a client that connects to the Pods directly, as an ingress controller does.
-pub(crate) fn diagnose_backends(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+pub(crate) fn diagnose_backends(facts: &Facts, service: &Object) -> Option<Finding> {
     if service.text("/spec/type") == "ExternalName" {
         return None;
     }

@@ -9,16 +9,14 @@ use serde_json::Value;
 use trireme_netpol::{Connection, Direction, Namespaces, Peer, Pod, Policy, Port, PortRange, Protocol, Rule};
 
 use super::endpoints;
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
 use crate::model::text::{namespace_arg, quoted};
+use crate::model::{Component, Facts, Finding, Object, Reason};
 
 /// How many blocked Pods a hint lists.
 const MAX_LISTED_PODS: usize = 3;
 
 /// A Service port that the policies close to all clients, on all of the Service's Pods.
-pub(super) fn diagnose(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose(facts: &Facts, service: &Object) -> Option<Finding> {
     let view = NamespaceView::new(facts, service)?;
     let (backend, port) = view.ports.iter().find_map(|targets| {
         let is_closed = targets.iter().all(|(backend, port)| view.is_closed(backend, *port));
@@ -31,12 +29,12 @@ pub(super) fn diagnose(facts: &Facts, service: &Object) -> Option<Diagnosis> {
         Some(_) => format!("port {port_name} is open only to Pods that do not exist"),
     };
     let sentence = format!("{service} is blocked by {}: {finding}.", describe_policies(isolating.iter().copied()));
-    let mut diagnosis = Diagnosis::new(Component::Client, "BlockedByNetworkPolicy", sentence);
+    let mut finding = Finding::new(Component::Client, Reason::BlockedByNetworkPolicy, sentence);
     for object in isolating.iter().filter_map(|policy| facts.find("NetworkPolicy", &policy.namespace, &policy.name)) {
         let rules = object.list("/spec/ingress");
         let rules = if rules.is_empty() { "empty".to_owned() } else { Value::from(rules).to_string() };
-        diagnosis = diagnosis.field(object, "spec.podSelector", format!("selects Pod {}", backend.name));
-        diagnosis = diagnosis.field(object, "spec.ingress", rules);
+        finding = finding.field(object, "spec.podSelector", format!("selects Pod {}", backend.name));
+        finding = finding.field(object, "spec.ingress", rules);
     }
     let describe_command = format!(
         "kubectl describe networkpolicy {}{}",
@@ -44,14 +42,12 @@ pub(super) fn diagnose(facts: &Facts, service: &Object) -> Option<Diagnosis> {
         namespace_arg(service.namespace())
     );
     Some(
-        diagnosis
-            .next(format!("add an ingress rule that allows its clients on port {port_name}"))
-            .next(describe_command),
+        finding.next(format!("add an ingress rule that allows its clients on port {port_name}")).next(describe_command),
     )
 }
 
 /// The Service is exposed outside the cluster, but its policies admit only Pods.
-pub(super) fn external_warning(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+pub(super) fn external_warning(facts: &Facts, service: &Object) -> Option<Finding> {
     let kind = Some(service.text("/spec/type")).filter(|kind| matches!(*kind, "LoadBalancer" | "NodePort"))?;
     let view = NamespaceView::new(facts, service)?;
     let admits_addresses =
@@ -63,7 +59,7 @@ pub(super) fn external_warning(facts: &Facts, service: &Object) -> Option<Diagno
     let sentence =
         format!("{service} has the type {kind}, but {names} admits only Pods, and no client outside the cluster.");
     let remedy = format!("add an ingress rule for port {} with an ipBlock, or without from, to {names}", port.first);
-    Some(Diagnosis::new(Component::Client, "BlockedByNetworkPolicy", sentence).next(remedy))
+    Some(Finding::new(Component::Client, Reason::BlockedByNetworkPolicy, sentence).next(remedy))
 }
 
 /// Names the policies that block some clients of an otherwise healthy Service.

@@ -4,9 +4,7 @@
 use trireme_machinery::time;
 
 use super::endpoints::slices;
-use crate::model::diagnosis::{Component, Diagnosis};
-use crate::model::facts::Facts;
-use crate::model::object::Object;
+use crate::model::{Component, Facts, Finding, Object, Reason};
 use crate::rules::leaders::{Lag, lag, sync_leases};
 use crate::rules::node;
 
@@ -14,7 +12,7 @@ use crate::rules::node;
 const DNS_SERVICE: (&str, &str) = ("kube-system", "kube-dns");
 
 /// Checks that every healthy node has the Service's rules.
-pub(super) fn diagnose_proxies(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_proxies(facts: &Facts, service: &Object) -> Option<Finding> {
     let mut objects: Vec<&Object> = slices(facts, service).collect();
     objects.push(service);
     let (lease, name, lag) = sync_leases(facts, "proxy").find_map(|lease| {
@@ -35,7 +33,7 @@ pub(super) fn diagnose_proxies(facts: &Facts, service: &Object) -> Option<Diagno
 }
 
 /// Checks that the Service's name resolves.
-pub(super) fn diagnose_dns(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+pub(super) fn diagnose_dns(facts: &Facts, service: &Object) -> Option<Finding> {
     let mut servers = sync_leases(facts, "dns").map(|lease| (lease, lag(facts, lease, &[service])));
     if let Some((lease, first)) = servers.next() {
         // One healthy server is enough.
@@ -50,8 +48,9 @@ pub(super) fn diagnose_dns(facts: &Facts, service: &Object) -> Option<Diagnosis>
         return None;
     }
     let sentence = format!("{service} is healthy, but its name does not resolve: no Pod of the cluster DNS is ready.");
-    let diagnosis = Diagnosis::new(Component::Dns, "NoEndpoints", sentence).field(dns, "spec.selector", "no ready Pod");
-    Some(diagnosis.next(format!("kubectl get pods -n {} -l k8s-app={}", DNS_SERVICE.0, DNS_SERVICE.1)))
+    let finding =
+        Finding::new(Component::Dns, Reason::NoEndpoints, sentence).field(dns, "spec.selector", "no ready Pod");
+    Some(finding.next(format!("kubectl get pods -n {} -l k8s-app={}", DNS_SERVICE.0, DNS_SERVICE.1)))
 }
 
 fn diagnose_lag(
@@ -61,7 +60,7 @@ fn diagnose_lag(
     impact: &str,
     lease: &Object,
     lag: Lag,
-) -> Diagnosis {
+) -> Finding {
     let [expired_reason, behind_reason] = reasons;
     match lag {
         Lag::Expired(at) => {
@@ -69,8 +68,8 @@ fn diagnose_lag(
                 "The {component_name} has not renewed its lease{}: {impact}.",
                 crate::model::text::since_suffix(at)
             );
-            let diagnosis = Diagnosis::new(component, expired_reason, sentence).since(at);
-            diagnosis
+            let finding = Finding::new(component, expired_reason, sentence).since(at);
+            finding
                 .field(lease, "spec.renewTime", at.map(time::format).unwrap_or_default())
                 .next(format!("check that the {component_name} is running; if another has replaced it, delete {lease}"))
         }
@@ -78,8 +77,8 @@ fn diagnose_lag(
             let sentence =
                 format!("The {component_name} has not applied the change made at {}: {impact}.", time::format(at));
             let synced = lease.annotation("trireme.dev/synced-revision").to_owned();
-            let diagnosis = Diagnosis::new(component, behind_reason, sentence).since(Some(at));
-            diagnosis
+            let finding = Finding::new(component, behind_reason, sentence).since(Some(at));
+            finding
                 .field(lease, "metadata.annotations[trireme.dev/synced-revision]", synced)
                 .next(format!("check the log of the {component_name}"))
         }

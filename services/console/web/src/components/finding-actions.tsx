@@ -10,7 +10,11 @@ import { findResource, useSession } from "../session";
 import type { Diagnosis } from "../types";
 import { Review } from "./review";
 
-export function FindingActions({ next, remedy = [] }: Pick<Diagnosis, "next" | "remedy">): JSX.Element | null {
+export function FindingActions({
+  next,
+  change,
+  remedy = [],
+}: Pick<Diagnosis, "next" | "change" | "remedy">): JSX.Element | null {
   const { resources } = useSession();
   const [isReviewing, setReviewing] = useState(false);
   const [first] = remedy;
@@ -18,7 +22,7 @@ export function FindingActions({ next, remedy = [] }: Pick<Diagnosis, "next" | "
     { resource: first && findResource(resources, first.kind), ...first },
     first?.action ?? "",
   );
-  const isUndo = next.some((step) => step.startsWith("to undo the change"));
+  const isUndo = Boolean(change);
   const log = next.map(logCommand).find(Boolean);
   if (!log && !isAllowed) return null;
   const query = {

@@ -60,7 +60,7 @@ export function Finding({ diagnosis, isWarning, showEvidence, children }: Props)
           ))}
         </ul>
       )}
-      <FindingActions next={next} remedy={isInProgress(diagnosis) ? [] : diagnosis.remedy} />
+      <FindingActions next={next} change={diagnosis.change} remedy={isInProgress(diagnosis) ? [] : diagnosis.remedy} />
       {evidence.length > 0 && (
         <details open={showEvidence}>
           <summary>Evidence</summary>
