@@ -123,12 +123,8 @@ impl Machine {
 
     /// Runs a join command that is expected to fail, and returns its error.
     pub(crate) fn fail_to_join(&self, join_command: &str, name: &str) -> anyhow::Result<String> {
-        let join = self.command(&format!("{join_command} --foreground --node-name={name}"))?;
-        // A join that succeeds keeps running as the agent.
-        let mut command = Command::new("timeout");
-        command.args(["--kill-after=20", "60"]).arg(join.get_program()).args(join.get_args());
-        let output = kubectl::run(command, "")?;
-        ensure!(output.code == 1, "the join as {name} was not refused: {output:?}");
+        let output = kubectl::run(self.command(&format!("{join_command} --foreground --node-name={name}"))?, "")?;
+        ensure!(output.code == 1, "{output:?}");
         Ok(output.stderr)
     }
 
