@@ -85,7 +85,7 @@ impl<'a> Edit<'a> {
                 .is_none_or(|write| writes.iter().any(|it| it.revision == write.revision))
         };
         // A restart changes nothing but the time at which other changes take effect.
-        fields.retain(|field| !is_restart(field) && !(is_recreated && is_assigned(field)) && is_by_user(field));
+        fields.retain(|field| !(is_restart(field) || is_recreated && is_assigned(field)) && is_by_user(field));
         let is_left = match (before, after) {
             (Some(_), None) => writes.last()?.action == Action::Deleted,
             (None, Some(_)) => first.action == Action::Created,
