@@ -120,6 +120,30 @@ fn the_user_can_follow_the_next_steps_and_a_stranger_reads_nothing() -> anyhow::
 }
 
 #[test]
+fn another_tools_entries_in_the_kubeconfig_are_kept_and_not_used() -> anyhow::Result<()> {
+    let host = Host::new()?;
+    host.run(UP)?.ok()?;
+    let kubectl = |line: &str| host.run(&format!("export KUBECONFIG=.trireme/kubeconfig; {line}"))?.ok();
+    // kubectl sorts the entries, so these come first.
+    kubectl(
+        "kubectl config set-cluster a --server https://127.0.0.1:1; kubectl config set-credentials a --token other-token
+        kubectl config set-context a --cluster a --user a; kubectl config use-context a",
+    )?;
+
+    host.run("sudo trireme kubeconfig >../printed; kubectl --kubeconfig ../printed get namespaces")?.ok()?;
+    host.run("sudo trireme token list")?.ok()?;
+    host.run("sudo trireme dump ../dump; grep -rq kube-public ../dump")?.ok()?;
+    let elsewhere = host.run("sudo export KUBECONFIG=$PWD/.trireme/kubeconfig; cd src; trireme status")?;
+    assert!(!elsewhere.stdout.contains("Healthy"), "{elsewhere:?}");
+
+    host.run(UP)?.ok()?;
+    kubectl("kubectl get namespaces")?;
+    let other = kubectl("kubectl config view --raw --minify --context a")?;
+    assert!(other.contains("other-token") && other.contains("127.0.0.1:1\n"), "{other}");
+    Ok(())
+}
+
+#[test]
 fn a_directory_of_the_system_stays_roots() -> anyhow::Result<()> {
     let host = Host::new()?;
     let summary = host.run(&format!("{UP} --state-dir ../../system"))?.ok()?;

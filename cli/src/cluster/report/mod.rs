@@ -32,7 +32,11 @@ use trireme_machine::{
 };
 
 pub(super) use self::text::render;
-use crate::{ui::terminal, up::summary::browser_url, version::Version};
+use crate::{
+    ui::{kubeconfig, terminal},
+    up::summary::browser_url,
+    version::Version,
+};
 
 /// The default name of the controller workers' group of shard leases.
 const WORKER_GROUP: &str = "trireme-controllers";
@@ -206,6 +210,7 @@ async fn is_rejected(processes: &Processes) -> bool {
 async fn notices(state: &StateDir) -> Vec<String> {
     let mut access = ConnectionFlags::default();
     access.kubeconfig = Some(state.kubeconfig());
+    access.context = kubeconfig::own_context(state);
     let Ok(api) = Api::open(&access).await else { return Vec::new() };
     Vec::from_iter(notices::read(&api).await.iter().map(|notice| terminal::sanitize(notice).to_string()))
 }

@@ -74,6 +74,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     };
     if let Some(state) = state.as_ref().filter(|_| !is_elsewhere) {
         access.kubeconfig = Some(state.kubeconfig());
+        access.context = kubeconfig::own_context(state);
     }
     // The context's own user and namespace still apply.
     let state = state.or_else(|| kubeconfig::current_cluster().filter(|_| !is_elsewhere));

@@ -115,6 +115,7 @@ impl Target {
             None => cluster_state(STATE_DIR.as_ref()),
         };
         let kubeconfig = local.as_ref().map(StateDir::kubeconfig).or_else(|| self.kubeconfig.clone());
+        let context = self.context.clone().or_else(|| kubeconfig::own_context(local.as_ref()?));
         // The kubeconfig of `trireme up` is in its state directory.
         let local = local.or_else(|| {
             let first =
@@ -124,7 +125,7 @@ impl Target {
         let is_current = self.kubeconfig.is_none() && self.context.is_none();
         let local = local.or_else(|| cluster_state(kubeconfig::current_cluster()?.root()).filter(|_| is_current));
         let mut access = ConnectionFlags::default();
-        (access.kubeconfig, access.context) = (kubeconfig, self.context.clone());
+        (access.kubeconfig, access.context) = (kubeconfig, context);
         Ok((Api::open(&access).await.map_err(|outcome| anyhow!("{outcome}"))?, local))
     }
 }

@@ -6,16 +6,17 @@ use serde_json::Value;
 use trireme_machine::state::StateDir;
 use trireme_machinery::tree::items;
 
-use super::{entries, file, kubectl_files};
+use super::{OWN_NAME, entries, file, kubectl_files};
 
 /// The state directory of the current context's cluster, if that cluster is on this machine. Files that cannot be
 /// read are skipped, since the callers also work without a kubeconfig.
 pub(crate) fn current_cluster() -> Option<StateDir> {
     let files = kubectl_files().ok()?;
     let documents = Vec::from_iter(files.iter().filter_map(|path| Some((path.as_path(), file::read(path).ok()??))));
-    let (path, cluster) = current_entry(&documents)?;
-    let state = match entries::state_dir(cluster) {
+    let (path, entry) = current_entry(&documents)?;
+    let state = match entries::state_dir(&entry["cluster"]) {
         Some(directory) => StateDir::existing(directory)?,
+        None if entry["name"] != OWN_NAME => return None,
         None => {
             let path = path.canonicalize().ok()?;
             StateDir::existing(path.parent()?).filter(|state| state.kubeconfig() == path)?
@@ -35,10 +36,10 @@ fn current_entry<'a>(documents: &'a [(&'a Path, Value)]) -> Option<(&'a Path, &'
     let find = |kind: &str, name: &Value| {
         documents.iter().find_map(|(path, document)| {
             let entry = items(&document[format!("{kind}s")]).find(|entry| entry["name"] == *name)?;
-            Some((*path, &entry[kind]))
+            Some((*path, entry))
         })
     };
     let mut names = documents.iter().map(|(_, document)| &document["current-context"]);
     let (_, context) = find("context", names.find(|name| name.as_str().is_some_and(|name| !name.is_empty()))?)?;
-    find("cluster", &context["cluster"])
+    find("cluster", &context["context"]["cluster"])
 }

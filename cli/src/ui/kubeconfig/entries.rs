@@ -6,6 +6,8 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use trireme_machinery::tree::{self, items};
 
+use super::OWN_NAME;
+
 /// The extension that records a merged entry's state directory. A cluster's keys and port can change.
 const EXTENSION: &str = "trireme.dev/cluster";
 
@@ -25,7 +27,12 @@ pub(crate) struct Entries {
 impl Entries {
     /// `source` is the kubeconfig that `up` wrote.
     pub(crate) fn new(source: &Value, name: &str, server: Option<&str>, state_dir: &Path) -> anyhow::Result<Self> {
-        let (mut cluster, user) = (source["clusters"][0]["cluster"].clone(), source["users"][0]["user"].clone());
+        let own = |kind: &str, name: &str| {
+            let list = &source[format!("{kind}s")];
+            items(list).find(|entry| entry["name"] == name).unwrap_or(&list[0])[kind].clone()
+        };
+        let mut cluster = own("cluster", OWN_NAME);
+        let user = own("user", "admin");
         ensure!(cluster.is_object() && user.is_object(), "the cluster's kubeconfig is damaged; run `trireme up`");
         if let Some(server) = server {
             cluster["server"] = json!(server);

@@ -8,9 +8,20 @@ pub(crate) mod file;
 use std::{env, path::PathBuf};
 
 use anyhow::{Context as _, ensure};
+use trireme_machine::state::StateDir;
+use trireme_machinery::tree::items;
 
 pub(crate) use self::current::{current_cluster, running_cluster};
 use super::sudo;
+
+/// The name of the cluster and of the context that `up` writes. Other tools add theirs to the same file if `KUBECONFIG` names it.
+const OWN_NAME: &str = "trireme";
+
+/// The context that `up` wrote into the cluster's kubeconfig, unless it was renamed. It need not be the current one.
+pub(crate) fn own_context(state: &StateDir) -> Option<String> {
+    let document = file::read(&state.kubeconfig()).ok()??;
+    items(&document["contexts"]).any(|context| context["name"] == OWN_NAME).then(|| OWN_NAME.to_owned())
+}
 
 /// The files that the invoking user's kubectl reads. There is at least one.
 pub(crate) fn kubectl_files() -> anyhow::Result<Vec<PathBuf>> {
