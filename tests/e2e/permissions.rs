@@ -1,8 +1,8 @@
-//! The files of a cluster are not writable by other users, whatever the caller's umask.
+//! Whatever the caller's umask, other users cannot write a cluster's files, and containers can read theirs.
 
-use trireme_testkit::trireme_binary;
+use trireme_testkit::{installed, trireme_binary};
 
-use crate::host::sh;
+use crate::host::{isolate, sh};
 
 #[test]
 fn a_permissive_umask_leaves_no_file_writable_by_others() -> anyhow::Result<()> {
@@ -14,5 +14,25 @@ fn a_permissive_umask_leaves_no_file_writable_by_others() -> anyhow::Result<()> 
     let writable = sh(&format!("find {} ! -type l -perm -o+w", state.display()));
     sh(&trireme("down")?)?;
     assert_eq!(started.and(writable)?.trim(), "");
+    Ok(())
+}
+
+#[test]
+fn a_strict_umask_does_not_reach_containers() -> anyhow::Result<()> {
+    isolate()?;
+    let directory = tempfile::tempdir()?;
+    let state = directory.path().join("state");
+    let trireme =
+        |line: &str| anyhow::Ok(format!("{} {line} --state-dir {}", trireme_binary()?.display(), state.display()));
+    let kubectl = format!("{} --kubeconfig {}/kubeconfig", installed("bin/kubectl").display(), state.display());
+    let output = sh(&format!(
+        r#"umask 077; {} >&2
+        {kubectl} run reader --image trireme.local/echo:1 --overrides '{{"spec": {{"securityContext": {{"runAsUser": 1234}}}}}}'
+        {kubectl} wait pod/reader --for condition=Ready --timeout 2m
+        {kubectl} exec reader -- /echo cat /etc/hosts /etc/resolv.conf /var/run/secrets/kubernetes.io/serviceaccount/ca.crt"#,
+        trireme("up --no-examples --no-console --no-metrics-server")?
+    ));
+    sh(&trireme("down")?)?;
+    assert!(output?.contains("BEGIN CERTIFICATE"));
     Ok(())
 }

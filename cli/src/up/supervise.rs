@@ -3,7 +3,10 @@
 use std::{os::unix::process::CommandExt as _, path::Path, process::Command, sync::mpsc};
 
 use anyhow::Context as _;
-use nix::sys::signal::Signal;
+use nix::sys::{
+    signal::Signal,
+    stat::{Mode, umask},
+};
 use trireme_agent::{Exit, NAME};
 use trireme_machine::{
     host::systemd,
@@ -20,6 +23,8 @@ pub(crate) fn run(
     prepare: impl FnOnce() -> anyhow::Result<()> + Send + 'static,
 ) -> anyhow::Result<(Exit, anyhow::Result<()>)> {
     let _lock = lock::try_acquire(&processes.directory())?.context("the agent is already running")?;
+    // As under systemd. With a stricter one, containerd creates files that only a container's root can read.
+    umask(Mode::S_IWGRP | Mode::S_IWOTH);
     let (failed, failure) = mpsc::channel();
     let prepare = move || {
         if prepare().is_err_and(|error| failed.send(error).is_ok()) {
