@@ -28,8 +28,7 @@ fn triremes_commands_need_no_setup() -> anyhow::Result<()> {
         for span in ["reconcile deployment", "schedule", "sync pod", "sync rules"] {
             cluster.until(&format!("{trireme} trace deployment/web -o json"), span)?;
         }
-        // It exits with 1 if it finds a fault.
-        cluster.until(&format!("{trireme} why --all-namespaces"), "")?;
+        cluster.until(&format!("{trireme} why --all-namespaces --exit-code"), "")?;
     }
     let console = "timeout 10 trireme console --port 18001 --no-open >link &
         curl --silent --retry 5 --retry-connrefused --retry-delay 1 http://127.0.0.1:18001/; kill $!";

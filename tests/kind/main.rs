@@ -5,5 +5,6 @@
 mod cluster;
 mod configuration;
 mod control_planes;
+mod defaults;
 mod features;
 mod lesson;

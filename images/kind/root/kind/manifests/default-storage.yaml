@@ -12,7 +12,8 @@ reclaimPolicy: Delete
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata: {name: local-path.trireme.io}
-spec: {attachRequired: false, fsGroupPolicy: File}
+# kind's own volumes ignore fsGroup. It would make PostgreSQL's directory group-writable, which PostgreSQL rejects.
+spec: {attachRequired: false, fsGroupPolicy: None}
 ---
 apiVersion: v1
 kind: Namespace

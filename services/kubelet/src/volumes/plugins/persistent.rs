@@ -14,6 +14,7 @@ use crate::volumes::volume::{ClaimRef, Kind, Mounted};
 use crate::volumes::{host_path, mountinfo, ownership};
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, PersistentVolumeSpec};
+use k8s_openapi::api::storage::v1::CSIDriver;
 use nix::mount::MsFlags;
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -73,11 +74,12 @@ impl Plugin for NodeLocal {
         }
         let driver_read_only = bound.spec.csi.as_ref().is_some_and(|csi| csi.read_only == Some(true));
         let read_only = bound.read_only || driver_read_only;
-        Ok(Some(Box::new(NodeLocalMounter {
-            record: Record { location, claimed: bound.claim_ref.clone(), read_only },
-            plugin: self.clone(),
-            fs_group: ownership::FsGroup::from_pod(request.pod)?,
-        })))
+        let fs_group = match ownership::FsGroup::from_pod(request.pod)? {
+            Some(_) if self.ignores_fs_group(&location).await? => None,
+            fs_group => fs_group,
+        };
+        let record = Record { location, claimed: bound.claim_ref.clone(), read_only };
+        Ok(Some(Box::new(NodeLocalMounter { record, plugin: self.clone(), fs_group })))
     }
 
     fn recover(&self, dir: &Path) -> Option<Mounted> {
@@ -94,6 +96,13 @@ impl Plugin for NodeLocal {
 }
 
 impl NodeLocal {
+    /// Whether this is a local-path volume whose CSIDriver has `fsGroupPolicy: None`.
+    async fn ignores_fs_group(&self, location: &Location) -> Result<bool> {
+        let (Location::LocalPath(_), Some(csi)) = (location, &self.csi) else { return Ok(false) };
+        let driver = csi.client.api::<CSIDriver>().get_opt(LOCAL_PATH_DRIVER).await?;
+        Ok(driver.is_some_and(|driver| driver.spec.fs_group_policy.as_deref() == Some("None")))
+    }
+
     /// Mounts the data where upstream's plugin for its type would. `dir` is the record's.
     fn expose(&self, record: &Record, mounted: &Mounted, dir: &Path) -> Result<()> {
         let Some(pod_dir) = dir.ancestors().nth(3).filter(|_| self.is_exposed) else { return Ok(()) };
