@@ -122,7 +122,19 @@ impl Suite {
                 &["crates/client/src/leases", "services/scheduler/src", "crates/diagnosis", "tests/diagnosis"]
             }
             Self::Faults => &["tests/faults", "xtask/src/faults.rs", "services/store/src"],
-            Self::Compose => &["tests/compose", "xtask/src/docker", "docker-compose.yml", "Dockerfile", "images"],
+            Self::Compose => &[
+                "tests/compose",
+                "xtask/src/docker",
+                "docker-compose.yml",
+                "Dockerfile",
+                "images/balancer",
+                "images/echo",
+                "images/jaeger",
+                "images/node",
+                "images/pause",
+                "images/pull-policy.yml",
+                "images/stand-ins",
+            ],
             Self::S3 => &["tests/e2e/backup_schedule.rs", "crates/lifecycle/src/backup"],
             Self::Conformance | Self::ConformancePods => &["tests/conformance", "xtask/src/conformance"],
             _ => &[],
