@@ -70,22 +70,29 @@ async fn remove_pod(
         });
         // A container that could not be stopped is killed with the sandbox.
         let _results = futures::future::join_all(stops).await;
-        let mut retries = MAX_RETRIES;
-        loop {
+        retry(async || {
             client.stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: id.clone() }).await?;
-            match client.remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id: id.clone() }).await {
-                // A container that was starting during the stop is now running.
-                Err(_) if retries > 0 => retries -= 1,
-                result => return result,
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
+            client.remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id: id.clone() }).await
+        })
+        .await
     };
     tokio::time::timeout(timeout, stopping)
         .await
         .with_context(|| format!("sandbox {id} did not stop in {} s", timeout.as_secs()))?
         .with_context(|| format!("sandbox {id}"))?;
     Ok(())
+}
+
+/// Stopping a sandbox fails if its shim exits at that moment, and removing it fails if a container that was starting is
+/// now running. Both requests are idempotent.
+async fn retry<T>(mut attempt: impl AsyncFnMut() -> tonic::Result<T>) -> tonic::Result<T> {
+    for _ in 0..MAX_RETRIES {
+        if let Ok(response) = attempt().await {
+            return Ok(response);
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    attempt().await
 }
 
 /// A container's grace period in seconds.
@@ -104,6 +111,14 @@ fn connect(socket: &Path) -> RuntimeServiceClient<Channel> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_passing_error_is_retried_and_a_lasting_one_is_returned() {
+        let closed = || Err(tonic::Status::unknown("ttrpc: closed"));
+        let mut responses = vec![Ok(()), closed(), closed()];
+        retry(async || responses.pop().unwrap()).await.unwrap();
+        assert_eq!(retry(async || closed()).await.unwrap_err().message(), "ttrpc: closed");
+    }
 
     #[test]
     fn the_pods_grace_period_is_capped() {
