@@ -140,6 +140,16 @@ fn another_tools_entries_in_the_kubeconfig_are_kept_and_not_used() -> anyhow::Re
     kubectl("kubectl get namespaces")?;
     let other = kubectl("kubectl config view --raw --minify --context a")?;
     assert!(other.contains("other-token") && other.contains("127.0.0.1:1\n"), "{other}");
+
+    kubectl(
+        "kubectl config unset users.admin; kubectl config set-credentials admin --token namesake
+        kubectl config set-context a --user admin",
+    )?;
+    host.run(UP)?.ok()?;
+    kubectl("kubectl get namespaces; kubectl config view --raw --minify --context a | grep namesake")?;
+    kubectl("echo '{ unclosed' >>$KUBECONFIG")?;
+    host.run(UP)?.ok()?;
+    kubectl("kubectl get namespaces; grep namesake $KUBECONFIG.invalid")?;
     Ok(())
 }
 

@@ -53,10 +53,10 @@ pub fn admin_kubeconfig(pki: &Pki, server: &str) -> anyhow::Result<Kubeconfig> {
 /// the entries that other tools have added because `KUBECONFIG` names it.
 pub(super) fn write_admin_kubeconfig(pki: &Pki, server: &str, path: &Path) -> anyhow::Result<()> {
     let previous = path.symlink_metadata().ok();
-    let text = previous.as_ref().filter(|file| file.is_file()).and_then(|_| fs::read_to_string(path).ok());
-    let document = text.and_then(|text| manifests::yaml_document(&text).ok()).unwrap_or_default();
+    let document =
+        if previous.as_ref().is_some_and(fs::Metadata::is_file) { read_or_move_aside(path)? } else { Value::Null };
     let own = admin_kubeconfig(pki, server)?;
-    match with_other_entries(&manifests::yaml_document(&own.to_string())?, &document) {
+    match with_other_entries(&manifests::yaml_document(&own.to_string())?, document) {
         Some(merged) => replace(path, &yaml::write(&merged)).with_context(|| path.display().to_string())?,
         None => own.write(path)?,
     }
@@ -64,8 +64,35 @@ pub(super) fn write_admin_kubeconfig(pki: &Pki, server: &str, path: &Path) -> an
     lchown(path, Some(previous.uid()), Some(previous.gid())).with_context(|| path.display().to_string())
 }
 
+/// A file that cannot be parsed may still have another tool's credentials.
+fn read_or_move_aside(path: &Path) -> anyhow::Result<Value> {
+    let text = fs::read_to_string(path).ok();
+    if let Some(document) = text.and_then(|text| manifests::yaml_document(&text).ok()) {
+        return Ok(document);
+    }
+    fs::rename(path, path.with_extension("invalid")).with_context(|| path.display().to_string())?;
+    Ok(Value::Null)
+}
+
+/// Gives the context of another cluster its own copy of a user that has the administrator's name.
+fn separate_user(own: &Value, previous: &mut Value) {
+    let own_user = &own["users"][0];
+    let user = items(&previous["users"]).find(|user| user["name"] == own_user["name"] && *user != own_user);
+    let Some(mut user) = user.cloned() else { return };
+    let mut copies = Vec::new();
+    for entry in previous.get_mut("contexts").and_then(Value::as_array_mut).into_iter().flatten() {
+        if entry["context"]["user"] == own_user["name"] && entry["context"]["cluster"] != own["clusters"][0]["name"] {
+            user["name"] = format!("{}@{}", tree::text(own_user, &["name"]), tree::text(entry, &["name"])).into();
+            entry["context"]["user"] = user["name"].clone();
+            copies.push(user.clone());
+        }
+    }
+    copies.into_iter().for_each(|copy| tree::push(&mut previous["users"], copy));
+}
+
 /// Appends the clusters, users and contexts of `previous` that have other names. Returns `None` if it has none.
-fn with_other_entries(own: &Value, previous: &Value) -> Option<Value> {
+fn with_other_entries(own: &Value, mut previous: Value) -> Option<Value> {
+    separate_user(own, &mut previous);
     let mut merged = own.clone();
     for list in ["clusters", "users", "contexts"] {
         for entry in items(&previous[list]).filter(|entry| entry["name"] != own[list][0]["name"]) {
