@@ -12,6 +12,7 @@ mod kubeconfig;
 mod options;
 mod proxy;
 mod resources;
+mod tls;
 mod transport;
 
 use std::sync::Arc;
@@ -94,7 +95,8 @@ impl Api {
         // This fails harmlessly if a provider is already installed.
         let _already_installed = rustls::crypto::ring::default_provider().install_default();
         Ok(Self {
-            client: transport::client(&config, proxy).map_err(|e| Outcome::Unusable(connect_error::error_chain(&e)))?,
+            client: transport::client(&config, proxy)
+                .map_err(|e| Outcome::Unusable(connect_error::error_chain(&*e)))?,
             timeout: TIMEOUT,
             chosen_timeout: None,
             filter: None,

@@ -1,8 +1,10 @@
 //! Builds the HTTP client. It does not retry, because a failure is what `why` reports.
 
+use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::Uri;
+use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
@@ -11,13 +13,18 @@ use kube::client::{Body, ConfigExt as _};
 use tokio::net::TcpStream;
 use tower::{BoxError, ServiceBuilder, ServiceExt as _};
 
-use super::connect_error;
 use super::proxy::Proxy;
+use super::{connect_error, tls};
 
 /// A client for `config` that connects through `proxy`, if there is one.
-pub(super) fn client(config: &kube::Config, proxy: Option<Proxy>) -> kube::Result<kube::Client> {
+pub(super) fn client(config: &kube::Config, proxy: Option<Proxy>) -> anyhow::Result<kube::Client> {
     let connector = tower::service_fn(move |server| connect(server, proxy.clone()));
-    let connector = config.rustls_https_connector_with_connector(connector)?;
+    let mut https = HttpsConnectorBuilder::new().with_tls_config(tls::client_config(config)?).https_or_http();
+    if let Some(name) = config.tls_server_name.clone() {
+        https =
+            https.with_server_name_resolver(FixedServerNameResolver::new(name.try_into().context("tls-server-name")?));
+    }
+    let connector = https.enable_http1().wrap_connector(connector);
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer()?)

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::RootCertStore;
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -13,7 +12,7 @@ use rustls::server::danger::ClientCertVerifier;
 
 use super::reload::{Reloading, inline_data_placeholder, read};
 use super::verify::{ClientTrustPolicy, ServerTrustPolicy, client_verifier, server_verifier};
-use super::{Peer, provider};
+use super::{Peer, bundle_verifier, provider};
 use crate::Error;
 
 /// A CA bundle that is reloaded when its file changes. Clones share it.
@@ -25,7 +24,7 @@ pub struct CaBundle {
 /// The values derived from a bundle.
 struct Bundle {
     client_verifier: Arc<dyn ClientCertVerifier>,
-    server_verifier: Arc<WebPkiServerVerifier>,
+    server_verifier: Arc<dyn ServerCertVerifier>,
     pem: Vec<u8>,
 }
 
@@ -84,21 +83,19 @@ impl Bundle {
     fn new(path: &Path, pem: Vec<u8>) -> Result<Self, Error> {
         let invalid = |reason: String| Error::Content { path: path.to_owned(), reason };
         let mut roots = RootCertStore::empty();
+        let mut certificates = Vec::new();
         for cert in CertificateDer::pem_slice_iter(&pem) {
             let cert = cert.map_err(|error| invalid(format!("no PEM certificate: {error}")))?;
-            roots.add(cert).map_err(|error| invalid(error.to_string()))?;
+            roots.add(cert.clone()).map_err(|error| invalid(error.to_string()))?;
+            certificates.push(cert);
         }
         if roots.is_empty() {
             return Err(invalid("holds no PEM certificate".to_owned()));
         }
-        let roots = Arc::new(roots);
-        let client_verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider())
+        let client_verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider())
             .build()
             .map_err(|error| invalid(error.to_string()))?;
-        let server_verifier = WebPkiServerVerifier::builder_with_provider(roots, provider())
-            .build()
-            .map_err(|error| invalid(error.to_string()))?;
-        Ok(Self { client_verifier, server_verifier, pem })
+        Ok(Self { client_verifier, server_verifier: bundle_verifier(certificates), pem })
     }
 }
 

@@ -5,6 +5,7 @@ mod connection;
 mod https;
 mod identity;
 mod peer;
+mod pinned;
 mod reload;
 mod verify;
 
@@ -20,6 +21,7 @@ pub use connection::{ConnectInfo, Connection, Incoming, channel, incoming};
 pub use https::{Https, HttpsConnector};
 pub use identity::Identity;
 pub use peer::Peer;
+pub use pinned::bundle_verifier;
 pub use reload::Reloading;
 pub use rustls::pki_types::CertificateDer;
 pub use verify::{ServerTrustPolicy, server_verifier};

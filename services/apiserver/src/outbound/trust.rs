@@ -2,14 +2,11 @@
 
 use std::sync::Arc;
 
+use rustls::RootCertStore;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, RootCertStore};
+use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use trireme_service::tls::{ServerTrustPolicy, provider, server_verifier};
-use x509_parser::time::ASN1Time;
+use trireme_service::tls::bundle_verifier;
 
 /// Returns a verifier that trusts these CAs (PEM), or the system's if none are given.
 pub(crate) fn verifier(ca_pem: &[u8]) -> Result<Arc<dyn ServerCertVerifier>, String> {
@@ -23,44 +20,13 @@ pub(crate) fn verifier(ca_pem: &[u8]) -> Result<Arc<dyn ServerCertVerifier>, Str
     if !ca_pem.is_empty() && roots.is_empty() {
         return Err("unable to load root certificates: unable to parse bytes as PEM block".to_owned());
     }
-    // A system without trusted CAs has no verifier.
-    let chain_verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build().ok();
-    let pinned = if ca_pem.is_empty() { Vec::new() } else { bundle };
-    Ok(server_verifier(BundleVerifier { pinned, chain_verifier }))
-}
-
-/// Trusts certificates signed by the CAs, and the certificates of a configured bundle themselves. A server's
-/// certificate is often its own CA, and Go accepts it as both.
-struct BundleVerifier {
-    pinned: Vec<CertificateDer<'static>>,
-    chain_verifier: Option<Arc<WebPkiServerVerifier>>,
-}
-
-impl ServerTrustPolicy for BundleVerifier {
-    fn judge(
-        &self,
-        cert: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        now: UnixTime,
-    ) -> Result<(), rustls::Error> {
-        if !self.pinned.iter().any(|pinned_cert| pinned_cert == cert) {
-            let chain_verifier = self.chain_verifier.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-            return chain_verifier.verify_server_cert(cert, intermediates, name, &[], now).map(|_| ());
-        }
-        verify_server_name(&ParsedCertificate::try_from(cert)?, name)?;
-        let (_, parsed) = x509_parser::parse_x509_certificate(cert).map_err(|_| CertificateError::BadEncoding)?;
-        let now = i64::try_from(now.as_secs()).ok().and_then(|now| ASN1Time::from_timestamp(now).ok());
-        if now.is_some_and(|now| parsed.validity().is_valid_at(now)) {
-            Ok(())
-        } else {
-            Err(CertificateError::Expired.into())
-        }
-    }
+    Ok(bundle_verifier(bundle))
 }
 
 #[cfg(test)]
 mod tests {
+    use rustls_pki_types::{ServerName, UnixTime};
+
     use super::*;
 
     #[test]
