@@ -99,10 +99,14 @@ faults:
             message: delay applies only to Delay and HoldEvents
           - rule: "!has(self.code) || self.action in ['Fail', 'CommitThenFail']"
             message: code applies only to Fail and CommitThenFail
-          - rule: "!(has(self.skip) || has(self.times)) || self.action in ['Fail', 'Delay', 'CommitThenFail']"
-            message: skip and times apply only to Fail, Delay and CommitThenFail
-          - rule: "!has(self.verbs) || !(self.action in ['HoldEvents', 'ExpireWatch', 'TakeLease'])"
-            message: verbs do not apply to HoldEvents, ExpireWatch and TakeLease
+          - rule: "!(has(self.skip) || has(self.times)) || !(self.action in ['HoldEvents', 'ExpireWatch', 'TakeLease', 'Record'])"
+            message: skip and times do not apply to HoldEvents, ExpireWatch, TakeLease and Record
+          - rule: "!has(self.verbs) || !(self.action in ['HoldEvents', 'ExpireWatch', 'TakeLease', 'StaleList'])"
+            message: verbs do not apply to HoldEvents, ExpireWatch, TakeLease and StaleList
+          - rule: "has(self.revision) == (self.action == 'StaleList')"
+            message: StaleList needs a revision, which applies to no other action
+          - rule: "!has(self.skipLeaderElection) || self.action != 'TakeLease'"
+            message: skipLeaderElection does not apply to TakeLease
           - rule: "self.action != 'TakeLease' || (has(self.__namespace__) && has(self.name) && !has(self.resources))"
             message: TakeLease needs the namespace and the name of a Lease, and no resources
           - rule: "!has(self.name) || !(self.action in ['HoldEvents', 'ExpireWatch'])"
@@ -110,9 +114,13 @@ faults:
         properties:
           action:
             type: string
-            enum: [Fail, Delay, CommitThenFail, HoldEvents, ExpireWatch, TakeLease, Record]
+            enum: [Fail, Delay, CommitThenFail, HoldEvents, ExpireWatch, TakeLease, Record, Hold, CommitThenHold, Conflict, StaleList]
             description: >-
               Fail rejects a request, Delay postpones it, and CommitThenFail reports an error after a write has succeeded.
+              Hold postpones a request until the Fault is deleted. CommitThenHold lets a write succeed, and then leaves it and
+              all later requests of the user without a response, until they fail when the Fault is deleted.
+              Conflict modifies the object just before an update, or a patch with a resource version, which fails with 409.
+              StaleList serves the lists with resourceVersion=0 from an older revision.
               HoldEvents holds back the events of watches, and ExpireWatch ends the open watches with 410.
               TakeLease gives a Lease to another holder. Record only lists the requests in the status.
           user: { type: string, minLength: 1, description: The name of the user whose requests match. }
@@ -141,6 +149,8 @@ faults:
                 message: must be a duration above 0 and of at most 10m, such as 500ms
           skip: { type: integer, minimum: 0, description: The number of matching requests to let through first. }
           times: { type: integer, minimum: 1, description: The number of requests to affect. By default there is no limit. }
+          revision: { type: integer, minimum: 1, description: The revision that StaleList serves. It must not have been compacted. }
+          skipLeaderElection: { type: boolean, description: "If set, requests for Leases and writes of other leader locks do not match." }
       status:
         type: object
         properties:
@@ -159,6 +169,9 @@ faults:
                 code: { type: integer, description: The HTTP status code of the response. }
                 fault: { type: string, description: The Fault that affected the request. }
                 trace: { type: string, description: "The ID of its trace, which is that of its cause." }
+                revision: { type: integer, description: "The revision that it wrote, if it changed anything." }
+                canConflict: { type: boolean, description: "Whether it is an update, or a patch with a resource version." }
+                leaderElection: { type: boolean, description: "Whether it is for a Lease, or writes another leader lock." }
 
 clockadvances:
   kind: ClockAdvance
@@ -189,3 +202,13 @@ clockadvances:
           offsetMillis: { type: integer, description: How far the clock is ahead of the real time. }
           targetMillis: { type: integer, description: The offset that the advance leads to. }
           settledMillis: { type: integer, description: The last target at which the controllers had no work left. }
+          busy: { type: boolean, description: Whether the controllers were still working 10 s after the last advance. }
+          timers:
+            type: array
+            description: The earliest timers that were pending after the last advance, with at most 50 for each controller.
+            items:
+              type: object
+              properties:
+                controller: { type: string }
+                object: { type: string, description: Its namespace and name. }
+                due: { type: string, description: "When the controller will act, in the cluster's time." }

@@ -1,5 +1,6 @@
 import json
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
@@ -92,3 +93,35 @@ def test_each_use_is_audited(tmp_path):
             return any(fault.split("/")[-1] in str(event.get("annotations")) for event in events)
 
         until(audited, 10)
+
+
+def test_a_held_write_commits_and_its_user_gets_no_further(trireme, operator):
+    with ThreadPoolExecutor() as pool:
+        with trireme.fault("CommitThenHold", operator.user, resources=["configmaps"], times=1):
+            first = pool.submit(create, operator, CONFIG_MAPS, "first")
+            until(lambda: "first" in names(trireme, CONFIG_MAPS))
+            later = pool.submit(create, operator, f"{DEFAULT}/secrets", "later")
+            assert not wait([first, later], timeout=2).done
+        assert [request.exception().code for request in [first, later]] == [503, 503]
+    assert "later" not in names(trireme, f"{DEFAULT}/secrets")
+
+
+def test_a_conflict_comes_with_an_event_and_spares_an_unconditional_patch(trireme, operator):
+    created = create(trireme, CONFIG_MAPS, "a")
+    with trireme.fault("Conflict", operator.user):
+        with pytest.raises(package.ApiError, match=r"409.*the object has been modified.*Fault"):
+            operator.request("PUT", f"{CONFIG_MAPS}/a", created)
+        touched = trireme.request("GET", f"{CONFIG_MAPS}/a")
+        assert touched["metadata"].pop("resourceVersion") != created["metadata"].pop("resourceVersion")
+        assert touched == created
+        operator.request("PATCH", f"{CONFIG_MAPS}/a", {"data": {"a": "b"}})
+
+
+def test_only_a_list_that_allows_it_is_stale(trireme, operator):
+    revision = int(create(trireme, CONFIG_MAPS, "old")["metadata"]["resourceVersion"])
+    create(trireme, CONFIG_MAPS, "new")
+    with trireme.fault("StaleList", operator.user, revision=revision):
+        assert {"old", "new"} & set(names(operator, f"{CONFIG_MAPS}?resourceVersion=0&limit=1")) == {"old"}
+        assert "new" in names(operator, CONFIG_MAPS)
+    with pytest.raises(package.ApiError, match="needs a revision"), trireme.fault("StaleList", operator.user):
+        pass

@@ -5,7 +5,7 @@ import sys
 import pytest
 
 import trireme as package
-from support import BINARY, CONFIG_MAPS, DEFAULT, HERE, POD, create, items, kubectl, names, until
+from support import BINARY, CONFIG_MAPS, DEFAULT, HERE, POD, TOOLS, create, items, kubectl, names, run, until
 
 JOBS = "/apis/batch/v1/namespaces/default/jobs"
 
@@ -72,3 +72,25 @@ def test_a_pod_follows_its_image_and_fails_at_its_deadline(trireme):
     kubectl(trireme, "wait pod/pod --for=jsonpath={.status.containerStatuses[0].image}=other --timeout=60s")
     trireme.request("PATCH", f"{DEFAULT}/pods/pod", {"spec": {"activeDeadlineSeconds": 3}})
     kubectl(trireme, "wait pod/pod --for=jsonpath={.status.reason}=DeadlineExceeded --timeout=60s")
+
+
+@pytest.mark.parametrize("websockets", ["true", "false"])
+def test_exec_and_logs_return_what_is_scripted(trireme, monkeypatch, websockets):
+    monkeypatch.setenv("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", websockets)
+    create(trireme, f"{DEFAULT}/pods", "db-0", spec=POD)
+    kubectl(trireme, "wait pod/db-0 --for=condition=Ready")
+
+    def attempt(arguments):
+        done = run(trireme, TOOLS / "kubectl", *arguments.split(), check=False, stdin="input")
+        return done.returncode, done.stdout, done.stderr
+
+    assert "trireme.dev/simulate-exec has no entry" in attempt("exec db-0 -- role")[2]
+    assert "trireme.dev/simulate-logs" in attempt("logs db-0")[2]
+    assert "attach does not work" in attempt("attach db-0")[2]
+    script = "[{pod: db-, command: role, stdout: primary}, {stderr: 'no such file ', exitCode: 3}]"
+    annotations = {"trireme.dev/simulate-exec": script, "trireme.dev/simulate-logs": "one\ntwo\n"}
+    trireme.request("PATCH", DEFAULT, {"metadata": {"annotations": annotations}})
+    until(lambda: attempt("exec db-0 -- sh -c role") == (0, "primary", ""))
+    assert attempt("exec -i db-0 -- role") == (0, "primary", "")
+    assert attempt("exec db-0 -- ls") == (3, "", "no such file command terminated with exit code 3\n")
+    assert kubectl(trireme, "logs db-0 --tail=1") == "two\n"

@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::key::ObjectKey;
+
 /// Monotonic time, wall time and sleeping.
 #[derive(Debug, Clone, Default)]
 pub struct Clock {
@@ -32,6 +34,24 @@ struct Timeline {
 pub(crate) trait Participant: Send + Sync {
     /// Its activity, once it has seen everything that was written before the call.
     fn activity(&self) -> BoxFuture<'_, Activity>;
+
+    /// At most this many of its earliest timers.
+    fn timers(&self, limit: usize) -> BoxFuture<'_, Vec<Timer>>;
+
+    /// Whether its delays are [`Delays::Background`].
+    fn is_in_background(&self) -> bool;
+}
+
+/// A key that a controller will reconcile later, although nothing has changed or failed.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Timer {
+    /// The controller's name.
+    pub controller: &'static str,
+    /// The key.
+    pub key: ObjectKey,
+    /// When it is due, in [monotonic](Clock::monotonic) time.
+    pub due: Instant,
 }
 
 /// What controllers have left to do.
@@ -52,6 +72,8 @@ pub enum Delays {
     Deadlines,
     /// The controller only polls, so the clock may skip any number of periods.
     Polling,
+    /// Like `Polling`, but the clock moves on while the controller works. Only [`Clock::is_any_busy`] includes it.
+    Background,
 }
 
 impl Clock {
@@ -93,7 +115,7 @@ impl Clock {
     /// The activity of the controllers that [hold](crate::Controller::holds_clock) this clock.
     pub async fn activity(&self) -> Activity {
         let Some(timeline) = &self.timeline else { return Activity::default() };
-        let participants = Vec::from_iter(timeline.participants.lock().iter().filter_map(Weak::upgrade));
+        let participants = self.participants(false);
         let all = join_all(participants.iter().map(|participant| participant.activity())).await;
         let stop = timeline.stops.lock().range(self.monotonic()..).next().copied();
         Activity {
@@ -102,9 +124,28 @@ impl Clock {
         }
     }
 
+    /// Whether any controller of this clock has work, including those in the background.
+    pub async fn is_any_busy(&self) -> bool {
+        let participants = self.participants(true);
+        let all = join_all(participants.iter().map(|participant| participant.activity())).await;
+        all.iter().any(|activity| activity.is_busy)
+    }
+
+    /// The timers of the controllers that hold this clock, with at most `limit` for each.
+    pub async fn timers(&self, limit: usize) -> Vec<Timer> {
+        join_all(self.participants(false).iter().map(|participant| participant.timers(limit))).await.concat()
+    }
+
+    fn participants(&self, with_background: bool) -> Vec<Arc<dyn Participant>> {
+        let all = self.timeline.as_ref().map(|timeline| timeline.participants.lock().clone()).unwrap_or_default();
+        all.iter().filter_map(Weak::upgrade).filter(|it| with_background || !it.is_in_background()).collect()
+    }
+
     pub(crate) fn add_participant(&self, participant: Weak<dyn Participant>) {
         if let Some(timeline) = &self.timeline {
-            timeline.participants.lock().push(participant);
+            let mut participants = timeline.participants.lock();
+            participants.retain(|other| other.strong_count() > 0);
+            participants.push(participant);
         }
     }
 

@@ -3,6 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// Marks the ConfigMap or the Endpoints that older operators elect their leader with.
+pub const LEADER_ANNOTATION: &str = "control-plane.alpha.kubernetes.io/leader";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Action {
@@ -13,6 +16,10 @@ pub enum Action {
     ExpireWatch,
     TakeLease,
     Record,
+    Hold,
+    CommitThenHold,
+    Conflict,
+    StaleList,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -34,6 +41,9 @@ pub struct Spec {
     #[serde(default)]
     pub skip: u64,
     pub times: Option<u64>,
+    pub revision: Option<u64>,
+    #[serde(default)]
+    pub skip_leader_election: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -48,7 +58,7 @@ pub struct Status {
 
 /// A request, as Faults match and record it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Request {
     #[serde(skip)]
@@ -67,6 +77,15 @@ pub struct Request {
     pub fault: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub trace: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub can_conflict: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub leader_election: bool,
+    /// Whether it is a list that any API server's cache may serve, however old that is.
+    #[serde(skip)]
+    pub accepts_stale_list: bool,
 }
 
 impl Request {
@@ -88,17 +107,24 @@ impl Spec {
         let suits_action = match self.action {
             Action::HoldEvents | Action::ExpireWatch => is_watch,
             Action::TakeLease => request.is_write() && request.is_for_lease(),
-            Action::CommitThenFail => request.is_write(),
-            Action::Fail | Action::Delay | Action::Record => true,
+            Action::CommitThenFail | Action::CommitThenHold => request.is_write(),
+            Action::Conflict => matches!(request.verb.as_str(), "update" | "patch"),
+            Action::StaleList => request.accepts_stale_list,
+            Action::Fail | Action::Delay | Action::Hold | Action::Record => true,
         };
-        let spans_namespaces = is_watch && request.namespace.is_empty();
+        let spans_namespaces = (is_watch || self.action == Action::StaleList) && request.namespace.is_empty();
         suits_action
-            && self.user == request.user
-            && request.user_agent.starts_with(&self.user_agent)
+            && self.is_sender_of(request)
+            && !(self.skip_leader_election && request.leader_election)
             && (self.verbs.is_empty() || self.verbs.contains(&request.verb))
             && (self.resources.is_empty() || self.resources.iter().any(|it| covers(it, &request.resource)))
             && self.namespace.as_ref().is_none_or(|namespace| *namespace == request.namespace || spans_namespaces)
             && self.name.as_ref().is_none_or(|name| *name == request.name)
+    }
+
+    #[must_use]
+    pub fn is_sender_of(&self, request: &Request) -> bool {
+        self.user == request.user && request.user_agent.starts_with(&self.user_agent)
     }
 
     /// Whether the matching request with this number, counted from 1, is affected.

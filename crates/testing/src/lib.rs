@@ -65,8 +65,26 @@ impl ClockStatus {
     }
 }
 
+/// An entry of a ClockAdvance's `status.timers`: a controller will act on an object at this time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+#[allow(missing_docs)]
+pub struct Timer {
+    pub controller: String,
+    pub object: String,
+    pub due: Timestamp,
+}
+
+impl Timer {
+    /// `object` is `NAMESPACE/NAME`, or a name alone.
+    #[must_use]
+    pub fn new(controller: &str, object: &str, due: Timestamp) -> Self {
+        Self { controller: controller.to_owned(), object: object.to_owned(), due }
+    }
+}
+
 /// What a fork starts from.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Fork {
@@ -74,6 +92,8 @@ pub struct Fork {
     pub source: String,
     /// The time at which the objects were read, unless the fork runs controllers.
     pub frozen_at: Option<Timestamp>,
+    /// Whether it runs controllers, which need the default roles.
+    pub is_live: bool,
     /// The objects, each with its `apiVersion` and `kind`.
     pub objects: Vec<Value>,
 }

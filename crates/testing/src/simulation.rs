@@ -8,6 +8,10 @@ pub const NODE_LABEL: &str = "trireme.dev/simulated";
 pub const ANNOTATION: &str = "trireme.dev/simulate";
 /// The annotation's value for a Node that sends no heartbeats, and whose Pods stay as they are.
 pub const SILENT: &str = "silent";
+/// The annotation of a Pod, or of its Namespace, with the results of the commands that are run in it.
+pub const EXEC_ANNOTATION: &str = "trireme.dev/simulate-exec";
+/// The annotation of a Pod, or of its Namespace, with its log.
+pub const LOGS_ANNOTATION: &str = "trireme.dev/simulate-logs";
 
 /// Whether a Node with these labels is simulated.
 #[must_use]

@@ -85,12 +85,13 @@ pub(crate) fn install_components(
         port: config.secure_port,
         cache: engine.cache.clone(),
         aggregation,
+        is_live_fork: engine.testing.fork.as_ref().is_some_and(|fork| fork.is_live),
         shutdown_requested,
     };
     engine.commands.get_or_init(|| crate::pipeline::commands::Commands::start(engine.clone()));
     let maintained = engine.clone();
     tasks.supervise("checkpoints", move || maintained.clone().maintain_checkpoints());
-    if engine.testing.fork.is_some() {
+    if engine.testing.fork.is_some() && !deps.is_live_fork {
         engine.mark_roles_ready();
     }
     let ready = engine.clone();

@@ -40,7 +40,7 @@ pub(crate) async fn load(dir: &Path, client: &Client, root: &str, encryption: &E
     let store = async |batch| Transaction::of(batch).run(client, Instant::now() + TIMEOUT).await.map(drop);
     let stored = stream::iter(txn::batches(changes)).map(store).buffer_unordered(CONCURRENCY).try_collect::<()>();
     stored.await.context("failed to store the fork's objects")?;
-    Ok(Forked { source: fork.source, frozen_at: fork.frozen_at, skipped })
+    Ok(Forked { source: fork.source, frozen_at: fork.frozen_at, is_live: fork.is_live, skipped })
 }
 
 type Encoded = BTreeMap<String, (Arc<Kind>, Bytes)>;

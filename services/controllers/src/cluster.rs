@@ -150,10 +150,8 @@ impl Cluster {
     }
 
     fn with_lease(&self, name: &'static str, lease: Option<&ShardLease>) -> Controller {
-        let mut controller = Controller::new(name).clock(&self.clock).trace_window(self.config.trace_window);
-        if let Some(delays) = test_clock::delays(name) {
-            controller = controller.holds_clock(delays);
-        }
+        let controller = Controller::new(name).clock(&self.clock).trace_window(self.config.trace_window);
+        let mut controller = controller.holds_clock(test_clock::delays(name));
         if let Some(period) = self.config.resync_period() {
             controller = controller.resync(period);
         }

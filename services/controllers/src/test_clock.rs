@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use trireme_client::clock::Delays;
 use trireme_client::{ApiResource, DynObject, Error, Informer, ObjectKey, Patch, PatchParams};
-use trireme_testing::{CLOCK_ADVANCES, ClockStatus, GROUP, LAST, simulation};
+use trireme_testing::{CLOCK_ADVANCES, ClockStatus, GROUP, LAST, Timer, simulation};
 
 use crate::cluster::Cluster;
 use crate::slim::Pod;
@@ -21,9 +21,10 @@ const POD_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a step waits for a cluster that never comes to rest.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+const MAX_TIMERS_PER_CONTROLLER: usize = 50;
 
-/// Whether the clock waits for a controller. The others read it too, and catch up in the background.
-pub(crate) fn delays(controller: &str) -> Option<Delays> {
+/// How the clock treats a controller's delays.
+pub(crate) fn delays(controller: &str) -> Delays {
     match controller {
         "cronjob"
         | "job"
@@ -36,9 +37,9 @@ pub(crate) fn delays(controller: &str) -> Option<Delays> {
         | "device-taint-eviction"
         | "stale-disruption"
         | "token-cleaner"
-        | "certificatesigningrequest-cleaner" => Some(Delays::Deadlines),
-        "node-lifecycle" | "pod-readiness" | "daemonset" => Some(Delays::Polling),
-        _ => None,
+        | "certificatesigningrequest-cleaner" => Delays::Deadlines,
+        "node-lifecycle" | "pod-readiness" | "daemonset" => Delays::Polling,
+        _ => Delays::Background,
     }
 }
 
@@ -95,7 +96,9 @@ impl Stepper {
             let step = deadline.map_or(Duration::MAX, |at| (at - clock.monotonic()).max(MIN_STEP));
             let current = millis(clock.offset());
             if current >= target {
-                return self.report(json!({"settledMillis": target})).await;
+                let is_busy = timeout(SETTLE_TIMEOUT, self.settle_all(&mut pod_timeout)).await.is_err();
+                let timers = self.timers().await;
+                return self.report(json!({"settledMillis": target, "busy": is_busy, "timers": timers})).await;
             }
             let next = current.saturating_add(millis(step)).saturating_add(1).min(target);
             self.report(json!({"offsetMillis": next})).await?;
@@ -122,6 +125,29 @@ impl Stepper {
             before = after;
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Like [`Self::settle`], but also waits for the controllers in the background.
+    async fn settle_all(&self, pod_timeout: &mut Duration) {
+        loop {
+            let before = self.pods.refresh().await;
+            if !self.cluster.clock.is_any_busy().await && self.pods.refresh().await == before {
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+            self.settle(pod_timeout).await;
+        }
+    }
+
+    async fn timers(&self) -> Vec<Timer> {
+        let clock = &self.cluster.clock;
+        let all = clock.timers(MAX_TIMERS_PER_CONTROLLER).await;
+        let mut timers = Vec::from_iter(all.into_iter().map(|timer| {
+            let due = clock.now().saturating_add(timer.due - clock.monotonic()).unwrap_or(jiff::Timestamp::MAX);
+            Timer::new(timer.controller, &timer.key.to_string(), due)
+        }));
+        timers.sort_by_key(|timer| timer.due);
+        timers
     }
 
     /// Whether the scheduler or the simulated kubelet has yet to handle a Pod.

@@ -79,6 +79,11 @@ pub(super) struct BeginTerms(pub(super) Vec<Grant>);
 #[rtype(result = "Activity")]
 pub(super) struct GetActivity;
 
+/// Gets at most this many of the earliest delayed keys.
+#[derive(Clone, Message)]
+#[rtype(result = "Vec<(ObjectKey, Instant)>")]
+pub(super) struct GetTimers(pub(super) usize);
+
 #[derive(Message)]
 #[rtype(result = "()")]
 enum Input {
@@ -170,6 +175,14 @@ impl Handler<GetActivity> for Dispatcher {
         let Backlog { queue, terms, in_flight, .. } = &self.backlog;
         let is_busy = self.is_syncing || terms.len() == 0 || queue.depth() > 0 || !in_flight.is_empty();
         MessageResult(Activity { is_busy, next_deadline: queue.next_due() })
+    }
+}
+
+impl Handler<GetTimers> for Dispatcher {
+    type Result = MessageResult<GetTimers>;
+
+    fn handle(&mut self, GetTimers(limit): GetTimers, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(self.backlog.queue.timers().take(limit).map(|(key, due)| (key.clone(), due)).collect())
     }
 }
 

@@ -16,10 +16,10 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinSet;
 use trireme_service::actor::{ActorError, Address};
 
-use super::dispatcher::{BeginTerms, Dispatcher, Enqueue, EnqueueAcquired, GetActivity, SetHoldings};
+use super::dispatcher::{BeginTerms, Dispatcher, Enqueue, EnqueueAcquired, GetActivity, GetTimers, SetHoldings};
 use super::source::{Batch, Sources};
 use super::terms::{KeyFilter, Term};
-use crate::clock::{Activity, Delays, Participant};
+use crate::clock::{Activity, Delays, Participant, Timer};
 use crate::key::ObjectKey;
 use crate::leases::{Grant, Holdings};
 use crate::queue::{Work, WorkQueue};
@@ -53,6 +53,17 @@ impl Participant for Enqueuer {
             let next_deadline = activity.next_deadline.filter(|_| self.delays == Some(Delays::Deadlines));
             Activity { next_deadline, ..activity }
         })
+    }
+
+    fn timers(&self, limit: usize) -> BoxFuture<'_, Vec<Timer>> {
+        Box::pin(async move {
+            let timers = self.send(GetTimers(limit)).await.into_iter();
+            timers.map(|(key, due)| Timer { controller: self.sources.controller, key, due }).collect()
+        })
+    }
+
+    fn is_in_background(&self) -> bool {
+        self.delays == Some(Delays::Background)
     }
 }
 

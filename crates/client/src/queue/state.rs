@@ -111,6 +111,12 @@ impl<K: Clone + Eq + Hash> Queue<K> {
         self.delayed.first_key_value().map(|((due, _), _)| *due)
     }
 
+    /// The delayed keys that are not waiting for a retry, earliest first.
+    pub(crate) fn timers(&self) -> impl Iterator<Item = (&K, Instant)> {
+        let all = self.delayed.iter().map(|((due, _), work)| (&work.key, *due));
+        all.filter(|(key, _)| !self.failures.contains_key(key))
+    }
+
     /// Queues the delayed keys that are due, and returns how many of them were not queued already.
     pub(crate) fn add_due(&mut self, now: Instant) -> u64 {
         let mut added = 0;

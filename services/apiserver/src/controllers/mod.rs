@@ -87,6 +87,8 @@ pub(crate) struct ControllerContext {
     pub(crate) cache: Cache,
     /// The aggregated API servers.
     pub(crate) aggregation: Aggregation,
+    /// Whether this is a fork that runs controllers.
+    pub(crate) is_live_fork: bool,
     /// Cancelled when shutdown is requested. The server and its controllers may keep running for a while.
     pub(crate) shutdown_requested: CancellationToken,
 }
@@ -135,6 +137,10 @@ where
             Arc::new(priority_classes::PriorityClasses::new(deps)?),
             Arc::new(service_cidr::ServiceCidr::new(deps, allocator)?),
         ]);
+        // Its controllers need their roles, whichever the source has and its reader may list.
+        if deps.is_live_fork {
+            spawn_all(vec![Arc::new(roles::Roles::new(deps)?)]);
+        }
         return Ok(());
     }
     // In the order of upstream's health endpoints.

@@ -24,7 +24,7 @@ use crate::input::measure::weigh_stored;
 use crate::input::options::{WriteOptions, parse_unsigned};
 use crate::types::{Context, LinkedWrite, Stored};
 
-const OPTIMISTIC_LOCK_MESSAGE: &str =
+pub(super) const OPTIMISTIC_LOCK_MESSAGE: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
 
 /// Computes the new state of an object.

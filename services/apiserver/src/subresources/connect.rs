@@ -72,7 +72,16 @@ impl Subresources {
         let create = Attributes { verb: "create", ..Attributes::from_request(info) };
         self.inner.authorizer.require(context, &create).await?;
         let options = self.admit_stream(context, &request_with_query(context, http_request)).await?;
-        let (node, path) = self.stream_target(info, &options).await?;
+        let pod = self.inner.objects.get(&self.inner.pods, &info.namespace, &info.name).await?.value();
+        let (node, path) = stream_target(info, &pod, &options)?;
+        if self.is_simulated(&pod) {
+            return match info.subresource.as_str() {
+                "exec" => self.simulate_exec(&pod, &options, http_request, payload),
+                other => {
+                    Err(Status::bad_request(format!("no container runs on a simulated node, so {other} does not work")))
+                }
+            };
+        }
         let upgrade =
             Upgrade::requested(http_request).ok_or_else(|| Status::bad_request("Upgrade request required"))?;
         let location = self.inner.kubelets.locate(&node).await?;
@@ -84,35 +93,34 @@ impl Subresources {
             .await
             .map_err(|reason| Status::internal(reason.to_string()))
     }
+}
 
-    /// Returns the node for a stream with these options, and the path on its kubelet.
-    async fn stream_target(&self, info: &RequestInfo, options: &Value) -> Result<(String, String), Status> {
-        let (namespace, name) = (&info.namespace, &info.name);
-        let pod = self.inner.objects.get(&self.inner.pods, namespace, name).await?.value();
-        let ports: Vec<String> = tree::list(options, &["ports"]).iter().map(Value::to_string).collect();
-        let commands = tree::texts(options, &["command"]);
-        let mut query: Vec<(&str, &str)> = Vec::new();
-        let path = if info.subresource == "portforward" {
-            query.extend(ports.iter().map(|port| ("port", port.as_str())));
-            format!("/portForward/{namespace}/{name}")
-        } else {
-            let container = resolve_container(&pod, tree::text(options, &["container"]), name)?;
-            for (name, kubelet_name) in STREAMS {
-                if options[name] == true {
-                    query.push((kubelet_name, "1"));
-                }
+/// Returns the node for a stream with these options, and the path on its kubelet.
+fn stream_target(info: &RequestInfo, pod: &Value, options: &Value) -> Result<(String, String), Status> {
+    let (namespace, name) = (&info.namespace, &info.name);
+    let ports: Vec<String> = tree::list(options, &["ports"]).iter().map(Value::to_string).collect();
+    let commands = tree::texts(options, &["command"]);
+    let mut query: Vec<(&str, &str)> = Vec::new();
+    let path = if info.subresource == "portforward" {
+        query.extend(ports.iter().map(|port| ("port", port.as_str())));
+        format!("/portForward/{namespace}/{name}")
+    } else {
+        let container = resolve_container(pod, tree::text(options, &["container"]), name)?;
+        for (name, kubelet_name) in STREAMS {
+            if options[name] == true {
+                query.push((kubelet_name, "1"));
             }
-            query.extend(commands.iter().map(|command| ("command", command.as_str())));
-            format!("/{}/{namespace}/{name}/{container}", info.subresource)
-        };
-        let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
-        if node.is_empty() {
-            return Err(Status::bad_request(format!("pod {name} does not have a host assigned")));
         }
-        validate_query(&info.subresource, &query)?;
-        let query = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
-        Ok((node.to_owned(), format!("{path}?{query}")))
+        query.extend(commands.iter().map(|command| ("command", command.as_str())));
+        format!("/{}/{namespace}/{name}/{container}", info.subresource)
+    };
+    let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
+    if node.is_empty() {
+        return Err(Status::bad_request(format!("pod {name} does not have a host assigned")));
     }
+    validate_query(&info.subresource, &query)?;
+    let query = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
+    Ok((node.to_owned(), format!("{path}?{query}")))
 }
 
 /// Builds a pipeline request with this request's attributes and query.

@@ -38,8 +38,13 @@ impl Subresources {
                 body: Body::Full(Bytes::new()),
             }));
         }
-        if let Some(dir) = &self.inner.saved_logs {
-            return Ok(text_response(Body::Full(super::saved_logs::read(dir, request, &container).await?.into())));
+        let scripted = self.is_simulated(&pod).then(|| self.simulate_logs(&pod, request));
+        let text = match (scripted, &self.inner.saved_logs) {
+            (None | Some(Err(_)), Some(dir)) => Some(super::saved_logs::read(dir, request, &container).await),
+            (scripted, _) => scripted,
+        };
+        if let Some(text) = text {
+            return Ok(text_response(Body::Full(text?.into())));
         }
         let location = self.inner.kubelets.locate(node).await?;
         let path = format!("/containerLogs/{}/{}/{container}?{}", info.namespace, info.name, forwarded_query(request));

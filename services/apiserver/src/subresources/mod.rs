@@ -15,6 +15,7 @@ pub(crate) mod logs;
 pub(crate) mod proxy;
 mod reverse_proxy;
 mod saved_logs;
+mod simulated;
 mod streams;
 
 use std::sync::Arc;
@@ -64,6 +65,8 @@ struct Inner {
     rejects_redirects: bool,
     /// The Pod logs of a fork.
     saved_logs: Option<std::path::PathBuf>,
+    /// Whether this is a test server, whose Nodes may be simulated.
+    is_disposable: bool,
     pods: Arc<Kind>,
     budgets: Arc<Kind>,
 }
@@ -116,6 +119,7 @@ impl Subresources {
             chain,
             aggregation,
             saved_logs: config.testing.fork_dir.as_ref().map(|dir| dir.join("pods")),
+            is_disposable: config.testing.disposable,
             rejects_redirects: config.aggregator_reject_forwarding_redirect,
         };
         Ok(Self { inner: Arc::new(inner) })

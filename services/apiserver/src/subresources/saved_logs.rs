@@ -18,7 +18,8 @@ pub(super) async fn read(dir: &Path, request: &Request, container: &str) -> Resu
     Ok(select(&String::from_utf8_lossy(&bytes), request))
 }
 
-fn select(log: &str, request: &Request) -> String {
+/// Applies the options of a request to lines that start with their timestamps.
+pub(super) fn select(log: &str, request: &Request) -> String {
     let number = |name| request.param(name).and_then(|text| text.parse::<usize>().ok());
     let since = request.param("sinceTime").and_then(|text| text.parse::<jiff::Timestamp>().ok());
     let split = log.split_inclusive('\n').map(|line| (line, line.split_once(' ').unwrap_or(("", line))));

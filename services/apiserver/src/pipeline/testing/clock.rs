@@ -12,7 +12,7 @@ use trireme_testing::{ClockStatus, LAST};
 
 use crate::pipeline::Engine;
 use crate::storage::{Outcome, Transaction};
-use crate::types::{Context, Reader as _, testing};
+use crate::types::{Context, Reader as _};
 
 impl Engine {
     pub(super) async fn advance_clock(
@@ -44,9 +44,9 @@ impl Engine {
         };
         loop {
             let snapshot_id = self.cache.snapshot_id(&kind.storage);
-            let status = testing::clock(&self.reader);
-            if status.settled_millis >= target {
-                advance["status"] = json!(status);
+            let mut stored = self.last(Some(kind)).map(|it| it.value()).unwrap_or_default();
+            if ClockStatus::of(&stored).settled_millis >= target {
+                advance["status"] = stored["status"].take();
                 return Ok(advance);
             }
             if timeout_at(context.deadline, self.cache.wait_for_change(&kind.storage, snapshot_id)).await.is_err() {

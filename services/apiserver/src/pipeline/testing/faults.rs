@@ -1,18 +1,22 @@
 //! Injects Faults into requests. Their counts are in their status, so that all API servers share them.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize as _;
 use serde_json::{Value, json};
+use tokio::time::timeout_at;
 use tracing::Instrument as _;
+use trireme_machinery::codec::yaml;
 use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::Status;
 use trireme_machinery::{duration, meta, time};
 use trireme_telemetry::SpanExt as _;
-use trireme_testing::fault::{self, Action, Spec};
+use trireme_testing::fault::{self, Action, LEADER_ANNOTATION, Spec};
 
 use super::WatchFaults;
+use crate::pipeline::update::OPTIMISTIC_LOCK_MESSAGE;
 use crate::pipeline::{ApiResponse, Engine};
 use crate::types::{Context, Objects, Reader as _, Request, Stored};
 
@@ -38,13 +42,22 @@ impl Fault {
         let info = &request.info;
         let default = match self.spec.action {
             Action::CommitThenFail => 504,
-            Action::TakeLease => 409,
+            Action::TakeLease | Action::Conflict => 409,
+            Action::CommitThenHold => 503,
             _ => 500,
         };
         let code = self.spec.code.unwrap_or(default);
         let verb = if info.verb == "create" { "POST" } else { "" };
         let reason = Status::generic(code, verb, &GroupResource::new("", ""), "", "").reason;
-        let error = Status::failure(code, reason, format!("injected by the Fault {:?}", self.stored.name));
+        let mut message = format!("injected by the Fault {:?}", self.stored.name);
+        if self.spec.action == Action::Conflict {
+            // Some clients recognize a conflict by this text.
+            message = format!(
+                "{} ({message})",
+                Status::conflict(&info.group_resource(), &info.name, OPTIMISTIC_LOCK_MESSAGE).message
+            );
+        }
+        let error = Status::failure(code, reason, message);
         if code == 429 { error.with_retry_after(1) } else { error }
     }
 }
@@ -65,15 +78,25 @@ impl Engine {
         context: &Arc<Context>,
         request: &Request,
     ) -> Result<ApiResponse, Status> {
-        let mut seen = describe(context);
+        let mut seen = describe(context, request);
         let mut faults = self.faults();
+        let has_cut_off = |fault: &&Fault| fault.spec.action == Action::CommitThenHold && fault.status.injected > 0;
+        if let Some(fault) = faults.iter().filter(has_cut_off).find(|fault| fault.spec.is_sender_of(&seen)) {
+            self.wait_until_deleted(context, fault).await;
+            return Err(fault.error(request));
+        }
         faults.retain(|fault| fault.spec.matches(&seen));
+        let mut request = Cow::Borrowed(request);
         let [mut before, mut after] = [None, None];
+        let mut holder = None;
         for fault in &faults {
             let action = fault.spec.action;
-            let is_counted =
-                matches!(action, Action::Fail | Action::Delay | Action::CommitThenFail | Action::TakeLease);
+            let is_counted = !matches!(action, Action::HoldEvents | Action::ExpireWatch | Action::Record);
             if !is_counted || before.is_some() || !self.count(fault).await? {
+                continue;
+            }
+            if action == Action::Conflict && !(seen.can_conflict && self.touch(&request).await.is_ok()) {
+                self.update_status(fault, |status| status.injected = status.injected.saturating_sub(1)).await?;
                 continue;
             }
             seen.fault = fault.stored.name.to_string();
@@ -83,14 +106,18 @@ impl Engine {
             span.attribute(FAULT, seen.fault.clone());
             match action {
                 Action::Delay => tokio::time::sleep(fault.delay().unwrap_or_default()).instrument(span).await,
-                Action::CommitThenFail => after = Some(fault.error(request)),
-                _ => before = Some(fault.error(request)),
+                Action::Hold => self.wait_until_deleted(context, fault).instrument(span).await,
+                Action::CommitThenFail => after = Some(fault.error(&request)),
+                Action::CommitThenHold => holder = Some(fault),
+                Action::StaleList => read_at(request.to_mut(), fault.spec.revision.unwrap_or_default()),
+                _ => before = Some(fault.error(&request)),
             }
         }
         let mut outcome = match before {
             Some(error) => Err(error),
-            None => self.dispatch_within_limits(context, request).await,
+            None => self.dispatch_within_limits(context, &request).await,
         };
+        seen.revision = u64::try_from(context.written_revision()).ok().filter(|revision| *revision > 0);
         match &mut outcome {
             Ok(ApiResponse::Watch(watcher)) => watcher.inject(WatchFaults::new(self.clone(), seen.clone())),
             Ok(ApiResponse::Object(response)) => response.object.name().clone_into(&mut seen.name),
@@ -106,7 +133,42 @@ impl Engine {
         for fault in faults.iter().filter(|fault| fault.spec.action == Action::Record) {
             self.record(fault, &seen).await;
         }
-        outcome
+        let Some(fault) = holder else { return outcome };
+        self.wait_until_deleted(context, fault).await;
+        Err(fault.error(&request))
+    }
+
+    /// Also returns at the request's deadline.
+    async fn wait_until_deleted(&self, context: &Context, fault: &Fault) {
+        let Some(kind) = &self.testing.faults else { return };
+        loop {
+            let snapshot_id = self.cache.snapshot_id(&kind.storage);
+            let exists = self.reader.get(kind, "", &fault.stored.name).is_some_and(|it| it.uid == fault.stored.uid);
+            let change = self.cache.wait_for_change(&kind.storage, snapshot_id);
+            if !exists || timeout_at(context.deadline, change).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Changes the request's object and changes it back. A client may rely on the event that comes with a real conflict.
+    async fn touch(&self, request: &Request) -> Result<(), Status> {
+        let info = &request.info;
+        let kind = self.target(info)?.kind;
+        // An update would create a missing object of some kinds.
+        Objects::get(self, &kind, &info.namespace, &info.name).await?;
+        let context = Context::internal("apiserver");
+        for is_marked in [true, false] {
+            let mut mark = |object: &mut Value| {
+                match is_marked {
+                    true => meta::set_annotation(object, FAULT, "Conflict"),
+                    false => drop(meta::remove_annotation(object, FAULT)),
+                }
+                Ok(())
+            };
+            Objects::update(self, &context, &kind, &info.namespace, &info.name, "", &mut mark).await?;
+        }
+        Ok(())
     }
 
     /// Counts a matching request, and returns whether it is affected.
@@ -129,7 +191,7 @@ impl Engine {
                 [&old.verb, &old.resource, &old.namespace, &old.name]
                     == [&request.verb, &request.resource, &request.namespace, &request.name]
             };
-            if !(request.is_for_lease() && status.requests.iter().any(is_same)) {
+            if !(request.leader_election && status.requests.iter().any(is_same)) {
                 status.matched += 1;
                 status.requests.extend((status.requests.len() < MAX_RECORDED).then(|| request.clone()));
             }
@@ -195,7 +257,14 @@ impl Engine {
     }
 }
 
-fn describe(context: &Context) -> fault::Request {
+fn read_at(list: &mut Request, revision: u64) {
+    // A cache ignores the limit.
+    list.query.retain(|(name, _)| !matches!(name.as_str(), "resourceVersion" | "resourceVersionMatch" | "limit"));
+    list.query.push(("resourceVersion".to_owned(), revision.to_string()));
+    list.query.push(("resourceVersionMatch".to_owned(), "Exact".to_owned()));
+}
+
+fn describe(context: &Context, original: &Request) -> fault::Request {
     let info = &context.info;
     let mut request = fault::Request::default();
     request.user.clone_from(&context.user.name);
@@ -207,5 +276,12 @@ fn describe(context: &Context) -> fault::Request {
         "" => info.group_resource().to_string(),
         subresource => format!("{}/{subresource}", info.group_resource()),
     };
+    // Protobuf has the annotation as text too.
+    let has_lock = || original.body.windows(LEADER_ANNOTATION.len()).any(|it| it == LEADER_ANNOTATION.as_bytes());
+    request.leader_election =
+        request.is_for_lease() || (matches!(request.resource.as_str(), "configmaps" | "endpoints") && has_lock());
+    let has_version = || yaml::parse(&original.body).is_ok_and(|it| !meta::resource_version(&it.value).is_empty());
+    request.can_conflict = info.verb == "update" || (info.verb == "patch" && has_version());
+    request.accepts_stale_list = info.verb == "list" && original.param("resourceVersion") == Some("0");
     request
 }

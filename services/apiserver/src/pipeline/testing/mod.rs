@@ -63,6 +63,7 @@ pub(crate) struct Testing {
 pub(crate) struct Forked {
     pub(crate) source: String,
     pub(crate) frozen_at: Option<Timestamp>,
+    pub(crate) is_live: bool,
     /// Describes the objects that could not be loaded.
     pub(crate) skipped: Vec<String>,
 }

@@ -1,0 +1,57 @@
+//! `pods/exec` and `pods/log` on the simulated nodes of a test server, which return what a test has scripted.
+//!
+//! `script` chooses the result of a command, and `session` sends it to the client.
+
+mod script;
+mod session;
+
+use actix_web::web::Payload;
+use actix_web::{HttpRequest, HttpResponse};
+use serde_json::Value;
+use trireme_machinery::status::Status;
+use trireme_machinery::{meta, tree};
+use trireme_testing::simulation::{EXEC_ANNOTATION, LOGS_ANNOTATION, NODE_LABEL};
+
+use super::logs::resolve_container;
+use super::{Subresources, saved_logs};
+use crate::types::Request;
+
+impl Subresources {
+    pub(super) fn is_simulated(&self, pod: &Value) -> bool {
+        let node = || self.cached("nodes", tree::text(pod, &["spec", "nodeName"]));
+        self.inner.is_disposable && meta::label(&node(), NODE_LABEL) == Some("true")
+    }
+
+    pub(super) fn simulate_exec(
+        &self,
+        pod: &Value,
+        options: &Value,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<HttpResponse, Status> {
+        let container = resolve_container(pod, tree::text(options, &["container"]), meta::name(pod))?;
+        let command = tree::texts(options, &["command"]).join(" ");
+        let scripts = self.annotations(pod, EXEC_ANNOTATION);
+        let result = script::find(&scripts, meta::name(pod), &container, &command).map_err(Status::bad_request)?;
+        session::respond(&result, options, request, payload)
+    }
+
+    pub(super) fn simulate_logs(&self, pod: &Value, request: &Request) -> Result<String, Status> {
+        let missing =
+            format!("no container runs on a simulated node; script its log with the annotation {LOGS_ANNOTATION}");
+        let log = self.annotations(pod, LOGS_ANNOTATION).into_iter().next().ok_or(Status::bad_request(missing))?;
+        let created = tree::text(pod, &["metadata", "creationTimestamp"]);
+        Ok(saved_logs::select(&String::from_iter(log.lines().map(|line| format!("{created} {line}\n"))), request))
+    }
+
+    /// The values of the Pod and of its Namespace, in that order.
+    fn annotations(&self, pod: &Value, key: &str) -> Vec<String> {
+        let namespace = self.cached("namespaces", meta::namespace(pod));
+        [pod, &namespace].into_iter().filter_map(|object| meta::annotation(object, key)).map(str::to_owned).collect()
+    }
+
+    fn cached(&self, plural: &str, name: &str) -> Value {
+        let kind = self.inner.cache.kinds().by_resource("", "v1", plural);
+        kind.and_then(|kind| self.inner.objects.reader().get(&kind, "", name)).map(|it| it.value()).unwrap_or_default()
+    }
+}
