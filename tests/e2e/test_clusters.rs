@@ -57,6 +57,11 @@ fn forks_are_complete_and_isolated() -> anyhow::Result<()> {
 }
 
 #[test]
+fn forks_predict_truly() -> anyhow::Result<()> {
+    pytest("test_predictions.py", None)
+}
+
+#[test]
 fn faults_reach_one_user() -> anyhow::Result<()> {
     pytest("test_faults.py", None)
 }
@@ -68,7 +73,7 @@ fn the_clock_advances() -> anyhow::Result<()> {
 
 #[test]
 fn a_seed_shows_each_planted_bug() -> anyhow::Result<()> {
-    pytest("test_explore.py -k once", None)
+    pytest("test_explore.py -k not(twin)and(not(ten_times))", None)
 }
 
 #[test]

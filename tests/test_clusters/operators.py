@@ -1,4 +1,4 @@
-"""Four small operators of Widgets, each with a planted bug and a corrected twin.
+"""Small operators of Widgets, each with a planted bug and a corrected twin.
 
 Usage: operators.py NAME planted|corrected runs one, and operators.py NAME test runs its test.
 """
@@ -8,10 +8,11 @@ import os
 import sys
 import threading
 import time
+import uuid
 from datetime import UTC, datetime
 from pathlib import Path
 
-from support import CONFIG_MAPS, WIDGETS, Informer, create, create_widget, items, names, until
+from support import CONFIG_MAPS, WIDGETS, create, create_widget, items, names, until
 from trireme import ApiError, Cluster
 
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
@@ -84,6 +85,99 @@ def lost_lease(widget, _):
         report_ready(widget)
 
 
+def lost_progress(widget, cached):
+    """The bug: the first child is taken as proof that the second exists."""
+    if not (is_planted and any(map(is_child, cached))):
+        for name in ["child", "child-2"]:
+            until(lambda name=name: name in names(cluster, CONFIG_MAPS) or create(cluster, CONFIG_MAPS, name))
+    report_ready(widget)
+
+
+def dropped_conflict(widget, _):
+    """The bug: a generation counts as handled although its update has met a conflict."""
+    uid = widget["metadata"]["uid"]
+    if uid not in handled and "labels" not in widget["metadata"]:
+        with ignoring(409 if is_planted else None):
+            patch(
+                widget, {"metadata": {"labels": {"a": "b"}, "resourceVersion": widget["metadata"]["resourceVersion"]}}
+            )
+    handled.add(uid)
+    report_ready(widget)
+
+
+def create_child(widget):
+    with ignoring(409):
+        create(cluster, CONFIG_MAPS, "child", data={"owner": widget["metadata"]["uid"], **widget.get("spec", {})})
+
+
+def deletion_by_name(widget, cached):
+    """The bug: a finalizer deletes the child without checking whose it is."""
+    if "deletionTimestamp" in widget["metadata"]:
+        for child in filter(is_child, items(cluster, CONFIG_MAPS)):
+            if is_planted or child["data"]["owner"] == widget["metadata"]["uid"]:
+                cluster.request("DELETE", f"{CONFIG_MAPS}/child")
+        patch(widget, {"metadata": {"finalizers": [], "uid": widget["metadata"]["uid"]}})
+    elif "finalizers" not in widget["metadata"]:
+        patch(widget, {"metadata": {"finalizers": [FINALIZER], "uid": widget["metadata"]["uid"]}})
+    else:
+        if not any(map(is_child, cached)):
+            create_child(widget)
+        report_ready(widget)
+
+
+def missed_pause(widget, cached):
+    """The bug: the child is replaced only if the operator sees the Widget paused."""
+    child = next(filter(is_child, cached), None)
+    is_outdated = child and child["data"].get("size") != widget["spec"]["size"]
+    if child and (widget["spec"].get("paused") or (is_outdated and not is_planted)):
+        cluster.request("DELETE", f"{CONFIG_MAPS}/child")
+    elif not child and not widget["spec"].get("paused"):
+        create_child(widget)
+    report_ready(widget)
+
+
+def slow_retry(widget, _):
+    """No bug, but it waits for five seconds after an error, and pauses before its last write."""
+    for name in ["child", "child-2"]:
+        if name not in names(cluster, CONFIG_MAPS):
+            try:
+                create(cluster, CONFIG_MAPS, name)
+            except ApiError:
+                time.sleep(5)
+                return
+            time.sleep(1.5)
+
+
+def random_name(widget, _):
+    """The bug: it does not retry. Its child has a random name."""
+    if not handled:
+        handled.add(widget["metadata"]["uid"])
+        create(cluster, CONFIG_MAPS, f"child-{uuid.uuid4().hex[:8]}", metadata={"labels": {"role": "worker"}})
+
+
+class Reflector:
+    """Like client-go, it accepts a stale list at first, and lists again whenever its watch ends."""
+
+    def __init__(self, path):
+        self.objects = {}
+        self.load(path, "0")
+        threading.Thread(target=self.follow, args=[path], daemon=True).start()
+
+    def load(self, path, version):
+        listed = cluster.request("GET", f"{path}?resourceVersion={version}")
+        self.objects = {item["metadata"]["name"]: item for item in listed["items"]}
+        self.version = listed["metadata"]["resourceVersion"]
+
+    def follow(self, path):
+        while True:
+            for event in cluster.watch(f"{path}?watch=true&resourceVersion={self.version}"):
+                if event["type"] == "DELETED":
+                    del self.objects[event["object"]["metadata"]["name"]]
+                elif event["type"] != "ERROR":
+                    self.objects[event["object"]["metadata"]["name"]] = event["object"]
+            self.load(path, "")
+
+
 def lead():
     """Like client-go, it takes a Lease that it holds already, or that has not changed for its duration."""
     seen, seen_at = None, 0
@@ -105,8 +199,8 @@ def lead():
 
 
 def operate(reconcile):
-    widgets = Informer(cluster, WIDGETS)
-    config_maps = Informer(cluster, CONFIG_MAPS)
+    widgets = Reflector(WIDGETS)
+    config_maps = Reflector(CONFIG_MAPS)
     if reconcile is lost_lease:
         threading.Thread(target=lead, daemon=True).start()
     while True:
@@ -118,11 +212,20 @@ def operate(reconcile):
 
 
 def test(name):
-    create_widget(cluster, "a")
+    widget = create_widget(cluster, "a", spec={"size": "1"})
+    if name in ["slow_retry", "random_name"]:
+        return
     until(lambda: cluster.request("GET", f"{WIDGETS}/a")["status"], 20)
-    if name == "early_finalizer":
+    if name in ["early_finalizer", "deletion_by_name"]:
         cluster.request("DELETE", f"{WIDGETS}/a")
         until(lambda: not names(cluster, WIDGETS), 20)
+    if name == "deletion_by_name":
+        create_widget(cluster, "a")
+    if name == "missed_pause":
+        patch(widget, {"spec": {"paused": True}})
+        with contextlib.suppress(AssertionError):
+            until(lambda: "child" not in names(cluster, CONFIG_MAPS), 2)
+        patch(widget, {"spec": {"paused": None, "size": "2"}})
 
 
 handled = set()

@@ -1,5 +1,7 @@
+import json
 import re
 import sys
+from xml.etree import ElementTree
 
 import pytest
 
@@ -12,12 +14,20 @@ BUGS = {
     "lost_response": ("commit-then-fail:create:configmaps:1", "ConfigMap default/child*: 2 instead of 1"),
     "early_finalizer": ("fail:delete:configmaps:1", "ConfigMap default/child: 1 instead of 0"),
     "lost_lease": ("take-lease:default:lock", "written without the Lease: patch widgets.example.test/status"),
+    "lost_progress": ("crash:create:configmaps:1", "ConfigMap default/child-2: 0 instead of 1"),
+    "dropped_conflict": ("conflict:patch:widgets.example.test:1", "metadata.labels.a has nothing instead of b"),
+    "deletion_by_name": (
+        "stale-view:after:delete:widgets.example.test:1",
+        "older view: delete configmaps default/child",
+    ),
+    "missed_pause": ("missed-state:patch:widgets.example.test:1", "data.size has 1 instead of 2"),
+    "random_name": ("fail:create:configmaps:1", "ConfigMap default/child-* (role=worker): 0 instead of 1"),
 }
 
 
-def explore(cluster, name, variant, *flags):
+def explore(cluster, name, variant, *flags, confirm="0s"):
     program = [sys.executable, "-B", str(HERE / "operators.py"), name]
-    options = ["--operator", " ".join([*program, variant]), "--recovery=2s", *flags]
+    options = ["--operator", " ".join([*program, variant]), "--recovery=2s", f"--confirm={confirm}", *flags]
     return run(cluster, BINARY, "test", "explore", *options, "--", *program, "test", check=False)
 
 
@@ -41,7 +51,29 @@ def test_a_seed_shows_its_bug_once_and_leaves_nothing_behind(trireme, name):
     assert names(trireme, f"{API}/checkpoints") == ["pytest"]
 
 
-@pytest.mark.parametrize("name", BUGS)
+def test_a_slow_operator_is_waited_for_on_forks_and_both_reports_say_so(trireme, tmp_path):
+    reports = [f"--json={tmp_path}/json", f"--junit={tmp_path}/xml"]
+    done = explore(trireme, "slow_retry", "corrected", "--only=fail", "--jobs=2", *reports, confirm="30s")
+    assert done.returncode == 0, done.stdout + done.stderr
+    runs = json.loads((tmp_path / "json").read_text())["runs"]
+    seeds = ["fail:create:configmaps:1", "fail:create:configmaps:2"]
+    assert [(run["seed"], run["verdict"]) for run in runs] == [(seed, "slow") for seed in seeds]
+    suite = ElementTree.parse(tmp_path / "xml").getroot()
+    assert suite.get("failures") == "0" and [case.get("name") for case in suite] == seeds
+    assert "[1/2]" in done.stderr
+
+
+def test_a_budget_is_reported_and_wrong_options_are_refused(trireme, tmp_path):
+    done = explore(trireme, "random_name", "planted", "--only=crash", "--budget=1ms")
+    assert (
+        done.returncode == 0 and "skipped  crash:create:configmaps:1" in done.stdout and "Not finished" in done.stdout
+    )
+    assert "cannot write" in explore(trireme, "random_name", "planted", f"--json={tmp_path}/absent/json").stderr
+    running = run(trireme, BINARY, "test", "explore", "--operator-user=a", "--only=crash", "--", "true", check=False)
+    assert "need --operator" in running.stderr
+
+
+@pytest.mark.parametrize("name", [name for name in BUGS if name != "random_name"])
 def test_the_bug_is_found_and_its_twin_is_not_flagged(trireme, name):
     planted = explore(trireme, name, "planted")
     assert f"--seed {BUGS[name][0]}" in planted.stdout, planted.stdout + planted.stderr

@@ -3,13 +3,15 @@
 use std::{path::PathBuf, process::ExitCode};
 
 use trireme_inspect::access::ConnectionFlags;
+use trireme_machinery::meta;
+use trireme_testing::Fork;
 
 use super::{
     control_plane::{
         Components,
         server::{Server, Session, Signals},
     },
-    forking::{self, sources},
+    forking::{self, gaps::Gaps, sources},
 };
 use crate::{backup::PassphraseOptions, ui::terminal};
 
@@ -54,7 +56,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
 }
 
 async fn start(options: &Options) -> anyhow::Result<Server> {
-    let mut gaps = Vec::new();
+    let mut gaps = Gaps::default();
     let fork = match options {
         Options { checkpoint: Some(name), .. } => sources::checkpoint(&options.access, name).await?,
         Options { backup: Some(file), .. } => sources::backup(file, &options.passphrase, &mut gaps).await?,
@@ -64,8 +66,8 @@ async fn start(options: &Options) -> anyhow::Result<Server> {
                 .await?
         }
     };
-    for gap in gaps {
-        eprintln!("warning: {}", terminal::sanitize(&gap));
+    for warning in gaps.warnings().into_iter().chain(consequences(options, &fork, &gaps)) {
+        eprintln!("warning: {}", terminal::sanitize(&warning));
     }
     let components = Components {
         faults: options.faults,
@@ -73,9 +75,28 @@ async fn start(options: &Options) -> anyhow::Result<Server> {
         adopts_nodes: options.live,
         ..Components::default()
     };
-    let (server, api) = forking::start(fork, &components, |_| options.secret_values, options.dump.as_deref()).await?;
+    let (server, api) =
+        forking::start(fork, &gaps, &components, |_| options.secret_values, options.dump.as_deref()).await?;
     for notice in trireme_inspect::notices::read(&api).await {
         eprintln!("{}", terminal::sanitize(&notice));
     }
     Ok(server)
+}
+
+/// How the fork will mislead its user because of what it lacks.
+fn consequences(options: &Options, fork: &Fork, gaps: &Gaps) -> impl Iterator<Item = String> {
+    let lacks_pods = options.access.namespace.is_some() || gaps.lacks_some("pods");
+    let has_releases = fork.objects.iter().any(|it| meta::kind(it) == "Secret" && it["type"] == "helm.sh/release.v1");
+    let all = [
+        (options.live && gaps.lacks("nodes"), "the fork's Nodes are stand-ins without taints, on which every Pod fits"),
+        (
+            options.live && !gaps.lacks("nodes") && lacks_pods,
+            "the fork lacks the Pods of other namespaces, so its nodes have more free capacity than those of its source",
+        ),
+        (
+            has_releases && !options.secret_values && options.dump.is_none(),
+            "Helm stores its releases in Secrets, so it sees them only with --secret-values",
+        ),
+    ];
+    all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned())
 }

@@ -1,4 +1,4 @@
-//! The commands for development. `control_plane`, `forking` and `objects` are what they share.
+//! The commands for development. `control_plane`, `forking`, `objects` and `rest` are what they share.
 
 pub(crate) mod completions;
 pub(crate) mod control_plane;
@@ -6,4 +6,5 @@ pub(crate) mod envtest;
 pub(crate) mod fork;
 pub(crate) mod forking;
 pub(crate) mod objects;
+pub(crate) mod rest;
 pub(crate) mod test;

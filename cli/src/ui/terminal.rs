@@ -25,6 +25,11 @@ pub(crate) fn line(text: impl Display) -> anyhow::Result<()> {
     ignore_broken_pipe(writeln!(io::stdout(), "{text}"))
 }
 
+/// Formats a duration as in `2m5s`.
+pub(crate) fn whole_seconds(time: std::time::Duration) -> String {
+    trireme_machinery::duration::format(i64::try_from(time.as_secs()).unwrap_or(i64::MAX).saturating_mul(1_000_000_000))
+}
+
 fn ignore_broken_pipe(result: io::Result<()>) -> anyhow::Result<()> {
     match result {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),

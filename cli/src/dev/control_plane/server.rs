@@ -18,7 +18,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -111,8 +111,8 @@ impl Server {
             file("service-account-key-file", &pki.service_account_public_key()),
             file("service-account-signing-key-file", &pki.service_account_key()),
             "--authorization-mode=RBAC".to_owned(),
-            // Otherwise the store's memory would grow for minutes with what the resets delete.
-            "--etcd-compaction-interval=30s".to_owned(),
+            // Otherwise the store's memory would grow for minutes with what the resets delete. A StaleList needs history.
+            format!("--etcd-compaction-interval={}", if components.faults { "5m" } else { "30s" }),
         ];
         words.extend(components.server_flags());
         // As under envtest: without its controller, no namespace has the default ServiceAccount.
@@ -121,14 +121,18 @@ impl Server {
         words.extend_from_slice(flags);
         self.spawn(None, &words)?;
 
-        let kubeconfig = self.write_kubeconfig(&pki, https)?;
+        let kubeconfig = self.write_kubeconfig("kubeconfig", &pki, https, &json!({"token": pki.admin_token()?}))?;
+        // With a user of their own, the components' requests are not taken for those of the test.
+        let own = pki.issue(&Identity::user("trireme-test-server", Some("system:masters")))?;
+        let own = json!({"client-certificate": own.cert, "client-key": own.key});
+        let own = self.write_kubeconfig("components.kubeconfig", &pki, https, &own)?;
         let signing_key = pki.service_account_key();
         let endpoint = Endpoint {
             resources: (Ipv4Addr::LOCALHOST, resources).into(),
             signing_key: Some(&signing_key),
             root_ca: Some(&ca),
         };
-        components.commands(&endpoint).iter().try_for_each(|words| self.spawn(Some(&kubeconfig), words))?;
+        components.commands(&endpoint).iter().try_for_each(|words| self.spawn(Some(&own), words))?;
 
         let mut access = ConnectionFlags::default();
         access.kubeconfig = Some(kubeconfig);
@@ -143,16 +147,16 @@ impl Server {
     }
 
     /// It is JSON, so that a program without a YAML parser can read it.
-    fn write_kubeconfig(&self, pki: &Pki, port: u16) -> anyhow::Result<PathBuf> {
+    fn write_kubeconfig(&self, name: &str, pki: &Pki, port: u16, user: &Value) -> anyhow::Result<PathBuf> {
         let ca = STANDARD.encode(pki.ca(CaName::Cluster).certificate());
         let cluster = json!({"server": format!("https://127.0.0.1:{port}"), "certificate-authority-data": ca});
         let kubeconfig = json!({
             "apiVersion": "v1", "kind": "Config", "current-context": "trireme-test",
             "clusters": [{"name": "trireme-test", "cluster": cluster}],
-            "users": [{"name": "admin", "user": {"token": pki.admin_token()?}}],
+            "users": [{"name": "admin", "user": user}],
             "contexts": [{"name": "trireme-test", "context": {"cluster": "trireme-test", "user": "admin"}}],
         });
-        let path = self.path("kubeconfig");
+        let path = self.path(name);
         File::options()
             .write(true)
             .create_new(true)

@@ -1,9 +1,12 @@
 //! Starts a throwaway control plane with the objects of another cluster.
 //!
-//! [`sources`] reads them, `prepare` makes them safe to serve, and the API server loads them from its `--fork-dir`.
+//! [`sources`] reads them, `stand_ins` fills the [`gaps`], `prepare` makes them safe to serve, and the API server loads
+//! them from its `--fork-dir`.
 
+pub(crate) mod gaps;
 mod prepare;
 pub(crate) mod sources;
+mod stand_ins;
 
 use std::{fs, path::Path};
 
@@ -12,19 +15,23 @@ use serde_json::Value;
 use trireme_inspect::access::Api;
 use trireme_testing::{FORK_FILE, Fork};
 
+use self::gaps::Gaps;
 use super::control_plane::{Components, server::Server};
 
 /// Returns the server and its administrator's client. `dump` is the directory whose Pod logs it serves.
 pub(crate) async fn start(
     mut fork: Fork,
+    gaps: &Gaps,
     components: &Components,
     keeps_secret_values: impl Fn(&Value) -> bool,
     dump: Option<&Path>,
 ) -> anyhow::Result<(Server, Api)> {
     prepare::complete(&mut fork.objects);
     fork.objects.iter_mut().filter(|object| !keeps_secret_values(object)).for_each(prepare::drop_secret_values);
-    if components.adopts_nodes {
+    fork.is_live = !components.is_empty();
+    if fork.is_live {
         fork.frozen_at = None;
+        stand_ins::add(&mut fork.objects, gaps, jiff::Timestamp::now());
         prepare::simulate(&mut fork.objects);
     }
     let mut server = Server::new()?;

@@ -13,6 +13,7 @@ use trireme_inspect::{
 use trireme_machinery::meta;
 use trireme_testing::{CHECKPOINTS, Fork, GROUP, PATH};
 
+use super::gaps::Gaps;
 use crate::{
     backup::{self, PassphraseOptions},
     dev::{
@@ -24,8 +25,8 @@ use crate::{
 const MAX_OBJECTS: usize = 500_000;
 
 /// What the caller may list in a namespace, or in all if that is empty. Where the caller may not list all, it falls back
-/// to the client's namespace. Adds a sentence to `gaps` for what it could not read.
-pub(crate) async fn cluster(access: &ConnectionFlags, namespace: &str, gaps: &mut Vec<String>) -> anyhow::Result<Fork> {
+/// to the client's namespace. Adds what it could not read to `gaps`.
+pub(crate) async fn cluster(access: &ConnectionFlags, namespace: &str, gaps: &mut Gaps) -> anyhow::Result<Fork> {
     let api = objects::connect(access).await?;
     let objects = read_all(&api, namespace, gaps).await?;
     let host = api.server.authority().map(|it| it.as_str().rsplit('@').next().unwrap_or_default());
@@ -46,7 +47,7 @@ pub(in crate::dev) async fn checkpoint(access: &ConnectionFlags, name: &str) -> 
 pub(in crate::dev) async fn backup(
     file: &Path,
     passphrase: &PassphraseOptions,
-    gaps: &mut Vec<String>,
+    gaps: &mut Gaps,
 ) -> anyhow::Result<Fork> {
     let mut server = Server::new()?;
     let keys = server.path("backup-pki");
@@ -82,37 +83,36 @@ fn fork(source: String, mut objects: Vec<Value>) -> anyhow::Result<Fork> {
     Ok(fork)
 }
 
-async fn read_all(api: &Api, namespace: &str, gaps: &mut Vec<String>) -> anyhow::Result<Vec<Value>> {
+async fn read_all(api: &Api, namespace: &str, gaps: &mut Gaps) -> anyhow::Result<Vec<Value>> {
     check_path_segment("namespace", namespace)?;
     let resources = objects::stored_resources(api).await?;
     let mut all = Vec::new();
     let mut readable = Vec::new();
-    let [mut partial, mut missing] = [Vec::new(), Vec::new()];
+    gaps.own_namespace.clone_from(&api.namespace);
     for (resource, mut result) in objects::list_all(api, &resources, namespace).await {
         let is_forbidden = matches!(&result, Err(Outcome::Refused(status)) if status.is_forbidden());
         if is_forbidden && resource.namespaced && namespace.is_empty() {
             result = objects::list(api, resource, &api.namespace).await;
-            partial.extend(result.is_ok().then(|| resource.name()));
+            gaps.partial.extend(result.is_ok().then(|| resource.clone()));
+        } else if is_forbidden && resource.name() == "namespaces" {
+            // A role in a namespace may allow reading the Namespace itself, which has its level of Pod Security.
+            let own = api.get(&resource.path("", &api.namespace)).await;
+            gaps.partial.extend(own.is_ok().then(|| resource.clone()));
+            result = own.map(|response| vec![response.body]).or(result);
         }
         match result {
             Ok(objects) => {
                 readable.push(resource);
                 all.extend(objects);
             }
-            Err(Outcome::Refused(status)) if status.is_forbidden() => missing.push(resource.name()),
+            Err(Outcome::Refused(status)) if status.is_forbidden() => gaps.forbidden.push(resource.clone()),
             // One broken conversion webhook must not keep the rest from being forked.
-            Err(outcome @ Outcome::Refused(_)) => gaps.push(format!("the fork lacks {}: {outcome}", resource.name())),
+            Err(outcome @ Outcome::Refused(_)) => gaps.failed.push((resource.clone(), outcome.to_string())),
             Err(outcome) => bail!("cannot list {}: {outcome}", resource.name()),
         }
     }
     if readable.iter().all(|resource| resource.kind != "CustomResourceDefinition") {
         all.extend(readable.into_iter().filter_map(super::prepare::definition));
-    }
-    if !partial.is_empty() {
-        gaps.push(format!("you may list these only in the namespace {}: {}", api.namespace, partial.join(", ")));
-    }
-    if !missing.is_empty() {
-        gaps.push(format!("the fork lacks what you may not list: {}", missing.join(", ")));
     }
     Ok(all)
 }

@@ -41,7 +41,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         access: ConnectionFlags,
     },
-    /// Runs a test once for each API fault that its operator could meet, and reports the runs that end differently.
+    /// Runs a test once for each fault that its operator could meet, and reports the runs that end differently.
     Explore(explore::Options),
 }
 

@@ -6,8 +6,12 @@ use serde_json::Value;
 use trireme_diagnosis::{Component, Diagnosis, Finding};
 use trireme_machinery::{meta, tree};
 
-use super::{references, snapshot::Snapshot};
-use crate::{inspect::diagnosis_text::count, mcp::tools::LAST_APPLIED};
+use super::{
+    references,
+    snapshot::{Changes, Snapshot},
+    unknowns,
+};
+use crate::{dev::forking::gaps::Gaps, inspect::diagnosis_text::count};
 
 /// How many objects of one kind are named.
 const MAX_NAMES: usize = 4;
@@ -18,14 +22,9 @@ const DERIVED_KINDS: [&str; 4] = ["ControllerRevision", "Endpoints", "EndpointSl
 const CONTROL_PLANE: [Component; 3] = [Component::Admission, Component::Controllers, Component::Scheduler];
 const WORKLOADS: [&str; 3] = ["Deployment", "StatefulSet", "DaemonSet"];
 
-pub(super) fn describe(before: &Snapshot, after: &Snapshot) -> Vec<String> {
-    let missing_from = |from: &Snapshot, uid: &str| !from.objects.contains_key(uid);
-    let created = Vec::from_iter(after.objects.values().filter(|it| missing_from(before, meta::uid(it))));
-    let deleted = Vec::from_iter(before.objects.values().filter(|it| missing_from(after, meta::uid(it))));
-    let is_updated = |new: &&Value| {
-        before.objects.get(meta::uid(new)).is_some_and(|old| old != *new && content(old) != content(new))
-    };
-    let updated = Vec::from_iter(after.objects.values().filter(is_updated));
+pub(super) fn describe(before: &Snapshot, after: &Snapshot, gaps: &Gaps) -> Vec<String> {
+    let changes = after.changes_since(before);
+    let Changes { created, updated, deleted } = &changes;
     let new_pods = Vec::from_iter(created.iter().copied().filter(|it| meta::kind(it) == "Pod"));
 
     let new_faults = faults_only_in(after, before);
@@ -33,45 +32,38 @@ pub(super) fn describe(before: &Snapshot, after: &Snapshot) -> Vec<String> {
         headline(fault) + &fault.next.first().map(|step| format!("\n    next: {step}")).unwrap_or_default()
     };
     // A simulated Pod is Ready whatever has stopped the Pod that it replaces.
-    let replaces_pods = deleted.iter().chain(&updated).any(|object| meta::kind(object) == "Pod");
+    let replaces_pods = deleted.iter().chain(updated).any(|object| meta::kind(object) == "Pod");
     let is_about_containers = |fault: &&Diagnosis| replaces_pods && !CONTROL_PLANE.contains(&fault.component);
     let (unknown, gone): (Vec<_>, Vec<_>) = faults_only_in(before, after).into_iter().partition(is_about_containers);
     let sections = [
         ("new faults", limited(new_faults.iter().map(with_next).collect())),
-        ("a real kubelet would not start these Pods", limited(references::missing(&new_pods, &after.objects))),
+        ("a real kubelet would not start these Pods", limited(references::missing(&new_pods, after, gaps))),
+        ("these keep running, but could not start again", limited(references::broken(before, after, gaps))),
         ("faults that are gone", limited(gone.into_iter().map(headline).collect())),
         (
             "unknown, since no container runs here, whether these faults are gone",
             limited(unknown.into_iter().map(headline).collect()),
         ),
-        (
-            "workloads, on simulated nodes",
-            created.iter().chain(&updated).filter_map(|object| rollout(object)).collect(),
-        ),
+        ("workloads, on simulated nodes", created.iter().chain(updated).filter_map(|object| rollout(object)).collect()),
         ("new Pods", placement(&new_pods)),
-        ("created", by_kind(&created)),
-        ("updated", by_kind(&updated)),
-        ("deleted", by_kind(&deleted)),
+        ("created", by_kind(created)),
+        ("updated", by_kind(updated)),
+        ("deleted", by_kind(deleted)),
     ];
     let sections = sections.into_iter().filter(|(_, lines)| !lines.is_empty());
     let mut text = Vec::from_iter(sections.map(|(heading, lines)| format!("\n{heading}\n  {}", lines.join("\n  "))));
     let remaining = after.faults.len() - new_faults.len();
     text.extend(text.is_empty().then(|| "\nno object has changed".to_owned()));
+    let unknown = unknowns::describe(&changes, after, gaps);
+    text.extend(
+        (!unknown.is_empty())
+            .then(|| format!("\nunknown here, and could change the result\n  {}", unknown.join("\n  "))),
+    );
     text.extend(
         (remaining > 0)
             .then(|| format!("\nfrom before the change, the cluster still has {}", count(remaining, "fault"))),
     );
     text
-}
-
-/// Without what every apply rewrites.
-fn content(object: &Value) -> Value {
-    let mut object = object.clone();
-    for field in ["resourceVersion", "managedFields"] {
-        tree::remove(&mut object, &["metadata", field]);
-    }
-    meta::remove_annotation(&mut object, LAST_APPLIED);
-    object
 }
 
 fn faults_only_in<'a>(snapshot: &'a Snapshot, other: &Snapshot) -> Vec<&'a Diagnosis> {

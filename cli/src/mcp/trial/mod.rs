@@ -1,12 +1,14 @@
 //! The tool `try`: forks the cluster, makes a change there, and reports what followed.
 //!
-//! `writes` makes the change, `snapshot` reads the fork once it is at rest, and `effects` compares two snapshots.
+//! `writes` makes the change, `snapshot` reads the fork once it is at rest, `effects` compares two snapshots, and
+//! `unknowns` names what the fork cannot tell.
 
 mod effects;
 mod mask;
 mod references;
 mod snapshot;
 mod three_way;
+mod unknowns;
 mod writes;
 
 use std::time::Duration;
@@ -24,10 +26,11 @@ use super::{answer::Answer, cluster::Cluster, tools::Tool};
 use crate::{
     dev::{
         control_plane::Components,
-        forking::{self, sources},
+        forking::{self, gaps::Gaps, sources},
+        rest::Progress,
     },
     inspect::redact::Secrets,
-    ui::arguments::parse_duration,
+    ui::{arguments::parse_duration, terminal::whole_seconds},
 };
 
 const MAX_MANIFEST_BYTES: usize = 1 << 20;
@@ -35,6 +38,11 @@ const MAX_WRITES: usize = 200;
 const MAX_ADVANCE: Duration = Duration::from_hours(24);
 /// Enough for the cluster to come to rest, and too little for a CronJob to matter.
 const MIN_ADVANCE: Duration = Duration::from_secs(1);
+/// Longer than the period of the HorizontalPodAutoscalers.
+const AUTOSCALER_PERIOD: Duration = Duration::from_secs(16);
+/// The controllers whose pending timers are worth an `advance`.
+const REPORTED_TIMERS: [&str; 3] = ["cronjob", "job", "ttl-after-finished"];
+const MAX_TIMERS: usize = 3;
 const LIMITS: &str = "This ran on a throwaway fork, and the cluster is unchanged. No containers run there: a new Pod \
     becomes Ready whatever its image, command and probes. No webhook or operator runs, and the user's rights to make \
     the change were not checked.";
@@ -107,7 +115,7 @@ impl Tool for Try {
         let mut change = self.change()?;
         let namespace = cluster.scope(false)?;
         let _permit = FORKS.acquire().await?;
-        let mut gaps = Vec::new();
+        let mut gaps = Gaps::default();
         // Whether a Pod fits depends on the Pods of all namespaces.
         let mut fork = sources::cluster(&cluster.access, "", &mut gaps).await?;
         let mut secrets = Secrets::default();
@@ -128,22 +136,44 @@ impl Tool for Try {
         };
         // The other Secrets lose their values.
         fork.objects.iter_mut().filter(|it| is_secret(it) && is_written(it)).for_each(|secret| mask.apply(secret));
-        let (_server, api) = forking::start(fork, &Components::of_live_fork(), is_written, None).await?;
+        let (_server, api) = forking::start(fork, &gaps, &Components::of_live_fork(), is_written, None).await?;
         let redactor = cluster.redactor.clone();
         let mut api = api.filtered(move |response| redactor.response(response));
         api.namespace = namespace;
 
-        let before = Snapshot::after(&api, MIN_ADVANCE).await?;
+        let earlier = Progress::after(&api, MIN_ADVANCE).await?;
+        let before = Snapshot::read(&api).await?;
         let mut lines = Writer::new(&api).await?.write(&change).await;
-        let after = Snapshot::after(&api, change.advance).await?;
-        lines.extend(effects::describe(&before, &after));
-        lines.extend(gaps.iter().map(|gap| format!("\nwarning: {gap}")));
-        let mut answer = Answer::new(lines.join("\n")).note(LIMITS).if_cut("Try fewer objects at once.");
-        if change.advance > MIN_ADVANCE {
-            answer = answer.note("What the passing time alone has changed is listed too.");
+        let mut progress = Progress::after(&api, change.advance).await?.finish(&api, &earlier).await?;
+        let mut after = Snapshot::read(&api).await?;
+        if after.changes_since(&before).autoscalers(&after).next().is_some() {
+            progress = progress.advance(&api, AUTOSCALER_PERIOD).await?.finish(&api, &earlier).await?;
+            after = Snapshot::read(&api).await?;
         }
-        Ok(if after.is_at_rest { answer } else { answer.note("The fork was still changing when this was reported.") })
+        lines.extend(effects::describe(&before, &after, &gaps));
+        lines.extend(pending_timers(&progress, &earlier));
+        lines.extend(gaps.warnings().iter().map(|gap| format!("\nwarning: {gap}")));
+        let mut answer = Answer::new(lines.join("\n")).note(LIMITS).if_cut("Try fewer objects at once.");
+        if progress.elapsed > MIN_ADVANCE {
+            let elapsed = whole_seconds(progress.elapsed);
+            answer =
+                answer.note(format!("The clock was advanced by {elapsed}. What that alone has changed is listed too."));
+        }
+        let unfinished = "Not finished: the fork was still changing when this was reported.";
+        Ok(if progress.is_finished(&earlier) { answer } else { answer.note(unfinished) })
     }
+}
+
+/// The section on the deadlines and schedules that the change has started.
+fn pending_timers(progress: &Progress, earlier: &Progress) -> Option<String> {
+    let timers = progress
+        .new_timers(earlier)
+        .filter(|(timer, _)| REPORTED_TIMERS.contains(&&*timer.controller))
+        .take(MAX_TIMERS);
+    let lines =
+        timers.map(|(timer, delay)| format!("\n  {} {}: in {}", timer.controller, timer.object, whole_seconds(delay)));
+    let lines = String::from_iter(lines);
+    (!lines.is_empty()).then(|| format!("\ntimers that `advance` would reach{lines}"))
 }
 
 fn is_secret(object: &Value) -> bool {

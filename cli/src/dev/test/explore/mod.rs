@@ -1,35 +1,40 @@
-//! `trireme test explore`: looks for the API faults that an operator does not recover from.
+//! `trireme test explore`: looks for the faults that an operator does not recover from.
 //!
 //! The test runs twice without a fault, which gives the operator's writes and the state that they lead to. Then it runs
-//! once for each [`trial`], from the same checkpoint. `runner` performs a run, and `state` compares its outcome.
+//! once for each trial, from the same checkpoint.
+//!
+//! | module | concern |
+//! |---|---|
+//! | `trial`, `plan` | the faults to try, and their seeds |
+//! | `testbed`, `identity`, `process` | a cluster to run on, the operator's user, and the processes |
+//! | `runner`, `inject` | one run, and the steps of its fault |
+//! | `state`, `names` | compare the objects that two runs end with |
+//! | `report` | the verdicts as text, JSON and JUnit |
 
 mod identity;
+mod inject;
+mod names;
+mod plan;
 mod process;
+mod report;
 mod runner;
 mod state;
+mod testbed;
 mod trial;
 
-use std::{ffi::OsString, process::ExitCode, time::Duration};
+use std::{cell::RefCell, ffi::OsString, path::PathBuf, process::ExitCode, time::Duration};
 
-use anyhow::{bail, ensure};
-use serde_json::json;
-use trireme_inspect::access::{Api, ConnectionFlags};
-use trireme_machinery::meta;
-use trireme_testing::{CHECKPOINTS, PATH, RESETS, fault::Request};
+use anyhow::{Context as _, bail, ensure};
+use futures::future::try_join_all;
+use tokio::time::Instant;
 
 use self::{
-    identity::Identity,
-    runner::{Run, Runner},
-    state::Expected,
-    trial::Trial,
+    report::{Outcome, Report, Verdict},
+    runner::Baseline,
+    testbed::Testbed,
+    trial::{Class, Trial},
 };
-use crate::{
-    dev::{control_plane::server::Signals, objects},
-    ui::{arguments::parse_duration, terminal},
-};
-
-/// The most differences that are printed for one run.
-const MAX_DIFFERENCES: usize = 10;
+use crate::{dev::control_plane::server::Signals, ui::arguments::parse_duration};
 
 /// The command line.
 #[derive(clap::Args)]
@@ -38,125 +43,99 @@ pub(crate) struct Options {
     /// A shell command that runs the operator. It is started for each run with a KUBECONFIG of its own, and restarted if it exits.
     #[arg(long, value_name = "COMMAND", required_unless_present = "operator_user", conflicts_with = "operator_user")]
     operator: Option<String>,
-    /// The user of an operator that is running already, such as `system:serviceaccount:NAMESPACE:NAME`.
+    /// The user of an operator that is running already, such as `system:serviceaccount:NAMESPACE:NAME`. It is never restarted.
     #[arg(long, value_name = "USER")]
     operator_user: Option<String>,
     /// Try only the fault with this seed, and show the output of the test and the operator.
     #[arg(long)]
     seed: Option<Trial>,
-    /// How long the operator must make no write before a run counts as finished.
+    /// Try only these kinds of fault.
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', conflicts_with = "seed")]
+    only: Vec<Class>,
+    /// Make this many runs at once, each on a fork of the cluster. TRIREME_JOB numbers the copies of the operator and the test from 0.
+    #[arg(long, value_name = "N", default_value_t = 1, conflicts_with_all = ["operator_user", "seed"])]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=32))]
+    jobs: u8,
+    /// Start no run after this time, and list the remaining faults as skipped.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    budget: Option<Duration>,
+    /// How long the operator must make no write before its state is compared.
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_duration)]
     settle: Duration,
-    /// How long after the test the operator may take to reach the expected state. It must exceed its retry delay.
+    /// How long after the test the operator may take to reach the expected state. It must exceed the operator's pauses in a run without a fault.
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = parse_duration)]
     recovery: Duration,
+    /// How much longer a difference must last to be reported; defaults to four times --recovery.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    confirm: Option<Duration>,
     /// How long one run of the test may take.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
     timeout: Duration,
+    /// Write the results to this file as JSON.
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// Write the results to this file as JUnit XML.
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
     /// Path to the kubeconfig file, which the test gets too; defaults to `$KUBECONFIG`, then `~/.kube/config`.
     #[arg(long, value_name = "FILE")]
-    kubeconfig: Option<std::path::PathBuf>,
+    kubeconfig: Option<PathBuf>,
     /// The test. It must exit with 0 when no fault is injected.
     #[arg(last = true, required = true, value_name = "TEST")]
     test: Vec<OsString>,
 }
 
+impl Options {
+    fn confirm(&self) -> Duration {
+        self.confirm.unwrap_or(self.recovery.saturating_mul(4))
+    }
+}
+
+/// Leaves the cluster as it was, and writes the reports, even after an error.
 pub(super) async fn run(options: &Options) -> anyhow::Result<ExitCode> {
+    let mut classes = options.only.iter().copied().chain(options.seed.as_ref().map(Trial::class));
+    ensure!(
+        options.operator.is_some() || !classes.any(Class::restarts_operator),
+        "crash and stale-view restart the operator, so they need --operator"
+    );
     let mut signals = Signals::new()?;
-    let mut access = ConnectionFlags::default();
-    access.kubeconfig.clone_from(&options.kubeconfig);
-    let api = objects::connect(&access).await?;
-    // A dry run shows whether Faults are enabled, before anything is created.
-    let probe = json!({"metadata": {"generateName": "explore-"}, "spec": {"action": "Record", "user": "none"}});
-    objects::create(&api, trireme_testing::FAULTS, probe, true).await?;
-    let identity = Identity::new(&api, options.operator_user.as_deref()).await?;
-    let outcome = with_checkpoint(&api, options, &identity, &mut signals).await;
-    let removed = identity.remove(&api).await;
-    outcome.and_then(|code| removed.map(|()| code))
-}
-
-/// Leaves the cluster as it was, even after an error.
-async fn with_checkpoint(
-    api: &Api,
-    options: &Options,
-    identity: &Identity,
-    signals: &mut Signals,
-) -> anyhow::Result<ExitCode> {
-    let checkpoint =
-        objects::create(api, CHECKPOINTS, json!({"metadata": {"generateName": "explore-"}}), false).await?;
-    let runner =
-        Runner { api, options, identity, checkpoint: meta::name(&checkpoint), test_duration: Default::default() };
-    let outcome = signals.interrupt(explore(&runner)).await;
-    let restore = async {
-        runner.remove_faults().await?;
-        objects::create(api, RESETS, json!({"spec": {"checkpoint": runner.checkpoint}}), false).await?;
-        objects::delete(api, &format!("{PATH}/{CHECKPOINTS}/{}", runner.checkpoint)).await
+    let report = RefCell::new(Report::new(options)?);
+    let testbeds = match options.jobs {
+        1 => vec![Testbed::on_cluster(options).await?],
+        _ => signals.interrupt(Testbed::on_forks(options)).await?,
     };
-    let restored = restore.await;
-    outcome.and_then(|code| restored.map(|()| code))
+    let mut result = signals.interrupt(explore(&testbeds, options, &report)).await;
+    for testbed in testbeds {
+        result = result.and(testbed.close().await);
+    }
+    let report = report.into_inner();
+    result.and(report.write_files())?;
+    report.print_summary()
 }
 
-async fn explore(runner: &Runner<'_>) -> anyhow::Result<ExitCode> {
-    let first = runner.run_without_fault().await?;
-    let second = runner.run_without_fault().await?;
-    let writes = first.requests.iter().filter(|request| trial::is_work(request)).count();
-    ensure!(writes > 0, "the user {} wrote nothing during the test, so there is no fault to try", runner.identity.user);
-    let expected = Expected::new(&first.state, &second.state);
-    let trials = runner.options.seed.clone().map_or_else(|| trial::plan(&first.requests), |seed| vec![seed]);
-    print(&format!("Without a fault, the operator makes {writes} writes. Trying {} faults.", trials.len()))?;
-    if !expected.unstable_objects().is_empty() {
-        print(&format!(
-            "These objects differ even without a fault, and are ignored: {}",
-            expected.unstable_objects().join(", ")
-        ))?;
-    }
-    let mut findings = 0;
-    for trial in &trials {
-        let run = runner.run_with_fault(trial, &expected).await?;
-        let problems = problems(&run, &expected);
-        let verdict = match problems.is_empty() {
-            false => "differs",
-            true if run.was_injected => "ok",
-            true if runner.options.seed.is_some() => {
-                bail!("the operator made no request that the seed {trial} matches")
+async fn explore(testbeds: &[Testbed], options: &Options, report: &RefCell<Report>) -> anyhow::Result<()> {
+    let started = Instant::now();
+    let baseline = Baseline::measure(testbeds, options).await?;
+    let mut trials = match &options.seed {
+        Some(seed) => vec![seed.clone()],
+        None => plan::trials(&baseline.requests, &baseline.test_requests),
+    };
+    trials.retain(|trial| options.only.is_empty() || options.only.contains(&trial.class()));
+    trials.retain(|trial| options.operator.is_some() || !trial.class().restarts_operator());
+    ensure!(!trials.is_empty(), "the operator's and the test's requests allow no fault of the kinds in --only");
+    report.borrow_mut().begin(&baseline, &trials)?;
+    let queue = RefCell::new(trials.iter());
+    let next = || queue.borrow_mut().next().filter(|_| options.budget.is_none_or(|budget| started.elapsed() < budget));
+    let work = async |testbed: &Testbed| {
+        while let Some(trial) = next() {
+            let run = runner::run_with_fault(testbed, options, &baseline, trial).await;
+            let outcome = Outcome::new(trial, run.with_context(|| trial.to_string())?);
+            if outcome.verdict == Verdict::Unused && options.seed.is_some() {
+                bail!("the operator made no request that the seed {trial} matches");
             }
-            true => "unused",
-        };
-        print(&format!("{verdict:<8} {trial}"))?;
-        if !problems.is_empty() {
-            findings += 1;
-            print(&report(trial, &run, &problems))?;
+            report.borrow_mut().add(outcome)?;
         }
-    }
-    print(&format!("{findings} of {} runs ended in a different state.", trials.len()))?;
-    Ok(if findings == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-fn problems(run: &Run, expected: &Expected) -> Vec<String> {
-    let mut problems = Vec::from_iter(run.test_failure.iter().map(|failure| format!("the test {failure}")));
-    problems
-        .extend(run.writes_without_lease.iter().map(|write| format!("written without the Lease: {}", describe(write))));
-    problems.extend(expected.differences(&run.state));
-    problems
-}
-
-fn report(trial: &Trial, run: &Run, problems: &[String]) -> String {
-    let mut lines = Vec::from_iter(problems.iter().take(MAX_DIFFERENCES).map(|problem| format!("  {problem}")));
-    lines.extend(problems.len().checked_sub(MAX_DIFFERENCES + 1).map(|more| format!("  and {} more", more + 1)));
-    lines.push("  The operator's writes, with their status codes and trace IDs:".to_owned());
-    for write in run.requests.iter().filter(|request| trial::is_work(request) || !request.fault.is_empty()) {
-        let mark = if write.fault.is_empty() { "" } else { "  (injected)" };
-        lines.push(format!("    {} {}  {}{mark}", write.code, describe(write), write.trace).trim_end().to_owned());
-    }
-    lines.push(format!("  To repeat this run, add: --seed {trial}"));
-    lines.join("\n")
-}
-
-fn describe(request: &Request) -> String {
-    let object = format!("{}/{}", request.namespace, request.name);
-    format!("{} {} {}", request.verb, request.resource, object.trim_matches('/'))
-}
-
-fn print(text: &str) -> anyhow::Result<()> {
-    terminal::line(terminal::sanitize(text))
+        Ok(())
+    };
+    try_join_all(testbeds.iter().map(work)).await.map(drop)
 }

@@ -1,4 +1,4 @@
-//! One run: resets the cluster, injects a fault, runs the test, and waits for the operator to finish.
+//! One run: resets the cluster, starts the operator, runs the test, and waits for the operator to finish.
 
 use std::{
     cell::Cell,
@@ -7,214 +7,259 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use serde::Deserialize as _;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout};
-use trireme_inspect::access::{Api, escape};
-use trireme_testing::{
-    FAULTS, PATH, RESETS,
-    fault::{Request, Status},
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
 };
+use trireme_testing::fault::Request;
 
 use super::{
     Options,
-    identity::Identity,
-    process,
+    process::{self, Environment},
     state::{Expected, State},
+    testbed::{POLL_INTERVAL, Slot, Testbed},
     trial::{self, Trial},
 };
-use crate::dev::objects;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const RECORDED_VERBS: [&str; 6] = ["watch", "create", "update", "patch", "delete", "deletecollection"];
+const WRITE_VERBS: [&str; 5] = ["create", "update", "patch", "delete", "deletecollection"];
 /// The lines of output that are shown if the test fails without a fault.
 const LOG_LINES: usize = 20;
+/// How often the objects are read while the operator writes nothing.
+const IDLE_READ_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(super) struct Runner<'a> {
-    pub(super) api: &'a Api,
-    pub(super) options: &'a Options,
-    pub(super) identity: &'a Identity,
-    /// Also the prefix of the Faults' names.
-    pub(super) checkpoint: &'a str,
-    /// How long the test last took without a fault.
-    pub(super) test_duration: Cell<Duration>,
+/// What happens without a fault.
+pub(super) struct Baseline {
+    pub(super) requests: Vec<Request>,
+    pub(super) test_requests: Vec<Request>,
+    pub(super) test_duration: Duration,
+    pub(super) expected: Expected,
+    pub(super) is_finished: bool,
+}
+
+/// A run without a fault.
+struct Reference {
+    requests: Vec<Request>,
+    test_requests: Vec<Request>,
+    test_duration: Duration,
+    objects: Vec<Value>,
+    is_finished: bool,
+}
+
+/// A run with a fault.
+#[derive(Default)]
+pub(super) struct Run {
+    pub(super) was_injected: bool,
+    /// What went wrong whatever the final state is, such as a failure of the test.
+    pub(super) failures: Vec<String>,
+    pub(super) ending: Ending,
+    pub(super) requests: Vec<Request>,
+    pub(super) duration: Duration,
 }
 
 #[derive(Default)]
-pub(super) struct Run {
-    pub(super) test_failure: Option<String>,
-    pub(super) state: State,
-    pub(super) requests: Vec<Request>,
-    pub(super) writes_without_lease: Vec<Request>,
-    pub(super) was_injected: bool,
+pub(super) struct Ending {
+    pub(super) differences: Vec<String>,
+    /// Whether the differences were still changing.
+    pub(super) is_changing: bool,
+    /// How long the operator took, if that exceeded `--recovery`.
+    pub(super) delay: Option<Duration>,
 }
 
-impl Runner<'_> {
-    pub(super) async fn run_without_fault(&self) -> anyhow::Result<Run> {
-        let log = tempfile::NamedTempFile::new()?;
-        let run = self.run(None, Some(log.as_file())).await?;
-        if let Some(failure) = &run.test_failure {
+pub(super) struct Runner<'a> {
+    pub(super) testbed: &'a Testbed,
+    pub(super) options: &'a Options,
+    pub(super) operator_is_on: watch::Sender<bool>,
+    /// When the operator was last restarted, which counts as a write. It is `None` during a restart.
+    pub(super) restarted_at: Cell<Option<Instant>>,
+    log: Option<&'a File>,
+}
+
+impl Baseline {
+    /// On two testbeds the runs are simultaneous, which shows that the operator and the test allow that.
+    pub(super) async fn measure(testbeds: &[Testbed], options: &Options) -> anyhow::Result<Self> {
+        let (first, second) = match testbeds {
+            [one, other, ..] => tokio::try_join!(reference(one, options, None), reference(other, options, None))
+                .context("with --jobs, each copy of the operator and the test needs ports and files of its own")?,
+            [one] => {
+                let first = reference(one, options, None).await?;
+                let second = reference(one, options, Some(&State::of(&first.objects))).await?;
+                (first, second)
+            }
+            [] => bail!("there is no cluster to run on"),
+        };
+        Ok(Self {
+            expected: Expected::new(&first.objects, &second.objects),
+            test_duration: first.test_duration.max(second.test_duration),
+            is_finished: first.is_finished,
+            requests: first.requests,
+            test_requests: first.test_requests,
+        })
+    }
+}
+
+/// Ends when nothing has changed for `--recovery`, or when it has reached the state of an `earlier` run.
+async fn reference(testbed: &Testbed, options: &Options, earlier: Option<&State>) -> anyhow::Result<Reference> {
+    let log = tempfile::NamedTempFile::new()?;
+    let runner = Runner::new(testbed, options, Some(log.as_file())).await?;
+    let run = async {
+        let started = Instant::now();
+        if let Some(failure) = runner.test().await? {
             let output = String::from_utf8_lossy(&fs::read(log.path())?).into_owned();
             let lines = Vec::from_iter(output.lines());
             let tail = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
-            bail!("without any fault, the test {failure}. The last output of the test and the operator:\n{tail}");
+            bail!("without any fault, {failure}. The last output of the test and the operator:\n{tail}");
         }
-        let status = self.status("record").await?;
+        let test_duration = started.elapsed();
+        let deadline = Instant::now() + options.settle + options.recovery + options.confirm();
+        let mut last = (State::default(), Instant::now());
+        let (objects, is_finished) = loop {
+            runner.wait_until_quiet(options.settle).await?;
+            let objects = testbed.objects().await?;
+            let state = State::of(&objects);
+            if state != last.0 {
+                last = (state, Instant::now());
+            }
+            let is_finished = earlier == Some(&last.0) || last.1.elapsed() >= options.recovery;
+            if is_finished || Instant::now() >= deadline {
+                break (objects, is_finished);
+            }
+            runner.wait_for_write(last.1 + options.recovery).await?;
+        };
+        let status = testbed.status(Slot::Operator).await?;
+        let user = &testbed.identity.user;
         ensure!(
             status.matched <= status.requests.len() as u64,
             "the operator made more than 500 writes; use a smaller test"
         );
-        Ok(run)
-    }
+        ensure!(
+            status.requests.iter().any(trial::is_work),
+            "the user {user} wrote nothing during the test, so there is no fault to try"
+        );
+        let test_requests = testbed.status(Slot::Test).await?.requests;
+        Ok(Reference { requests: status.requests, test_requests, test_duration, objects, is_finished })
+    };
+    runner.with_operator(run).await
+}
 
-    pub(super) async fn run_with_fault(&self, trial: &Trial, expected: &Expected) -> anyhow::Result<Run> {
-        let log = self.options.seed.is_none().then(tempfile::tempfile).transpose()?;
-        let mut run = self.run(Some((trial, expected)), log.as_ref()).await?;
-        run.was_injected |= self.status("fault").await?.injected > 0;
-        Ok(run)
-    }
+pub(super) async fn run_with_fault(
+    testbed: &Testbed,
+    options: &Options,
+    baseline: &Baseline,
+    trial: &Trial,
+) -> anyhow::Result<Run> {
+    let started = Instant::now();
+    let log = options.seed.is_none().then(tempfile::tempfile).transpose()?;
+    let runner = Runner::new(testbed, options, log.as_ref()).await?;
+    runner.prepare(trial).await?;
+    let run = runner.with_operator(runner.perform(trial, baseline)).await?;
+    Ok(Run { requests: testbed.status(Slot::Operator).await?.requests, duration: started.elapsed(), ..run })
+}
 
-    pub(super) async fn remove_faults(&self) -> anyhow::Result<()> {
-        objects::delete(self.api, &self.path("fault")).await?;
-        objects::delete(self.api, &self.path("record")).await
-    }
-
-    async fn run(&self, trial: Option<(&Trial, &Expected)>, log: Option<&File>) -> anyhow::Result<Run> {
-        self.remove_faults().await?;
-        objects::create(self.api, RESETS, json!({"spec": {"checkpoint": self.checkpoint}}), false).await?;
-        if self.options.operator.is_none() {
+impl<'a> Runner<'a> {
+    async fn new(testbed: &'a Testbed, options: &'a Options, log: Option<&'a File>) -> anyhow::Result<Self> {
+        testbed.reset().await?;
+        if options.operator.is_none() {
             // It reacts to the reset, which is not part of the test.
-            sleep(self.options.settle).await;
+            sleep(options.settle).await;
         }
-        self.create_fault("record", json!({"action": "Record", "verbs": RECORDED_VERBS})).await?;
-        if let Some((trial, _)) = trial.filter(|(trial, _)| !matches!(trial, Trial::TakeLease { .. })) {
-            self.create_fault("fault", trial.fault(self.options.settle)).await?;
-        }
-        let operator = async {
-            match self.options.operator.as_ref().zip(self.identity.own.as_ref()) {
-                Some((script, (_, kubeconfig))) => process::supervise(script, kubeconfig.path(), log).await,
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            error = operator => Err(error).context("cannot run the operator"),
-            run = self.test_and_settle(trial, log) => run,
-        }
+        let verbs = [&WRITE_VERBS[..], &["watch"]].concat();
+        testbed.create_fault(Slot::Operator, json!({"action": "Record", "verbs": verbs})).await?;
+        testbed.create_fault(Slot::Test, json!({"action": "Record", "verbs": WRITE_VERBS})).await?;
+        let restarted_at = Cell::new(Some(Instant::now()));
+        Ok(Self { testbed, options, operator_is_on: watch::Sender::new(true), restarted_at, log })
     }
 
-    async fn test_and_settle(&self, trial: Option<(&Trial, &Expected)>, log: Option<&File>) -> anyhow::Result<Run> {
-        let Options { settle, mut recovery, .. } = *self.options;
-        let mut quiet = settle;
-        let mut run = Run::default();
-        match trial {
-            Some((trial @ Trial::TakeLease { namespace, name }, _)) => {
-                recovery += self.take_lease(trial, namespace, name).await?;
-                let (failure, writes) = tokio::join!(self.test(log), self.hold_lease());
-                run = Run { test_failure: failure?, writes_without_lease: writes?, was_injected: true, ..run };
-            }
-            Some(_) => run.test_failure = self.test(log).await?,
-            None => {
-                let started = Instant::now();
-                run.test_failure = self.test(log).await?;
-                self.test_duration.set(started.elapsed());
-            }
-        }
-        if let Some((Trial::HoldEvents(_), _)) = trial {
-            // An event is held for up to twice the delay.
-            quiet = settle * 3;
-            recovery += quiet;
-        }
-        let deadline = Instant::now() + recovery;
-        loop {
-            run.requests = self.wait_until_quiet(quiet, deadline).await?;
-            run.state = self.read_state().await?;
-            let is_expected = trial.is_none_or(|(_, expected)| expected.differences(&run.state).is_empty());
-            if is_expected || Instant::now() >= deadline {
-                return Ok(run);
-            }
+    async fn with_operator<T>(&self, run: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+        let Some((script, (_, file))) = self.options.operator.as_ref().zip(self.testbed.identity.own.as_ref()) else {
+            return run.await;
+        };
+        let environment = Environment { kubeconfig: Some(file.path()), job: self.testbed.job, log: self.log };
+        tokio::select! {
+            error = process::supervise(script, environment, &self.operator_is_on) => Err(error).context("cannot run the operator"),
+            result = run => result,
         }
     }
 
     /// Describes how the test has failed, if it has.
-    async fn test(&self, log: Option<&File>) -> anyhow::Result<Option<String>> {
-        let Options { test, kubeconfig, timeout: limit, .. } = self.options;
-        let Ok(status) = timeout(*limit, process::run(test, kubeconfig.as_deref(), log)).await else {
-            return Ok(Some(format!("did not finish within {} s", limit.as_secs_f64())));
+    pub(super) async fn test(&self) -> anyhow::Result<Option<String>> {
+        let Options { test, timeout: limit, .. } = self.options;
+        let environment =
+            Environment { kubeconfig: self.testbed.kubeconfig.as_deref(), job: self.testbed.job, log: self.log };
+        let Ok(status) = timeout(*limit, process::run(test, environment)).await else {
+            return Ok(Some(format!("the test did not finish within {} s", limit.as_secs_f64())));
         };
         let status = status.with_context(|| format!("cannot run {}", test[0].display()))?;
-        Ok((!status.success()).then(|| format!("failed ({status})")))
+        Ok((!status.success()).then(|| format!("the test failed ({status})")))
     }
 
-    /// Takes the Lease, and waits out its duration, within which its last holder may still act. Returns that duration.
-    async fn take_lease(&self, trial: &Trial, namespace: &str, name: &str) -> anyhow::Result<Duration> {
-        let path = format!("/apis/coordination.k8s.io/v1/namespaces/{}/leases/{}", escape(namespace), escape(name));
-        let deadline = Instant::now() + self.options.timeout;
-        let is_held = |request: &Request| request.is_for_lease() && request.is_write() && request.name == name;
-        while !self.status("record").await?.requests.iter().any(is_held) {
-            ensure!(Instant::now() < deadline, "the operator does not hold the Lease {namespace}/{name}");
-            sleep(POLL_INTERVAL).await;
-        }
-        self.create_fault("fault", trial.fault(Duration::ZERO)).await?;
-        let lease = self.api.get(&path).await.map_err(objects::error)?.body;
-        let duration = Duration::from_secs(lease["spec"]["leaseDurationSeconds"].as_u64().unwrap_or_default());
-        sleep(duration).await;
-        Ok(duration)
-    }
-
-    /// Keeps the Lease for as long as the test takes without a fault. Returns what the operator has written meanwhile.
-    async fn hold_lease(&self) -> anyhow::Result<Vec<Request>> {
-        let before = self.status("record").await?.requests.len();
-        sleep(self.test_duration.get() + self.options.settle * 2).await;
-        let mut requests = self.status("record").await?.requests.split_off(before);
-        requests.retain(|request| trial::is_work(request) && request.code < 300);
-        objects::delete(self.api, &self.path("fault")).await?;
-        Ok(requests)
-    }
-
-    /// Returns the operator's requests once it has made no write for this long, or at the deadline.
-    async fn wait_until_quiet(&self, quiet: Duration, deadline: Instant) -> anyhow::Result<Vec<Request>> {
-        let mut last_write = Instant::now();
-        let mut seen = None;
+    /// Waits until the operator is `quiet` in the expected state, for `--recovery`, `extra` and `confirm` together.
+    pub(super) async fn wait_for_state(
+        &self,
+        expected: &Expected,
+        quiet: Duration,
+        extra: Duration,
+        confirm: Duration,
+    ) -> anyhow::Result<Ending> {
+        let started = Instant::now();
+        let recovery = self.options.recovery + extra;
+        let mut changed_at = None;
+        let mut previous = None;
         loop {
-            let requests = self.status("record").await?.requests;
-            let writes = requests.iter().filter(|request| trial::is_work(request)).count();
-            if seen.replace(writes) != Some(writes) {
-                last_write = Instant::now();
+            let was_quiet = self.wait_until_quiet(quiet).await?;
+            let read_at = Instant::now();
+            let differences = expected.differences(&self.testbed.objects().await?);
+            let is_repeated = previous.as_ref() == Some(&differences);
+            if previous.is_some() && !is_repeated {
+                changed_at = Some(read_at);
             }
-            if Instant::now() >= deadline.min(last_write + quiet) {
-                return Ok(requests);
+            let Some(restarted_at) = self.restarted_at.get().filter(|at| *at <= read_at) else { continue };
+            let start = started.max(restarted_at);
+            let elapsed = (read_at - start).saturating_sub(quiet);
+            // An operator may never stop writing.
+            if differences.is_empty() && (was_quiet || is_repeated) {
+                return Ok(Ending { delay: Some(elapsed).filter(|_| elapsed > recovery), ..Ending::default() });
             }
+            if elapsed >= recovery + confirm {
+                let is_changing = changed_at.is_some_and(|at| read_at - at < elapsed / 4);
+                return Ok(Ending { differences, is_changing, delay: None });
+            }
+            if !differences.is_empty() {
+                self.wait_for_write(start + recovery + confirm).await?;
+            }
+            previous = Some(differences);
+        }
+    }
+
+    /// Returns whether the operator has made no write for this long, or false after three times as long.
+    pub(super) async fn wait_until_quiet(&self, quiet: Duration) -> anyhow::Result<bool> {
+        let mut started = Instant::now();
+        let mut last_write = (self.count_writes().await?, started);
+        loop {
             sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    async fn read_state(&self) -> anyhow::Result<State> {
-        let resources = objects::stored_resources(self.api).await?;
-        let mut all = Vec::new();
-        for (resource, list) in objects::list_all(self.api, &resources, "").await {
-            all.extend(list.map_err(objects::error).with_context(|| format!("cannot list {}", resource.name()))?);
-        }
-        Ok(State::new(&all))
-    }
-
-    async fn create_fault(&self, role: &str, mut spec: Value) -> anyhow::Result<()> {
-        spec["user"] = json!(self.identity.user);
-        let fault = json!({"metadata": {"name": format!("{}-{role}", self.checkpoint)}, "spec": spec});
-        objects::create(self.api, FAULTS, fault, false).await.map(drop)
-    }
-
-    /// It is empty if the Fault does not exist.
-    async fn status(&self, role: &str) -> anyhow::Result<Status> {
-        match self.api.get(&self.path(role)).await {
-            Ok(response) => Ok(Status::deserialize(&response.body["status"]).unwrap_or_default()),
-            Err(trireme_diagnosis::Outcome::Refused(status)) if status.is_not_found() && role == "fault" => {
-                Ok(Status::default())
+            let writes = self.count_writes().await?;
+            if writes != last_write.0 {
+                last_write = (writes, Instant::now());
             }
-            Err(outcome) => Err(objects::error(outcome)),
+            started = started.max(self.restarted_at.get().unwrap_or_else(Instant::now));
+            let is_quiet = last_write.1.max(started).elapsed() >= quiet;
+            if is_quiet || started.elapsed() >= quiet * 3 {
+                return Ok(is_quiet);
+            }
         }
     }
 
-    fn path(&self, role: &str) -> String {
-        format!("{PATH}/{FAULTS}/{}-{role}", self.checkpoint)
+    /// Returns early enough to notice what other controllers change, too.
+    async fn wait_for_write(&self, deadline: Instant) -> anyhow::Result<()> {
+        let writes = self.count_writes().await?;
+        let deadline = deadline.min(Instant::now() + IDLE_READ_INTERVAL);
+        while Instant::now() < deadline && self.count_writes().await? == writes {
+            sleep(POLL_INTERVAL * 4).await;
+        }
+        Ok(())
+    }
+
+    async fn count_writes(&self) -> anyhow::Result<usize> {
+        Ok(self.testbed.status(Slot::Operator).await?.requests.iter().filter(|it| trial::is_work(it)).count())
     }
 }

@@ -8,9 +8,12 @@ use std::{
 use regex::Regex;
 use serde_json::Value;
 use trireme_machinery::meta;
+use trireme_testing::fault::LEADER_ANNOTATION;
+
+use super::names::Names;
 
 /// The fields that record how an object came to be, or that the cluster chooses freely.
-const IGNORED_FIELDS: [&str; 8] = [
+const IGNORED_FIELDS: [&str; 9] = [
     "managedFields",
     "resourceVersion",
     "generation",
@@ -19,9 +22,13 @@ const IGNORED_FIELDS: [&str; 8] = [
     "nodePort",
     "healthCheckNodePort",
     "containerID",
+    "deployment.kubernetes.io/revision",
 ];
 /// The kinds that record history, or that follow from the choice of an address.
-const IGNORED_KINDS: [&str; 3] = ["Event", "Lease", "IPAddress"];
+const IGNORED_KINDS: [&str; 4] = ["Event", "Lease", "IPAddress", "ControllerRevision"];
+/// The characters that are shown of a value, and how many of them come before the first that differs.
+const SHOWN: usize = 80;
+const CONTEXT: usize = 20;
 
 /// UIDs, times, IPv4 addresses and the names of token volumes.
 static VOLATILE: LazyLock<Option<Regex>> = LazyLock::new(|| {
@@ -32,7 +39,7 @@ static VOLATILE: LazyLock<Option<Regex>> = LazyLock::new(|| {
     .ok()
 });
 
-/// The objects by kind and name. Those with generated names share one entry.
+/// The objects by kind and name. Those with random names share an entry if nothing else tells them apart.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct State(BTreeMap<String, Group>);
 
@@ -44,24 +51,28 @@ struct Group {
 }
 
 impl State {
-    pub(super) fn new(objects: &[Value]) -> Self {
-        let generated = objects.iter().filter(|object| !meta::generate_name(object).is_empty());
-        let generated = BTreeMap::from_iter(generated.map(|object| (meta::name(object), meta::generate_name(object))));
+    pub(super) fn of(objects: &[Value]) -> Self {
+        Self::new(objects, &Names::default())
+    }
+
+    fn new(objects: &[Value], names: &Names) -> Self {
+        let aliased = objects.iter().filter(|object| !IGNORED_KINDS.contains(&meta::kind(object)));
+        let aliases = BTreeMap::from_iter(aliased.filter_map(|it| Some((meta::name(it), names.alias(it)?))));
         let normalize = |text: &str| {
             let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '-';
             let words = text.split_inclusive(is_separator).map(|word| {
                 let name = word.trim_end_matches(is_separator);
-                generated
-                    .get(name)
-                    .map_or_else(|| word.to_owned(), |prefix| format!("{prefix}*{}", &word[name.len()..]))
+                aliases.get(name).map_or_else(|| word.to_owned(), |alias| format!("{alias}{}", &word[name.len()..]))
             });
-            let text = generated.get(text).map_or_else(|| words.collect(), |prefix| format!("{prefix}*"));
+            let text = aliases.get(text).cloned().unwrap_or_else(|| words.collect());
             VOLATILE.as_ref().map_or(text.clone(), |volatile| volatile.replace_all(&text, "*").into_owned())
         };
         let mut groups = BTreeMap::<String, Group>::new();
-        for object in objects.iter().filter(|object| !IGNORED_KINDS.contains(&meta::kind(object))) {
+        for object in objects.iter().filter(|object| is_compared(object)) {
             let name = format!("{}/{}", normalize(meta::namespace(object)), normalize(meta::name(object)));
-            let group = groups.entry(format!("{} {}", meta::kind(object), name.trim_start_matches('/'))).or_default();
+            let key =
+                format!("{} {}{}", meta::kind(object), name.trim_start_matches('/'), normalize(&names.traits(object)));
+            let group = groups.entry(key).or_default();
             group.count += 1;
             flatten("", object, &mut |path, value| {
                 group.fields.entry(normalize(path)).or_default().push(normalize(value))
@@ -70,6 +81,20 @@ impl State {
         groups.values_mut().flat_map(|group| group.fields.values_mut()).for_each(|values| values.sort());
         Self(groups)
     }
+
+    fn has(&self, (object, field): &(String, String)) -> bool {
+        self.0.get(object).is_some_and(|group| group.fields.contains_key(field))
+    }
+}
+
+fn is_compared(object: &Value) -> bool {
+    let is_history = match meta::kind(object) {
+        "ReplicaSet" => object["spec"]["replicas"] == 0 && meta::controller(object).is_some(),
+        // A controller creates its own when it first writes.
+        "ServiceAccount" => meta::namespace(object) == "kube-system" && meta::labels(object).is_none(),
+        kind => IGNORED_KINDS.contains(&kind),
+    };
+    !is_history && meta::annotation(object, LEADER_ANNOTATION).is_none()
 }
 
 /// Lists are unordered, since most of an operator's are.
@@ -93,31 +118,45 @@ fn flatten(path: &str, value: &Value, visit: &mut impl FnMut(&str, &str)) {
 
 /// The state of a run without a fault, and what differs between two such runs.
 pub(super) struct Expected {
+    names: Names,
     state: State,
     /// Each with its field, or with an empty one for the whole object.
     unstable: BTreeSet<(String, String)>,
+    /// The maps and lists whose keys are random, each with its object.
+    random_keys: BTreeSet<(String, String)>,
 }
 
 impl Expected {
-    pub(super) fn new(first: &State, second: &State) -> Self {
-        Self { state: first.clone(), unstable: compare(first, second).into_iter().map(|(place, _)| place).collect() }
+    pub(super) fn new(first: &[Value], second: &[Value]) -> Self {
+        let names = Names::learn(first, second);
+        let [first, second] = [first, second].map(|objects| State::new(objects, &names));
+        let unstable = BTreeSet::from_iter(compare(&first, &second).into_iter().map(|(place, _)| place));
+        let is_random = |place: &&(String, String)| !place.1.is_empty() && !first.has(place);
+        let random_keys = unstable.iter().filter(is_random).map(parent).collect();
+        Self { names, state: first, unstable, random_keys }
     }
 
     pub(super) fn unstable_objects(&self) -> Vec<&str> {
         self.unstable.iter().filter(|(_, field)| field.is_empty()).map(|(object, _)| object.as_str()).collect()
     }
 
-    pub(super) fn differences(&self, actual: &State) -> Vec<String> {
-        // An operator that chooses random names has other ones in every run.
-        let kind = |object: &str| object.split(' ').next().unwrap_or_default().to_owned();
-        let unstable_kinds = BTreeSet::from_iter(self.unstable_objects().into_iter().map(kind));
+    pub(super) fn differences(&self, objects: &[Value]) -> Vec<String> {
         let is_stable = |place: &(String, String)| {
-            let is_random =
-                place.1.is_empty() && !self.state.0.contains_key(&place.0) && unstable_kinds.contains(&kind(&place.0));
-            !is_random && !self.unstable.contains(place) && !self.unstable.contains(&(place.0.clone(), String::new()))
+            let has_random_key =
+                !place.1.is_empty() && !self.state.has(place) && self.random_keys.contains(&parent(place));
+            !has_random_key
+                && !self.unstable.contains(place)
+                && !self.unstable.contains(&(place.0.clone(), String::new()))
         };
-        compare(&self.state, actual).into_iter().filter(|(place, _)| is_stable(place)).map(|(_, text)| text).collect()
+        let all = compare(&self.state, &State::new(objects, &self.names));
+        all.into_iter().filter(|(place, _)| is_stable(place)).map(|(_, text)| text).collect()
     }
+}
+
+/// The list that a field is in, or else its map.
+fn parent((object, field): &(String, String)) -> (String, String) {
+    let end = field.rfind('[').or(field.rfind('.')).unwrap_or_default();
+    (object.clone(), field[..end].to_owned())
 }
 
 /// Each differing object and field, with a description. That never has the value of a Secret.
@@ -133,18 +172,27 @@ fn compare(expected: &State, actual: &State) -> Vec<((String, String), String)> 
         }
         for field in BTreeSet::from_iter(wanted.fields.keys().chain(found.fields.keys())) {
             let [wanted, found] = [wanted, found].map(|group| group.fields.get(field));
-            let show = |values: Option<&Vec<String>>| {
-                values.map_or("nothing".to_owned(), |it| format!("{:.80}", it.join(", ")))
-            };
             let text = match name.starts_with("Secret ") {
                 _ if wanted == found => continue,
                 true => format!("{name}: {field} differs"),
-                false => format!("{name}: {field} has {} instead of {}", show(found), show(wanted)),
+                false => format!("{name}: {field} has {}", excerpts([found, wanted]).join(" instead of ")),
             };
             differences.push(((name.clone(), field.clone()), text));
         }
     }
     differences
+}
+
+/// The parts of two values around their first difference.
+fn excerpts(values: [Option<&Vec<String>>; 2]) -> [String; 2] {
+    let texts = values.map(|values| values.map_or("nothing".to_owned(), |it| it.join(", ").replace('\n', "\\n")));
+    let common = texts[0].chars().zip(texts[1].chars()).take_while(|(a, b)| a == b).count();
+    let start = if common < SHOWN - CONTEXT { 0 } else { common - CONTEXT };
+    texts.map(|text| {
+        let ellipsis = |is_cut: bool| if is_cut { "…" } else { "" };
+        let shown = String::from_iter(text.chars().skip(start).take(SHOWN));
+        format!("{}{shown}{}", ellipsis(start > 0), ellipsis(text.chars().count() > start + SHOWN))
+    })
 }
 
 #[cfg(test)]
@@ -154,7 +202,7 @@ mod tests {
     use super::*;
 
     /// An owner that names its first child, and a Secret with a random password.
-    fn state(suffixes: &[&str], size: u32, password: &str) -> State {
+    fn state(suffixes: &[&str], size: u32, password: &str) -> Vec<Value> {
         let child = |suffix: &&str| json!({"kind": "ConfigMap", "metadata": {"name": format!("web-{suffix}"), "generateName": "web-"}});
         let status = json!({"message": format!("made web-{}, at 2026-01-01T00:00:0{}Z", suffixes[0], suffixes.len()), "size": size});
         let mut objects = vec![
@@ -162,7 +210,7 @@ mod tests {
             json!({"kind": "Secret", "metadata": {"name": "web"}, "data": {"password": password}}),
         ];
         objects.extend(suffixes.iter().map(child));
-        State::new(&objects)
+        objects
     }
 
     #[test]
@@ -171,6 +219,35 @@ mod tests {
         assert_eq!(expected.differences(&state(&["ccccc"], 1, "z")), [""; 0]);
         let differences = expected.differences(&state(&["ccccc", "ddddd"], 2, "z"));
         assert_eq!(differences, ["ConfigMap web-*: 2 instead of 1", "Widget web: status.size has 2 instead of 1"]);
+    }
+
+    #[test]
+    fn objects_with_random_names_are_matched_by_owner_labels_and_count() {
+        let worker = |id: &str, role: &str| {
+            let metadata = json!({"name": format!("db-{id}"), "labels": {"role": role, "id": id}, "ownerReferences": [{"kind": "Db", "name": "a"}]});
+            json!({"kind": "Pod", "metadata": metadata, "data": {id: "x"}})
+        };
+        let run = |[a, b]: [&str; 2], role| vec![worker(a, "primary"), worker(b, role)];
+        let expected = Expected::new(&run(["f1", "9c"], "replica"), &run(["07", "e4"], "replica"));
+        assert_eq!(expected.differences(&run(["b2", "55"], "replica")), [""; 0]);
+        assert_eq!(
+            expected.differences(&run(["b2", "55"], "primary")),
+            ["Pod db-* (of Db a, role=primary): 2 instead of 1", "Pod db-* (of Db a, role=replica): 0 instead of 1"]
+        );
+    }
+
+    #[test]
+    fn a_leader_lock_is_ignored_and_a_long_value_is_shown_where_it_differs() {
+        let map = |name: &str, annotation: &str, text: &str| {
+            let data = json!({"conf": format!("{}{text}", "-".repeat(500))});
+            json!({"kind": "ConfigMap", "metadata": {"name": name, "annotations": {annotation: ""}}, "data": data})
+        };
+        let run = |text| vec![map("lock", LEADER_ANNOTATION, text), map("conf", "a", text)];
+        let context = "-".repeat(CONTEXT);
+        assert_eq!(
+            Expected::new(&run("on"), &run("on")).differences(&run("no")),
+            [format!("ConfigMap conf: data.conf has …{context}no instead of …{context}on")]
+        );
     }
 
     #[test]

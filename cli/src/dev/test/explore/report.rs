@@ -1,0 +1,214 @@
+//! The verdict on each run, the progress, and the reports.
+
+use std::{
+    fs::File,
+    io::Write as _,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use serde::Serialize;
+use serde_json::json;
+use tokio::time::Instant;
+use trireme_testing::fault::Request;
+
+use super::{
+    Options,
+    runner::{Baseline, Run},
+    trial::{self, Trial},
+};
+use crate::ui::terminal::{self, whole_seconds};
+
+/// The most problems that are printed for one run.
+const MAX_PROBLEMS: usize = 10;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Verdict {
+    Ok,
+    /// It reached the expected state, but only after `--recovery`.
+    Slow,
+    Differs,
+    /// Its state differed, and was still changing.
+    Unfinished,
+    /// No request met the fault.
+    Unused,
+    /// It did not run, because of the budget or an interruption.
+    #[default]
+    Skipped,
+}
+
+#[derive(Default, Serialize)]
+pub(super) struct Outcome {
+    seed: String,
+    pub(super) verdict: Verdict,
+    seconds: f64,
+    problems: Vec<String>,
+    /// The operator's, unless the run was as expected.
+    writes: Vec<Request>,
+}
+
+pub(super) struct Report {
+    /// In the order of the plan.
+    outcomes: Vec<Outcome>,
+    json: Option<(PathBuf, File)>,
+    junit: Option<(PathBuf, File)>,
+    started: Instant,
+    last_progress: Option<Instant>,
+}
+
+impl Verdict {
+    fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    fn is_failure(self) -> bool {
+        matches!(self, Self::Differs | Self::Unfinished)
+    }
+}
+
+impl Outcome {
+    pub(super) fn new(trial: &Trial, run: Run) -> Self {
+        let Run { was_injected, failures: mut problems, ending, requests: mut writes, duration } = run;
+        let verdict = match ending.differences.is_empty() {
+            _ if !problems.is_empty() => Verdict::Differs,
+            false if ending.is_changing => Verdict::Unfinished,
+            false => Verdict::Differs,
+            true if !was_injected => Verdict::Unused,
+            true if ending.delay.is_some() => Verdict::Slow,
+            true => Verdict::Ok,
+        };
+        let notes = [
+            ending.is_changing.then(|| "not finished: these were still changing; raise --confirm".to_owned()),
+            (verdict.is_failure() && !was_injected)
+                .then(|| "the fault was not injected, so the run differs by itself".to_owned()),
+            ending
+                .delay
+                .filter(|_| verdict == Verdict::Slow)
+                .map(|it| format!("the operator recovered after {}", whole_seconds(it))),
+        ];
+        problems.extend(notes.into_iter().flatten().chain(ending.differences));
+        writes.retain(|it| verdict.is_failure() && (trial::is_work(it) || !it.fault.is_empty()));
+        Self { seed: trial.to_string(), verdict, seconds: duration.as_secs_f64(), problems, writes }
+    }
+
+    fn details(&self) -> Vec<String> {
+        let mut lines = Vec::from_iter(self.problems.iter().take(MAX_PROBLEMS).map(|problem| format!("  {problem}")));
+        lines.extend(self.problems.len().checked_sub(MAX_PROBLEMS + 1).map(|more| format!("  and {} more", more + 1)));
+        if self.verdict.is_failure() {
+            lines.push("  The operator's writes, with their status codes and trace IDs:".to_owned());
+            for write in &self.writes {
+                let mark = if write.fault.is_empty() { "" } else { "  (injected)" };
+                lines.push(
+                    format!("    {} {}  {}{mark}", write.code, describe(write), write.trace).trim_end().to_owned(),
+                );
+            }
+            lines.push(format!("  To repeat this run, add: --seed {}", self.seed));
+        }
+        lines
+    }
+
+    fn test_case(&self) -> String {
+        let details = escape(&self.details().join("\n"));
+        let verdict = self.verdict.name();
+        let body = match self.verdict {
+            Verdict::Ok => String::new(),
+            Verdict::Slow => format!("<system-out>{details}</system-out>"),
+            Verdict::Differs | Verdict::Unfinished => format!("<failure message=\"{verdict}\">{details}</failure>"),
+            Verdict::Unused | Verdict::Skipped => format!("<skipped message=\"{verdict}\"/>"),
+        };
+        let name = escape(&self.seed);
+        format!("  <testcase classname=\"explore\" name=\"{name}\" time=\"{:.3}\">{body}</testcase>\n", self.seconds)
+    }
+}
+
+impl Report {
+    /// Creates the files at once, so that a wrong path costs no run.
+    pub(super) fn new(options: &Options) -> anyhow::Result<Self> {
+        let create = |path: &Path| {
+            let file = File::create(path).with_context(|| format!("cannot write {}", path.display()));
+            file.map(|file| (path.to_owned(), file))
+        };
+        let [json, junit] = [&options.json, &options.junit].map(|path| path.as_deref().map(create).transpose());
+        Ok(Self { outcomes: Vec::new(), json: json?, junit: junit?, started: Instant::now(), last_progress: None })
+    }
+
+    pub(super) fn begin(&mut self, baseline: &Baseline, trials: &[Trial]) -> anyhow::Result<()> {
+        self.started = Instant::now();
+        self.outcomes = trials.iter().map(|trial| Outcome { seed: trial.to_string(), ..Outcome::default() }).collect();
+        let writes = trial::writes(&baseline.requests).len();
+        print(&format!("Without a fault, the operator makes {writes} writes. Trying {} faults.", trials.len()))?;
+        if !baseline.is_finished {
+            print("It had not finished: its objects were still changing after --recovery and --confirm.")?;
+        }
+        match baseline.expected.unstable_objects().join(", ") {
+            names if names.is_empty() => Ok(()),
+            names => print(&format!("These objects differ even without a fault, and are ignored: {names}")),
+        }
+    }
+
+    pub(super) fn add(&mut self, outcome: Outcome) -> anyhow::Result<()> {
+        print(&format!("{:<8} {}", outcome.verdict.name(), outcome.seed))?;
+        outcome.details().iter().try_for_each(|line| print(line))?;
+        if let Some(planned) = self.outcomes.iter_mut().find(|planned| planned.seed == outcome.seed) {
+            *planned = outcome;
+        }
+        let remaining = self.count(|verdict| verdict == Verdict::Skipped);
+        if remaining > 0 && self.last_progress.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+            self.last_progress = Some(Instant::now());
+            let done = self.outcomes.len() - remaining;
+            let estimate = whole_seconds(self.started.elapsed().mul_f64(remaining as f64 / done as f64));
+            eprintln!("[{done}/{}] The other runs will take about {estimate}.", self.outcomes.len());
+        }
+        Ok(())
+    }
+
+    pub(super) fn print_summary(&self) -> anyhow::Result<ExitCode> {
+        let findings = self.count(Verdict::is_failure);
+        let skipped = self.count(|verdict| verdict == Verdict::Skipped);
+        for outcome in self.outcomes.iter().filter(|outcome| outcome.verdict == Verdict::Skipped) {
+            print(&format!("skipped  {}", outcome.seed))?;
+        }
+        print(&format!("{findings} of {} runs ended in a different state.", self.outcomes.len() - skipped))?;
+        if skipped > 0 {
+            print(&format!("Not finished: the budget has left {skipped} faults untried."))?;
+        }
+        Ok(if findings == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    pub(super) fn write_files(&self) -> anyhow::Result<()> {
+        let junit = format!(
+            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
+             <testsuite name=\"trireme test explore\" tests=\"{}\" failures=\"{}\" skipped=\"{}\">\n{}</testsuite>\n",
+            self.outcomes.len(),
+            self.count(Verdict::is_failure),
+            self.count(|verdict| matches!(verdict, Verdict::Unused | Verdict::Skipped)),
+            String::from_iter(self.outcomes.iter().map(Outcome::test_case)),
+        );
+        for (target, text) in [(&self.json, format!("{:#}\n", json!({"runs": self.outcomes}))), (&self.junit, junit)] {
+            let Some((path, file)) = target else { continue };
+            (&*file).write_all(text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))?;
+        }
+        Ok(())
+    }
+
+    fn count(&self, condition: impl Fn(Verdict) -> bool) -> usize {
+        self.outcomes.iter().filter(|outcome| condition(outcome.verdict)).count()
+    }
+}
+
+pub(super) fn describe(request: &Request) -> String {
+    let object = format!("{}/{}", request.namespace, request.name);
+    format!("{} {} {}", request.verb, request.resource, object.trim_matches('/'))
+}
+
+fn escape(text: &str) -> String {
+    terminal::sanitize(text).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
+fn print(text: &str) -> anyhow::Result<()> {
+    terminal::line(terminal::sanitize(text))
+}

@@ -1,0 +1,184 @@
+//! A cluster on which runs take place, one at a time: the user's own, or a fork of it.
+
+use std::{path::PathBuf, time::Duration};
+
+use anyhow::Context as _;
+use futures::future::try_join_all;
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+use trireme_diagnosis::Outcome;
+use trireme_inspect::access::{Api, ConnectionFlags};
+use trireme_machinery::{meta, tree};
+use trireme_testing::{CHECKPOINTS, CLOCK_ADVANCES, FAULTS, PATH, RESETS, fault::Status};
+
+use super::{Options, identity::Identity};
+use crate::{
+    dev::{
+        control_plane::{Components, server::Server},
+        forking::{self, gaps::Gaps, sources},
+        objects,
+        rest::{NO_TIME, Progress},
+    },
+    ui::terminal,
+};
+
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The purposes of the Faults that may exist during a run, one for each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Slot {
+    /// Records the operator's writes and watches.
+    Operator,
+    /// Records the test's writes.
+    Test,
+    /// Records all of the operator's requests since it was restarted.
+    Restart,
+    /// Holds one of the test's writes.
+    Pause,
+    /// The fault that is tried.
+    Fault,
+    /// A second part of it.
+    Extra,
+}
+
+pub(super) struct Testbed {
+    pub(super) api: Api,
+    pub(super) identity: Identity,
+    /// The test's, unless it inherits the environment's.
+    pub(super) kubeconfig: Option<PathBuf>,
+    pub(super) job: u8,
+    test_user: String,
+    has_clock: bool,
+    /// Also the prefix of the Faults' names.
+    checkpoint: String,
+    fork: Option<Server>,
+}
+
+impl Testbed {
+    pub(super) async fn on_cluster(options: &Options) -> anyhow::Result<Self> {
+        Self::open(objects::connect(&access(options)).await?, options).await
+    }
+
+    /// The forks run the controllers and the simulated nodes that the cluster seems to have.
+    pub(super) async fn on_forks(options: &Options) -> anyhow::Result<Vec<Self>> {
+        let mut gaps = Gaps::default();
+        let mut source = sources::cluster(&access(options), "", &mut gaps).await?;
+        source.frozen_at = None;
+        let has = |kind: &str| source.objects.iter().any(|object| meta::kind(object) == kind);
+        let has_webhooks = has("MutatingWebhookConfiguration") || has("ValidatingWebhookConfiguration");
+        let webhooks = has_webhooks.then(|| "with --jobs, the runs are on forks, which call no webhook".to_owned());
+        for warning in gaps.warnings().into_iter().chain(webhooks) {
+            eprintln!("warning: {}", terminal::sanitize(&warning));
+        }
+        let is_default_account = |it: &Value| meta::kind(it) == "ServiceAccount" && meta::name(it) == "default";
+        let has_controllers = source.objects.iter().any(is_default_account);
+        let components =
+            Components { faults: true, clock: has_controllers, adopts_nodes: has("Node"), ..Components::default() };
+        let start = async |job| {
+            let (server, api) = forking::start(source.clone(), &gaps, &components, |_| true, None).await?;
+            let kubeconfig = Some(server.path("kubeconfig"));
+            anyhow::Ok(Self { kubeconfig, job, fork: Some(server), ..Self::open(api, options).await? })
+        };
+        try_join_all((0..options.jobs).map(start)).await
+    }
+
+    async fn open(api: Api, options: &Options) -> anyhow::Result<Self> {
+        // Dry runs show what is enabled, before anything is created.
+        let probe = json!({"metadata": {"generateName": "explore-"}, "spec": {"action": "Record", "user": "none"}});
+        objects::create(&api, FAULTS, probe, true).await?;
+        let has_clock = objects::create(&api, CLOCK_ADVANCES, json!({"spec": {"duration": "1s"}}), true).await.is_ok();
+        let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
+        let review = objects::post(&api, "/apis/authentication.k8s.io/v1/selfsubjectreviews", &review).await;
+        let test_user = tree::text(&review.map_err(objects::error)?, &["status", "userInfo", "username"]).to_owned();
+        let identity = Identity::new(&api, options.operator_user.as_deref()).await?;
+        let checkpoint = json!({"metadata": {"generateName": "explore-"}});
+        let checkpoint = match objects::create(&api, CHECKPOINTS, checkpoint, false).await {
+            Ok(checkpoint) => meta::name(&checkpoint).to_owned(),
+            Err(error) => return identity.remove(&api).await.and(Err(error)),
+        };
+        let kubeconfig = options.kubeconfig.clone();
+        Ok(Self { api, identity, kubeconfig, job: 0, test_user, has_clock, checkpoint, fork: None })
+    }
+
+    /// Leaves the cluster as it was found.
+    pub(super) async fn close(self) -> anyhow::Result<()> {
+        if self.fork.is_some() {
+            return Ok(());
+        }
+        let restore = async {
+            self.reset().await?;
+            objects::delete(&self.api, &format!("{PATH}/{CHECKPOINTS}/{}", self.checkpoint)).await
+        };
+        restore.await.and(self.identity.remove(&self.api).await)
+    }
+
+    pub(super) async fn reset(&self) -> anyhow::Result<()> {
+        let slots = [Slot::Operator, Slot::Test, Slot::Restart, Slot::Pause, Slot::Fault, Slot::Extra];
+        try_join_all(slots.map(|slot| self.remove_fault(slot))).await?;
+        objects::create(&self.api, RESETS, json!({"spec": {"checkpoint": self.checkpoint}}), false).await.map(drop)
+    }
+
+    /// All objects. A cluster with a clock is first brought to rest.
+    pub(super) async fn objects(&self) -> anyhow::Result<Vec<Value>> {
+        if self.has_clock {
+            Progress::after(&self.api, NO_TIME).await?.finish(&self.api, &Progress::default()).await?;
+        }
+        let resources = objects::stored_resources(&self.api).await?;
+        let mut all = Vec::new();
+        for (resource, list) in objects::list_all(&self.api, &resources, "").await {
+            all.extend(list.map_err(objects::error).with_context(|| format!("cannot list {}", resource.name()))?);
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn create_fault(&self, slot: Slot, mut spec: Value) -> anyhow::Result<()> {
+        let is_for_test = matches!(slot, Slot::Test | Slot::Pause);
+        spec["user"] = json!(if is_for_test { &self.test_user } else { &self.identity.user });
+        if spec["times"] == 1 {
+            // The writes are numbered without these.
+            spec["skipLeaderElection"] = json!(true);
+        }
+        let fault = json!({"metadata": {"name": self.name(slot)}, "spec": spec});
+        objects::create(&self.api, FAULTS, fault, false).await.map(drop)
+    }
+
+    pub(super) async fn remove_fault(&self, slot: Slot) -> anyhow::Result<()> {
+        objects::delete(&self.api, &format!("{PATH}/{FAULTS}/{}", self.name(slot))).await
+    }
+
+    pub(super) async fn status(&self, slot: Slot) -> anyhow::Result<Status> {
+        match self.api.get(&format!("{PATH}/{FAULTS}/{}", self.name(slot))).await {
+            Ok(response) => Ok(Status::deserialize(&response.body["status"]).unwrap_or_default()),
+            // It exists only during a part of some runs.
+            Err(Outcome::Refused(status)) if status.is_not_found() && slot == Slot::Fault => Ok(Status::default()),
+            Err(outcome) => Err(objects::error(outcome)),
+        }
+    }
+
+    /// Returns whether a Fault's status has met the condition in time.
+    pub(super) async fn wait_for(
+        &self,
+        slot: Slot,
+        limit: Duration,
+        condition: impl Fn(&Status) -> bool,
+    ) -> anyhow::Result<bool> {
+        let started = tokio::time::Instant::now();
+        while !condition(&self.status(slot).await?) {
+            if started.elapsed() >= limit {
+                return Ok(false);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(true)
+    }
+
+    fn name(&self, slot: Slot) -> String {
+        format!("{}-{slot:?}", self.checkpoint).to_lowercase()
+    }
+}
+
+fn access(options: &Options) -> ConnectionFlags {
+    let mut access = ConnectionFlags::default();
+    access.kubeconfig.clone_from(&options.kubeconfig);
+    access
+}
