@@ -94,3 +94,9 @@ def test_exec_and_logs_return_what_is_scripted(trireme, monkeypatch, websockets)
     assert attempt("exec -i db-0 -- role") == (0, "primary", "")
     assert attempt("exec db-0 -- ls") == (3, "", "no such file command terminated with exit code 3\n")
     assert kubectl(trireme, "logs db-0 --tail=1") == "two\n"
+    assert "previous terminated container" in attempt("logs db-0 --previous")[2]
+
+
+def test_why_finds_no_fault_on_a_new_server(trireme):
+    done = run(trireme, BINARY, "why", "--all-namespaces", "--exit-code", check=False)
+    assert done.returncode == 0, done.stdout

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use jiff::{SignedDuration, Timestamp};
 use trireme_machinery::status::Status;
 
 use crate::input::options::bool_param;
@@ -21,7 +22,9 @@ pub(super) async fn read(dir: &Path, request: &Request, container: &str) -> Resu
 /// Applies the options of a request to lines that start with their timestamps.
 pub(super) fn select(log: &str, request: &Request) -> String {
     let number = |name| request.param(name).and_then(|text| text.parse::<usize>().ok());
-    let since = request.param("sinceTime").and_then(|text| text.parse::<jiff::Timestamp>().ok());
+    let since = request.param("sinceTime").and_then(|text| text.parse::<Timestamp>().ok());
+    let age = request.param("sinceSeconds").and_then(|text| text.parse().ok()).map(SignedDuration::from_secs);
+    let since = since.or_else(|| Timestamp::now().checked_sub(age?).ok());
     let split = log.split_inclusive('\n').map(|line| (line, line.split_once(' ').unwrap_or(("", line))));
     let lines = Vec::from_iter(split.filter(|(_, (time, _))| time.parse().ok() >= since));
     let first = lines.len().saturating_sub(number("tailLines").unwrap_or(usize::MAX));
@@ -45,6 +48,7 @@ mod tests {
         assert_eq!(with("timestamps", "true"), log);
         assert_eq!(with("tailLines", "1"), "two\n");
         assert_eq!(with("sinceTime", "2026-01-01T00:00:02Z"), "two\n");
+        assert_eq!([with("sinceSeconds", "60"), with("sinceSeconds", "9000000000")], ["", "one\ntwo\n"]);
         assert_eq!(with("limitBytes", "2"), "on");
     }
 }

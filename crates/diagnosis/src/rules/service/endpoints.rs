@@ -12,6 +12,8 @@ use crate::model::{Component, Facts, Finding, Object, Reason};
 use crate::rules::leaders::Leader;
 use crate::rules::workload;
 
+const SIMULATED_LABEL: &str = "trireme.dev/simulated";
+
 /// The label that names the Service of a slice.
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 /// The controllers are at fault only if they take longer to publish a change.
@@ -184,6 +186,12 @@ pub(super) fn diagnose_slices(facts: &Facts, service: &Object) -> Option<Finding
         return diagnose_manual_ports(facts, service);
     }
     if service.at("/spec/selector").as_object().is_none_or(serde_json::Map::is_empty) {
+        // A test server has no address that a Pod could reach, and no Pod that would try.
+        let is_simulated =
+            facts.is_fully_listed("Node") && facts.all("Node").all(|it| it.labels().contains_key(SIMULATED_LABEL));
+        if is_simulated && service.namespace() == "default" && service.name() == "kubernetes" {
+            return None;
+        }
         let sentence = format!("{service} has neither a selector nor an EndpointSlice.");
         let finding = Finding::new(Component::Client, Reason::NoEndpoints, sentence);
         return Some(

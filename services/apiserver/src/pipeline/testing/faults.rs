@@ -28,8 +28,8 @@ const MAX_RECORDED: usize = 500;
 #[derive(Clone)]
 pub(super) struct Fault {
     pub(super) stored: Arc<Stored>,
-    pub(super) spec: Spec,
-    pub(super) status: fault::Status,
+    pub(super) spec: Arc<Spec>,
+    pub(super) status: Arc<fault::Status>,
 }
 
 impl Fault {
@@ -63,14 +63,20 @@ impl Fault {
 }
 
 impl Engine {
+    /// Every open watch calls this for each recorded request, so each version of a Fault is parsed only once.
     pub(super) fn faults(&self) -> Vec<Fault> {
-        let all = self.testing.faults.iter().flat_map(|kind| self.reader.list(kind, None));
+        let Some(kind) = &self.testing.faults else { return Vec::new() };
+        let mut parsed = self.testing.parsed_faults.lock();
         let parse = |stored: Arc<Stored>| {
+            if let Some(known) = parsed.iter().find(|known| Arc::ptr_eq(&known.stored, &stored)) {
+                return Some(known.clone());
+            }
             let object = stored.value();
-            let status = fault::Status::deserialize(&object["status"]).unwrap_or_default();
-            Some(Fault { spec: Spec::deserialize(&object["spec"]).ok()?, status, stored })
+            let status = Arc::new(fault::Status::deserialize(&object["status"]).unwrap_or_default());
+            Some(Fault { spec: Arc::new(Spec::deserialize(&object["spec"]).ok()?), status, stored })
         };
-        all.filter_map(parse).collect()
+        *parsed = self.reader.list(kind, None).into_iter().filter_map(parse).collect();
+        parsed.clone()
     }
 
     pub(super) async fn dispatch_with_faults(

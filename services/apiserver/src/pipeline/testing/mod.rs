@@ -55,6 +55,7 @@ pub(crate) struct Testing {
     resets: Option<Arc<Kind>>,
     is_disposable: bool,
     faults: Option<Arc<Kind>>,
+    parsed_faults: parking_lot::Mutex<Vec<faults::Fault>>,
     advances: Option<Arc<Kind>>,
     pub(crate) fork: Option<Forked>,
 }
@@ -76,6 +77,7 @@ impl Testing {
             resets: kind(args.enable_checkpoints, RESETS),
             is_disposable: args.disposable,
             faults: kind(args.enable_faults, FAULTS),
+            parsed_faults: Default::default(),
             advances: kind(args.enable_test_clock, CLOCK_ADVANCES),
             fork,
         }

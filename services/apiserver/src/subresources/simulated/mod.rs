@@ -14,6 +14,7 @@ use trireme_testing::simulation::{EXEC_ANNOTATION, LOGS_ANNOTATION, NODE_LABEL};
 
 use super::logs::resolve_container;
 use super::{Subresources, saved_logs};
+use crate::input::options::bool_param;
 use crate::types::Request;
 
 impl Subresources {
@@ -40,6 +41,14 @@ impl Subresources {
         let missing =
             format!("no container runs on a simulated node; script its log with the annotation {LOGS_ANNOTATION}");
         let log = self.annotations(pod, LOGS_ANNOTATION).into_iter().next().ok_or(Status::bad_request(missing))?;
+        let has_restarted =
+            tree::items(&pod["status"]["containerStatuses"]).any(|it| it["lastState"]["terminated"].is_object());
+        if bool_param(request, "previous") == Some(true) && !has_restarted {
+            return Err(Status::bad_request(format!(
+                "previous terminated container in pod {:?} not found",
+                meta::name(pod)
+            )));
+        }
         let created = tree::text(pod, &["metadata", "creationTimestamp"]);
         Ok(saved_logs::select(&String::from_iter(log.lines().map(|line| format!("{created} {line}\n"))), request))
     }
