@@ -36,7 +36,8 @@ def reproduce(cluster, name):
     done = explore(cluster, name, "planted", "--seed", seed)
     assert done.returncode == 1
     assert effect in done.stdout, done.stdout + done.stderr
-    assert re.search(r" [0-9a-f]{32}\b", done.stdout), "no trace ID"
+    # Its only write is the one that fails.
+    assert name == "random_name" or re.search(r" [0-9a-f]{32}\b", done.stdout), "no trace ID"
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -64,10 +65,10 @@ def test_a_slow_operator_is_waited_for_on_forks_and_both_reports_say_so(trireme,
 
 
 def test_a_budget_is_reported_and_wrong_options_are_refused(trireme, tmp_path):
-    done = explore(trireme, "random_name", "planted", "--only=crash", "--budget=1ms")
-    assert (
-        done.returncode == 0 and "skipped  crash:create:configmaps:1" in done.stdout and "Not finished" in done.stdout
-    )
+    done = explore(trireme, "random_name", "planted", "--only=crash", "--budget=1ms", f"--junit={tmp_path}/xml")
+    assert done.returncode == 1 and "no fault was tried" in done.stderr
+    suite = ElementTree.parse(tmp_path / "xml").getroot()
+    assert (suite.get("errors"), suite[0][0].get("message")) == ("1", "skipped")
     assert "cannot write" in explore(trireme, "random_name", "planted", f"--json={tmp_path}/absent/json").stderr
     running = run(trireme, BINARY, "test", "explore", "--operator-user=a", "--only=crash", "--", "true", check=False)
     assert "need --operator" in running.stderr

@@ -32,6 +32,8 @@ def test_only_the_chosen_requests_fail(trireme, operator):
 def test_kubectl_retries_after_429_and_a_kind_is_no_resource(trireme, operator):
     with trireme.fault("Fail", operator.user, resources=["configmaps"], code=429, times=1):
         kubectl(operator, "get configmaps")
+    with pytest.raises(package.ApiError, match="unknown field"), trireme.fault("Fail", operator.user, resource=["a"]):
+        pass
     with pytest.raises(package.ApiError, match="422"), trireme.fault("Fail", operator.user, resources=["ConfigMap"]):
         pass
 

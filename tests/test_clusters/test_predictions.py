@@ -69,7 +69,7 @@ def test_a_viewer_gets_the_same_result_and_learns_what_is_unknown(web, tmp_path)
     viewer = service_account(web, "viewer", tmp_path, role="view")
     until(lambda: kubectl(viewer, "get pods"))
     answer = predict(viewer, object="deploy/web", patch={"spec": {"replicas": 5}})
-    assert "5 desired, 5 up to date, 5 Ready" in answer and "fault" not in answer.split("\nwarning")[0], answer
+    assert "5 desired, 5 up to date, 5 Ready" in answer and " fault" not in answer, answer
     assert "nodes: whether the new Pods fit" in answer
 
 

@@ -67,7 +67,8 @@ class Cluster:
         The server needs `--faults`.
         """
         spec = {"action": action, "user": user, **fields}
-        fault = self._create("faults", "Fault", {"metadata": {"generateName": "fault-"}, "spec": spec})
+        body = {"metadata": {"generateName": "fault-"}, "spec": spec}
+        fault = self._create("faults?fieldValidation=Strict", "Fault", body)
         path = f"{API}/faults/{fault['metadata']['name']}"
         try:
             yield path

@@ -8,8 +8,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kube::client::ConfigExt as _;
 use kube::config::AuthInfo;
+use rustls::ClientConfig;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, InconsistentKeys};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use trireme_service::tls::{bundle_verifier, provider};
@@ -33,9 +33,9 @@ fn certified_key(user: &AuthInfo) -> anyhow::Result<Option<CertifiedKey>> {
     let data = |key: &str| fields[key].as_str().map(|data| STANDARD.decode(data)).transpose();
     let Some((chain, key)) = data("client-certificate-data")?.zip(data("client-key-data")?) else { return Ok(None) };
     let chain = CertificateDer::pem_slice_iter(&chain).collect::<Result<Vec<_>, _>>()?;
-    x509_parser::parse_x509_certificate(chain.first().context("it is empty")?).ok().context("it is malformed")?;
+    let leaf = x509_parser::parse_x509_certificate(chain.first().context("it is empty")?).ok();
+    let (_, leaf) = leaf.context("it is malformed")?;
     let key = provider().key_provider.load_private_key(PrivateKeyDer::from_pem_slice(&key)?)?;
-    let certified = CertifiedKey::new(chain, key);
-    ensure!(certified.keys_match() != Err(InconsistentKeys::KeyMismatch.into()), "it does not match the client key");
-    Ok(Some(certified))
+    ensure!(key.public_key().is_none_or(|own| *own == *leaf.public_key().raw), "it does not match the client key");
+    Ok(Some(CertifiedKey::new(chain, key)))
 }

@@ -98,19 +98,25 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<ExitCode> {
         options.operator.is_some() || !classes.any(Class::restarts_operator),
         "crash and stale-view restart the operator, so they need --operator"
     );
-    let mut signals = Signals::new()?;
     let report = RefCell::new(Report::new(options)?);
+    let result = explore_and_restore(options, &report).await;
+    let report = report.into_inner();
+    let written = report.write_files(result.as_ref().err());
+    result.and(written)?;
+    report.print_summary()
+}
+
+async fn explore_and_restore(options: &Options, report: &RefCell<Report>) -> anyhow::Result<()> {
+    let mut signals = Signals::new()?;
     let testbeds = match options.jobs {
         1 => vec![Testbed::on_cluster(options).await?],
         _ => signals.interrupt(Testbed::on_forks(options)).await?,
     };
-    let mut result = signals.interrupt(explore(&testbeds, options, &report)).await;
+    let mut result = signals.interrupt(explore(&testbeds, options, report)).await;
     for testbed in testbeds {
         result = result.and(testbed.close().await);
     }
-    let report = report.into_inner();
-    result.and(report.write_files())?;
-    report.print_summary()
+    result
 }
 
 async fn explore(testbeds: &[Testbed], options: &Options, report: &RefCell<Report>) -> anyhow::Result<()> {
@@ -128,7 +134,7 @@ async fn explore(testbeds: &[Testbed], options: &Options, report: &RefCell<Repor
     let next = || queue.borrow_mut().next().filter(|_| options.budget.is_none_or(|budget| started.elapsed() < budget));
     let work = async |testbed: &Testbed| {
         while let Some(trial) = next() {
-            let run = runner::run_with_fault(testbed, options, &baseline, trial).await;
+            let run = runner::run_trial(testbed, options, &baseline, trial).await;
             let outcome = Outcome::new(trial, run.with_context(|| trial.to_string())?);
             if outcome.verdict == Verdict::Unused && options.seed.is_some() {
                 bail!("the operator made no request that the seed {trial} matches");
@@ -137,5 +143,7 @@ async fn explore(testbeds: &[Testbed], options: &Options, report: &RefCell<Repor
         }
         Ok(())
     };
-    try_join_all(testbeds.iter().map(work)).await.map(drop)
+    try_join_all(testbeds.iter().map(work)).await?;
+    ensure!(report.borrow().has_tried_any(), "no fault was tried, because the runs without one have used up --budget");
+    Ok(())
 }

@@ -19,10 +19,15 @@ use super::{
     runner::{Baseline, Run},
     trial::{self, Trial},
 };
-use crate::ui::terminal::{self, whole_seconds};
+use crate::{
+    inspect::diagnosis_text::count,
+    ui::terminal::{self, whole_seconds},
+};
 
 /// The most problems that are printed for one run.
 const MAX_PROBLEMS: usize = 10;
+/// The most writes that are printed, around the injected one. Writes without an effect are left out.
+const MAX_WRITES: usize = 30;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
@@ -91,6 +96,8 @@ impl Outcome {
                 .map(|it| format!("the operator recovered after {}", whole_seconds(it))),
         ];
         problems.extend(notes.into_iter().flatten().chain(ending.differences));
+        problems
+            .extend(ending.dismissed.iter().map(|it| format!("ignored, because it varies without a fault too: {it}")));
         writes.retain(|it| verdict.is_failure() && (trial::is_work(it) || !it.fault.is_empty()));
         Self { seed: trial.to_string(), verdict, seconds: duration.as_secs_f64(), problems, writes }
     }
@@ -100,12 +107,20 @@ impl Outcome {
         lines.extend(self.problems.len().checked_sub(MAX_PROBLEMS + 1).map(|more| format!("  and {} more", more + 1)));
         if self.verdict.is_failure() {
             lines.push("  The operator's writes, with their status codes and trace IDs:".to_owned());
-            for write in &self.writes {
+            let has_effect =
+                |write: &&Request| write.revision.is_some() || write.code >= 300 || !write.fault.is_empty();
+            let writes = Vec::from_iter(self.writes.iter().filter(has_effect));
+            let injected = writes.iter().position(|write| !write.fault.is_empty()).unwrap_or(writes.len());
+            let start = injected.saturating_sub(MAX_WRITES / 2).min(writes.len().saturating_sub(MAX_WRITES));
+            let shown = &writes[start..writes.len().min(start + MAX_WRITES)];
+            for write in shown {
                 let mark = if write.fault.is_empty() { "" } else { "  (injected)" };
                 lines.push(
                     format!("    {} {}  {}{mark}", write.code, describe(write), write.trace).trim_end().to_owned(),
                 );
             }
+            let others = self.writes.len() - shown.len();
+            lines.extend((others > 0).then(|| format!("    and {others} others, which --json lists")));
             lines.push(format!("  To repeat this run, add: --seed {}", self.seed));
         }
         lines
@@ -139,12 +154,12 @@ impl Report {
     pub(super) fn begin(&mut self, baseline: &Baseline, trials: &[Trial]) -> anyhow::Result<()> {
         self.started = Instant::now();
         self.outcomes = trials.iter().map(|trial| Outcome { seed: trial.to_string(), ..Outcome::default() }).collect();
-        let writes = trial::writes(&baseline.requests).len();
-        print(&format!("Without a fault, the operator makes {writes} writes. Trying {} faults.", trials.len()))?;
+        let writes = count(trial::writes(&baseline.requests).len(), "write");
+        print(&format!("Without a fault, the operator makes {writes}. Trying {}.", count(trials.len(), "fault")))?;
         if !baseline.is_finished {
             print("It had not finished: its objects were still changing after --recovery and --confirm.")?;
         }
-        match baseline.expected.unstable_objects().join(", ") {
+        match baseline.expected.borrow().unstable_objects().join(", ") {
             names if names.is_empty() => Ok(()),
             names => print(&format!("These objects differ even without a fault, and are ignored: {names}")),
         }
@@ -174,21 +189,33 @@ impl Report {
         }
         print(&format!("{findings} of {} runs ended in a different state.", self.outcomes.len() - skipped))?;
         if skipped > 0 {
-            print(&format!("Not finished: the budget has left {skipped} faults untried."))?;
+            print(&format!("Not finished: the budget has left {} untried.", count(skipped, "fault")))?;
         }
         Ok(if findings == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    pub(super) fn write_files(&self) -> anyhow::Result<()> {
+    pub(super) fn has_tried_any(&self) -> bool {
+        self.count(|verdict| verdict != Verdict::Skipped) > 0
+    }
+
+    /// `error` is what has ended the command early.
+    pub(super) fn write_files(&self, error: Option<&anyhow::Error>) -> anyhow::Result<()> {
+        let error = error.map(|error| format!("{error:#}"));
+        let error_case = |error: &String| {
+            format!("  <testcase classname=\"explore\" name=\"explore\"><error>{}</error></testcase>\n", escape(error))
+        };
+        let errors = error.iter().count();
         let junit = format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
-             <testsuite name=\"trireme test explore\" tests=\"{}\" failures=\"{}\" skipped=\"{}\">\n{}</testsuite>\n",
-            self.outcomes.len(),
+             <testsuite name=\"trireme test explore\" tests=\"{}\" failures=\"{}\" errors=\"{errors}\" skipped=\"{}\">\n\
+             {}</testsuite>\n",
+            self.outcomes.len() + errors,
             self.count(Verdict::is_failure),
             self.count(|verdict| matches!(verdict, Verdict::Unused | Verdict::Skipped)),
-            String::from_iter(self.outcomes.iter().map(Outcome::test_case)),
+            String::from_iter(self.outcomes.iter().map(Outcome::test_case).chain(error.iter().map(error_case))),
         );
-        for (target, text) in [(&self.json, format!("{:#}\n", json!({"runs": self.outcomes}))), (&self.junit, junit)] {
+        let json = format!("{:#}\n", json!({"runs": self.outcomes, "error": error}));
+        for (target, text) in [(&self.json, json), (&self.junit, junit)] {
             let Some((path, file)) = target else { continue };
             (&*file).write_all(text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))?;
         }

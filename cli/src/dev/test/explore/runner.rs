@@ -1,7 +1,7 @@
 //! One run: resets the cluster, starts the operator, runs the test, and waits for the operator to finish.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     fs::{self, File},
     time::Duration,
 };
@@ -25,6 +25,8 @@ use super::{
 const WRITE_VERBS: [&str; 5] = ["create", "update", "patch", "delete", "deletecollection"];
 /// The lines of output that are shown if the test fails without a fault.
 const LOG_LINES: usize = 20;
+/// How many differences cause a further run without a fault.
+const MAX_REPETITIONS: u32 = 4;
 /// How often the objects are read while the operator writes nothing.
 const IDLE_READ_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -33,8 +35,11 @@ pub(super) struct Baseline {
     pub(super) requests: Vec<Request>,
     pub(super) test_requests: Vec<Request>,
     pub(super) test_duration: Duration,
-    pub(super) expected: Expected,
+    pub(super) expected: RefCell<Expected>,
     pub(super) is_finished: bool,
+    /// The first run's final state.
+    first: State,
+    repetitions: Cell<u32>,
 }
 
 /// A run without a fault.
@@ -60,6 +65,10 @@ pub(super) struct Run {
 #[derive(Default)]
 pub(super) struct Ending {
     pub(super) differences: Vec<String>,
+    /// The final state, if it differs.
+    objects: Vec<Value>,
+    /// The differences that have turned out to occur without a fault too.
+    pub(super) dismissed: Vec<String>,
     /// Whether the differences were still changing.
     pub(super) is_changing: bool,
     /// How long the operator took, if that exceeded `--recovery`.
@@ -89,7 +98,9 @@ impl Baseline {
             [] => bail!("there is no cluster to run on"),
         };
         Ok(Self {
-            expected: Expected::new(&first.objects, &second.objects),
+            expected: Expected::new(&first.objects, &second.objects).into(),
+            first: State::of(&first.objects),
+            repetitions: Cell::new(0),
             test_duration: first.test_duration.max(second.test_duration),
             is_finished: first.is_finished,
             requests: first.requests,
@@ -142,7 +153,34 @@ async fn reference(testbed: &Testbed, options: &Options, earlier: Option<&State>
     runner.with_operator(run).await
 }
 
-pub(super) async fn run_with_fault(
+/// Two runs do not show every race of an operator, so a difference is checked against a further run without a fault.
+pub(super) async fn run_trial(
+    testbed: &Testbed,
+    options: &Options,
+    baseline: &Baseline,
+    trial: &Trial,
+) -> anyhow::Result<Run> {
+    let mut run = run_with_fault(testbed, options, baseline, trial).await?;
+    if run.ending.differences.is_empty() || !run.failures.is_empty() || run.ending.is_changing {
+        return Ok(run);
+    }
+    if !run.was_injected {
+        baseline.expected.borrow_mut().learn(&run.ending.objects);
+        let mut repeated = run_with_fault(testbed, options, baseline, trial).await?;
+        repeated.ending.dismissed = run.ending.differences;
+        return Ok(repeated);
+    }
+    if baseline.repetitions.replace(baseline.repetitions.get() + 1) < MAX_REPETITIONS {
+        let further = reference(testbed, options, Some(&baseline.first)).await?;
+        baseline.expected.borrow_mut().learn(&further.objects);
+    }
+    let remaining = baseline.expected.borrow().differences(&run.ending.objects);
+    (run.ending.differences, run.ending.dismissed) =
+        run.ending.differences.into_iter().partition(|it| remaining.contains(it));
+    Ok(run)
+}
+
+async fn run_with_fault(
     testbed: &Testbed,
     options: &Options,
     baseline: &Baseline,
@@ -196,7 +234,7 @@ impl<'a> Runner<'a> {
     /// Waits until the operator is `quiet` in the expected state, for `--recovery`, `extra` and `confirm` together.
     pub(super) async fn wait_for_state(
         &self,
-        expected: &Expected,
+        expected: &RefCell<Expected>,
         quiet: Duration,
         extra: Duration,
         confirm: Duration,
@@ -208,7 +246,8 @@ impl<'a> Runner<'a> {
         loop {
             let was_quiet = self.wait_until_quiet(quiet).await?;
             let read_at = Instant::now();
-            let differences = expected.differences(&self.testbed.objects().await?);
+            let objects = self.testbed.objects().await?;
+            let differences = expected.borrow().differences(&objects);
             let is_repeated = previous.as_ref() == Some(&differences);
             if previous.is_some() && !is_repeated {
                 changed_at = Some(read_at);
@@ -222,7 +261,7 @@ impl<'a> Runner<'a> {
             }
             if elapsed >= recovery + confirm {
                 let is_changing = changed_at.is_some_and(|at| read_at - at < elapsed / 4);
-                return Ok(Ending { differences, is_changing, delay: None });
+                return Ok(Ending { differences, objects, is_changing, ..Ending::default() });
             }
             if !differences.is_empty() {
                 self.wait_for_write(start + recovery + confirm).await?;
@@ -236,7 +275,7 @@ impl<'a> Runner<'a> {
         let mut started = Instant::now();
         let mut last_write = (self.count_writes().await?, started);
         loop {
-            sleep(POLL_INTERVAL).await;
+            sleep((quiet / 5).clamp(POLL_INTERVAL, POLL_INTERVAL * 10)).await;
             let writes = self.count_writes().await?;
             if writes != last_write.0 {
                 last_write = (writes, Instant::now());
@@ -254,7 +293,7 @@ impl<'a> Runner<'a> {
         let writes = self.count_writes().await?;
         let deadline = deadline.min(Instant::now() + IDLE_READ_INTERVAL);
         while Instant::now() < deadline && self.count_writes().await? == writes {
-            sleep(POLL_INTERVAL * 4).await;
+            sleep(POLL_INTERVAL * 10).await;
         }
         Ok(())
     }

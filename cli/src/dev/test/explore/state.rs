@@ -13,7 +13,7 @@ use trireme_testing::fault::LEADER_ANNOTATION;
 use super::names::Names;
 
 /// The fields that record how an object came to be, or that the cluster chooses freely.
-const IGNORED_FIELDS: [&str; 9] = [
+const IGNORED_FIELDS: [&str; 10] = [
     "managedFields",
     "resourceVersion",
     "generation",
@@ -23,9 +23,12 @@ const IGNORED_FIELDS: [&str; 9] = [
     "healthCheckNodePort",
     "containerID",
     "deployment.kubernetes.io/revision",
+    "endpoints.kubernetes.io/last-change-trigger-time",
 ];
 /// The kinds that record history, or that follow from the choice of an address.
 const IGNORED_KINDS: [&str; 4] = ["Event", "Lease", "IPAddress", "ControllerRevision"];
+/// Parts of the messages of an injected error and of a conflict. An operator may keep a record of those in its status.
+const PASSING_ERRORS: [&str; 2] = ["injected by the Fault", "the object has been modified"];
 /// The characters that are shown of a value, and how many of them come before the first that differs.
 const SHOWN: usize = 80;
 const CONTEXT: usize = 20;
@@ -99,13 +102,23 @@ fn is_compared(object: &Value) -> bool {
 
 /// Lists are unordered, since most of an operator's are.
 fn flatten(path: &str, value: &Value, visit: &mut impl FnMut(&str, &str)) {
+    let quotes_error =
+        |value: &Value| value.as_str().is_some_and(|text| PASSING_ERRORS.iter().any(|it| text.contains(it)));
+    let is_list_item = path.ends_with(']');
+    if path.starts_with("status.") && (quotes_error(value) || is_list_item && quotes_error(&value["message"])) {
+        return;
+    }
     match value {
         Value::Object(fields) => {
             let fields = fields.iter().filter(|(name, _)| !IGNORED_FIELDS.contains(&name.as_str()));
             fields.for_each(|(name, value)| flatten(format!("{path}.{name}").trim_start_matches('.'), value, visit));
         }
         Value::Array(items) => {
-            for item in items {
+            // Some operators append to their conditions, so only the last of each type counts.
+            let is_history = |at: usize| {
+                path == "status.conditions" && items[at + 1..].iter().any(|it| it["type"] == items[at]["type"])
+            };
+            for (_, item) in items.iter().enumerate().filter(|(at, _)| !is_history(*at)) {
                 // Conditions and containers are told apart by these.
                 let key = item["type"].as_str().or(item["name"].as_str()).unwrap_or_default();
                 flatten(&format!("{path}[{key}]"), item, visit);
@@ -129,11 +142,20 @@ pub(super) struct Expected {
 impl Expected {
     pub(super) fn new(first: &[Value], second: &[Value]) -> Self {
         let names = Names::learn(first, second);
-        let [first, second] = [first, second].map(|objects| State::new(objects, &names));
-        let unstable = BTreeSet::from_iter(compare(&first, &second).into_iter().map(|(place, _)| place));
-        let is_random = |place: &&(String, String)| !place.1.is_empty() && !first.has(place);
-        let random_keys = unstable.iter().filter(is_random).map(parent).collect();
-        Self { names, state: first, unstable, random_keys }
+        let state = State::new(first, &names);
+        let mut expected = Self { names, state, unstable: BTreeSet::new(), random_keys: BTreeSet::new() };
+        expected.learn(second);
+        expected
+    }
+
+    /// Ignores from now on what differs in this further run without a fault.
+    pub(super) fn learn(&mut self, objects: &[Value]) {
+        for (place, _) in compare(&self.state, &State::new(objects, &self.names)) {
+            if !place.1.is_empty() && !self.state.has(&place) {
+                self.random_keys.insert(parent(&place));
+            }
+            self.unstable.insert(place);
+        }
     }
 
     pub(super) fn unstable_objects(&self) -> Vec<&str> {
@@ -148,7 +170,9 @@ impl Expected {
                 && !self.unstable.contains(place)
                 && !self.unstable.contains(&(place.0.clone(), String::new()))
         };
-        let all = compare(&self.state, &State::new(objects, &self.names));
+        let mut all = compare(&self.state, &State::new(objects, &self.names));
+        // Whole objects come first, and those that only mirror Pods last.
+        all.sort_by_key(|((object, field), _)| (object.starts_with("Endpoint"), !field.is_empty()));
         all.into_iter().filter(|(place, _)| is_stable(place)).map(|(_, text)| text).collect()
     }
 }
@@ -248,6 +272,26 @@ mod tests {
             Expected::new(&run("on"), &run("on")).differences(&run("no")),
             [format!("ConfigMap conf: data.conf has …{context}no instead of …{context}on")]
         );
+    }
+
+    #[test]
+    fn a_later_run_without_a_fault_shows_that_a_field_varies() {
+        let run = |size| state(&["aaaaa"], size, "x");
+        let mut expected = Expected::new(&run(1), &run(1));
+        assert_eq!(expected.differences(&run(3)).len(), 1);
+        expected.learn(&run(2));
+        assert_eq!(expected.differences(&run(3)), [""; 0]);
+        assert_eq!(expected.differences(&state(&["aaaaa", "bbbbb"], 3, "x")).len(), 1);
+    }
+
+    #[test]
+    fn a_record_of_the_error_is_no_difference_but_a_condition_that_it_has_replaced_is() {
+        let run = |conditions| [json!({"kind": "Db", "metadata": {"name": "a"}, "status": {"conditions": conditions}})];
+        let ready = json!({"type": "Ready", "status": "True"});
+        let error = |kind| json!({"type": kind, "status": "False", "message": "update: injected by the Fault \"f\""});
+        let expected = Expected::new(&run(json!([ready])), &run(json!([ready])));
+        assert_eq!(expected.differences(&run(json!([ready, error("Error"), ready]))), [""; 0]);
+        assert!(expected.differences(&run(json!([error("Ready")])))[0].contains("has nothing instead of True"));
     }
 
     #[test]
