@@ -9,7 +9,8 @@ use std::{
 use regex::Regex;
 
 /// A module imports only those of its own and of earlier top-level modules.
-const LAYERS: [&str; 10] = ["version", "ui", "up", "backup", "cluster", "machines", "inspect", "dev", "mcp", "kind"];
+const LAYERS: [&str; 11] =
+    ["version", "rootless", "ui", "up", "backup", "cluster", "machines", "inspect", "dev", "mcp", "kind"];
 
 fn files(directory: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());

@@ -5,7 +5,7 @@
 //!
 //! | group | commands |
 //! |---|---|
-//! | `cluster` | `up`, `down`, `status`, `config`, `kubeconfig`, `image`, `pki`, and the entry points `agent`, `node`, `container` and `relay` |
+//! | `cluster` | `up`, `down`, `status`, `list`, `delete`, `config`, `kubeconfig`, `image`, `pki`, and the entry points `agent`, `node`, `container` and `relay` |
 //! | `machines` | `token`, `join`, `leave`, `remove`, `recover`, `rotate-keys` |
 //! | `backup` | `backup`, `restore` |
 //! | `inspect` | `why`, `trace`, `history`, `audit`, `dump`, `console`, `plugins` |
@@ -13,7 +13,7 @@
 //! | `mcp` | `mcp` |
 //! | `kind` | the wrapper of kubeadm in the node image for kind |
 //!
-//! The modules `ui` and `up` are below all groups.
+//! The modules `rootless`, `ui` and `up` are below all groups.
 //!
 //! All files of a cluster are in its state directory (`trireme_machine::state`). The names of host-wide kernel objects (bridges,
 //! network namespaces, tables, cgroups) include the cluster's id.
@@ -28,12 +28,13 @@ mod kind;
 mod layers;
 mod machines;
 mod mcp;
+mod rootless;
 mod services;
 mod ui;
 mod up;
 mod version;
 
-use std::process::ExitCode;
+use std::{ffi::OsString, path::Path, process::ExitCode};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use nix::sys::stat::{Mode, umask};
@@ -56,6 +57,10 @@ enum Command {
     Status(cluster::status::Options),
     /// Stops a cluster and removes its networks and mounts. Its data is preserved.
     Down(cluster::down::Options),
+    /// Lists your clusters on this host.
+    List(cluster::list::Options),
+    /// Stops a cluster, and deletes its data and its context.
+    Delete(cluster::delete::Options),
     /// Prints the cluster's specification, or changes single fields of it.
     #[command(subcommand)]
     Config(cluster::config::Command),
@@ -122,11 +127,33 @@ enum Command {
     /// Relays the host's loopback services to nodes and Pods; started by `up`.
     #[command(hide = true)]
     Relay(cluster::relay::Options),
+    /// Holds the namespaces of a cluster without root; started by `up`.
+    #[command(hide = true)]
+    Rootless(rootless::holder::Options),
+}
+
+fn command() -> clap::Command {
+    ui::help::group_commands(ui::names::add_option(Cli::command()))
+}
+
+/// Exits if the command line is invalid.
+fn parse_arguments() -> anyhow::Result<Command> {
+    let parse = |arguments: &[OsString]| {
+        let matches = ui::arguments::expand_arguments(command()).try_get_matches_from(arguments);
+        matches.unwrap_or_else(|error| version::exit(&error))
+    };
+    let arguments = inspect::plugins::rewrite_arguments(std::env::args_os());
+    let matches = parse(&arguments);
+    let matches = ui::names::rewrite(&matches, &arguments)?.map_or(matches, |arguments| parse(&arguments));
+    Ok(Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command)
 }
 
 fn main() -> ExitCode {
     // Whatever the caller's umask, other users must not be able to change a cluster's files or replace its sockets.
     umask(umask(Mode::S_IWOTH) | Mode::S_IWOTH);
+    if std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with("runc")) {
+        return terminal::exit_code(rootless::runc::exec());
+    }
     if let Some(service) = services::invoked_service(&[
         ("trireme-agent", cluster::agent::main),
         ("kube-apiserver", dev::envtest::api_server::main),
@@ -136,16 +163,20 @@ fn main() -> ExitCode {
         return version::of_service(std::env::args_os())
             .map_or_else(service, |line| terminal::exit_code(terminal::line(line)));
     }
-    trireme_service::list_flags_if_requested(<Cli as clap::CommandFactory>::command);
-    let arguments = inspect::plugins::rewrite_arguments(std::env::args_os());
-    let matches = ui::arguments::expand_arguments(Cli::command()).try_get_matches_from(arguments);
-    let matches = matches.unwrap_or_else(|error| version::exit(&error));
-    let result = match Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command {
+    trireme_service::list_flags_if_requested(command);
+    let subcommand = match parse_arguments() {
+        Ok(subcommand) => subcommand,
+        Err(error) => return terminal::exit_code(Err(error)),
+    };
+    let result = match subcommand {
         Command::Up(options) => cluster::up::run(&options),
         Command::Status(options) => return terminal::own_exit_code(cluster::status::run(&options)),
-        Command::Completions(options) => dev::completions::run(&options, &Cli::command()),
+        Command::Completions(options) => dev::completions::run(&options, &command()),
         Command::Relay(options) => cluster::relay::run(&options),
         Command::Down(options) => cluster::down::run(&options),
+        Command::List(options) => cluster::list::run(&options),
+        Command::Delete(options) => cluster::delete::run(&options),
+        Command::Rootless(options) => rootless::holder::run(&options),
         Command::Config(command) => cluster::config::run(&command),
         Command::Kubeconfig(options) => cluster::kubeconfig::run(&options),
         Command::Token(command) => machines::tokens::run(&command),
@@ -181,10 +212,8 @@ fn main() -> ExitCode {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     #[test]
     fn options_do_not_conflict() {
-        super::Cli::command().debug_assert();
+        super::command().debug_assert();
     }
 }

@@ -62,6 +62,7 @@ mod released_json;
 mod relocation;
 mod repairs;
 mod replacements;
+mod rootless;
 mod runtimes;
 mod shards;
 mod site;

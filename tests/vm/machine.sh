@@ -15,6 +15,7 @@ build() {
   local mirror packages=linux-image-amd64,systemd-sysv,systemd-resolved,libpam-systemd,dbus,udev,apparmor,openssh-server,sudo
   packages+=,containerd,runc,containernetworking-plugins,nftables,iptables,conntrack,iproute2,nats-server,docker.io
   packages+=,ca-certificates,curl,jq,procps,busybox-static,dnsmasq-base,docker-registry
+  packages+=,rootlesskit,slirp4netns,uidmap,dbus-user-session
   [ "$suite" = bookworm ] || packages+=,docker-cli
   mirror=$(awk '/^URIs:/ && $2 !~ /security/ {print $2; exit}' /etc/apt/sources.list.d/debian.sources 2>/dev/null || true)
   [ -n "$mirror" ] || mirror=$(awk '/^deb / {print $2; exit}' /etc/apt/sources.list)

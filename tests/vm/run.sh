@@ -30,9 +30,9 @@ rm -f "$VM_DIR/changes.qcow2"
 trap 'kill $(jobs -p) || true; [ -n "${VM_KEEP:-}" ] || vm stop' EXIT
 "$jaeger" --config "$here/jaeger.yaml" &
 tar -xzf "$archive" -C "$VM_DIR/share" --strip-components=1 --wildcards '*/trireme' '*/systemd'
-cp "$here/outside.sh" "$here/systemd.sh" "$VM_DIR/share"
+cp "$here/outside.sh" "$here/systemd.sh" "$here/rootless.sh" "$(command -v kubectl)" "$VM_DIR/share"
 vm start
-vm run 'install /share/trireme /usr/local/bin && bash /share/outside.sh'
+vm run 'install /share/trireme /share/kubectl /usr/local/bin && bash /share/outside.sh'
 vm run 'iptables -S FORWARD | grep -x -- "-P FORWARD DROP" && grep 127.0.0.53 /etc/resolv.conf'
 
 tunnel
@@ -60,7 +60,9 @@ for node in node-1 node-2; do
   ok "$node resolves names, enforces AppArmor and delivers spans"
 done
 
+vm run bash /share/rootless.sh start
 reboot_vm
+vm run bash /share/rootless.sh rebooted
 
 tunnel
 vm run trireme up --nodes 2

@@ -45,6 +45,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
 pub(crate) fn install_e2e_prerequisites() -> anyhow::Result<()> {
     run()?;
     binaries(requirements::TEST_BINARIES)?;
+    binaries(&[("rootlesskit", "rootlesskit"), ("newuidmap", "uidmap")])?;
     python()?;
     [Tool::NEXTEST, Tool::KUBECTL, Tool::HELM].iter().try_for_each(Tool::ensure)
 }

@@ -2,16 +2,27 @@
 
 use std::{
     collections::BTreeSet,
+    env,
     path::{Path, PathBuf},
 };
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use trireme_cluster::spec;
 use trireme_lifecycle::backup::restore;
-use trireme_machine::{shell, state::STATE_DIR};
+use trireme_machine::{
+    host, multicall,
+    state::{STATE_DIR, StateDir},
+};
 
 use super::{PassphraseOptions, read};
-use crate::ui::{state_dir::StateDirArg, sudo, terminal};
+use crate::{
+    rootless::{self, Namespaces},
+    ui::{
+        names,
+        state_dir::{self, StateDirArg},
+        sudo, terminal,
+    },
+};
 
 /// The command line.
 #[derive(clap::Args)]
@@ -58,14 +69,21 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 fn restore_state_directory(options: &Options) -> anyhow::Result<()> {
     let dir = options.state_dir.path();
     restore::check_state_dir(dir)?;
+    if names::of(dir).is_some() && !host::is_root() && rootless::checks::has_subordinate_ids() {
+        // There the files of the volumes keep their owners.
+        let mut command = rootless::as_owner_of_all_ids(multicall::current_binary()?);
+        let status = command.args(env::args_os().skip(1)).status().context("cannot run rootlesskit")?;
+        StateDir::existing(dir).filter(|_| status.success()).as_ref().map(Namespaces::open).transpose()?;
+        rootless::exit_as(status);
+    }
     let backup = read(&options.file, &options.passphrase, Some(dir))?;
-    options.state_dir.prepare()?;
+    options.state_dir.prepare(false)?;
     for warning in backup.restore_state_dir(dir, options.store_members, options.copy)? {
         eprintln!("warning: {}", terminal::sanitize(&warning));
     }
     eprintln!("{}", backup.files().omissions());
     let nodes = backup.nodes().filter(|nodes| *nodes != 1).map(|nodes| format!(" --nodes {nodes}"));
-    let flags = format!("--state-dir {}{}", shell::quoted(dir), nodes.unwrap_or_default());
+    let flags = state_dir::option(dir) + &nodes.unwrap_or_default();
     let sudo = sudo::prefix();
     terminal::line(format_args!("restored {backup}\nstart it with: {sudo}trireme up {flags}"))
 }

@@ -4,17 +4,19 @@ use anyhow::{Context as _, ensure};
 use trireme_cluster::service_name;
 use trireme_lifecycle::nodes;
 use trireme_machine::{
-    host::systemd,
+    host::{self, systemd},
     process::AGENT,
-    shell,
     state::{STATE_DIR, StateDir, lock},
     teardown,
 };
 
-use crate::ui::{
-    kubeconfig,
-    state_dir::{self, StateDirArg},
-    terminal,
+use crate::{
+    rootless,
+    ui::{
+        kubeconfig,
+        state_dir::{self, StateDirArg},
+        terminal,
+    },
 };
 
 /// The command line.
@@ -39,6 +41,7 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let directory = options.state_dir.path();
     state_dir::check_access(directory)?;
+    rootless::enter(directory)?;
     let existing = StateDir::existing(directory);
     let no_cluster = || format!("there is no cluster in {}", directory.display());
     let _lock = match &existing {
@@ -66,13 +69,13 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let state = existing.map_or_else(|| options.state_dir.deleted(), Ok)?;
     let note = if state.root().is_dir() { "" } else { " (no such directory)" };
     let root = terminal::sanitize(&state.root().display().to_string());
-    let stopped = teardown::stop(&state)?;
+    let stopped = teardown::stop(&state)? + rootless::clean_up(&state)?;
     terminal::line(match stopped {
         0 => format!("No cluster is running in {root}{note}."),
         1 => format!("Stopped 1 process of the cluster in {root}{note}."),
         count => format!("Stopped {count} processes of the cluster in {root}{note}."),
     })?;
-    if stopped > 0 {
+    if stopped > 0 || host::rootless::is_inside() {
         return Ok(());
     }
     let is_intended = !options.state_dir.is_default() || state.is_joined_node() || state.cluster()?.is_some();
@@ -83,10 +86,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 /// another directory, because the user then most likely meant this cluster.
 fn report_current_cluster(is_other_intended: bool) -> anyhow::Result<()> {
     let Some(running) = kubeconfig::running_cluster() else { return Ok(()) };
-    let directory = terminal::sanitize(&shell::quoted(running.root()));
-    let hint = format!(
-        "the cluster of kubectl's current context is still running; stop it with `trireme down --state-dir {directory}`"
-    );
+    let option = terminal::sanitize(&state_dir::option(running.root()));
+    let hint =
+        format!("the cluster of kubectl's current context is still running; stop it with `trireme down {option}`");
     ensure!(is_other_intended, hint);
     eprintln!("note: {hint}");
     Ok(())

@@ -3,9 +3,11 @@
 pub(crate) mod agent;
 pub(crate) mod config;
 pub(crate) mod container;
+pub(crate) mod delete;
 pub(crate) mod down;
 pub(crate) mod images;
 pub(crate) mod kubeconfig;
+pub(crate) mod list;
 pub(crate) mod node;
 mod node_pool;
 pub(crate) mod pki;

@@ -17,13 +17,15 @@ use trireme_lifecycle::{
     specification,
 };
 use trireme_machine::{
-    shell::state_dir_flag,
+    host, multicall,
     state::{LocalCluster, STATE_DIR, StateDir, lock},
     tilde,
 };
 
 use crate::{
+    rootless,
     ui::{
+        names,
         state_dir::{self, StateDirArg},
         sudo,
     },
@@ -31,6 +33,7 @@ use crate::{
         self, Launch,
         addons::Addons,
         examples::{self, Examples},
+        named, without_root,
     },
 };
 
@@ -78,7 +81,7 @@ pub(crate) struct Options {
     /// Start only these components (comma-separated).
     #[arg(long, value_name = "COMPONENTS", value_delimiter = ',', value_parser = component_names())]
     only: Vec<String>,
-    /// Number of nodes; 0 starts only the control plane and needs no root. Existing nodes are never removed.
+    /// Number of nodes; 0 starts only the control plane. Existing nodes are never removed.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=100))]
     nodes: u8,
     /// Number of controller workers.
@@ -162,12 +165,25 @@ fn component_names() -> PossibleValuesParser {
     PossibleValuesParser::new(values)
 }
 
+enum Start {
+    Here(Box<Launch>),
+    WithoutRoot(Box<Spec>, Selection),
+}
+
 /// Brings a cluster up.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     state_dir::check_access(options.state_dir.path())?;
-    let result = match options.foreground {
-        true => up::serve(options.state_dir.path(), prepare(options)),
-        false => prepare(options).and_then(|launch| launch.run()),
+    let launch = match prepare(options) {
+        Ok(Start::Here(launch)) => Ok(*launch),
+        Ok(Start::WithoutRoot(spec, selection)) => {
+            return without_root::start(&options.state_dir, &spec, &selection, options.foreground);
+        }
+        Err(error) => Err(error),
+    };
+    // Without root, the process outside the namespaces stays in the foreground.
+    let result = match options.foreground && !host::rootless::is_inside() {
+        true => up::serve(options.state_dir.path(), launch),
+        false => launch.and_then(|launch| launch.run()),
     };
     result.map_err(|error| match still_running_hint(options.state_dir.path()) {
         Some(hint) => anyhow!("{error:#}\n{hint}"),
@@ -176,10 +192,12 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 }
 
 /// Everything before the processes start. Invalid options leave no state directory behind.
-fn prepare(options: &Options) -> anyhow::Result<Launch> {
+fn prepare(options: &Options) -> anyhow::Result<Start> {
     let started = Instant::now();
     let existing = StateDir::existing(options.state_dir.path());
     existing.as_ref().map_or(Ok(()), converge::check_directory)?;
+    existing.as_ref().map_or(Ok(()), rootless::check_user)?;
+    named::check(options.state_dir.path())?;
     let database = options.database_url.as_deref().map(Backend::parse).transpose()?;
     let stored = existing.as_ref().map(StateDir::cluster).transpose()?.flatten();
     let machine = existing.as_ref().filter(|_| stored.is_some());
@@ -187,13 +205,18 @@ fn prepare(options: &Options) -> anyhow::Result<Launch> {
     let early_lock = machine.map(|state| lock::acquire(state.root())).transpose()?;
     let (spec, kept) = specification::keep_changes(machine, options.spec(machine)?)?;
     let selection = Selection::new(&options.only, &spec);
+    if without_root::is_needed(existing.as_ref(), stored.as_ref(), &spec, &selection) {
+        let can_read_twice = options.config.as_ref().is_none_or(|file| file.is_file());
+        ensure!(can_read_twice, "without root, --config must be a regular file");
+        return Ok(Start::WithoutRoot(Box::new(spec), selection));
+    }
     let mut target = Target::new(existing.as_ref(), spec, selection)?;
     target.database = database;
     let is_complete = target.selection.is_complete;
     let examples = options.load_examples(&target, stored.as_ref())?;
     let addons = Addons::load(&target, stored.as_ref())?;
 
-    options.state_dir.prepare()?;
+    options.state_dir.prepare(false)?;
     let state = StateDir::open(options.state_dir.path())?;
     let lock = early_lock.map_or_else(|| lock::acquire(state.root()), Ok)?;
     let screen = up::announce(&state);
@@ -202,8 +225,14 @@ fn prepare(options: &Options) -> anyhow::Result<Launch> {
         previous_options::check(&state, &target.spec)?.iter().chain(&kept.note()).for_each(|line| progress.line(line));
     }
     let previous = state.spec()?.unwrap_or_default();
+    if stored.is_none() && names::of(state.root()).is_some() && !state.is_rootless() {
+        // Two named clusters must not both remember the default port.
+        multicall::link(state.root())?;
+        converge::reserve_host_ports(&state, &target.spec, false)?;
+    }
     let mut startup = target.prepare(&state, &progress, |cluster| addons.check(&state, cluster))?;
     state_dir::hand_over(&state)?;
+    named::select_context(&state, &progress);
     if is_complete {
         kept.save(&state)?;
     }
@@ -212,7 +241,7 @@ fn prepare(options: &Options) -> anyhow::Result<Launch> {
         startup.cluster.has_restored_spec = false;
         state.write_cluster(&startup.cluster)?;
     }
-    Ok(Launch { startup, lock, addons, examples, screen, started })
+    Ok(Start::Here(Box::new(Launch { startup, lock, addons, examples, screen, started })))
 }
 
 /// Describes what a failed `up` left running, and how to stop it.
@@ -223,7 +252,7 @@ fn still_running_hint(directory: &Path) -> Option<String> {
     Some(format!(
         "{count} {subject} still running; stop {pronoun} with `{}trireme down{}`",
         sudo::prefix(),
-        state_dir_flag(&state)
+        state_dir::flag(&state)
     ))
 }
 

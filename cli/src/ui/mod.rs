@@ -1,7 +1,9 @@
 //! The user's terminal, command line and kubeconfig.
 
 pub(crate) mod arguments;
+pub(crate) mod help;
 pub(crate) mod kubeconfig;
+pub(crate) mod names;
 pub(crate) mod operation;
 pub(crate) mod output;
 pub(crate) mod screen;

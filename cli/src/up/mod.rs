@@ -1,15 +1,18 @@
 //! Brings this machine up, for the commands `up`, `agent`, `join`, `node` and `container`.
 //!
 //! `trireme_lifecycle::converge` starts the processes. This module adds what only a start has: the `addons`, the
-//! `examples`, the `summary`, and running the agent in the foreground.
+//! `examples`, the `summary`, the context of a `named` cluster, the namespaces of one `without_root`, and running the
+//! agent in the foreground.
 
 pub(crate) mod addons;
 mod apply;
 pub(crate) mod container;
 pub(crate) mod examples;
+pub(crate) mod named;
 pub(crate) mod node_service;
 pub(crate) mod summary;
 pub(crate) mod supervise;
+pub(crate) mod without_root;
 
 use std::{path::Path, time::Instant};
 

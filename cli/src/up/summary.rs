@@ -4,24 +4,28 @@ use std::time::Duration;
 
 use trireme_cluster::ReadinessCheck;
 use trireme_lifecycle::converge::Startup;
-use trireme_machine::{
-    host::network_owner,
-    shell::{self, state_dir_flag},
-    state::StateDir,
-};
+use trireme_machine::{host::network_owner, shell, state::StateDir};
 
+use super::named;
 use crate::{
-    ui::{sudo, terminal},
+    rootless,
+    ui::{state_dir, sudo, terminal},
     version,
 };
+
+const WITHOUT_ROOT: &str = "The cluster runs without root, so the PIDs and endpoints above are those in its namespaces.\n\
+    Node ports and load balancers are on 127.0.0.1, and `status` lists them.";
 
 /// Prints the processes and the commands to try next.
 pub(super) fn print(startup: &Startup, elapsed: Duration) -> anyhow::Result<()> {
     let state = &startup.state;
     let processes = &startup.plan().processes;
     let server = startup.server();
-    let network_summary =
-        if startup.selection.is_complete { network_owner::summary(&startup.cluster) } else { String::new() };
+    let network_summary = match startup.selection.is_complete {
+        true if state.is_rootless() => WITHOUT_ROOT.to_owned(),
+        true => network_owner::summary(&startup.cluster),
+        false => String::new(),
+    };
     let mut lines = vec![format!("\n{:<16} {:>8}  ENDPOINT", "PROCESS", "PID")];
     for process in processes {
         let pid = state.processes().pid(&process.name).map_or_else(|| "-".to_owned(), |pid| pid.to_string());
@@ -38,12 +42,16 @@ pub(super) fn print(startup: &Startup, elapsed: Duration) -> anyhow::Result<()> 
     }
     lines.extend((!network_summary.is_empty()).then_some(network_summary));
     lines.extend(next_steps(state)?);
-    if let Some(ReadinessCheck::Socket(path)) = processes.iter().find(|p| p.name == "containerd-1").map(|p| &p.ready) {
+    let runtime = processes.iter().find(|process| process.name == "containerd-1").filter(|_| !state.is_rootless());
+    if let Some(ReadinessCheck::Socket(path)) = runtime.map(|runtime| &runtime.ready) {
         let socket = shell::quoted(path);
         lines.push("\nTo inspect node-1's containers:".to_owned());
         lines.push(format!("  {}ctr --address {socket} -n k8s.io tasks ls", sudo::prefix()));
     }
     terminal::line(terminal::sanitize(&lines.join("\n")))?;
+    for warning in rootless::warnings(state) {
+        eprintln!("\nwarning: {}", terminal::sanitize(&warning));
+    }
     if let Some(note) = version::optimization_note() {
         eprintln!("\n{note}");
     }
@@ -51,23 +59,27 @@ pub(super) fn print(startup: &Startup, elapsed: Duration) -> anyhow::Result<()> 
 }
 
 /// Commands that work for the person who typed this one, also if that was with sudo.
-fn next_steps(state: &StateDir) -> anyhow::Result<[String; 7]> {
+fn next_steps(state: &StateDir) -> anyhow::Result<Vec<String>> {
     let trireme = sudo::binary_name()?;
-    let flag = state_dir_flag(state);
+    let flag = state_dir::flag(state);
     let sudo = sudo::prefix();
     let is_readable = sudo::invoking_user().is_none() || sudo::is_owner(&state.kubeconfig());
-    Ok([
-        "\nNext steps:".to_owned(),
-        match is_readable {
-            true => format!("  export KUBECONFIG={}", shell::quoted(&state.kubeconfig())),
-            false => format!("  sudo --preserve-env=KUBECONFIG {trireme} kubeconfig --merge{flag}"),
-        },
+    let select = match is_readable {
+        true => format!("  export KUBECONFIG={}", shell::quoted(&state.kubeconfig())),
+        false => format!("  sudo --preserve-env=KUBECONFIG {trireme} kubeconfig --merge{flag}"),
+    };
+    let (mut steps, console_flag) = match named::current_context(state) {
+        Some(context) => (vec![format!("kubectl's current context is now {context}.\n\nNext steps:")], String::new()),
+        None => (vec!["\nNext steps:".to_owned(), select], shell::state_dir_flag(state)),
+    };
+    steps.extend([
         "  kubectl get nodes,pods -A".to_owned(),
-        format!("  {trireme} console{flag}"),
+        format!("  {trireme} console{console_flag}"),
         format!("  {trireme} why"),
         format!("  {sudo}{trireme} status{flag}"),
         format!("  {sudo}{trireme} down{flag}"),
-    ])
+    ]);
+    Ok(steps)
 }
 
 /// The address of a process that serves a browser. Tables show it instead of the health endpoint.

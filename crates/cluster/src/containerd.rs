@@ -109,6 +109,12 @@ impl Containerd {
         }
     }
 
+    /// Whether the cgroups are systemd's slices and scopes.
+    #[must_use]
+    pub fn uses_systemd(&self) -> bool {
+        self.cgroup_driver == CgroupDriver::Systemd
+    }
+
     /// Whether an option is set that only the built-in containerd reads.
     pub(crate) fn has_own_options(&self) -> bool {
         self.registry_hosts.is_some() || !self.runtime_handler.is_empty()
@@ -141,7 +147,7 @@ impl Containerd {
     fn extra_configuration(&self) -> anyhow::Result<String> {
         let path = toml_string(&self.registry_path()?)?;
         let mut text = format!("\n[plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = {path}\n");
-        if self.cgroup_driver == CgroupDriver::Systemd {
+        if self.uses_systemd() {
             text +=
                 "\n[plugins.\"io.containerd.grpc.v1.cri\".containerd.runtimes.runc.options]\nSystemdCgroup = true\n";
         }

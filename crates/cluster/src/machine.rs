@@ -33,6 +33,8 @@ pub struct Machine {
     pub cni_plugins: PathBuf,
     /// Whether processes may lower their OOM score.
     pub can_lower_oom_score: bool,
+    /// Whether it runs in an ordinary user's namespaces.
+    pub is_rootless: bool,
     /// Assigned ports by name. The others have their defaults.
     pub ports: BTreeMap<String, u16>,
     /// Its nodes by number.
@@ -159,6 +161,7 @@ impl Machine {
             installed: BTreeMap::new(),
             cni_plugins: PathBuf::new(),
             can_lower_oom_score: false,
+            is_rootless: false,
             ports: BTreeMap::new(),
             nodes: BTreeMap::new(),
             selected: BTreeSet::new(),

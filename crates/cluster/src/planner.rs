@@ -111,6 +111,7 @@ impl<'a> Builder<'a> {
             Role::ControlPlane(_) if self.machine.nodes.is_empty() => {
                 self.component.niceness - components::HIGH_PRIORITY
             }
+            Role::ControlPlane(_) if self.machine.is_rootless => 0,
             Role::Worker(_) if self.component.scope != Scope::Node => 0,
             Role::Container(_) => 0,
             Role::ControlPlane(_) | Role::Worker(_) => self.component.niceness,

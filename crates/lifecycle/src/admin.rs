@@ -85,8 +85,12 @@ impl AdminClient {
 
     /// Watches one object of a collection. Calls `notify` once the watch has begun, and after each event.
     pub(crate) async fn watch(&self, collection: &str, name: &str, notify: impl Fn()) -> anyhow::Result<()> {
-        let request = Request::get(format!("{collection}?watch=true&fieldSelector=metadata.name%3D{name}"));
-        let response = self.open_response(request, Bytes::new()).await?;
+        self.follow(&format!("{collection}?watch=true&fieldSelector=metadata.name%3D{name}"), notify).await
+    }
+
+    /// Calls `notify` once the watch at `path` has begun, and after each event.
+    pub async fn follow(&self, path: &str, notify: impl Fn()) -> anyhow::Result<()> {
+        let response = self.open_response(Request::get(path), Bytes::new()).await?;
         ensure!(response.status().is_success(), "{}", response.status());
         let mut events = response.into_body();
         notify();

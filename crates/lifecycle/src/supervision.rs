@@ -9,14 +9,14 @@ use anyhow::{Context as _, bail, ensure};
 use trireme_cluster::{Plan, Process, ReadinessCheck};
 use trireme_inspect::text::sanitize;
 use trireme_machine::{
-    host::systemd,
+    host::{rootless, systemd},
     process::{AGENT, POLL_INTERVAL, Processes, probe},
     state::StateDir,
 };
 
 /// How long the agent may take to start, and to stop every outdated process.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long an agent that systemd has started may take to write its pid file.
+/// How long an agent that another process starts may take to write its pid file.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 static IS_AGENT: AtomicBool = AtomicBool::new(false);
@@ -48,18 +48,33 @@ pub(crate) fn wait_until_applied(state: &StateDir, revision: u32) -> anyhow::Res
 
 fn start_agent(state: &StateDir) -> anyhow::Result<()> {
     let processes = state.processes();
-    let Plan { agent, processes: planned, .. } = processes.plan().context("the plan was removed")?;
-    if systemd::can_run_agent() {
-        let (result, started) = (systemd::start_agent(state, &agent.binary.canonicalize()?), Instant::now());
-        while result.is_ok() && started.elapsed() < START_TIMEOUT && processes.pid(AGENT).is_none() {
+    let wait_for_agent = || {
+        let started = Instant::now();
+        while started.elapsed() < START_TIMEOUT && processes.pid(AGENT).is_none() {
             std::thread::sleep(POLL_INTERVAL);
         }
-        if let Err(error) = result {
-            trireme_machine::notices::warn(format_args!(
+    };
+    if rootless::is_inside() {
+        // The first process of the namespaces starts it, because a command is outside their cgroup.
+        wait_for_agent();
+        return Ok(());
+    }
+    if systemd::can_run_agent() {
+        let binary = processes.plan().context("the plan was removed")?.agent.binary.canonicalize()?;
+        match systemd::start_agent(state, &binary) {
+            Ok(()) => wait_for_agent(),
+            Err(error) => trireme_machine::notices::warn(format_args!(
                 "failed to register with systemd; run `trireme down` before rebooting: {error:#}"
-            ));
+            )),
         }
     }
+    spawn_agent(state)
+}
+
+/// Starts the agent of the submitted plan as a child of this process, unless it is running.
+pub fn spawn_agent(state: &StateDir) -> anyhow::Result<()> {
+    let processes = state.processes();
+    let Plan { agent, processes: planned, .. } = processes.plan().context("the plan was removed")?;
     let arguments = ["--state-dir", &state.root().to_string_lossy()];
     let mut process = Process::new(AGENT, agent.binary, &arguments, ReadinessCheck::Tcp(0));
     process.environment = planned.into_iter().next().map(|first| first.environment).unwrap_or_default();

@@ -19,6 +19,11 @@ const PACKAGES: &[(&str, &str)] = &[
     ("mount", "mount or util-linux"),
     ("umount", "mount or util-linux"),
     ("nsenter", "util-linux"),
+    ("setpriv", "util-linux"),
+    ("rootlesskit", "rootlesskit"),
+    ("rootlessctl", "rootlesskit"),
+    ("slirp4netns", "slirp4netns"),
+    ("newuidmap", "uidmap or shadow-utils"),
     ("ip", "iproute2 or iproute"),
     ("arping", "iputils-arping or iputils"),
     ("nft", "nftables"),
@@ -38,14 +43,14 @@ pub fn find(binary: &str) -> Option<PathBuf> {
 }
 
 /// The error message for a missing binary, with how to install it.
-pub(crate) fn not_installed_message(binary: &str) -> String {
+pub fn not_installed_message(binary: &str) -> String {
     let package = PACKAGES.iter().find(|(name, _)| *name == binary).map(|(_, package)| package);
     let hint = package.map(|package| format!(" (package {package})")).unwrap_or_default();
     format!("{binary} is not installed{hint}")
 }
 
 /// PATH, with Debian's directories.
-pub(crate) fn search_path() -> OsString {
+pub fn search_path() -> OsString {
     with_system_dirs(&env::var_os("PATH").unwrap_or_default())
 }
 

@@ -12,7 +12,7 @@ use trireme_cluster::{COMPONENTS, Machine, Node, Plan, Role, Spec, service_name}
 
 use crate::{
     binaries,
-    host::{cni, features},
+    host::{cni, features, rootless},
     multicall,
     process::environment,
     state,
@@ -27,6 +27,7 @@ pub fn inspect(role: Role, root: &Path) -> anyhow::Result<Machine> {
     machine.installed = ["containerd", "nats-server"].into_iter().filter_map(find).collect();
     machine.cni_plugins = cni_plugins();
     machine.can_lower_oom_score = features::can_lower_oom_score();
+    machine.is_rootless = rootless::is_inside();
     machine.selected = COMPONENTS.iter().map(|component| component.name).collect();
     Ok(machine)
 }
@@ -58,7 +59,8 @@ pub fn plan(spec: &Spec, machine: &Machine) -> anyhow::Result<Plan> {
     let mut plan = trireme_cluster::plan(spec, machine)?;
     let mut variables = environment::capture();
     variables.retain(|(name, _)| name != "PATH");
-    variables.push(("PATH".to_owned(), binaries::search_path().to_string_lossy().into_owned()));
+    let first = if machine.is_rootless { format!("{}:", rootless::DIRECTORY) } else { String::new() };
+    variables.push(("PATH".to_owned(), first + &binaries::search_path().to_string_lossy()));
     for process in &mut plan.processes {
         process.environment.extend_from_slice(&variables);
     }

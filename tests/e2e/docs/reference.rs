@@ -9,8 +9,7 @@ use super::{root, services};
 
 const NOTICE: &str = "<!-- Generated from the binaries' help by `cargo xtask reference`. Do not edit. -->";
 const COMMANDS_INTRODUCTION: &str = "\
-This page lists every command of `trireme` with its options, as `trireme COMMAND --help` does.
-[The command line](cli.md) groups the commands by purpose, and links to the guide for each.";
+This page lists every command of `trireme` with its options, as `trireme COMMAND --help` does.";
 const SERVICES_INTRODUCTION: &str = "\
 This page lists the flags of every service, as `trireme-SERVICE --help` does. The [pages of the services](services/README.md)
 explain what each service does. `trireme up` chooses the flags itself, and `--set SERVICE.FLAG=VALUE` overrides one.";

@@ -78,7 +78,7 @@ fn control(glibc: &str, size_kib: usize) -> String {
          Priority: optional\n\
          Installed-Size: {size_kib}\n\
          Depends: libc6 (>= {glibc}), libgcc-s1, {}\n\
-         Recommends: kmod\n\
+         Recommends: kmod, rootlesskit, slirp4netns, uidmap, dbus-user-session\n\
          Suggests: nats-server\n\
          Description: Kubernetes-compatible cluster that traces and explains what it does\n \
          One binary contains the control plane, the node's services and the web console.\n \

@@ -53,6 +53,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let directory = options.state_dir.display();
     let not_joined = || format!("{directory} holds no joined node; run the command that `trireme token create` prints");
     let state = StateDir::existing(&options.state_dir).with_context(not_joined)?;
+    crate::rootless::check_user(&state)?;
     if state.cluster()?.is_some() {
         return up::serve_stored(&state);
     }

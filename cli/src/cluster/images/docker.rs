@@ -1,7 +1,7 @@
 //! The local Docker Engine, as the source of an image and as the host of a Compose cluster.
 
 use std::{
-    io::{self, Read},
+    io::Read,
     process::{Command, Stdio},
 };
 
@@ -52,13 +52,9 @@ pub(super) fn node_container(project: &str) -> anyhow::Result<String> {
     ids.lines().next().map(str::to_owned).with_context(|| format!("Compose project {project:?} has no running node"))
 }
 
-/// Runs `trireme image load` in a node container, which reaches the other nodes and prints the result.
-pub(super) fn load_via(container: &str, archive: &mut dyn Read) -> anyhow::Result<()> {
-    let mut command = docker(&["exec", "--interactive", container, "trireme", "image", "load", "-"]);
-    let mut child = command.stdin(Stdio::piped()).spawn().context("failed to run docker")?;
-    let copied = io::copy(archive, &mut child.stdin.take().context("docker has no standard input")?);
-    ensure!(child.wait()?.success(), "the node container reported an error");
-    Ok(copied.map(drop)?)
+/// `trireme image load` in a node container, which reaches the other nodes.
+pub(super) fn load_command(container: &str) -> Command {
+    docker(&["exec", "--interactive", container, "trireme", "image", "load", "-"])
 }
 
 #[cfg(test)]

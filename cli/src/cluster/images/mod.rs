@@ -6,16 +6,20 @@ use std::{
     fs::{self, File},
     io::{self, Read},
     path::{Path, PathBuf},
+    process::Stdio,
 };
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use trireme_machine::{
     images::{LoadedImages, builtin, local, pool},
     state::StateDir,
     tilde,
 };
 
-use crate::ui::{kubeconfig, state_dir, terminal};
+use crate::{
+    rootless::Namespaces,
+    ui::{kubeconfig, state_dir, terminal},
+};
 
 /// The subcommands of `trireme image`.
 #[derive(clap::Subcommand)]
@@ -82,10 +86,21 @@ fn load(image: &str, target: &Target) -> anyhow::Result<()> {
     }
 }
 
+/// Passes an archive to a `trireme image load -` that is closer to the nodes, and prints the result itself.
+fn pipe(archive: &mut dyn Read, command: &mut std::process::Command) -> anyhow::Result<()> {
+    let program = command.get_program().display().to_string();
+    let mut child = command.stdin(Stdio::piped()).spawn().with_context(|| format!("failed to run {program}"))?;
+    let copied = io::copy(archive, &mut child.stdin.take().context("no standard input")?);
+    ensure!(child.wait()?.success(), "the node reported an error");
+    Ok(copied.map(drop)?)
+}
+
 /// The cluster that receives the images.
 enum Target {
     /// A `trireme up` cluster, or one joined node.
     Local(StateDir),
+    /// One that runs without root. The archive is read outside its namespaces, where the user's Docker client works.
+    Rootless(Namespaces, PathBuf),
     /// Nodes that share this directory.
     Pool(PathBuf),
     /// A Compose cluster, reached through this node container.
@@ -114,6 +129,9 @@ impl Target {
 
     fn local(directory: &Path) -> anyhow::Result<Self> {
         state_dir::check_access(directory)?;
+        if let Some(namespaces) = Namespaces::of(directory)? {
+            return Ok(Self::Rootless(namespaces, directory.to_owned()));
+        }
         let state = StateDir::existing(directory);
         let state = state.with_context(|| format!("no node is running in {}", directory.display()))?;
         local::running_nodes(&state).map(|_| Self::Local(state))
@@ -121,7 +139,10 @@ impl Target {
 
     fn load(&self, archive: &mut dyn Read) -> anyhow::Result<()> {
         let (names, nodes) = match self {
-            Self::Compose(container) => return docker::load_via(container, archive),
+            Self::Compose(container) => return pipe(archive, &mut docker::load_command(container)),
+            Self::Rootless(namespaces, directory) => {
+                return pipe(archive, namespaces.command()?.args(["image", "load", "-", "--state-dir"]).arg(directory));
+            }
             Self::Pool(directory) => LoadedImages::new(directory).add(archive, |_| pool::distribute(directory))?,
             Self::Local(state) if state.is_joined_node() => local::load(state, archive, |_| Ok(()))?,
             Self::Local(state) => trireme_lifecycle::images::load(state, archive)?,

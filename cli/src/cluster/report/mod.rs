@@ -33,6 +33,7 @@ use trireme_machine::{
 
 pub(super) use self::text::render;
 use crate::{
+    rootless::{self, ports::Published},
     ui::{kubeconfig, terminal},
     up::summary::browser_url,
     version::Version,
@@ -77,6 +78,9 @@ pub(super) struct Report {
     store_members: Vec<remote::StoreMember>,
     workers: Vec<WorkerLoad>,
     nodes: Vec<NodeStatus>,
+    /// Only for a cluster without root.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    published: Vec<Published>,
     /// Only for a control plane of several machines.
     #[serde(skip_serializing_if = "Option::is_none")]
     control_plane: Option<ControlPlane>,
@@ -146,7 +150,8 @@ pub(super) async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
     }
     let agent = processes.status().unwrap_or_default();
     report.problems.extend(agent.problems);
-    report.warnings.extend(agent.warnings);
+    report.warnings.extend(agent.warnings.into_iter().chain(rootless::warnings(state)));
+    report.published = rootless::published(state).into_iter().filter(|port| port.error.is_none()).collect();
     let addresses = processes.plan().and_then(|plan| virtual_addresses::check_addresses(&plan.agent).ok());
     report.warnings.extend(addresses.unwrap_or_default());
     report.backup = Scheduler::load(state.clone()).summary(jiff::Timestamp::now()).ok().flatten();

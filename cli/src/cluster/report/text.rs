@@ -27,6 +27,9 @@ pub(in crate::cluster) fn render(report: &Report) -> String {
     lines.extend(report.server.iter().map(|server| format!("API server:       {server}")));
     lines.extend(report.kubeconfig.iter().map(|file| format!("Kubeconfig:       {}", file.display())));
     lines.extend(report.control_plane.iter().map(|plane| format!("Tolerates:        {}", plane.tolerates.describe())));
+    let without_root =
+        "Root:             no; the PIDs and endpoints of processes are those in the cluster's namespaces";
+    lines.extend((!report.published.is_empty()).then(|| without_root.to_owned()));
     lines.extend(report.backup.iter().flat_map(backup_lines));
     let mut section = |heading: String, rows: Vec<String>| {
         if !rows.is_empty() {
@@ -87,6 +90,11 @@ pub(in crate::cluster) fn render(report: &Report) -> String {
     let nodes =
         nodes.map(|node| format!("{} {}", row(&node.name, node.status), node.address.as_deref().unwrap_or("-")));
     section(format!("{:<name_width$} {:<9} ADDRESS", "NODE", "STATUS"), nodes.collect());
+    let published = report
+        .published
+        .iter()
+        .map(|it| format!("{:<20} {}", format!("127.0.0.1:{}/{}", it.port, it.protocol), it.name));
+    section(format!("{:<20} TARGET", "PUBLISHED"), published.collect());
     section("Problems:".to_owned(), report.problems.iter().map(|problem| format!("  {problem}")).collect());
     section("Warnings:".to_owned(), report.warnings.iter().map(|warning| format!("  {warning}")).collect());
     lines.join("\n")

@@ -78,6 +78,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
     // The context's own user and namespace still apply.
     let state = state.or_else(|| kubeconfig::current_cluster().filter(|_| !is_elsewhere));
+    state.as_ref().map_or(Ok(()), |state| crate::rootless::enter(state.root()))?;
     archive::create(&options.directory)?;
     console::set_colors_enabled(false);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

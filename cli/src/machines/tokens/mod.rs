@@ -133,6 +133,9 @@ impl Target {
 async fn create(options: &Create) -> anyhow::Result<()> {
     let (api, local) = options.target.open().await?;
     local.as_ref().map_or(Ok(()), |state| state_dir::check_access(state.root()))?;
+    if local.as_ref().is_some_and(StateDir::is_rootless) {
+        anyhow::bail!("other machines cannot join a cluster without root; start a cluster with sudo");
+    }
     // Nodes that have joined follow the gateway's address, so it changes only on request.
     let previous = local.as_ref().and_then(|state| std::fs::read_to_string(state.join_address_file()).ok());
     let member = local.as_ref().map(StateDir::cluster).transpose()?.flatten().and_then(|cluster| cluster.member);

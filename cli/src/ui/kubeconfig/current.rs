@@ -28,7 +28,7 @@ pub(crate) fn current_cluster() -> Option<StateDir> {
 
 /// Like [`current_cluster`], unless that cluster is known to be stopped.
 pub(crate) fn running_cluster() -> Option<StateDir> {
-    current_cluster().filter(|state| !state.processes().running().is_ok_and(|running| running.is_empty()))
+    current_cluster().filter(|state| crate::rootless::is_running(state).unwrap_or(true))
 }
 
 /// The current context's cluster, and the file that defines it. As in kubectl, the first file with a value wins.

@@ -1,9 +1,10 @@
 //! The user's kubeconfig. `entries` decides what changes in a document, and `file` reads and replaces the user's files.
-//! `current` finds the cluster that those files select.
+//! `merge` combines the two, and `current` finds the cluster that those files select.
 
 mod current;
 pub(crate) mod entries;
 pub(crate) mod file;
+pub(crate) mod merge;
 
 use std::{env, path::PathBuf};
 

@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use clap::{
     Arg, Command,
     builder::{PathBufValueParser, TypedValueParser, ValueParserFactory},
@@ -24,8 +24,9 @@ use trireme_machine::{
     tilde,
 };
 
-pub(crate) use self::project::hand_over;
-use super::{kubeconfig, sudo, terminal};
+pub(crate) use self::project::{hand_over, link_parents};
+use super::{kubeconfig, names, sudo, terminal};
+use crate::rootless;
 
 /// The value of `--state-dir`.
 #[derive(Clone, Debug)]
@@ -53,36 +54,58 @@ impl StateDirArg {
         self.fallback().unwrap_or_else(|| self.path.clone())
     }
 
-    /// Like [`Self::or_current`], for a command that needs the cluster's keys or processes.
+    /// Like [`Self::or_current`], for a command that needs the cluster's keys or processes. It [enters](rootless::enter)
+    /// the cluster's namespaces.
     pub(crate) fn find(&self) -> anyhow::Result<PathBuf> {
-        let Some(current) = self.fallback() else { return check_access(&self.path).map(|()| self.path.clone()) };
+        let Some(current) = self.fallback() else { return self.exact().map(Path::to_owned) };
         check_current_access(&current)?;
+        rootless::enter(&current)?;
         let directory = terminal::sanitize(&current.display().to_string());
         eprintln!("note: using the cluster of kubectl's current context, in {directory}");
         Ok(current)
     }
 
-    /// For a command that cannot be undone. It only names the cluster of the current context, because sudo drops
-    /// `KUBECONFIG`, so that context may not be the one that the user sees.
+    /// Like [`Self::find`], for a command that cannot be undone.
     pub(crate) fn exact(&self) -> anyhow::Result<&Path> {
+        rootless::enter(self.explicit()?).map(|()| self.path())
+    }
+
+    /// It only names the cluster of the current context, because sudo drops `KUBECONFIG`, so that context may not be the
+    /// one that the user sees.
+    pub(crate) fn explicit(&self) -> anyhow::Result<&Path> {
         if let Some(current) = self.fallback() {
-            let current = shell::quoted(&current);
             bail!(
-                "there is no cluster in {STATE_DIR}; for that of kubectl's current context, add --state-dir {current}"
+                "there is no cluster in {STATE_DIR}; for that of kubectl's current context, add {}",
+                option(&current)
             );
         }
         check_access(&self.path).map(|()| self.path())
     }
 
-    /// Makes room for a new cluster outside the user's project, if the default directory would be inside it.
-    pub(crate) fn prepare(&self) -> anyhow::Result<()> {
-        if self.is_default { project::link(&self.path) } else { Ok(()) }
+    /// Makes room for a new cluster outside the user's project, if its nodes' files would be inside it.
+    pub(crate) fn prepare(&self, is_rootless: bool) -> anyhow::Result<()> {
+        match self.path.parent().filter(|_| names::of(&self.path).is_some()) {
+            Some(parent) => sudo::create_dir_all(parent).with_context(|| parent.display().to_string()),
+            None if self.is_default => project::link(&self.path, is_rootless),
+            None => Ok(()),
+        }
     }
 
     /// The cluster that was at this path before the directory or the link was deleted.
     pub(crate) fn deleted(&self) -> anyhow::Result<StateDir> {
         project::still_running(&self.path)?.map_or_else(|| StateDir::deleted(&self.path), Ok)
     }
+}
+
+/// The option that selects the cluster in `directory`.
+pub(crate) fn option(directory: &Path) -> String {
+    names::of(directory)
+        .map_or_else(|| format!("--state-dir {}", shell::quoted(directory)), |name| format!("--name {name}"))
+}
+
+/// That option for a suggested command, after a space. It is empty for the default.
+pub(crate) fn flag(state: &StateDir) -> String {
+    names::of(state.root()).map_or_else(|| shell::state_dir_flag(state), |name| format!(" --name {name}"))
 }
 
 /// Fails if another user has started the cluster in `directory`. The error has the command to run instead.
@@ -92,7 +115,7 @@ pub(crate) fn check_access(directory: &Path) -> anyhow::Result<()> {
 
 /// Like [`check_access`], for the cluster of kubectl's current context, which the command might not find under sudo.
 pub(crate) fn check_current_access(directory: &Path) -> anyhow::Result<()> {
-    require_owner(directory, &format!(" --state-dir {}", shell::quoted(directory)))
+    require_owner(directory, &format!(" {}", option(directory)))
 }
 
 fn require_owner(directory: &Path, flag: &str) -> anyhow::Result<()> {

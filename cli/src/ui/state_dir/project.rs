@@ -1,6 +1,6 @@
-//! A cluster that a user starts with sudo in a directory of their own.
+//! A cluster with nodes that a user starts in a directory of their own.
 //!
-//! A node's files belong to root and to the users of its containers. Inside a project they would break every tool that
+//! A node's files belong to root or to the users of its containers. Inside a project they would break every tool that
 //! reads all of it, such as `docker build .`, so `.trireme` is only a link there.
 
 use std::{
@@ -11,51 +11,63 @@ use std::{
 };
 
 use anyhow::Context as _;
-use trireme_machine::state::StateDir;
+use trireme_machine::{host, shell, state::StateDir};
 
-use crate::ui::sudo;
+use crate::ui::{names, sudo};
 
-/// The parent of the links' targets.
+/// The parent of the links' targets under sudo.
 const CLUSTERS: &str = "/var/lib/trireme-clusters";
+
+/// The parents of the links' targets with root, and without.
+pub(crate) fn link_parents() -> anyhow::Result<[PathBuf; 2]> {
+    Ok([CLUSTERS.into(), names::parent()?.join(".projects")])
+}
 
 /// The directories for the clusters that are created at the absent path `link`, in order. A link that is gone may have
 /// been moved aside, so a new cluster never takes over the directory of an earlier one.
-fn targets(link: &Path) -> anyhow::Result<impl Iterator<Item = PathBuf> + use<>> {
-    let id = StateDir::deleted(link)?.id();
-    Ok((1..u32::MAX).map(move |n| Path::new(CLUSTERS).join(format!("{id}-{n}"))))
+fn targets(link: &Path, parent: &Path) -> anyhow::Result<impl Iterator<Item = PathBuf> + use<>> {
+    let prefix = parent.join(StateDir::deleted(link)?.id());
+    Ok((1..u32::MAX).map(move |n| PathBuf::from(format!("{}-{n}", prefix.display()))))
+}
+
+fn parent(is_rootless: bool) -> anyhow::Result<PathBuf> {
+    if is_rootless { link_parents().map(|[_, own]| own) } else { Ok(CLUSTERS.into()) }
 }
 
 /// Creates an empty directory and links to it, if `link` is absent and the working directory is the user's.
-pub(super) fn link(link: &Path) -> anyhow::Result<()> {
+pub(super) fn link(link: &Path, is_rootless: bool) -> anyhow::Result<()> {
+    let parent = parent(is_rootless)?;
     let create_link = || match fs::read_link(link) {
         // The user has deleted the data, to start over.
-        Ok(target) if target.parent() == Some(CLUSTERS.as_ref()) && !target.exists() => create(&target),
-        Err(error) if error.kind() == ErrorKind::NotFound && sudo::is_owner(".".as_ref()) => {
-            let mut targets = targets(link)?.peekable();
+        Ok(target) if target.parent() == Some(&parent) && !target.exists() => create(&parent, &target),
+        Err(error) if error.kind() == ErrorKind::NotFound && (is_rootless || sudo::is_owner(".".as_ref())) => {
+            let mut targets = targets(link, &parent)?.peekable();
             while let Some(earlier) = targets.next_if(|target| target.exists()) {
                 eprintln!(
                     "note: an earlier cluster of this directory is still in {0}; to delete it and its volumes, run \
-                     `sudo {1} down --state-dir {0} && sudo rm -r --one-file-system {0}`",
-                    earlier.display(),
+                     `{1}{2} delete --state-dir {0}`",
+                    shell::quoted(&earlier),
+                    sudo::prefix(),
                     sudo::binary_name()?
                 );
             }
             let target = targets.next().context("no name is free")?;
             symlink(&target, link)?;
             sudo::hand_over(link)?;
-            create(&target).inspect_err(|_| drop(fs::remove_file(link)))
+            create(&parent, &target).inspect_err(|_| drop(fs::remove_file(link)))
         }
         _ => Ok(()),
     };
-    let failed = || format!("failed to link {} to a directory in {CLUSTERS}; use --state-dir", link.display());
+    let failed =
+        || format!("failed to link {} to a directory in {}; use --state-dir", link.display(), parent.display());
     create_link().with_context(failed)
 }
 
-fn create(target: &Path) -> anyhow::Result<()> {
-    if !Path::new(CLUSTERS).exists() {
-        fs::create_dir_all(CLUSTERS)?;
+fn create(parent: &Path, target: &Path) -> anyhow::Result<()> {
+    if !parent.exists() {
+        fs::create_dir_all(parent)?;
         // Whatever the umask, each user must be able to reach their kubeconfig.
-        fs::set_permissions(CLUSTERS, Permissions::from_mode(0o755))?;
+        fs::set_permissions(parent, Permissions::from_mode(0o755))?;
     }
     DirBuilder::new().mode(0o700).create(target)?;
     Ok(sudo::hand_over(target)?)
@@ -66,7 +78,8 @@ pub(super) fn still_running(link: &Path) -> anyhow::Result<Option<StateDir>> {
     if let Ok(target) = fs::read_link(link) {
         return StateDir::deleted(&link.with_file_name(target)).map(Some);
     }
-    for target in targets(link)? {
+    let Ok(parent) = parent(!host::is_root()) else { return Ok(None) };
+    for target in targets(link, &parent)? {
         let state = StateDir::deleted(&target)?;
         if state.processes().any_started_here()? {
             return Ok(Some(state));

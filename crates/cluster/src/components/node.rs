@@ -20,8 +20,8 @@ pub(super) fn containerd(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> 
         cni: &cni.configuration,
         cni_plugins: &cni.plugins,
         stream_port: b.port("containerd-stream")?,
-        // A container must not load profiles into its host's kernel.
-        apparmor: !matches!(machine.role, Role::Container(_)),
+        // A container must not load profiles into its host's kernel, and an ordinary user cannot.
+        apparmor: !matches!(machine.role, Role::Container(_)) && !machine.is_rootless,
         overlay: node.has_overlay,
         can_lower_oom_score: machine.can_lower_oom_score,
     })?;

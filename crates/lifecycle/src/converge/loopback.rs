@@ -59,7 +59,7 @@ fn dependency_urls(spec: &Spec) -> Vec<String> {
 }
 
 /// The loopback addresses of a URL or `HOST[:PORT]`, given the content of /etc/hosts.
-fn loopback_addresses(url: &str, hosts: &str) -> Vec<SocketAddr> {
+pub(super) fn loopback_addresses(url: &str, hosts: &str) -> Vec<SocketAddr> {
     let Ok(url) = url.parse::<http::Uri>() else { return Vec::new() };
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("http") { 80 } else { 443 });

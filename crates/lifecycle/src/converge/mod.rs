@@ -2,7 +2,7 @@
 //!
 //! | module | step |
 //! |---|---|
-//! | `selection`, `preflight`, `addresses`, `store_data` | check the input |
+//! | `selection`, `preflight`, `addresses`, `rootless`, `store_data` | check the input |
 //! | `relocate`, `instance`, `ports`, `store_identity`, `database` | update the state directory |
 //! | `planning`, `loopback`, `credentials` | plan the processes, and write their files and certificates |
 //! | `startup`, `aggregated_api` | submit the plan, wait until the processes are ready, and import images |
@@ -18,6 +18,7 @@ mod ports;
 mod preflight;
 pub mod previous_options;
 mod relocate;
+mod rootless;
 mod selection;
 mod startup;
 mod store_data;
@@ -40,6 +41,8 @@ pub use self::{
     database::Backend,
     instance::{network_of, restored_cluster},
     planning::PROXY_HEALTH_PORT,
+    ports::reserve_host_ports,
+    rootless::check_rootless,
     selection::Selection,
     startup::Startup,
     store_data::{data_dir as store_data_dir, had_data},

@@ -129,6 +129,24 @@ impl Ports {
     }
 }
 
+/// Assigns the ports of the API server and the console of a stopped cluster, among those that are free in this network
+/// namespace. Unlike [`Ports::choose`], it replaces an API port that was taken. Only if `may_use_default` does a new
+/// cluster get 6443.
+pub fn reserve_host_ports(state: &StateDir, spec: &Spec, may_use_default: bool) -> anyhow::Result<()> {
+    let mut ports = state.ports()?;
+    if let Some(taken) = spec.api.port.filter(|port| !is_tcp_free(*port)) {
+        bail!("port {taken} is in use; choose another with --api-port");
+    }
+    if let Some(taken) = spec.registry.filter(|port| !is_tcp_free(*port)) {
+        bail!("port {taken} is not available; choose another with --registry=PORT");
+    }
+    let api_port = spec.api.port.or(ports.get("apiserver").copied()).or(may_use_default.then_some(API_PORT));
+    for (name, port) in [("apiserver", api_port), ("console", ports.get("console").copied())] {
+        ports.insert(name.to_owned(), port.filter(|port| is_tcp_free(*port)).map_or_else(find_free_port, Ok)?);
+    }
+    state.write_ports(&ports)
+}
+
 /// Forgets the ports of a moved or copied cluster, except the API server's if they are free.
 pub(super) fn release(state: &StateDir) -> anyhow::Result<()> {
     let previous = state.ports()?;

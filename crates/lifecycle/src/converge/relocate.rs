@@ -29,7 +29,7 @@ const NO_NETWORK: &str = r#"{"cniVersion": "0.3.1", "name": "none", "plugins": [
 pub(super) fn adopt(state: &StateDir, database: Option<&database::Backend>, progress: &Progress) -> anyhow::Result<()> {
     let stored = state.cluster()?;
     if let Some(stored) = &stored
-        && !state.ports()?.is_empty()
+        && state.ports()?.contains_key("store-peer")
     {
         StoreIdentity::open(state, stored)?;
     }

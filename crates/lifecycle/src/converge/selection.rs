@@ -29,7 +29,8 @@ impl Selection {
         self.components.contains(component)
     }
 
-    pub(super) fn is_any_on_node(&self) -> bool {
+    /// Whether a component of a node starts.
+    pub fn is_any_on_node(&self) -> bool {
         COMPONENTS.iter().any(|component| component.scope == Scope::Node && self.has(component.name))
     }
 

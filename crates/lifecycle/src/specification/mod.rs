@@ -56,6 +56,9 @@ pub fn configure(
     let previous = stored(state)?;
     let requested = fields::parse_changes(&previous, set, unset)?;
     let spec = file::complete(fields::apply(&previous, &requested)?, directory, Some(state))?;
+    if state.is_rootless() {
+        converge::check_rootless(&spec)?;
+    }
     let changes = fields::difference(&fields::of(&previous)?, &fields::of(&spec)?);
     if let Some(name) = changes.keys().find(|name| ADDONS.contains(&name.as_str())) {
         anyhow::bail!("{name} is an add-on, which only `trireme up` installs; use its option, or --config");

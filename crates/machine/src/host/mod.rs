@@ -9,6 +9,7 @@ pub(crate) mod firewall;
 pub mod network_owner;
 pub mod prerequisites;
 pub mod resolver;
+pub mod rootless;
 pub mod sysctls;
 pub mod systemd;
 pub mod virtual_addresses;

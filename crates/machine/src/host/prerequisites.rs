@@ -24,7 +24,7 @@ pub fn check_runtime(replacements: &Replacements) -> anyhow::Result<()> {
 
 /// Checks that this host can run the selected components on a node. The error has one missing item per line.
 pub fn check(is_selected: impl Fn(&str) -> bool) -> anyhow::Result<()> {
-    let mut missing = missing(is_selected, |name| binaries::find(name).is_some(), features::cni_directory().is_some());
+    let mut missing = missing_programs(is_selected);
     if !super::is_root() {
         missing.insert(0, "a node needs root privileges; run this command with sudo".to_owned());
     }
@@ -32,6 +32,11 @@ pub fn check(is_selected: impl Fn(&str) -> bool) -> anyhow::Result<()> {
         bail!("cannot start nodes:\n  - {}", missing.join("\n  - "));
     }
     Ok(())
+}
+
+/// One line for each program that the selected components of a node need, and that is not installed.
+pub fn missing_programs(is_selected: impl Fn(&str) -> bool) -> Vec<String> {
+    missing(is_selected, |name| binaries::find(name).is_some(), features::cni_directory().is_some())
 }
 
 fn missing(is_selected: impl Fn(&str) -> bool, is_installed: impl Fn(&str) -> bool, has_cni: bool) -> Vec<String> {
@@ -54,7 +59,10 @@ fn missing(is_selected: impl Fn(&str) -> bool, is_installed: impl Fn(&str) -> bo
 pub fn warnings(bridges: &[String]) -> Vec<String> {
     let mut warnings = Vec::new();
     if !Path::new("/proc/sys/net/bridge").exists() && super::run("modprobe", &["br_netfilter"]).is_err() {
-        warnings.push("failed to load br_netfilter; Pods cannot reach Pods on the same node through a Service");
+        warnings.push(
+            "failed to load br_netfilter, so Pods cannot reach Pods on the same node through a Service; \
+             run `sudo modprobe br_netfilter`, and restart the cluster",
+        );
     }
     if Path::new("/sys/kernel/security/apparmor").exists() && !Path::new("/sbin/apparmor_parser").exists() {
         warnings.push("/sbin/apparmor_parser is missing; containers run unconfined and Pods that set a profile fail");

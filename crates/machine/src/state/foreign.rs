@@ -22,8 +22,8 @@ pub(super) const STATE_FILES: [&str; 12] = [
     "options",
 ];
 /// Its subdirectories.
-pub(crate) const STATE_DIRECTORIES: [&str; 9] =
-    ["pki", "data", "nodes", "logs", "pids", "libexec", "instances", "loaded-images", "postgres"];
+pub(crate) const STATE_DIRECTORIES: [&str; 10] =
+    ["data", "nodes", "loaded-images", "logs", "pids", "instances", "postgres", "pki", "rootless", "libexec"];
 /// The files of a PKI directory that a user may supply, and that are never replaced.
 const PKI_INPUTS: [&str; 5] = ["ca.crt", "ca.key", "front-proxy-ca.crt", "front-proxy-ca.key", "sa.key"];
 const STICKY: u32 = 0o1000;
@@ -48,8 +48,13 @@ pub(crate) fn check_state_dir(root: &Path) -> anyhow::Result<bool> {
     Ok(!has_other_files && mode & STICKY == 0)
 }
 
-/// A failed `join` leaves only the links to the services.
-fn is_state_dir(root: &Path) -> bool {
+/// The entries that Trireme creates in a state directory, with those that identify it last.
+pub fn own_entries() -> impl Iterator<Item = &'static str> {
+    STATE_DIRECTORIES.into_iter().chain(["resolv.conf", "servers.version", "lock"]).chain(STATE_FILES)
+}
+
+/// Whether Trireme has used a directory. A failed `join` leaves only the links to the services.
+pub fn is_state_dir(root: &Path) -> bool {
     root.join("libexec/trireme-kubelet").is_symlink()
         || matches!(state::read_json::<LocalCluster>(&root.join("instance.json")), Ok(Some(_)))
         || super::joined::has_node_settings(root)

@@ -19,6 +19,7 @@
 //! logs/<process>.log
 //! pids/               pid files, and the agent's plan, status and socket
 //! nodes/<node>/       containerd, CNI configuration, kubelet of a node
+//! rootless/           the pid file and the log of the namespaces of a cluster without root
 //! lock                held by `up` and `down` while they work
 //! ```
 
@@ -307,6 +308,16 @@ impl StateDir {
     /// Whether it belongs to a node that has joined a cluster, and runs no control plane.
     pub fn is_joined_node(&self) -> bool {
         self.node_settings_file().exists()
+    }
+
+    /// The processes that hold the namespaces of a cluster without root.
+    pub fn rootless_processes(&self) -> Processes {
+        Processes::new(&self.root.join("rootless"))
+    }
+
+    /// Whether the cluster runs without root. Its nodes' files then belong to the user's subordinate IDs, for good.
+    pub fn is_rootless(&self) -> bool {
+        self.rootless_processes().directory().is_dir()
     }
 
     /// The CRI socket of node `n`.

@@ -5,6 +5,7 @@ use nix::sys::signal::{self, Signal};
 use nix::unistd::Pid;
 use std::fs;
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 /// Where cgroups are mounted.
@@ -13,6 +14,13 @@ pub(super) const MOUNT: &str = "/sys/fs/cgroup";
 /// Whether the host uses cgroup v2.
 pub(crate) fn is_unified() -> bool {
     nix::sys::statfs::statfs(MOUNT).is_ok_and(|stat| stat.filesystem_type() == nix::sys::statfs::CGROUP2_SUPER_MAGIC)
+}
+
+/// `None` on a kernel without user namespaces.
+pub(crate) fn is_in_user_namespace() -> Option<bool> {
+    /// The kernel's fixed inode number for the initial user namespace.
+    const INITIAL: u64 = 0xEFFF_FFFD;
+    fs::metadata("/proc/self/ns/user").ok().map(|namespace| namespace.ino() != INITIAL)
 }
 
 pub(super) fn create_dir(path: &Path) -> Result<()> {

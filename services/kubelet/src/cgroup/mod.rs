@@ -3,6 +3,7 @@
 //! The kubelet creates the cgroup of each Pod with the Pod's limits, and the runtime creates those of its containers
 //! below it. Everything here blocks.
 
+mod absent;
 mod disk_io;
 mod driver;
 mod files;
@@ -14,7 +15,7 @@ mod v1;
 mod v2;
 
 pub use driver::{Driver, driver};
-pub(crate) use files::is_unified;
+pub(crate) use files::{is_in_user_namespace, is_unified};
 pub use limit::memory_limit;
 pub(crate) use usage::{Cpu, Memory, Reader, Usage};
 
@@ -88,7 +89,13 @@ impl Cgroups {
         }
         let root = Path::new("/").join(root.trim_matches('/'));
         let mut cgroups = Self { root, driver, hierarchy, unified, can_limit_swap: false, policy };
-        cgroups.hierarchy.create(&driver.actual_path(&cgroups.pods_path()))?;
+        match cgroups.hierarchy.create(&driver.actual_path(&cgroups.pods_path())) {
+            Err(error) if absent::explains(&error) => {
+                tracing::warn!(%error, "no cgroup is delegated to this user namespace; limits are not enforced");
+                cgroups.hierarchy = Box::new(absent::Absent);
+            }
+            result => result?,
+        }
         for class in [Class::Burstable, Class::BestEffort] {
             cgroups.ensure(&cgroups.class_path(class), &Limits::from_cpu_request(0))?;
         }

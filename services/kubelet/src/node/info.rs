@@ -1,8 +1,8 @@
 //! The Node's `status.nodeInfo`: software versions and machine IDs.
 
+use crate::cgroup::is_in_user_namespace;
 use crate::cri::Identity;
 use k8s_openapi::api::core::v1::{NodeSwapStatus, NodeSystemInfo};
-use std::os::unix::fs::MetadataExt as _;
 
 /// Reads the versions and IDs from the machine.
 pub(super) fn read(runtime: &Identity) -> NodeSystemInfo {
@@ -30,13 +30,6 @@ pub(super) fn read(runtime: &Identity) -> NodeSystemInfo {
         // A capacity of zero is invalid: a node without swap omits the field.
         swap: swap.filter(|capacity| *capacity > 0).map(|capacity| NodeSwapStatus { capacity: Some(capacity) }),
     }
-}
-
-/// `None` on a kernel without user namespaces.
-fn is_in_user_namespace() -> Option<bool> {
-    /// The kernel's fixed inode number for the initial user namespace.
-    const INITIAL: u64 = 0xEFFF_FFFD;
-    std::fs::metadata("/proc/self/ns/user").ok().map(|namespace| namespace.ino() != INITIAL)
 }
 
 fn os_image() -> String {

@@ -10,6 +10,7 @@ pub(crate) mod mistakes;
 pub(super) mod neighbors;
 mod progress;
 mod rejection;
+mod rootless;
 mod sandbox;
 mod scheduling;
 pub(crate) mod sockets;
@@ -72,10 +73,11 @@ pub(crate) fn diagnose_each_cause(facts: &Facts, pods: &[&Object]) -> Vec<Findin
 
 fn with_log(facts: &Facts, pod: &Object, finding: Finding) -> Finding {
     let finding = mistakes::explain(facts, pod, finding);
-    match is_up_to_application(&finding).then(|| Log::of_failing_container(facts, pod)).flatten() {
+    let finding = match is_up_to_application(&finding).then(|| Log::of_failing_container(facts, pod)).flatten() {
         Some(log) => log.explain(facts, finding),
         None => finding,
-    }
+    };
+    rootless::explain(facts, pod, finding)
 }
 
 /// Whether the Pod's program runs or has run, and does not become ready.

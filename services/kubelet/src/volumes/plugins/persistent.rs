@@ -16,6 +16,7 @@ use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, PersistentVolumeSpec};
 use k8s_openapi::api::storage::v1::CSIDriver;
 use nix::mount::MsFlags;
+use nix::sys::statvfs::{FsFlags, statvfs};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -126,7 +127,13 @@ impl NodeLocal {
         }
         // Also for an existing mount, which an earlier release may have made.
         mountinfo::stop_propagation_to_source(&target)?;
-        if is_protected { mount(MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY) } else { Ok(()) }
+        if !is_protected {
+            return Ok(());
+        }
+        // In a user namespace, a remount may not clear these flags of the source.
+        let current = statvfs(&target).map_err(|errno| Error::io("inspect", &target, errno.into()))?.flags();
+        let locked = current & (FsFlags::ST_NOSUID | FsFlags::ST_NODEV | FsFlags::ST_NOEXEC);
+        mount(MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::from_bits_truncate(locked.bits()))
     }
 }
 

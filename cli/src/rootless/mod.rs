@@ -1,0 +1,250 @@
+//! Runs an ordinary user's cluster in namespaces of RootlessKit, in which that user is root.
+//!
+//! Nothing else is different: a command that needs the cluster's processes repeats itself inside the namespaces.
+//!
+//! | module | concern |
+//! |---|---|
+//! | `checks` | what the host must provide, and the remedies |
+//! | `holder` | the first process inside, which prepares the namespaces and keeps the agent running |
+//! | `ports`, `publish` | the ports that the host reaches on its loopback interface |
+//! | `runc` | adapts a container's configuration to the namespaces |
+
+pub(crate) mod checks;
+pub(crate) mod holder;
+pub(crate) mod ports;
+mod publish;
+pub(crate) mod runc;
+
+use std::{
+    env,
+    ffi::OsStr,
+    fs::{self, File},
+    os::unix::{fs::symlink, process::ExitStatusExt as _},
+    path::{Path, PathBuf},
+    process::{Command, ExitStatus},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, ensure};
+use trireme_cluster::{Process, ReadinessCheck};
+use trireme_machine::{
+    binaries,
+    host::{self, rootless::is_inside},
+    multicall,
+    process::{POLL_INTERVAL, Processes, environment},
+    state::{self, StateDir},
+};
+
+const LAUNCHER: &str = "rootlesskit";
+/// The holder creates it in RootlessKit's directory.
+const READY_FILE: &str = "ready";
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// The directories in which a node creates files. Inside, each is a tmpfs with links to the host's entries.
+const WRITABLE: [&str; 5] = ["/etc", "/opt", "/run", "/var/lib", "/var/log"];
+
+/// The namespaces of one cluster, as seen from outside. They are not ended while this value exists.
+pub(crate) struct Namespaces {
+    state: StateDir,
+    launcher: Processes,
+    /// Each command holds it shared, and the one that ends the namespaces holds it exclusively.
+    lock: File,
+}
+
+impl Namespaces {
+    /// Also records that the cluster runs without root.
+    pub(crate) fn open(state: &StateDir) -> anyhow::Result<Self> {
+        let launcher = state.rootless_processes();
+        let open = || {
+            fs::create_dir_all(launcher.directory())?;
+            let lock = File::open(launcher.root())?;
+            lock.lock_shared().map(|()| lock)
+        };
+        let lock = open().with_context(|| launcher.root().display().to_string())?;
+        Ok(Self { state: state.clone(), launcher, lock })
+    }
+
+    /// Those of a running cluster without root, unless this process is in them.
+    pub(crate) fn of(directory: &Path) -> anyhow::Result<Option<Self>> {
+        let Some(state) = StateDir::existing(directory).filter(|state| state.is_rootless() && !is_inside()) else {
+            return Ok(None);
+        };
+        check_user(&state)?;
+        Self::open(&state).map(|namespaces| holder_pid(&state).map(|_| namespaces))
+    }
+
+    /// Whether they exist, and were created for the state directory's present path.
+    pub(crate) fn are_current(&self) -> anyhow::Result<bool> {
+        Ok(holder_pid(&self.state).is_some() && self.launcher.former_roots()?.is_empty())
+    }
+
+    /// Creates them, in a cgroup of their own unless there is a `limits_warning`.
+    pub(crate) fn create(&self, limits_warning: Option<&str>) -> anyhow::Result<()> {
+        // RootlessKit has sockets there, so the path must be short.
+        let scratch = tempfile::Builder::new().prefix(&self.scratch_prefix()).tempdir()?;
+        symlink(scratch.path(), self.scratch_link())?;
+        self.launcher.start(&launcher(&self.state, scratch.path(), limits_warning)?)?;
+        let started = Instant::now();
+        while !scratch.path().join(READY_FILE).exists() {
+            let is_waiting = self.launcher.pid(LAUNCHER).is_some() && started.elapsed() < START_TIMEOUT;
+            ensure!(is_waiting, "failed to create the namespaces; {}", self.launcher.log_tail(LAUNCHER));
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        let pid = fs::read(scratch.keep().join("child_pid")).context("RootlessKit has written no child_pid")?;
+        state::write_atomically(&pid_file(&self.state), &pid)
+    }
+
+    /// Prepares `trireme` to run inside. It is terminated if this process dies.
+    pub(crate) fn command(&self) -> anyhow::Result<Command> {
+        let pid = holder_pid(&self.state).context("the cluster has stopped")?;
+        let die_with_parent = ["--pdeathsig", "TERM"];
+        let mut command = binaries::command("setpriv");
+        command.args(die_with_parent).args(["nsenter", "--target", &pid.to_string(), "--preserve-credentials"]);
+        command.args(["--user", "--mount", "--net", "--pid", "--uts", "--ipc", "setpriv"]).args(die_with_parent);
+        command.args(["env", "--chdir"]).arg(env::current_dir().unwrap_or_else(|_| "/".into()));
+        command.arg(multicall::current_binary()?).env_remove("SUDO_UID");
+        Ok(command)
+    }
+
+    /// Runs this process's command line inside.
+    pub(crate) fn repeat_command(self) -> anyhow::Result<ExitStatus> {
+        self.run(env::args_os().skip(1))
+    }
+
+    /// Runs `trireme` inside. Afterwards it ends the namespaces, if the cluster has stopped.
+    pub(crate) fn run(self, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> anyhow::Result<ExitStatus> {
+        let status = self.command()?.args(arguments).status().context("cannot run setpriv")?;
+        if self.lock.try_lock().is_ok() && !self.state.processes().plan_file().exists() {
+            self.end()?;
+        }
+        Ok(status)
+    }
+
+    /// Ends them, with everything that still runs in them.
+    pub(crate) fn end(&self) -> anyhow::Result<()> {
+        state::if_exists(&pid_file(&self.state), fs::remove_file)?;
+        self.launcher.stop(&[LAUNCHER.to_owned()])?;
+        self.launcher.stop_orphans()?;
+        // RootlessKit leaves its directory if it is killed. In a copy of a cluster, the link is the original's.
+        let is_own =
+            |it: &PathBuf| it.file_name().is_some_and(|it| it.to_string_lossy().starts_with(&self.scratch_prefix()));
+        if let Some(scratch) = fs::read_link(self.scratch_link()).ok().filter(is_own) {
+            let _absent = fs::remove_dir_all(scratch);
+        }
+        state::if_exists(&self.scratch_link(), fs::remove_file).map(drop)
+    }
+
+    fn scratch_prefix(&self) -> String {
+        format!("trireme-rootless-{}-", self.state.id())
+    }
+
+    fn scratch_link(&self) -> PathBuf {
+        self.launcher.directory().join("scratch")
+    }
+}
+
+/// If `directory` has a running cluster without root, repeats this command in its namespaces, and does not return.
+pub(crate) fn enter(directory: &Path) -> anyhow::Result<()> {
+    match Namespaces::of(directory)? {
+        Some(namespaces) => exit_as(namespaces.repeat_command()?),
+        None => Ok(()),
+    }
+}
+
+/// Ends what is left of the namespaces of a cluster that has stopped, or whose directory was deleted. Returns the number
+/// of processes.
+pub(crate) fn clean_up(state: &StateDir) -> anyhow::Result<usize> {
+    if host::is_root() {
+        return Ok(0);
+    }
+    if !state.is_rootless() {
+        return state.rootless_processes().stop_orphans();
+    }
+    let namespaces = Namespaces::open(state)?;
+    // Otherwise an `up` is creating them.
+    if namespaces.lock.try_lock().is_ok() && holder_pid(state).is_none() {
+        namespaces.end()?;
+    }
+    Ok(0)
+}
+
+/// Exits as a shell does after such a child.
+#[allow(clippy::disallowed_methods, reason = "the child has done the work, and this process has nothing to shut down")]
+pub(crate) fn exit_as(status: ExitStatus) -> ! {
+    std::process::exit(status.code().or(status.signal().map(|signal| 128 + signal)).unwrap_or(1))
+}
+
+/// Real root would give the nodes' files other owners.
+pub(crate) fn check_user(state: &StateDir) -> anyhow::Result<()> {
+    ensure!(
+        !state.is_rootless() || !host::is_root() || is_inside(),
+        "the cluster in {} runs without root; repeat the command as its owner, without sudo",
+        state.root().display()
+    );
+    Ok(())
+}
+
+/// Whether any process of a cluster runs, with or without root.
+pub(crate) fn is_running(state: &StateDir) -> anyhow::Result<bool> {
+    let processes = if state.is_rootless() && !is_inside() { state.rootless_processes() } else { state.processes() };
+    Ok(!processes.running()?.is_empty())
+}
+
+/// The ports that are published, or should be, if this process is in the namespaces.
+pub(crate) fn published(state: &StateDir) -> Vec<ports::Published> {
+    state::read_json(&ports::file(state)).ok().flatten().filter(|_| is_inside()).unwrap_or_default()
+}
+
+/// What the cluster lacks, if this process is in the namespaces.
+pub(crate) fn warnings(state: &StateDir) -> Vec<String> {
+    let ports = published(state);
+    host::rootless::limits_warning().into_iter().chain(ports.iter().filter_map(ports::Published::warning)).collect()
+}
+
+/// Prepares a program to run with access to the files of the user's subordinate IDs.
+pub(crate) fn as_owner_of_all_ids(program: impl AsRef<OsStr>) -> Command {
+    let mut command = binaries::command(LAUNCHER);
+    command.arg(program).env_remove("SUDO_UID");
+    command
+}
+
+/// The host's pid of the first process in the namespaces.
+fn holder_pid(state: &StateDir) -> Option<u32> {
+    state.rootless_processes().pid(LAUNCHER)?;
+    fs::read_to_string(pid_file(state)).ok()?.trim().parse().ok()
+}
+
+fn pid_file(state: &StateDir) -> PathBuf {
+    state.rootless_processes().directory().join("holder.pid")
+}
+
+fn launcher(state: &StateDir, scratch: &Path, limits_warning: Option<&str>) -> anyhow::Result<Process> {
+    let text = |path: &Path| path.to_str().map(str::to_owned).with_context(|| format!("{path:?} is not UTF-8"));
+    let find = |name: &str| binaries::find(name).with_context(|| binaries::not_installed_message(name));
+    let mut words = Vec::new();
+    if limits_warning.is_none() {
+        words.push(text(&find("systemd-run")?)?);
+        let scope = "--user --scope --quiet --collect --property=Delegate=yes --property=TasksMax=infinity";
+        words.extend(scope.split(' ').map(str::to_owned));
+        words.push(format!("--description=Trireme cluster {}", state.id()));
+    }
+    words.extend([text(&find(LAUNCHER)?)?, format!("--state-dir={}", text(scratch)?)]);
+    let options = "--net=slirp4netns --disable-host-loopback --slirp4netns-sandbox=auto --slirp4netns-seccomp=auto \
+        --port-driver=builtin --propagation=rslave --pidns --utsns --ipcns";
+    words.extend(options.split(' ').map(str::to_owned));
+    words.extend(WRITABLE.iter().filter(|it| Path::new(it).is_dir()).map(|it| format!("--copy-up={it}")));
+    if limits_warning.is_none() {
+        words.extend(["--cgroupns", "--evacuate-cgroup2=init"].map(str::to_owned));
+    }
+    words.extend([text(&multicall::current_binary()?)?, "rootless".to_owned(), text(state.root())?]);
+    words.extend(limits_warning.map(|warning| format!("--limits-warning={warning}")));
+
+    let arguments = Vec::from_iter(words[1..].iter().map(String::as_str));
+    let mut process = Process::new(LAUNCHER, &words[0], &arguments, ReadinessCheck::Tcp(0));
+    process.environment = environment::capture();
+    let session =
+        ["XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS"].map(|name| Some((name.to_owned(), env::var(name).ok()?)));
+    process.environment.extend(session.into_iter().flatten());
+    // RootlessKit runs `ip`, which may not be in a user's PATH.
+    process.environment.push(("PATH".to_owned(), binaries::search_path().to_string_lossy().into_owned()));
+    Ok(process)
+}

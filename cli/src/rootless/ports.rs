@@ -1,0 +1,118 @@
+//! Chooses the ports that the host reaches on 127.0.0.1. No I/O.
+
+use std::{
+    collections::BTreeMap,
+    net::{Ipv4Addr, SocketAddrV4},
+    path::PathBuf,
+};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use trireme_machine::state::StateDir;
+use trireme_machinery::{meta, tree};
+
+/// An ordinary user cannot listen below this port. Such a port is published [`OFFSET`] higher, so 80 becomes 8080.
+const FIRST_UNPRIVILEGED: u16 = 1024;
+const OFFSET: u16 = 8000;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Published {
+    /// On the host.
+    pub(crate) port: u16,
+    pub(crate) protocol: String,
+    pub(crate) name: String,
+    /// Inside the namespaces.
+    pub(crate) target: SocketAddrV4,
+    /// Why it is not published.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) error: Option<String>,
+}
+
+impl Published {
+    pub(crate) fn warning(&self) -> Option<String> {
+        let Self { port, name, error, .. } = self;
+        error.as_ref().map(|error| format!("{name} is not published at 127.0.0.1:{port}: {error}"))
+    }
+}
+
+/// The file with the list of these.
+pub(crate) fn file(state: &StateDir) -> PathBuf {
+    state.rootless_processes().root().join("ports.json")
+}
+
+/// The cluster's `own` ports come first, then the node ports, and then the load balancers from the oldest.
+pub(super) fn plan(own: &[(&str, u16)], node: Ipv4Addr, services: &[Value]) -> Vec<Published> {
+    let new = |name: String, protocol: &str, port: u16, target: SocketAddrV4| Published {
+        port,
+        protocol: protocol.to_lowercase(),
+        name,
+        target,
+        error: None,
+    };
+    let local = |port| SocketAddrV4::new(Ipv4Addr::LOCALHOST, port);
+    let mut all = Vec::from_iter(own.iter().map(|(name, port)| new((*name).to_owned(), "tcp", *port, local(*port))));
+    let mut balancers = Vec::new();
+    let mut services = Vec::from_iter(services);
+    services.sort_by_key(|service| meta::creation_timestamp(service));
+    for service in services.into_iter().filter(|it| tree::items(&it["spec"]["ipFamilies"]).any(|it| it == "IPv4")) {
+        let ingress = &service["status"]["loadBalancer"]["ingress"];
+        let address = tree::items(ingress).find_map(|entry| entry["ip"].as_str()?.parse().ok());
+        for entry in tree::items(&service["spec"]["ports"]).filter(|entry| entry["protocol"] != "SCTP") {
+            let number = |field: &str| entry[field].as_u64().and_then(|port| u16::try_from(port).ok());
+            let protocol = tree::text(entry, &["protocol"]);
+            let name = |kind| format!("{kind} {}/{}:{}", meta::namespace(service), meta::name(service), entry["port"]);
+            all.extend(
+                number("nodePort").map(|port| new(name("node port"), protocol, port, SocketAddrV4::new(node, port))),
+            );
+            balancers.extend(address.zip(number("port")).map(|(address, port)| {
+                let on_host = if port < FIRST_UNPRIVILEGED { port + OFFSET } else { port };
+                new(name("load balancer"), protocol, on_host, SocketAddrV4::new(address, port))
+            }));
+        }
+    }
+    all.extend(balancers);
+    let mut holders = BTreeMap::new();
+    for published in &mut all {
+        let holder = holders.entry((published.port, published.protocol.clone())).or_insert(published.name.clone());
+        published.error = (*holder != published.name).then(|| format!("{holder} has that port"));
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn low_ports_move_up_and_the_oldest_load_balancer_keeps_a_port() {
+        let service = |name: &str, year: u32, address: &str, ports: Value| {
+            json!({
+                "metadata": {"namespace": "n", "name": name, "creationTimestamp": format!("{year}-01-01T00:00:00Z")},
+                "spec": {"ipFamilies": ["IPv4"], "ports": ports}, "status": {"loadBalancer": {"ingress": [{"ip": address}]}},
+            })
+        };
+        let services = [
+            service(
+                "new",
+                2026,
+                "10.0.0.8",
+                json!([{"port": 8080, "protocol": "TCP"}, {"port": 8080, "protocol": "UDP"}]),
+            ),
+            service("old", 2025, "10.0.0.9", json!([{"port": 80, "nodePort": 30080, "protocol": "TCP"}])),
+            service("inner", 2025, "", json!([{"port": 80, "protocol": "TCP"}])),
+        ];
+        let line = |it: &Published| it.warning().unwrap_or(format!("{}/{} {}", it.port, it.protocol, it.target));
+        assert_eq!(
+            Vec::from_iter(plan(&[("apiserver", 6443)], [10, 0, 0, 1].into(), &services).iter().map(line)),
+            [
+                "6443/tcp 127.0.0.1:6443",
+                "30080/tcp 10.0.0.1:30080",
+                "8080/tcp 10.0.0.9:80",
+                "load balancer n/new:8080 is not published at 127.0.0.1:8080: load balancer n/old:80 has that port",
+                "8080/udp 10.0.0.8:8080",
+            ]
+        );
+    }
+}

@@ -1,0 +1,219 @@
+//! Named clusters of an ordinary user, without sudo. The host has no tun device and no delegated cgroup, so the
+//! namespaces' uplink is a link that leads nowhere; `tests/vm/rootless.sh` has both.
+
+use std::{env, fs, process::Command};
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use trireme_testkit::{
+    installed,
+    kubectl::{self, Output},
+    poll, trireme_binary,
+};
+
+use crate::{
+    host::{isolate, sh},
+    support::LONG_TIMEOUT,
+};
+
+const USER: u32 = 61_000;
+const SLIRP4NETNS: &str = r#"#!/bin/sh
+[ "$1" != --help ] || exec echo --cidr --disable-host-loopback --netns-type
+printf 1 >&3
+exec sleep 3600
+"#;
+const IP: &str = r#"#!/bin/sh
+PATH=/usr/sbin:/usr/bin:/sbin:/bin
+[ "$1" != tuntap ] || exec ip link add tap0 type bridge
+exec ip "$@"
+"#;
+const APPLICATION: &str = "
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: data}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: echo}
+spec:
+  selector: {matchLabels: {app: echo}}
+  template:
+    metadata: {labels: {app: echo}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      securityContext: {runAsUser: 1000, fsGroup: 1000}
+      volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
+      containers:
+      - name: echo
+        image: trireme.local/echo:1
+        resources: {limits: {memory: 64Mi}}
+        volumeMounts: [{name: data, mountPath: /data}]
+        readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: echo}
+spec: {type: LoadBalancer, selector: {app: echo}, ports: [{port: 80, targetPort: 8080, nodePort: 30080}]}
+";
+
+struct Host {
+    directory: tempfile::TempDir,
+}
+
+impl Host {
+    fn new(subordinate_ids: u32) -> anyhow::Result<Self> {
+        isolate()?;
+        let directory = tempfile::tempdir()?;
+        let root = directory.path();
+        fs::copy(installed("bin/kubectl"), root.join("kubectl"))?;
+        fs::write(root.join("slirp4netns"), SLIRP4NETNS)?;
+        fs::write(root.join("ip"), IP)?;
+        fs::write(root.join("application.yaml"), APPLICATION)?;
+        sh(&format!(
+            "cd {}; ln '{binary}' trireme || cp '{binary}' trireme; chmod 755 . ip slirp4netns
+            {{ cat /etc/passwd; echo developer:x:{USER}:{USER}::$PWD/home:/bin/sh; }} >passwd
+            echo developer:900000:{subordinate_ids} >subuid; cp subuid subgid
+            for file in passwd subuid subgid; do mount --bind $file /etc/$file; done
+            mount -t tmpfs tmpfs /dev/net; ln -s /dev/null /dev/net/tun
+            mkdir -p home/project home/tmp; chown -R {USER}:{USER} home
+            mount --bind home home; mount -o remount,bind,nosuid,nodev home",
+            root.display(),
+            binary = trireme_binary()?.display(),
+        ))?;
+        Ok(Self { directory })
+    }
+
+    /// Runs a line in the project as the user.
+    fn run(&self, line: &str) -> anyhow::Result<Output> {
+        let root = self.directory.path();
+        let mut command = Command::new("setpriv");
+        command.args([format!("--reuid={USER}"), format!("--regid={USER}")]).arg("--clear-groups");
+        command.args(["timeout", "180", "sh", "-ec", line]).current_dir(root.join("home/project")).env_clear();
+        command.env("PATH", format!("{}:{}", root.display(), env::var("PATH")?));
+        command.env("HOME", root.join("home")).env("TMPDIR", root.join("home/tmp"));
+        kubectl::run(command, "")
+    }
+
+    fn refusal(&self, line: &str) -> anyhow::Result<String> {
+        let output = self.run(line)?;
+        ensure!(output.code != 0, "{line}: {output:?}");
+        Ok(output.stderr)
+    }
+
+    fn wait_for(&self, line: &str) -> anyhow::Result<String> {
+        poll::until(line, LONG_TIMEOUT, || self.run(line)?.ok())
+    }
+
+    fn list(&self) -> anyhow::Result<Vec<Value>> {
+        let clusters: Vec<Value> = serde_json::from_str(&self.run("trireme list -o json")?.ok()?)?;
+        Ok(clusters.iter().map(|it| json!([it["name"], it["status"], it["current"]])).collect())
+    }
+
+    /// The user's files, apart from kubectl's, and the processes that were started with their home.
+    fn leftovers(&self) -> anyhow::Result<String> {
+        let home = self.directory.path().join("home");
+        sh(&format!(
+            "find {0} -name .kube -prune -o ! -type d -print; grep -alsF HOME={0} /proc/[0-9]*/environ || true",
+            home.display()
+        ))
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        let directories = ".trireme ~/.local/state/trireme/* ~/.local/state/trireme/.projects/*";
+        let _ = self.run(&format!("for it in {directories}; do trireme down --state-dir $it || true; done"));
+    }
+}
+
+#[test]
+fn two_named_clusters_run_pods_keep_their_volumes_and_leave_nothing() -> anyhow::Result<()> {
+    let host = Host::new(65_536)?;
+    let up = "trireme up --name shop --no-examples --no-recorder --no-metrics-server";
+    let started = host.run(up)?;
+    assert!(started.stderr.contains("limits are not enforced"), "{started:?}");
+    assert!(started.ok()?.contains("trireme down --name shop"));
+    host.run("trireme image export ../images; trireme image load ../images/echo.tar; rm -r ../images")?.ok()?;
+    host.run("kubectl apply -f ../../application.yaml")?.ok()?;
+    for port in [8080, 30080] {
+        host.wait_for(&format!("curl --fail --silent --max-time 5 http://127.0.0.1:{port}/"))?;
+    }
+    host.run("kubectl exec deploy/echo -- /echo write /data/note kept")?.ok()?;
+    let status = host.run("trireme status")?.ok()?;
+    assert!(status.contains("load balancer default/echo:80") && status.contains("limits are not enforced"), "{status}");
+    for (command, message) in [
+        ("token create", "cannot join a cluster without root"),
+        ("config set api.address=192.0.2.9", "cannot have api.address"),
+        ("delete --name shop", "the data of 1 volume"),
+    ] {
+        let refusal = host.refusal(&format!("trireme {command}"))?;
+        assert!(refusal.contains(message), "{refusal}");
+    }
+    let overrides = r#"'{"spec": {"securityContext": {"runAsUser": 1000660000}}}'"#;
+    host.run(&format!("kubectl run high --image trireme.local/echo:1 --overrides {overrides}"))?.ok()?;
+    host.wait_for("trireme why pod/high | grep 'lacks the ID 1000660000'")?;
+    host.run("kubectl delete pod high; trireme backup --volumes ../backup; trireme down --name shop")?.ok()?;
+
+    // The copy has the volume's file with its owner, and runs beside the original.
+    host.run(&format!("trireme restore ../backup --copy --name copy; rm ../backup; {}", up.replace("shop", "copy")))?
+        .ok()?;
+    host.run(up)?.ok()?;
+    assert_eq!(host.list()?, [json!(["copy", "Running", false]), json!(["shop", "Running", true])]);
+    for name in ["copy", "shop"] {
+        let exec = format!("kubectl --context {name} exec deploy/echo -- /echo");
+        assert_eq!(host.wait_for(&format!("{exec} cat /data/note"))?.trim(), "kept");
+        host.run(&format!("{exec} write /data/note changed"))?.ok()?;
+    }
+    host.wait_for("trireme status | grep 'is not published at 127.0.0.1:30080: address already in use'")?;
+
+    host.run("trireme delete --name shop --yes; trireme delete --name copy --yes")?.ok()?;
+    assert_eq!(host.list()?, [Value::Null; 0]);
+    assert_eq!(host.run("kubectl config get-contexts -o name; kubectl config get-users")?.ok()?, "NAME\n");
+    assert_eq!(host.leftovers()?, "");
+    Ok(())
+}
+
+#[test]
+fn a_projects_cluster_stays_outside_it_and_recovers_from_a_killed_agent_and_launcher() -> anyhow::Result<()> {
+    let host = Host::new(65_536)?;
+    let up = "trireme up --only store,apiserver,containerd";
+    host.run(up)?.ok()?;
+    host.run("test -L .trireme; tar -cf /dev/null .")?.ok()?;
+    let as_root =
+        Command::new(trireme_binary()?).arg("down").current_dir(host.directory.path().join("home/project")).output()?;
+    assert!(String::from_utf8_lossy(&as_root.stderr).contains("without sudo"), "{as_root:?}");
+
+    let agent = "pgrep -f \"^$HOME/.*libexec/trireme-agent\"";
+    let killed = host.run(&format!("pid=$({agent}); kill -KILL $pid; echo $pid"))?.ok()?;
+    host.wait_for(&format!("{agent} | grep -vx {}", killed.trim()))?;
+    let launcher: Value = serde_json::from_str(&host.run("cat .trireme/rootless/pids/rootlesskit.json")?.ok()?)?;
+    host.run(&format!("kill -KILL {}", launcher["pid"]))?.ok()?;
+    host.wait_for(&format!("! {agent}"))?;
+    assert_eq!(host.run("trireme status")?.code, 3);
+    host.run(&format!("{up}; kubectl --kubeconfig .trireme/kubeconfig get namespaces; trireme delete --yes"))?.ok()?;
+    assert_eq!(host.leftovers()?, "");
+    Ok(())
+}
+
+#[test]
+fn refusals_name_every_cause_and_change_nothing() -> anyhow::Result<()> {
+    let host = Host::new(1000)?;
+    sh("rm /dev/net/tun")?;
+    let refusal = host.refusal("trireme up --name a")?;
+    for remedy in ["--add-subuids 901000-966535", "modprobe tun", "limits are not enforced", "with sudo"] {
+        assert!(refusal.contains(remedy), "{refusal}");
+    }
+    assert!(host.refusal("trireme up --cgroup-driver systemd")?.contains("cannot have --cgroup-driver"));
+    assert!(host.refusal("echo 'version: 1' | trireme up --config /dev/stdin")?.contains("regular file"));
+    host.run("kubectl config set-context work")?.ok()?;
+    assert!(host.refusal("trireme up --name work --nodes 0")?.contains("belongs to another cluster"));
+    assert!(host.refusal("trireme delete --name a --yes")?.contains("no cluster named a"));
+    assert!(host.refusal("trireme delete --state-dir ~ --yes")?.contains("there is no cluster in"));
+    assert_eq!(host.leftovers()?, "");
+
+    // A directory that has other uses keeps its other files.
+    host.run("echo mine >notes; trireme up --only store --state-dir .; trireme delete --state-dir . --yes")?.ok()?;
+    assert_eq!(host.run("ls -A")?.ok()?, "notes\n");
+    Ok(())
+}
