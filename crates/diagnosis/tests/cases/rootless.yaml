@@ -25,10 +25,10 @@ cases:
   answer: workload CrashLoopBackOff
   says: [runs without root, started with sudo]
   objects: [{kind: Pod, metadata: *p, status: *crashing, spec: {nodeName: n1, containers: [{name: c, securityContext: {privileged: true}}]}}]
-  observed: {the previous log of p/c: "sysctl: error setting key 'vm.max_map_count': Permission denied"}
+  observed: {the log of p/c: "sysctl: error setting key 'vm.max_map_count': Permission denied"}
 - about: an ordinary container would be denied with root too
   why: Pod/default/p
   answer: workload CrashLoopBackOff
   omits: [runs without root]
   objects: [{kind: Pod, metadata: *p, status: *crashing, spec: {nodeName: n1, containers: [{name: c}]}}]
-  observed: {the previous log of p/c: "error: open /data/db: Permission denied"}
+  observed: {the log of p/c: "error: open /data/db: Permission denied"}
