@@ -213,7 +213,8 @@ fn refusals_name_every_cause_and_change_nothing() -> anyhow::Result<()> {
     assert_eq!(host.leftovers()?, "");
 
     // A directory that has other uses keeps its other files.
-    host.run("echo mine >notes; trireme up --only store --state-dir .; trireme delete --state-dir . --yes")?.ok()?;
-    assert_eq!(host.run("ls -A")?.ok()?, "notes\n");
+    host.run("touch notes resolv.conf; trireme up --only store --state-dir .; trireme delete --state-dir . --yes")?
+        .ok()?;
+    assert_eq!(host.run("ls -A")?.ok()?, "notes\nresolv.conf\n");
     Ok(())
 }

@@ -50,7 +50,7 @@ pub(crate) fn check_state_dir(root: &Path) -> anyhow::Result<bool> {
 
 /// The entries that Trireme creates in a state directory, with those that identify it last.
 pub fn own_entries() -> impl Iterator<Item = &'static str> {
-    STATE_DIRECTORIES.into_iter().chain(["resolv.conf", "servers.version", "lock"]).chain(STATE_FILES)
+    STATE_DIRECTORIES.into_iter().chain(["servers.version", "lock"]).chain(STATE_FILES)
 }
 
 /// Whether Trireme has used a directory. A failed `join` leaves only the links to the services.
