@@ -14,6 +14,7 @@
 //! - `scheduler` ([`scheduler`]): the scheduler compared with kube-scheduler;
 //! - `store` ([`store`]): the store compared with etcd;
 //! - `control-plane` ([`control_plane`]): how the whole control plane scales, compared with Kubernetes;
+//! - `counts` ([`control_plane::counts`]): the instructions, allocations, system calls and context switches of a write;
 //! - `envtest` ([`envtest`]): the start and stop of envtest, compared with etcd and kube-apiserver;
 //! - `test-clusters` ([`test_clusters`]): the start, the reset and the fork of a test server;
 //! - `kind` ([`kind`]): the start and the idle memory of a kind cluster, compared with Kubernetes;
@@ -109,6 +110,8 @@ enum Benchmark {
     ControlPlane(control_plane::Options),
     /// The rate at which Deployments become Pods without a scheduler, compared with Kubernetes.
     Deployments(control_plane::deployments::Options),
+    /// Instructions, allocations, system calls and context switches per operation. Needs valgrind and perf.
+    Counts(control_plane::counts::Options),
     /// The start and stop of controller-runtime's envtest, compared with etcd and kube-apiserver.
     Envtest(envtest::Options),
     /// The start, the reset and the fork of a test server, compared with a new etcd and kube-apiserver.
@@ -144,6 +147,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Store(options) => runtime.block_on(store::measure(&options)),
         Benchmark::ControlPlane(options) => runtime.block_on(control_plane::measure(&options)),
         Benchmark::Deployments(options) => runtime.block_on(control_plane::deployments::measure(&options)),
+        Benchmark::Counts(options) => runtime.block_on(control_plane::counts::measure(&options)),
         Benchmark::Envtest(options) => envtest::measure(&options),
         Benchmark::TestClusters(options) => runtime.block_on(test_clusters::measure(&options)),
         Benchmark::Kind(options) => kind::measure(&options),

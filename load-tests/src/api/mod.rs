@@ -9,7 +9,7 @@
 //! that a trial adds, and `--watchers` watchers.
 
 mod loads;
-mod objects;
+pub(crate) mod objects;
 mod watchers;
 
 use std::{

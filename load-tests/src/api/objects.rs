@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 /// A Pod. `change` is the value of one of its annotations.
-pub(super) fn pod(name: &str, change: usize) -> Bytes {
+pub(crate) fn pod(name: &str, change: usize) -> Bytes {
     static SERIALIZED: LazyLock<String> = LazyLock::new(|| pod_template().to_string());
     fill_in(&SERIALIZED, name, change)
 }
@@ -30,7 +30,7 @@ pub(super) fn database(name: &str, change: usize) -> Bytes {
 }
 
 /// A merge patch that sets an annotation.
-pub(super) fn merge_patch(change: usize) -> Bytes {
+pub(crate) fn merge_patch(change: usize) -> Bytes {
     format!(r#"{{"metadata":{{"annotations":{{"example.com/change":"{change}"}}}}}}"#).into()
 }
 

@@ -61,9 +61,9 @@ struct Distribution {
 
 impl Distribution {
     /// Trireme's services, connected over gRPC as in `trireme up`.
-    fn trireme() -> anyhow::Result<Self> {
-        let (trireme, port) = (trireme_testkit::trireme_binary()?, ports::reserve()?);
-        let binary = |service: &str| trireme.with_file_name(format!("trireme-{service}"));
+    fn trireme(directory: &Path) -> anyhow::Result<Self> {
+        let port = ports::reserve()?;
+        let binary = |service: &str| directory.join(format!("trireme-{service}"));
         Ok(Self {
             server: Binaries {
                 store: binary("store"),
@@ -99,9 +99,18 @@ impl Cluster {
     /// Starts all components. The controllers and the scheduler may not be ready yet.
     pub(super) async fn start(side: Side, upstream: &UpstreamBinaries, layout: Layout) -> anyhow::Result<Self> {
         let distribution = match side {
-            Side::Trireme => Distribution::trireme()?,
+            Side::Trireme => Distribution::trireme(&trireme_testkit::trireme_binary()?.with_file_name(""))?,
             Side::Kubernetes => Distribution::kubernetes(upstream)?,
         };
+        Self::start_distribution(&distribution, layout).await
+    }
+
+    /// Like [`Self::start`], for the build of Trireme in this directory.
+    pub(super) async fn start_build(directory: &Path, layout: Layout) -> anyhow::Result<Self> {
+        Self::start_distribution(&Distribution::trireme(directory)?, layout).await
+    }
+
+    async fn start_distribution(distribution: &Distribution, layout: Layout) -> anyhow::Result<Self> {
         let dir = tempfile::tempdir()?;
         let pki = Pki::open(dir.path())?;
         let server = Server::start_with(&distribution.server, &pki, &distribution.api_flags).await?;

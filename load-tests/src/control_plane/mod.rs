@@ -7,6 +7,7 @@
 //! Overload is a result: missed Lease renewals, failed probes and NotReady nodes are counted, and the run continues.
 
 mod cluster;
+pub(crate) mod counts;
 pub(crate) mod deployments;
 mod latency;
 mod nodes;

@@ -1,4 +1,4 @@
-//! The CPU time and disk writes of a cluster without workloads, compared with Kubernetes.
+//! The CPU time, wake-ups and disk writes of a cluster without workloads, compared with Kubernetes.
 
 use std::{
     fs,
@@ -35,6 +35,7 @@ pub(crate) struct Options {
 struct Usage {
     percent_of_core: f64,
     gib_per_day: f64,
+    wake_ups_per_second: f64,
 }
 
 /// The usage of one cluster.
@@ -66,12 +67,13 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     row("… without containerd", |report| {
         report.sum(|name, usage| if name == CONTAINERD { 0.0 } else { usage.percent_of_core })
     });
+    row("wake-ups a second, with containerd", |report| report.sum(|_, usage| usage.wake_ups_per_second));
     row("disk writes of the processes, GiB a day", |report| report.sum(|_, usage| usage.gib_per_day));
     row("… of the whole machine", |report| report.machine_gib_per_day);
     for (side, report) in [("Trireme", &trireme), ("Kubernetes", &kubernetes)] {
-        println!("\n| {side} | % of a core | GiB a day |\n|---|---|---|");
-        for (name, Usage { percent_of_core, gib_per_day }) in &report.processes {
-            println!("| {name} | {percent_of_core:.2} | {gib_per_day:.2} |");
+        println!("\n| {side} | % of a core | wake-ups a second | GiB a day |\n|---|---|---|---|");
+        for (name, Usage { percent_of_core, gib_per_day, wake_ups_per_second }) in &report.processes {
+            println!("| {name} | {percent_of_core:.2} | {wake_ups_per_second:.1} | {gib_per_day:.2} |");
         }
     }
     Ok(())
@@ -94,22 +96,29 @@ async fn sample(options: &Options, pids: Vec<(String, i32)>) -> anyhow::Result<R
     let ((after, machine_after), seconds) = (read_all()?, started.elapsed().as_secs_f64());
 
     let gib_per_day = |bytes: f64| bytes / seconds * SECONDS_PER_DAY / GIB;
-    let usages = before.iter().zip(after).map(|([cpu_before, bytes_before], [cpu, bytes])| Usage {
-        percent_of_core: (cpu - cpu_before) / seconds * 100.0,
-        gib_per_day: gib_per_day(bytes - bytes_before),
-    });
+    let usages =
+        before.iter().zip(after).map(|([cpu_before, bytes_before, sleeps_before], [cpu, bytes, sleeps])| Usage {
+            percent_of_core: (cpu - cpu_before) / seconds * 100.0,
+            gib_per_day: gib_per_day(bytes - bytes_before),
+            wake_ups_per_second: (sleeps - sleeps_before) / seconds,
+        });
     let processes = pids.iter().map(|(name, _)| name.clone()).zip(usages).collect();
     let report = Report { processes, machine_gib_per_day: gib_per_day(machine_after - machine_before) };
     ensure!(report.sum(|_, usage| usage.gib_per_day) > 0.0, "no writes were counted; set TMPDIR to a disk");
     Ok(report)
 }
 
-/// The CPU seconds and the written bytes of a process and its exited children.
-fn counters(pid: i32) -> anyhow::Result<[f64; 2]> {
+/// The CPU seconds and the written bytes of a process and its exited children, and how often its current threads have
+/// gone to sleep.
+fn counters(pid: i32) -> anyhow::Result<[f64; 3]> {
     // A child that has exited is a zombie, whose counters would show it as idle.
     let is_zombie = fs::read_to_string(format!("/proc/{pid}/status"))?.contains("\nState:\tZ");
     ensure!(!is_zombie, "the process has exited");
-    Ok([cpu::seconds_with_children(pid)?, counter(&format!("/proc/{pid}/io"), "write_bytes: ")?])
+    let threads = fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
+    // A thread may have exited meanwhile.
+    let sleeps =
+        threads.flat_map(|it| counter(&format!("{}/status", it.path().display()), "voluntary_ctxt_switches:\t"));
+    Ok([cpu::seconds_with_children(pid)?, counter(&format!("/proc/{pid}/io"), "write_bytes: ")?, sleeps.sum()])
 }
 
 fn counter(file: &str, prefix: &str) -> anyhow::Result<f64> {
